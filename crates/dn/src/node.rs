@@ -47,6 +47,9 @@ const BACKGROUND_JOBS: u32 = 4;
 /// milliseconds.
 const SLOW_DISK: Duration = Duration::from_secs(1);
 
+/// Longest wait for the disk when the node stops. Closing a segment takes milliseconds.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// Number of locks for chunks. It is much larger than the number of operations that a disk can run
 /// at once.
 const LOCKS: usize = 1024;
@@ -179,7 +182,16 @@ impl Node {
         }
     }
 
-    /// Who this node is, if its directory is stamped.
+    /// Closes the open segment before the process ends. Durability does not depend on this, so it
+    /// gives up if the disk hangs.
+    pub async fn close(&self) {
+        let closed = tokio::time::timeout(CLOSE_TIMEOUT, self.job(FilesStore::close)).await;
+        if !matches!(closed, Ok(Ok(()))) {
+            tracing::warn!("the last segment was not closed; the next start will close it");
+        }
+    }
+
+    /// Returns the identity of this node, if its directory is stamped.
     pub fn identity(&self) -> Option<NodeIdentity> {
         self.shared.store.identity().ok()
     }

@@ -128,6 +128,13 @@ impl FilesStore {
         Ok(store)
     }
 
+    /// Closes the open segment, unless the store is poisoned.
+    pub fn close(&self) -> Result<(), ChunkError> {
+        self.poison.check()?;
+        self.layout.segments().close();
+        Ok(())
+    }
+
     /// Returns the state of the store: usable or poisoned.
     pub fn poison(&self) -> &Poison {
         &self.poison

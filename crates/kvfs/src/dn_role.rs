@@ -65,6 +65,8 @@ pub async fn run(sources: Sources) -> Result<ExitCode> {
     tracing::info!(id = settings.id, %address, "data node serves");
     write_ready_file(settings.ready_file.as_deref(), &format!("{address}\n"))?;
     server.run(router, ServerOptions::default(), stop).await;
+    node.close().await;
+
     match node.pulse().1 {
         None => Ok(ExitCode::SUCCESS),
         Some(reason) => {

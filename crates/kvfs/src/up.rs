@@ -26,7 +26,7 @@ use coord::Coordinator;
 use coord::http::health_router;
 use domain::urlkey::UrlKey;
 use edge::{Auth, Counts, Edge, UrlKeys};
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 use objects::Objects;
 use tokio_util::sync::CancellationToken;
 
@@ -345,6 +345,7 @@ impl Store {
         if let Err(error) = self.coordinator.group().shutdown().await {
             tracing::warn!(%error, "the metadata was not saved on the way out");
         }
+        join_all(self.nodes.values().map(dn::Node::close)).await;
     }
 }
 

@@ -16,6 +16,7 @@
 //! | Put | The chunk waits while another batch is synced. Then all that wait are written as one batch, with one sync. |
 //! | Get | The index in memory has the position. It costs one read. |
 //! | Delete | A record without bytes is written like a put. So the chunk does not return after a crash. |
+//! | Stop | The open segment gets its index file, so that the next start need not search it. |
 //! | Start | The tables are read and applied in the order in which they were written. |
 //! | Compaction | When a sixth of all bytes are unneeded, the records of the emptiest segment that still count are written again, and the file is removed. |
 //!
@@ -182,6 +183,20 @@ impl Segments {
         };
         *self.index.lock() = Some(index);
         Ok(())
+    }
+
+    /// Closes the open segment. A later write begins a new one.
+    ///
+    /// In the last batch of an open segment, a wrong checksum looks like an interrupted write, so
+    /// the chunk counts as absent. In a closed segment, it is reported as damage.
+    pub fn close(&self) {
+        let mut writer = self.writer.lock();
+        // After a failed sync, the next start must read what the disk really has.
+        if writer.failure.is_none()
+            && let Some(open) = writer.open.take()
+        {
+            close(&*self.disk, &self.dir, open.number, &open.batches);
+        }
     }
 
     /// Applies all batches on the disk. Returns the number of the last one as well.

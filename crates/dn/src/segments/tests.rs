@@ -180,7 +180,7 @@ impl Workload {
 
     /// Ends the process in one of several ways.
     fn end(&mut self, segments: Arc<Segments>) -> Result<(), String> {
-        match self.next(3) {
+        match self.next(4) {
             0 => {
                 self.disk.crash();
                 self.disk.restart();
@@ -189,6 +189,13 @@ impl Workload {
                 // The next process must not rely on what this one could not sync.
                 self.disk.fail_sync(1);
                 while self.change(&segments)? {}
+                segments.close();
+            }
+            2 => {
+                // A request can still arrive while the process stops.
+                segments.close();
+                self.crash_everywhere()?;
+                self.change(&segments)?;
             }
             _ => {}
         }
@@ -287,6 +294,20 @@ fn damage_costs_only_the_chunks_in_its_batch() {
     assert_eq!(with_damage(2 * block - 1), [true; 3], "unused space");
     let bytes = with_damage(2 * block + 100);
     assert_eq!(bytes, [true, true, false], "the bytes of a chunk");
+}
+
+/// Regression test: `kvfs fsck` reported such a chunk as missing, but not as damaged.
+#[test]
+fn damage_in_the_last_batch_is_visible_after_a_stop() {
+    let disk = SimDisk::new(1);
+    let segments = start(&disk, 1).unwrap();
+    let (id, bytes) = chunk(3);
+    segments.put(id, &bytes).unwrap();
+    segments.close();
+
+    let damaged = vec![9; bytes.len()];
+    segments.damage(id, &damaged).unwrap();
+    assert_eq!(on(&disk, 2).read(id).unwrap(), Some(damaged));
 }
 
 /// A chunk contains the bytes of a batch that deletes another chunk. The table of its own batch is

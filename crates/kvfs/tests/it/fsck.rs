@@ -19,6 +19,9 @@ const EAGER: [(&str, &str); 5] = [
     ("UP_RESERVE_BYTES", "0"),
 ];
 
+/// No garbage collection during a test.
+const RARELY: [(&str, &str); 2] = [("UP_GC_INTERVAL", "1h"), ("UP_RESERVE_BYTES", "0")];
+
 const NODES: usize = 6;
 
 fn run(dir: &Path, command: &str, more: &[&str]) -> Output {
@@ -136,12 +139,35 @@ fn each_kind_of_damage_is_found() {
     assert_eq!(std::fs::read(dir.join("again/b/copies")).unwrap(), small);
 }
 
+/// Regression test: damage to the last chunk that a node had written looked like an interrupted
+/// write.
+#[test]
+fn damage_to_the_newest_chunk_is_found() {
+    let store = Store::start_with(tempfile::tempdir().unwrap(), &["--nodes", "6"], &RARELY);
+    let body = noise(10_000, 1);
+    assert_eq!(store.ask("PUT", "/v1/o/b/newest", &[], &body).status, 201);
+    let backup = store.kvfs(&["meta", "backup", "--out", "backup"]);
+    assert!(backup.status.success(), "{backup:?}");
+    let Store { dir, up, .. } = store;
+    stop(up);
+
+    let nodes = nodes(dir.path(), NODES);
+    let mut copies = chunks(&nodes);
+    copies.retain(|(_, id)| *id == ChunkId::of(&body));
+    for (nth, id) in &copies {
+        nodes[*nth].write(*id, b"damaged").unwrap();
+    }
+
+    let (code, report) = fsck(dir.path());
+    assert_eq!(code, Some(11), "{report}");
+    assert_eq!(report["damaged_files"], copies.len(), "{report}");
+}
+
 /// Regression test: the store may delete the chunks of a removed object right after a backup. They
 /// were reported as missing.
 #[test]
 fn chunks_of_removed_objects_are_not_missing() {
-    let rarely = [("UP_GC_INTERVAL", "1h"), ("UP_RESERVE_BYTES", "0")];
-    let store = Store::start_with(tempfile::tempdir().unwrap(), &["--nodes", "6"], &rarely);
+    let store = Store::start_with(tempfile::tempdir().unwrap(), &["--nodes", "6"], &RARELY);
     let bodies = [noise(10_000, 1), noise(10_000, 2)];
     for (path, body) in ["/v1/o/b/kept", "/v1/o/b/removed"].iter().zip(&bodies) {
         assert_eq!(store.ask("PUT", path, &[], body).status, 201, "{path}");

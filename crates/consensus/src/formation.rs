@@ -487,6 +487,11 @@ impl Formation {
 
 impl std::fmt::Debug for Formation {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Seat of {}: {:?}", self.inner.config.own, self.state())
+        write!(
+            f,
+            "Formation of {}: {:?}",
+            self.inner.config.own,
+            self.state()
+        )
     }
 }

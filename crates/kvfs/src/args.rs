@@ -36,7 +36,7 @@ pub struct Cli {
     pub verb: Verb,
     /// Connection to the store.
     #[command(flatten)]
-    pub reach: ClientOptions,
+    pub client: ClientOptions,
     /// Settings file (TOML).
     #[arg(long, global = true, env = "KVFS_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,

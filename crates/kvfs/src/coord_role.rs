@@ -12,10 +12,10 @@ use bootstrap::{access_log, shutdown};
 use coord::Coordinator;
 use coord::http::AskHealth;
 
-use crate::front::{PathRouter, admin_auth};
-use crate::hosting::CoordinatorMode;
-use crate::late::DeferredRouter;
+use crate::coordinator_mode::CoordinatorMode;
+use crate::deferred_router::DeferredRouter;
 use crate::measure;
+use crate::path_router::{PathRouter, admin_auth};
 use crate::settings::{self, Coord};
 use crate::tls::Tls;
 use crate::wiring::{
@@ -38,19 +38,19 @@ pub async fn run(sources: Sources) -> Result<ExitCode> {
 
     let stop = shutdown::on_signals()?;
     let tls = Tls::open(&common.tls)?;
-    let world = Platform::linked(tls.links.clone());
+    let platform = Platform::linked(tls.links.clone());
     let server = Server::bind(&settings.addr).await?.with_tls(tls.server);
     let secret = common.cluster_secret.as_ref();
-    let hosting = CoordinatorMode::open(
-        &world,
+    let mode = CoordinatorMode::open(
+        &platform,
         (&settings.data_dir, &settings.log),
         settings.member.as_ref(),
         secret,
     )
     .await?;
     let coordinator = Arc::new(OnceLock::new());
-    let health = with_outdated(hosting.health(), coordinator.clone());
-    let late = DeferredRouter::new({
+    let health = with_outdated(mode.health(), coordinator.clone());
+    let deferred = DeferredRouter::new({
         let health = health.clone();
         move || {
             health()
@@ -60,28 +60,28 @@ pub async fn run(sources: Sources) -> Result<ExitCode> {
     });
 
     let metrics = Metrics::new();
-    let front = PathRouter::new(late.router())
+    let front = PathRouter::new(deferred.router())
         .with_health(health)
-        .with_raft(&hosting, secret.cloned(), &world);
+        .with_raft(&mode, secret.cloned(), &platform);
     let router = access_log::log(
         front.router(),
         metrics.clone(),
-        world.clock.clone(),
-        world.entropy.clone(),
+        platform.clock.clone(),
+        platform.entropy.clone(),
     );
     let router = metrics.serve(router, common.metrics);
     let address = server.address();
     tracing::info!(%address, "coordinator listens");
     let serve = async {
-        let started = take_up(&settings, &world, &hosting, &metrics, &late).await?;
+        let started = start_serving(&settings, &platform, &mode, &metrics, &deferred).await?;
         coordinator.get_or_init(|| started);
         write_ready_file(settings.ready_file.as_deref(), &format!("{address}\n"))?;
-        Ok::<_, anyhow::Error>(hosting.failed().await)
+        Ok::<_, anyhow::Error>(mode.failed().await)
     };
 
     let hand_over = async {
         stop.cancelled().await;
-        if let Some(group) = hosting.present() {
+        if let Some(group) = mode.present() {
             group.hand_over().await;
         }
     };
@@ -90,13 +90,13 @@ pub async fn run(sources: Sources) -> Result<ExitCode> {
         _ = futures_util::future::join(run, hand_over) => ExitCode::SUCCESS,
         failed = serve => {
             tracing::error!(reason = failed?, "the metadata failed; stopping");
-            exit_code(hosting.is_poisoned())
+            exit_code(mode.is_poisoned())
         }
     };
 
-    hosting.close().await;
+    mode.close().await;
     // Saving the metadata may have failed.
-    Ok(if hosting.is_poisoned() {
+    Ok(if mode.is_poisoned() {
         exit_code(true)
     } else {
         code
@@ -113,23 +113,23 @@ fn with_outdated(health: AskHealth, coordinator: Arc<OnceLock<Coordinator>>) -> 
 }
 
 /// Waits until this coordinator is a member, then starts to serve.
-async fn take_up(
+async fn start_serving(
     settings: &Coord,
-    world: &Platform,
-    hosting: &CoordinatorMode,
+    platform: &Platform,
+    mode: &CoordinatorMode,
     metrics: &Metrics,
-    late: &DeferredRouter,
+    deferred: &DeferredRouter,
 ) -> Result<Coordinator> {
-    let group = hosting.group().await?;
+    let group = mode.group().await?;
     let common = &settings.common;
     let connect = Arc::new(HttpNodes(
-        world.http_to_nodes(common.cluster_secret.as_ref()),
+        platform.http_to_nodes(common.cluster_secret.as_ref()),
     ));
     let url_key = settings
         .url_secret
         .as_ref()
-        .map(|secret| first_key(secret, &*world.clock));
-    let sealer = sealer(world, &settings.data_dir, common.cluster_secret.as_ref())?;
+        .map(|secret| first_key(secret, &*platform.clock));
+    let sealer = sealer(platform, &settings.data_dir, common.cluster_secret.as_ref())?;
     let loops = coord::Settings {
         url_key,
         sealer,
@@ -137,7 +137,7 @@ async fn take_up(
         ..settings.coord.clone()
     };
 
-    let coordinator = start_coordinator(world, group, connect, loops).await?;
+    let coordinator = start_coordinator(platform, group, connect, loops).await?;
     measure::coordinator(
         metrics,
         Arc::new(coordinator.clone()),
@@ -148,8 +148,8 @@ async fn take_up(
         coordinator.clone(),
         admin_auth(common),
         common.cluster_secret.clone(),
-        world,
+        platform,
     );
-    late.arrived(front.router());
+    deferred.set(front.router());
     Ok(coordinator)
 }

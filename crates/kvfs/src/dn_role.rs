@@ -29,12 +29,12 @@ pub async fn run(sources: Sources) -> Result<ExitCode> {
 
     let stop = shutdown::on_signals()?;
     let tls = Tls::open(&settings.common.tls)?;
-    let world = Platform::linked(tls.links.clone());
+    let platform = Platform::linked(tls.links.clone());
     let server = Server::bind(&settings.addr).await?.with_tls(tls.server);
     let (disk, clock, entropy) = (
-        world.disk.clone(),
-        world.clock.clone(),
-        world.entropy.clone(),
+        platform.disk.clone(),
+        platform.clock.clone(),
+        platform.entropy.clone(),
     );
     let node = dn::Node::open(
         disk,
@@ -48,7 +48,7 @@ pub async fn run(sources: Sources) -> Result<ExitCode> {
     let router = dn::http::router(
         node.clone(),
         settings.common.cluster_secret.clone(),
-        world.clock.clone(),
+        platform.clock.clone(),
     );
     let metrics = Metrics::new();
     measure::node(&metrics, &node);
@@ -56,8 +56,8 @@ pub async fn run(sources: Sources) -> Result<ExitCode> {
         access_log::log(
             router,
             metrics.clone(),
-            world.clock.clone(),
-            world.entropy.clone(),
+            platform.clock.clone(),
+            platform.entropy.clone(),
         ),
         settings.common.metrics,
     );

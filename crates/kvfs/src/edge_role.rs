@@ -17,10 +17,10 @@ use coord::http::{admin_router, health_router};
 use edge::{Auth, UrlKeys};
 use objects::Objects;
 
-use crate::front::{PathRouter, admin_auth, coordinator_admin};
-use crate::hosting::CoordinatorMode;
-use crate::late::DeferredRouter;
+use crate::coordinator_mode::CoordinatorMode;
+use crate::deferred_router::DeferredRouter;
 use crate::measure;
+use crate::path_router::{PathRouter, admin_auth, coordinator_admin};
 use crate::s3_front;
 use crate::settings::{self, Edge};
 use crate::tls::Tls;
@@ -42,11 +42,11 @@ pub async fn run(sources: Sources) -> Result<ExitCode> {
     warn(&settings);
     let stop = shutdown::on_signals()?;
     let tls = Tls::open(&settings.common.tls)?;
-    let world = Platform::linked(tls.links.clone());
+    let platform = Platform::linked(tls.links.clone());
     let server = Server::bind(&settings.addr).await?.with_tls(tls.server);
-    let plane = ControlPlane::reach(&world, &settings).await?;
+    let plane = ControlPlane::open(&platform, &settings).await?;
     let connect = Arc::new(HttpNodes(
-        world.http_to_nodes(settings.common.cluster_secret.as_ref()),
+        platform.http_to_nodes(settings.common.cluster_secret.as_ref()),
     ));
     let objects = Objects::start(plane.meta.clone(), connect, settings.objects.clone());
     let keys = UrlKeys::follow(plane.meta.clone(), objects.views());
@@ -62,19 +62,19 @@ pub async fn run(sources: Sources) -> Result<ExitCode> {
     let edge = edge::router(edge::Edge {
         objects: objects.clone(),
         auth,
-        clock: world.clock.clone(),
+        clock: platform.clock.clone(),
         counts,
         writes_go_to: settings.writes_go_to.clone(),
     });
 
-    let buckets = s3_front::store(&objects, plane.meta.clone(), &settings.s3, &world);
-    let s3 = s3_front::router(buckets.clone(), &settings.s3, &world);
+    let buckets = s3_front::store(&objects, plane.meta.clone(), &settings.s3, &platform);
+    let s3 = s3_front::router(buckets.clone(), &settings.s3, &platform);
     let s3 = match &settings.writes_go_to {
         Some(primary) => s3_front::read_only(s3, primary.clone()),
         None => s3,
     };
 
-    let late = DeferredRouter::new({
+    let deferred = DeferredRouter::new({
         let objects = objects.clone();
         move || {
             objects
@@ -84,33 +84,38 @@ pub async fn run(sources: Sources) -> Result<ExitCode> {
     });
 
     // The health endpoints work from the start.
-    let late_s3 = late.twin();
-    let front = PathRouter::new(late_s3.router())
+    let deferred_s3 = deferred.twin();
+    let front = PathRouter::new(deferred_s3.router())
         .with("/healthz", edge.clone())
         .with("/readyz", edge.clone());
     let front = plane
-        .with_surfaces(front, &settings, &world)
-        .with("/v1/", late.router());
+        .with_routes(front, &settings, &platform)
+        .with("/v1/", deferred.router());
     let admin_token = settings.common.admin_token.as_ref();
-    let router =
-        s3_front::with_console(front.router(), &buckets, &settings.s3, admin_token, &world);
+    let router = s3_front::with_console(
+        front.router(),
+        &buckets,
+        &settings.s3,
+        admin_token,
+        &platform,
+    );
     let router = access_log::log(
         router,
         metrics.clone(),
-        world.clock.clone(),
-        world.entropy.clone(),
+        platform.clock.clone(),
+        platform.entropy.clone(),
     );
     let router = metrics.serve(router, settings.common.metrics);
     let address = server.address();
     tracing::info!(%address, "gateway listens");
     let serve = async {
-        plane.take_up(&settings, &world, &metrics).await?;
+        plane.start_serving(&settings, &platform, &metrics).await?;
         objects.until_ready(false).await;
         if !settings.skip_auth {
             keys.until_ready().await;
         }
-        late.arrived(edge);
-        late_s3.arrived(s3);
+        deferred.set(edge);
+        deferred_s3.set(s3);
         tracing::info!(%address, "gateway serves");
         write_ready_file(settings.ready_file.as_deref(), &format!("{address}\n"))?;
         Ok::<_, anyhow::Error>(plane.failed().await)
@@ -178,9 +183,9 @@ enum CoordinatorLocation {
 }
 
 impl ControlPlane {
-    async fn reach(world: &Platform, settings: &Edge) -> Result<Self> {
+    async fn open(platform: &Platform, settings: &Edge) -> Result<Self> {
         let secret = settings.common.cluster_secret.as_ref();
-        let http = world.http_to_coords(secret);
+        let http = platform.http_to_coords(secret);
         if !settings.coord_urls.is_empty() {
             let token = settings.common.admin_token.as_ref();
             let token = token
@@ -195,7 +200,7 @@ impl ControlPlane {
         }
 
         match CoordinatorMode::open(
-            world,
+            platform,
             (&settings.data_dir, &settings.log),
             settings.member.as_ref(),
             secret,
@@ -203,19 +208,19 @@ impl ControlPlane {
         .await?
         {
             CoordinatorMode::Alone(group) => {
-                let coordinator = coordinator(world, settings, group.clone()).await?;
+                let coordinator = coordinator(platform, settings, group.clone()).await?;
                 Ok(Self {
                     meta: Arc::new(coordinator.clone()),
                     location: CoordinatorLocation::Alone(group, coordinator),
                 })
             }
-            hosting => {
+            mode => {
                 let member = settings.member.iter();
                 let addresses = member
                     .flat_map(|member| member.peers.iter().chain([&member.own]))
                     .cloned();
                 let addresses = addresses.collect::<BTreeSet<_>>().into_iter().collect();
-                let health = hosting.health();
+                let health = mode.health();
                 let why = move || {
                     health()
                         .not_ready
@@ -223,14 +228,14 @@ impl ControlPlane {
                 };
                 Ok(Self {
                     meta: Arc::new(http_metadata(http, addresses)),
-                    location: CoordinatorLocation::Member(hosting, DeferredRouter::new(why)),
+                    location: CoordinatorLocation::Member(mode, DeferredRouter::new(why)),
                 })
             }
         }
     }
 
     /// Adds the paths of the coordinator to those of the gateway.
-    fn with_surfaces(&self, front: PathRouter, settings: &Edge, world: &Platform) -> PathRouter {
+    fn with_routes(&self, front: PathRouter, settings: &Edge, platform: &Platform) -> PathRouter {
         let (auth, secret) = (
             admin_auth(&settings.common),
             settings.common.cluster_secret.clone(),
@@ -245,28 +250,33 @@ impl ControlPlane {
                     health_router(CoordinatorMode::Alone(group.clone()).health()),
                 )
                 .with_admin(coordinator_admin(coordinator.clone(), auth))
-                .with_coordinator(self.meta.clone(), secret, world),
-            CoordinatorLocation::Member(hosting, late) => front
-                .with("/v1/coord/healthz", health_router(hosting.health()))
-                .with_raft(hosting, secret, world)
-                .with("/v1/coord/", late.router())
-                .with("/v1/admin/", late.router()),
+                .with_coordinator(self.meta.clone(), secret, platform),
+            CoordinatorLocation::Member(mode, deferred) => front
+                .with("/v1/coord/healthz", health_router(mode.health()))
+                .with_raft(mode, secret, platform)
+                .with("/v1/coord/", deferred.router())
+                .with("/v1/admin/", deferred.router()),
         }
     }
 
     /// Starts the coordinator of a group member. This process must listen already.
-    async fn take_up(&self, settings: &Edge, world: &Platform, metrics: &Metrics) -> Result<()> {
+    async fn start_serving(
+        &self,
+        settings: &Edge,
+        platform: &Platform,
+        metrics: &Metrics,
+    ) -> Result<()> {
         let coordinator = match &self.location {
             CoordinatorLocation::Remote(_) => return Ok(()),
             CoordinatorLocation::Alone(_, coordinator) => coordinator.clone(),
-            CoordinatorLocation::Member(hosting, late) => {
-                let coordinator = coordinator(world, settings, hosting.group().await?).await?;
+            CoordinatorLocation::Member(mode, deferred) => {
+                let coordinator = coordinator(platform, settings, mode.group().await?).await?;
                 let (auth, secret) = (
                     admin_auth(&settings.common),
                     settings.common.cluster_secret.clone(),
                 );
-                late.arrived(
-                    PathRouter::coordinator(coordinator.clone(), auth, secret, world).router(),
+                deferred.set(
+                    PathRouter::coordinator(coordinator.clone(), auth, secret, platform).router(),
                 );
                 coordinator
             }
@@ -278,43 +288,43 @@ impl ControlPlane {
         Ok(())
     }
 
-    fn hosting(&self) -> Option<CoordinatorMode> {
+    fn mode(&self) -> Option<CoordinatorMode> {
         match &self.location {
             CoordinatorLocation::Remote(_) => None,
             CoordinatorLocation::Alone(group, _) => Some(CoordinatorMode::Alone(group.clone())),
-            CoordinatorLocation::Member(hosting, _) => Some(hosting.clone()),
+            CoordinatorLocation::Member(mode, _) => Some(mode.clone()),
         }
     }
 
     async fn failed(&self) -> String {
-        match self.hosting() {
-            Some(hosting) => hosting.failed().await,
+        match self.mode() {
+            Some(mode) => mode.failed().await,
             None => std::future::pending().await,
         }
     }
 
     fn is_poisoned(&self) -> bool {
-        self.hosting().is_some_and(|hosting| hosting.is_poisoned())
+        self.mode().is_some_and(|mode| mode.is_poisoned())
     }
 
     async fn close(&self) {
-        if let Some(hosting) = self.hosting() {
-            hosting.close().await;
+        if let Some(mode) = self.mode() {
+            mode.close().await;
         }
     }
 }
 
 /// Starts the coordinator of this gateway.
-async fn coordinator(world: &Platform, settings: &Edge, group: Group) -> Result<Coordinator> {
+async fn coordinator(platform: &Platform, settings: &Edge, group: Group) -> Result<Coordinator> {
     let nodes = Arc::new(HttpNodes(
-        world.http_to_nodes(settings.common.cluster_secret.as_ref()),
+        platform.http_to_nodes(settings.common.cluster_secret.as_ref()),
     ));
     let url_key = settings
         .url_secret
         .as_ref()
-        .map(|secret| first_key(secret, &*world.clock));
+        .map(|secret| first_key(secret, &*platform.clock));
     let secret = settings.common.cluster_secret.as_ref();
-    let sealer = sealer(world, &settings.data_dir, secret)?;
+    let sealer = sealer(platform, &settings.data_dir, secret)?;
     let loops = coord::Settings {
         url_key,
         sealer,
@@ -322,5 +332,5 @@ async fn coordinator(world: &Platform, settings: &Edge, group: Group) -> Result<
         ..settings.coord.clone()
     };
 
-    start_coordinator(world, group, nodes, loops).await
+    start_coordinator(platform, group, nodes, loops).await
 }

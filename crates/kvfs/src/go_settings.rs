@@ -6,7 +6,7 @@
 use bootstrap::settings::Reader;
 
 /// Each variable, with an explanation.
-const POINTLESS: &[(&str, &str)] = &[
+const IGNORED: &[(&str, &str)] = &[
     (
         "COORD_TRANSACTIONAL_RAFT",
         "every commit waits for the log of a majority",
@@ -52,16 +52,16 @@ const POINTLESS: &[(&str, &str)] = &[
         "EDGE_FOLLOWER_PULL_INTERVAL",
         "gateways keep no metadata to pull",
     ),
-    ("EDGE_S3_ACCESS_KEY", "the S3 front is not built"),
+    (
+        "EDGE_S3_ACCESS_KEY",
+        "access keys are managed with `kvfs keys`",
+    ),
 ];
 
 /// Logs a warning for each of these settings that is set.
 pub fn warn(role: &str, reader: &mut Reader) {
     let prefix = format!("{role}_");
-    for (name, instead) in POINTLESS
-        .iter()
-        .filter(|(name, _)| name.starts_with(&prefix))
-    {
+    for (name, instead) in IGNORED.iter().filter(|(name, _)| name.starts_with(&prefix)) {
         if reader.optional_unlisted(name).is_some() {
             tracing::warn!(name, "this setting does nothing here: {instead}");
         }

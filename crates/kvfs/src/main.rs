@@ -4,18 +4,18 @@ mod args;
 mod audit_log;
 mod certs;
 mod coord_role;
+mod coordinator_mode;
+mod data_dir;
 mod declared;
+mod deferred_router;
 mod demo;
 mod dn_role;
 mod edge_role;
-mod front;
 mod go_settings;
-mod home;
-mod hosting;
 mod lab;
-mod late;
 mod manual;
 mod measure;
+mod path_router;
 mod processes;
 mod s3_front;
 mod settings;
@@ -95,8 +95,8 @@ async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
 async fn command(cli: Cli) -> anyhow::Result<ExitCode> {
     let mut out = std::io::BufWriter::new(std::io::stdout());
     let session = &mut cli::Session {
-        store: &cli.reach,
-        output: cli.reach.output(),
+        store: &cli.client,
+        output: cli.client.output(),
         out: &mut out,
     };
 

@@ -27,11 +27,11 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
+use crate::data_dir::{DataDir, Secrets};
 use crate::declared::{self, Role};
-use crate::home::{DataDir, Secrets};
 use crate::s3_front;
 use crate::settings::{self, Up};
-use crate::up::{say_next, try_it};
+use crate::up::{say_next, self_test};
 use crate::wiring::{Platform, write_ready_file};
 
 /// First and longest pause before a restart. The pause doubles each time, and starts again when a
@@ -43,7 +43,7 @@ pub async fn run(sources: Sources) -> Result<ExitCode> {
     let begun = Instant::now();
     let (settings, resolved) = settings::up(sources)?;
     let stop = shutdown::on_signals()?;
-    let world = Platform::real();
+    let platform = Platform::real();
     let home = DataDir(settings.data_dir.clone());
     if home.meta().exists() && !home.ports_file().exists() {
         bail!(
@@ -53,8 +53,8 @@ pub async fn run(sources: Sources) -> Result<ExitCode> {
         );
     }
 
-    let secrets = home.prepare(&*world.entropy)?;
-    let _lock = world
+    let secrets = home.prepare(&*platform.entropy)?;
+    let _lock = platform
         .disk
         .lock(&home.0)
         .with_context(|| format!("another process runs in {}", home.0.display()))?;
@@ -68,25 +68,25 @@ pub async fn run(sources: Sources) -> Result<ExitCode> {
         ports,
     };
 
-    let mut family = Supervisor::default();
+    let mut supervisor = Supervisor::default();
     let outcome = tokio::select! {
-        outcome = plan.start(&mut family) => outcome,
+        outcome = plan.start(&mut supervisor) => outcome,
         () = stop.cancelled() => Err(anyhow::anyhow!("stopped before the store was ready")),
     };
 
     let served = match outcome {
-        Ok(address) => serve(&world, &plan, &mut family, &address, stop, begun).await,
+        Ok(address) => serve(&platform, &plan, &mut supervisor, &address, stop, begun).await,
         Err(error) => Err(error),
     };
 
-    family.stop().await;
+    supervisor.stop().await;
     served
 }
 
 async fn serve(
-    world: &Platform,
+    platform: &Platform,
     plan: &Plan<'_>,
-    family: &mut Supervisor,
+    supervisor: &mut Supervisor,
     address: &str,
     stop: CancellationToken,
     begun: Instant,
@@ -94,7 +94,7 @@ async fn serve(
     let (home, secrets, settings) = (plan.home, plan.secrets, plan.settings);
     let text = |secret: &Secret| String::from_utf8_lossy(secret.expose()).into_owned();
     let (kid, secret) = home.client_key(secrets);
-    let http = Http::new(Arc::new(TcpConnector), world.clock.clone(), None);
+    let http = Http::new(Arc::new(TcpConnector), platform.clock.clone(), None);
     let admin = HttpAdmin::new(http, vec![address.to_string()], text(&secrets.admin));
     let client = ClientFile {
         endpoint: address.to_string(),
@@ -106,16 +106,16 @@ async fn serve(
     };
 
     client.write(&home.client_file())?;
-    try_it(world, &client)
+    self_test(platform, &client)
         .await
         .context("the store does not keep its own test object")?;
     println!(
         "kvfs is ready on http://{address} after {} ms: {} processes, data and logs in {}",
         begun.elapsed().as_millis(),
-        family.members.len(),
+        supervisor.members.len(),
         settings.data_dir.display()
     );
-    family
+    supervisor
         .members
         .iter()
         .for_each(|member| println!("  {}", member.line));
@@ -124,7 +124,7 @@ async fn serve(
     loop {
         tokio::select! {
             () = stop.cancelled() => return Ok(ExitCode::SUCCESS),
-            news = family.news.1.recv() => match news {
+            news = supervisor.news.1.recv() => match news {
                 Some(News::Again(line)) => println!("  {line}"),
                 Some(News::Poisoned(name)) => {
                     tracing::error!(name, "its disk failed; it is not started again");
@@ -134,7 +134,7 @@ async fn serve(
                         return Ok(ExitCode::from(EXIT_POISONED));
                     }
                 }
-                // `family` contains the sender.
+                // `supervisor` contains the sender.
                 None => return Ok(ExitCode::SUCCESS),
             },
         }
@@ -206,7 +206,7 @@ struct Plan<'a> {
 
 impl Plan<'_> {
     /// Starts the nodes, the coordinator and the gateway. Returns the gateway's address.
-    async fn start(&self, family: &mut Supervisor) -> Result<String> {
+    async fn start(&self, supervisor: &mut Supervisor) -> Result<String> {
         let mut nodes = Vec::new();
         for (nth, port) in (1..).zip(&self.ports.nodes) {
             let name = settings::node_name(nth);
@@ -215,16 +215,16 @@ impl Plan<'_> {
                 ("ADDR", format!("127.0.0.1:{port}")),
                 ("DATA_DIR", self.home.node(&name).display().to_string()),
             ];
-            nodes.push(family.add(self.recipe(&name, ("dn", declared::DN), &own)));
+            nodes.push(supervisor.add(self.process_spec(&name, ("dn", declared::DN), &own)));
         }
 
         for node in nodes {
-            family.settled(node).await?;
+            supervisor.settled(node).await?;
         }
-        let coordinator = family.add(self.coordinator());
-        family.settled(coordinator).await?;
-        let gateway = family.add(self.gateway());
-        family.settled(gateway).await
+        let coordinator = supervisor.add(self.coordinator());
+        supervisor.settled(coordinator).await?;
+        let gateway = supervisor.add(self.gateway());
+        supervisor.settled(gateway).await
     }
 
     fn coordinator(&self) -> Launch {
@@ -233,7 +233,7 @@ impl Plan<'_> {
             ("DATA_DIR", self.home.meta().display().to_string()),
             ("DNS", self.ports.node_addresses()),
         ];
-        self.recipe("coordinator", ("coord", declared::COORD), &own)
+        self.process_spec("coordinator", ("coord", declared::COORD), &own)
     }
 
     fn gateway(&self) -> Launch {
@@ -246,11 +246,11 @@ impl Plan<'_> {
             ),
             ("COORD_URL", coordinator),
         ];
-        self.recipe("gateway", ("edge", declared::EDGE), &own)
+        self.process_spec("gateway", ("edge", declared::EDGE), &own)
     }
 
     /// Returns a process with its `own` settings, and with those of `up` that it has as well.
-    fn recipe(
+    fn process_spec(
         &self,
         name: &str,
         (command, role): (&'static str, Role),

@@ -25,19 +25,19 @@ pub fn store(
     objects: &Objects,
     meta: Arc<dyn Metadata>,
     settings: &S3,
-    world: &Platform,
+    platform: &Platform,
 ) -> Arc<Cluster> {
-    let store = Arc::new(Cluster::new(objects.clone(), meta, world.clock.clone()));
+    let store = Arc::new(Cluster::new(objects.clone(), meta, platform.clock.clone()));
     tokio::spawn(Cluster::apply_rules(Arc::downgrade(&store), settings.day));
     store
 }
 
 /// Returns the S3 API of a gateway.
-pub fn router(store: Arc<Cluster>, settings: &S3, world: &Platform) -> Router {
+pub fn router(store: Arc<Cluster>, settings: &S3, platform: &Platform) -> Router {
     s3::front::router(Front {
         store,
         settings: Arc::new(settings.front.clone()),
-        clock: world.clock.clone(),
+        clock: platform.clock.clone(),
         audit: settings
             .audit_log
             .clone()
@@ -51,7 +51,7 @@ pub fn with_console(
     store: &Cluster,
     settings: &S3,
     admin_token: Option<&Secret>,
-    world: &Platform,
+    platform: &Platform,
 ) -> Router {
     if !settings.has_console {
         return router;
@@ -63,7 +63,7 @@ pub fn with_console(
         access_keys: store.access_keys(),
         region: settings.front.region.clone(),
         domain: settings.front.domain.clone(),
-        clock: world.clock.clone(),
+        clock: platform.clock.clone(),
     };
     web::in_front_of(router, console)
 }

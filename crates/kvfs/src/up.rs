@@ -30,11 +30,11 @@ use futures_util::future::{join_all, try_join_all};
 use objects::Objects;
 use tokio_util::sync::CancellationToken;
 
-use crate::front::{PathRouter, coordinator_admin};
-use crate::home::{DataDir, Secrets};
-use crate::hosting::CoordinatorMode;
-use crate::late::DeferredRouter;
+use crate::coordinator_mode::CoordinatorMode;
+use crate::data_dir::{DataDir, Secrets};
+use crate::deferred_router::DeferredRouter;
 use crate::measure;
+use crate::path_router::{PathRouter, coordinator_admin};
 use crate::s3_front;
 use crate::settings::{self, S3, Up};
 use crate::wiring::{
@@ -54,7 +54,7 @@ pub async fn run(sources: Sources) -> Result<ExitCode> {
         tracing::debug!(name = setting.name, value = setting.value, %origin, "setting");
     }
     let stop = shutdown::on_signals()?;
-    let world = Platform::real();
+    let platform = Platform::real();
     let home = DataDir(settings.data_dir.clone());
     if home.ports_file().exists() {
         bail!(
@@ -63,16 +63,16 @@ pub async fn run(sources: Sources) -> Result<ExitCode> {
         );
     }
 
-    let secrets = home.prepare(&*world.entropy)?;
+    let secrets = home.prepare(&*platform.entropy)?;
     // Listening before anything is opened reports a used port at once.
     let server = Server::bind(&settings.addr).await?;
     let store = tokio::select! {
-        store = Store::open(&world, &home, &secrets, &settings) => store?,
+        store = Store::open(&platform, &home, &secrets, &settings) => store?,
         () = stop.cancelled() => bail!("stopped before the store was ready"),
     };
 
     let outcome = store
-        .serve(&world, &home, &secrets, &settings, server, stop, begun)
+        .serve(&platform, &home, &secrets, &settings, server, stop, begun)
         .await;
     store.close().await;
     // A disk may have failed during the last requests, or while the metadata was saved.
@@ -92,7 +92,7 @@ struct Store {
 
 impl Store {
     async fn open(
-        world: &Platform,
+        platform: &Platform,
         home: &DataDir,
         secrets: &Secrets,
         settings: &Up,
@@ -118,9 +118,9 @@ impl Store {
         let open = names.iter().cloned().zip(std::iter::repeat(options)).map(
             |(name, options)| async move {
                 let (disk, clock, entropy) = (
-                    world.disk.clone(),
-                    world.clock.clone(),
-                    world.entropy.clone(),
+                    platform.disk.clone(),
+                    platform.clock.clone(),
+                    platform.entropy.clone(),
                 );
                 let node = dn::Node::open(disk, clock, entropy, home.node(&name), options).await;
                 let node = node.with_context(|| format!("opening data node {name}"))?;
@@ -128,13 +128,15 @@ impl Store {
             },
         );
         let meta = home.meta();
-        let (nodes, group) =
-            tokio::try_join!(try_join_all(open), open_group(world, &meta, &settings.log))?;
+        let (nodes, group) = tokio::try_join!(
+            try_join_all(open),
+            open_group(platform, &meta, &settings.log)
+        )?;
         let nodes: BTreeMap<_, _> = nodes.into_iter().collect();
         for (name, node) in &nodes {
             warn_if_poisoned(name.clone(), node);
         }
-        let others = HttpNodes(world.http_to_nodes(Some(&secrets.cluster)));
+        let others = HttpNodes(platform.http_to_nodes(Some(&secrets.cluster)));
         let connect = Arc::new(LocalNodes {
             nodes: nodes.clone(),
             others,
@@ -142,13 +144,13 @@ impl Store {
 
         let loops = coord::Settings {
             nodes: names,
-            url_key: Some(first_key(&secrets.url_key, &*world.clock)),
-            sealer: sealer(world, &home.meta(), Some(&secrets.cluster))?,
+            url_key: Some(first_key(&secrets.url_key, &*platform.clock)),
+            sealer: sealer(platform, &home.meta(), Some(&secrets.cluster))?,
             backup_key: Some(BackupKey::derive(&secrets.cluster)),
             ..settings.coord.clone()
         };
 
-        let coordinator = start_coordinator(world, group, connect.clone(), loops).await?;
+        let coordinator = start_coordinator(platform, group, connect.clone(), loops).await?;
         let meta = Arc::new(coordinator.clone());
         let objects = Objects::start(meta.clone(), connect, settings.objects.clone());
         let keys = UrlKeys::follow(meta, objects.views());
@@ -166,7 +168,7 @@ impl Store {
     )]
     async fn serve(
         &self,
-        world: &Platform,
+        platform: &Platform,
         home: &DataDir,
         secrets: &Secrets,
         settings: &Up,
@@ -183,7 +185,7 @@ impl Store {
             self.coordinator.group().clone(),
         );
         measure::log(&metrics, self.coordinator.group().clone());
-        let (auth, clock) = (Auth::UrlKey(self.keys.clone()), world.clock.clone());
+        let (auth, clock) = (Auth::UrlKey(self.keys.clone()), platform.clock.clone());
         let counts = Counts::register(&metrics);
         let edge = edge::router(Edge {
             objects: self.objects.clone(),
@@ -194,20 +196,20 @@ impl Store {
         });
 
         let objects = self.objects.clone();
-        let late = DeferredRouter::new(move || {
+        let deferred = DeferredRouter::new(move || {
             objects
                 .not_ready()
                 .unwrap_or_else(|| "the store starts".into())
         });
 
         let meta = Arc::new(self.coordinator.clone());
-        let buckets = s3_front::store(&self.objects, meta.clone(), &settings.s3, world);
-        let s3 = s3_front::router(buckets.clone(), &settings.s3, world);
-        let late_s3 = late.twin();
+        let buckets = s3_front::store(&self.objects, meta.clone(), &settings.s3, platform);
+        let s3 = s3_front::router(buckets.clone(), &settings.s3, platform);
+        let deferred_s3 = deferred.twin();
         let token =
             coord::http::AdminAuth::Token(String::from_utf8_lossy(secrets.admin.expose()).into());
         let front = PathRouter::gateway(
-            late_s3.router(),
+            deferred_s3.router(),
             coordinator_admin(self.coordinator.clone(), token),
         )
         .with("/healthz", edge.clone())
@@ -216,16 +218,21 @@ impl Store {
             "/v1/coord/healthz",
             health_router(CoordinatorMode::Alone(self.coordinator.group().clone()).health()),
         )
-        .with_coordinator(meta, Some(secrets.cluster.clone()), world)
-        .with("/v1/", late.router());
+        .with_coordinator(meta, Some(secrets.cluster.clone()), platform)
+        .with("/v1/", deferred.router());
         let admin_token = Some(&secrets.admin);
-        let router =
-            s3_front::with_console(front.router(), &buckets, &settings.s3, admin_token, world);
+        let router = s3_front::with_console(
+            front.router(),
+            &buckets,
+            &settings.s3,
+            admin_token,
+            platform,
+        );
         let router = access_log::log(
             router,
             metrics.clone(),
-            world.clock.clone(),
-            world.entropy.clone(),
+            platform.clock.clone(),
+            platform.entropy.clone(),
         );
         let router = metrics.serve(router, true);
         let failed = self.coordinator.group().failed();
@@ -248,15 +255,15 @@ impl Store {
             client.write(&home.client_file())?;
 
             self.until_ready().await;
-            late.arrived(edge);
-            late_s3.arrived(s3);
+            deferred.set(edge);
+            deferred_s3.set(s3);
             if let Some(reason) = self.coordinator.outdated() {
                 println!("kvfs only serves reads and administration on http://{address}: {reason}");
                 return Ok(());
             }
             // Reads and administration continue if this fails, for example while most nodes are
             // down.
-            while let Err(error) = try_it(world, &client).await {
+            while let Err(error) = self_test(platform, &client).await {
                 tracing::error!(
                     %error,
                     "self-test failed: could not write and read back a test object, will retry"
@@ -343,7 +350,7 @@ impl Store {
     async fn close(&self) {
         self.objects.close().await;
         if let Err(error) = self.coordinator.group().shutdown().await {
-            tracing::warn!(%error, "the metadata was not saved on the way out");
+            tracing::warn!(%error, "failed to save the metadata during shutdown");
         }
         join_all(self.nodes.values().map(dn::Node::close)).await;
     }
@@ -362,8 +369,8 @@ fn warn_if_poisoned(name: String, node: &dn::Node) {
 }
 
 /// Writes, reads and removes an object through the store's own listener.
-pub async fn try_it(world: &Platform, client: &ClientFile) -> Result<()> {
-    let (clock, secret) = (world.clock.clone(), client.secret_bytes()?);
+pub async fn self_test(platform: &Platform, client: &ClientFile) -> Result<()> {
+    let (clock, secret) = (platform.clock.clone(), client.secret_bytes()?);
     let native = Native::new(
         Arc::new(TcpConnector),
         clock,
@@ -372,7 +379,7 @@ pub async fn try_it(world: &Platform, client: &ClientFile) -> Result<()> {
         &secret,
     );
     let bucket = domain::names::SELF_CHECK_BUCKET;
-    let key = format!("{:016x}", world.entropy.u64()).into_bytes();
+    let key = format!("{:016x}", platform.entropy.u64()).into_bytes();
     let bytes = Bytes::from(key.clone());
     let body = futures_util::stream::iter([Ok::<_, std::io::Error>(bytes.clone())]);
     native

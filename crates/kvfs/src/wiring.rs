@@ -128,9 +128,9 @@ pub fn group_settings(dir: &Path, log: &GroupLog) -> consensus::Settings {
 }
 
 /// Opens the group of one in `dir`.
-pub async fn open_group(world: &Platform, dir: &Path, log: &GroupLog) -> Result<Group> {
+pub async fn open_group(platform: &Platform, dir: &Path, log: &GroupLog) -> Result<Group> {
     let settings = group_settings(dir, log);
-    Group::open(settings, world.disk.clone(), world.clock.clone())
+    Group::open(settings, platform.disk.clone(), platform.clock.clone())
         .await
         .with_context(|| format!("opening the metadata in {}", dir.display()))
 }
@@ -157,7 +157,7 @@ pub fn exit_code(poisoned: bool) -> ExitCode {
 
 /// Starts a coordinator with a group.
 pub async fn start_coordinator(
-    world: &Platform,
+    platform: &Platform,
     group: Group,
     connect: Arc<dyn Connect>,
     settings: coord::Settings,
@@ -165,8 +165,8 @@ pub async fn start_coordinator(
     Coordinator::start(
         group,
         connect,
-        world.clock.clone(),
-        world.entropy.clone(),
+        platform.clock.clone(),
+        platform.entropy.clone(),
         settings,
     )
     .await
@@ -178,10 +178,10 @@ pub async fn start_coordinator(
 ///
 /// If an earlier start without a cluster secret has created that file, it can still be used for
 /// decryption.
-pub fn sealer(world: &Platform, dir: &Path, secret: Option<&Secret>) -> Result<Sealer> {
+pub fn sealer(platform: &Platform, dir: &Path, secret: Option<&Secret>) -> Result<Sealer> {
     let path = dir.join("cluster.key");
     let file = match secret {
-        None => Some(secrets::read_or_draw(&path, &*world.entropy)),
+        None => Some(secrets::read_or_draw(&path, &*platform.entropy)),
         Some(_) => match secrets::read(&path) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
             found => Some(found),

@@ -20,19 +20,19 @@ use crate::tables::{Ready, Store};
 use crate::types::{Replies, SnapshotMeta, StoredMembership, TypeConfig};
 
 pub(crate) type Raft = openraft::Raft<TypeConfig, Machine>;
-pub(crate) type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, Recipe>;
+pub(crate) type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotSource>;
 
 /// A snapshot does not contain bytes. Building one copies nothing, and sending one reads the rows
 /// in a transaction.
 #[derive(Clone)]
-pub(crate) enum Recipe {
+pub(crate) enum SnapshotSource {
     /// There is a durable checkpoint up to this log id.
     Checkpoint,
     /// Complete and durable tables that another member sent.
     Received(Arc<Mutex<Option<Ready>>>),
 }
 
-impl fmt::Debug for Recipe {
+impl fmt::Debug for SnapshotSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Checkpoint => "a checkpoint",
@@ -129,7 +129,7 @@ impl Machine {
 }
 
 impl RaftStateMachine<TypeConfig> for Machine {
-    type SnapshotData = Recipe;
+    type SnapshotData = SnapshotSource;
     type SnapshotBuilder = Self;
 
     async fn applied_state(&mut self) -> io::Result<(Option<RaftLogId>, StoredMembership)> {
@@ -161,10 +161,14 @@ impl RaftStateMachine<TypeConfig> for Machine {
         self.clone()
     }
 
-    async fn install_snapshot(&mut self, _: &SnapshotMeta, recipe: Recipe) -> io::Result<()> {
-        let ready = match recipe {
-            Recipe::Received(ready) => ready.lock().take(),
-            Recipe::Checkpoint => None,
+    async fn install_snapshot(
+        &mut self,
+        _: &SnapshotMeta,
+        source: SnapshotSource,
+    ) -> io::Result<()> {
+        let ready = match source {
+            SnapshotSource::Received(ready) => ready.lock().take(),
+            SnapshotSource::Checkpoint => None,
         };
 
         let ready = ready
@@ -188,28 +192,31 @@ impl RaftStateMachine<TypeConfig> for Machine {
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
         let checkpointed = self.store.checkpointed();
-        checkpointed.last.map(|_| recipe(&checkpointed)).transpose()
+        checkpointed
+            .last
+            .map(|_| snapshot_of(&checkpointed))
+            .transpose()
     }
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for Machine {
-    type SnapshotData = Recipe;
+    type SnapshotData = SnapshotSource;
 
     /// Makes a durable checkpoint. Copies nothing.
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let store = self.store.clone();
-        recipe(&disk::run(&*self.disk, move || store.checkpoint()).await?)
+        snapshot_of(&disk::run(&*self.disk, move || store.checkpoint()).await?)
     }
 }
 
 /// Returns the snapshot for a checkpoint.
-fn recipe(checkpoint: &Applied) -> io::Result<Snapshot> {
+fn snapshot_of(checkpoint: &Applied) -> io::Result<Snapshot> {
     let meta = SnapshotMeta {
         last_log_id: checkpoint.last.map(EntryId::to_raft),
         last_membership: checkpoint.membership()?,
     };
     Ok(Snapshot {
         meta,
-        snapshot: Recipe::Checkpoint,
+        snapshot: SnapshotSource::Checkpoint,
     })
 }

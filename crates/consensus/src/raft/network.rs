@@ -12,7 +12,7 @@ use openraft::raft::{
 };
 use openraft::{RaftNetworkFactory, RaftNetworkV2};
 
-use crate::raft::machine::{Recipe, Snapshot};
+use crate::raft::machine::{Snapshot, SnapshotSource};
 use crate::raft::peer::Peer;
 use crate::raft::rollback::{Asked, Followers};
 use crate::raft::transfer::{self, Sender};
@@ -85,7 +85,7 @@ fn unreachable(error: Unreachable) -> RPCError<TypeConfig> {
 }
 
 impl RaftNetworkV2<TypeConfig> for Connection {
-    type SnapshotData = Recipe;
+    type SnapshotData = SnapshotSource;
 
     async fn append_entries(
         &mut self,

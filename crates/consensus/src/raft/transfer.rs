@@ -18,7 +18,7 @@ use openraft::raft::SnapshotResponse;
 use parking_lot::Mutex;
 
 use crate::failure::Failure;
-use crate::raft::machine::{Raft, Recipe, Snapshot};
+use crate::raft::machine::{Raft, Snapshot, SnapshotSource};
 use crate::raft::peer::Peer;
 use crate::record::{EntryId, StoredVote};
 use crate::snapshot::{Header, Installer, Writer};
@@ -287,7 +287,7 @@ impl Receiver {
 
         let snapshot = Snapshot {
             meta,
-            snapshot: Recipe::Received(Arc::new(Mutex::new(Some(ready)))),
+            snapshot: SnapshotSource::Received(Arc::new(Mutex::new(Some(ready)))),
         };
 
         let installed = raft.install_full_snapshot(ballot.to_raft(), snapshot).await;

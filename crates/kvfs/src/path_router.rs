@@ -13,7 +13,7 @@ use coord::http::{
 };
 use tower::ServiceExt;
 
-use crate::hosting::CoordinatorMode;
+use crate::coordinator_mode::CoordinatorMode;
 use crate::settings::Common;
 use crate::wiring::Platform;
 
@@ -70,10 +70,10 @@ impl PathRouter {
         coordinator: Coordinator,
         auth: AdminAuth,
         secret: Option<Secret>,
-        world: &Platform,
+        platform: &Platform,
     ) -> Self {
         let meta = rpc_router(Arc::new(coordinator.clone()));
-        let rest = peer_layer::guard(meta, secret, world.clock.clone());
+        let rest = peer_layer::guard(meta, secret, platform.clock.clone());
         Self::new(rest).with_admin(coordinator_admin(coordinator, auth))
     }
 
@@ -85,13 +85,13 @@ impl PathRouter {
         self,
         meta: Arc<dyn Metadata>,
         secret: Option<Secret>,
-        world: &Platform,
+        platform: &Platform,
     ) -> Self {
         match secret {
             None => self,
             secret => self.with(
                 "/v1/coord/",
-                peer_layer::guard(rpc_router(meta), secret, world.clock.clone()),
+                peer_layer::guard(rpc_router(meta), secret, platform.clock.clone()),
             ),
         }
     }
@@ -107,15 +107,15 @@ impl PathRouter {
     /// Adds the messages of other coordinators.
     pub fn with_raft(
         self,
-        hosting: &CoordinatorMode,
+        mode: &CoordinatorMode,
         secret: Option<Secret>,
-        world: &Platform,
+        platform: &Platform,
     ) -> Self {
-        match hosting.raft() {
+        match mode.raft() {
             None => self,
             Some(raft) => self.with(
                 routes::COORD_RAFT,
-                peer_layer::guard(raft, secret, world.clock.clone()),
+                peer_layer::guard(raft, secret, platform.clock.clone()),
             ),
         }
     }

@@ -33,25 +33,25 @@ impl DeferredRouter {
     }
 
     /// Sets the router.
-    pub fn arrived(&self, router: Router) {
+    pub fn set(&self, router: Router) {
         // Only the first call has an effect.
         self.router.set(router).ok();
     }
 
     /// Returns the router for the listener.
     pub fn router(&self) -> Router {
-        Router::new().fallback(stand_in).with_state(self.clone())
+        Router::new().fallback(forward).with_state(self.clone())
     }
 }
 
-async fn stand_in(State(late): State<DeferredRouter>, request: Request) -> Response {
-    match late.router.get() {
+async fn forward(State(deferred): State<DeferredRouter>, request: Request) -> Response {
+    match deferred.router.get() {
         Some(router) => match router.clone().oneshot(request).await {
             Ok(response) => response,
             Err(never) => match never {},
         },
         None => {
-            let error = serde_json::json!({ "error": format!("not ready: {}", (late.why)()) });
+            let error = serde_json::json!({ "error": format!("not ready: {}", (deferred.why)()) });
             (StatusCode::SERVICE_UNAVAILABLE, axum::Json(error)).into_response()
         }
     }

@@ -26,22 +26,22 @@ pub enum CoordinatorMode {
 impl CoordinatorMode {
     /// Opens the group in `dir`. A group of one is recovered before this returns.
     pub async fn open(
-        world: &Platform,
+        platform: &Platform,
         (dir, log): (&Path, &GroupLog),
         member: Option<&Member>,
         secret: Option<&Secret>,
     ) -> Result<Self> {
         let Some(member) = member else {
-            return Ok(Self::Alone(open_group(world, dir, log).await?));
+            return Ok(Self::Alone(open_group(platform, dir, log).await?));
         };
         let config = FormationConfig {
             settings: group_settings(dir, log),
             own: member.own.clone(),
             peers: member.peers.clone(),
-            transport: Arc::new(HttpTransport(world.http_to_coords(secret))),
-            disk: world.disk.clone(),
-            clock: world.clock.clone(),
-            entropy: world.entropy.clone(),
+            transport: Arc::new(HttpTransport(platform.http_to_coords(secret))),
+            disk: platform.disk.clone(),
+            clock: platform.clock.clone(),
+            entropy: platform.entropy.clone(),
         };
 
         let formation = Formation::start(config)
@@ -68,13 +68,13 @@ impl CoordinatorMode {
 
     /// Returns the state for the health endpoints.
     pub fn health(&self) -> AskHealth {
-        let hosting = self.clone();
+        let mode = self.clone();
         Arc::new(move || {
-            let waiting = match &hosting {
+            let waiting = match &mode {
                 Self::Alone(_) => None,
                 Self::Member(formation) => formation.waiting(),
             };
-            let group = hosting.present();
+            let group = mode.present();
             let leadership = group
                 .as_ref()
                 .map(|group| group.leadership())
@@ -127,7 +127,7 @@ impl CoordinatorMode {
             Self::Member(formation) => formation.shutdown().await,
         };
         if let Err(error) = closed {
-            tracing::warn!(%error, "the metadata was not saved on the way out");
+            tracing::warn!(%error, "failed to save the metadata during shutdown");
         }
     }
 }

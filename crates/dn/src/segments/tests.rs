@@ -398,31 +398,39 @@ fn nothing_is_written_after_a_failed_sync() {
     assert_eq!(segments.read(id).unwrap(), Some(bytes.to_vec()));
 }
 
+/// Counts all files, also the open segment, the spare one and the index files.
 #[test]
 fn overwriting_takes_little_more_space_than_the_data() {
+    const LIVE: usize = 2000;
+    const CHUNK_BYTES: usize = 4000;
+
     let disk = SimDisk::new(1);
     let segments = start(&disk, 1).unwrap();
     let mut random = 1;
-    let (mut live, mut next) = (Vec::new(), 0_u32);
-    for _ in 0..5000 {
-        let mut bytes = vec![0; 4000];
-        bytes[..4].copy_from_slice(&next.to_le_bytes());
-        next += 1;
+    let mut live = Vec::new();
+    let mut peak_bytes = 0;
+    for nth in 0..6000_u32 {
+        let mut bytes = vec![0; CHUNK_BYTES];
+        bytes[..4].copy_from_slice(&nth.to_le_bytes());
         let id = ChunkId::of(&bytes);
         segments.put(id, &bytes.into()).unwrap();
         live.push(id);
-        if live.len() > 500 {
+        if live.len() > LIVE {
             let old = live.swap_remove(split_mix(&mut random) as usize % live.len());
             segments.remove(old).unwrap();
         }
+        if nth % 50 == 0 {
+            peak_bytes = peak_bytes.max(used_bytes(&disk));
+        }
     }
 
-    let files = disk.list(Path::new("/segments")).unwrap();
-    let length = |name: &String| disk.len(&Path::new("/segments").join(name)).unwrap();
-    let used: u64 = files.iter().map(length).sum();
-    let data = 4000 * live.len() as u64;
-    assert!(
-        used < data * 13 / 10 + 3 * SMALL.largest,
-        "{used} bytes for {data}"
-    );
+    let ratio = peak_bytes as f64 / (LIVE * CHUNK_BYTES) as f64;
+    println!("{ratio:.3} times the live data");
+    assert!(ratio <= 1.3);
+}
+
+fn used_bytes(disk: &SimDisk) -> u64 {
+    let dir = Path::new("/segments");
+    let length = |name: &String| disk.len(&dir.join(name)).unwrap();
+    disk.list(dir).unwrap().iter().map(length).sum()
 }

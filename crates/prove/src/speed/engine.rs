@@ -5,7 +5,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 
 use crate::planted::{self, Defect, Tests};
-use crate::report::number;
+use crate::report::{limited, number};
 
 /// Number of crashes.
 const CRASHES: u64 = 100_000;
@@ -93,12 +93,12 @@ pub fn run(quick: bool) -> Result<()> {
     planted::find(&DEFECTS, &TESTS)
 }
 
-/// Crashes random workloads before each change of the disk.
+/// Crashes random workloads before each change of the disk, and measures the space of overwrites.
 fn crash() -> Result<()> {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let output = Command::new(cargo)
         .args(["test", "--workspace", "--lib", "--locked"])
-        .args([TESTS.filter, "--", "--nocapture"])
+        .args([TESTS.filter, "--", "--show-output"])
         .env("KVFS_CRASHES", CRASHES.to_string())
         .output()
         .context("running cargo test")?;
@@ -108,9 +108,17 @@ fn crash() -> Result<()> {
         "{text}{}",
         String::from_utf8_lossy(&output.stderr)
     );
-    let crashes = text.lines().find_map(|line| line.strip_suffix(" crashes"));
-    let crashes: u64 = crashes.context("no number of crashes")?.parse()?;
+
+    let before = |unit: &str| {
+        let value = text.lines().find_map(|line| line.strip_suffix(unit));
+        value.with_context(|| format!("the tests printed no line that ends with {unit:?}"))
+    };
+    let crashes: u64 = before(" crashes")?.parse()?;
     ensure!(crashes >= CRASHES, "there were only {crashes} crashes");
     number("crashes without a lost, wrong or returned chunk", crashes);
+
+    let space: f64 = before(" times the live data")?.parse()?;
+    let name = "space for each live byte, under steady overwriting";
+    limited(name, space, "at most 1.3", space <= 1.3);
     Ok(())
 }

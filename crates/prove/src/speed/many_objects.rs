@@ -26,7 +26,10 @@ const WRITERS: usize = 64;
 const SAMPLES: usize = 300;
 
 /// The store is filled in this many parts.
-const PARTS: u64 = 10;
+const PARTS: u64 = 100;
+
+/// Reads and lists are compared with those of a store with this many objects.
+const FEW_OBJECTS: u64 = 100_000;
 
 const NODES: usize = 3;
 
@@ -45,19 +48,25 @@ pub async fn run(quick: bool) -> Result<()> {
     let home = tempfile::tempdir()?;
     let mut fleet = Fleet::start_with(home.path(), NODES, &[("EDGE_REPLICAS", "1")]).await?;
     let empty_kib = fleet.node(0)?.memory_kib("VmRSS")?;
+
     let part = objects / PARTS;
-    let mut rates = Vec::new();
+    let few = FEW_OBJECTS.min(objects / 5);
+    let mut seconds_by_tenth = [0.0; 10];
     let mut first = None;
     for nth in 0..PARTS {
+        let stored = (nth + 1) * part;
         let begun = Instant::now();
-        put_all(&fleet.native, nth * part..(nth + 1) * part).await?;
-        rates.push(part as f64 / begun.elapsed().as_secs_f64());
-        if first.is_none() {
-            first = Some(Access::measure(&fleet.native, part).await?);
+        put_all(&fleet.native, nth * part..stored).await?;
+        seconds_by_tenth[(nth * 10 / PARTS) as usize] += begun.elapsed().as_secs_f64();
+        if first.is_none() && stored >= few {
+            first = Some((stored, Access::measure(&fleet.native, stored).await?));
         }
     }
-    let (second, last) = (rates[1], rates[rates.len() - 1]);
+
+    let rates = seconds_by_tenth.map(|seconds| (part * PARTS / 10) as f64 / seconds);
+    let [_, second, .., last] = rates;
     number("objects", objects);
+    number("puts a second in each tenth", format!("{rates:.0?}"));
     limited(
         "puts in the last tenth, compared with the second",
         format!(
@@ -68,10 +77,10 @@ pub async fn run(quick: bool) -> Result<()> {
         last >= second * 0.8,
     );
 
-    let first = first.context("there is a first part")?;
+    let (few, first) = first.context("there is a first part")?;
     let now = Access::measure(&fleet.native, part * PARTS).await?;
     let show = |name: &str, before: f64, after: f64| {
-        let value = format!("{after:.2} ms, {before:.2} ms with a tenth");
+        let value = format!("{after:.2} ms, {before:.2} ms with {few} objects");
         limited(name, value, "at most 1.3 times", after <= before * 1.3);
     };
     show("read of a random object", first.get_ms, now.get_ms);

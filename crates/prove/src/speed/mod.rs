@@ -13,14 +13,14 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use bootstrap::Process;
-use bytes::Bytes;
 use cli::bench::native::{Measured, NativeBench};
 use client::Native;
-use futures_util::stream;
+use futures_util::future::try_join_all;
 use http::HeaderMap;
 
 use self::bare_server::BareServer;
 use crate::cluster::{Fleet, start_up};
+use crate::content::Content;
 use crate::coordinators::group::{Group, Shape};
 use crate::report::{Report, limited, number, run};
 
@@ -154,7 +154,8 @@ async fn large(quick: bool) -> Result<()> {
         for nth in 0..3 {
             node_mib = node_mib.max(peak_mib(fleet.node(nth)?)?);
         }
-        read_for_each_sent = read_for_each_sent.max(reads_of_a_get(&mut fleet).await?);
+        let read = reads_of_gets(&mut fleet, load.0, load.1).await?;
+        read_for_each_sent = read_for_each_sent.max(read);
     }
     puts.show("put", "MiB/s", 0.9);
     gets.show("get, second read", "MiB/s", 0.42);
@@ -169,25 +170,25 @@ async fn large(quick: bool) -> Result<()> {
     Ok(())
 }
 
-/// Reads an object a few times. Returns how many bytes the nodes read from their files for each
-/// byte that the client received.
-async fn reads_of_a_get(fleet: &mut Fleet) -> Result<f64> {
-    let bytes = Bytes::from(vec![7; 64 << 20]);
-    let length = bytes.len() as u64;
-    let body = stream::iter([Ok::<_, std::io::Error>(bytes)]);
+/// Returns how many bytes the nodes read from their files for each byte that clients receive. All
+/// readers run at once, because a gateway asks a second node only if the first one is slow.
+async fn reads_of_gets(fleet: &mut Fleet, size: u64, readers: usize) -> Result<f64> {
+    let body = Content { seed: 1, size }.body();
     let headers = HeaderMap::new();
-    let put = fleet.native.put("b", b"read", Some(length), headers, body);
+    let put = fleet.native.put("b", b"read", Some(size), headers, body);
     put.await?;
 
     let before = bytes_read(fleet)?;
-    let mut received = 0;
-    for _ in 0..4 {
+    let read = |_| async {
         let mut download = fleet.native.get("b", b"read", HeaderMap::new()).await?;
+        let mut received = 0;
         while let Some(piece) = download.next().await? {
             received += piece.len() as u64;
         }
-    }
-    ensure!(received == 4 * length, "received {received} bytes");
+        ensure!(received == size, "received {received} of {size} bytes");
+        Ok(received)
+    };
+    let received: u64 = try_join_all((0..readers).map(read)).await?.iter().sum();
     Ok((bytes_read(fleet)? - before) as f64 / received as f64)
 }
 

@@ -134,6 +134,11 @@ fn gateways_with_and_without_a_coordinator_of_their_own() {
         Some(4),
         "a node that holds something stays: {kept:?}"
     );
+
+    // A node that stops closes its segment. At least two of them have the chunk.
+    nodes.into_iter().for_each(support::stop);
+    let is_closed = |name: &&str| dir.join(name).join("segments/00000001.index").exists();
+    assert!(["dn1", "dn2", "dn3"].into_iter().filter(is_closed).count() >= 2);
 }
 
 #[test]

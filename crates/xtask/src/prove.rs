@@ -1,8 +1,7 @@
 //! `cargo xtask prove SUITE`: builds `kvfs` and the package `prove`, and runs a proof suite.
 //!
-//! Full runs use the release binary, built as users build it. `--quick` uses the dev binary of the
-//! tests, so that CI compiles everything only once. In both cases, `KVFS_BIN` contains the path of
-//! the binary.
+//! Full runs use the release binary. `--quick` uses the dev binary of the tests, so that CI
+//! compiles everything only once. In both cases, `KVFS_BIN` contains the path of the binary.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -81,24 +80,15 @@ pub fn bench(root: &Path) -> Result<bool> {
 }
 
 fn full(root: &Path, suite: &str, sections: &[&str]) -> Result<(String, bool)> {
-    steps::run(cargo(
-        root,
-        &["build", "--release", "--locked", "--package", "kvfs"],
-    ))?;
-    let mut prove = cargo(
-        root,
-        &[
-            "run",
-            "--release",
-            "--locked",
-            "--package",
-            "prove",
-            "--",
-            suite,
-        ],
-    );
+    // Two builds would select different features, and compile most crates twice.
+    let mut build = cargo(root, &["build", "--release", "--locked"]);
+    build.args(["--package", "kvfs", "--package", "prove"]);
+    steps::run(build)?;
+
+    let built = target(root)?.join("release");
+    let mut prove = steps::command(root, built.join("prove"), &[suite]);
     prove.args(sections);
-    prove.env("KVFS_BIN", target(root)?.join("release").join("kvfs"));
+    prove.env("KVFS_BIN", built.join("kvfs"));
     output_of(prove)
 }
 

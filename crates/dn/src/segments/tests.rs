@@ -398,6 +398,44 @@ fn nothing_is_written_after_a_failed_sync() {
     assert_eq!(segments.read(id).unwrap(), Some(bytes.to_vec()));
 }
 
+/// After a failed sync, the page cache has bytes that the disk does not have. If the next process
+/// used them, it would report a chunk that a power failure destroys.
+#[test]
+fn start_ignores_cached_bytes_of_a_failed_sync() {
+    for seed in 0..20 {
+        let disk = SimDisk::new(seed);
+        let segments = start(&disk, 1).unwrap();
+        let (id, bytes) = chunk(1);
+        segments.put(id, &bytes).unwrap();
+        disk.fail_sync(1);
+        let (id, bytes) = chunk(3);
+        segments.put(id, &bytes).unwrap_err();
+        drop(segments);
+
+        let mut expected = BTreeMap::from([(1, Expected::Stored), (3, Expected::Either)]);
+        check(&start(&disk, 2).unwrap(), &mut expected).unwrap();
+        disk.crash();
+        disk.restart();
+        check(&start(&disk, 3).unwrap(), &mut expected).unwrap();
+    }
+}
+
+/// The format promises this order, although a start only needs the order of the segments.
+#[test]
+fn batch_numbers_grow_across_restarts() {
+    let disk = SimDisk::new(1);
+    let (id, bytes) = chunk(1);
+    let mut last = 0;
+    for salt in 0..3 {
+        let segments = start(&disk, salt).unwrap();
+        segments.put(id, &bytes).unwrap();
+
+        let (_, number) = segments.read_index().unwrap();
+        assert!(number > last, "batch {number} follows batch {last}");
+        last = number;
+    }
+}
+
 /// Counts all files, also the open segment, the spare one and the index files.
 #[test]
 fn overwriting_takes_little_more_space_than_the_data() {

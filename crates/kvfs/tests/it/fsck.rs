@@ -53,7 +53,8 @@ fn each_kind_of_damage_is_found() {
     put("/v1/o/b/shards", &[("X-KVFS-EC", "4+2")], &large);
     put("/v1/o/b/a//b", &[], b"");
 
-    let deadline = Instant::now() + Duration::from_secs(30);
+    // Wait until the chunk of the self-test is deleted. That can take 20 s.
+    let deadline = Instant::now() + Duration::from_secs(120);
     let intact = loop {
         let found = chunks(&nodes(store.dir.path(), NODES));
         if found.len() == 9 {

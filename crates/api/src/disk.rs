@@ -64,6 +64,8 @@ pub trait DiskFile: Send + Sync {
     fn read_cached_at(&self, _out: &mut [u8], _offset: u64) -> bool {
         false
     }
+    /// Fills `out` from `offset` with what the disk has, even if the page cache has a copy.
+    fn read_uncached_at(&self, out: &mut [u8], offset: u64) -> io::Result<()>;
 
     /// Writes all of `bytes` at `offset`, growing the file as needed.
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;

@@ -5,6 +5,7 @@
 //! | content and length are durable | `fdatasync` |
 //! | names in a directory are durable | `fsync` of the directory |
 //! | cached data is dropped | `posix_fadvise(DONTNEED)` |
+//! | a read bypasses the cache | `O_DIRECT` |
 //! | free space for this user | `statvfs`, `f_bavail` (without the space reserved for root) |
 //! | only one process uses a directory | `flock` on the directory, which the system releases when
 //! the process ends |
@@ -61,7 +62,7 @@ impl Disk for RealDisk {
 
     fn open_for_blocks(&self, path: &Path) -> io::Result<Box<dyn DiskFile>> {
         let file = OpenOptions::new().read(true).write(true).open(path)?;
-        let blocks = open_directly(&file).ok();
+        let blocks = open_directly(&file, OpenOptions::new().write(true)).ok();
         Ok(Box::new(RealFile { file, blocks }))
     }
 
@@ -176,12 +177,29 @@ struct RealFile {
 /// Shorter writes from the page cache are faster, unless each of them is synced.
 const DIRECT_FROM: usize = 256 << 10;
 
-/// Direct writes need this alignment in memory and in the file. Some disks accept less.
+/// Direct reads and writes need this alignment in memory and in the file. Some disks accept less.
 const BLOCK: usize = 4096;
 
 impl RealFile {
     fn new(file: File) -> Self {
         Self { file, blocks: None }
+    }
+
+    /// Fills `out` directly from the disk, by reading the whole blocks around it.
+    fn read_directly(&self, out: &mut [u8], offset: u64) -> io::Result<()> {
+        let file = open_directly(&self.file, OpenOptions::new().read(true))?;
+        let start = (offset % BLOCK as u64) as usize;
+        let end = start + out.len();
+
+        let blocks = api::pages::aligned(end.next_multiple_of(BLOCK), |blocks| {
+            // The file may end within the last block.
+            if file.read_at(blocks, offset - start as u64)? < end {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            Ok(())
+        })?;
+        out.copy_from_slice(&blocks[start..end]);
+        Ok(())
     }
 
     /// Writes the beginning of `bytes` directly to the disk, if the system permits it. Returns the
@@ -203,7 +221,7 @@ impl RealFile {
             let copy = api::pages::aligned(whole_blocks, copy);
             copy.map_or(0, |copy| write_blocks(file, &copy, offset))
         } else if is_aligned && bytes.len() >= DIRECT_FROM {
-            let file = open_directly(&self.file);
+            let file = open_directly(&self.file, OpenOptions::new().write(true));
             file.map_or(0, |file| {
                 write_blocks(&file, &bytes[..whole_blocks], offset)
             })
@@ -225,19 +243,18 @@ fn write_blocks(file: &File, bytes: &[u8], offset: u64) -> usize {
     written
 }
 
-/// Opens the same file once more, for direct writes.
+/// Opens the same file once more, for access that bypasses the page cache.
 #[cfg(target_os = "linux")]
-fn open_directly(file: &File) -> io::Result<File> {
+fn open_directly(file: &File, options: &mut OpenOptions) -> io::Result<File> {
     use std::os::fd::AsRawFd;
     use std::os::unix::fs::OpenOptionsExt;
     let flags = rustix::fs::OFlags::DIRECT.bits().cast_signed();
     let path = format!("/proc/self/fd/{}", file.as_raw_fd());
-    let mut options = OpenOptions::new();
-    options.write(true).custom_flags(flags).open(path)
+    options.custom_flags(flags).open(path)
 }
 
 #[cfg(not(target_os = "linux"))]
-fn open_directly(_: &File) -> io::Result<File> {
+fn open_directly(_: &File, _: &mut OpenOptions) -> io::Result<File> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
@@ -252,6 +269,14 @@ impl DiskFile for RealFile {
         let length = out.len();
         let mut out = [io::IoSliceMut::new(out)];
         preadv2(&self.file, &mut out, offset, ReadWriteFlags::NOWAIT) == Ok(length)
+    }
+
+    fn read_uncached_at(&self, out: &mut [u8], offset: u64) -> io::Result<()> {
+        // Some file systems refuse direct reads. Any other error happens again in the second read.
+        self.read_directly(out, offset).or_else(|_| {
+            rustix::fs::fadvise(&self.file, 0, None, Advice::DontNeed)?;
+            self.read_at(out, offset)
+        })
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
@@ -365,6 +390,23 @@ mod tests {
             !file.read_cached_at(&mut out, 8),
             "there are only two bytes"
         );
+        Ok(())
+    }
+
+    #[test]
+    fn uncached_reads_need_no_alignment() -> io::Result<()> {
+        let home = tempfile::tempdir()?;
+        let bytes: Vec<u8> = (0..3 * BLOCK + 9).map(|at| (at % 251) as u8).collect();
+        let file = RealDisk.create(&home.path().join("file"))?;
+        file.write_at(&bytes, 0)?;
+
+        for range in [0..0, 0..BLOCK, 5..17, BLOCK - 1..BLOCK + 1, 7..bytes.len()] {
+            let mut out = vec![0; range.len()];
+            file.read_uncached_at(&mut out, range.start as u64)?;
+            assert!(out == bytes[range.clone()], "{range:?}");
+        }
+        let past_the_end = file.read_uncached_at(&mut [0; 10], 3 * BLOCK as u64);
+        assert!(past_the_end.is_err());
         Ok(())
     }
 

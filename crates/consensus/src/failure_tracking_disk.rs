@@ -126,6 +126,10 @@ impl DiskFile for WatchedFile {
         self.file.read_at(out, offset)
     }
 
+    fn read_uncached_at(&self, out: &mut [u8], offset: u64) -> io::Result<()> {
+        self.file.read_uncached_at(out, offset)
+    }
+
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.failure
             .noting_write(&self.doing("writing"), self.file.write_at(bytes, offset))

@@ -278,6 +278,16 @@ impl Layout {
         Ok(Found::Bytes(bytes))
     }
 
+    /// Returns the contents of a chunk as the disk has them, even if the page cache has a copy.
+    pub fn read_uncached(&self, id: ChunkId) -> io::Result<Found> {
+        if let Some(bytes) = self.segments.read_uncached(id)? {
+            return Ok(Found::Bytes(bytes.into()));
+        }
+        // If this fails, the read shows why.
+        let _ = self.disk.drop_cache(&self.path(id));
+        self.read(id)
+    }
+
     /// Returns the unverified bytes of a small chunk if they are in memory. Does not wait for the
     /// disk.
     pub fn read_cached(&self, id: ChunkId) -> Option<Vec<u8>> {
@@ -328,14 +338,6 @@ impl Layout {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             length => length.map(Some),
         }
-    }
-
-    /// Lets the next read of a chunk come from the disk.
-    pub fn drop_cache(&self, id: ChunkId) -> io::Result<()> {
-        if self.is_in_segment(&id)? {
-            return self.segments.drop_cache(&id);
-        }
-        self.disk.drop_cache(&self.path(id))
     }
 
     /// Removes a chunk. Succeeds if there is none.

@@ -419,7 +419,12 @@ impl FilesStore {
     /// given.
     pub fn read(&self, id: ChunkId, crc: Option<Crc32c>) -> Result<Bytes, ChunkError> {
         self.identity()?;
-        let bytes = match self.layout.read(id).map_err(io_error)? {
+        Self::verified(id, crc, self.layout.read(id).map_err(io_error)?)
+    }
+
+    /// Returns the bytes of `found` if they match `crc`, or else `id` if there is no checksum.
+    fn verified(id: ChunkId, crc: Option<Crc32c>, found: Found) -> Result<Bytes, ChunkError> {
+        let bytes = match found {
             Found::Nothing => return Err(ChunkError::Missing { id }),
             Found::TooLong(_) => return Err(ChunkError::Damaged { id }),
             Found::Bytes(bytes) => bytes,
@@ -601,11 +606,13 @@ impl FilesStore {
     /// Reads a chunk and compares it with its id. With `from_disk`, it does not use the copy in
     /// memory.
     pub fn verify(&self, id: ChunkId, from_disk: bool) -> Result<(), ChunkError> {
-        if from_disk {
-            // If this fails, the read shows why.
-            let _ = self.layout.drop_cache(id);
-        }
-        self.read(id, None).map(drop)
+        self.identity()?;
+        let found = if from_disk {
+            self.layout.read_uncached(id)
+        } else {
+            self.layout.read(id)
+        };
+        Self::verified(id, None, found.map_err(io_error)?).map(drop)
     }
 
     /// Returns identity and state of the node, even if it has no stamp.

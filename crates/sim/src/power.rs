@@ -306,6 +306,11 @@ impl DiskFile for FencedFile {
         self.file.read_at(out, offset)
     }
 
+    fn read_uncached_at(&self, out: &mut [u8], offset: u64) -> io::Result<()> {
+        self.fence.look()?;
+        self.file.read_uncached_at(out, offset)
+    }
+
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.fence.change()?;
         self.file.write_at(bytes, offset)

@@ -410,13 +410,29 @@ impl SimFile {
     }
 }
 
+/// Fills `out` with the bytes of `contents` from `offset`.
+fn copy_range(contents: &[u8], out: &mut [u8], offset: u64) -> io::Result<()> {
+    let from = offset as usize;
+    let found = contents.get(from..from + out.len());
+    out.copy_from_slice(found.ok_or(ErrorKind::UnexpectedEof)?);
+    Ok(())
+}
+
 impl DiskFile for SimFile {
     fn read_at(&self, out: &mut [u8], offset: u64) -> io::Result<()> {
         let state = self.alive(self.disk.up()?)?;
-        let from = offset as usize;
-        let found = state.files[self.file].seen.get(from..from + out.len());
-        out.copy_from_slice(found.ok_or(ErrorKind::UnexpectedEof)?);
-        Ok(())
+        copy_range(&state.files[self.file].seen, out, offset)
+    }
+
+    fn read_uncached_at(&self, out: &mut [u8], offset: u64) -> io::Result<()> {
+        let state = self.alive(self.disk.up()?)?;
+        let contents = &state.files[self.file];
+        // Like a direct read on Linux, this sees writes that are not synced yet.
+        if contents.pending.is_empty() {
+            copy_range(&contents.durable, out, offset)
+        } else {
+            copy_range(&contents.seen, out, offset)
+        }
     }
 
     /// Everything is in memory.

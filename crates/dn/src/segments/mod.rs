@@ -248,11 +248,29 @@ impl Segments {
 
     /// Returns the part of a chunk's bytes that is in `range`; `None` if there is no such chunk.
     pub fn read_range(&self, id: ChunkId, range: Range<u32>) -> io::Result<Option<Vec<u8>>> {
+        self.read_with(id, range, |file, out, at| file.read_at(out, at))
+    }
+
+    /// Does the same as [`Self::read`], but bypasses the page cache. The segment stays in the
+    /// cache, because clients may be reading its other chunks.
+    pub fn read_uncached(&self, id: ChunkId) -> io::Result<Option<Vec<u8>>> {
+        self.read_with(id, 0..u32::MAX, |file, out, at| {
+            file.read_uncached_at(out, at)
+        })
+    }
+
+    /// Finds bytes `range` of a chunk, and calls `read` with their file and position.
+    fn read_with(
+        &self,
+        id: ChunkId,
+        range: Range<u32>,
+        read: impl Fn(&dyn DiskFile, &mut [u8], u64) -> io::Result<()>,
+    ) -> io::Result<Option<Vec<u8>>> {
         while let Some(place) = self.place(&id)? {
             let (start, end) = (range.start.min(place.length), range.end.min(place.length));
             let mut bytes = vec![0; end.saturating_sub(start) as usize];
             let file = self.file(place.segment);
-            match file.and_then(|file| file.read_at(&mut bytes, u64::from(place.at + start))) {
+            match file.and_then(|file| read(&*file, &mut bytes, u64::from(place.at + start))) {
                 Ok(()) => return Ok(Some(bytes)),
                 // The chunk has moved, and the old segment is gone.
                 Err(_) if self.place(&id)? != Some(place) => {}
@@ -307,14 +325,6 @@ impl Segments {
     pub fn page(&self, after: Option<ChunkId>, limit: usize) -> io::Result<Vec<ChunkId>> {
         let index = self.index()?;
         Ok(index.places().ids_after(after).take(limit).collect())
-    }
-
-    /// Lets the next read of a chunk come from the disk.
-    pub fn drop_cache(&self, id: &ChunkId) -> io::Result<()> {
-        match self.place(id)? {
-            Some(place) => self.disk.drop_cache(&path(&self.dir, place.segment)),
-            None => Ok(()),
-        }
     }
 
     /// Writes over the bytes of a chunk, as damage would. Its length stays.

@@ -420,6 +420,23 @@ fn start_ignores_cached_bytes_of_a_failed_sync() {
     }
 }
 
+#[test]
+fn uncached_read_sees_the_disk_and_keeps_the_cache() {
+    let disk = SimDisk::new(1);
+    let segments = start(&disk, 1).unwrap();
+    let (id, bytes) = chunk(1);
+    segments.put(id, &bytes).unwrap();
+
+    // After a failed sync, the cache and the disk have different bytes.
+    let cached = vec![9; bytes.len()];
+    segments.damage(id, &cached).unwrap();
+    disk.fail_sync(1);
+    segments.file(1).unwrap().sync_data().unwrap_err();
+
+    assert_eq!(segments.read_uncached(id).unwrap().unwrap(), bytes);
+    assert_eq!(segments.read(id).unwrap().unwrap(), cached);
+}
+
 /// The format promises this order, although a start only needs the order of the segments.
 #[test]
 fn batch_numbers_grow_across_restarts() {

@@ -29,7 +29,7 @@ impl FailureTrackingDisk {
         path: &Path,
         file: io::Result<Box<dyn DiskFile>>,
     ) -> io::Result<Box<dyn DiskFile>> {
-        Ok(Box::new(WatchedFile {
+        Ok(Box::new(TrackedFile {
             file: file?,
             path: path.to_owned(),
             failure: self.failure.clone(),
@@ -72,7 +72,7 @@ impl Disk for FailureTrackingDisk {
 
     fn open_dir(&self, path: &Path) -> io::Result<Box<dyn DiskDir>> {
         let dir = self.disk.open_dir(path)?;
-        Ok(Box::new(WatchedDir {
+        Ok(Box::new(TrackedDir {
             dir,
             path: path.to_owned(),
             failure: self.failure.clone(),
@@ -96,32 +96,32 @@ impl Disk for FailureTrackingDisk {
     }
 }
 
-struct WatchedDir {
+struct TrackedDir {
     dir: Box<dyn DiskDir>,
     path: PathBuf,
     failure: Failure,
 }
 
-impl DiskDir for WatchedDir {
+impl DiskDir for TrackedDir {
     fn sync(&self) -> io::Result<()> {
         self.failure
             .noting_sync(&format!("syncing {}", self.path.display()), self.dir.sync())
     }
 }
 
-struct WatchedFile {
+struct TrackedFile {
     file: Box<dyn DiskFile>,
     path: PathBuf,
     failure: Failure,
 }
 
-impl WatchedFile {
+impl TrackedFile {
     fn doing(&self, what: &str) -> String {
         format!("{what} {}", self.path.display())
     }
 }
 
-impl DiskFile for WatchedFile {
+impl DiskFile for TrackedFile {
     fn read_at(&self, out: &mut [u8], offset: u64) -> io::Result<()> {
         self.file.read_at(out, offset)
     }

@@ -164,21 +164,6 @@ impl Stage {
             .ok_or_else(|| DemoError::usage(format!("no object `{name}` was acknowledged")))
     }
 
-    /// Waits up to 30 s until all registered nodes are formatted. A gateway is ready as soon as it
-    /// has a write quorum, but a stripe needs more nodes.
-    pub async fn until_formatted(&mut self) -> Result<(), DemoError> {
-        for _ in 0..600 {
-            let status = self.cluster.admin()?.status().await?;
-            if status.nodes.iter().all(|node| node.incarnation.is_some()) {
-                return Ok(());
-            }
-            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-        }
-        Err(DemoError::usage(
-            "some data nodes are not formatted after 30 s",
-        ))
-    }
-
     /// Updates the list of registered nodes from the coordinators.
     pub async fn learn_registry(&mut self) -> Result<(), DemoError> {
         let status = self.cluster.admin()?.status().await?;

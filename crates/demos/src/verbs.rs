@@ -157,7 +157,6 @@ impl Stage {
 
         let settings = self.gateway.clone();
         self.cluster.create(shape, &settings).await?;
-        self.until_formatted().await?;
         self.learn_registry().await?;
 
         let Shape {

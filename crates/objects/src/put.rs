@@ -197,10 +197,8 @@ impl Objects {
 
         let policy = self.resolve_policy(&request.bucket, request.keep, request.write_quorum)?;
         if let Some(scheme) = policy.scheme {
-            self.check_scheme(
-                scheme,
-                request.chunk_mode.unwrap_or(self.settings().chunk_mode),
-            )?;
+            let mode = request.chunk_mode.unwrap_or(self.settings().chunk_mode);
+            self.check_scheme(scheme, mode).await?;
         }
 
         let mut upload = Upload::begin(self, &request, policy)?;

@@ -6,6 +6,7 @@
 //! which can lose the same number of nodes.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use api::pages::Gathered;
 use bytes::Bytes;
@@ -16,9 +17,10 @@ use domain::chunking::ChunkMode;
 use domain::record::ChunkRef;
 use domain::registry::NodeState;
 use domain::stripe::{DEFAULT_PAYLOAD_BYTES, SMALL_BODY_BYTES};
-use domain::view::{Health, NodeView};
+use domain::view::{ClusterView, Health, NodeView};
 use domain::{ChunkId, Crc32c, Scheme};
 use futures_util::Stream;
+use tokio::sync::watch;
 
 use crate::error::{BodyError, ObjectError};
 use crate::incoming::Incoming;
@@ -67,6 +69,20 @@ fn check_nodes(nodes: &[NodeView], scheme: Scheme) -> Result<(), ObjectError> {
     )))
 }
 
+/// Does the same as [`check_nodes`], but waits up to `timeout` for nodes that are being added. The
+/// gateway of a new cluster serves as soon as it has a write quorum, and a stripe needs more.
+async fn wait_for_nodes(
+    mut views: watch::Receiver<Arc<ClusterView>>,
+    scheme: Scheme,
+    timeout: Duration,
+) -> Result<(), ObjectError> {
+    let check = |view: &ClusterView| check_nodes(&view.nodes, scheme);
+    let decided = views.wait_for(|view| !matches!(check(view), Err(ObjectError::NotReady(_))));
+    // After a timeout, the check below says what is missing.
+    tokio::time::timeout(timeout, decided).await.ok();
+    check(&views.borrow())
+}
+
 impl Objects {
     fn shape(&self, scheme: Scheme, mode: ChunkMode) -> Shape {
         let longest_piece = u64::from(Profile::DEFAULT.max());
@@ -90,8 +106,12 @@ impl Objects {
 
     /// Fails if there are fewer nodes than shards, or if the byte budget has no room for two
     /// stripes.
-    pub(crate) fn check_scheme(&self, scheme: Scheme, mode: ChunkMode) -> Result<(), ObjectError> {
-        check_nodes(&self.view().nodes, scheme)?;
+    pub(crate) async fn check_scheme(
+        &self,
+        scheme: Scheme,
+        mode: ChunkMode,
+    ) -> Result<(), ObjectError> {
+        wait_for_nodes(self.views(), scheme, self.settings().deadline).await?;
 
         let (room, budget) = (
             2 * self.shape(scheme, mode).room(),
@@ -204,27 +224,49 @@ impl Upload<'_> {
 #[cfg(test)]
 mod tests {
     use domain::{ClassId, Incarnation, NodeId};
+    use futures_util::FutureExt;
 
     use super::*;
+
+    fn view(formatted: &[bool], health: Health) -> Arc<ClusterView> {
+        let node = |formatted: &bool| NodeView {
+            id: NodeId(1),
+            name: String::new(),
+            addr: String::new(),
+            incarnation: formatted.then_some(Incarnation(7)),
+            boot: 0,
+            state: NodeState::In,
+            health,
+            generation: 1,
+            domain: String::new(),
+            class: ClassId::default(),
+            weight: 1,
+        };
+        Arc::new(ClusterView {
+            nodes: formatted.iter().map(node).collect(),
+            ..ClusterView::default()
+        })
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn put_waits_for_nodes_that_are_being_added() {
+        let (sender, views) = watch::channel(view(&[true, true, false], Health::Up));
+        let scheme = Scheme::new(2, 1).unwrap();
+        let wait = || wait_for_nodes(views.clone(), scheme, Duration::from_secs(10));
+
+        let late = wait().await;
+        assert!(matches!(late, Err(ObjectError::NotReady(_))), "{late:?}");
+
+        let mut waiting = std::pin::pin!(wait());
+        assert!(waiting.as_mut().now_or_never().is_none());
+        sender.send_replace(view(&[true; 3], Health::Up));
+        assert!(matches!(waiting.now_or_never(), Some(Ok(()))));
+    }
 
     #[test]
     fn nodes_that_are_being_added_make_a_scheme_possible_soon() {
         let check = |formatted: &[bool], health| {
-            let node = |formatted: &bool| NodeView {
-                id: NodeId(1),
-                name: String::new(),
-                addr: String::new(),
-                incarnation: formatted.then_some(Incarnation(7)),
-                boot: 0,
-                state: NodeState::In,
-                health,
-                generation: 1,
-                domain: String::new(),
-                class: ClassId::default(),
-                weight: 1,
-            };
-            let nodes: Vec<_> = formatted.iter().map(node).collect();
-            check_nodes(&nodes, Scheme::new(2, 1).unwrap())
+            check_nodes(&view(formatted, health).nodes, Scheme::new(2, 1).unwrap())
         };
 
         assert!(check(&[true; 3], Health::Up).is_ok());

@@ -123,15 +123,7 @@ async fn start(home: &Path) -> Result<Group> {
         coord_extra: (0..SHAPE.coords).flat_map(extra).collect(),
         ..Setup::default()
     };
-    let group = Group::start_as(home, SHAPE, setup).await?;
-
-    // A gateway is ready before it knows enough nodes for a stripe.
-    let begun = Instant::now();
-    while let Err(error) = write(&group.natives[0], 1).await {
-        ensure!(begun.elapsed() < REPAIRED_WITHIN, "{error:#}");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    Ok(group)
+    Group::start_as(home, SHAPE, setup).await
 }
 
 /// Causes faults one after the other, without waiting for the repairs. Returns the time from the

@@ -6,7 +6,8 @@
 //! file with its id. Damage is reported to the metadata, like the result of a read, and repaired.
 //!
 //! One unit is verified at a time, at the speed at which all files take `Settings::scrub_period`
-//! (14 days). The progress is in the tables, so frequent elections leave nothing out.
+//! (14 days). The progress is in the tables, so frequent elections leave nothing out. A check that
+//! an operator has started does not pause, and verifies several units at the same time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +15,7 @@ use std::time::Duration;
 use api::MetaError;
 use domain::change::Change;
 use domain::record::ScanRow;
+use futures_util::future::join_all;
 use meta::{Command, query, totals};
 
 use crate::core::Core;
@@ -22,6 +24,10 @@ use crate::verify::verify;
 
 /// The most times that the files of one record are read in a row.
 const LOOKS: usize = 10;
+
+/// Number of records that a check verifies at the same time. A node runs up to four background
+/// jobs, so this keeps four nodes busy.
+const CHECKED_TOGETHER: usize = 16;
 
 /// Pause after an error, and between two looks at an empty store.
 const RETRY: Duration = Duration::from_secs(5);
@@ -94,8 +100,8 @@ async fn start(core: &Core) -> Result<ScanRow, MetaError> {
     Ok(query::scrub(&core.read().await?)?)
 }
 
-/// Verifies the files of the next record, until it counts no bad one. Returns the progress after
-/// it.
+/// Verifies the files of the next records, until they count no bad one. Returns the progress
+/// after them.
 ///
 /// A report is ignored if the record has changed since it was read. So only another look shows
 /// whether the damage was recorded.
@@ -104,6 +110,8 @@ async fn step(core: &Core, scan: &ScanRow, is_paced: bool) -> Result<ScanRow, Me
     if scan.complete {
         scan = scan.restarted(0, core.clock.wall_ms());
     }
+
+    let records = if is_paced { 1 } else { CHECKED_TOGETHER };
     let begun = core.clock.monotonic();
     for _ in 0..LOOKS {
         let tables = core.read().await?;
@@ -111,31 +119,38 @@ async fn step(core: &Core, scan: &ScanRow, is_paced: bool) -> Result<ScanRow, Me
         let layout = core.layout(&tables)?;
         let stored = totals::totals(&tables)?.stored_bytes.max(1);
         let after = Some(&scan.at[..]).filter(|at| !at.is_empty());
-        let page = query::unit_page(&tables, after, 1)?;
+        let mut page = query::unit_page(&tables, after, records)?;
         drop(tables);
 
-        let in_use = page.rows.into_iter().find(|(_, row)| row.count > 0);
-        let Some(((class, unit), row)) = in_use else {
-            scan.advance(page.next, core.clock.wall_ms());
-            return Ok(scan);
-        };
-        let verified = verify(core, &row, &layout, true, |_, _| true).await;
-        let copies = verified.bad;
-        if !copies.is_empty() {
+        page.rows.retain(|(_, row)| row.count > 0);
+        let rows = page.rows.iter().map(|(_, row)| row);
+        let results = join_all(rows.map(|row| verify(core, row, &layout, true, |_, _| true))).await;
+
+        let mut reports = Vec::new();
+        let mut unread = 0;
+        let mut bytes = 0;
+        for (((class, unit), row), verified) in page.rows.into_iter().zip(results) {
+            unread += verified.unread;
+            bytes += verified.good * u64::from(row.file_bytes);
+            let copies = verified.bad;
+            if copies.is_empty() {
+                continue;
+            }
             tracing::warn!(%unit, copies = copies.len(), "damage was found, and will be repaired");
-            let report = Change::Report {
+            reports.push(Change::Report {
                 class,
                 unit,
                 seen,
                 copies,
-            };
-            change_under_lease(core, vec![report]).await?;
+            });
+        }
+        if !reports.is_empty() {
+            change_under_lease(core, reports).await?;
             core.work.notify_one();
             continue;
         }
 
-        scan.unread += verified.unread;
-        let bytes = verified.good * u64::from(row.file_bytes);
+        scan.unread += unread;
         scan.bytes += bytes;
         scan.advance(page.next, core.clock.wall_ms());
         if is_paced {

@@ -119,6 +119,24 @@ async fn a_damaged_source_of_a_repair_is_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_check_reports_each_damaged_file_and_counts_the_others_once() {
+    let cluster = Cluster::start().await;
+    pause(&cluster).await;
+    cluster.write(CHUNKS).await;
+    cluster.until_degraded(0).await;
+    each_file(&cluster, "1", damage);
+
+    cluster.coordinator.check_data().await.unwrap();
+    let is_done = |status: &ClusterStatus| status.data.check.state == CheckState::Done;
+    cluster.until_status("the check is done", is_done).await;
+
+    let report = status(&cluster).await;
+    let node_bytes: usize = contents().map(|(_, bytes)| bytes.len()).sum();
+    assert_eq!(report.degraded, u64::from(CHUNKS));
+    assert_eq!(report.data.check.read_bytes, 2 * node_bytes as u64);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_second_check_reads_everything_again() {
     let cluster = Cluster::start_with(repairing).await;
     cluster.write(CHUNKS).await;

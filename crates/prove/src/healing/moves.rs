@@ -67,7 +67,7 @@ pub async fn run(quick: bool) -> Result<()> {
     admin.remove_node(&drained).await?;
     limited(
         "99 % of the reads while chunks move, compared with before",
-        format!("{:.2} times", busy / idle),
+        format!("{:.2} times {:.1} ms", busy / idle, idle * 1000.0),
         format!("at most {SLOWEST_READS}"),
         busy / idle <= SLOWEST_READS,
     );

@@ -69,7 +69,7 @@ impl Operation {
 }
 
 /// The answer to a request.
-pub type Answer = Result<Outcome, ChunkError>;
+pub type BulkResponse = Result<Outcome, ChunkError>;
 
 /// The result of an operation that succeeded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -9,7 +9,7 @@
 //! | 16 | signature of the next 136 bytes (see [`StreamKey`]), or zeros without a cluster secret |
 //! | 4 | length of the record |
 //! | 4 | CRC-32C of the record |
-//! | … | a [`Question`] or an [`Answer`], as a record of [`domain::codec`] |
+//! | … | a [`FrameRequest`] or an [`FrameResponse`], as a record of [`domain::codec`] |
 //!
 //! The signature covers the operation, the id of the chunk and all checksums. As in HTTP, the bytes
 //! of the chunk are only protected by their checksum.
@@ -50,7 +50,7 @@ const SIGNED_BYTES: usize = 128;
 
 /// A request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Question {
+pub struct FrameRequest {
     /// Is repeated in the answer.
     pub number: u32,
     /// Id of the client's request, for the logs.
@@ -87,7 +87,7 @@ pub enum Operation {
 
 /// The answer to a question.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Answer {
+pub struct FrameResponse {
     /// Number of the question.
     pub number: u32,
     /// The result.
@@ -194,10 +194,10 @@ mod tests {
         Frames::new(Some(b"sixteen bytes or more"), "opening", "nonce", side)
     }
 
-    fn question(number: u32) -> Question {
+    fn question(number: u32) -> FrameRequest {
         let bytes = Bytes::from(vec![7; 100 * number as usize]);
         let (id, crc) = (ChunkId::of(&bytes), Crc32c::of(&bytes));
-        Question {
+        FrameRequest {
             number,
             request_id: Some("id".into()),
             operation: Operation::Put { id, crc, bytes },
@@ -212,7 +212,7 @@ mod tests {
         let (mut input, mut found) = (BytesMut::new(), Vec::new());
         for piece in sent.chunks(37) {
             input.extend_from_slice(piece);
-            while let Some(next) = receiver.decode::<Question>(&mut input).unwrap() {
+            while let Some(next) = receiver.decode::<FrameRequest>(&mut input).unwrap() {
                 found.push(next);
             }
         }
@@ -226,13 +226,13 @@ mod tests {
         for at in 0..sent.len() {
             let mut changed = BytesMut::from(&sent[..]);
             changed[at] ^= 1;
-            let found = frames(Side::Client).decode::<Question>(&mut changed);
+            let found = frames(Side::Client).decode::<FrameRequest>(&mut changed);
             // With a longer length, the rest of the frame seems to be missing.
             assert!(matches!(found, Err(_) | Ok(None)), "byte {at}: {found:?}");
         }
-        let found = frames(Side::Server).decode::<Question>(&mut BytesMut::from(&sent[..]));
+        let found = frames(Side::Server).decode::<FrameRequest>(&mut BytesMut::from(&sent[..]));
         assert_eq!(found, Err(FrameError::Unsigned));
-        let found = Frames::default().decode::<Question>(&mut BytesMut::from(&[0xff; 24][..]));
+        let found = Frames::default().decode::<FrameRequest>(&mut BytesMut::from(&[0xff; 24][..]));
         assert_eq!(found, Err(FrameError::TooLong(u32::MAX as usize)));
     }
 }

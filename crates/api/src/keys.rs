@@ -137,7 +137,7 @@ pub trait KeyAdmin: Send + Sync + 'static {
     async fn list_url_keys(&self) -> Result<Vec<UrlKeyInfo>, AdminError>;
     /// Adds a URL key, or changes the secret of an existing one. It becomes the primary key unless
     /// the request says otherwise. Returns all keys.
-    async fn rotate_url_key(&self, wish: &Rotation) -> Result<Vec<UrlKeyInfo>, AdminError>;
+    async fn rotate_url_key(&self, rotation: &Rotation) -> Result<Vec<UrlKeyInfo>, AdminError>;
     /// Removes a URL key that is neither the primary nor the last. Returns the remaining keys.
     async fn remove_url_key(&self, kid: &str) -> Result<Vec<UrlKeyInfo>, AdminError>;
     /// Lists the access keys by id, without their secrets.

@@ -11,7 +11,7 @@ use domain::view::ClusterView;
 use domain::{BucketName, ClassId, LogPosition, NodeId};
 use serde::{Deserialize, Serialize};
 
-use crate::reads::{Answer, Read};
+use crate::reads::{Read, ReadResponse};
 
 /// A new lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,7 +42,7 @@ pub struct FoundExtent {
 
 /// An object, as it was read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Found {
+pub struct LookupResult {
     /// Log index of the state that was read.
     pub index: u64,
     /// The id of the version.
@@ -169,7 +169,7 @@ pub trait Metadata: Send + Sync + 'static {
     /// Makes a change. A request number is carried out once at most.
     async fn change(&self, session: Session, change: Change) -> Result<Changed, MetaError>;
     /// Returns the current version of an object.
-    async fn lookup(&self, name: &ObjectName) -> Result<Found, MetaError>;
+    async fn lookup(&self, name: &ObjectName) -> Result<LookupResult, MetaError>;
     /// Returns extent `extent` of a body.
     async fn extent(&self, body: LogPosition, extent: u32) -> Result<FoundExtent, MetaError>;
     /// Returns a page of a bucket's objects.
@@ -193,7 +193,7 @@ pub trait Metadata: Send + Sync + 'static {
     /// Returns all URL keys with their secrets.
     async fn url_keys(&self) -> Result<Vec<UrlKey>, MetaError>;
     /// Reads versions, settings, lists or uploads.
-    async fn read(&self, read: &Read) -> Result<Answer, MetaError>;
+    async fn read(&self, read: &Read) -> Result<ReadResponse, MetaError>;
 }
 
 /// The state of a node, as seen by a gateway that used it recently.

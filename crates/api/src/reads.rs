@@ -48,7 +48,7 @@ pub const MAX_BUCKETS: usize = 100;
 /// The answer to a [`Read`], in the same order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the variants of `Read` have the same names")]
-pub enum Answer {
+pub enum ReadResponse {
     Bucket(Option<FoundBucket>),
     Buckets(Vec<FoundBucket>),
     Version(Box<FoundObject>),

@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn an_id_stays_in_its_scope_and_goes_where_it_is_carried() {
+    fn request_id_is_scoped_and_can_be_passed_on() {
         assert_eq!(current(), None);
         let mut carried = None;
         run(scope(Some("a".into()), async {
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn a_panic_leaves_no_id_behind() {
+    fn panic_clears_the_request_id() {
         let panicked = std::panic::catch_unwind(|| {
             run(scope(Some("a".into()), async { panic!("on purpose") }))
         });

@@ -12,9 +12,9 @@ use domain::{BucketName, LogPosition, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::metadata::{
-    Changed, Found, FoundExtent, Grant, ListPage, ListQuery, MetaError, Metadata, Seen,
+    Changed, FoundExtent, Grant, ListPage, ListQuery, LookupResult, MetaError, Metadata, Seen,
 };
-use crate::reads::{Answer, Read};
+use crate::reads::{Read, ReadResponse};
 
 /// A request to a coordinator.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -73,7 +73,7 @@ pub enum MetaReply {
     /// To [`MetaRequest::Change`].
     Changed(Changed),
     /// To [`MetaRequest::Lookup`].
-    Found(Box<Found>),
+    Found(Box<LookupResult>),
     /// To [`MetaRequest::Extent`].
     Extent(FoundExtent),
     /// To [`MetaRequest::List`].
@@ -87,7 +87,7 @@ pub enum MetaReply {
     /// To [`MetaRequest::ReportNodes`].
     Noted,
     /// To [`MetaRequest::Read`].
-    Answer(Answer),
+    Answer(ReadResponse),
 }
 
 /// Calls `meta` with a request.
@@ -164,7 +164,7 @@ impl<C: Carry> Metadata for Remote<C> {
         ask!(self, request, MetaReply::Changed(changed) => changed)
     }
 
-    async fn lookup(&self, name: &ObjectName) -> Result<Found, MetaError> {
+    async fn lookup(&self, name: &ObjectName) -> Result<LookupResult, MetaError> {
         ask!(self, MetaRequest::Lookup(name.clone()), MetaReply::Found(found) => *found)
     }
 
@@ -201,7 +201,7 @@ impl<C: Carry> Metadata for Remote<C> {
         ask!(self, MetaRequest::UrlKeys, MetaReply::UrlKeys(keys) => keys)
     }
 
-    async fn read(&self, read: &Read) -> Result<Answer, MetaError> {
+    async fn read(&self, read: &Read) -> Result<ReadResponse, MetaError> {
         ask!(self, MetaRequest::Read(read.clone()), MetaReply::Answer(answer) => answer)
     }
 }

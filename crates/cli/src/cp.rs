@@ -81,9 +81,9 @@ impl Cp {
                 Direction::Up,
                 target.bucket,
                 items,
-                Report {
+                CopyReport {
                     skipped,
-                    ..Report::default()
+                    ..CopyReport::default()
                 },
             )
         } else {
@@ -134,7 +134,7 @@ impl Cp {
 
 /// The result of a copy.
 #[derive(Debug, Default, Serialize)]
-struct Report {
+struct CopyReport {
     copied: u64,
     equal: u64,
     skipped: u64,
@@ -163,7 +163,7 @@ enum Direction {
 /// Prefix that marks a name as an object, for the case that a local file has the same name.
 const REMOTE: &str = "kvfs:";
 
-impl Report {
+impl CopyReport {
     fn problem(&mut self, text: String) {
         self.failed += 1;
         if self.problems.len() < MAX_PROBLEMS {
@@ -407,7 +407,7 @@ async fn download_plan(
     target: &Target,
     destination: &Path,
     recursive: bool,
-) -> Result<(Vec<Item>, Report)> {
+) -> Result<(Vec<Item>, CopyReport)> {
     if !recursive {
         let head = native.head(&target.bucket, &target.key).await;
         let head = head.with_context(
@@ -435,12 +435,12 @@ async fn download_plan(
                 bytes,
                 etag: Some(etag),
             }],
-            Report::default(),
+            CopyReport::default(),
         ));
     }
 
     let mut items = Vec::new();
-    let mut report = Report::default();
+    let mut report = CopyReport::default();
     for (key, (bytes, etag)) in objects_below(native, target).await? {
         let below = &key[below_prefix(&target.key).len()..];
         match file_name(below) {

@@ -16,7 +16,7 @@ use anyhow::{Context, Result, bail};
 use bootstrap::SystemClock;
 use bootstrap::tls::{ClientFiles, ClientTls};
 use clap::Args;
-use client::s3::Place;
+use client::s3::Target;
 use client::{NativeError, S3};
 use http::{HeaderMap, Method, StatusCode};
 use s3::wire::xml::Element;
@@ -85,7 +85,7 @@ pub struct Import {
 
 /// The result for a bucket.
 #[derive(Debug, Default, Serialize)]
-struct Report {
+struct ImportReport {
     bucket: String,
     /// Versions that were copied.
     copied: u64,
@@ -184,7 +184,7 @@ impl Import {
             let path = url.strip_prefix("s3://");
             let path = path.with_context(|| format!("{url}: expected s3://BUCKET/PREFIX"))?;
             if path.is_empty() {
-                let document = get(source, Place::default()).await?;
+                let document = get(source, Target::default()).await?;
                 let root = Element::parse(&document, "ListAllMyBucketsResult")?;
                 let list = root.child("Buckets")?;
                 for bucket in list.into_iter().flat_map(|list| list.all("Bucket")) {
@@ -200,7 +200,7 @@ impl Import {
     }
 
     /// Copies a bucket until a comparison finds nothing to copy.
-    async fn import(&self, copier: &Copier, prefix: &str) -> Result<Report> {
+    async fn import(&self, copier: &Copier, prefix: &str) -> Result<ImportReport> {
         let versioning = versions::status(&copier.source, &copier.bucket).await?;
         if !self.compare {
             create_bucket(copier).await?;
@@ -209,7 +209,7 @@ impl Import {
             }
         }
 
-        let mut total = Report::default();
+        let mut total = ImportReport::default();
         for _ in 0..MAX_ROUNDS {
             let round = self.round(copier, prefix, !versioning.is_empty()).await?;
             let is_done = round.copied == 0;
@@ -225,16 +225,21 @@ impl Import {
     }
 
     /// Compares all keys, and copies what is missing here.
-    async fn round(&self, copier: &Copier, prefix: &str, has_versions: bool) -> Result<Report> {
+    async fn round(
+        &self,
+        copier: &Copier,
+        prefix: &str,
+        has_versions: bool,
+    ) -> Result<ImportReport> {
         let mut theirs = Listing::new(&copier.source, &copier.bucket, prefix, has_versions);
         let mut ours = Listing::new(&copier.target, &copier.bucket, prefix, has_versions);
         let mut present = match ours.next().await {
             Err(error) if self.compare && is_missing(&error) => None,
             first => first?,
         };
-        let mut report = Report {
+        let mut report = ImportReport {
             bucket: copier.bucket.clone(),
-            ..Report::default()
+            ..ImportReport::default()
         };
         let mut copying = JoinSet::new();
         while let Some((key, versions)) = theirs.next().await? {
@@ -312,7 +317,7 @@ async fn copy_versions(copier: Copier, key: String, versions: Vec<Version>) -> C
     copied
 }
 
-impl Report {
+impl ImportReport {
     /// Adds the next round. It compares everything again, but it takes a different copy for a later
     /// change.
     fn then(self, round: Self) -> Self {
@@ -367,16 +372,16 @@ impl Report {
     }
 }
 
-async fn get(s3: &S3, place: Place<'_>) -> Result<bytes::Bytes, NativeError> {
+async fn get(s3: &S3, place: Target<'_>) -> Result<bytes::Bytes, NativeError> {
     let asked = s3.ask(Method::GET, place, HeaderMap::new(), "");
     Ok(asked.await?.1)
 }
 
 /// Creates the bucket, unless it exists. It gets an object lock if the source has one.
 async fn create_bucket(copier: &Copier) -> Result<()> {
-    let place = Place {
+    let place = Target {
         bucket: &copier.bucket,
-        ..Place::default()
+        ..Target::default()
     };
     let found = copier
         .target
@@ -390,7 +395,7 @@ async fn create_bucket(copier: &Copier) -> Result<()> {
         found => return Ok(found.map(drop)?),
     }
 
-    let lock = Place {
+    let lock = Target {
         query: &[("object-lock", "")],
         ..place
     };
@@ -425,14 +430,14 @@ mod tests {
 
     #[test]
     fn differences_stay_in_the_report_of_later_rounds() {
-        let first = Report {
+        let first = ImportReport {
             copied: 2,
             missing: 1,
             different: 1,
             differences: vec!["a".into()],
-            ..Report::default()
+            ..ImportReport::default()
         };
-        let total = first.then(Report::default());
+        let total = first.then(ImportReport::default());
         assert_eq!((total.copied, total.missing, total.different), (2, 0, 1));
         assert_eq!(total.differences, ["a"]);
     }

@@ -180,8 +180,8 @@ impl Command {
 /// Commands for coordinators.
 #[derive(Subcommand)]
 pub enum Coord {
-    /// Prepare an empty directory so that its coordinator founds a group alone, without waiting for
-    /// others.
+    /// Prepare an empty directory so that its coordinator initializes a group alone, without
+    /// waiting for others.
     #[command(after_help = "Example: kvfs coord init --data-dir coord-data --self-url a:9000")]
     Init {
         /// The directory (COORD_DATA_DIR).

@@ -75,7 +75,7 @@ pub trait Receiver {
 }
 
 /// A backup that was read.
-pub struct Found<T> {
+pub struct LoadedBackup<T> {
     /// The backup.
     pub backup: BackupRef,
     /// Number of nodes that know it.
@@ -130,7 +130,7 @@ impl<'a> Backups<'a> {
         &self,
         key: Option<&BackupKey>,
         begin: impl Fn() -> Result<R>,
-    ) -> Result<Found<R::Output>> {
+    ) -> Result<LoadedBackup<R::Output>> {
         if self.found.is_empty() {
             return Err(self.nothing().into());
         }
@@ -148,7 +148,7 @@ impl<'a> Backups<'a> {
             progress.end();
             match copied {
                 Ok(output) => {
-                    return Ok(Found {
+                    return Ok(LoadedBackup {
                         backup: backup.clone(),
                         nodes: *nodes,
                         skipped,

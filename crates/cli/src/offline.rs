@@ -111,7 +111,7 @@ pub fn replay(session: &mut Session<'_>, file: &Path, from: Option<&Path>) -> Re
     })
 }
 
-/// Prepares a directory so that its coordinator founds a group alone.
+/// Prepares a directory so that its coordinator initializes a group alone.
 pub fn init(session: &mut Session<'_>, dir: &Path, own: &str) -> Result<()> {
     keep_private();
     let key = consensus::init(dir, &RealDisk, own, &SystemEntropy)?;

@@ -23,10 +23,10 @@ struct Shared {
     bar: ProgressBar,
     terminal: bool,
     begun: Instant,
-    state: Mutex<State>,
+    state: Mutex<ProgressState>,
 }
 
-struct State {
+struct ProgressState {
     files: u64,
     all_files: u64,
     bytes: u64,
@@ -76,7 +76,7 @@ impl Progress {
         }
 
         let now = Instant::now();
-        let state = Mutex::new(State {
+        let state = Mutex::new(ProgressState {
             files: 0,
             all_files,
             bytes: 0,
@@ -150,7 +150,7 @@ impl Shared {
     }
 }
 
-fn line(state: &State, elapsed: Duration) -> String {
+fn line(state: &ProgressState, elapsed: Duration) -> String {
     let rate = state.bytes as f64 / elapsed.as_secs_f64().max(0.001);
     let left = state.all_bytes.saturating_sub(state.bytes) as f64 / rate.max(1.0);
     format!(
@@ -170,7 +170,7 @@ mod tests {
 
     #[test]
     fn line_shows_rate_and_remaining_time() {
-        let state = State {
+        let state = ProgressState {
             files: 3,
             all_files: 10,
             bytes: 10 << 20,

@@ -19,7 +19,7 @@ use domain::timestamp;
 use meta::lost_secrets::{self, SecretKind};
 use serde_json::{Value, json};
 
-use crate::node_backups::{Backups, DataNode, Found, Receiver};
+use crate::node_backups::{Backups, DataNode, LoadedBackup, Receiver};
 use crate::offline::{host_port, keep_private};
 use crate::output::human;
 use crate::session::Session;
@@ -160,7 +160,7 @@ impl Restore {
         directories: &[(Box<dyn NodeDirectory>, String)],
         secret: Option<&Secret>,
         file: &Path,
-    ) -> Result<Found<()>> {
+    ) -> Result<LoadedBackup<()>> {
         let stopped = directories.iter();
         let stopped = stopped.map(|(open, path)| DataNode::Directory(&**open, path.clone()));
         let mut nodes: Vec<_> = stopped.collect();

@@ -32,7 +32,7 @@ impl Stat {
 
 /// Metadata of an object.
 #[derive(Debug, Serialize)]
-struct Found {
+struct ObjectStat {
     bucket: String,
     key: String,
     size: u64,
@@ -54,7 +54,7 @@ async fn one(session: &mut Session<'_>, target: &Target) -> Result<()> {
             .to_string()
     };
 
-    let stat = Found {
+    let stat = ObjectStat {
         bucket: target.bucket.clone(),
         key: String::from_utf8_lossy(&target.key).into_owned(),
         size: text("content-length").parse().unwrap_or(0),

@@ -17,7 +17,7 @@ use crate::session::Session;
 /// The response to a request to sign in.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Answer {
+struct SignInResponse {
     session: Option<String>,
     error: String,
 }
@@ -37,7 +37,7 @@ pub(crate) async fn run(session: &mut Session<'_>) -> Result<()> {
     let http = Http::new(connector, Arc::new(SystemClock::new()), None);
     let ask = Ask::new(Method::POST, "/v1/session").body(credentials.to_string());
     let reply = http.send(&address, &ask).await?;
-    let answer: Answer = serde_json::from_slice(&reply.body).unwrap_or_default();
+    let answer: SignInResponse = serde_json::from_slice(&reply.body).unwrap_or_default();
     let Some(token) = answer.session else {
         let page = http.send(&address, &Ask::new(Method::GET, "/ui/")).await?;
         if !page.status.is_success() {

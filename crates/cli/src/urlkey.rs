@@ -84,12 +84,12 @@ impl Urlkey {
                     kid.unwrap_or_else(|| format!("v{}", SystemClock::new().wall_ms() / 1000));
                 let kept_in = kept_in(session).filter(|_| primary);
                 let secret = secret(secret_hex, secret_file.as_deref(), kept_in.is_some())?;
-                let wish = Rotation {
+                let rotation = Rotation {
                     kid,
                     secret_hex: secret,
                     is_primary: Some(primary),
                 };
-                rotate(session, &wish, kept_in.as_deref()).await
+                rotate(session, &rotation, kept_in.as_deref()).await
             }
         }
     }
@@ -118,12 +118,17 @@ fn secret(given: Option<String>, file: Option<&Path>, kept: bool) -> Result<Stri
 
 /// Registers the key, then writes it to the client file. If the second step fails, the old key is
 /// still valid.
-async fn rotate(session: &mut Session<'_>, wish: &Rotation, kept_in: Option<&Path>) -> Result<()> {
-    let keys = session.admin()?.rotate_url_key(wish).await?;
+async fn rotate(
+    session: &mut Session<'_>,
+    rotation: &Rotation,
+    kept_in: Option<&Path>,
+) -> Result<()> {
+    let keys = session.admin()?.rotate_url_key(rotation).await?;
     session.show(&keys, |out, keys| table(out, keys))?;
     let Some(path) = kept_in else { return Ok(()) };
     let file = path.display();
-    keep(path, wish).with_context(|| format!("the key is registered, but not kept in {file}"))?;
+    keep(path, rotation)
+        .with_context(|| format!("the key is registered, but not kept in {file}"))?;
     if session.output == Output::Text {
         writeln!(
             session.out,
@@ -133,11 +138,11 @@ async fn rotate(session: &mut Session<'_>, wish: &Rotation, kept_in: Option<&Pat
     Ok(())
 }
 
-fn keep(path: &Path, wish: &Rotation) -> Result<()> {
-    let secret = wish.secret().map_err(anyhow::Error::msg)?;
+fn keep(path: &Path, rotation: &Rotation) -> Result<()> {
+    let secret = rotation.secret().map_err(anyhow::Error::msg)?;
     let file = ClientFile::read(path)?;
     ClientFile {
-        kid: wish.kid.clone(),
+        kid: rotation.kid.clone(),
         secret: secret_text(&secret),
         ..file
     }

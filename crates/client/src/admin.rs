@@ -24,10 +24,10 @@ use crate::metadata::leader_named;
 
 /// Timeout for requests. Generous, because the coordinator commits to a log and contacts nodes,
 /// perhaps on busy machines.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Timeout for requests that read all metadata or copy data.
-const LONG_PATIENCE: Duration = Duration::from_secs(300);
+const LONG_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Number of searches for the leader during an election, which takes about two seconds.
 const ROUNDS: u32 = 50;
@@ -137,9 +137,9 @@ impl HttpAdmin {
     }
 
     fn signed(&self, ask: Ask) -> Ask {
-        let patience = ask.patience.max(PATIENCE);
+        let timeout = ask.timeout.max(TIMEOUT);
         ask.header("authorization", format!("Bearer {}", self.token))
-            .patience(patience)
+            .timeout(timeout)
     }
 }
 
@@ -263,7 +263,7 @@ impl RepairAdmin for HttpAdmin {
     async fn plan_repairs(&self, what_if: &WhatIf) -> Result<RepairPlan, AdminError> {
         let body = serde_json::json!(what_if).to_string();
         // A large store takes some seconds for each million chunks.
-        let ask = Ask::new(Method::POST, routes::ADMIN_REPAIR_PLAN).patience(LONG_PATIENCE);
+        let ask = Ask::new(Method::POST, routes::ADMIN_REPAIR_PLAN).timeout(LONG_TIMEOUT);
         self.ask(ask.body(body)).await
     }
 
@@ -276,7 +276,7 @@ impl RepairAdmin for HttpAdmin {
     async fn run_repairs(&self, max: Option<u64>) -> Result<RepairRun, AdminError> {
         let query = max.map_or_else(String::new, |max| format!("?max={max}"));
         let path = format!("{}{query}", routes::ADMIN_REPAIR_RUN);
-        self.ask(Ask::new(Method::POST, path).patience(LONG_PATIENCE))
+        self.ask(Ask::new(Method::POST, path).timeout(LONG_TIMEOUT))
             .await
     }
 
@@ -286,7 +286,7 @@ impl RepairAdmin for HttpAdmin {
     }
 
     async fn collect_garbage(&self) -> Result<GcReport, AdminError> {
-        self.ask(Ask::new(Method::POST, routes::ADMIN_GC_RUN).patience(LONG_PATIENCE))
+        self.ask(Ask::new(Method::POST, routes::ADMIN_GC_RUN).timeout(LONG_TIMEOUT))
             .await
     }
 
@@ -361,9 +361,9 @@ impl KeyAdmin for HttpAdmin {
             .map(|list| list.kids)
     }
 
-    async fn rotate_url_key(&self, wish: &Rotation) -> Result<Vec<UrlKeyInfo>, AdminError> {
+    async fn rotate_url_key(&self, rotation: &Rotation) -> Result<Vec<UrlKeyInfo>, AdminError> {
         let ask = Ask::new(Method::POST, routes::ADMIN_URLKEY_ROTATE)
-            .body(serde_json::json!(wish).to_string());
+            .body(serde_json::json!(rotation).to_string());
         self.ask::<Keys>(ask).await.map(|answer| answer.keys)
     }
 

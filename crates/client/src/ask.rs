@@ -14,7 +14,7 @@ pub struct Ask {
     pub(crate) target: String,
     pub(crate) headers: HeaderMap,
     pub(crate) body: Bytes,
-    pub(crate) patience: Duration,
+    pub(crate) timeout: Duration,
     pub(crate) max_reply_bytes: usize,
     pub(crate) repeatable: bool,
     pub(crate) pieces_received: Option<Arc<AtomicU64>>,
@@ -29,7 +29,7 @@ impl Ask {
             target: target.into(),
             headers: HeaderMap::new(),
             body: Bytes::new(),
-            patience: api::chunk_store::CHUNK_TIMEOUT,
+            timeout: api::chunk_store::CHUNK_TIMEOUT,
             max_reply_bytes: 32 << 20,
             repeatable: true,
             pieces_received: None,
@@ -52,8 +52,8 @@ impl Ask {
     }
 
     /// Sets the timeout. It starts again whenever bytes are sent or received.
-    pub fn patience(mut self, silence: Duration) -> Self {
-        self.patience = silence;
+    pub fn timeout(mut self, silence: Duration) -> Self {
+        self.timeout = silence;
         self
     }
 

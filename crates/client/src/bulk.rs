@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use api::bulk::{Answer, Operation, Outcome, PROTOCOL, Request};
+use api::bulk::{BulkResponse, Operation, Outcome, PROTOCOL, Request};
 use api::chunk_store::{CHUNK_TIMEOUT, ChunkError};
 use api::frames::PATH;
 use api::pages::Incoming;
@@ -136,7 +136,7 @@ impl BulkClient {
         timeout(CHUNK_TIMEOUT, connection.flush()).await??;
 
         let answer = loop {
-            let answer = opened.received.decode::<Answer>(input);
+            let answer = opened.received.decode::<BulkResponse>(input);
             if let Some(answer) = answer.map_err(io::Error::other)? {
                 break answer;
             }

@@ -354,12 +354,12 @@ impl ChunkStore for HttpChunkStore {
 
     async fn deep_scan(&self, bucket: u8) -> Result<Vec<Held>, ChunkError> {
         let ask = Ask::new(Method::GET, format!("/chunks/deep?idx={bucket}"));
-        self.record(ask.patience(LIST_WITHIN)).await
+        self.record(ask.timeout(LIST_WITHIN)).await
     }
 
     async fn tally(&self, first: u8) -> Result<Vec<HoldingRow>, ChunkError> {
         let ask = Ask::new(Method::GET, format!("/chunks/tally?idx={first}"));
-        self.record(ask.patience(LIST_WITHIN)).await
+        self.record(ask.timeout(LIST_WITHIN)).await
     }
 
     async fn verify(&self, id: ChunkId, from_disk: bool) -> Result<(), ChunkError> {
@@ -382,7 +382,7 @@ impl ChunkStore for HttpChunkStore {
         // The node creates and syncs 256 directories, which takes longer than writing a chunk.
         let ask = Ask::new(Method::POST, "/node/format")
             .body(body)
-            .patience(std::time::Duration::from_secs(60));
+            .timeout(std::time::Duration::from_secs(60));
         self.record(ask).await
     }
 
@@ -394,7 +394,7 @@ impl ChunkStore for HttpChunkStore {
     async fn restamp(&self, stamp: Restamp) -> Result<NodeIdentity, ChunkError> {
         // The node may first have to prepare its directory and sync each chunk file.
         let ask = Ask::new(Method::POST, "/node/restamp").body(codec::encode(&stamp));
-        self.record(ask.patience(std::time::Duration::from_secs(60)))
+        self.record(ask.timeout(std::time::Duration::from_secs(60)))
             .await
     }
 

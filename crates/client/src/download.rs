@@ -16,7 +16,7 @@ pub struct Download {
     pub status: StatusCode,
     body: Incoming,
     address: String,
-    patience: Duration,
+    timeout: Duration,
 }
 
 impl Http {
@@ -27,7 +27,7 @@ impl Http {
             status,
             body,
             address: address.to_owned(),
-            patience: ask.patience,
+            timeout: ask.timeout,
         })
     }
 }
@@ -37,10 +37,10 @@ impl Download {
     /// arrive for the timeout.
     pub async fn next(&mut self) -> Result<Option<Bytes>, HttpError> {
         loop {
-            let frame = tokio::time::timeout(self.patience, self.body.frame()).await;
+            let frame = tokio::time::timeout(self.timeout, self.body.frame()).await;
             let silent = |_| HttpError::Silent {
                 address: self.address.clone(),
-                waited: self.patience,
+                waited: self.timeout,
             };
             match frame.map_err(silent)? {
                 None => return Ok(None),

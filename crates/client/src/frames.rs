@@ -11,7 +11,9 @@ use std::time::Duration;
 
 use ::http::Method;
 use api::chunk_store::{CHUNK_TIMEOUT, ChunkError};
-use api::frames::{Answer, Frames, HEADER_NONCE, Operation, Outcome, PATH, PROTOCOL, Question};
+use api::frames::{
+    FrameRequest, FrameResponse, Frames, HEADER_NONCE, Operation, Outcome, PATH, PROTOCOL,
+};
 use api::request_id;
 use bytes::BytesMut;
 use domain::peer_auth::Side;
@@ -46,10 +48,10 @@ pub(crate) struct FrameClient {
     target: String,
     /// Is increased whenever something arrives.
     pieces: Arc<AtomicU64>,
-    state: Mutex<State>,
+    state: Mutex<ConnectionState>,
 }
 
-enum State {
+enum ConnectionState {
     Closed {
         retry_at: Option<Instant>,
     },
@@ -67,7 +69,7 @@ impl FrameClient {
     /// Returns a client for the node at `address`. `caller` is the query that identifies the
     /// caller.
     pub fn new(http: Http, address: &str, caller: &str, pieces: Arc<AtomicU64>) -> Arc<Self> {
-        let closed = State::Closed { retry_at: None };
+        let closed = ConnectionState::Closed { retry_at: None };
         Arc::new(Self {
             http,
             address: address.into(),
@@ -96,17 +98,17 @@ impl FrameClient {
 
     /// Returns whether the connection is open.
     pub fn is_open(&self) -> bool {
-        matches!(&*self.state.lock(), State::Open { line, .. } if !line.is_over())
+        matches!(&*self.state.lock(), ConnectionState::Open { line, .. } if !line.is_over())
     }
 
     /// Returns the connection. If there is none, begins to open it.
     fn line(self: &Arc<Self>) -> Option<Arc<Line>> {
         let mut state = self.state.lock();
         match &*state {
-            State::Open { line, .. } if !line.is_over() => return Some(line.clone()),
-            State::Opening { .. } => return None,
-            State::Closed { retry_at: Some(at) } if Instant::now() < *at => return None,
-            State::Open { .. } | State::Closed { .. } => {}
+            ConnectionState::Open { line, .. } if !line.is_over() => return Some(line.clone()),
+            ConnectionState::Opening { .. } => return None,
+            ConnectionState::Closed { retry_at: Some(at) } if Instant::now() < *at => return None,
+            ConnectionState::Open { .. } | ConnectionState::Closed { .. } => {}
         }
         let (mut task, client) = (JoinSet::new(), Arc::downgrade(self));
         task.spawn(async move {
@@ -114,19 +116,19 @@ impl FrameClient {
                 return;
             };
             let opened = client.open().await;
-            let closed = || State::Closed {
+            let closed = || ConnectionState::Closed {
                 retry_at: Some(Instant::now() + RETRY_AFTER),
             };
             // This drops the set of this task, which ends here.
             let _opening =
                 std::mem::replace(&mut *client.state.lock(), opened.unwrap_or_else(closed));
         });
-        *state = State::Opening { _task: task };
+        *state = ConnectionState::Opening { _task: task };
         None
     }
 
     /// Opens a connection. `None` if the node does not support frames, or does not answer.
-    async fn open(&self) -> Option<State> {
+    async fn open(&self) -> Option<ConnectionState> {
         let opened = open(&self.http, &self.address, &self.target, PROTOCOL).await?;
         let line = Arc::new(Line::new(opened.sent));
 
@@ -135,7 +137,7 @@ impl FrameClient {
         tasks.spawn(line.clone().write_to(writer));
         let (line_in, pieces) = (line.clone(), self.pieces.clone());
         tasks.spawn(line_in.read_from(reader, opened.received, pieces));
-        Some(State::Open {
+        Some(ConnectionState::Open {
             line,
             _tasks: tasks,
         })
@@ -242,7 +244,7 @@ impl Line {
             answer,
         };
 
-        let question = Question {
+        let question = FrameRequest {
             number,
             request_id: request_id::current().map(|id| id.to_string()),
             operation,
@@ -301,9 +303,9 @@ impl Line {
         while self.receive(&mut reader, &mut input).await {
             pieces.fetch_add(1, Ordering::Relaxed);
             loop {
-                match frames.decode::<Answer>(&mut input) {
+                match frames.decode::<FrameResponse>(&mut input) {
                     Ok(None) => break,
-                    Ok(Some(Answer { number, result })) => {
+                    Ok(Some(FrameResponse { number, result })) => {
                         let caller = {
                             let mut waiting = self.waiting.lock();
                             waiting.unanswered = waiting.unanswered.saturating_sub(1);

@@ -30,7 +30,7 @@ use parking_lot::Mutex;
 
 use crate::ask::{Ask, HttpError, Reply};
 use crate::connect::{Connecting, Connector};
-use crate::pieces::{Lost, Pieces, collect, patiently};
+use crate::pieces::{Lost, Pieces, collect, timeout_without_progress};
 use crate::tls;
 
 /// Maximum number of idle connections per address. A guess, based on a gateway with about 24
@@ -228,7 +228,7 @@ async fn exchange(
     ask.piece_received();
     let silent = || HttpError::Silent {
         address: address.to_owned(),
-        waited: ask.patience,
+        waited: ask.timeout,
     };
 
     let body = collect(body, ask).await.map_err(|lost| match lost {
@@ -258,12 +258,12 @@ async fn answer(
 ) -> Result<Response<Incoming>, HttpError> {
     let silent = || HttpError::Silent {
         address: address.to_owned(),
-        waited: ask.patience,
+        waited: ask.timeout,
     };
 
     let (pieces, progress) = Pieces::of(ask.body.clone());
     let request = build(address, ask, signature, pieces)?;
-    let answered = patiently(ask.patience, progress, client.request(request))
+    let answered = timeout_without_progress(ask.timeout, progress, client.request(request))
         .await
         .ok_or_else(silent)?;
     answered.map_err(|error| explain(address, &error))

@@ -28,7 +28,7 @@ impl BackupStream for Download {
 impl MetaAdmin for HttpAdmin {
     async fn backup(&self) -> Result<Box<dyn BackupStream>, AdminError> {
         let ask =
-            Ask::new(Method::GET, routes::ADMIN_META_SNAPSHOT).patience(Duration::from_secs(60));
+            Ask::new(Method::GET, routes::ADMIN_META_SNAPSHOT).timeout(Duration::from_secs(60));
         Ok(Box::new(self.download(ask).await?))
     }
 
@@ -57,7 +57,7 @@ impl MetaAdmin for HttpAdmin {
     }
 
     async fn state_hash(&self) -> Result<StateHash, AdminError> {
-        self.ask(Ask::new(Method::GET, routes::ADMIN_META_HASH).patience(LONG))
+        self.ask(Ask::new(Method::GET, routes::ADMIN_META_HASH).timeout(LONG))
             .await
     }
 }

@@ -52,7 +52,7 @@ pub fn http_metadata(http: Http, addresses: Vec<String>) -> HttpMetadata {
 impl Carry for Coordinators {
     async fn carry(&self, request: MetaRequest) -> Result<MetaReply, MetaError> {
         let body = codec::encode(&request);
-        let patience = if request.is_watch() {
+        let timeout = if request.is_watch() {
             VIEW_POLL + TRY
         } else {
             TRY
@@ -60,7 +60,7 @@ impl Carry for Coordinators {
 
         let ask = Ask::new(Method::POST, routes::COORD_RPC)
             .body(body)
-            .patience(patience);
+            .timeout(timeout);
         // The HTTP client must not retry a change. If the first attempt was applied, and the retry
         // cannot connect, the error would wrongly say that nothing was changed.
         let ask = if request.changes() { ask.once() } else { ask };

@@ -62,9 +62,9 @@ impl Body for Pieces {
     }
 }
 
-/// Runs `future`. Returns `None` if there is neither a result nor any progress for `patience`.
-pub(crate) async fn patiently<T>(
-    patience: Duration,
+/// Runs `future`. Returns `None` if there is neither a result nor any progress for `timeout`.
+pub(crate) async fn timeout_without_progress<T>(
+    timeout: Duration,
     mut progress: watch::Receiver<()>,
     future: impl Future<Output = T>,
 ) -> Option<T> {
@@ -76,10 +76,10 @@ pub(crate) async fn patiently<T>(
             moved = progress.changed() => {
                 if moved.is_err() {
                     // The body is sent. Only the response is missing.
-                    return tokio::time::timeout(patience, future).await.ok();
+                    return tokio::time::timeout(timeout, future).await.ok();
                 }
             }
-            () = tokio::time::sleep(patience) => return None,
+            () = tokio::time::sleep(timeout) => return None,
         }
     }
 }
@@ -95,7 +95,7 @@ pub(crate) enum Lost {
 /// for the timeout.
 pub(crate) async fn collect(mut body: Incoming, ask: &Ask) -> Result<Bytes, Lost> {
     let limit = ask.max_reply_bytes;
-    let patience = ask.patience;
+    let timeout = ask.timeout;
     let announced = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
     if announced > limit {
         return Err(Lost::TooLong);
@@ -103,7 +103,7 @@ pub(crate) async fn collect(mut body: Incoming, ask: &Ask) -> Result<Bytes, Lost
 
     let mut whole: Option<Gathered> = None;
     loop {
-        let frame = match tokio::time::timeout(patience, body.frame()).await {
+        let frame = match tokio::time::timeout(timeout, body.frame()).await {
             Err(_) => return Err(Lost::Silent),
             Ok(None) => return Ok(whole.map(Gathered::finish).unwrap_or_default()),
             Ok(Some(frame)) => frame.map_err(Lost::Broken)?,

@@ -22,7 +22,7 @@ pub struct S3(Native);
 
 /// The address of a request.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Place<'a> {
+pub struct Target<'a> {
     /// The bucket. Empty for requests about the whole store.
     pub bucket: &'a str,
     /// The key. Empty for requests about a bucket.
@@ -47,7 +47,7 @@ impl S3 {
     pub async fn ask(
         &self,
         method: Method,
-        place: Place<'_>,
+        place: Target<'_>,
         headers: HeaderMap,
         document: impl Into<Bytes>,
     ) -> Result<(HeaderMap, Bytes), NativeError> {
@@ -66,7 +66,7 @@ impl S3 {
     /// Reads an object.
     pub async fn read(
         &self,
-        place: Place<'_>,
+        place: Target<'_>,
         headers: HeaderMap,
     ) -> Result<Download, NativeError> {
         let (path, query) = place.encoded();
@@ -76,7 +76,7 @@ impl S3 {
     /// Writes an object or a part of `length` bytes. Returns the headers of the response.
     pub async fn write<S, E>(
         &self,
-        place: Place<'_>,
+        place: Target<'_>,
         headers: HeaderMap,
         length: u64,
         body: S,
@@ -96,7 +96,7 @@ impl S3 {
     }
 }
 
-impl Place<'_> {
+impl Target<'_> {
     fn encoded(&self) -> (String, String) {
         let mut path = format!("/{}", self.bucket);
         if !self.key.is_empty() {
@@ -115,7 +115,7 @@ mod tests {
 
     #[test]
     fn addresses_are_encoded() {
-        let place = Place {
+        let place = Target {
             bucket: "b",
             key: b"a b/\xff?",
             query: &[("versions", ""), ("prefix", "a/+")],

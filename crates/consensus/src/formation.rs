@@ -1,20 +1,20 @@
 //! How coordinators form a group, and why they never form two.
 //!
-//! # Founding a group
+//! # Initializing a group
 //!
 //! Every coordinator starts with the same list of addresses. An empty one asks all others for their
 //! state. **Only if all of them are empty and have the same list**, the one with the lowest address
-//! founds the group. It draws the cluster id, saves the list, tells each of the others its id, and
-//! gives openraft the first membership. The others wait.
+//! initializes the group. It draws the cluster id, saves the list, tells each of the others its id,
+//! and gives openraft the first membership. The others wait.
 //!
-//! So a coordinator with an empty directory never founds a second group while others are members of
-//! one. It reports this and waits until an operator adds it with `kvfs coord members add` or
-//! `replace`. It then gets a new id. If two of three coordinators lose their disks, the third still
-//! reports its cluster, so the two do not found another.
+//! So a coordinator with an empty directory never initializes a second group while others are
+//! members of one. It reports this and waits until an operator adds it with `kvfs coord members
+//! add` or `replace`. It then gets a new id. If two of three coordinators lose their disks, the
+//! third still reports its cluster, so the two do not initialize another.
 //!
-//! If the founder crashes, it continues with the saved list after its restart. If it loses its disk
-//! before it has finished, the others are members without a group. They contain no data, and an
-//! operator must empty their directories.
+//! If the initializer crashes, it continues with the saved list after its restart. If it loses its
+//! disk before it has finished, the others are members without a group. They contain no data, and
+//! an operator must empty their directories.
 
 use std::io;
 use std::path::Path;
@@ -38,13 +38,13 @@ use crate::identity::Identity;
 use crate::raft::running::spawn_uncancellable;
 use crate::raft::transport::{self, Transport};
 use crate::settings::Settings;
-use crate::wire::{self, Answer, ClusterKey, MemberState, Message};
+use crate::wire::{self, ClusterKey, MemberState, Message, PeerResponse};
 
 /// Time between two requests of an empty coordinator to the others.
 const ASK_EVERY: Duration = Duration::from_millis(250);
 
 /// Time in which they must respond.
-const PATIENCE: Duration = Duration::from_secs(1);
+const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Configuration of a coordinator in a group.
 pub struct FormationConfig {
@@ -52,7 +52,7 @@ pub struct FormationConfig {
     pub settings: Settings,
     /// The address at which the others reach this coordinator.
     pub own: String,
-    /// All coordinators that found the group, including this one. If the list is empty, the
+    /// All coordinators that initialize the group, including this one. If the list is empty, the
     /// coordinator waits until it is added.
     pub peers: Vec<String>,
     /// Sends messages to the others.
@@ -65,10 +65,10 @@ pub struct FormationConfig {
     pub entropy: Arc<dyn Entropy>,
 }
 
-/// Prepares the directory `dir` so that its coordinator founds a group with itself as the only
+/// Prepares the directory `dir` so that its coordinator initializes a group with itself as the only
 /// member, whatever its list contains. Others can be added later. `own` is its address. Blocks.
 ///
-/// Fails if the directory contains files of a coordinator, so that no second group is founded.
+/// Fails if the directory contains files of a coordinator, so that no second group is initialized.
 pub fn init(
     dir: &Path,
     disk: &dyn Disk,
@@ -112,14 +112,14 @@ pub struct Formation {
 
 struct Inner {
     config: FormationConfig,
-    state: watch::Sender<State>,
+    state: watch::Sender<FormationState>,
     /// Held while the state changes.
     turn: tokio::sync::Mutex<()>,
     initializer: Mutex<Option<JoinHandle<()>>>,
 }
 
 #[derive(Clone)]
-enum State {
+enum FormationState {
     /// Not a member yet, with the reason.
     Waiting(String),
     Member(ClusterKey, u64, Group),
@@ -135,7 +135,8 @@ impl Formation {
         Failure::new(&config.settings.dir, config.disk.clone()).check_marker()?;
         let identity = Self::known(&config)
             .map_err(ConsensusError::storage("reading who this coordinator is"))?;
-        let waiting = State::Waiting("it has not heard from the other coordinators yet".into());
+        let waiting =
+            FormationState::Waiting("it has not heard from the other coordinators yet".into());
         let (state, turn, initializer) = (
             watch::Sender::new(waiting),
             tokio::sync::Mutex::default(),
@@ -182,7 +183,7 @@ impl Formation {
     /// Returns the group, if this coordinator is a member.
     pub fn group(&self) -> Option<Group> {
         match &*self.inner.state.borrow() {
-            State::Member(_, _, group) => Some(group.clone()),
+            FormationState::Member(_, _, group) => Some(group.clone()),
             _ => None,
         }
     }
@@ -190,8 +191,8 @@ impl Formation {
     /// Returns the reason why this coordinator is not a member yet.
     pub fn waiting(&self) -> Option<String> {
         match &*self.inner.state.borrow() {
-            State::Waiting(why) | State::Failed(why) => Some(why.clone()),
-            State::Member(..) => None,
+            FormationState::Waiting(why) | FormationState::Failed(why) => Some(why.clone()),
+            FormationState::Member(..) => None,
         }
     }
 
@@ -199,11 +200,11 @@ impl Formation {
     pub async fn joined(&self) -> Result<Group, ConsensusError> {
         let mut state = self.inner.state.subscribe();
         let settled = state
-            .wait_for(|state| !matches!(state, State::Waiting(_)))
+            .wait_for(|state| !matches!(state, FormationState::Waiting(_)))
             .await;
         match settled.as_deref() {
-            Ok(State::Member(_, _, group)) => Ok(group.clone()),
-            Ok(State::Failed(why)) => Err(ConsensusError::Raft {
+            Ok(FormationState::Member(_, _, group)) => Ok(group.clone()),
+            Ok(FormationState::Failed(why)) => Err(ConsensusError::Raft {
                 doing: "taking the seat",
                 why: why.clone(),
             }),
@@ -218,14 +219,14 @@ impl Formation {
     pub async fn handle(&self, bytes: Bytes) -> Bytes {
         let answer = match wire::decode::<Message>(&bytes) {
             Ok(message) => self.answer(message).await,
-            Err(why) => Answer::Refused(why),
+            Err(why) => PeerResponse::Refused(why),
         };
         wire::encode(&answer)
     }
 
-    async fn answer(&self, message: Message) -> Answer {
+    async fn answer(&self, message: Message) -> PeerResponse {
         match message {
-            Message::GetState => Answer::State(self.state()),
+            Message::GetState => PeerResponse::State(self.state()),
             Message::Join(key, node) => {
                 let formation = self.clone();
                 // If the caller disconnects, opening the files must still complete.
@@ -240,18 +241,18 @@ impl Formation {
                 })
                 .await;
                 match sat {
-                    Ok(Ok(())) => Answer::Member,
-                    Ok(Err(error)) => Answer::Refused(error.to_string()),
-                    Err(error) => Answer::Refused(error.to_string()),
+                    Ok(Ok(())) => PeerResponse::Member,
+                    Ok(Err(error)) => PeerResponse::Refused(error.to_string()),
+                    Err(error) => PeerResponse::Refused(error.to_string()),
                 }
             }
             Message::Member { key, from, to, ask } => {
                 let state = self.inner.state.borrow().clone();
                 match state {
-                    State::Member(mine, me, group) if mine == key && me == to => {
+                    FormationState::Member(mine, me, group) if mine == key && me == to => {
                         group.answer(from, ask).await
                     }
-                    State::Member(mine, me, _) => Answer::Refused(format!(
+                    FormationState::Member(mine, me, _) => PeerResponse::Refused(format!(
                         "{} is coordinator {me} of cluster {:032x} in generation {}, not \
                         coordinator {to} of {:032x} in {}",
                         self.inner.config.own,
@@ -260,11 +261,13 @@ impl Formation {
                         key.cluster,
                         key.generation
                     )),
-                    State::Waiting(_) | State::Failed(_) => Answer::Refused(format!(
-                        "{} is no member: it is new, or it lost its disk; take it in with `kvfs \
-                        coord members add` or `replace`",
-                        self.inner.config.own
-                    )),
+                    FormationState::Waiting(_) | FormationState::Failed(_) => {
+                        PeerResponse::Refused(format!(
+                            "{} is not a member: it is new, or it lost its disk; use `kvfs coord \
+                            members add` or `replace`",
+                            self.inner.config.own
+                        ))
+                    }
                 }
             }
         }
@@ -272,7 +275,7 @@ impl Formation {
 
     fn state(&self) -> MemberState {
         match &*self.inner.state.borrow() {
-            State::Member(key, node, _) => MemberState::Member(*key, *node),
+            FormationState::Member(key, node, _) => MemberState::Member(*key, *node),
             _ => MemberState::Uninitialized(self.inner.config.peers.clone()),
         }
     }
@@ -285,7 +288,7 @@ impl Formation {
         };
 
         let _turn = self.inner.turn.lock().await;
-        if let State::Member(key, node, _) = &*self.inner.state.borrow() {
+        if let FormationState::Member(key, node, _) = &*self.inner.state.borrow() {
             return if *key == identity.key && *node == identity.node {
                 Ok(())
             } else {
@@ -325,8 +328,8 @@ impl Formation {
         )
         .await;
         let state = match &opened {
-            Ok(group) => State::Member(identity.key, identity.node, group.clone()),
-            Err(error) => State::Failed(error.to_string()),
+            Ok(group) => FormationState::Member(identity.key, identity.node, group.clone()),
+            Err(error) => FormationState::Failed(error.to_string()),
         };
 
         self.inner.state.send_replace(state);
@@ -338,8 +341,8 @@ impl Formation {
         loop {
             let initialized = match self.group() {
                 Some(group) if group.is_initialized() => return,
-                Some(_) => self.finish_founding().await.is_ok(),
-                None => self.try_to_found().await,
+                Some(_) => self.finish_initialization().await.is_ok(),
+                None => self.try_to_initialize().await,
             };
             if !initialized {
                 tokio::time::sleep(ASK_EVERY).await;
@@ -347,23 +350,21 @@ impl Formation {
         }
     }
 
-    /// Founds the group if all others are empty and this coordinator has the lowest address.
+    /// Initializes the group if all others are empty and this coordinator has the lowest address.
     /// Returns `true` if it did.
-    async fn try_to_found(&self) -> bool {
+    async fn try_to_initialize(&self) -> bool {
         let config = &self.inner.config;
-        let verdict =
-            if config.peers.contains(&config.own) {
-                self.may_initialize().await
-            } else {
-                Err("it is on no list of founders; it waits until it is added (`kvfs coord members \
-            add`)".into())
-            };
+        let verdict = if config.peers.contains(&config.own) {
+            self.may_initialize().await
+        } else {
+            Err("it is not an initial member; add it with `kvfs coord members add`".into())
+        };
 
         match verdict {
             Ok(()) => {}
             Err(why) => {
                 self.inner.state.send_if_modified(|state| match state {
-                    State::Waiting(known) if *known != why => {
+                    FormationState::Waiting(known) if *known != why => {
                         tracing::info!(why, "this coordinator waits");
                         *known = why;
                         true
@@ -382,7 +383,7 @@ impl Formation {
         let initial_members = (1..).zip(config.peers.iter().cloned()).collect();
         tracing::info!(
             cluster = format!("{:032x}", key.cluster),
-            "founding the group of coordinators"
+            "initializing the group of coordinators"
         );
         self.sit(Identity {
             key,
@@ -391,10 +392,10 @@ impl Formation {
         })
         .await
         .is_ok()
-            && self.finish_founding().await.is_ok()
+            && self.finish_initialization().await.is_ok()
     }
 
-    /// Returns an error with the reason if this coordinator must not found the group.
+    /// Returns an error with the reason if this coordinator must not initialize the group.
     async fn may_initialize(&self) -> Result<(), String> {
         let config = &self.inner.config;
         let others: Vec<_> = config
@@ -407,26 +408,27 @@ impl Formation {
                 config.transport.as_ref(),
                 peer,
                 &Message::GetState,
-                PATIENCE,
+                PEER_TIMEOUT,
             )
         }));
         let mut problem = None;
         for (peer, answer) in others.iter().zip(answers.await) {
             match answer {
-                Ok(Answer::State(MemberState::Uninitialized(list))) if list == config.peers => {}
-                Ok(Answer::State(MemberState::Uninitialized(list))) => {
+                Ok(PeerResponse::State(MemberState::Uninitialized(list)))
+                    if list == config.peers => {}
+                Ok(PeerResponse::State(MemberState::Uninitialized(list))) => {
                     let other = format!(
                         "{peer} was given another list of coordinators: {}",
                         list.join(", ")
                     );
                     problem.get_or_insert(other);
                 }
-                Ok(Answer::State(MemberState::Member(key, node))) => {
+                Ok(PeerResponse::State(MemberState::Member(key, node))) => {
                     return Err(format!(
                         "{peer} is coordinator {node} of cluster {:032x}, so this one is new or \
-                        has lost its disk; no second group is \
-                         founded. Take it in with `kvfs coord members add {own}`, or in a dead \
-                         member's place with `members replace`",
+                        has lost its disk; no second group is initialized. Add it with `kvfs \
+                        coord members add {own}`, or use `members replace` if it replaces a dead \
+                        member",
                         key.cluster,
                         own = config.own
                     ));
@@ -442,10 +444,10 @@ impl Formation {
 
         match problem {
             Some(problem) => Err(format!(
-                "the group is founded only when every coordinator of the list answers: {problem}"
+                "all coordinators of the list must answer to initialize the group: {problem}"
             )),
             None if config.peers.first() != Some(&config.own) => Err(format!(
-                "{} founds the group, being first in the list",
+                "{} initializes the group, because it is first in the list",
                 config.peers[0]
             )),
             None => Ok(()),
@@ -453,7 +455,7 @@ impl Formation {
     }
 
     /// Tells the others their ids and creates the group. Runs again after a crash.
-    async fn finish_founding(&self) -> Result<(), ConsensusError> {
+    async fn finish_initialization(&self) -> Result<(), ConsensusError> {
         let Some(group) = self.group() else {
             return Ok(());
         };
@@ -464,10 +466,10 @@ impl Formation {
                 config.transport.as_ref(),
                 address,
                 &Message::Join(key, *node),
-                PATIENCE,
+                PEER_TIMEOUT,
             )
             .await;
-            told.map_err(ConsensusError::raft("founding the group"))?;
+            told.map_err(ConsensusError::raft("initializing the group"))?;
         }
 
         group.initialize(&members).await

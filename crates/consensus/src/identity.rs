@@ -24,7 +24,7 @@ pub struct Identity {
     pub key: ClusterKey,
     /// Its id in the group. An id is never used twice.
     pub node: u64,
-    /// The founder's list of members, until the group is founded: id and address.
+    /// The initializer's list of members, until the group is initialized: id and address.
     pub initial_members: Vec<(u64, String)>,
 }
 

@@ -35,7 +35,7 @@
 //! # Several members
 //!
 //! A group of three keeps working when one member fails. `formation` describes how a group is
-//! founded, and `wire` the messages. A group of one uses [`Alone`] as its [`Transport`].
+//! initialized, and `wire` the messages. A group of one uses [`Alone`] as its [`Transport`].
 //!
 //! # Modules
 //!

@@ -223,7 +223,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn entries_and_votes_come_back_as_they_were() {
+    fn entries_and_votes_round_trip() {
         let nodes: BTreeMap<u64, Node> = [(1, Node::new("a:1")), (2, Node::new("b:2"))].into();
         let members = Membership::new(vec![[1].into(), [1, 2].into()], nodes).unwrap();
         for payload in [

@@ -16,7 +16,7 @@ use crate::types::TypeConfig;
 /// the old one must not take part in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterKey {
-    /// Random number, drawn by the founder.
+    /// Random number, drawn by the initializer.
     pub cluster: u128,
     /// 1 for a new cluster.
     pub generation: u64,
@@ -86,7 +86,7 @@ pub(crate) struct VoteMessage {
 
 /// An answer.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Answer {
+pub(crate) enum PeerResponse {
     /// To [`Message::GetState`].
     State(MemberState),
     /// To [`Message::Join`].
@@ -214,7 +214,7 @@ impl Appended {
     }
 }
 
-impl Answer {
+impl PeerResponse {
     pub(crate) fn vote(response: &VoteResponse<TypeConfig>) -> Self {
         Self::Vote {
             ballot: StoredVote::of(&response.vote),
@@ -258,7 +258,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_come_back_as_they_were() {
+    fn messages_round_trip() {
         let position = EntryId { term: 3, index: 9 };
         let append = Append {
             ballot: StoredVote {

@@ -17,7 +17,7 @@ impl Admin for Coordinator {
         let tables = self.core.read().await?;
         let cluster = query::cluster(&tables)?;
         let cluster = cluster
-            .ok_or_else(|| AdminError::Unavailable("the cluster is not founded yet".into()))?;
+            .ok_or_else(|| AdminError::Unavailable("the cluster is not initialized yet".into()))?;
         let count = |table| tables.count(table);
         let nodes = query::nodes(&tables)?;
         let status = self.core.group.status();

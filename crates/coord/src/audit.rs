@@ -54,7 +54,7 @@ const VERIFIED: usize = 64;
 
 /// The differences that an audit has found.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Found {
+pub(crate) struct Differences {
     /// Recorded files that are absent or have another length.
     pub missing: u64,
     /// Files without a record.
@@ -126,7 +126,7 @@ pub(crate) async fn attempt(
     core: &Core,
     node: NodeId,
     start: NodeStart,
-) -> Result<(Found, Doomed), MetaError> {
+) -> Result<(Differences, Doomed), MetaError> {
     let begun = core.clock.monotonic();
     let audited = audit(core, node, start).await;
     let problem = audited.as_ref().err().map(ToString::to_string);
@@ -182,12 +182,16 @@ pub(crate) struct Doomed {
     files: Unrecorded,
 }
 
-async fn audit(core: &Core, node: NodeId, of: NodeStart) -> Result<(Found, Doomed), MetaError> {
+async fn audit(
+    core: &Core,
+    node: NodeId,
+    of: NodeStart,
+) -> Result<(Differences, Doomed), MetaError> {
     let begun = core.clock.monotonic();
     let store = core.background_store(node);
     let store = store.ok_or_else(|| unavailable(format!("node {node} has no directory")))?;
     let seen = core.read().await?.index();
-    let (mut found, mut files) = (Found::default(), Unrecorded::new());
+    let (mut found, mut files) = (Differences::default(), Unrecorded::new());
     let mut next = Some(0);
     while let Some(first) = next {
         let on_disk = store.tally(first).await.map_err(unavailable)?;
@@ -220,13 +224,13 @@ async fn settle(
     node: NodeId,
     store: &dyn ChunkStore,
     part: u8,
-) -> Result<(Found, Unrecorded), MetaError> {
+) -> Result<(Differences, Unrecorded), MetaError> {
     let mut missing = 0;
     for _ in 0..LOOKS {
         let (found, due) = compare(core, node, store, part).await?;
         missing = found.missing.max(missing);
         if found.missing == 0 {
-            return Ok((Found { missing, ..found }, due));
+            return Ok((Differences { missing, ..found }, due));
         }
     }
     let reason = format!("the records of part {part} of node {node} change all the time");
@@ -258,7 +262,7 @@ async fn compare(
     node: NodeId,
     store: &dyn ChunkStore,
     first: u8,
-) -> Result<(Found, Unrecorded), MetaError> {
+) -> Result<(Differences, Unrecorded), MetaError> {
     let seen = *core.group.applied().borrow();
     let held = store.deep_scan(first).await.map_err(unavailable)?;
     let held: BTreeMap<ChunkId, Held> = held.into_iter().map(|held| (held.id, held)).collect();
@@ -298,7 +302,7 @@ async fn compare(
     let is_on_hold = query::cluster(&tables)?.is_none_or(|row| row.hold_deletes.is_some());
     drop(tables);
 
-    let found = Found {
+    let found = Differences {
         missing: bad.values().map(|copies| copies.len() as u64).sum(),
         unrecorded: unrecorded.len() as u64,
     };

@@ -158,7 +158,7 @@ pub(crate) struct Core {
     /// Whether the disk is nearly full. Then changes that add rows are refused.
     pub full: AtomicBool,
     /// Reports of gateways about data nodes.
-    pub experience: GatewayReports,
+    pub gateway_reports: GatewayReports,
 }
 
 impl Core {
@@ -355,7 +355,7 @@ impl Core {
         let tables = self.read().await?;
         let cluster = query::cluster(&tables)?;
         let cluster = cluster
-            .ok_or_else(|| AdminError::Unavailable("the cluster is not founded yet".into()))?;
+            .ok_or_else(|| AdminError::Unavailable("the cluster is not initialized yet".into()))?;
         Ok((cluster, query::nodes(&tables)?))
     }
 }

@@ -22,7 +22,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Chunks lack copies for at least this long before it is an event. A slow node confirms its copy a
 /// moment after the put, and that is not worth mentioning.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REDUCED_AFTER: Duration = Duration::from_secs(10);
 
 /// What the events say about the present.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -88,7 +88,7 @@ async fn look(
     let now = core.clock.monotonic();
     let since = (lacking > 0).then(|| reduced_since.unwrap_or(now));
     *reduced_since = since;
-    let is_reduced = since.is_some_and(|since| now.saturating_sub(since) >= PATIENCE);
+    let is_reduced = since.is_some_and(|since| now.saturating_sub(since) >= REDUCED_AFTER);
     let mut news: Vec<_> = elected.iter().cloned().collect();
     news.extend(changed_nodes(core, &known.down));
     if is_reduced && !known.is_reduced {

@@ -16,10 +16,10 @@ const MAX_REPORTERS: usize = 1024;
 
 /// The last report of each gateway, by its lease.
 #[derive(Debug, Default)]
-pub(crate) struct GatewayReports(Mutex<BTreeMap<LogPosition, Report>>);
+pub(crate) struct GatewayReports(Mutex<BTreeMap<LogPosition, GatewayReport>>);
 
 #[derive(Debug)]
-struct Report {
+struct GatewayReport {
     /// Monotonic time of its arrival.
     at: Duration,
     seen: BTreeMap<NodeId, Seen>,
@@ -32,7 +32,7 @@ impl GatewayReports {
         reports.retain(|_, report| now.saturating_sub(report.at) <= SEEN_FOR);
         if reports.len() < MAX_REPORTERS || reports.contains_key(&gateway) {
             let seen = seen.iter().take(MAX_SEEN).copied().collect();
-            reports.insert(gateway, Report { at: now, seen });
+            reports.insert(gateway, GatewayReport { at: now, seen });
         }
     }
 
@@ -58,33 +58,33 @@ mod tests {
 
     #[test]
     fn a_report_counts_for_a_while_and_replaces_the_one_before() {
-        let experience = GatewayReports::default();
+        let gateway_reports = GatewayReports::default();
         let (first, second) = (LogPosition::new(1, 0), LogPosition::new(2, 0));
         let second_s = Duration::from_secs;
         let counts = |node, now| {
-            let count = |seen| experience.count(NodeId(node), second_s(now), seen);
+            let count = |seen| gateway_reports.count(NodeId(node), second_s(now), seen);
             (count(Seen::Answers), count(Seen::Silent))
         };
 
-        experience.note(
+        gateway_reports.note(
             first,
             &[(NodeId(1), Seen::Answers), (NodeId(2), Seen::Silent)],
             second_s(10),
         );
-        experience.note(second, &[(NodeId(1), Seen::Silent)], second_s(11));
+        gateway_reports.note(second, &[(NodeId(1), Seen::Silent)], second_s(11));
         assert_eq!(
             (counts(1, 11), counts(2, 11), counts(3, 11)),
             ((1, 1), (0, 1), (0, 0))
         );
         assert!(
-            experience.reached(NodeId(1), second_s(13))
-                && !experience.reached(NodeId(2), second_s(13))
+            gateway_reports.reached(NodeId(1), second_s(13))
+                && !gateway_reports.reached(NodeId(2), second_s(13))
         );
         assert_eq!(counts(1, 14), (0, 1), "the first report is old");
-        experience.note(second, &[], second_s(14));
+        gateway_reports.note(second, &[], second_s(14));
         assert_eq!(counts(1, 14), (0, 0), "it has no opinion any more");
         for gateway in 0..2000 {
-            experience.note(
+            gateway_reports.note(
                 LogPosition(gateway),
                 &[(NodeId(1), Seen::Answers)],
                 second_s(100),

@@ -194,7 +194,7 @@ fn note(core: &Core, id: NodeId, verdict: Result<NodeStatus, ProbeError>, latenc
     let news = match verdict {
         Ok(status) => return probe.answered(status, now, core.clock.wall_ms(), latency),
         Err(ProbeError::Unhealthy(problem)) => {
-            probe.missed(problem, now, core.experience.reached(id, now))
+            probe.missed(problem, now, core.gateway_reports.reached(id, now))
         }
         Err(ProbeError::WrongIdentity(problem, directory)) => {
             probe.impersonated(problem, directory, now)

@@ -33,8 +33,8 @@ impl Insight for Coordinator {
                 consec_fails: probe.misses,
                 total_probes: probe.probes,
                 health,
-                gateways_reaching: self.core.experience.count(id, now, Seen::Answers),
-                gateways_missing: self.core.experience.count(id, now, Seen::Silent),
+                gateways_reaching: self.core.gateway_reports.count(id, now, Seen::Answers),
+                gateways_missing: self.core.gateway_reports.count(id, now, Seen::Silent),
             }
         };
 

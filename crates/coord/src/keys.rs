@@ -32,10 +32,10 @@ impl KeyAdmin for Coordinator {
         Ok(rows.into_iter().map(info).collect())
     }
 
-    async fn rotate_url_key(&self, wish: &Rotation) -> Result<Vec<UrlKeyInfo>, AdminError> {
+    async fn rotate_url_key(&self, rotation: &Rotation) -> Result<Vec<UrlKeyInfo>, AdminError> {
         let Rotation {
             kid, is_primary, ..
-        } = wish;
+        } = rotation;
         if !is_key_name(kid) {
             let shown: String = kid.chars().take(80).collect();
             let expected = "expected 1 to 64 letters, digits, '.', '_' or '-'";
@@ -44,7 +44,7 @@ impl KeyAdmin for Coordinator {
             )));
         }
 
-        let secret = wish.secret().map_err(AdminError::Invalid)?;
+        let secret = rotation.secret().map_err(AdminError::Invalid)?;
         let secret = self
             .core
             .seal_url_key(kid, &secret)

@@ -3,10 +3,10 @@
 use std::sync::atomic::Ordering;
 
 use api::metadata::{
-    Changed, Found, FoundExtent, Grant, ListPage, ListQuery, MAX_BUCKETS, MAX_LIST, MetaError,
-    Metadata, Seen, VIEW_POLL,
+    Changed, FoundExtent, Grant, ListPage, ListQuery, LookupResult, MAX_BUCKETS, MAX_LIST,
+    MetaError, Metadata, Seen, VIEW_POLL,
 };
-use api::reads::{self, Answer, FoundBucket, FoundObject, FoundVersion, Read};
+use api::reads::{self, FoundBucket, FoundObject, FoundVersion, Read, ReadResponse};
 use async_trait::async_trait;
 use consensus::Snapshot;
 use domain::change::{Change, Renewal, Session};
@@ -81,7 +81,7 @@ impl Metadata for Coordinator {
         }
     }
 
-    async fn lookup(&self, name: &ObjectName) -> Result<Found, MetaError> {
+    async fn lookup(&self, name: &ObjectName) -> Result<LookupResult, MetaError> {
         let tables = self.core.read().await?;
         let (version, row) = query::object(&tables, name)?.ok_or(MetaError::NotFound)?;
         let body = query::body(&tables, row.body)?;
@@ -91,7 +91,7 @@ impl Metadata for Coordinator {
         let layout = self.core.layout(&tables)?;
         let first = query::extent(&tables, &layout, row.body, 0)?.unwrap_or_default();
         let (extents, class) = (body.extents, body.class);
-        Ok(Found {
+        Ok(LookupResult {
             index: tables.index(),
             version,
             row,
@@ -169,7 +169,7 @@ impl Metadata for Coordinator {
     ) -> Result<(), MetaError> {
         self.core.term()?;
         self.core
-            .experience
+            .gateway_reports
             .note(lease, seen, self.core.clock.monotonic());
         Ok(())
     }
@@ -178,20 +178,20 @@ impl Metadata for Coordinator {
         self.core.open_url_keys().await
     }
 
-    async fn read(&self, read: &Read) -> Result<Answer, MetaError> {
+    async fn read(&self, read: &Read) -> Result<ReadResponse, MetaError> {
         let tables = self.core.read().await?;
         Ok(match read {
-            Read::Bucket(name) => Answer::Bucket(find_bucket(&tables, name, None)?),
+            Read::Bucket(name) => ReadResponse::Bucket(find_bucket(&tables, name, None)?),
             Read::Buckets { after, limit } => {
                 let limit = (*limit).min(reads::MAX_BUCKETS);
                 let buckets = query::buckets(&tables, after.as_deref(), limit)?.into_iter();
                 let buckets = buckets.map(|(name, row)| with_settings(&tables, name, row, None));
-                Answer::Buckets(buckets.collect::<Result<_, _>>()?)
+                ReadResponse::Buckets(buckets.collect::<Result<_, _>>()?)
             }
             Read::Version { name, id, known } => {
                 let found = query::version(&tables, name, *id)?;
                 let version = found.map(|found| self.core.locate(&tables, found));
-                Answer::Version(Box::new(FoundObject {
+                ReadResponse::Version(Box::new(FoundObject {
                     bucket: find_bucket(&tables, &name.bucket, *known)?,
                     version: version.transpose()?,
                 }))
@@ -202,15 +202,15 @@ impl Metadata for Coordinator {
                     limit,
                     ..browse.clone()
                 };
-                Answer::Browse(query::browse(&tables, bucket, &browse)?)
+                ReadResponse::Browse(query::browse(&tables, bucket, &browse)?)
             }
-            Read::Upload(name, id) => Answer::Upload(query::upload(&tables, name, *id)?),
-            Read::Parts(upload) => Answer::Parts(query::parts(&tables, *upload)?),
+            Read::Upload(name, id) => ReadResponse::Upload(query::upload(&tables, name, *id)?),
+            Read::Parts(upload) => ReadResponse::Parts(query::parts(&tables, *upload)?),
             Read::PartsOfBody(id) => {
                 let body = query::body(&tables, *id)?.ok_or(MetaError::NotFound)?;
-                Answer::PartsOfBody(query::parts_of_body(&tables, *id, &body)?)
+                ReadResponse::PartsOfBody(query::parts_of_body(&tables, *id, &body)?)
             }
-            Read::Credentials => Answer::Credentials(self.core.open_credentials(&tables)?),
+            Read::Credentials => ReadResponse::Credentials(self.core.open_credentials(&tables)?),
         })
     }
 }

@@ -100,7 +100,7 @@ impl Coordinator {
         let tables = self.core.read().await?;
         let (cluster, nodes) = (query::cluster(&tables)?, query::nodes(&tables)?);
         let cluster = cluster
-            .ok_or_else(|| AdminError::Unavailable("the cluster is not founded yet".into()))?;
+            .ok_or_else(|| AdminError::Unavailable("the cluster is not initialized yet".into()))?;
         Ok(health::report(
             &self.core, &tables, &cluster, &nodes, check,
         )?)

@@ -60,7 +60,7 @@ impl Coordinator {
             known_layout: Mutex::default(),
             backups: Backups::default(),
             full: AtomicBool::new(false),
-            experience: GatewayReports::default(),
+            gateway_reports: GatewayReports::default(),
         });
 
         if core.group.is_alone() {

@@ -18,7 +18,7 @@ impl Transport for HttpTransport {
         &self,
         address: &str,
         request: Bytes,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Bytes, Unreachable> {
         let lost = |why: String| Unreachable {
             to: address.into(),
@@ -27,7 +27,7 @@ impl Transport for HttpTransport {
 
         let ask = Ask::new(Method::POST, routes::COORD_RAFT)
             .body(request)
-            .patience(patience);
+            .timeout(timeout);
         let reply = self
             .0
             .send(address, &ask)

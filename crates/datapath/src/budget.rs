@@ -17,12 +17,12 @@ use tokio::sync::oneshot;
 /// A budget of bytes. Clones share it.
 #[derive(Clone, Debug)]
 pub struct ByteBudget {
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<BudgetState>>,
     capacity: usize,
 }
 
 #[derive(Debug)]
-struct State {
+struct BudgetState {
     free: usize,
     /// Waiting requests; those that leave less come first.
     waiting: VecDeque<Waiter>,
@@ -35,7 +35,7 @@ struct Waiter {
     ready: oneshot::Sender<Reservation>,
 }
 
-impl State {
+impl BudgetState {
     /// Reserves `bytes` if at least `leave` bytes are free afterwards.
     fn take(&mut self, bytes: usize, leave: usize) -> bool {
         let fits = bytes.saturating_add(leave) <= self.free;
@@ -65,7 +65,7 @@ impl ByteBudget {
     /// Creates a budget of `capacity` bytes.
     pub fn new(capacity: usize) -> Self {
         Self {
-            state: Arc::new(Mutex::new(State {
+            state: Arc::new(Mutex::new(BudgetState {
                 free: capacity,
                 waiting: VecDeque::new(),
             })),
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn firsts_are_served_in_order_and_before_seconds() {
+    fn first_reservations_are_served_in_order_before_later_ones() {
         let budget = ByteBudget::new(10);
         let held = match poll(pin!(budget.reserve(6, 0))) {
             Poll::Ready(held) => held,
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_waiter_that_gave_up_takes_nothing_along() {
+    fn cancelled_waiter_keeps_no_memory() {
         let budget = ByteBudget::new(4);
         let held = budget.try_reserve(4, 0);
         {
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_needed_serves_others_at_once() {
+    fn released_bytes_serve_waiters_at_once() {
         let budget = ByteBudget::new(10);
         let mut held = budget.try_reserve(8, 0).unwrap();
         let mut waiter = pin!(budget.reserve(5, 0));
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn those_who_leave_less_are_served_first() {
+    fn requests_that_leave_less_are_served_first() {
         let budget = ByteBudget::new(10);
         let held = budget.try_reserve(8, 2).unwrap();
         let mut large = pin!(budget.reserve(4, 4));

@@ -7,10 +7,10 @@
 //! This crate does not use URLs, buckets or leases.
 
 mod budget;
-mod experience;
 mod hedges;
 mod nodes;
 mod read;
+mod stats;
 mod stripe;
 mod stripe_read;
 mod stripe_write;

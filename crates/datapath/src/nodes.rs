@@ -12,8 +12,8 @@ use domain::view::{ClusterView, Health, NodeView};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::experience::Experience;
 use crate::hedges::Hedges;
+use crate::stats::NodeStats;
 use crate::stripe::Codecs;
 
 /// Creates connections to nodes: a client for an address, or the node itself if it is in this
@@ -48,13 +48,13 @@ pub(crate) struct Peer {
     /// Generation and directory in the requests of the store.
     named: (u64, Option<Directory>),
     pub store: Arc<dyn ChunkStore>,
-    pub experience: Experience,
+    pub stats: NodeStats,
 }
 
 impl Peer {
     /// Returns `true` if anything has arrived from the node since the last call or answer.
     pub fn has_moved(&self) -> bool {
-        self.experience.has_moved(self.store.pieces_received())
+        self.stats.has_moved(self.store.pieces_received())
     }
 }
 
@@ -85,7 +85,7 @@ impl Nodes {
     pub fn doubtful(&self) -> Vec<(NodeId, Seen)> {
         let (view, known) = (self.view(), self.known.lock());
         let look = |node: &NodeView| {
-            let seen = known.get(&node.id)?.experience.seen(REPORT_EVERY * 2)?;
+            let seen = known.get(&node.id)?.stats.seen(REPORT_EVERY * 2)?;
             (node.health != Health::Up || seen == Seen::Silent).then_some((node.id, seen))
         };
         view.nodes.iter().filter_map(look).take(MAX_SEEN).collect()
@@ -96,7 +96,7 @@ impl Nodes {
         self.known
             .lock()
             .values()
-            .filter(|peer| peer.experience.is_slow())
+            .filter(|peer| peer.stats.is_slow())
             .count()
     }
 
@@ -110,7 +110,7 @@ impl Nodes {
                     addr: node.addr.clone(),
                     named,
                     store: self.connect.connect(node),
-                    experience: Experience::default(),
+                    stats: NodeStats::default(),
                 });
                 known.insert(node.id, peer.clone());
                 peer
@@ -120,7 +120,7 @@ impl Nodes {
 
     /// Marks a node as slow, and probes it until it answers.
     pub(crate) fn mark_slow_and_probe(&self, peer: &Arc<Peer>) {
-        if !peer.experience.mark_slow() {
+        if !peer.stats.mark_slow() {
             return;
         }
         tracing::warn!(node = %peer.addr, "node does not answer; others are asked first until it \
@@ -134,7 +134,7 @@ impl Nodes {
                     tokio::time::timeout(PROBE_EVERY, peer.store.status()).await,
                     Ok(Ok(_))
                 ) {
-                    peer.experience.mark_well();
+                    peer.stats.mark_well();
                     tracing::info!(node = %peer.addr, "node answers again");
                     return;
                 }
@@ -151,5 +151,5 @@ pub(crate) fn doubt(peer: &Peer, node: &NodeView) -> u8 {
         Health::Suspect => 1,
         Health::Down => 2,
     };
-    u8::from(peer.experience.is_slow()) * 4 + view
+    u8::from(peer.stats.is_slow()) * 4 + view
 }

@@ -31,8 +31,8 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{Instant, timeout_at};
 
-use crate::experience::LARGE_READ_BYTES;
 use crate::nodes::{Nodes, Peer, doubt};
+use crate::stats::LARGE_READ_BYTES;
 
 /// The shortest time before a hedge.
 const MIN_HEDGE: Duration = Duration::from_millis(5);
@@ -151,7 +151,7 @@ pub(crate) struct Waiting {
 impl Waiting {
     /// Returns the moment at which the node counts as slow, unless something arrives.
     pub fn silent_at(&self) -> Instant {
-        self.peer.experience.silent_at(SILENT_AFTER)
+        self.peer.stats.silent_at(SILENT_AFTER)
     }
 }
 
@@ -268,14 +268,14 @@ impl<'a> Reading<'a> {
                 },
                 Ok(None) => {}
                 Err(_) if Instant::now() >= deadline => return Err(self.failure(0, 1)),
-                Err(_) => self.lose_patience(),
+                Err(_) => self.handle_timeout(),
             }
         }
     }
 
     /// Marks nodes that did not respond in time as slow, and asks another node instead. Hedges a
     /// late request if the limit permits it.
-    fn lose_patience(&mut self) {
+    fn handle_timeout(&mut self) {
         let now = Instant::now();
         let silent = suspect_silent(self.nodes, &mut self.waiting);
         let late = self.hedge_at.take_if(|at| now >= *at).is_some();
@@ -361,7 +361,7 @@ impl<'a> Reading<'a> {
 
 /// Returns the time after which a read of `bytes` is hedged.
 pub(crate) fn hedge_after(peer: &Peer, bytes: usize) -> Duration {
-    let usual = peer.experience.get_p95(bytes);
+    let usual = peer.stats.get_p95(bytes);
     if bytes > LARGE_READ_BYTES {
         usual.map_or(LARGE_HEDGE, |usual| (usual * 2).max(LARGE_HEDGE))
     } else {
@@ -385,14 +385,14 @@ pub(crate) async fn read_from_node(
     part: &Part,
 ) -> Result<Bytes, ChunkError> {
     let (_asked, begun) = (
-        peer.experience.begin_get(peer.store.pieces_received()),
+        peer.stats.begin_get(peer.store.pieces_received()),
         Instant::now(),
     );
     let answer = fetch_checked(peer, chunk, part).await;
     match &answer {
-        Ok(bytes) => peer.experience.get_took(bytes.len(), begun.elapsed()),
+        Ok(bytes) => peer.stats.get_took(bytes.len(), begun.elapsed()),
         Err(ChunkError::Unreachable { .. }) => {}
-        Err(_) => peer.experience.get_answered(),
+        Err(_) => peer.stats.get_answered(),
     }
     answer
 }
@@ -443,7 +443,7 @@ mod tests {
     /// Regression test: with no hedges left, a node that did not respond cost the whole time-out.
     /// The hedge that was refused after 5 ms replaced the request that is due after 50 ms.
     #[tokio::test(start_paused = true)]
-    async fn a_silent_node_is_left_behind_even_when_no_hedge_is_left() {
+    async fn silent_node_is_replaced_without_a_hedge() {
         let bytes = Bytes::from_static(b"bytes");
         let chunk = ChunkRef {
             id: ChunkId::of(&bytes),

@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn codes_are_kept_and_no_more_than_so_many() {
+    fn cache_of_codes_is_bounded() {
         let codecs = Codecs::default();
         for k in 1..=40 {
             codecs.get(Scheme::new(k, 1).unwrap()).unwrap();

@@ -163,7 +163,7 @@ impl<'a> Reading<'a> {
                 Ok(Some(answer)) => self.judge(answer),
                 Ok(None) => {}
                 Err(_) if Instant::now() >= deadline => return Err(self.failure()),
-                Err(_) => self.lose_patience(),
+                Err(_) => self.handle_timeout(),
             }
         }
     }
@@ -239,7 +239,7 @@ impl<'a> Reading<'a> {
 
     /// Marks nodes that did not respond in time as slow and requests other shards. Hedges late
     /// requests if the limit permits it.
-    fn lose_patience(&mut self) {
+    fn handle_timeout(&mut self) {
         let now = Instant::now();
         let silent = suspect_silent(self.nodes, &mut self.waiting);
         let waiting = &self.waiting;

@@ -42,7 +42,7 @@ pub struct StripeWrite {
     pub hold: KeepAlive,
 }
 
-type Answer = (u8, NodeId, Result<Incarnation, ChunkError>);
+type ShardAck = (u8, NodeId, Result<Incarnation, ChunkError>);
 
 impl Nodes {
     /// Creates a stripe from `payload`, which has 1 to K × `shard_bytes` bytes. Its buffer should
@@ -89,11 +89,11 @@ struct Writing<'a> {
     request: &'a Arc<StripeWrite>,
     /// Nodes that were not asked yet, best first.
     spare: Vec<Spare>,
-    places: Vec<Place>,
+    places: Vec<ShardNodes>,
     /// Failure domains of the nodes that have a shard or were asked.
     taken: Vec<(NodeId, String)>,
-    sender: mpsc::Sender<Answer>,
-    answers: mpsc::Receiver<Answer>,
+    sender: mpsc::Sender<ShardAck>,
+    answers: mpsc::Receiver<ShardAck>,
     bad: Vec<(NodeId, ChunkError)>,
 }
 
@@ -108,17 +108,17 @@ struct Spare {
 
 /// The nodes of one shard: those that have it, and those that were asked.
 #[derive(Default)]
-struct Place {
+struct ShardNodes {
     good: Vec<(NodeId, Incarnation)>,
     pending: Vec<(NodeId, Arc<Peer>, Instant)>,
 }
 
-impl Place {
+impl ShardNodes {
     /// Returns `true` if no answer can be expected soon.
     fn is_late(&self, now: Instant) -> bool {
         self.pending
             .iter()
-            .all(|(_, peer, since)| peer.experience.is_slow() || now >= *since + COMPANY_AFTER)
+            .all(|(_, peer, since)| peer.stats.is_slow() || now >= *since + COMPANY_AFTER)
     }
 
     /// Returns `true` if all nodes that were asked had enough time to answer.
@@ -132,7 +132,7 @@ impl Place {
 impl<'a> Writing<'a> {
     fn new(nodes: &'a Nodes, request: &'a Arc<StripeWrite>) -> Self {
         let view = nodes.view();
-        let wish = PlacementRequest {
+        let placement = PlacementRequest {
             class: request.class,
             copies: request.stripe.scheme.shards(),
         };
@@ -148,14 +148,14 @@ impl<'a> Writing<'a> {
             }
         };
 
-        let order = view.place_stripe(&request.stripe.stripe.id, wish);
+        let order = view.place_stripe(&request.stripe.stripe.id, placement);
         let spare: Vec<_> = order.into_iter().map(spare).collect();
         let (sender, answers) = mpsc::channel(spare.len().max(1));
         let places = request
             .stripe
             .shards
             .iter()
-            .map(|_| Place::default())
+            .map(|_| ShardNodes::default())
             .collect();
         Self {
             nodes,
@@ -212,7 +212,7 @@ impl<'a> Writing<'a> {
         }));
     }
 
-    fn note(&mut self, (index, id, answer): Answer) {
+    fn note(&mut self, (index, id, answer): ShardAck) {
         let place = &mut self.places[usize::from(index)];
         place.pending.retain(|(node, ..)| *node != id);
         match answer {
@@ -253,7 +253,7 @@ impl<'a> Writing<'a> {
                 // be the cause.
                 let any = !enough && self.places[index].is_overdue(now);
                 if let Some(spare) =
-                    self.next_spare(index, |spare| any || !spare.peer.experience.is_slow())
+                    self.next_spare(index, |spare| any || !spare.peer.stats.is_slow())
                 {
                     self.start(index, spare);
                 }

@@ -29,7 +29,7 @@ use crate::nodes::{Nodes, Peer, doubt};
 pub type KeepAlive = Arc<dyn Any + Send + Sync>;
 
 /// The longest time that a successful write waits for more answers.
-const PATIENCE: Duration = Duration::from_millis(50);
+const MAX_EXTRA_WAIT: Duration = Duration::from_millis(50);
 
 /// If a put takes this long without a quorum, one more node is asked for each unanswered put.
 const COMPANY_AFTER: Duration = Duration::from_millis(500);
@@ -119,7 +119,7 @@ pub enum WriteError {
 const BUSY_FOR: Duration = Duration::from_secs(5);
 const BUSY_RETRY: Duration = Duration::from_millis(10);
 
-type Answer = (NodeId, Result<Incarnation, ChunkError>);
+type ReplicaAck = (NodeId, Result<Incarnation, ChunkError>);
 
 impl Nodes {
     /// Writes a chunk. Sends one message to each of R nodes and waits for the W fastest.
@@ -130,18 +130,18 @@ impl Nodes {
     ) -> Result<WrittenChunk, WriteError> {
         let request = Arc::new(request);
         let view = self.view();
-        let wish = PlacementRequest {
+        let placement = PlacementRequest {
             class: request.class,
             copies: request.copies.into(),
         };
 
-        let mut writing = Writing::new(self, &request, view.place(&request.chunk.id, wish));
+        let mut writing = Writing::new(self, &request, view.place(&request.chunk.id, placement));
         for _ in 0..request.copies {
             writing.start_next();
         }
         let outcome = writing.until_quorum().await;
         let answers = match outcome {
-            Ok(()) => writing.patiently().await,
+            Ok(()) => writing.wait_for_the_rest().await,
             Err(error) => return Err(error),
         };
 
@@ -167,8 +167,8 @@ struct Writing<'a> {
     nodes: &'a Nodes,
     request: &'a Arc<WriteRequest>,
     candidates: Vec<Candidate<'a>>,
-    sender: mpsc::Sender<Answer>,
-    answers: mpsc::Receiver<Answer>,
+    sender: mpsc::Sender<ReplicaAck>,
+    answers: mpsc::Receiver<ReplicaAck>,
     pending: Vec<(NodeId, Arc<Peer>)>,
     /// Failure domains of the nodes that have the chunk or were asked.
     taken: Vec<(NodeId, &'a str)>,
@@ -234,7 +234,7 @@ impl<'a> Writing<'a> {
         true
     }
 
-    fn note(&mut self, (id, answer): Answer) {
+    fn note(&mut self, (id, answer): ReplicaAck) {
         self.pending.retain(|(node, _)| *node != id);
         match answer {
             Ok(incarnation) => self.good.push((id, incarnation)),
@@ -278,16 +278,16 @@ impl<'a> Writing<'a> {
     }
 
     /// Waits a moment for unfinished puts, and returns all durable copies.
-    async fn patiently(&mut self) -> Vec<(NodeId, Incarnation)> {
+    async fn wait_for_the_rest(&mut self) -> Vec<(NodeId, Incarnation)> {
         let begun = Instant::now();
         while !self.pending.is_empty() {
-            let patience = self
+            let extra_wait = self
                 .pending
                 .iter()
-                .map(|(_, peer)| patience_with(peer))
+                .map(|(_, peer)| extra_wait_for(peer))
                 .max()
                 .unwrap_or_default();
-            match timeout_at(begun + patience, self.answers.recv()).await {
+            match timeout_at(begun + extra_wait, self.answers.recv()).await {
                 Ok(Some(answer)) => self.note(answer),
                 Ok(None) | Err(_) => break,
             }
@@ -327,13 +327,13 @@ impl<'a> Writing<'a> {
 }
 
 /// Returns how long a successful write waits for this node.
-fn patience_with(peer: &Peer) -> Duration {
-    match peer.experience.put_median() {
-        _ if peer.experience.is_slow() => Duration::ZERO,
+fn extra_wait_for(peer: &Peer) -> Duration {
+    match peer.stats.put_median() {
+        _ if peer.stats.is_slow() => Duration::ZERO,
         // It would not answer in time.
-        Some(median) if median > PATIENCE => Duration::ZERO,
-        Some(median) => (median * 3).min(PATIENCE),
-        None => PATIENCE,
+        Some(median) if median > MAX_EXTRA_WAIT => Duration::ZERO,
+        Some(median) => (median * 3).min(MAX_EXTRA_WAIT),
+        None => MAX_EXTRA_WAIT,
     }
 }
 
@@ -371,7 +371,7 @@ pub(crate) async fn put(
     bytes: &Bytes,
 ) -> Result<Incarnation, ChunkError> {
     let begun = Instant::now();
-    let mut put = std::pin::pin!(put_patiently(peer, chunk, bytes, begun));
+    let mut put = std::pin::pin!(put_with_retries(peer, chunk, bytes, begun));
     let answer = match timeout_at(begun + SILENT_AFTER, put.as_mut()).await {
         Ok(answer) => answer,
         Err(_) => {
@@ -382,7 +382,7 @@ pub(crate) async fn put(
 
     match answer {
         Ok(stored) => {
-            peer.experience.put_took(begun.elapsed());
+            peer.stats.put_took(begun.elapsed());
             Ok(stored.incarnation)
         }
         Err(error) => {
@@ -395,7 +395,7 @@ pub(crate) async fn put(
 }
 
 /// Puts a chunk. Repeats it for a while if the node is busy, so that short bursts cause no errors.
-async fn put_patiently(
+async fn put_with_retries(
     peer: &Peer,
     (id, crc): (ChunkId, Crc32c),
     bytes: &Bytes,

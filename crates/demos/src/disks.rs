@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use crate::cluster::{DemoError, ProcessId};
 use crate::hrw;
-use crate::stage::{Place, Stage, hex, parse_id};
+use crate::stage::{ExpectedPlacement, Stage, hex, parse_id};
 use crate::words::Words;
 
 /// Timeout for a condition to become true. Generous, so that a busy machine does not fail a demo.
@@ -249,7 +249,7 @@ impl Stage {
 
         loop {
             let found = self.chunks_on_disks()?;
-            let there = |(id, place): (_, &Place)| {
+            let there = |(id, place): (_, &ExpectedPlacement)| {
                 found
                     .get(id)
                     .map_or(0, |on| place.must.intersection(on).count())

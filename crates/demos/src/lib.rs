@@ -58,7 +58,7 @@ pub use cluster::{
     Cluster, CommandOutput, Condition, DemoError, GatewaySettings, Link, ProcessId, Shape, Signal,
 };
 pub use environment::url_secret;
-pub use oracles::Verdict;
+pub use oracles::OracleResult;
 pub use processes::Processes;
-pub use report::{Audience, Done, Heard, Report};
+pub use report::{Audience, DemoReport, Done, Heard};
 pub use runner::run;

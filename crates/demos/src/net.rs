@@ -39,7 +39,7 @@ pub fn outer() -> io::Result<Vec<&'static str>> {
 }
 
 /// Creates the bridge. Call it once, inside the namespace that [`outer`] created.
-pub fn found() -> io::Result<()> {
+pub fn create_bridge() -> io::Result<()> {
     ip("link set lo up")?;
     ip("link add name kvfs type bridge")?;
     ip(&format!("addr add {SUBNET}.1/24 dev kvfs"))?;

@@ -33,7 +33,7 @@ const BACKUP: &str = "fsck.kvfs";
 
 /// The result of an oracle.
 #[derive(Clone, Debug, serde::Serialize)]
-pub struct Verdict {
+pub struct OracleResult {
     /// Name of the oracle.
     pub oracle: &'static str,
     /// The result in words: the number of things that it checked, or the problem.
@@ -56,7 +56,7 @@ struct Placement {
 
 impl Stage {
     /// Runs all oracles.
-    pub(crate) async fn run_oracles(&mut self) -> Vec<Verdict> {
+    pub(crate) async fn run_oracles(&mut self) -> Vec<OracleResult> {
         // Chunks of open downloads cannot be deleted yet, so close these first.
         self.readers.clear();
         let mut verdicts = Vec::new();
@@ -64,7 +64,7 @@ impl Stage {
         let mut note = |oracle, said: Result<String, DemoError>| {
             let passed = said.is_ok();
             let says = said.unwrap_or_else(|error| error.to_string());
-            verdicts.push(Verdict {
+            verdicts.push(OracleResult {
                 oracle,
                 says,
                 passed,

@@ -48,7 +48,7 @@ const COORD_PORT: u16 = 9000;
 impl Processes {
     /// Creates a cluster without any process, which will run `binary`. If `networks` is set,
     /// coordinators get their own networks. That needs the namespace of [`net::outer`] and the
-    /// bridge of [`net::found`].
+    /// bridge of [`net::create_bridge`].
     pub fn new(binary: PathBuf, clock: Arc<dyn Clock>, networks: bool) -> Result<Self, DemoError> {
         let dir = tempfile::Builder::new().prefix("kvfs-demo-").tempdir();
         let dir = dir.map_err(DemoError::io("making a temporary directory"))?;

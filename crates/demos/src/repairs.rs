@@ -56,7 +56,7 @@ impl Stage {
         let mut largest = None;
         for host in self.running_hosts() {
             let address = self.cluster.address(host)?;
-            let ask = Ask::new(Method::GET, "/metrics".to_string()).patience(METRICS_TIMEOUT);
+            let ask = Ask::new(Method::GET, "/metrics".to_string()).timeout(METRICS_TIMEOUT);
             let reply = self.cluster.http().send(&address, &ask).await?;
             let text = String::from_utf8_lossy(&reply.body).into_owned();
             let values = text.lines().filter_map(|line| line.strip_prefix(name));

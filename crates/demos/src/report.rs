@@ -4,12 +4,12 @@ use std::io::{self, Write};
 
 use serde::Serialize;
 
-use crate::oracles::Verdict;
+use crate::oracles::OracleResult;
 use crate::script::Header;
 
 /// The result of a demo.
 #[derive(Clone, Debug, Serialize)]
-pub struct Report {
+pub struct DemoReport {
     /// Name of the demo.
     pub name: String,
     /// Its aliases, such as `mem, nun`.
@@ -27,7 +27,7 @@ pub struct Report {
     /// All lines that were carried out.
     pub lines: Vec<Done>,
     /// Results of the oracles. Empty if a line failed.
-    pub oracles: Vec<Verdict>,
+    pub oracles: Vec<OracleResult>,
 }
 
 /// The result of a line.
@@ -149,8 +149,8 @@ impl<'a> Audience<'a> {
         }
     }
 
-    pub(crate) fn end(&mut self, report: &Report) -> io::Result<()> {
-        for Verdict {
+    pub(crate) fn end(&mut self, report: &DemoReport) -> io::Result<()> {
+        for OracleResult {
             oracle,
             says,
             passed,

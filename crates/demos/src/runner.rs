@@ -8,7 +8,7 @@ use api::Clock;
 use tokio::time::Instant;
 
 use crate::cluster::Cluster;
-use crate::report::{Audience, Done, Report};
+use crate::report::{Audience, DemoReport, Done};
 use crate::script::{Line, Script, Step};
 use crate::stage::Stage;
 
@@ -23,13 +23,13 @@ pub async fn run(
     clock: Arc<dyn Clock>,
     sabotage: bool,
     audience: &mut Audience<'_>,
-) -> io::Result<Report> {
+) -> io::Result<DemoReport> {
     let begun = Instant::now();
     let mut stage = Stage::new(cluster, clock);
     let header = &script.header;
 
     audience.begin(header, &script.file)?;
-    let mut report = Report {
+    let mut report = DemoReport {
         name: header.name.clone(),
         alias: header.alias.clone(),
         passed: true,
@@ -469,7 +469,7 @@ mod tests {
         }
     }
 
-    async fn run_on(cluster: FakeCluster, body: &str, sabotage: bool) -> (Report, String) {
+    async fn run_on(cluster: FakeCluster, body: &str, sabotage: bool) -> (DemoReport, String) {
         let script = script::parse("n.demo", &format!("{HEAD}{body}")).unwrap();
         let mut out = Vec::new();
         let mut audience = Audience::watching(&mut out);

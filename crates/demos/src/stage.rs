@@ -38,7 +38,7 @@ pub struct Stored {
     /// Ids of the stripes. Empty if the object is replicated.
     pub stripes: Vec<String>,
     /// For each chunk, the nodes that should store it.
-    pub places: Vec<Place>,
+    pub places: Vec<ExpectedPlacement>,
 }
 
 impl Stored {
@@ -65,7 +65,7 @@ pub struct Registered {
 
 /// Nodes that should store a chunk.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Place {
+pub struct ExpectedPlacement {
     /// Nodes that must store it.
     pub must: BTreeSet<ProcessId>,
     /// Nodes that may store it as well: they were stopped during the write, so the write may have
@@ -199,14 +199,14 @@ impl Stage {
     }
 
     /// Returns where `chunk` belongs if it is written now: the running nodes that rank first.
-    pub fn place(&mut self, chunk: &str) -> Result<Place, DemoError> {
+    pub fn place(&mut self, chunk: &str) -> Result<ExpectedPlacement, DemoError> {
         let copies = self.copies()?;
         self.place_key(chunk, copies)
     }
 
     /// Returns where the shards of a stripe belong: on the node that the gateway returned, if the
     /// placement formula names it for the stripe.
-    fn place_shards(&mut self, stripe: &PutStripe) -> Result<Vec<Place>, DemoError> {
+    fn place_shards(&mut self, stripe: &PutStripe) -> Result<Vec<ExpectedPlacement>, DemoError> {
         let named = self.place_key(&stripe.stripe_id, stripe.shards.len())?;
         let mut places = Vec::new();
         for shard in &stripe.shards {
@@ -216,7 +216,7 @@ impl Stage {
                 .map(|address| self.process_at(address));
             let holders: BTreeSet<ProcessId> = holders.collect::<Result<_, _>>()?;
             let must = holders.intersection(&named.must).copied().collect();
-            places.push(Place {
+            places.push(ExpectedPlacement {
                 must,
                 may: named.must.union(&named.may).copied().collect(),
                 copies: 1,
@@ -227,7 +227,11 @@ impl Stage {
     }
 
     /// Returns where the `copies` files of a chunk or stripe belong.
-    pub(crate) fn place_key(&mut self, chunk: &str, copies: usize) -> Result<Place, DemoError> {
+    pub(crate) fn place_key(
+        &mut self,
+        chunk: &str,
+        copies: usize,
+    ) -> Result<ExpectedPlacement, DemoError> {
         let conditions = self.cluster.processes();
         let names: Vec<&str> = self
             .registry
@@ -257,7 +261,7 @@ impl Stage {
             .filter(|who| conditions.get(who) == Some(&Condition::Stopped))
             .copied()
             .collect();
-        Ok(Place { must, may, copies })
+        Ok(ExpectedPlacement { must, may, copies })
     }
 
     /// Records that the put of `name` was acknowledged.
@@ -268,7 +272,7 @@ impl Stage {
         sha256: [u8; 32],
         answer: PutAnswer,
     ) -> Result<(), DemoError> {
-        let mut places: Vec<Place> = answer
+        let mut places: Vec<ExpectedPlacement> = answer
             .chunks
             .iter()
             .map(|chunk| self.place(&chunk.chunk_id))
@@ -340,11 +344,14 @@ impl Stage {
     }
 
     /// Returns the chunks of all objects whose names start with `prefix`, and where they belong.
-    pub fn wanted(&mut self, prefix: &str) -> Result<BTreeMap<ChunkId, Place>, DemoError> {
+    pub fn wanted(
+        &mut self,
+        prefix: &str,
+    ) -> Result<BTreeMap<ChunkId, ExpectedPlacement>, DemoError> {
         if self.repairs() {
             self.place_again()?;
         }
-        let mut wanted: BTreeMap<ChunkId, Place> = BTreeMap::new();
+        let mut wanted: BTreeMap<ChunkId, ExpectedPlacement> = BTreeMap::new();
         for (_, stored) in self
             .objects
             .iter()
@@ -377,7 +384,7 @@ impl Stage {
                 }
                 // Any shard can be on any of these nodes.
                 let named = self.place_key(&key, shards)?;
-                let place = Place {
+                let place = ExpectedPlacement {
                     must: BTreeSet::new(),
                     may: named.must,
                     copies: 1,

@@ -72,7 +72,7 @@ impl Stage {
         let reply = self
             .cluster
             .http()
-            .send(&address, &ask.patience(RESPONSE_TIMEOUT))
+            .send(&address, &ask.timeout(RESPONSE_TIMEOUT))
             .await?;
         if reply.status.is_success() {
             if method == Method::PUT {

@@ -2,7 +2,7 @@
 
 use std::io::{self, ErrorKind};
 
-use api::bulk::{Answer, Operation, Outcome, Request};
+use api::bulk::{BulkResponse, Operation, Outcome, Request};
 use api::chunk_store::{ChunkError, ChunkPart, ChunkStore};
 use api::frames::{FrameError, Frames};
 use api::pages::Incoming;
@@ -49,7 +49,7 @@ pub(crate) async fn serve(
             early: &mut input,
             length,
         };
-        let (answer, bytes): (Answer, Bytes) = match answer(node, log, request, body).await {
+        let (answer, bytes): (BulkResponse, Bytes) = match answer(node, log, request, body).await {
             Ok((outcome, bytes)) => (Ok(outcome), bytes),
             Err(error) => (Err(error), Bytes::new()),
         };

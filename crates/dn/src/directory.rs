@@ -9,7 +9,7 @@ use api::{Disk, NodeDirectory};
 use domain::ChunkId;
 
 use crate::error::{DiskError, OpenError};
-use crate::layout::{Found, Layout};
+use crate::layout::{ChunkRead, Layout};
 use crate::stamp::StampFile;
 
 /// Opens the directory of a node. The node may be running.
@@ -36,9 +36,9 @@ impl NodeDirectory for Files {
 
     fn read(&self, id: ChunkId) -> io::Result<Option<Vec<u8>>> {
         match self.layout.read(id)? {
-            Found::Nothing => Ok(None),
-            Found::Bytes(bytes) => Ok(Some(bytes.into())),
-            Found::TooLong(length) => Err(io::Error::other(format!(
+            ChunkRead::Nothing => Ok(None),
+            ChunkRead::Bytes(bytes) => Ok(Some(bytes.into())),
+            ChunkRead::TooLong(length) => Err(io::Error::other(format!(
                 "the file has {length} bytes, more than any chunk"
             ))),
         }

@@ -8,8 +8,8 @@ use std::pin::pin;
 use api::bulk;
 use api::chunk_store::{ChunkError, ChunkStore};
 use api::frames::{
-    Answer, FrameError, Frames, HEADER_NONCE, MAX_CHUNK_BYTES, Operation, Outcome, PROTOCOL,
-    Question,
+    FrameError, FrameRequest, FrameResponse, Frames, HEADER_NONCE, MAX_CHUNK_BYTES, Operation,
+    Outcome, PROTOCOL,
 };
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
@@ -146,8 +146,8 @@ async fn serve(
 }
 
 /// Answers one question.
-async fn answer(node: &Node, log: Option<&AccessLog>, question: Question) -> Answer {
-    let Question {
+async fn answer(node: &Node, log: Option<&AccessLog>, question: FrameRequest) -> FrameResponse {
+    let FrameRequest {
         number,
         request_id,
         operation,
@@ -158,7 +158,7 @@ async fn answer(node: &Node, log: Option<&AccessLog>, question: Question) -> Ans
         Operation::Touch { id } => About::touch(*id),
     };
     let result = logged(log, request_id, about, run(node, operation), describe).await;
-    Answer { number, result }
+    FrameResponse { number, result }
 }
 
 fn describe(result: &Result<Outcome, ChunkError>) -> LoggedResponse {

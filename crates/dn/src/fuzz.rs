@@ -1,6 +1,6 @@
 //! Fuzz targets for the input of a data node: headers of chunk requests, records, and frames.
 
-use api::frames::{Answer, Frames, Operation, Question};
+use api::frames::{FrameRequest, FrameResponse, Frames, Operation};
 use bolero::check;
 use bytes::BytesMut;
 use domain::{ChunkId, Crc32c, Token, codec};
@@ -93,7 +93,7 @@ fn requests_that_are_records() {
 #[test]
 fn frames() {
     let id = ChunkId::of(b"hello");
-    let question = |number| Question {
+    let question = |number| FrameRequest {
         number,
         request_id: None,
         operation: Operation::Touch { id },
@@ -106,11 +106,11 @@ fn frames() {
         .for_each(|input: &[u8]| {
             for bytes in [input.to_vec(), damage(&sample, input)] {
                 let (mut rest, mut receiver) = (BytesMut::from(&bytes[..]), Frames::default());
-                while let Ok(Some(found)) = receiver.decode::<Question>(&mut rest) {
+                while let Ok(Some(found)) = receiver.decode::<FrameRequest>(&mut rest) {
                     assert_eq!(found, question(found.number));
                 }
                 let mut rest = BytesMut::from(&bytes[..]);
-                drop(Frames::default().decode::<Answer>(&mut rest));
+                drop(Frames::default().decode::<FrameResponse>(&mut rest));
             }
         });
 }

@@ -41,7 +41,7 @@ const BACKUPS: &str = "backups";
 
 /// The result of reading the file of a chunk.
 #[derive(Debug)]
-pub enum Found {
+pub enum ChunkRead {
     /// There is no such file.
     Nothing,
     /// The file is longer than the largest chunk.
@@ -262,26 +262,26 @@ impl Layout {
     }
 
     /// Returns the contents of a chunk.
-    pub fn read(&self, id: ChunkId) -> io::Result<Found> {
+    pub fn read(&self, id: ChunkId) -> io::Result<ChunkRead> {
         if let Some(bytes) = self.segments.read(id)? {
-            return Ok(Found::Bytes(bytes.into()));
+            return Ok(ChunkRead::Bytes(bytes.into()));
         }
         let file = match self.disk.open(&self.path(id)) {
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Found::Nothing),
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(ChunkRead::Nothing),
             opened => opened?,
         };
         let length = file.len()?;
         if length > u64::from(MAX_CHUNK_BYTES) {
-            return Ok(Found::TooLong(length));
+            return Ok(ChunkRead::TooLong(length));
         }
         let bytes = pages::filled(length as usize, |bytes| file.read_at(bytes, 0))?;
-        Ok(Found::Bytes(bytes))
+        Ok(ChunkRead::Bytes(bytes))
     }
 
     /// Returns the contents of a chunk as the disk has them, even if the page cache has a copy.
-    pub fn read_uncached(&self, id: ChunkId) -> io::Result<Found> {
+    pub fn read_uncached(&self, id: ChunkId) -> io::Result<ChunkRead> {
         if let Some(bytes) = self.segments.read_uncached(id)? {
-            return Ok(Found::Bytes(bytes.into()));
+            return Ok(ChunkRead::Bytes(bytes.into()));
         }
         // If this fails, the read shows why.
         let _ = self.disk.drop_cache(&self.path(id));

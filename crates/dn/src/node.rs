@@ -34,7 +34,7 @@ use crate::blocks::{Blocks, Verified, VerifiedPart};
 use crate::budget::{Budget, Share};
 use crate::error::OpenError;
 use crate::segments::SegmentSizes;
-use crate::store::{Answer, FilesStore};
+use crate::store::{Callback, FilesStore};
 
 /// The most disk jobs of one node at the same time. In `kvfs up`, all nodes and the coordinator
 /// share 64 threads for their disks: a disk that hangs must not take them all.
@@ -255,7 +255,7 @@ impl Node {
     async fn share<T: Send + 'static>(
         &self,
         held: impl Send + 'static,
-        begin: impl FnOnce(Answer<T>),
+        begin: impl FnOnce(Callback<T>),
     ) -> Result<T, ChunkError> {
         let (sender, result) = oneshot::channel();
         let timed = self.shared.jobs.begin(self.is_background);

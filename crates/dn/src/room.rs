@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn with_plenty_one_answer_serves_many_for_a_second() {
+    fn free_space_is_cached_while_there_is_plenty() {
         let room = Room::new(Some(10_000));
         let (free, questions) = (Cell::new(10_000 + NEAR_BYTES + 4 * 8192), Cell::new(0));
         let ask = || {

@@ -33,7 +33,7 @@ use parking_lot::Mutex;
 
 use crate::error::{DiskError, OpenError};
 use crate::id_map::IdMap;
-use crate::layout::{Found, Layout};
+use crate::layout::{ChunkRead, Layout};
 use crate::poison::Poison;
 use crate::room::Room;
 use crate::segments::SegmentSizes;
@@ -43,7 +43,7 @@ use crate::stamp::StampFile;
 const TALLY_FILES: u64 = 1 << 15;
 
 /// Receives the result of a change.
-pub type Answer<T> = Box<dyn FnOnce(Result<T, ChunkError>) + Send>;
+pub type Callback<T> = Box<dyn FnOnce(Result<T, ChunkError>) + Send>;
 
 /// The chunks of a directory.
 pub struct FilesStore {
@@ -55,11 +55,11 @@ pub struct FilesStore {
     poison: Poison,
     room: Room,
     formatting: Mutex<()>,
-    state: Mutex<State>,
+    state: Mutex<StoreState>,
     _lock: Box<dyn Send + Sync>,
 }
 
-struct State {
+struct StoreState {
     identity: Option<NodeIdentity>,
     /// Number of chunk files in a directory without a stamp. They cannot be read or deleted.
     unstamped: u64,
@@ -71,7 +71,7 @@ struct State {
     tokens: IdMap<u64>,
 }
 
-impl Default for State {
+impl Default for StoreState {
     fn default() -> Self {
         Self {
             identity: None,
@@ -219,7 +219,7 @@ impl FilesStore {
             .map_err(|trouble| self.poison_if_sync_failed(trouble))?;
         self.write_stamp(&identity)
             .map_err(|trouble| self.poison_if_sync_failed(trouble))?;
-        self.believe(identity, files);
+        self.set_inventory(identity, files);
         Ok(identity)
     }
 
@@ -263,7 +263,7 @@ impl FilesStore {
         if witness <= known.witness {
             return Ok(known);
         }
-        self.become_of(NodeIdentity { witness, ..known })
+        self.change_identity(NodeIdentity { witness, ..known })
     }
 
     /// Gives the directory a new incarnation. The chunks stay and get new tokens.
@@ -311,7 +311,7 @@ impl FilesStore {
             };
         }
 
-        self.become_of(NodeIdentity {
+        self.change_identity(NodeIdentity {
             cluster_id: stamp.cluster_id,
             generation: stamp.generation,
             node: stamp.node,
@@ -321,7 +321,7 @@ impl FilesStore {
         })
     }
 
-    fn become_of(&self, identity: NodeIdentity) -> Result<NodeIdentity, ChunkError> {
+    fn change_identity(&self, identity: NodeIdentity) -> Result<NodeIdentity, ChunkError> {
         self.write_stamp(&identity)
             .map_err(|trouble| self.poison_if_sync_failed(trouble))?;
         self.state.lock().identity = Some(identity);
@@ -382,7 +382,7 @@ impl FilesStore {
     }
 
     /// Stores a new small chunk together with others. Calls `done` when it is durable.
-    pub fn begin_put(self: &Arc<Self>, id: ChunkId, bytes: &Bytes, done: Answer<Stored>) {
+    pub fn begin_put(self: &Arc<Self>, id: ChunkId, bytes: &Bytes, done: Callback<Stored>) {
         let store = self.clone();
         let written = move |written: Result<(), DiskError>| {
             let written = written.map_err(|trouble| store.poison_if_sync_failed(trouble));
@@ -423,11 +423,11 @@ impl FilesStore {
     }
 
     /// Returns the bytes of `found` if they match `crc`, or else `id` if there is no checksum.
-    fn verified(id: ChunkId, crc: Option<Crc32c>, found: Found) -> Result<Bytes, ChunkError> {
+    fn verified(id: ChunkId, crc: Option<Crc32c>, found: ChunkRead) -> Result<Bytes, ChunkError> {
         let bytes = match found {
-            Found::Nothing => return Err(ChunkError::Missing { id }),
-            Found::TooLong(_) => return Err(ChunkError::Damaged { id }),
-            Found::Bytes(bytes) => bytes,
+            ChunkRead::Nothing => return Err(ChunkError::Missing { id }),
+            ChunkRead::TooLong(_) => return Err(ChunkError::Damaged { id }),
+            ChunkRead::Bytes(bytes) => bytes,
         };
         if crc.map_or_else(|| id.names(&bytes), |crc| crc == Crc32c::of(&bytes)) {
             Ok(bytes)
@@ -492,7 +492,7 @@ impl FilesStore {
 
     /// Does the same as [`Self::delete`] for a chunk that shares its file. Calls `done` when the
     /// chunk is removed durably.
-    pub fn begin_delete(self: &Arc<Self>, id: ChunkId, token: Token, done: Answer<()>) {
+    pub fn begin_delete(self: &Arc<Self>, id: ChunkId, token: Token, done: Callback<()>) {
         if let Err(refused) = self.check_token(id, token) {
             return done(Err(refused));
         }
@@ -562,7 +562,7 @@ impl FilesStore {
         self.ids_of(&self.state.lock(), bucket)
     }
 
-    fn ids_of(&self, state: &State, bucket: u8) -> Result<Vec<ChunkId>, ChunkError> {
+    fn ids_of(&self, state: &StoreState, bucket: u8) -> Result<Vec<ChunkId>, ChunkError> {
         let mut ids = self.layout.segments().ids(bucket).map_err(io_error)?;
         ids.extend(state.files.bucket(bucket).map(|(id, ())| *id));
         ids.sort_unstable();
@@ -662,7 +662,7 @@ impl FilesStore {
         }
 
         match self.list_files() {
-            Ok(files) => self.believe(identity, files),
+            Ok(files) => self.set_inventory(identity, files),
             Err(DiskError::Io(error) | DiskError::Sync(error)) => return Err(error),
         }
         // The first request for the Merkle tree should not take longer than others.
@@ -707,11 +707,11 @@ impl FilesStore {
         Ok(files)
     }
 
-    fn believe(&self, identity: NodeIdentity, files: IdMap<()>) {
-        *self.state.lock() = State {
+    fn set_inventory(&self, identity: NodeIdentity, files: IdMap<()>) {
+        *self.state.lock() = StoreState {
             identity: Some(identity),
             files,
-            ..State::default()
+            ..StoreState::default()
         };
     }
 
@@ -724,7 +724,7 @@ impl FilesStore {
     fn compare(&self, id: ChunkId, bytes: &[u8]) -> Result<bool, ChunkError> {
         let same_length = self.layout.length(id).map_err(io_error)? == Some(bytes.len() as u64);
         if same_length
-            && matches!(self.layout.read(id), Ok(Found::Bytes(stored)) if stored == bytes)
+            && matches!(self.layout.read(id), Ok(ChunkRead::Bytes(stored)) if stored == bytes)
         {
             return Ok(true);
         }
@@ -797,7 +797,7 @@ impl FilesStore {
     }
 }
 
-impl State {
+impl StoreState {
     fn token(&self, identity: NodeIdentity, id: &ChunkId) -> Token {
         Token {
             boot: identity.boot,

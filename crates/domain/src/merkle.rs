@@ -53,7 +53,7 @@ mod tests {
     use crate::id::hex;
 
     #[test]
-    fn golden_roots_of_the_reference() {
+    fn roots_match_the_go_version() {
         let mut buckets = [bucket([].iter()); BUCKETS];
         let empty = "0e89e7ed74c9a5944c886585d634e3c68f4dccd0a31968fe52d6df0873ccdec6";
         assert_eq!(hex(&root(&buckets)), empty);

@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn golden_orders_of_the_reference() {
+    fn orders_match_the_go_version() {
         let hello = "2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824";
         let table = [
             (

@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn policies_that_cannot_be() {
+    fn invalid_policies_are_refused() {
         #[rustfmt::skip]
         let table = [
             (Redundancy::AsConfigured, None, None, ""),

@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_directory_is_to_its_row() {
+    fn directory_is_compared_with_its_row() {
         let stamp = |cluster_id, node, incarnation, boot, witness| {
             Some(Stamp {
                 cluster_id,

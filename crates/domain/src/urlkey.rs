@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn golden_signatures_of_the_reference() {
+    fn signatures_match_the_go_version() {
         assert_eq!(
             sign(SECRET, "GET", b"/v1/o/bucket/key", 1_777_200_000),
             "f1e3fb729aca0eeb4bebdf206130e6a320e42731334495aa37f22951c2978183"
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_accepted_and_in_which_order_refused() {
+    fn checks_of_a_signature_have_a_fixed_order() {
         use UrlKeyError::*;
         let keys = [key("v1", SECRET), key("v2", b"another-secret-of-ours")];
         let good = sign(SECRET, "GET", b"/p", 100);

@@ -128,8 +128,8 @@ pub struct ClusterView {
 impl ClusterView {
     /// Returns the nodes that may store `chunk`, best first, as [`topology::place`] does. The flag
     /// marks nodes that are only a last resort.
-    pub fn place(&self, chunk: &ChunkId, wish: PlacementRequest) -> Vec<(&NodeView, bool)> {
-        self.place_key(&chunk.to_hex(), wish)
+    pub fn place(&self, chunk: &ChunkId, request: PlacementRequest) -> Vec<(&NodeView, bool)> {
+        self.place_key(&chunk.to_hex(), request)
     }
 
     /// Does the same as [`Self::place`] for the shards of a stripe. Each of the first nodes gets
@@ -137,19 +137,19 @@ impl ClusterView {
     pub fn place_stripe(
         &self,
         stripe: &StripeId,
-        wish: PlacementRequest,
+        request: PlacementRequest,
     ) -> Vec<(&NodeView, bool)> {
-        self.place_key(&stripe.to_hex(), wish)
+        self.place_key(&stripe.to_hex(), request)
     }
 
-    fn place_key(&self, key: &str, wish: PlacementRequest) -> Vec<(&NodeView, bool)> {
+    fn place_key(&self, key: &str, request: PlacementRequest) -> Vec<(&NodeView, bool)> {
         let (takers, sites): (Vec<_>, Vec<_>) = self
             .nodes
             .iter()
             .filter_map(|node| node.site().map(|site| (node, site)))
             .unzip();
         let place = |Ranked { site, last_resort }| (takers[site], last_resort);
-        topology::place(key, wish, &sites)
+        topology::place(key, request, &sites)
             .into_iter()
             .map(place)
             .collect()
@@ -188,7 +188,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_stamped_nodes_that_are_in_take_chunks() {
+    fn only_stamped_active_nodes_get_chunks() {
         let node = |id: u32, state, stamped: bool| NodeView {
             id: NodeId(id),
             name: format!("dn{id}:8080"),

@@ -12,7 +12,7 @@ use anyhow::{Context, Result};
 use bootstrap::{SystemClock, shutdown};
 use cli::Output;
 use demos::script::Script;
-use demos::{Audience, Processes, Report, net};
+use demos::{Audience, DemoReport, Processes, net};
 
 /// Set if this command runs inside a network namespace that was created for it.
 const INSIDE: &str = "KVFS_DEMO_INSIDE";
@@ -76,7 +76,7 @@ pub async fn run(name: &str, sabotage: bool, output: Output) -> Result<ExitCode>
 /// If possible, runs this command again inside its own network namespace.
 fn in_a_network_of_its_own() -> Result<()> {
     if std::env::var_os(INSIDE).is_some() {
-        return net::found().context("founding a network of this demo's own");
+        return net::create_bridge().context("creating the network of this demo");
     }
     let outer = net::outer()?;
     let mut inside = Command::new(outer[0]);
@@ -88,7 +88,7 @@ fn in_a_network_of_its_own() -> Result<()> {
     Err(inside.exec()).context("going on inside a network namespace")
 }
 
-async fn perform(script: &Script, sabotage: bool, output: Output) -> Result<Report> {
+async fn perform(script: &Script, sabotage: bool, output: Output) -> Result<DemoReport> {
     let clock = Arc::new(SystemClock::new());
     let cluster = Box::new(Processes::new(
         binary()?,

@@ -14,7 +14,7 @@ pub const RULES: [&str; 4] = [
 
 /// The cluster as of a moment.
 #[derive(Default)]
-struct State<'a> {
+struct ClusterState<'a> {
     copies: BTreeMap<(&'a str, &'a str), CopyState>,
     /// Node and chunk of every copy that was ever synced.
     synced: BTreeSet<(&'a str, &'a str)>,
@@ -33,7 +33,7 @@ type Problem = (&'static str, String);
 ///
 /// The events of one moment have no order, so the rules are checked after all of them.
 pub fn check(events: Vec<Event>) -> Vec<Event> {
-    let mut state = State::default();
+    let mut state = ClusterState::default();
     let mut broken: Vec<(usize, Problem)> = Vec::new();
     let mut end = 0;
     for moment in events.chunk_by(|a, b| a.t == b.t) {
@@ -55,7 +55,7 @@ pub fn check(events: Vec<Event>) -> Vec<Event> {
     checked
 }
 
-impl<'a> State<'a> {
+impl<'a> ClusterState<'a> {
     fn apply(&mut self, what: &'a What) {
         match what {
             What::Copy { node, chunk, state } => {

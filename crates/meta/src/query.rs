@@ -26,7 +26,7 @@ use crate::tables::{StorageError, Table, Tables};
 pub use crate::browse::browse;
 pub use crate::machine::{body, leases, nodes, unit};
 pub use crate::uploads::{parts, parts_of_body, upload};
-pub use crate::versions::{Found as FoundRow, bucket_info, find as version};
+pub use crate::versions::{FoundRow, bucket_info, find as version};
 
 /// Returns the newest version of an object. `None` if it was deleted.
 pub fn object(

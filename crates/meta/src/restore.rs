@@ -43,15 +43,16 @@ fn begin_generation(
     reason: String,
 ) -> Result<Restored, CommandError> {
     let cluster: Option<ClusterRow> = machine::get(&*tables, Table::Cluster, keys::CLUSTER)?;
-    let unfounded = || {
+    let uninitialized = || {
         StorageError(
-            "the backup is of a cluster that was never founded: there is nothing to restore".into(),
+            "the backup is of a cluster that was never initialized: there is nothing to restore"
+                .into(),
         )
     };
 
     let cluster = cluster
         .filter(|row| row.cluster_id != 0)
-        .ok_or_else(unfounded)?;
+        .ok_or_else(uninitialized)?;
     let totals = totals::totals(&*tables)?;
     let mut machine = Machine::new(tables, LogPosition::new(index, 0), 0, cluster, totals);
     let before = machine.tables.count(Table::Trash)?;

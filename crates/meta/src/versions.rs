@@ -36,7 +36,7 @@ pub fn bucket_info(tables: &dyn Tables, bucket: &BucketName) -> Result<BucketInf
 }
 
 /// A version and the table that contains it.
-pub struct Found {
+pub struct FoundRow {
     /// `Objects` for the current version, otherwise `History`.
     pub table: Table,
     /// Its position.
@@ -51,8 +51,8 @@ pub fn find(
     tables: &dyn Tables,
     name: &ObjectName,
     id: Option<VersionId>,
-) -> Result<Option<Found>, StorageError> {
-    let current = machine::current(tables, name)?.map(|(at, row)| Found {
+) -> Result<Option<FoundRow>, StorageError> {
+    let current = machine::current(tables, name)?.map(|(at, row)| FoundRow {
         table: Table::Objects,
         at,
         row,
@@ -81,9 +81,9 @@ pub fn find(
 fn newest_in_history(
     tables: &dyn Tables,
     name: &ObjectName,
-) -> Result<Option<Found>, StorageError> {
+) -> Result<Option<FoundRow>, StorageError> {
     let newest = machine::newest(tables, Table::History, name)?;
-    Ok(newest.map(|(at, row)| Found {
+    Ok(newest.map(|(at, row)| FoundRow {
         table: Table::History,
         at,
         row,
@@ -103,11 +103,11 @@ fn at_position(
     table: Table,
     name: &ObjectName,
     at: LogPosition,
-) -> Result<Option<Found>, StorageError> {
+) -> Result<Option<FoundRow>, StorageError> {
     let row = tables.get(table, &keys::object(name, at))?;
     let row = row.map(|bytes| machine::decode_version(table, &bytes));
     let row = row.transpose()?;
-    Ok(row.map(|row| Found { table, at, row }))
+    Ok(row.map(|row| FoundRow { table, at, row }))
 }
 
 impl Machine<'_> {
@@ -243,7 +243,7 @@ impl Machine<'_> {
     }
 
     /// Removes a version and its use of its body.
-    fn drop_version(&mut self, name: &ObjectName, found: &Found) -> Result<(), CommandError> {
+    fn drop_version(&mut self, name: &ObjectName, found: &FoundRow) -> Result<(), CommandError> {
         self.take_out(name, found)?;
         if found.row.info.is_marker {
             return Ok(());
@@ -253,7 +253,7 @@ impl Machine<'_> {
     }
 
     /// Removes the row of a version.
-    fn take_out(&mut self, name: &ObjectName, found: &Found) -> Result<(), CommandError> {
+    fn take_out(&mut self, name: &ObjectName, found: &FoundRow) -> Result<(), CommandError> {
         self.delete(found.table, &keys::object(name, found.at))?;
         if found.table == Table::History && !found.row.info.has_id {
             let key = keys::versions_of(&name.bucket, name.key.as_bytes());

@@ -3,8 +3,8 @@
 use std::future::pending;
 use std::sync::Arc;
 
-use api::metadata::{Changed, Found, FoundExtent, Grant, ListPage, ListQuery, Seen};
-use api::reads::{Answer, Read};
+use api::metadata::{Changed, FoundExtent, Grant, ListPage, ListQuery, LookupResult, Seen};
+use api::reads::{Read, ReadResponse};
 use api::{ChunkStore, MetaError, Metadata};
 use async_trait::async_trait;
 use datapath::Connect;
@@ -30,7 +30,7 @@ pub(crate) enum Fault {
 #[derive(Default)]
 pub(crate) struct FakeMetadata {
     /// The result of each lookup.
-    pub found: Mutex<Option<Found>>,
+    pub found: Mutex<Option<LookupResult>>,
     /// The nodes. A view with revision 0 is never sent.
     pub view: Mutex<ClusterView>,
     /// The present fault.
@@ -87,7 +87,7 @@ impl Metadata for FakeMetadata {
         })
     }
 
-    async fn lookup(&self, _: &ObjectName) -> Result<Found, MetaError> {
+    async fn lookup(&self, _: &ObjectName) -> Result<LookupResult, MetaError> {
         self.found.lock().clone().ok_or_else(unavailable)
     }
 
@@ -123,7 +123,7 @@ impl Metadata for FakeMetadata {
         Err(unavailable())
     }
 
-    async fn read(&self, _: &Read) -> Result<Answer, MetaError> {
+    async fn read(&self, _: &Read) -> Result<ReadResponse, MetaError> {
         Err(unavailable())
     }
 }

@@ -19,8 +19,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use api::metadata::{Found, FoundExtent};
-use api::reads::{Answer, FoundBucket, FoundObject, Read};
+use api::metadata::{FoundExtent, LookupResult};
+use api::reads::{FoundBucket, FoundObject, Read, ReadResponse};
 use api::request_id;
 use bytes::Bytes;
 use datapath::{Part, ReadError, Reservation, StripePart};
@@ -71,7 +71,7 @@ pub struct ObjectHead {
 #[derive(Clone)]
 pub struct ObjectReader {
     objects: Objects,
-    found: Found,
+    found: LookupResult,
     work: Arc<FloorGuard>,
     request: GetRequest,
 }
@@ -123,7 +123,7 @@ impl Objects {
             known,
         };
         let FoundObject { bucket, version } = match self.read_metadata(&read).await? {
-            Answer::Version(found) => *found,
+            ReadResponse::Version(found) => *found,
             other => {
                 let why = format!("a version was answered with {other:?}");
                 return Err(ObjectError::NotReady(why));
@@ -142,7 +142,7 @@ impl Objects {
         let policy = self.policy(&name.bucket);
         let reader = ObjectReader {
             objects: self.clone(),
-            found: Found {
+            found: LookupResult {
                 index: found.index,
                 version: found.at,
                 row: found.row.object.clone(),
@@ -170,7 +170,7 @@ impl Objects {
     }
 
     /// Asks the coordinators, or returns a cached answer if this is permitted.
-    async fn look_up(&self, name: &ObjectName) -> Result<Found, ObjectError> {
+    async fn look_up(&self, name: &ObjectName) -> Result<LookupResult, ObjectError> {
         if let Some(found) = self.inner.lookups.get(name) {
             return Ok(found);
         }
@@ -182,7 +182,7 @@ impl Objects {
     }
 }
 
-fn head_of(found: &Found) -> ObjectHead {
+fn head_of(found: &LookupResult) -> ObjectHead {
     ObjectHead {
         version: found.version,
         row: found.row.clone(),
@@ -221,7 +221,7 @@ impl ObjectReader {
         }
         let read = Read::PartsOfBody(self.found.row.body);
         match self.objects.read_metadata(&read).await? {
-            Answer::PartsOfBody(parts) => Ok(parts),
+            ReadResponse::PartsOfBody(parts) => Ok(parts),
             other => Err(ObjectError::NotReady(format!(
                 "parts were answered with {other:?}"
             ))),
@@ -432,12 +432,12 @@ impl Streaming {
         if is_long && !must_be_whole {
             if !self.pace.is_slow() {
                 // If the last wait brought no memory, do not wait again.
-                let patience = if self.is_crowded {
+                let stall_timeout = if self.is_crowded {
                     Duration::ZERO
                 } else {
                     FAST_READ_WITHIN
                 };
-                let room = timeout(patience, memory.fast_read(part.bytes())).await;
+                let room = timeout(stall_timeout, memory.fast_read(part.bytes())).await;
                 self.is_crowded = room.is_err();
                 if let Ok(room) = room {
                     return self.source.clone().fetch(part, room).await;
@@ -456,11 +456,11 @@ impl Streaming {
             }
         };
 
-        let patience = self.source.objects.settings().patience;
-        let room = timeout(patience, room)
+        let stall_timeout = self.source.objects.settings().stall_timeout;
+        let room = timeout(stall_timeout, room)
             .await
             .map_err(|_| ObjectError::Busy {
-                waited_s: patience.as_secs(),
+                waited_s: stall_timeout.as_secs(),
             })?;
         self.source.clone().fetch(part, room).await
     }

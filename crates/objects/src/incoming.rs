@@ -28,12 +28,12 @@ pub(crate) struct Incoming<S> {
 }
 
 impl<S: Stream<Item = Result<Bytes, E>> + Unpin, E: Into<BodyError>> Incoming<S> {
-    pub fn new(body: S, patience: Duration, memory: Memory) -> Self {
+    pub fn new(body: S, stall_timeout: Duration, memory: Memory) -> Self {
         Self {
             body,
             spare: Bytes::new(),
             cutter: None,
-            pace: Pace::over(patience),
+            pace: Pace::over(stall_timeout),
             memory,
         }
     }

@@ -64,14 +64,14 @@ const LONG_READ: Duration = Duration::from_secs(10);
 /// Renews a lease. Clones share their state.
 #[derive(Clone)]
 pub struct LeaseKeeper {
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<LeaseState>>,
     ready: watch::Sender<bool>,
     /// Number of the last renewal that was answered.
     renewed: watch::Sender<u64>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct LeaseState {
     /// The present lease.
     lease: Option<LogPosition>,
     /// Time at which the coordinator last granted or renewed it.
@@ -545,7 +545,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lowest_open_number_is_told() {
+    fn lowest_open_request_number_is_reported() {
         let keeper = keeper(1);
         let work = keeper.begin().unwrap();
         let (first, second) = (work.request(), work.request());

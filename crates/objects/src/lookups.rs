@@ -12,7 +12,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
-use api::metadata::Found;
+use api::metadata::LookupResult;
 use domain::record::ObjectName;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -29,7 +29,7 @@ pub(crate) struct Lookups {
 
 #[derive(Debug, Default)]
 struct Kept {
-    found: HashMap<ObjectName, (Found, Instant)>,
+    found: HashMap<ObjectName, (LookupResult, Instant)>,
     /// Cached names, oldest first. Some may have been removed from the cache.
     ages: VecDeque<(ObjectName, Instant)>,
     references: usize,
@@ -49,7 +49,7 @@ impl Lookups {
     }
 
     /// Returns the cached answer for `name`, if it is new enough.
-    pub fn get(&self, name: &ObjectName) -> Option<Found> {
+    pub fn get(&self, name: &ObjectName) -> Option<LookupResult> {
         let kept = self.kept.lock();
         let (found, since) = kept.found.get(name)?;
         (since.elapsed() < self.time_to_live).then(|| found.clone())
@@ -61,7 +61,7 @@ impl Lookups {
     }
 
     /// Caches an answer, unless there was a change since the start of the lookup.
-    pub fn put(&self, name: &ObjectName, found: &Found, begun: Begun) {
+    pub fn put(&self, name: &ObjectName, found: &LookupResult, begun: Begun) {
         if self.time_to_live.is_zero() {
             return;
         }
@@ -115,7 +115,7 @@ impl Drop for ForgetAfter<'_> {
     }
 }
 
-fn cost(found: &Found) -> usize {
+fn cost(found: &LookupResult) -> usize {
     found.first.references() + 1
 }
 
@@ -158,7 +158,7 @@ mod tests {
         }
     }
 
-    fn found(version: u64) -> Found {
+    fn found(version: u64) -> LookupResult {
         let at = LogPosition::new(version, 0);
         let row = ObjectRow {
             size: 0,
@@ -170,7 +170,7 @@ mod tests {
             created_ms: 0,
         };
 
-        Found {
+        LookupResult {
             index: version,
             version: at,
             row,
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_is_remembered_grows_old_and_is_forgotten_with_a_change() {
+    async fn cached_lookups_expire_and_are_dropped_by_changes() {
         let lookups = Lookups::new(Duration::from_secs(10));
         lookups.put(&name("k"), &found(1), lookups.begin());
         assert_eq!(lookups.get(&name("k")).map(|found| found.index), Some(1));
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_answer_from_before_a_change_is_not_remembered() {
+    async fn lookup_from_before_a_change_is_not_cached() {
         let lookups = Lookups::new(Duration::from_secs(10));
         let begun = lookups.begin();
         lookups.forget(&name("k"));
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn it_is_bounded_and_off_by_default() {
+    async fn cache_is_bounded_and_off_by_default() {
         let lookups = Lookups::new(Duration::from_secs(3600));
         for nth in 0..MAX_REFERENCES as u64 + 10 {
             lookups.put(&name(&format!("{nth}")), &found(nth), lookups.begin());

@@ -49,7 +49,7 @@ pub(crate) struct Segment {
 
 /// The place of a chunk or stripe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct PartPosition {
     pub segment: Segment,
     /// Index of its extent.
     pub extent: u32,
@@ -61,7 +61,7 @@ pub(crate) struct Place {
 #[derive(Clone)]
 pub(crate) struct WantedPart {
     pub wanted: Wanted,
-    pub place: Place,
+    pub place: PartPosition,
     /// Log index of the lookup.
     pub seen: u64,
 }
@@ -188,7 +188,7 @@ pub(crate) fn parts_of(
         };
         wanted.into_iter().map(move |wanted| WantedPart {
             wanted,
-            place: Place {
+            place: PartPosition {
                 segment,
                 extent,
                 index,
@@ -360,7 +360,7 @@ mod tests {
         let show = |wanted: Wanted| {
             let pieces = WantedPart {
                 wanted,
-                place: Place {
+                place: PartPosition {
                     segment: Segment {
                         body: LogPosition(1),
                         class: ClassId(0),

@@ -271,7 +271,7 @@ impl<'a> Upload<'a> {
     {
         let mut body = Incoming::new(
             body,
-            self.objects.settings().patience,
+            self.objects.settings().stall_timeout,
             self.objects.inner.memory.clone(),
         );
         body.cutter = match self.chunk_mode {
@@ -372,11 +372,11 @@ impl<'a> Upload<'a> {
 
     /// Waits for memory, with a time limit.
     pub async fn in_time<T>(&self, room: impl Future<Output = T>) -> Result<T, ObjectError> {
-        let patience = self.objects.settings().patience;
-        timeout(patience, room)
+        let stall_timeout = self.objects.settings().stall_timeout;
+        timeout(stall_timeout, room)
             .await
             .map_err(|_| ObjectError::Busy {
-                waited_s: patience.as_secs(),
+                waited_s: stall_timeout.as_secs(),
             })
     }
 

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use api::metadata::Found;
+use api::metadata::LookupResult;
 use api::{ChunkError, ChunkStore};
 use bytes::Bytes;
 use datapath::Connect;
@@ -86,7 +86,7 @@ impl Stored {
             nodes: ids.map(view_of).into(),
             ..ClusterView::default()
         };
-        *meta.found.lock() = Some(Found {
+        *meta.found.lock() = Some(LookupResult {
             index: 1,
             version: LogPosition(1),
             row: ObjectRow {

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use api::metadata::{ListPage, ListQuery};
-use api::reads::{Answer, Read};
+use api::reads::{Read, ReadResponse};
 use api::{MetaError, Metadata, pace};
 use datapath::{Connect, LateAck, Nodes};
 use domain::change::{Change, Outcome, Precondition, Refusal};
@@ -55,7 +55,7 @@ pub struct Settings {
     /// Time limit of a lookup or commit, including repeated requests.
     pub deadline: Duration,
     /// Time limit for waiting for memory, and for a body without progress.
-    pub patience: Duration,
+    pub stall_timeout: Duration,
     /// Longest age of a cached lookup; 0 disables the cache.
     pub lookup_ttl: Duration,
 }
@@ -72,7 +72,7 @@ impl Default for Settings {
             shard_bytes: None,
             budget_bytes: 256 << 20,
             deadline: Duration::from_secs(10),
-            patience: Duration::from_secs(30),
+            stall_timeout: Duration::from_secs(30),
             lookup_ttl: Duration::ZERO,
         }
     }
@@ -287,7 +287,7 @@ impl Objects {
     }
 
     /// Reads versions, settings, lists or uploads.
-    pub async fn read_metadata(&self, read: &Read) -> Result<Answer, ObjectError> {
+    pub async fn read_metadata(&self, read: &Read) -> Result<ReadResponse, ObjectError> {
         self.retrying(|| self.inner.meta.read(read)).await
     }
 

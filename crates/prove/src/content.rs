@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn made_again_it_is_the_same_and_another_seed_is_not() {
+    fn content_depends_only_on_its_seed() {
         let content = Content {
             seed: 7,
             size: 200_001,

@@ -79,7 +79,7 @@ impl Ownership {
 }
 
 /// A request that needs permission.
-pub struct Wish<'a> {
+pub struct AccessRequest<'a> {
     /// Who sends it.
     pub caller: &'a Caller,
     /// The name of the right in policies, for example `s3:GetObject`.

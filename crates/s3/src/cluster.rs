@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ::objects::{ObjectError, ObjectReader, Objects};
-use api::reads::{Answer, Credential, FoundBucket, Read};
+use api::reads::{Credential, FoundBucket, Read, ReadResponse};
 use api::{Clock, ErrorCode, Metadata};
 use async_trait::async_trait;
 use domain::change::{Change, Outcome, Precondition, Refusal};
@@ -30,7 +30,7 @@ use tokio::sync::watch;
 
 use crate::store::{
     AccessKey, Attribute, Attributes, Body, Browse, Bucket, Completion, Content, Deleted, Deletion,
-    Found, Listed, Object, ObjectPart, Page, Part, Readable, Setting, Store, Stored, Upload,
+    Listed, Object, ObjectLookup, ObjectPart, Page, Part, Readable, Setting, Store, Stored, Upload,
     VersionId,
 };
 use crate::wire::checksum::Algorithm;
@@ -87,7 +87,7 @@ impl Cluster {
             let meta = meta.clone();
             async move {
                 match meta.read(&Read::Credentials).await? {
-                    Answer::Credentials(keys) => Ok(keys),
+                    ReadResponse::Credentials(keys) => Ok(keys),
                     other => Err(api::MetaError::Failed {
                         reason: format!("access keys were answered with {other:?}"),
                     }),
@@ -125,7 +125,7 @@ impl Cluster {
             .ok();
     }
 
-    async fn read(&self, read: Read) -> Result<Answer> {
+    async fn read(&self, read: Read) -> Result<ReadResponse> {
         self.objects.read_metadata(&read).await.map_err(refused)
     }
 
@@ -135,8 +135,8 @@ impl Cluster {
 
     async fn found_bucket(&self, name: &BucketName) -> Result<FoundBucket> {
         match self.read(Read::Bucket(name.clone())).await? {
-            Answer::Bucket(Some(found)) => Ok(found),
-            Answer::Bucket(None) => Err(Code::NoSuchBucket.into()),
+            ReadResponse::Bucket(Some(found)) => Ok(found),
+            ReadResponse::Bucket(None) => Err(Code::NoSuchBucket.into()),
             other => Err(unexpected(&other)),
         }
     }
@@ -245,7 +245,7 @@ impl Store for Cluster {
                 limit: api::reads::MAX_BUCKETS,
             };
             let page = match self.read(read).await? {
-                Answer::Buckets(page) => page,
+                ReadResponse::Buckets(page) => page,
                 other => return Err(unexpected(&other)),
             };
             if page.is_empty() {
@@ -345,7 +345,7 @@ impl Store for Cluster {
         &self,
         name: &ObjectName,
         version: Option<VersionId>,
-    ) -> Result<(Arc<Bucket>, Found)> {
+    ) -> Result<(Arc<Bucket>, ObjectLookup)> {
         self.find_object(name, version).await
     }
 
@@ -370,7 +370,7 @@ impl Store for Cluster {
     async fn browse(&self, bucket: &BucketName, query: &Browse) -> Result<Page> {
         let read = Read::Browse(bucket.clone(), query.clone());
         match self.read(read).await? {
-            Answer::Browse(listing) => attributes::page(listing),
+            ReadResponse::Browse(listing) => attributes::page(listing),
             other => Err(unexpected(&other)),
         }
     }

@@ -18,8 +18,8 @@ use parking_lot::{Mutex, MutexGuard};
 
 use crate::store::{
     AccessKey, Attribute, Attributes, Body, Browse, Bucket, Completion, Content, Deleted, Deletion,
-    Entry, Found, Listed, Object, ObjectPart, Opened, Page, Part, Readable, Setting, Store, Stored,
-    Summary, Upload, VersionId, Versioning,
+    Entry, Listed, Object, ObjectLookup, ObjectPart, Opened, Page, Part, Readable, Setting, Store,
+    Stored, Summary, Upload, VersionId, Versioning,
 };
 use crate::wire::checksum::Algorithm;
 use crate::wire::error::{Code, Result, S3Error};
@@ -31,11 +31,11 @@ pub struct Memory {
     now_ms: Arc<dyn Fn() -> u64 + Send + Sync>,
     /// The length of a day for lifecycle rules, in milliseconds.
     day_ms: u64,
-    state: Mutex<State>,
+    state: Mutex<MemoryState>,
 }
 
 #[derive(Default)]
-struct State {
+struct MemoryState {
     /// The last number that was given to a version or an upload.
     last: u64,
     buckets: BTreeMap<BucketName, Contents>,
@@ -131,7 +131,7 @@ impl Memory {
     }
 
     /// Returns the state as of now: what lifecycle rules delete is gone.
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, MemoryState> {
         let mut state = self.state.lock();
         let now_ms = (self.now_ms)();
         let number = state.next();
@@ -185,7 +185,7 @@ fn digest(bytes: &[u8]) -> String {
     domain::id::hex(&md5::Md5::digest(bytes))
 }
 
-impl State {
+impl MemoryState {
     fn contents(&self, bucket: &BucketName) -> Result<&Contents> {
         self.buckets
             .get(bucket)
@@ -488,7 +488,7 @@ impl Store for Memory {
         &self,
         name: &ObjectName,
         version: Option<VersionId>,
-    ) -> Result<(Arc<Bucket>, Found)> {
+    ) -> Result<(Arc<Bucket>, ObjectLookup)> {
         let state = self.lock();
         let contents = state.contents(&name.bucket)?;
         let held = match version {
@@ -496,13 +496,13 @@ impl Store for Memory {
             Some(version) => contents.version(&name.key, version),
         };
         let found = match held {
-            None => Found::Nothing,
+            None => ObjectLookup::Nothing,
             Some(held) => match &held.object {
-                Some((object, content)) => Found::Object(Box::new(Opened {
+                Some((object, content)) => ObjectLookup::Object(Box::new(Opened {
                     object: object.clone(),
                     content: Arc::new(content.clone()),
                 })),
-                None => Found::Marker {
+                None => ObjectLookup::Marker {
                     version: held.version,
                     modified_ms: held.modified_ms,
                 },
@@ -694,7 +694,7 @@ impl Memory {
     /// Writes a version, after all checks.
     fn store(
         &self,
-        state: &mut State,
+        state: &mut MemoryState,
         name: &ObjectName,
         attributes: Attributes,
         bytes: Bytes,
@@ -762,7 +762,7 @@ mod tests {
             )
         };
         put(b"old").await.unwrap();
-        let (_, Found::Object(old)) = store.find(&name, None).await.unwrap() else {
+        let (_, ObjectLookup::Object(old)) = store.find(&name, None).await.unwrap() else {
             panic!("the object is missing");
         };
         put(b"new").await.unwrap();

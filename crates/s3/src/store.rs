@@ -203,7 +203,7 @@ pub struct Opened {
 }
 
 /// The result of a search for an object.
-pub enum Found {
+pub enum ObjectLookup {
     /// It exists.
     Object(Box<Opened>),
     /// It was deleted, and older versions may exist. This is the version of the delete marker.
@@ -449,7 +449,7 @@ pub trait Store: Send + Sync + 'static {
         &self,
         name: &ObjectName,
         version: Option<VersionId>,
-    ) -> Result<(Arc<Bucket>, Found)>;
+    ) -> Result<(Arc<Bucket>, ObjectLookup)>;
     /// Changes an attribute of a version that was found. Fails if another one has replaced it,
     /// because the caller may have no rights on that.
     async fn set_object(

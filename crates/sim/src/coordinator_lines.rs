@@ -67,7 +67,7 @@ impl Lines {
         let request = self.directory.tamper(request);
         let again = request.clone();
         // A leader without a majority cannot answer.
-        let patience = if request.is_watch() {
+        let time_limit = if request.is_watch() {
             VIEW_POLL + SILENCE
         } else {
             SILENCE
@@ -75,7 +75,7 @@ impl Lines {
         let answer = tokio::select! {
             biased;
             () = process.ended() => Err(no_reply(changes, "the connection broke")),
-            answer = timeout(patience, rpc::answer(&*meta, request)) => {
+            answer = timeout(time_limit, rpc::answer(&*meta, request)) => {
                 answer.unwrap_or_else(|_| Err(no_reply(changes, "no answer in time")))
             }
         };
@@ -166,12 +166,12 @@ impl Transport for RaftLines {
         &self,
         address: &str,
         request: Bytes,
-        patience: Duration,
+        time_limit: Duration,
     ) -> Result<Bytes, Unreachable> {
         let answer = tokio::select! {
             biased;
             () = self.process.ended() => Err("the sender has ended"),
-            answer = timeout(patience, self.exchange(address, request)) => {
+            answer = timeout(time_limit, self.exchange(address, request)) => {
                 answer.unwrap_or(Err("no answer in time"))
             }
         };

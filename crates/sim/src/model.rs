@@ -36,7 +36,7 @@ pub struct Version {
 }
 
 /// The version of a key, or `None` if the key does not exist.
-pub type State = Option<Version>;
+pub type KeyVersion = Option<Version>;
 
 /// A request.
 #[derive(Clone, Debug)]
@@ -110,12 +110,12 @@ pub struct Wrong(pub String);
 /// The possible states of all keys. Missing keys do not exist.
 #[derive(Clone, Debug, Default)]
 pub struct Model {
-    keys: BTreeMap<Key, BTreeSet<State>>,
+    keys: BTreeMap<Key, BTreeSet<KeyVersion>>,
 }
 
 impl Model {
     /// Returns the possible states of `key`.
-    pub fn states(&self, key: &Key) -> BTreeSet<State> {
+    pub fn states(&self, key: &Key) -> BTreeSet<KeyVersion> {
         self.keys.get(key).cloned().unwrap_or_else(|| [None].into())
     }
 
@@ -148,7 +148,7 @@ impl Model {
 }
 
 /// Returns all states in which an order of `events` can end, if it starts in one of `before`.
-fn outcomes(before: &BTreeSet<State>, events: &[&Event]) -> BTreeSet<State> {
+fn outcomes(before: &BTreeSet<KeyVersion>, events: &[&Event]) -> BTreeSet<KeyVersion> {
     assert!(
         events.len() < 64,
         "a mask of 64 bits contains the processed events"
@@ -156,7 +156,8 @@ fn outcomes(before: &BTreeSet<State>, events: &[&Event]) -> BTreeSet<State> {
 
     let all = (1u64 << events.len()) - 1;
     let mut found = BTreeSet::new();
-    let mut known: BTreeSet<(u64, State)> = before.iter().map(|state| (0, state.clone())).collect();
+    let mut known: BTreeSet<(u64, KeyVersion)> =
+        before.iter().map(|state| (0, state.clone())).collect();
     let mut open: Vec<_> = known.iter().cloned().collect();
     while let Some((done, state)) = open.pop() {
         if done == all {
@@ -184,7 +185,7 @@ fn outcomes(before: &BTreeSet<State>, events: &[&Event]) -> BTreeSet<State> {
 
 /// Returns the possible states after `event`, if it starts in `state`. Returns none if the response
 /// would be wrong.
-fn steps(state: &State, event: &Event) -> Vec<State> {
+fn steps(state: &KeyVersion, event: &Event) -> Vec<KeyVersion> {
     let done = effect(state, &event.asked);
     let etag = state.as_ref().map(|version| version.etag.clone());
     let right = match (&event.answered, &event.asked) {
@@ -226,7 +227,7 @@ fn steps(state: &State, event: &Event) -> Vec<State> {
 }
 
 /// Returns the state after `asked` took effect, or `None` if it must be rejected.
-fn effect(state: &State, asked: &Asked) -> Option<State> {
+fn effect(state: &KeyVersion, asked: &Asked) -> Option<KeyVersion> {
     let holds =
         |when: &Precondition| when.holds(state.as_ref().map(|version| version.etag.as_str()));
     match asked {
@@ -257,7 +258,7 @@ pub fn etag_of(bytes: &[u8], chunk_bytes: usize) -> String {
     }
 }
 
-fn explain(key: &[u8], before: &BTreeSet<State>, events: &[&Event]) -> String {
+fn explain(key: &[u8], before: &BTreeSet<KeyVersion>, events: &[&Event]) -> String {
     let mut text = format!(
         "{}: no order of these requests explains the responses.",
         String::from_utf8_lossy(key)
@@ -293,7 +294,7 @@ fn explain(key: &[u8], before: &BTreeSet<State>, events: &[&Event]) -> String {
     text
 }
 
-fn show_state(state: &State) -> String {
+fn show_state(state: &KeyVersion) -> String {
     match state {
         None => "absent".into(),
         Some(Version {
@@ -384,7 +385,7 @@ mod tests {
 
     fn possible(model: &Model) -> String {
         let states = model.states(&b"k".to_vec());
-        let show = |state: &State| {
+        let show = |state: &KeyVersion| {
             state
                 .as_ref()
                 .map_or("-".into(), |v| format!("{}{}", v.etag, v.revision))

@@ -52,7 +52,7 @@ impl Options {
             chunk_bytes: 1024,
             // Bodies arrive as slowly as in production, but are a thousand times shorter. So a
             // minimum speed in bytes per second makes no sense.
-            patience: Duration::from_secs(3600),
+            stall_timeout: Duration::from_secs(3600),
             ..objects::Settings::default()
         };
         let coord = coord::Settings {

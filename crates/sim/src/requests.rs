@@ -24,7 +24,7 @@ pub struct Request {
     /// Delay after the start of its batch.
     pub after: Duration,
     /// Time after which the client disconnects, if it does.
-    pub patience: Option<Duration>,
+    pub disconnect_after: Option<Duration>,
     /// The operation.
     pub what: What,
 }
@@ -67,7 +67,7 @@ pub struct Put {
 
 /// The response to a request.
 #[derive(Clone, Debug)]
-pub struct Answer {
+pub struct ClientResponse {
     /// The response in the form of the model.
     pub answered: Answered,
     /// An error that is only allowed while there is a fault.
@@ -100,14 +100,14 @@ impl Request {
             _ => What::Head,
         };
 
-        let patience = random
+        let disconnect_after = random
             .chance(15)
             .then(|| random.below(if slow { 5000 } else { 20 }));
-        let patience = patience.map(Duration::from_millis);
+        let disconnect_after = disconnect_after.map(Duration::from_millis);
         Self {
             key,
             after: Duration::ZERO,
-            patience,
+            disconnect_after,
             what,
         }
     }
@@ -181,7 +181,7 @@ impl Request {
         Self {
             key,
             after: Duration::ZERO,
-            patience: None,
+            disconnect_after: None,
             what,
         }
     }
@@ -200,7 +200,7 @@ impl Request {
     }
 
     /// Sends the request. Returns an error if the response is wrong in itself.
-    pub async fn make(&self, objects: &Objects) -> Result<Answer, String> {
+    pub async fn make(&self, objects: &Objects) -> Result<ClientResponse, String> {
         let made = async {
             match &self.what {
                 What::Put(put) => put.make(objects, name(&self.key)).await,
@@ -213,17 +213,17 @@ impl Request {
                     pause,
                 } => get(objects, name(&self.key), *part, *quorum, *pause).await,
                 What::Head => Ok(match objects.head(&name(&self.key)).await {
-                    Ok(head) => Answer::plain(seen(&head, None)),
+                    Ok(head) => ClientResponse::plain(seen(&head, None)),
                     Err(error) => not_seen(error),
                 }),
             }
         };
 
-        match self.patience {
+        match self.disconnect_after {
             None => made.await,
-            Some(patience) => {
-                let gone = Answer::plain(Answered::Unknown);
-                tokio::time::timeout(patience, made)
+            Some(disconnect_after) => {
+                let gone = ClientResponse::plain(Answered::Unknown);
+                tokio::time::timeout(disconnect_after, made)
                     .await
                     .unwrap_or(Ok(gone))
             }
@@ -263,12 +263,12 @@ impl std::fmt::Display for Request {
             What::Head => write!(f, "head"),
         }?;
 
-        self.patience
-            .map_or(Ok(()), |patience| write!(f, ", patience {patience:?}"))
+        self.disconnect_after
+            .map_or(Ok(()), |after| write!(f, ", disconnects after {after:?}"))
     }
 }
 
-impl Answer {
+impl ClientResponse {
     fn plain(answered: Answered) -> Self {
         Self {
             answered,
@@ -319,7 +319,7 @@ impl Put {
         }
     }
 
-    async fn make(&self, objects: &Objects, name: ObjectName) -> Result<Answer, String> {
+    async fn make(&self, objects: &Objects, name: ObjectName) -> Result<ClientResponse, String> {
         let request = PutRequest {
             name,
             length: self.announced.then_some(self.bytes.len() as u64),
@@ -343,9 +343,9 @@ impl Put {
                     self.etag
                 ))
             }
-            Ok(done) => Ok(Answer::plain(Answered::Put(done.revision))),
+            Ok(done) => Ok(ClientResponse::plain(Answered::Put(done.revision))),
             Err(ObjectError::BodyBroken(_)) if self.breaks_at.is_some() => {
-                Ok(Answer::plain(Answered::Nothing))
+                Ok(ClientResponse::plain(Answered::Nothing))
             }
             Err(error) => Ok(refused(error)),
         }
@@ -382,7 +382,7 @@ async fn get(
     part: ReadPart,
     quorum: u8,
     pause: Duration,
-) -> Result<Answer, String> {
+) -> Result<ClientResponse, String> {
     let reader = match objects
         .open(GetRequest {
             name,
@@ -396,7 +396,7 @@ async fn get(
 
     let head = reader.head();
     let Some(range) = part.of(head.row.size) else {
-        return Ok(Answer::plain(seen(&head, None)));
+        return Ok(ClientResponse::plain(seen(&head, None)));
     };
     let read = async {
         let mut body = reader.read(range.clone()).await?;
@@ -414,11 +414,14 @@ async fn get(
         Ok(bytes) if bytes.len() as u64 != range.end - range.start => {
             Err(format!("read {} bytes of {range:?}", bytes.len()))
         }
-        Ok(bytes) => Ok(Answer::plain(seen(&head, Some((range, bytes.into()))))),
+        Ok(bytes) => Ok(ClientResponse::plain(seen(
+            &head,
+            Some((range, bytes.into())),
+        ))),
         // After damage, there may be only one good copy where two are required.
-        Err(ObjectError::Read(_)) if quorum > 1 => Ok(Answer::plain(seen(&head, None))),
+        Err(ObjectError::Read(_)) if quorum > 1 => Ok(ClientResponse::plain(seen(&head, None))),
         // The metadata was read correctly, whether or not the data could be read.
-        Err(error) => Ok(Answer::trouble(seen(&head, None), &error)),
+        Err(error) => Ok(ClientResponse::trouble(seen(&head, None), &error)),
     }
 }
 
@@ -431,31 +434,31 @@ fn seen(head: &objects::ObjectHead, part: Option<(std::ops::Range<u64>, Bytes)>)
     }
 }
 
-fn not_seen(error: ObjectError) -> Answer {
+fn not_seen(error: ObjectError) -> ClientResponse {
     match error {
-        ObjectError::NotFound => Answer::plain(Answered::Absent),
-        error => Answer::trouble(Answered::Nothing, &error),
+        ObjectError::NotFound => ClientResponse::plain(Answered::Absent),
+        error => ClientResponse::trouble(Answered::Nothing, &error),
     }
 }
 
-fn deleted(outcome: Result<(), ObjectError>) -> Answer {
+fn deleted(outcome: Result<(), ObjectError>) -> ClientResponse {
     match outcome {
-        Ok(()) => Answer::plain(Answered::Deleted),
-        Err(ObjectError::NotFound) => Answer::plain(Answered::Absent),
+        Ok(()) => ClientResponse::plain(Answered::Deleted),
+        Err(ObjectError::NotFound) => ClientResponse::plain(Answered::Absent),
         Err(error) => refused(error),
     }
 }
 
 /// Converts the error of a change: rejected, certainly without effect, or unknown.
-fn refused(error: ObjectError) -> Answer {
+fn refused(error: ObjectError) -> ClientResponse {
     match error {
         ObjectError::Refused(Refusal::Precondition { etag }) => {
-            Answer::plain(Answered::Refused(etag))
+            ClientResponse::plain(Answered::Refused(etag))
         }
         ObjectError::Meta(
             api::MetaError::OutcomeUnknown { .. } | api::MetaError::Failed { .. },
-        ) => Answer::trouble(Answered::Unknown, &error),
-        error => Answer::trouble(Answered::Nothing, &error),
+        ) => ClientResponse::trouble(Answered::Unknown, &error),
+        error => ClientResponse::trouble(Answered::Nothing, &error),
     }
 }
 

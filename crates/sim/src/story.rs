@@ -30,7 +30,7 @@ use crate::notes::{Counts, Notes};
 use crate::options::{Options, Wiring};
 use crate::process_id::ProcessId;
 use crate::random::Random;
-use crate::requests::{Answer, Request, bucket};
+use crate::requests::{ClientResponse, Request, bucket};
 
 /// Time until all repeated messages and late responses have arrived.
 const ECHOES: Duration = Duration::from_secs(12);
@@ -54,7 +54,7 @@ pub(crate) struct Story<'a> {
 #[derive(Default)]
 struct Slot {
     begun: Option<u64>,
-    ended: Option<(u64, Result<Answer, String>)>,
+    ended: Option<(u64, Result<ClientResponse, String>)>,
 }
 
 impl<'a> Story<'a> {
@@ -223,7 +223,10 @@ impl<'a> Story<'a> {
         }
 
         over.cancel();
-        if requests.iter().any(|request| request.patience.is_some()) {
+        if requests
+            .iter()
+            .any(|request| request.disconnect_after.is_some())
+        {
             // Wait until requests whose client disconnected have ended.
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
@@ -253,7 +256,7 @@ impl<'a> Story<'a> {
             let (ended, answered, trouble) = match slot.ended {
                 None => (u64::MAX, Answered::Unknown, None),
                 Some((at, answer)) => {
-                    let Answer { answered, trouble } = answer?;
+                    let ClientResponse { answered, trouble } = answer?;
                     let at = if matches!(answered, Answered::Unknown) {
                         u64::MAX
                     } else {

@@ -47,13 +47,13 @@ pub enum Fault {
 pub struct MemChunkStore {
     random: Mutex<u64>,
     fault: Mutex<Fault>,
-    state: Mutex<State>,
+    state: Mutex<MemStoreState>,
     pieces: AtomicU64,
     lists: AtomicU64,
 }
 
 #[derive(Default)]
-struct State {
+struct MemStoreState {
     identity: Option<NodeIdentity>,
     chunks: BTreeMap<ChunkId, (Bytes, u64)>,
     draws: u64,
@@ -102,7 +102,7 @@ impl MemChunkStore {
 
     /// Deletes all data including the stamp, as if the disk was replaced.
     pub fn wipe(&self) {
-        *self.state.lock() = State::default();
+        *self.state.lock() = MemStoreState::default();
     }
 
     /// Changes the stored bytes of `id`. Returns false if the chunk does not exist.
@@ -180,7 +180,7 @@ impl MemChunkStore {
 
     fn with<T>(
         &self,
-        work: impl FnOnce(&mut State, NodeIdentity) -> Result<T, ChunkError>,
+        work: impl FnOnce(&mut MemStoreState, NodeIdentity) -> Result<T, ChunkError>,
     ) -> Result<T, ChunkError> {
         let mut state = self.state.lock();
         let identity = state.identity.ok_or_else(|| ChunkError::NotThisNode {
@@ -190,7 +190,7 @@ impl MemChunkStore {
     }
 }
 
-impl State {
+impl MemStoreState {
     fn draw(
         &mut self,
         identity: NodeIdentity,

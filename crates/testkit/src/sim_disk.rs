@@ -24,13 +24,13 @@ use api::disk::{Disk, DiskDir, DiskFile, Space};
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::entropy::split_mix;
-use state::{Change, Contents, Dir, Entry, Renaming, State, Synced, broken, names, off};
+use state::{Change, Contents, Dir, DiskState, Entry, Renaming, Synced, broken, names, off};
 
 mod state;
 
 /// A simulated disk. Clones access the same disk.
 #[derive(Clone)]
-pub struct SimDisk(Arc<Mutex<State>>);
+pub struct SimDisk(Arc<Mutex<DiskState>>);
 
 /// Numbers of operations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -46,13 +46,13 @@ pub struct Counters {
 impl SimDisk {
     /// Creates an empty disk of 1 TiB. `seed` determines what is lost in crashes.
     pub fn new(seed: u64) -> Self {
-        Self(Arc::new(Mutex::new(State::new(seed))))
+        Self(Arc::new(Mutex::new(DiskState::new(seed))))
     }
 
     /// Replaces the disk by an empty one.
     pub fn wipe(&self) {
         let mut state = self.0.lock();
-        *state = State::new(state.random);
+        *state = DiskState::new(state.random);
     }
 
     /// Simulates a power failure. The seed determines which unsynced changes are lost. All
@@ -162,13 +162,13 @@ impl SimDisk {
         self.0.lock().down
     }
 
-    fn up(&self) -> io::Result<MutexGuard<'_, State>> {
+    fn up(&self) -> io::Result<MutexGuard<'_, DiskState>> {
         let state = self.0.lock();
         if state.down { Err(off()) } else { Ok(state) }
     }
 
     /// Returns the state for a change. Counts the change, and crashes if that was planned.
-    fn change(&self) -> io::Result<MutexGuard<'_, State>> {
+    fn change(&self) -> io::Result<MutexGuard<'_, DiskState>> {
         let mut state = self.up()?;
         if state.recorded.is_some() {
             let seed = split_mix(&mut state.random);
@@ -401,7 +401,7 @@ struct SimFile {
 }
 
 impl SimFile {
-    fn alive<'a>(&self, state: MutexGuard<'a, State>) -> io::Result<MutexGuard<'a, State>> {
+    fn alive<'a>(&self, state: MutexGuard<'a, DiskState>) -> io::Result<MutexGuard<'a, DiskState>> {
         if state.life == self.life {
             Ok(state)
         } else {

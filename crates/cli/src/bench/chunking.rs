@@ -21,7 +21,7 @@ use crate::session::Session;
 const FRAME: usize = 64 << 10;
 
 #[derive(Debug, Serialize)]
-struct Row {
+struct ChunkingResult {
     op: &'static str,
     body_bytes: usize,
     chunks: u64,
@@ -36,7 +36,7 @@ pub fn run(session: &mut Session<'_>, bytes: usize, effort: Effort) -> Result<()
     );
 
     let body = body(bytes);
-    let ways: [(&'static str, Way); 3] = [
+    let ways: [(&'static str, Splitter); 3] = [
         ("cdc scan", scan),
         ("cdc stream", stream),
         ("fixed stream", fixed),
@@ -53,7 +53,7 @@ pub fn run(session: &mut Session<'_>, bytes: usize, effort: Effort) -> Result<()
         "cdc stream and cdc scan found different boundaries"
     );
 
-    let row = |((op, _), (task, speed)): ((&'static str, _), (&Cutting, f64))| Row {
+    let row = |((op, _), (task, speed)): ((&'static str, _), (&Cutting, f64))| ChunkingResult {
         op,
         body_bytes: bytes,
         chunks: task.chunks,
@@ -70,7 +70,7 @@ pub fn run(session: &mut Session<'_>, bytes: usize, effort: Effort) -> Result<()
         let head = ["op", "bytes", "chunks", "MiB/s"]
             .map(String::from)
             .to_vec();
-        let line = |row: &Row| {
+        let line = |row: &ChunkingResult| {
             let numbers = [
                 row.body_bytes.to_string(),
                 row.chunks.to_string(),
@@ -88,11 +88,11 @@ pub fn run(session: &mut Session<'_>, bytes: usize, effort: Effort) -> Result<()
 }
 
 /// Splits a body and returns the number of chunks.
-type Way = fn(&[u8]) -> u64;
+type Splitter = fn(&[u8]) -> u64;
 
 struct Cutting<'a> {
     body: &'a [u8],
-    way: Way,
+    way: Splitter,
     chunks: u64,
 }
 

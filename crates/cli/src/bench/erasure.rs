@@ -18,7 +18,7 @@ use crate::session::Session;
 const MAX_SHARD_BYTES: usize = 64 << 20;
 
 #[derive(Debug, Serialize)]
-struct Row {
+struct ErasureResult {
     op: &'static str,
     kernel: &'static str,
     k: usize,
@@ -66,8 +66,8 @@ pub fn run(
         let head = ["op", "shape", "shard", "lost", "kernel", "MiB/s"]
             .map(String::from)
             .to_vec();
-        let line = |row: &Row| {
-            let Row {
+        let line = |row: &ErasureResult| {
+            let ErasureResult {
                 op,
                 kernel,
                 k,
@@ -97,7 +97,13 @@ pub fn run(
 }
 
 /// Measures one operation with all kernels: encoding if `lost` is 0, else reconstruction.
-fn compare(k: usize, m: usize, bytes: usize, lost: usize, effort: Effort) -> Result<Vec<Row>> {
+fn compare(
+    k: usize,
+    m: usize,
+    bytes: usize,
+    lost: usize,
+    effort: Effort,
+) -> Result<Vec<ErasureResult>> {
     let kernels = Kernel::available();
     let mut tasks = kernels
         .iter()
@@ -117,7 +123,7 @@ fn compare(k: usize, m: usize, bytes: usize, lost: usize, effort: Effort) -> Res
                 task.outputs == reference.outputs,
                 "kernel {kernel} produced different bytes than scalar: {op} of {k}+{m}, {lost} lost"
             );
-            Ok(Row {
+            Ok(ErasureResult {
                 op,
                 kernel,
                 k,

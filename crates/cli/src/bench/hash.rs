@@ -10,7 +10,7 @@ use super::{Effort, Task, body, mib, per_second, table};
 use crate::session::Session;
 
 #[derive(Debug, Serialize)]
-struct Row {
+struct HashResult {
     op: &'static str,
     bytes: usize,
     mib_per_s: f64,
@@ -38,7 +38,7 @@ pub fn run(session: &mut Session<'_>, lengths: &[usize], effort: Effort) -> Resu
             ["sha256", "crc32c"]
                 .into_iter()
                 .zip(speeds)
-                .map(|(op, speed)| Row {
+                .map(|(op, speed)| HashResult {
                     op,
                     bytes,
                     mib_per_s: mib(speed),
@@ -48,7 +48,7 @@ pub fn run(session: &mut Session<'_>, lengths: &[usize], effort: Effort) -> Resu
 
     session.show(&rows, |out, rows| {
         let head = ["op", "bytes", "MiB/s"].map(String::from).to_vec();
-        let line = |row: &Row| {
+        let line = |row: &HashResult| {
             vec![
                 row.op.to_string(),
                 row.bytes.to_string(),

@@ -15,7 +15,7 @@ use crate::session::Session;
 const KEYS: u32 = 1024;
 
 #[derive(Debug, Serialize)]
-struct Row {
+struct PlacementResult {
     op: &'static str,
     nodes: usize,
     per_second: f64,
@@ -58,16 +58,20 @@ pub fn run(session: &mut Session<'_>, nodes: &[usize], effort: Effort) -> Result
             sites,
         });
         let speeds = per_second(&mut tasks, effort);
-        rows.extend(ops.iter().zip(speeds).map(|((op, _), speed)| Row {
-            op,
-            nodes: count,
-            per_second: speed.round(),
-        }));
+        rows.extend(
+            ops.iter()
+                .zip(speeds)
+                .map(|((op, _), speed)| PlacementResult {
+                    op,
+                    nodes: count,
+                    per_second: speed.round(),
+                }),
+        );
     }
 
     session.show(&rows, |out, rows| {
         let head = ["op", "nodes", "per second"].map(String::from).to_vec();
-        let line = |row: &Row| {
+        let line = |row: &PlacementResult| {
             vec![
                 row.op.to_string(),
                 row.nodes.to_string(),

@@ -24,7 +24,7 @@ use crate::session::Session;
 const BYTES: usize = 4096;
 
 #[derive(Debug, Serialize)]
-struct Row {
+struct S3FrontResult {
     op: &'static str,
     microseconds: f64,
 }
@@ -37,13 +37,14 @@ pub fn run(session: &mut Session<'_>, effort: Effort) -> Result<()> {
     let rows = measured.map_err(|_| anyhow!("the benchmark panicked"))??;
     session.show(&rows, |out, rows| {
         let mut lines = vec![vec!["op".to_string(), "microseconds".to_string()]];
-        let line = |row: &Row| vec![row.op.to_string(), format!("{:.1}", row.microseconds)];
+        let line =
+            |row: &S3FrontResult| vec![row.op.to_string(), format!("{:.1}", row.microseconds)];
         lines.extend(rows.iter().map(line));
         table(out, &lines)
     })
 }
 
-fn measure(effort: Effort) -> Result<Vec<Row>> {
+fn measure(effort: Effort) -> Result<Vec<S3FrontResult>> {
     let key = AccessKey {
         id: "bench".into(),
         secret: b"a secret for one benchmark".to_vec(),
@@ -93,7 +94,7 @@ fn measure(effort: Effort) -> Result<Vec<Row>> {
     ];
     let speeds = per_second(&mut tasks, effort);
     let rows = ["GET of 4 KiB", "PUT of 4 KiB"].into_iter().zip(speeds);
-    let row = |(op, speed)| Row {
+    let row = |(op, speed)| S3FrontResult {
         op,
         microseconds: 1e6 / speed,
     };

@@ -13,7 +13,7 @@ const PATH: &[u8] = b"/v1/o/photos/2026/11/cat.jpg";
 const EXPIRY: i64 = 4_102_444_800;
 
 #[derive(Debug, Serialize)]
-struct Row {
+struct UrlKeyResult {
     op: &'static str,
     per_second: f64,
 }
@@ -43,7 +43,7 @@ pub fn run(session: &mut Session<'_>, effort: Effort) -> Result<()> {
     let rows: Vec<_> = ["sign", "verify"]
         .into_iter()
         .zip(speeds)
-        .map(|(op, speed)| Row {
+        .map(|(op, speed)| UrlKeyResult {
             op,
             per_second: speed.round(),
         })
@@ -51,7 +51,7 @@ pub fn run(session: &mut Session<'_>, effort: Effort) -> Result<()> {
 
     session.show(&rows, |out, rows| {
         let head = ["op", "per second"].map(String::from).to_vec();
-        let line = |row: &Row| vec![row.op.to_string(), format!("{:.0}", row.per_second)];
+        let line = |row: &UrlKeyResult| vec![row.op.to_string(), format!("{:.0}", row.per_second)];
         table(
             out,
             &std::iter::once(head)

@@ -1,7 +1,7 @@
 //! Reads and changes the settings of a bucket over S3.
 
 use bytes::Bytes;
-use client::s3::Place;
+use client::s3::Target;
 use client::{NativeError, S3};
 use http::{HeaderMap, Method};
 
@@ -18,7 +18,7 @@ pub async fn change(
     setting: &str,
     document: impl Into<Bytes>,
 ) -> Result<Bytes, NativeError> {
-    let place = Place {
+    let place = Target {
         bucket,
         key: b"",
         query: &[(setting, "")],

@@ -5,7 +5,7 @@ use std::ops::Range;
 use anyhow::{Context, Result, bail};
 use client::S3;
 use client::native::Download;
-use client::s3::Place;
+use client::s3::Target;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use s3::wire::query::encode;
@@ -67,8 +67,8 @@ impl Copier {
         }))
     }
 
-    fn place<'a>(&'a self, key: &'a str, query: &'a [(&'a str, &'a str)]) -> Place<'a> {
-        Place {
+    fn place<'a>(&'a self, key: &'a str, query: &'a [(&'a str, &'a str)]) -> Target<'a> {
+        Target {
             bucket: &self.bucket,
             key: key.as_bytes(),
             query,

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use anyhow::{Context, Result, bail};
 use client::S3;
-use client::s3::Place;
+use client::s3::Target;
 use http::{HeaderMap, Method};
 use s3::wire::query::decode;
 use s3::wire::time::parse_rfc3339;
@@ -80,7 +80,7 @@ impl Listing {
         let position = self.next.take().unwrap_or_default();
         let mut query = vec![kind, ("encoding-type", "url"), ("prefix", &self.prefix)];
         query.extend(position.iter().map(|(name, value)| (*name, value.as_str())));
-        let place = Place {
+        let place = Target {
             bucket: &self.bucket,
             key: b"",
             query: &query,

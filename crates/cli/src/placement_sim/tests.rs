@@ -20,8 +20,8 @@ fn simulation_matches_known_results() {
     const FIVE: [u64; 5] = [5974, 5960, 6009, 6065, 5992];
     const SIX: [u64; 6] = [4964, 4989, 5019, 5097, 5005, 4926];
     const FOUR: [u64; 4] = [7458, 7506, 7486, 7550];
-    type Row = (u32, u32, u32, u32, u64, &'static [u64], &'static [u64]);
-    let table: [Row; 5] = [
+    type Case = (u32, u32, u32, u32, u64, &'static [u64], &'static [u64]);
+    let table: [Case; 5] = [
         (3, 1, 0, 10_000, 7550, &[10_000; 3], &FOUR),
         (5, 1, 0, 10_000, 4926, &FIVE, &SIX),
         (10, 0, 1, 10_000, 2911, &[], &[]),

@@ -19,17 +19,17 @@ use crate::group::Group;
 use crate::raft::running::spawn_uncancellable;
 use crate::raft::transport;
 use crate::types::{Node, TypeConfig};
-use crate::wire::{Answer, MemberState, Message};
+use crate::wire::{MemberState, Message, PeerResponse};
 
 /// Number of entries that a learner may lack when it is promoted. They are sent in a fraction of a
 /// second.
 const CLOSE: u64 = 2_000;
 
-/// Added to a log index to get an id. Founders have small ids, from 1.
+/// Added to a log index to get an id. The first members have small ids, from 1.
 const DRAWN: u64 = 1_000;
 
 /// Time in which a new coordinator must respond.
-const PATIENCE: Duration = Duration::from_secs(3);
+const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A member, as the leader knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -102,8 +102,8 @@ impl Group {
         self.must_lead()?;
         let members = self.members();
         let others = self.inner.member.transport.as_ref();
-        let state = match transport::ask(others, address, &Message::GetState, PATIENCE).await {
-            Ok(Answer::State(state)) => state,
+        let state = match transport::ask(others, address, &Message::GetState, PEER_TIMEOUT).await {
+            Ok(PeerResponse::State(state)) => state,
             Ok(other) => {
                 return Err(MembersError::Refused(format!(
                     "{address} does not answer as a coordinator: {other:?}"
@@ -134,9 +134,13 @@ impl Group {
                     .await
                     .map_err(|error| self.not_changed(&error))?;
                 let node = DRAWN + drawn.index;
-                let told =
-                    transport::ask(others, address, &Message::Join(self.key(), node), PATIENCE)
-                        .await;
+                let told = transport::ask(
+                    others,
+                    address,
+                    &Message::Join(self.key(), node),
+                    PEER_TIMEOUT,
+                )
+                .await;
                 told.map_err(|error| MembersError::Refused(error.to_string()))?;
                 node
             }
@@ -247,7 +251,7 @@ impl Group {
                 let waited = self
                     .inner
                     .raft
-                    .wait(Some(PATIENCE))
+                    .wait(Some(PEER_TIMEOUT))
                     .metrics(seen, "the change is seen here")
                     .await;
                 waited

@@ -77,7 +77,7 @@ pub(crate) struct Inner {
     pub(crate) ballast: Ballast,
     pub(crate) settings: Settings,
     pub(crate) member: Member,
-    /// `true` once the group has members. Only its founder opens it before that.
+    /// `true` once the group has members. Only its initializer opens it before that.
     initialized: AtomicBool,
     /// `true` while the disk of this member does not respond.
     pub(crate) hangs: Arc<watch::Sender<bool>>,
@@ -466,12 +466,12 @@ impl Group {
         self.inner.member.identity.node
     }
 
-    /// Returns `false` only while the group is being founded.
+    /// Returns `false` only while the group is being initialized.
     pub(crate) fn is_initialized(&self) -> bool {
         self.inner.initialized.load(Ordering::Acquire)
     }
 
-    /// Returns the members that the founder has chosen.
+    /// Returns the members that the initializer has chosen.
     pub(crate) fn initial_members(&self) -> (ClusterKey, Vec<(u64, String)>) {
         (
             self.key(),

@@ -146,7 +146,7 @@ pub(crate) fn config(settings: &Settings, elects: bool) -> Result<Config, Consen
         .map_err(ConsensusError::raft("checking the settings"))
 }
 
-/// Becomes the leader of a group of one, which is founded first if it is new. Waits until all
+/// Becomes the leader of a group of one, which is initialized first if it is new. Waits until all
 /// entries of the log are applied.
 ///
 /// It is unknown whether the last entries of the log were committed before the restart. The first
@@ -190,6 +190,6 @@ pub(crate) async fn initialize(
     match raft.initialize(members).await {
         // After an interruption, this is repeated.
         Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
-        Err(error) => Err(ConsensusError::raft("founding the group")(error)),
+        Err(error) => Err(ConsensusError::raft("initializing the group")(error)),
     }
 }

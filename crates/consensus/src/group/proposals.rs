@@ -162,19 +162,19 @@ struct Expected {
     count: usize,
     since: Instant,
     /// Time to wait for all of them, and longest time without a new proposal.
-    patience: Duration,
+    max_wait: Duration,
 }
 
 impl Expected {
     /// Returns `true` if an entry with this many proposals can be sent.
     fn is_met(&self, gathered: usize) -> bool {
         let most = self.count - self.count / 4;
-        gathered >= self.count || (gathered >= most && self.since.elapsed() >= self.patience)
+        gathered >= self.count || (gathered >= most && self.since.elapsed() >= self.max_wait)
     }
 
     /// Returns the time until which the next proposal is awaited.
     fn until(&self) -> Instant {
-        (Instant::now() + self.patience).min(self.since + 4 * self.patience)
+        (Instant::now() + self.max_wait).min(self.since + 4 * self.max_wait)
     }
 }
 
@@ -252,11 +252,11 @@ impl Gathered {
             self.unawaited -= 1;
             return;
         }
-        let patience = took.min(MAX_ENTRY_TIME) / 4;
+        let max_wait = took.min(MAX_ENTRY_TIME) / 4;
         self.expected = (count > 1).then(|| Expected {
             count,
             since: Instant::now(),
-            patience,
+            max_wait,
         });
     }
 }
@@ -381,7 +381,7 @@ mod tests {
     /// With 16 expected writers, the entry is sent at once if all arrive. After the wait, it is
     /// sent with 12, or with fewer once a timer has fired.
     #[tokio::test(start_paused = true)]
-    async fn most_of_the_writers_are_enough_when_serving_them_takes_longer_than_the_wait() {
+    async fn entry_waits_for_most_writers_only_if_they_are_slow() {
         for (came, passed_us, entry, waits) in [
             (16, 0, 16, false),
             (12, 400, 12, false),
@@ -415,7 +415,7 @@ mod tests {
     /// If writers return more slowly than the disk writes, the entry waits as long as they keep
     /// arriving, and at most as long as an entry takes.
     #[tokio::test(start_paused = true)]
-    async fn writers_who_keep_coming_are_waited_for() {
+    async fn entry_waits_while_writers_keep_arriving() {
         let (queue, writer) = start_slow(40);
         let writers: Vec<_> = (0..16u64)
             .map(|nth| {
@@ -443,7 +443,7 @@ mod tests {
 
     /// Two writers pause between commits: useless waits become rarer.
     #[tokio::test(start_paused = true)]
-    async fn who_never_comes_back_at_once_is_not_waited_for() {
+    async fn entry_does_not_wait_for_writers_that_pause() {
         let (_sender, mut queue) = mpsc::channel(QUEUE);
         let mut gathered = Gathered::default();
         let begun = Instant::now();
@@ -474,9 +474,9 @@ mod tests {
         });
 
         tokio::time::advance(Duration::from_millis(1)).await; // The first entry is on its way.
-        let impatient = tokio::time::timeout(Duration::from_secs(1), propose(&queue, None, 2, 10));
+        let cancelled = tokio::time::timeout(Duration::from_secs(1), propose(&queue, None, 2, 10));
         assert!(
-            impatient.await.is_err(),
+            cancelled.await.is_err(),
             "the first entry is still on its way"
         );
         let begun = Instant::now();
@@ -492,7 +492,7 @@ mod tests {
 
     /// A single writer never waits: each proposal takes as long as its entry.
     #[tokio::test(start_paused = true)]
-    async fn a_writer_alone_waits_for_nobody() {
+    async fn single_writer_does_not_wait() {
         let (queue, _) = start();
         let begun = Instant::now();
         for _ in 0..10 {
@@ -502,7 +502,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_does_not_go_together_goes_one_after_the_other() {
+    async fn incompatible_proposals_get_separate_entries() {
         let (queue, writer) = start();
         let half = MAX_ENTRY_BYTES / 2;
         let all = tokio::join!(

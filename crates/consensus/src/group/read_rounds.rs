@@ -24,20 +24,20 @@ use crate::error::ReadError;
 use crate::raft::running::spawn_uncancellable;
 
 /// The read index, or the reason why it could not be found.
-type Found = Result<u64, ReadError>;
+type ReadIndexResult = Result<u64, ReadError>;
 
 /// The largest number of waiting reads. Further ones are refused.
 const QUEUE: usize = 65_536;
 
 /// The rounds of one member.
 #[derive(Default)]
-pub(crate) struct ReadRounds(Mutex<State>);
+pub(crate) struct ReadRounds(Mutex<RoundState>);
 
 #[derive(Default)]
-struct State {
+struct RoundState {
     is_running: bool,
     /// The reads that use the next round.
-    waiting: Vec<oneshot::Sender<Found>>,
+    waiting: Vec<oneshot::Sender<ReadIndexResult>>,
 }
 
 impl ReadRounds {
@@ -48,7 +48,7 @@ impl ReadRounds {
         ask: impl Fn() -> F + Send + 'static,
     ) -> Result<u64, ReadError>
     where
-        F: Future<Output = Found> + Send + 'static,
+        F: Future<Output = ReadIndexResult> + Send + 'static,
     {
         let (reader, found) = oneshot::channel();
         let was_running = {
@@ -72,7 +72,7 @@ impl ReadRounds {
     /// Runs one round after the other until no read waits.
     async fn run<F>(self: Arc<Self>, ask: impl Fn() -> F)
     where
-        F: Future<Output = Found> + Send + 'static,
+        F: Future<Output = ReadIndexResult> + Send + 'static,
     {
         while let Some(readers) = self.begin() {
             let found = spawn_uncancellable(ask()).await;
@@ -85,7 +85,7 @@ impl ReadRounds {
     }
 
     /// Returns the reads that use the round which begins now. Returns `None` if there are none.
-    fn begin(&self) -> Option<Vec<oneshot::Sender<Found>>> {
+    fn begin(&self) -> Option<Vec<oneshot::Sender<ReadIndexResult>>> {
         let mut state = self.0.lock();
         state.waiting.retain(|reader| !reader.is_closed());
         state.is_running = !state.waiting.is_empty();
@@ -104,8 +104,8 @@ mod tests {
     /// Rounds that end when the test says so.
     struct Rounds {
         rounds: Arc<ReadRounds>,
-        begin: mpsc::UnboundedSender<oneshot::Sender<Found>>,
-        begun: mpsc::UnboundedReceiver<oneshot::Sender<Found>>,
+        begin: mpsc::UnboundedSender<oneshot::Sender<ReadIndexResult>>,
+        begun: mpsc::UnboundedReceiver<oneshot::Sender<ReadIndexResult>>,
     }
 
     impl Rounds {
@@ -119,7 +119,7 @@ mod tests {
         }
 
         /// Starts a read, which waits for its round.
-        fn read(&self) -> BoxFuture<'static, Found> {
+        fn read(&self) -> BoxFuture<'static, ReadIndexResult> {
             let (rounds, begin) = (self.rounds.clone(), self.begin.clone());
             let ask = move || {
                 let (end, ended) = oneshot::channel();
@@ -132,7 +132,7 @@ mod tests {
         }
 
         /// Waits until a round has begun. It ends when a result is sent.
-        async fn begun(&mut self) -> oneshot::Sender<Found> {
+        async fn begun(&mut self) -> oneshot::Sender<ReadIndexResult> {
             self.begun.recv().await.unwrap()
         }
     }

@@ -11,7 +11,7 @@ use crate::group::Group;
 use crate::group::sole_voter::SoleVoter;
 use crate::raft::stall::HANGS;
 use crate::tables::Snapshot;
-use crate::wire::{Answer, Ask};
+use crate::wire::{Ask, PeerResponse};
 
 /// Time in which a follower must get a read index from the leader, and time in which a member must
 /// apply all entries up to it.
@@ -102,7 +102,7 @@ impl Group {
         let left = deadline.saturating_duration_since(Instant::now());
         let answer = self.peer(leader, address).ask(Ask::ReadIndex, left).await;
         match answer.map_err(|error| ReadError::Unavailable(error.to_string()))? {
-            Answer::ReadIndex(index) => Ok(index),
+            PeerResponse::ReadIndex(index) => Ok(index),
             other => Err(ReadError::Unavailable(format!(
                 "the leader answered another question: {other:?}"
             ))),

@@ -6,19 +6,19 @@ use crate::group::Group;
 use crate::raft::peer::Peer;
 use crate::raft::stall::HANGS;
 use crate::record::EntryId;
-use crate::wire::{Answer, Appended, Ask};
+use crate::wire::{Appended, Ask, PeerResponse};
 
 impl Group {
     /// Answers a message of member `from`.
-    pub(crate) async fn answer(&self, from: u64, ask: Ask) -> Answer {
+    pub(crate) async fn answer(&self, from: u64, ask: Ask) -> PeerResponse {
         if let Some(why) = self.inner.failure.get() {
-            return Answer::Refused(format!("storage failed here: {why}"));
+            return PeerResponse::Refused(format!("storage failed here: {why}"));
         }
         if let Some(why) = self.inner.rolled_back.why() {
-            return Answer::RolledBack(why);
+            return PeerResponse::RolledBack(why);
         }
         if self.hangs() {
-            return Answer::Refused(HANGS.into());
+            return PeerResponse::Refused(HANGS.into());
         }
         let group = self.clone();
         // Runs in its own task: see `spawn_uncancellable`.
@@ -27,16 +27,16 @@ impl Group {
                 async move { group.take_up(from, ask).await },
             )
             .await;
-        answered.unwrap_or_else(|lost| Answer::Refused(lost.to_string()))
+        answered.unwrap_or_else(|lost| PeerResponse::Refused(lost.to_string()))
     }
 
-    async fn take_up(&self, from: u64, ask: Ask) -> Answer {
+    async fn take_up(&self, from: u64, ask: Ask) -> PeerResponse {
         let raft = &self.inner.raft;
-        let refused = |why: &dyn std::fmt::Display| Answer::Refused(why.to_string());
+        let refused = |why: &dyn std::fmt::Display| PeerResponse::Refused(why.to_string());
         match ask {
             Ask::Append(append) => match append.into_raft() {
                 Ok(request) => match raft.append_entries(request).await {
-                    Ok(response) => Answer::Append {
+                    Ok(response) => PeerResponse::Append {
                         appended: Appended::of(&response),
                         level: self.inner.settings.level,
                     },
@@ -45,18 +45,18 @@ impl Group {
                 Err(error) => refused(&error),
             },
             Ask::Vote(candidacy) => match raft.vote(candidacy.to_raft()).await {
-                Ok(response) => Answer::vote(&response),
+                Ok(response) => PeerResponse::vote(&response),
                 Err(error) => refused(&error),
             },
             Ask::PreVote(candidacy) => match raft.pre_vote(candidacy.to_raft()).await {
-                Ok(response) => Answer::vote(&response),
+                Ok(response) => PeerResponse::vote(&response),
                 Err(error) => refused(&error),
             },
             Ask::TransferLeader { ballot, to, last } => {
                 let request =
                     TransferLeaderRequest::new(ballot.to_raft(), to, last.map(EntryId::to_raft));
                 match raft.handle_transfer_leader(request).await {
-                    Ok(Ok(())) => Answer::Transferred,
+                    Ok(Ok(())) => PeerResponse::Transferred,
                     Ok(Err(error)) => refused(&error),
                     Err(error) => refused(&error),
                 }
@@ -72,7 +72,7 @@ impl Group {
                 answer
             }
             Ask::ReadIndex => match self.read_index().await {
-                Ok(index) => Answer::ReadIndex(index),
+                Ok(index) => PeerResponse::ReadIndex(index),
                 Err(error) => refused(&error),
             },
             Ask::Snapshot {
@@ -90,8 +90,8 @@ impl Group {
                     last,
                 };
                 match self.inner.receiver.take_in(raft, ballot, part).await {
-                    Ok(ballot) => Answer::Snapshot { ballot },
-                    Err(why) => Answer::Refused(why),
+                    Ok(ballot) => PeerResponse::Snapshot { ballot },
+                    Err(why) => PeerResponse::Refused(why),
                 }
             }
         }

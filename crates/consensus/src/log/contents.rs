@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::ops::Range;
 
-use super::files::Place;
+use super::files::FramePosition;
 use super::frame::{Operation, after};
 use crate::record::{EntryId, LogEntry, StoredVote, damaged};
 
 /// Entries that were requested, in order.
-pub(crate) struct Found {
+pub(crate) struct RequestedEntries {
     /// The first ones: the frames that contain them, and their indexes.
-    pub(crate) stored: Vec<(Place, Range<u64>)>,
+    pub(crate) stored: Vec<(FramePosition, Range<u64>)>,
     /// The others.
     pub(crate) recent: Vec<LogEntry>,
 }
@@ -29,7 +29,7 @@ pub(crate) struct Contents {
     recent_bytes: usize,
     /// The frames with entries in the files, by the first entry. An entry is in the last frame that
     /// does not begin after it.
-    places: BTreeMap<u64, Place>,
+    places: BTreeMap<u64, FramePosition>,
     /// The last missing index before `places`. A purge must cover it.
     missing: Option<u64>,
 }
@@ -101,7 +101,7 @@ impl Contents {
 
     /// Records that a frame with this operation is durable. Must be called in the order of the
     /// frames.
-    pub(crate) fn note_written(&mut self, operation: &Operation, place: &Place) {
+    pub(crate) fn note_written(&mut self, operation: &Operation, place: &FramePosition) {
         match operation {
             Operation::Vote(_) => {}
             Operation::Append(entries) => {
@@ -136,7 +136,7 @@ impl Contents {
 
     /// Returns the entries with these indexes. Stops when they exceed `bytes`, but returns at least
     /// one.
-    pub(crate) fn find(&self, from: u64, to: u64, bytes: usize) -> io::Result<Found> {
+    pub(crate) fn find(&self, from: u64, to: u64, bytes: usize) -> io::Result<RequestedEntries> {
         let to = to.min(after(self.last));
         let in_memory = self.recent.front().map_or(to, |oldest| oldest.at.index);
         let first = self.places.keys().next().copied().unwrap_or(in_memory);
@@ -164,7 +164,7 @@ impl Contents {
             size += entry.body.len();
             recent.push(entry.clone());
         }
-        Ok(Found { stored, recent })
+        Ok(RequestedEntries { stored, recent })
     }
 
     fn forget_entries(&mut self) {

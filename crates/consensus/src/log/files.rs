@@ -151,13 +151,13 @@ struct LogFile {
 
 /// The position of a frame.
 #[derive(Clone)]
-pub(crate) struct Place {
+pub(crate) struct FramePosition {
     file: Arc<LogFile>,
     start: u64,
     bytes: usize,
 }
 
-impl Place {
+impl FramePosition {
     /// Returns the length of the frame.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
@@ -197,7 +197,7 @@ impl Files {
     /// the files.
     pub(crate) fn open(
         directory: Directory,
-        mut found: impl FnMut(&[Operation], &Place) -> io::Result<()>,
+        mut found: impl FnMut(&[Operation], &FramePosition) -> io::Result<()>,
     ) -> io::Result<Self> {
         directory.remove(SPARE)?;
         directory.remove(NEW_SPARE)?;
@@ -233,7 +233,7 @@ impl Files {
         &mut self,
         name: FileName,
         is_last: bool,
-        found: &mut impl FnMut(&[Operation], &Place) -> io::Result<()>,
+        found: &mut impl FnMut(&[Operation], &FramePosition) -> io::Result<()>,
     ) -> io::Result<()> {
         let disk = &*self.directory.disk;
         let path = self.directory.path.join(&name.name);
@@ -263,7 +263,7 @@ impl Files {
         let mut newest = None;
         for (operations, place) in scan.frames {
             newest = newest.max(last_entry(&operations));
-            let place = Place {
+            let place = FramePosition {
                 file: file.clone(),
                 start: place.start as u64,
                 bytes: place.len(),
@@ -288,7 +288,7 @@ impl Files {
     }
 
     /// Writes a frame durably, and returns its place.
-    pub(crate) fn write(&mut self, operations: &[Operation]) -> io::Result<Place> {
+    pub(crate) fn write(&mut self, operations: &[Operation]) -> io::Result<FramePosition> {
         if let Some(failure) = &self.failure {
             return Err(copy_of(failure));
         }
@@ -297,7 +297,7 @@ impl Files {
         written
     }
 
-    fn try_to_write(&mut self, operations: &[Operation]) -> io::Result<Place> {
+    fn try_to_write(&mut self, operations: &[Operation]) -> io::Result<FramePosition> {
         if self.is_full() {
             self.open_next()?;
         }
@@ -320,7 +320,7 @@ impl Files {
         self.next_frame += 1;
         let half = self.size / 2;
         self.needs_spare |= start < half && last.bytes >= half;
-        let place = Place {
+        let place = FramePosition {
             file: last.file.clone(),
             start,
             bytes: (last.bytes - start) as usize,

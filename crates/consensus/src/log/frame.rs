@@ -314,7 +314,7 @@ mod tests {
     /// Otherwise, a client could store a frame, and a power failure in the same moment would look
     /// like damage.
     #[test]
-    fn bytes_of_clients_are_no_frames() {
+    fn client_data_is_not_mistaken_for_a_frame() {
         let (mut file, ends) = three_frames();
         let mut forged = Vec::new();
         encode(&[], 99, SALT + 1, &mut forged).unwrap();

@@ -38,7 +38,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use self::contents::Contents;
-use self::files::{Directory, Files, Place, copy_of};
+use self::files::{Directory, Files, FramePosition, copy_of};
 use self::frame::Operation;
 use crate::record::{EntryId, LogEntry, StoredVote};
 use crate::settings::Settings;
@@ -67,13 +67,13 @@ pub struct Commits {
 pub(crate) struct Log {
     disk: Arc<dyn Disk>,
     cache_bytes: usize,
-    state: Mutex<State>,
+    state: Mutex<LogState>,
     /// Locked while a job writes. If both locks are needed, this one is locked first.
     files: Mutex<Files>,
 }
 
 #[derive(Default)]
-struct State {
+struct LogState {
     contents: Contents,
     /// Operations that no frame contains yet, and their callers.
     waiting: (Vec<Operation>, Vec<Done>),
@@ -86,7 +86,7 @@ struct State {
     file_bytes: u64,
 }
 
-impl State {
+impl LogState {
     /// Returns the operations of the next frame, and their callers. If nothing waits, returns
     /// `None`, and the job must end.
     fn next_frame(&mut self) -> Option<(Vec<Operation>, Vec<Done>)> {
@@ -96,7 +96,12 @@ impl State {
     }
 
     /// Records that a frame is durable, and forgets entries that are in the files.
-    fn note_written(&mut self, operations: &[Operation], place: &Place, cache_bytes: usize) {
+    fn note_written(
+        &mut self,
+        operations: &[Operation],
+        place: &FramePosition,
+        cache_bytes: usize,
+    ) {
         for operation in operations {
             self.contents.note_written(operation, place);
         }
@@ -147,7 +152,7 @@ impl Log {
             file_bytes: settings.log_file_bytes as u64,
             reserve_bytes: settings.reserve_bytes,
         };
-        let mut state = State::default();
+        let mut state = LogState::default();
         let files = Files::open(directory, |operations, place| {
             for operation in operations {
                 state.contents.apply(operation)?;

@@ -44,14 +44,14 @@ fn files(disk: &SimDisk) -> Vec<PathBuf> {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Found {
+struct LogContents {
     vote: Option<StoredVote>,
     bounds: Bounds,
     entries: Vec<LogEntry>,
 }
 
-fn contents(log: &Log) -> Found {
-    Found {
+fn contents(log: &Log) -> LogContents {
+    LogContents {
         vote: log.vote(),
         bounds: log.bounds(),
         entries: log.read(0, u64::MAX, usize::MAX).unwrap(),
@@ -212,7 +212,7 @@ fn nothing_is_written_after_a_failed_sync() {
 /// Regression test, found by random crashes: the first remaining file begins with a purge up to 3,
 /// and a later purge removed entries 4 to 6. Reading reported the step from 3 to 7 as damage.
 #[test]
-fn an_older_purge_may_stand_before_a_gap() {
+fn older_purge_before_a_gap_is_valid() {
     let disk = SimDisk::new(1);
     let open = || {
         let log_file_bytes = 200;

@@ -108,7 +108,7 @@ impl Ticks {
     }
 }
 
-/// Returns the ticks in the row of the cluster; 0 before it is founded.
+/// Returns the ticks in the row of the cluster; 0 before it is initialized.
 fn applied_ticks(store: &Store) -> Result<u64, ConsensusError> {
     let reading = || "reading the cluster's row".to_string();
     let rows = store

@@ -19,7 +19,7 @@ use crate::raft::transfer::{self, Sender};
 use crate::raft::transport::{Transport, Unreachable};
 use crate::record::{EntryId, StoredVote};
 use crate::types::{Node, TypeConfig, Vote};
-use crate::wire::{Answer, Append, Ask, ClusterKey, VoteMessage};
+use crate::wire::{Append, Ask, ClusterKey, PeerResponse, VoteMessage};
 
 /// Time after which a member that did not respond is asked again. It is short, so that a restarted
 /// member follows at once.
@@ -63,10 +63,10 @@ impl Connection {
     async fn candidacy(
         &self,
         ask: Ask,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        match self.peer.ask(ask, patience).await.map_err(unreachable)? {
-            Answer::Vote {
+        match self.peer.ask(ask, timeout).await.map_err(unreachable)? {
+            PeerResponse::Vote {
                 ballot,
                 granted,
                 last,
@@ -106,7 +106,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
             .await
             .map_err(unreachable)?
         {
-            Answer::Append { appended, level } => {
+            PeerResponse::Append { appended, level } => {
                 self.peer.followers.set_level(self.peer.id, level);
                 if let Some(had) = before.filter(|_| asked.contradicts(&appended, before)) {
                     let told = self
@@ -143,7 +143,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
             .await
             .map_err(unreachable)?
         {
-            Answer::Transferred => Ok(Ok(())),
+            PeerResponse::Transferred => Ok(Ok(())),
             other => Err(unreachable(self.peer.confused(&other))),
         }
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::raft::rollback::Followers;
 use crate::raft::transport::{self, Transport, Unreachable};
-use crate::wire::{Answer, Ask, ClusterKey, Message};
+use crate::wire::{Ask, ClusterKey, Message, PeerResponse};
 
 /// Another member.
 #[derive(Clone)]
@@ -21,7 +21,11 @@ pub(crate) struct Peer {
 
 impl Peer {
     /// Sends a request to the member.
-    pub(crate) async fn ask(&self, ask: Ask, patience: Duration) -> Result<Answer, Unreachable> {
+    pub(crate) async fn ask(
+        &self,
+        ask: Ask,
+        timeout: Duration,
+    ) -> Result<PeerResponse, Unreachable> {
         let message = Message::Member {
             key: self.key,
             from: self.me,
@@ -29,8 +33,8 @@ impl Peer {
             ask,
         };
 
-        let answer = transport::ask(&*self.transport, &self.address, &message, patience).await?;
-        if let Answer::RolledBack(why) = answer {
+        let answer = transport::ask(&*self.transport, &self.address, &message, timeout).await?;
+        if let PeerResponse::RolledBack(why) = answer {
             self.followers.lost(self.id, why.clone());
             return Err(Unreachable {
                 to: self.address.clone(),
@@ -45,7 +49,7 @@ impl Peer {
         &self.address
     }
 
-    pub(crate) fn confused(&self, answer: &Answer) -> Unreachable {
+    pub(crate) fn confused(&self, answer: &PeerResponse) -> Unreachable {
         Unreachable {
             to: self.address.clone(),
             why: format!("it answered another question: {answer:?}"),

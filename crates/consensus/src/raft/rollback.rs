@@ -7,8 +7,8 @@
 //!
 //! So a leader remembers how much each follower has acknowledged in its term. If a follower's log
 //! later ends before that position, the leader tells it so. The follower writes a marker into its
-//! directory, answers the others with [`Answer::RolledBack`] from then on, and does not stand for
-//! election. An operator replaces it by a new member with `kvfs coord members replace`.
+//! directory, answers the others with [`PeerResponse::RolledBack`] from then on, and does not stand
+//! for election. An operator replaces it by a new member with `kvfs coord members replace`.
 //!
 //! Limit: a leader only knows what was acknowledged to itself. If the leadership changed while the
 //! member was down, the new leader sends it the missing entries, and nothing is reported.
@@ -23,7 +23,7 @@ use tokio::sync::watch;
 
 use crate::log::Log;
 use crate::record::{EntryId, StoredVote};
-use crate::wire::{Answer, Append, Appended};
+use crate::wire::{Append, Appended, PeerResponse};
 
 /// Name of the marker file.
 const MARKER: &str = "rolled-back";
@@ -147,11 +147,16 @@ impl RolledBack {
     }
 
     /// Handles the leader's message that this member once acknowledged the entry `had`.
-    pub(crate) async fn told(&self, had: EntryId, home: &Log, disk: &Arc<dyn Disk>) -> Answer {
+    pub(crate) async fn told(
+        &self,
+        had: EntryId,
+        home: &Log,
+        disk: &Arc<dyn Disk>,
+    ) -> PeerResponse {
         let bounds = home.bounds();
         let last = bounds.last.max(bounds.purged);
         if last >= Some(had) {
-            return Answer::Refused(format!(
+            return PeerResponse::Refused(format!(
                 "this coordinator has entry {} of term {}",
                 had.index, had.term
             ));
@@ -177,6 +182,6 @@ impl RolledBack {
             }
         }
 
-        Answer::RolledBack(why)
+        PeerResponse::RolledBack(why)
     }
 }

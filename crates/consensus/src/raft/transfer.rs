@@ -24,16 +24,16 @@ use crate::record::{EntryId, StoredVote};
 use crate::snapshot::{Header, Installer, Writer};
 use crate::tables::{Ready, Store};
 use crate::types::{SnapshotMeta, TypeConfig, Vote};
-use crate::wire::{Answer, Ask, ClusterKey};
+use crate::wire::{Ask, ClusterKey, PeerResponse};
 
 /// Approximate number of bytes in a part.
 const PART_BYTES: usize = 1 << 20;
 
 /// Time in which a receiver must write a part. Otherwise the transfer starts again.
-const PART_PATIENCE: Duration = Duration::from_secs(30);
+const PART_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Time in which a receiver must verify all tables and make them durable.
-const INSTALL_PATIENCE: Duration = Duration::from_secs(600);
+const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The sender.
 pub(crate) struct Sender {
@@ -105,17 +105,13 @@ pub(crate) async fn send(
             bytes: part,
             last,
         };
-        let patience = if last {
-            INSTALL_PATIENCE
-        } else {
-            PART_PATIENCE
-        };
+        let timeout = if last { INSTALL_TIMEOUT } else { PART_TIMEOUT };
         let ballot = match peer
-            .ask(ask, patience)
+            .ask(ask, timeout)
             .await
             .map_err(|error| unreachable(&error))?
         {
-            Answer::Snapshot { ballot } => ballot,
+            PeerResponse::Snapshot { ballot } => ballot,
             other => return Err(unreachable(&peer.confused(&other))),
         };
         offset += length;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 
-use crate::wire::{self, Answer, Message};
+use crate::wire::{self, Message, PeerResponse};
 
 /// A member did not respond.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -22,12 +22,12 @@ pub struct Unreachable {
 #[async_trait]
 pub trait Transport: Send + Sync + 'static {
     /// Sends `request` to the coordinator at `address`. Fails if there is no answer within
-    /// `patience`.
+    /// `timeout`.
     async fn call(
         &self,
         address: &str,
         request: Bytes,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Bytes, Unreachable>;
 }
 
@@ -50,17 +50,17 @@ pub(crate) async fn ask(
     transport: &dyn Transport,
     address: &str,
     message: &Message,
-    patience: Duration,
-) -> Result<Answer, Unreachable> {
+    timeout: Duration,
+) -> Result<PeerResponse, Unreachable> {
     let lost = |why: String| Unreachable {
         to: address.into(),
         why,
     };
     let bytes = transport
-        .call(address, wire::encode(message), patience)
+        .call(address, wire::encode(message), timeout)
         .await?;
     match wire::decode(&bytes).map_err(lost)? {
-        Answer::Refused(why) => Err(lost(why)),
+        PeerResponse::Refused(why) => Err(lost(why)),
         answer => Ok(answer),
     }
 }

@@ -65,9 +65,9 @@ pub(super) fn checksum(ordinal: u64, kind: u8, payload: &[u8]) -> Crc32c {
 /// The header of a stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header {
-    /// The cluster's id; 0 if it was not founded yet.
+    /// The cluster's id; 0 if it was not initialized yet.
     pub cluster_id: u128,
-    /// The cluster's generation; 0 if it was not founded yet.
+    /// The cluster's generation; 0 if it was not initialized yet.
     pub generation: u64,
     /// Wall clock at its start, in milliseconds.
     pub written_ms: u64,

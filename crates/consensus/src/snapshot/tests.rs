@@ -165,7 +165,7 @@ proptest! {
     /// A stream can be read in pieces of any size and has the same hash. Equal rows make equal
     /// streams.
     #[test]
-    fn tables_come_back_as_they_were(rows in tables_of_rows(), step in 1..700_000usize) {
+    fn tables_round_trip(rows in tables_of_rows(), step in 1..700_000usize) {
         let disk = SimDisk::new(1);
         let store = store_of(&disk, &rows, 40);
         let blocks = blocks(&store);
@@ -261,7 +261,7 @@ fn frames_that_do_not_belong_are_refused() {
 
 /// A length field promises; only bytes that arrive take memory.
 #[test]
-fn a_promised_length_is_not_believed() {
+fn announced_length_is_checked() {
     let disk = SimDisk::new(1);
     let bytes = stream(&store_of(&disk, &some_rows(2, 0), 40));
     for (length, refused) in [
@@ -289,7 +289,7 @@ fn a_promised_length_is_not_believed() {
 /// Wherever the power goes during an installation, the next start has all of the old tables or all
 /// of the new ones.
 #[test]
-fn a_power_cut_leaves_the_old_or_the_new() {
+fn power_cut_leaves_old_or_new_snapshot() {
     let (old, new) = (some_rows(1, 5), some_rows(2, 60));
     let bytes = stream(&store_of(&SimDisk::new(9), &new, 90));
     let mut seen = [0; 2];
@@ -337,7 +337,7 @@ fn a_power_cut_leaves_the_old_or_the_new() {
 /// After an incomplete or damaged stream nothing has changed. Older tables are refused. Readers of
 /// the old tables can continue.
 #[test]
-fn what_an_installation_leaves_alone() {
+fn failed_installation_changes_nothing() {
     let disk = SimDisk::new(1);
     let store = store_of(&disk, &some_rows(1, 5), 7);
     let before = store.snapshot().unwrap();

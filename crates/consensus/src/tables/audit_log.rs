@@ -98,12 +98,12 @@ impl Line {
 /// The open file.
 pub(crate) struct AuditLog {
     file: Box<dyn DiskFile>,
-    state: Mutex<State>,
+    state: Mutex<AuditLogState>,
     path: PathBuf,
     failure: Failure,
 }
 
-struct State {
+struct AuditLogState {
     end: u64,
     last: u64,
 }
@@ -149,7 +149,7 @@ impl AuditLog {
 
         Ok(Self {
             file,
-            state: Mutex::new(State { end, last }),
+            state: Mutex::new(AuditLogState { end, last }),
             path: path.to_owned(),
             failure,
         })

@@ -56,7 +56,7 @@ pub(crate) struct Store {
     /// Held during a transaction and while the file is replaced, so that `state` always describes
     /// the present file.
     writing: Mutex<()>,
-    state: Mutex<State>,
+    state: Mutex<Positions>,
     /// Log payload applied since the last checkpoint, in bytes.
     dirty_bytes: AtomicU64,
     /// `true` if anything was applied since the last checkpoint.
@@ -86,7 +86,7 @@ impl File {
 }
 
 /// The log positions of the rows in memory and on disk.
-struct State {
+struct Positions {
     applied: Applied,
     checkpointed: Applied,
 }
@@ -126,7 +126,7 @@ impl Store {
             dirty_bytes: AtomicU64::new(0),
             dirty: AtomicBool::new(false),
             applied: watch::Sender::new(applied.index()),
-            state: Mutex::new(State {
+            state: Mutex::new(Positions {
                 checkpointed: applied.clone(),
                 applied,
             }),
@@ -253,7 +253,7 @@ impl Store {
         self.dirty.store(false, Ordering::Release);
         self.dirty_bytes.store(0, Ordering::Relaxed);
         let applied = ready.applied.clone();
-        *self.state.lock() = State {
+        *self.state.lock() = Positions {
             checkpointed: applied.clone(),
             applied,
         };

@@ -78,7 +78,7 @@ fn a_replay_reaches_the_same_state() {
 /// Begun later, or with a line taken out, it says what is missing; a backup of the right moment
 /// fills it in.
 #[test]
-fn a_gap_is_named_and_a_backup_fills_it() {
+fn gap_is_reported_and_filled_from_a_backup() {
     let disk = SimDisk::new(3);
     let expected = life(async {
         let group = open_sim_with(&disk, sim_settings()).await.unwrap();

@@ -122,7 +122,7 @@ impl Known {
 }
 
 #[test]
-fn what_was_answered_survives_power_cuts() {
+fn acknowledged_entries_survive_power_cuts() {
     for seed in 0..60 {
         story(seed, false).unwrap_or_else(|lost| panic!("seed {seed}: {lost}"));
     }
@@ -130,7 +130,7 @@ fn what_was_answered_survives_power_cuts() {
 
 /// The test above can see: on a disk whose syncs do nothing it finds losses.
 #[test]
-fn a_disk_that_lies_is_found_out() {
+fn check_detects_a_disk_that_ignores_syncs() {
     // redb may panic if its file is damaged.
     let passes = |seed| std::panic::catch_unwind(|| story(seed, true));
     assert!((0..20).any(|seed| !matches!(passes(seed), Ok(Ok(())))));

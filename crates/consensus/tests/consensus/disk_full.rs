@@ -12,7 +12,7 @@ use crate::common::*;
 const MIB: u64 = 1 << 20;
 
 #[test]
-fn the_ballast_makes_room_and_is_taken_on_again() {
+fn ballast_is_released_and_allocated_again() {
     let disk = SimDisk::new(1);
     life(async {
         let settings = Settings {

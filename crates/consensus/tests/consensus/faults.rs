@@ -188,7 +188,7 @@ fn a_damaged_log_is_not_opened() {
 /// again while the machine stays up (the last one was killed before it could leave its marker), it
 /// must not build on that: what it answers would stand behind a hole.
 #[test]
-fn a_start_believes_the_disk_and_not_its_cache() {
+fn start_reads_the_disk_and_not_the_cache() {
     for (what, sync) in [("the log", 1), ("the tables", 2)] {
         let disk = SimDisk::new(6);
         life(async {

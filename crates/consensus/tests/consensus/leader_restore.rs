@@ -45,7 +45,7 @@ fn reuses_a_log_id(seed: u64, leader_restore: bool) -> bool {
 }
 
 #[test]
-fn a_restored_leader_gives_a_log_id_out_twice() {
+fn restored_leader_reuses_a_log_id() {
     assert!(
         (0..20).any(|seed| reuses_a_log_id(seed, true)),
         "the danger is there"

@@ -12,7 +12,7 @@ use crate::common::*;
 use crate::test_cluster::*;
 
 #[test]
-fn a_read_shows_what_was_answered_and_stays_as_it_is() {
+fn read_is_a_snapshot_of_acknowledged_changes() {
     life(async {
         let group = open_sim(&SimDisk::new(1)).await.unwrap();
         let first = propose(&group, "one").await.unwrap();
@@ -71,7 +71,7 @@ fn an_entry_has_a_limit() {
 }
 
 #[test]
-fn after_a_shutdown_nothing_is_done() {
+fn requests_fail_after_shutdown() {
     life(async {
         let group = open_sim(&SimDisk::new(1)).await.unwrap();
         group.shutdown().await.unwrap();

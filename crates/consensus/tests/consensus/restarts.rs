@@ -37,7 +37,7 @@ async fn a_shutdown_and_a_start_keep_everything() {
 
 /// The files as they are without a checkpoint: the log has everything, the tables nothing.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_log_alone_brings_everything_back() {
+async fn tables_are_rebuilt_from_the_log() {
     let home = tempfile::tempdir().unwrap();
     let never = Duration::from_secs(3600);
     let settings = Settings {

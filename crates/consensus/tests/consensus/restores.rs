@@ -15,7 +15,7 @@ use crate::test_cluster::{TestCluster, address, insist, leader};
 
 const FILE: &str = "/backup.kvfs";
 
-async fn found(group: &Group) {
+async fn initialize(group: &Group) {
     group
         .propose(vec![Command::InitCluster { cluster_id: 77 }])
         .await
@@ -54,7 +54,7 @@ fn restore_sim(disk: &SimDisk, force: bool) -> Result<Restored, RestoreError> {
 fn lived(disk: &SimDisk) -> u64 {
     life(async {
         let group = open_sim(disk).await.unwrap();
-        found(&group).await;
+        initialize(&group).await;
         for n in 0..10 {
             propose(&group, &format!("old {n}")).await.unwrap();
         }
@@ -70,7 +70,7 @@ fn lived(disk: &SimDisk) -> u64 {
 }
 
 #[test]
-fn a_restored_group_leads_on_under_numbers_that_nobody_has() {
+fn restored_group_uses_new_numbers() {
     let disk = SimDisk::new(5);
     let last = lived(&disk);
     let occupied = restore_sim(&disk, false).unwrap_err();
@@ -182,7 +182,7 @@ fn a_power_cut_during_a_restore() {
 }
 
 #[test]
-fn a_bad_backup_touches_nothing() {
+fn bad_backup_changes_nothing() {
     let disk = SimDisk::new(5);
     lived(&disk);
     let good = api::disk::read(&disk, Path::new(FILE)).unwrap();
@@ -199,16 +199,16 @@ fn a_bad_backup_touches_nothing() {
         );
     }
 
-    let unfounded = SimDisk::new(6);
+    let uninitialized = SimDisk::new(6);
     let bytes = life(async {
-        let group = open_sim(&unfounded).await.unwrap();
+        let group = open_sim(&uninitialized).await.unwrap();
         propose(&group, "x").await.unwrap();
         backup(&group).await
     });
 
     write(&disk, Path::new(FILE), &bytes);
     let error = restore_sim(&disk, true).unwrap_err().to_string();
-    assert!(error.contains("never founded"), "{error}");
+    assert!(error.contains("never initialized"), "{error}");
     life(async {
         let group = open_sim(&disk).await.unwrap();
         assert_eq!(marks(&group).await.len(), 20, "the old group still works");
@@ -223,7 +223,7 @@ async fn a_real_directory_is_restored_elsewhere() {
         Settings::new(home.path().join("new")),
     );
     let group = open_real(old.clone()).await;
-    found(&group).await;
+    initialize(&group).await;
     group
         .propose(vec![Command::AddNode {
             addr: "dn1:8080".into(),
@@ -267,7 +267,7 @@ async fn a_real_directory_is_restored_elsewhere() {
 /// backup: it leads alone, takes another one in by snapshot, and those of the old life neither hear
 /// from it nor get through to it.
 #[test]
-fn a_restored_member_takes_others_in_anew() {
+fn restored_member_accepts_new_members() {
     life(async {
         let cluster = TestCluster::default();
         let formations = cluster.initialized().await;

@@ -16,7 +16,7 @@ async fn groups(cluster: &[(SimDisk, consensus::Formation)]) -> Vec<Group> {
 }
 
 #[test]
-fn three_pristine_coordinators_found_one_group() {
+fn three_empty_coordinators_initialize_one_group() {
     life(async {
         let cluster = TestCluster::default();
         let formations = cluster.initialized().await;
@@ -41,7 +41,7 @@ fn three_pristine_coordinators_found_one_group() {
 }
 
 #[test]
-fn other_lists_found_nothing() {
+fn different_peer_lists_initialize_no_group() {
     life(async {
         let cluster = TestCluster::default();
         let (one, two) = (SimDisk::new(1), SimDisk::new(2));
@@ -63,9 +63,9 @@ fn other_lists_found_nothing() {
     });
 }
 
-/// A founder that stops after writing its own identity continues after a restart.
+/// An initializer that stops after writing its own identity continues after a restart.
 #[test]
-fn a_founder_that_dies_halfway_goes_on() {
+fn initialization_continues_after_a_crash() {
     life(async {
         let cluster = TestCluster::default();
         let disks: Vec<_> = (1..=3).map(SimDisk::new).collect();
@@ -76,11 +76,14 @@ fn a_founder_that_dies_halfway_goes_on() {
                 .unwrap();
         }
         let initializer = cluster.start(1, &disks[0], &[1, 2, 3]).await.unwrap();
-        until("the founder is a member", || initializer.group().is_some()).await;
+        until("the initializer is a member", || {
+            initializer.group().is_some()
+        })
+        .await;
         cluster.kill(1, &disks[0]).await;
         let initializer = cluster.start(1, &disks[0], &[1, 2, 3]).await.unwrap();
         let group = initializer.joined().await.unwrap();
-        until("the group is founded", || {
+        until("the group is initialized", || {
             group.leadership().leader.is_some()
         })
         .await;
@@ -88,11 +91,11 @@ fn a_founder_that_dies_halfway_goes_on() {
     });
 }
 
-/// A founder on a slow machine disconnects before the other coordinator has opened its files. The
-/// other one must still become a member. Regression test: opening was cancelled, and the next
+/// An initializer on a slow machine disconnects before the other coordinator has opened its files.
+/// The other one must still become a member. Regression test: opening was cancelled, and the next
 /// attempt found the log locked.
 #[test]
-fn whoever_is_told_its_number_sits_though_the_founder_hangs_up() {
+fn join_survives_initializer_disconnect() {
     life(async {
         let cluster = TestCluster::default();
         let disks = [1, 2, 3].map(SimDisk::new);
@@ -109,7 +112,7 @@ fn whoever_is_told_its_number_sits_though_the_founder_hangs_up() {
         until("it is a member", || formations[0].group().is_some()).await;
         cluster.mend();
         let group = formations[0].joined().await.unwrap();
-        until("the group is founded", || {
+        until("the group is initialized", || {
             group.leadership().leader.is_some()
         })
         .await;
@@ -310,10 +313,10 @@ fn commands_wait_for_the_upgrade_of_all_voters() {
     });
 }
 
-/// Two of three lose their disks. They found no second group, say who holds the first, and the
-/// third keeps what it has.
+/// Two of three lose their disks. They initialize no second group, name a member of the first, and
+/// the third keeps what it has.
 #[test]
-fn two_that_lost_their_disks_found_nothing() {
+fn two_wiped_members_initialize_no_second_group() {
     life(async {
         let cluster = TestCluster::default();
         let formations = cluster.initialized().await;
@@ -362,7 +365,7 @@ fn two_that_lost_their_disks_found_nothing() {
 /// One of three loses its disk: it comes back under another number, by snapshot, while commands go
 /// on.
 #[test]
-fn one_that_lost_its_disk_is_replaced() {
+fn wiped_member_is_replaced() {
     life(async {
         let cluster = TestCluster::default();
         let formations = cluster.initialized().await;
@@ -419,7 +422,7 @@ fn one_that_lost_its_disk_is_replaced() {
 }
 
 #[test]
-fn members_are_changed_with_care() {
+fn unsafe_membership_changes_are_refused() {
     life(async {
         let cluster = TestCluster::default();
         let formations = cluster.initialized().await;
@@ -520,10 +523,10 @@ fn a_survivor_begins_a_new_generation() {
             let formations = cluster.initialized().await;
             let groups = groups(&formations).await;
             let all: Vec<_> = groups.iter().collect();
-            let found = meta::Command::InitCluster {
+            let init = meta::Command::InitCluster {
                 cluster_id: all[0].key().cluster,
             };
-            all[leader(&all).await].propose(vec![found]).await.unwrap();
+            all[leader(&all).await].propose(vec![init]).await.unwrap();
             let kept = insist(&all, "kept").await;
             assert!(marks(all[2]).await.contains_key(&kept));
             let disks: Vec<_> = formations.iter().map(|(disk, _)| disk.clone()).collect();
@@ -595,9 +598,9 @@ fn a_survivor_begins_a_new_generation() {
     });
 }
 
-/// One coordinator can found a group alone if it is told to. Others can join it.
+/// One coordinator can initialize a group alone if it is told to. Others can join it.
 #[test]
-fn one_coordinator_founds_when_it_is_told_to() {
+fn single_coordinator_initializes_on_request() {
     life(async {
         let cluster = TestCluster::default();
         let disk = SimDisk::new(5);

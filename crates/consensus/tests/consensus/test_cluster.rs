@@ -51,7 +51,7 @@ impl Transport for Lines {
         &self,
         address: &str,
         request: Bytes,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Bytes, Unreachable> {
         let lost = |why: &str| Unreachable {
             to: address.into(),
@@ -81,7 +81,7 @@ impl Transport for Lines {
 
         if silent {
             // waits: like a sender whose message was lost.
-            tokio::time::sleep(patience).await;
+            tokio::time::sleep(timeout).await;
             return Err(lost("silent"));
         }
         if hasty {
@@ -91,7 +91,7 @@ impl Transport for Lines {
                 .ok_or_else(|| lost("hung up on"));
         }
 
-        let answer = tokio::time::timeout(patience, formation.handle(request))
+        let answer = tokio::time::timeout(timeout, formation.handle(request))
             .await
             .map_err(|_| lost("silent"))?;
         if self.cluster.inner.lock().cut.contains(&back) {
@@ -152,7 +152,7 @@ impl TestCluster {
         Ok(formation)
     }
 
-    /// Three coordinators that have founded their group, and their disks.
+    /// Three coordinators that have initialized their group, and their disks.
     pub async fn initialized(&self) -> Vec<(SimDisk, Formation)> {
         let mut cluster = Vec::new();
         for nth in 1..=3 {

@@ -54,8 +54,8 @@ async fn list(State(admin): Shared) -> Response {
 
 async fn rotate(State(admin): Shared, body: Bytes) -> Response {
     let rotate = async {
-        let wish: Rotation = parse(&body, EXPECTED)?;
-        let keys = admin.rotate_url_key(&wish).await?;
+        let rotation: Rotation = parse(&body, EXPECTED)?;
+        let keys = admin.rotate_url_key(&rotation).await?;
         Ok(json!({
             "action": "rotate",
             "primary": primary(&keys),
@@ -80,14 +80,16 @@ async fn coord_list(State(admin): Shared) -> Response {
 
 async fn coord_rotate(State(admin): Shared, body: Bytes) -> Response {
     let rotate = async {
-        let wish: Rotation = parse(&body, EXPECTED)?;
-        let wish = Rotation {
-            is_primary: Some(wish.is_primary.unwrap_or(false)),
-            ..wish
+        let rotation: Rotation = parse(&body, EXPECTED)?;
+        let rotation = Rotation {
+            is_primary: Some(rotation.is_primary.unwrap_or(false)),
+            ..rotation
         };
-        let keys = admin.rotate_url_key(&wish).await?;
-        let is_primary = keys.iter().any(|key| key.kid == wish.kid && key.is_primary);
-        Ok(json!({ "kid": wish.kid, "is_primary": is_primary }))
+        let keys = admin.rotate_url_key(&rotation).await?;
+        let is_primary = keys
+            .iter()
+            .any(|key| key.kid == rotation.kid && key.is_primary);
+        Ok(json!({ "kid": rotation.kid, "is_primary": is_primary }))
     };
     render(rotate.await)
 }

@@ -78,7 +78,7 @@ async fn a_file_without_a_record_stays_if_the_recorded_ones_are_damaged() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_cannot_be_audited_holds_up_no_other() {
+async fn failed_audit_does_not_block_other_nodes() {
     let cluster = Cluster::start_with(eager).await;
     cluster.write(CHUNKS).await;
     cluster.until_degraded(0).await;

@@ -1,4 +1,4 @@
-//! When a node is down: the coordinator's probes and the gateways' experience together, on a clock
+//! When a node is down: the coordinator's probes and the gateways' reports together, on a clock
 //! that is paused.
 
 use std::collections::BTreeMap;
@@ -120,7 +120,7 @@ async fn a_node_that_a_gateway_reaches_is_not_down() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn gateways_without_an_opinion_leave_it_to_the_probes() {
+async fn probes_decide_if_gateways_report_nothing() {
     let (coordinator, nodes) = start().await;
     let lease = coordinator
         .open_lease("gateway")

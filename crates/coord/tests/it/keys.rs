@@ -43,7 +43,7 @@ fn summary(keys: &[UrlKey]) -> Vec<(&str, &[u8], bool)> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_rotation_is_told_at_once_and_spares_the_first_key() {
+async fn rotation_is_published_at_once_and_keeps_the_first_key() {
     let cluster = Cluster::start_with(seeded(Sealer::new([CLUSTER]))).await;
     let coordinator = cluster.coordinator.clone();
     let before = coordinator.view(0).await.expect("view");
@@ -115,7 +115,7 @@ async fn a_rotation_is_told_at_once_and_spares_the_first_key() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_rotation_that_makes_no_sense_is_refused() {
+async fn invalid_rotation_is_refused() {
     let cluster = Cluster::start_with(seeded(Sealer::new([CLUSTER]))).await;
     let short = Rotation {
         secret_hex: "abcd".into(),
@@ -127,11 +127,11 @@ async fn a_rotation_that_makes_no_sense_is_refused() {
         ..rotation("v2")
     };
 
-    for wish in [short, odd, rotation(""), rotation("a/b")] {
-        let refused = cluster.coordinator.rotate_url_key(&wish).await;
+    for invalid in [short, odd, rotation(""), rotation("a/b")] {
+        let refused = cluster.coordinator.rotate_url_key(&invalid).await;
         assert!(
             matches!(refused, Err(AdminError::Invalid(_))),
-            "{wish:?}: {refused:?}"
+            "{invalid:?}: {refused:?}"
         );
     }
 

@@ -279,7 +279,7 @@ async fn directories_of_others_cannot_replace() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_is_collected_from_a_directory_that_is_not_the_nodes() {
+async fn nothing_is_collected_from_a_foreign_directory() {
     let (cluster, other) = (Cluster::start().await, Cluster::start().await);
     other.write(CHUNKS).await;
     other.stop(&addr(1));
@@ -326,7 +326,7 @@ async fn a_coordinator_that_takes_over_goes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_was_only_away_is_itself() {
+async fn returning_node_keeps_its_identity() {
     let cluster = cluster().await;
     cluster.stop(&addr(2));
     cluster

@@ -157,7 +157,7 @@ async fn a_node_that_fails_is_replaced_by_the_next() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nodes_that_are_known_to_be_down_are_written_to_only_if_nobody_else_will_do() {
+async fn down_nodes_are_the_last_resort_of_a_write() {
     let cluster = Cluster::new(4).await;
     cluster.health(0, Health::Down);
     assert_eq!(holders(&cluster.write(2).await.unwrap()), [1, 2, 3]);
@@ -178,14 +178,14 @@ async fn nodes_that_are_known_to_be_down_are_written_to_only_if_nobody_else_will
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hanging_node_costs_a_moment_and_its_answer_comes_late() {
+async fn hanging_node_delays_a_write_briefly_and_acks_late() {
     let mut cluster = Cluster::new(3).await;
     cluster.fault(1, Fault::Slow(Duration::from_millis(400)));
     let begun = Instant::now();
     assert_eq!(holders(&cluster.write(2).await.unwrap()), [0, 2]);
     assert!(
         begun.elapsed() <= Duration::from_millis(50),
-        "no longer than its patience: {:?}",
+        "no longer than the extra wait: {:?}",
         begun.elapsed()
     );
     let late = cluster
@@ -224,7 +224,7 @@ async fn node_that_is_always_late_is_not_waited_for() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn hanging_nodes_without_a_quorum_get_company() {
+async fn write_without_a_quorum_adds_nodes_for_hanging_ones() {
     let cluster = Cluster::new(5).await;
     cluster.fault(0, Fault::Hang);
     cluster.fault(1, Fault::Hang);
@@ -238,7 +238,7 @@ async fn hanging_nodes_without_a_quorum_get_company() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_never_counts_before_it_came() {
+async fn only_received_acks_count() {
     let cluster = Cluster::new(3).await;
     cluster.fault(0, Fault::LoseAnswers);
     cluster.fault(1, Fault::LoseAnswers);
@@ -250,7 +250,7 @@ async fn an_answer_never_counts_before_it_came() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn too_few_nodes_is_said_as_what_it_is() {
+async fn too_few_nodes_is_a_distinct_error() {
     let cluster = Cluster::new(3).await;
     let all = |fault: &Fault| (0..2).for_each(|node| cluster.fault(node, fault.clone()));
     all(&Fault::Fail(ChunkError::Disk {
@@ -291,7 +291,7 @@ async fn too_few_nodes_is_said_as_what_it_is() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn reads_pass_over_bad_copies_and_name_them() {
+async fn reads_skip_and_report_bad_copies() {
     let cluster = Cluster::new(3).await;
     cluster.write(3).await.unwrap();
     let (read, bad) = cluster.read(&[0, 1, 2]).await;
@@ -320,7 +320,7 @@ async fn reads_pass_over_bad_copies_and_name_them() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn wrong_bytes_never_leave() {
+async fn corrupt_bytes_are_never_returned() {
     let cluster = Cluster::new(3).await;
     cluster.write(3).await.unwrap();
     (0..3).for_each(|node| cluster.fault(node, Fault::WrongBytes));
@@ -341,7 +341,7 @@ async fn wrong_bytes_never_leave() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn copies_that_moved_away_are_told_apart_from_copies_that_broke() {
+async fn moved_copies_are_distinguished_from_damaged_ones() {
     let cluster = Cluster::new(3).await;
     let (read, _) = cluster.read(&[0, 1, 2]).await;
     assert_eq!(read, Err(ReadError::AllMissing { chunk: chunk().id }));
@@ -359,7 +359,7 @@ async fn copies_that_moved_away_are_told_apart_from_copies_that_broke() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stopped_node_is_felt_once() {
+async fn stopped_node_delays_only_the_first_read() {
     let cluster = Cluster::new(3).await;
     cluster.write(3).await.unwrap();
     cluster.fault(0, Fault::Hang);
@@ -495,7 +495,7 @@ async fn a_read_quorum_reads_that_many_good_copies() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn answers_carry_the_incarnation_that_gave_them() {
+async fn acks_contain_the_incarnation_of_the_node() {
     let cluster = Cluster::new(3).await;
     let known: Vec<Incarnation> = cluster
         .view
@@ -510,7 +510,7 @@ async fn answers_carry_the_incarnation_that_gave_them() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn copies_are_spread_over_racks_and_a_stand_in_comes_from_the_rack_that_lost() {
+async fn replacement_node_is_in_the_rack_of_the_failed_one() {
     let cluster = Cluster::new(6).await;
     let label = |racks: [&str; 6]| {
         cluster.view.send_modify(|view| {
@@ -544,7 +544,7 @@ async fn copies_are_spread_over_racks_and_a_stand_in_comes_from_the_rack_that_lo
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_class_is_preferred_and_others_stand_in() {
+async fn other_classes_replace_nodes_of_the_preferred_class() {
     let cluster = Cluster::new(6).await;
     cluster.view.send_modify(|view| {
         Arc::make_mut(view)

@@ -247,7 +247,7 @@ async fn any_two_of_six_nodes_may_be_lost_and_three_never_give_wrong_bytes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_healthy_read_asks_for_nothing_that_is_not_wanted() {
+async fn healthy_read_requests_only_needed_shards() {
     let cluster = Cluster::plain(6).await;
     let written = cluster.write().await.unwrap();
     let wanted = holders(&written)[2].unwrap();
@@ -289,7 +289,7 @@ async fn a_stretch_of_a_lost_shard_is_rebuilt_from_the_same_stretch_of_others() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn wrong_bytes_never_leave_and_are_told() {
+async fn corrupt_shards_are_reported_and_never_returned() {
     let cluster = Cluster::plain(6).await;
     let written = cluster.write().await.unwrap();
     let nodes = holders(&written);
@@ -325,7 +325,7 @@ async fn wrong_bytes_never_leave_and_are_told() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn shards_that_moved_away_are_told_apart_from_shards_that_broke() {
+async fn moved_shards_are_distinguished_from_damaged_ones() {
     let cluster = Cluster::plain(6).await;
     let at = located(&cluster.write().await.unwrap());
     for shard in [0, 1, 2] {
@@ -347,7 +347,7 @@ async fn shards_that_moved_away_are_told_apart_from_shards_that_broke() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stopped_node_is_felt_once_by_readers() {
+async fn stopped_node_delays_only_the_first_read_of_a_stripe() {
     let cluster = Cluster::plain(6).await;
     let written = cluster.write().await.unwrap();
     let at = located(&written);
@@ -443,7 +443,7 @@ async fn one_hanging_node_of_six_leaves_a_gap_and_is_waited_for_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn fewer_than_the_least_are_never_acknowledged() {
+async fn stripe_with_too_few_shards_is_not_acknowledged() {
     // (nodes, hanging, shards that are acknowledged)
     for (nodes, hanging, acknowledged) in [
         (6, 1, Some(5)),
@@ -472,7 +472,7 @@ async fn fewer_than_the_least_are_never_acknowledged() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nodes_that_refuse_are_told_with_how_many_were_needed() {
+async fn error_names_refusing_nodes_and_the_quorum() {
     let cluster = Cluster::plain(6).await;
     cluster.fault(0, refuse());
     cluster.fault(1, refuse());

@@ -18,7 +18,7 @@ const RECORD_BYTES: u64 = 44;
 
 /// The position of a chunk's bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct Position {
     /// Number of the segment.
     pub segment: u32,
     /// Position in the segment.
@@ -27,7 +27,7 @@ pub(super) struct Place {
     pub length: u32,
 }
 
-impl Place {
+impl Position {
     fn of(segment: u32, batch: &Batch, data: Data) -> Self {
         Self {
             segment,
@@ -66,7 +66,7 @@ impl Usage {
 /// The records that count.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Index {
-    places: IdMap<Place>,
+    places: IdMap<Position>,
     old: HashMap<ChunkId, Old>,
     segments: BTreeMap<u32, Usage>,
     /// The sum over all segments.
@@ -75,12 +75,12 @@ pub(super) struct Index {
 
 impl Index {
     /// Returns the position of a chunk.
-    pub fn place(&self, id: &ChunkId) -> Option<Place> {
+    pub fn place(&self, id: &ChunkId) -> Option<Position> {
         self.places.get(id)
     }
 
     /// Returns the position of each chunk.
-    pub fn places(&self) -> &IdMap<Place> {
+    pub fn places(&self) -> &IdMap<Position> {
         &self.places
     }
 
@@ -91,13 +91,13 @@ impl Index {
         self.total.written += bytes;
         for record in &batch.table.records {
             match record.data {
-                Some(data) => self.store(record.id, Place::of(segment, batch, data)),
+                Some(data) => self.store(record.id, Position::of(segment, batch, data)),
                 None => self.delete(record.id, segment),
             }
         }
     }
 
-    fn store(&mut self, id: ChunkId, place: Place) {
+    fn store(&mut self, id: ChunkId, place: Position) {
         self.retire(id);
         if let Some(old) = self.old.get_mut(&id)
             && let Some(segment) = old.deleted_in.take()
@@ -149,7 +149,7 @@ impl Index {
     /// them.
     pub fn needs(&self, segment: u32, batch: &Batch, record: &Record, copies: u32) -> bool {
         match record.data {
-            Some(data) => self.place(&record.id) == Some(Place::of(segment, batch, data)),
+            Some(data) => self.place(&record.id) == Some(Position::of(segment, batch, data)),
             None => self
                 .old
                 .get(&record.id)

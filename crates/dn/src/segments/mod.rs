@@ -36,7 +36,7 @@ use domain::{ChunkId, Crc32c};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
 use self::format::{Batch, Change};
-use self::index::{Index, Place};
+use self::index::{Index, Position};
 use self::queue::{Done, Queue, copy_of};
 use crate::error::DiskError;
 use crate::framed;
@@ -336,7 +336,7 @@ impl Segments {
         file.write_at(&bytes, place.at.into())
     }
 
-    fn place(&self, id: &ChunkId) -> io::Result<Option<Place>> {
+    fn place(&self, id: &ChunkId) -> io::Result<Option<Position>> {
         Ok(self.index()?.place(id))
     }
 

@@ -16,10 +16,10 @@ pub type Done = Box<dyn FnOnce(Result<(), DiskError>) + Send>;
 
 /// Changes that no batch contains yet.
 #[derive(Default)]
-pub(super) struct Queue(Mutex<State>);
+pub(super) struct Queue(Mutex<QueueState>);
 
 #[derive(Default)]
-struct State {
+struct QueueState {
     waiting: VecDeque<(Change, Done)>,
     /// Whether a job is going to write them.
     has_job: bool,

@@ -112,7 +112,7 @@ async fn damaged_stamp_is_refused() {
 }
 
 #[tokio::test]
-async fn what_unfinished_puts_left_is_removed() {
+async fn files_of_unfinished_puts_are_removed() {
     let disk = SimDisk::new(1);
     let node = node_on(&disk, no_reserve()).await;
     let (id, crc, bytes) = chunk("kept");

@@ -125,7 +125,7 @@ async fn a_signature_covers_length_and_checksum() {
 }
 
 #[tokio::test]
-async fn a_body_is_the_one_that_was_signed_before_it_is_used() {
+async fn body_is_compared_with_its_signature_before_use() {
     let node = node_on(&SimDisk::new(1), no_reserve()).await;
     let router = router(node, Some(secret()), Arc::new(SimClock::new(NOW_MS)));
     let crc = Crc32c::of(b"[]").to_string();
@@ -160,7 +160,7 @@ async fn a_body_is_the_one_that_was_signed_before_it_is_used() {
 /// A caller of ours that is still sending might miss an answer that comes too early, and what it
 /// says about our time.
 #[tokio::test]
-async fn only_one_of_us_has_its_body_read_before_a_refusal() {
+async fn only_signed_bodies_are_read_before_a_refusal() {
     let node = node_on(&SimDisk::new(1), no_reserve()).await;
     let router = router(node, Some(secret()), Arc::new(SimClock::new(NOW_MS)));
     let other = Secret::new("quite another secret").expect("long enough");

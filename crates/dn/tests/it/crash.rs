@@ -242,7 +242,7 @@ async fn a_crash_while_formatting_leaves_a_node_or_none() {
 }
 
 #[tokio::test]
-async fn every_start_raises_the_boot_counter_for_good() {
+async fn every_start_raises_the_boot_counter_durably() {
     for n in 1..300 {
         let disk = SimDisk::new(n);
         let first = node_on(&disk, no_reserve())
@@ -269,7 +269,7 @@ async fn every_start_raises_the_boot_counter_for_good() {
 }
 
 #[tokio::test]
-async fn a_witness_that_was_answered_is_there_after_a_crash_and_no_stamp_is_by_halves() {
+async fn witness_is_durable_and_stamp_is_atomic() {
     let (mut answered, mut unanswered) = (0, 0);
     for n in 1..40 {
         let disk = SimDisk::new(n);

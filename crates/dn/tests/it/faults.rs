@@ -15,7 +15,7 @@ use testkit::sim_disk::SimDisk;
 use crate::support::{HOME, no_reserve, node_on, open};
 
 #[tokio::test]
-async fn a_failed_sync_poisons_for_good() {
+async fn failed_sync_poisons_permanently() {
     for (sync, case) in [(1, "of the data"), (2, "of the directory")] {
         let disk = SimDisk::new(1);
         let node = node_on(&disk, no_reserve()).await;
@@ -285,7 +285,7 @@ async fn begin<T>(future: &mut (impl Future<Output = T> + Unpin)) {
 }
 
 #[tokio::test]
-async fn callers_may_go_and_too_many_bytes_are_refused() {
+async fn puts_survive_cancellation_and_respect_the_budget() {
     let disk = SimDisk::new(1);
     drop(node_on(&disk, no_reserve()).await);
     let (held, jobs) = Held::new(disk);
@@ -375,7 +375,7 @@ async fn parts_of_a_verified_chunk_are_compared_block_by_block() {
 }
 
 #[tokio::test]
-async fn a_rotten_copy_never_turns_good_bytes_away() {
+async fn put_replaces_corrupt_copy() {
     let disk = SimDisk::new(1);
     let node = node_on(&disk, no_reserve()).await;
     let (id, crc, bytes) = chunk("good bytes");

@@ -75,7 +75,7 @@ async fn a_lower_generation_changes_nothing() {
 /// Once the node has answered that it obeys the new generation, nothing that was let in under the
 /// old one is still to come.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn the_answer_waits_for_what_was_let_in() {
+async fn new_generation_waits_for_admitted_changes() {
     let home = tempfile::tempdir().expect("a place for files");
     let disk = std::sync::Arc::new(bootstrap::RealDisk);
     for round in 0..20 {

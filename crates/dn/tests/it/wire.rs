@@ -80,7 +80,7 @@ async fn json(reply: Response<Body>) -> Value {
 }
 
 #[tokio::test]
-async fn replies_are_the_references() {
+async fn replies_match_the_go_version() {
     let router = open_router().await;
     let hello = "2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824";
     let path = format!("/chunk/{hello}");
@@ -181,14 +181,14 @@ async fn replies_are_the_references() {
 }
 
 #[tokio::test]
-async fn bad_requests_are_told_what_is_wrong() {
+async fn errors_explain_bad_requests() {
     let router = open_router().await;
     let id = ChunkId::of(b"hello").to_hex();
     let path = format!("/chunk/{id}");
     ask(&router, "PUT", &path, &[], "hello").await;
     let (no_token, upper) = (path.clone(), format!("/chunk/{}", id.to_uppercase()));
     // (method, path, headers, body, status, part of the message)
-    type Row<'a> = (
+    type Case<'a> = (
         &'a str,
         &'a str,
         &'a [(&'a str, &'a str)],
@@ -196,7 +196,7 @@ async fn bad_requests_are_told_what_is_wrong() {
         u16,
         &'a str,
     );
-    let table: [Row; 15] = [
+    let table: [Case; 15] = [
         ("PUT", &path, &[], "jello", 400, "do not match its id"),
         (
             "PUT",
@@ -515,7 +515,7 @@ async fn open_router_with_secret() -> axum::Router {
 }
 
 #[tokio::test(start_paused = true)]
-async fn silence_ends_a_request_and_slowness_does_not() {
+async fn request_times_out_only_without_progress() {
     let (id, crc, bytes) = chunk(vec![1; 4 << 20]);
     let stopped: Peer = |stream| {
         Box::pin(async move {

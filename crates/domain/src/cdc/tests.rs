@@ -31,7 +31,7 @@ fn lengths(body: &[u8], profile: Profile) -> Vec<usize> {
 }
 
 #[test]
-fn golden_cuts_of_the_reference() {
+fn cuts_match_the_go_version() {
     let body = body(64 << 20);
     assert_eq!(
         ChunkId::of(&body).to_hex(),
@@ -90,7 +90,7 @@ fn a_third_region_forces_fewer_cuts() {
 }
 
 #[test]
-fn profiles_that_cannot_be() {
+fn invalid_profiles_are_refused() {
     for (min, normal, max, strict, loose) in [
         (0, 1, 2, 5, 5),
         (3, 2, 4, 5, 5),

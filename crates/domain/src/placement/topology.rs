@@ -87,14 +87,17 @@ pub fn rank(key: &str, sites: &[Site]) -> Vec<usize> {
     standings.into_iter().map(|(_, index)| index).collect()
 }
 
-/// Returns the nodes for `key`, best first. The first `wish.copies` are its placement, and the next
-/// ones replace nodes that fail.
-pub fn place(key: &str, wish: PlacementRequest, sites: &[Site]) -> Vec<Ranked> {
-    let members = sites.iter().filter(|site| site.class == wish.class).count();
-    let picky = wish.class != ClassId::default() && members >= wish.copies.max(1);
+/// Returns the nodes for `key`, best first. The first `request.copies` are its placement, and the
+/// next ones replace nodes that fail.
+pub fn place(key: &str, request: PlacementRequest, sites: &[Site]) -> Vec<Ranked> {
+    let members = sites
+        .iter()
+        .filter(|site| site.class == request.class)
+        .count();
+    let picky = request.class != ClassId::default() && members >= request.copies.max(1);
     let ranked = |site: usize| Ranked {
         site,
-        last_resort: picky && sites[site].class != wish.class,
+        last_resort: picky && sites[site].class != request.class,
     };
 
     let mut order: Vec<_> = rank(key, sites).into_iter().map(ranked).collect();

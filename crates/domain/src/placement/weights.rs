@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn distances_known_by_heart() {
+    fn distances_match_known_values() {
         let unit = 1 << FRACTION_BITS;
         for (score, expected) in [
             (u64::MAX, 0),

@@ -100,7 +100,7 @@ fn a_backup_is_taken_and_verified_while_the_store_runs() {
 }
 
 #[test]
-fn scheduled_backups_come_by_themselves_and_old_ones_go() {
+fn scheduled_backups_are_created_and_pruned() {
     let dir = tempfile::tempdir().unwrap();
     let backups = dir.path().join("backups");
     std::fs::create_dir(&backups).unwrap();

@@ -76,7 +76,7 @@ fn json_stands_alone_on_stdout() {
 }
 
 #[test]
-fn a_signed_url_works_for_who_has_no_key() {
+fn signed_url_works_without_a_key() {
     let store = Store::start();
     let put = out(&store.kvfs(&["sign", "put", "b/a key", "--ttl", "1m"]));
     assert_eq!(store.raw("PUT", put.trim(), &[], b"by url").status, 201);
@@ -86,7 +86,7 @@ fn a_signed_url_works_for_who_has_no_key() {
 }
 
 #[test]
-fn mistakes_are_told_what_they_are() {
+fn errors_explain_mistakes() {
     let store = Store::start();
     let table: [(&[&str], i32, &str); 9] = [
         (&["get", "b/nothing"], 3, "object not found"),
@@ -110,7 +110,7 @@ fn mistakes_are_told_what_they_are() {
 }
 
 #[test]
-fn without_a_store_the_way_to_one_is_shown() {
+fn error_without_a_store_says_how_to_start_one() {
     let dir = tempfile::tempdir().unwrap();
     let run = |arguments: &[&str]| failed(&kvfs(dir.path()).args(arguments).output().unwrap());
     let (code, text) = run(&["ls"]);
@@ -170,7 +170,7 @@ fn a_second_store_in_the_same_directory_is_refused() {
 }
 
 #[test]
-fn directories_go_up_and_come_back_and_what_is_equal_stays() {
+fn directories_round_trip_and_equal_files_are_skipped() {
     let store = Store::start();
     let home = store.dir.path();
     #[rustfmt::skip]
@@ -306,7 +306,7 @@ fn completions_and_manual_pages() {
 }
 
 #[test]
-fn what_a_store_keeps_is_its_own() {
+fn files_of_a_store_are_private() {
     use std::os::unix::fs::PermissionsExt;
     let store = Store::start();
     for file in [
@@ -337,7 +337,7 @@ fn a_wrong_admin_token_is_a_refusal() {
 }
 
 #[test]
-fn settings_that_do_nothing_here_are_told_of() {
+fn settings_without_effect_are_reported() {
     let dir = tempfile::tempdir().unwrap();
     let variables = [
         ("EDGE_ADDR", "127.0.0.1:0"),

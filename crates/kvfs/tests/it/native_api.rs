@@ -57,7 +57,7 @@ fn an_object_from_put_to_delete() {
 }
 
 #[test]
-fn every_wrong_request_has_its_answer() {
+fn wrong_requests_get_specific_errors() {
     let store = Store::start();
     store.ask("PUT", KEY, &[], b"hello");
     let long = format!("/v1/o/b/{}", "k".repeat(1025));
@@ -174,7 +174,7 @@ fn every_wrong_request_has_its_answer() {
 }
 
 #[test]
-fn without_a_good_signature_nothing_is_told() {
+fn bad_signature_reveals_nothing() {
     let store = Store::start();
     store.ask("PUT", KEY, &[], b"hello");
     let good = store.signed("GET", KEY);
@@ -430,7 +430,7 @@ fn half_closed(store: &Store, request: &[u8]) -> u16 {
 }
 
 #[test]
-fn objects_that_share_bytes_do_not_share_their_fate() {
+fn delete_keeps_chunks_that_other_objects_share() {
     let store = Store::start();
     for name in ["one", "two"] {
         assert_eq!(

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use coord::http::{Access, ROUTES};
 use serde_json::{Value, json};
 
-use super::support::{Answer, Store, exchange};
+use super::support::{HttpResponse, Store, exchange};
 
 fn json_of(store: &Store, arguments: &[&str]) -> Value {
     let output = store.kvfs(&[arguments, &["--output", "json"]].concat());
@@ -105,7 +105,7 @@ fn keys_rotate_without_breaking_what_was_signed() {
 }
 
 #[test]
-fn a_secret_goes_where_the_operator_says() {
+fn secret_is_saved_in_the_chosen_file() {
     let store = Store::start();
     let endpoint = store.up.address.clone();
     let elsewhere = ["--endpoint", &endpoint];
@@ -163,7 +163,7 @@ fn a_secret_goes_where_the_operator_says() {
 }
 
 #[test]
-fn nodes_and_objects_can_be_looked_into() {
+fn nodes_and_objects_can_be_inspected() {
     let store = Store::start();
     std::fs::write(store.dir.path().join("file"), b"somewhere").unwrap();
     assert!(store.kvfs(&["put", "file", "b/a key"]).status.success());
@@ -237,7 +237,7 @@ fn nodes_and_objects_can_be_looked_into() {
     );
 }
 
-fn ask(store: &Store, method: &str, path: &str, body: &Value) -> Answer {
+fn ask(store: &Store, method: &str, path: &str, body: &Value) -> HttpResponse {
     let body = if body.is_null() {
         String::new()
     } else {
@@ -247,7 +247,7 @@ fn ask(store: &Store, method: &str, path: &str, body: &Value) -> Answer {
 }
 
 #[test]
-fn the_reference_finds_its_paths() {
+fn paths_of_the_go_version_work() {
     let store = Store::start();
     let none = Value::Null;
     let hex = "cd".repeat(32);
@@ -373,7 +373,7 @@ fn the_reference_finds_its_paths() {
 }
 
 #[test]
-fn strangers_are_told_nothing_by_any_admin_path() {
+fn admin_paths_reveal_nothing_without_a_token() {
     let store = Store::start();
     let admin: Vec<_> = ROUTES
         .iter()

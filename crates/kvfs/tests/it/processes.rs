@@ -41,7 +41,7 @@ fn kill(pid: u32, signal: &str) {
 }
 
 #[test]
-fn children_come_back_and_go_with_their_parent() {
+fn children_are_restarted_and_end_with_their_parent() {
     let store = Store::start_in(tempfile::tempdir().unwrap(), &["--processes"]);
     let dir = store.dir.path().to_path_buf();
     let first = children(&dir);

@@ -142,7 +142,7 @@ fn gateways_with_and_without_a_coordinator_of_their_own() {
 }
 
 #[test]
-fn gateways_that_only_read_or_remember_lookups_say_so() {
+fn gateways_report_read_only_mode_and_lookup_cache() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
     let node = node(dir, "dn1");
@@ -232,7 +232,7 @@ fn gateways_that_only_read_or_remember_lookups_say_so() {
 }
 
 #[test]
-fn a_role_that_strangers_could_reach_wants_a_secret() {
+fn public_address_requires_a_secret() {
     let dir = tempfile::tempdir().unwrap();
     let start = |role: &str, variables: &[(&str, &str)]| {
         let output = kvfs(dir.path())
@@ -284,7 +284,7 @@ fn a_role_that_strangers_could_reach_wants_a_secret() {
 /// A put through a gateway, with the caller's own id: the gateway, the coordinator and the nodes
 /// all log it.
 #[test]
-fn one_request_id_is_in_every_log_and_what_happened_in_the_metrics() {
+fn request_appears_in_all_logs_and_in_the_metrics() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
     let common = [

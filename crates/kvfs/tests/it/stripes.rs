@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use super::support::{Answer, Store, noise};
+use super::support::{HttpResponse, Store, noise};
 
 const EC: (&str, &str) = ("X-KVFS-EC", "4+2");
 
@@ -21,7 +21,7 @@ fn put(store: &Store, key: &str, headers: &[(&str, &str)], body: &[u8]) -> Value
     answer.json()
 }
 
-fn get(store: &Store, key: &str) -> Answer {
+fn get(store: &Store, key: &str) -> HttpResponse {
     store.ask("GET", &format!("/v1/o/b/{key}"), &[], &[])
 }
 
@@ -192,7 +192,7 @@ fn an_object_in_stripes_from_put_to_delete() {
 }
 
 #[test]
-fn any_two_shards_of_a_stripe_may_be_lost_and_three_are_said_to_be() {
+fn two_lost_shards_are_tolerated_and_three_are_reported() {
     let store = start(&[("UP_CHUNK_SIZE", "16384")]);
     let body = noise(65_536 + 30_000, 2);
     let done = put(&store, "key", &[EC], &body);
@@ -291,7 +291,7 @@ fn bodies_of_every_length_around_the_borders_come_back() {
 }
 
 #[test]
-fn content_says_where_stripes_end() {
+fn stripes_can_end_at_content_defined_cuts() {
     let store = start(&[]);
     let old = noise(12 << 20, 4);
     let new = [&[0xAA], &old[..]].concat();
@@ -334,7 +334,7 @@ fn content_says_where_stripes_end() {
 }
 
 #[test]
-fn what_cannot_be_kept_so_is_refused_before_it_is_sent() {
+fn impossible_redundancy_is_refused_before_the_upload() {
     let store = start(&[("UP_BODY_BUDGET", "33554432")]);
     let table = [
         ("5+2", "EC 5+2 requires 7 DNs, cluster has 6"),
@@ -357,7 +357,7 @@ fn what_cannot_be_kept_so_is_refused_before_it_is_sent() {
 }
 
 #[test]
-fn a_bucket_says_what_requests_do_not() {
+fn bucket_policy_provides_defaults_for_requests() {
     let store = start(&[]);
     let policy = |flags: &[&str]| {
         let output = store.kvfs(&[&["bucket", "policy", "b", "--output", "json"], flags].concat());

@@ -202,23 +202,35 @@ impl Store {
     }
 
     /// A signed request.
-    pub fn ask(&self, method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Answer {
+    pub fn ask(
+        &self,
+        method: &str,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: &[u8],
+    ) -> HttpResponse {
         self.raw(method, &self.signed(method, path), headers, body)
     }
 
     /// An admin request.
-    pub fn admin(&self, method: &str, path: &str, body: &[u8]) -> Answer {
+    pub fn admin(&self, method: &str, path: &str, body: &[u8]) -> HttpResponse {
         let bearer = format!("Bearer {}", self.admin);
         self.raw(method, path, &[("Authorization", &bearer)], body)
     }
 
     /// A request as it is given.
-    pub fn raw(&self, method: &str, target: &str, headers: &[(&str, &str)], body: &[u8]) -> Answer {
+    pub fn raw(
+        &self,
+        method: &str,
+        target: &str,
+        headers: &[(&str, &str)],
+        body: &[u8],
+    ) -> HttpResponse {
         exchange(&self.up.address, method, target, headers, body)
     }
 
     /// Sends bytes and reads to the end.
-    pub fn bytes(&self, request: &[u8]) -> Answer {
+    pub fn bytes(&self, request: &[u8]) -> HttpResponse {
         send(&self.up.address, request)
     }
 
@@ -235,7 +247,7 @@ pub fn exchange(
     target: &str,
     headers: &[(&str, &str)],
     body: &[u8],
-) -> Answer {
+) -> HttpResponse {
     let mut head = format!("{method} {target} HTTP/1.1\r\nHost: kvfs\r\nConnection: close\r\n");
     if !body.is_empty() || matches!(method, "PUT" | "POST") {
         head += &format!("Content-Length: {}\r\n", body.len());
@@ -246,7 +258,7 @@ pub fn exchange(
     send(address, &[head.as_bytes(), b"\r\n", body].concat())
 }
 
-pub fn send(address: &str, request: &[u8]) -> Answer {
+pub fn send(address: &str, request: &[u8]) -> HttpResponse {
     let mut stream = TcpStream::connect(address).unwrap();
     stream
         .set_read_timeout(Some(Duration::from_secs(40)))
@@ -255,7 +267,7 @@ pub fn send(address: &str, request: &[u8]) -> Answer {
     stream.write_all(request).ok();
     let mut answer = Vec::new();
     stream.read_to_end(&mut answer).ok();
-    Answer::parse(answer)
+    HttpResponse::parse(answer)
 }
 
 /// The binary, in a directory, with an empty environment.
@@ -271,13 +283,13 @@ pub fn kvfs(dir: &Path) -> Command {
 
 /// A response.
 #[derive(Debug)]
-pub struct Answer {
+pub struct HttpResponse {
     pub status: u16,
     head: String,
     pub body: Vec<u8>,
 }
 
-impl Answer {
+impl HttpResponse {
     fn parse(bytes: Vec<u8>) -> Self {
         let end = bytes
             .windows(4)

@@ -156,7 +156,7 @@ fn every_link_of_a_group_is_mutual_tls() {
 }
 
 #[test]
-fn what_a_wrong_certificate_or_scheme_is_told() {
+fn errors_explain_a_wrong_certificate_or_scheme() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
     make_certificates(dir, "certs");

@@ -45,7 +45,7 @@ proptest! {
     /// Whatever happens, keys map to what was last put there, every count is what a full count
     /// finds, and no chunk that an object names is ever forgotten.
     #[test]
-    fn the_machine_is_its_model(ops in proptest::collection::vec(ops(), 1..60)) {
+    fn state_machine_matches_its_model(ops in proptest::collection::vec(ops(), 1..60)) {
         let mut cluster = Cluster::new();
         let mut model: BTreeMap<String, Vec<u8>> = BTreeMap::new();
         let mut last: Option<(u64, Change, Result<Outcome, Refusal>)> = None;

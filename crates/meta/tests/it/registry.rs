@@ -254,7 +254,7 @@ fn enough_nodes_always_remain() {
 }
 
 #[test]
-fn a_lost_directory_takes_its_copies_along() {
+fn copies_in_a_lost_directory_do_not_count() {
     let mut cluster = Cluster::new();
     let letters: Vec<u8> = (0..40).collect();
     cluster.put("k", &letters).unwrap();
@@ -567,7 +567,7 @@ fn keys_rotate_and_the_first_survives() {
 }
 
 #[test]
-fn a_key_is_sealed_anew_only_as_it_was() {
+fn key_is_sealed_again_only_if_unchanged() {
     let mut cluster = Cluster::new();
     cluster.run(put_key("v1", true));
     let created = query::url_keys(&cluster.tables).unwrap()[0].1.created_ms;

@@ -9,7 +9,7 @@ use crate::state_machine::{Cluster, append, begin, name, put, whole, written};
 
 /// After a restore there are no leases and uploads, the tables are sound, and deletes are on hold.
 #[test]
-fn a_restore_begins_a_new_life() {
+fn restore_begins_a_new_generation() {
     let mut cluster = Cluster::new();
     cluster.put("kept", b"abc").unwrap();
     let building = match cluster.change(begin()).unwrap() {
@@ -82,6 +82,11 @@ fn a_restore_begins_a_new_life() {
         Reply::Released { changed: 3, .. }
     ));
 
-    let unfounded = meta::restore(&mut MemTables::default(), 1, String::new());
-    assert!(unfounded.unwrap_err().to_string().contains("never founded"));
+    let uninitialized = meta::restore(&mut MemTables::default(), 1, String::new());
+    assert!(
+        uninitialized
+            .unwrap_err()
+            .to_string()
+            .contains("never initialized")
+    );
 }

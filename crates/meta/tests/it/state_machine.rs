@@ -476,7 +476,7 @@ fn without_a_lease_nothing_is_changed() {
 }
 
 #[test]
-fn a_lease_expires_by_ticks_and_takes_its_uploads_along() {
+fn expired_lease_aborts_its_uploads() {
     let mut cluster = Cluster::new();
     let Ok(Outcome::Body(body)) = cluster.change(begin()) else {
         panic!()
@@ -553,7 +553,7 @@ fn chunk_that_came_back_is_not_released_by_an_old_plan() {
 }
 
 #[test]
-fn queues_hold_what_is_not_where_it_should_be() {
+fn queues_contain_misplaced_chunks() {
     let mut cluster = Cluster::new();
     let id = chunk_of(b'q').id;
     let names: Vec<_> = (1..=4).map(|n| format!("dn{n}:8080")).collect();

@@ -191,7 +191,7 @@ fn a_stripe_needs_its_answers_on_nodes_of_their_own() {
 }
 
 #[test]
-fn a_stripe_is_what_it_was_known_as() {
+fn known_stripe_cannot_be_redefined() {
     let mut cluster = Cluster::new();
     put_stripes(&mut cluster, "k", vec![stripe(b"abcd", [1, 2, 3, 4])]).unwrap();
     let mut other = stripe(b"abcd", [1, 2, 3, 4]);
@@ -361,7 +361,7 @@ fn gaps_are_queued_until_a_late_answer_fills_them() {
 /// Once, of two shards with equal bytes on one node, which are one file, only the one that was read
 /// counted as gone.
 #[test]
-fn a_file_that_is_gone_is_gone_for_all_shards_that_it_is() {
+fn missing_file_affects_all_equal_shards() {
     let mut cluster = Cluster::new();
     put_stripes(&mut cluster, "k", vec![stripe(b"aaaa", [1, 2, 3, 4])]).unwrap();
     put_stripes(&mut cluster, "l", vec![stripe(b"aaaa", [2, 1, 3, 4])]).unwrap();

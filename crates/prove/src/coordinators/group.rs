@@ -262,7 +262,7 @@ impl Group {
     /// Waits until coordinator `nth` says at `/readyz` that it is not ready, for a reason with
     /// `why` in it.
     pub async fn until_waiting(&self, nth: usize, why: &str) -> Result<()> {
-        let ask = Ask::new(Method::GET, "/readyz").patience(Duration::from_millis(500));
+        let ask = Ask::new(Method::GET, "/readyz").timeout(Duration::from_millis(500));
         let (begun, mut last) = (Instant::now(), String::new());
         while begun.elapsed() < Duration::from_secs(20) {
             if let Ok(reply) = self.http.send(&self.coord_addrs[nth], &ask).await {
@@ -278,7 +278,7 @@ impl Group {
 
     /// Errs if coordinator `nth` does not say at `/readyz` that it is ready.
     pub async fn ready(&self, nth: usize) -> Result<()> {
-        let ask = Ask::new(Method::GET, "/readyz").patience(Duration::from_millis(500));
+        let ask = Ask::new(Method::GET, "/readyz").timeout(Duration::from_millis(500));
         let reply = self.http.send(&self.coord_addrs[nth], &ask).await?;
         match reply.status {
             StatusCode::OK => Ok(()),
@@ -450,7 +450,7 @@ impl Group {
     }
 
     async fn role(&self, nth: usize) -> Option<String> {
-        let ask = Ask::new(Method::GET, "/v1/coord/healthz").patience(Duration::from_millis(300));
+        let ask = Ask::new(Method::GET, "/v1/coord/healthz").timeout(Duration::from_millis(300));
         let reply = self.http.send(&self.coord_addrs[nth], &ask).await.ok()?;
         let health: serde_json::Value = serde_json::from_slice(&reply.body).ok()?;
         Some(health["role"].as_str()?.to_string())

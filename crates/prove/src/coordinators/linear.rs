@@ -32,7 +32,7 @@ use std::collections::{HashMap, HashSet};
 use anyhow::{Result, bail};
 
 /// The value of a register; `None` if it is empty.
-pub type State = Option<u64>;
+pub type Register = Option<u64>;
 
 /// A request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,7 +57,7 @@ pub enum Answered {
     /// The condition did not hold, or a delete found an empty register.
     Refused,
     /// The value.
-    Found(State),
+    Found(Register),
     /// The operation certainly had no effect.
     Nothing,
     /// The outcome is unknown.
@@ -88,7 +88,7 @@ const KNOWN_SLOTS: usize = 48;
 /// The value of the register, and a bit for each open operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Configuration {
-    state: State,
+    state: Register,
     /// Operations that have had their effect.
     had: u128,
     /// Writes that may have had their effect without being read. Never contains operations of `had`
@@ -109,7 +109,7 @@ impl Configuration {
 
 /// Configurations of which none replaces another.
 struct Frontier {
-    kept: HashMap<State, Vec<Configuration>>,
+    kept: HashMap<Register, Vec<Configuration>>,
     count: usize,
     unknown: u128,
 }
@@ -341,7 +341,7 @@ fn with_onlookers(open: &Open, one: Configuration) -> Configuration {
 }
 
 /// Returns the register after `operation`; `None` if its answer would be wrong.
-fn step(state: State, operation: &Operation) -> Option<State> {
+fn step(state: Register, operation: &Operation) -> Option<Register> {
     let effect = match operation.asked {
         Asked::Put(value) => Some(Some(value)),
         Asked::Create(value) => state.is_none().then_some(Some(value)),
@@ -549,7 +549,7 @@ mod tests {
     /// lost.
     fn honest(seed: u64, count: u64) -> Vec<Operation> {
         let mut random = seed * 31 + 7;
-        let mut state: State = None;
+        let mut state: Register = None;
         let mut history = Vec::new();
         for nth in 0..count {
             let moment = nth * 10;
@@ -608,7 +608,7 @@ mod tests {
     }
 
     /// The definition of linearizability: tries all orders. Exponential.
-    fn some_order_explains(state: State, left: &[Operation]) -> bool {
+    fn some_order_explains(state: Register, left: &[Operation]) -> bool {
         let answered = |operation: &&Operation| operation.answered != Answered::Unknown;
         let Some(until) = left
             .iter()
@@ -626,7 +626,7 @@ mod tests {
     }
 
     #[test]
-    fn the_verdict_is_the_definition_s() {
+    fn checker_agrees_with_the_definition() {
         let mut verdicts = [0, 0];
         for seed in 0..3_000 {
             let mut history = honest(seed, 7);

@@ -150,7 +150,7 @@ pub async fn two(group: &mut Group) -> Result<()> {
     }
     for nth in lost {
         group
-            .until_waiting(nth, "no second group is founded")
+            .until_waiting(nth, "no second group is initialized")
             .await?;
     }
 
@@ -216,7 +216,7 @@ async fn recover(group: &mut Group) -> Result<()> {
         std::fs::remove_dir_all(group.dir.join(format!("coord{nth}")))?;
         let newcomer = group.spawn_coord(nth)?;
         group
-            .until_waiting(nth, "no second group is founded")
+            .until_waiting(nth, "no second group is initialized")
             .await?;
         let (coords, own) = (address.clone(), group.coord_addrs[nth].clone());
         group

@@ -85,7 +85,7 @@ pub async fn run(quick: bool) -> Result<()> {
 
 /// The section, inside.
 pub async fn inside(quick: bool) -> Result<()> {
-    net::found()?;
+    net::create_bridge()?;
     let (faults, bounds) = if quick {
         let bounds = Bounds {
             run: Duration::from_secs(8),

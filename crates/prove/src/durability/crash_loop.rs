@@ -13,7 +13,7 @@ use http::HeaderMap;
 use testkit::entropy::split_mix;
 use tokio::task::JoinSet;
 
-use super::history::{History, State, resolve};
+use super::history::{History, KeyContents, resolve};
 use crate::cluster::Up;
 use crate::content::Content;
 use crate::report::number;
@@ -103,7 +103,7 @@ impl Writer {
     }
 
     /// A key and what to do with it: mostly new ones, some overwritten, some deleted.
-    fn choose(&mut self) -> (String, State) {
+    fn choose(&mut self) -> (String, KeyContents) {
         let dice = split_mix(&mut self.random) % 100;
         let key = match dice {
             0..75 => {

@@ -140,7 +140,7 @@ async fn until_attached(up: &Up, trace: &Path) -> Result<()> {
 
 /// The results.
 #[derive(Debug, Default)]
-struct Verdict {
+struct TraceFindings {
     acknowledged: usize,
     written_first: usize,
     files: usize,
@@ -157,9 +157,9 @@ struct Call {
     ended: usize,
 }
 
-fn judge(trace: &str, requests: u64) -> Result<Verdict> {
+fn judge(trace: &str, requests: u64) -> Result<TraceFindings> {
     let calls = calls(trace);
-    let mut verdict = Verdict::default();
+    let mut verdict = TraceFindings::default();
     let ids = (0..requests).map(|request| *ChunkId::of(&content(request).bytes()).as_bytes());
     let timeline = Timeline::of(&calls, &ids.collect(), &mut verdict);
     let mut seen = BTreeSet::new();
@@ -196,7 +196,7 @@ struct Timeline {
 }
 
 impl Timeline {
-    fn of(calls: &[Call], ids: &HashSet<[u8; 32]>, verdict: &mut Verdict) -> Self {
+    fn of(calls: &[Call], ids: &HashSet<[u8; 32]>, verdict: &mut TraceFindings) -> Self {
         let mut timeline = Timeline::default();
         // By segment: ids that were written and not yet synced, with the line at which the write
         // ended.

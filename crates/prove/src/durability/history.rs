@@ -12,12 +12,12 @@ use http::{HeaderMap, StatusCode};
 use crate::content::Content;
 
 /// The contents of a key; `None` if it does not exist.
-pub type State = Option<Content>;
+pub type KeyContents = Option<Content>;
 
 /// The keys of one writer. No other writer uses them.
 #[derive(Default)]
 pub struct History {
-    keys: BTreeMap<String, Vec<State>>,
+    keys: BTreeMap<String, Vec<KeyContents>>,
 }
 
 impl History {
@@ -32,12 +32,12 @@ impl History {
     }
 
     /// Returns the possible states of a key.
-    pub fn states(&self, key: &str) -> Vec<State> {
+    pub fn states(&self, key: &str) -> Vec<KeyContents> {
         self.keys.get(key).cloned().unwrap_or_else(|| vec![None])
     }
 
     /// A write is sent: from now on it may have happened.
-    pub fn sent(&mut self, key: &str, state: State) {
+    pub fn sent(&mut self, key: &str, state: KeyContents) {
         self.keys
             .entry(key.to_string())
             .or_insert_with(|| vec![None])
@@ -45,18 +45,23 @@ impl History {
     }
 
     /// A write was acknowledged: nothing else may be there.
-    pub fn acknowledged(&mut self, key: &str, state: State) {
+    pub fn acknowledged(&mut self, key: &str, state: KeyContents) {
         self.keys.insert(key.to_string(), vec![state]);
     }
 
     /// A read has shown what is there.
-    pub fn resolved(&mut self, key: &str, state: State) {
+    pub fn resolved(&mut self, key: &str, state: KeyContents) {
         self.acknowledged(key, state);
     }
 }
 
 /// Reads a key and says which of `states` is there; anything else is a violation.
-pub async fn resolve(native: &Native, bucket: &str, key: &str, states: &[State]) -> Result<State> {
+pub async fn resolve(
+    native: &Native,
+    bucket: &str,
+    key: &str,
+    states: &[KeyContents],
+) -> Result<KeyContents> {
     let head = match native.head(bucket, key.as_bytes()).await {
         Ok(headers) => headers,
         Err(NativeError::Refused {

@@ -80,11 +80,11 @@ impl Node {
 
 fn placed(key: &str, nodes: &[Node], copies: usize) -> Vec<usize> {
     let sites: Vec<_> = nodes.iter().map(Node::site).collect();
-    let wish = PlacementRequest {
+    let placement = PlacementRequest {
         copies,
         ..PlacementRequest::default()
     };
-    place(key, wish, &sites)
+    place(key, placement, &sites)
         .into_iter()
         .take(copies)
         .map(|ranked| ranked.site)

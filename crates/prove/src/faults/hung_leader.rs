@@ -71,13 +71,13 @@ async fn load(group: &Group, leader: usize, length: Duration) -> Result<u64> {
     let mut next = 1;
     let mut reported = false;
     while begun.elapsed() < length {
-        let patience = Duration::from_secs(1);
-        if let Ok(Ok(())) = tokio::time::timeout(patience, objects::put(native, next)).await {
+        let timeout = Duration::from_secs(1);
+        if let Ok(Ok(())) = tokio::time::timeout(timeout, objects::put(native, next)).await {
             next += 1;
             without_puts = without_puts.max(last_put.elapsed());
             last_put = Instant::now();
         }
-        if let Ok(Ok(true)) = tokio::time::timeout(patience, objects::is_there(native, 0)).await {
+        if let Ok(Ok(true)) = tokio::time::timeout(timeout, objects::is_there(native, 0)).await {
             without_gets = without_gets.max(last_get.elapsed());
             last_get = Instant::now();
         }

@@ -11,7 +11,7 @@ use crate::cluster::binary;
 use crate::report::number;
 
 /// Arguments, variables, `kvfs.toml`, and what must be said.
-type Row = (
+type SettingsCase = (
     &'static [&'static str],
     &'static [(&'static str, &'static str)],
     &'static str,
@@ -21,7 +21,7 @@ type Row = (
 const SECRET: (&str, &str) = ("KVFS_CLUSTER_SECRET", "a secret of sixteen bytes or more");
 const DN: [(&str, &str); 2] = [("DN_ID", "dn1"), ("DN_DATA_DIR", "dn1")];
 
-const TABLE: &[Row] = &[
+const TABLE: &[SettingsCase] = &[
     (
         &["up", "--nodes", "0"],
         &[],

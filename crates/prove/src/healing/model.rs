@@ -100,7 +100,7 @@ struct Record {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-struct State {
+struct ModelState {
     /// Which of two orders placement uses.
     layout: bool,
     /// The nodes whose replicas count.
@@ -168,7 +168,7 @@ fn explore(without: Option<Rule>, cast: Cast, limit: usize) -> (usize, Option<St
         zero: 0,
         replicas: 5,
     };
-    let start = State {
+    let start = ModelState {
         layout: false,
         present: ALL,
         record: (!cast.gateway).then_some(record),
@@ -181,7 +181,7 @@ fn explore(without: Option<Rule>, cast: Cast, limit: usize) -> (usize, Option<St
         reader: None,
     };
     let model = Model { without, cast };
-    let mut came: HashMap<State, Option<(State, &str)>> = HashMap::from([(start, None)]);
+    let mut came: HashMap<ModelState, Option<(ModelState, &str)>> = HashMap::from([(start, None)]);
     let mut queue = VecDeque::from([start]);
     while let Some(state) = queue.pop_front() {
         for (name, next) in model.steps(state) {
@@ -212,8 +212,8 @@ fn explore(without: Option<Rule>, cast: Cast, limit: usize) -> (usize, Option<St
 }
 
 /// Returns which invariant is broken.
-fn violation(before: State, now: State) -> Option<&'static str> {
-    let counted = |state: &State| {
+fn violation(before: ModelState, now: ModelState) -> Option<&'static str> {
+    let counted = |state: &ModelState| {
         let record = state.record.filter(|record| record.is_referenced)?;
         Some((record.replicas & state.present).count_ones())
     };
@@ -241,18 +241,18 @@ struct Model {
 }
 
 /// The possible next states, with the names of the steps.
-type Steps = Vec<(&'static str, State)>;
+type Steps = Vec<(&'static str, ModelState)>;
 
 impl Model {
     fn has(&self, rule: Rule) -> bool {
         self.without != Some(rule)
     }
 
-    fn steps(&self, s: State) -> Steps {
+    fn steps(&self, s: ModelState) -> Steps {
         let mut steps = Steps::new();
         steps.push((
             "placement changes",
-            State {
+            ModelState {
                 layout: !s.layout,
                 ..s
             },
@@ -267,7 +267,7 @@ impl Model {
         }
         for node in [1, 2, 4].into_iter().filter(|node| s.deletes & node != 0) {
             let (deletes, disk) = (s.deletes & !node, s.disk & !node);
-            steps.push(("a node deletes", State { deletes, disk, ..s }));
+            steps.push(("a node deletes", ModelState { deletes, disk, ..s }));
         }
         if self.cast.faults {
             self.faults(s, &mut steps);
@@ -291,23 +291,23 @@ impl Model {
     }
 
     /// One node at a time falls silent, if another replica is left.
-    fn faults(&self, s: State, steps: &mut Steps) {
+    fn faults(&self, s: ModelState, steps: &mut Steps) {
         if s.present != ALL {
-            steps.push(("a node returns", State { present: ALL, ..s }));
+            steps.push(("a node returns", ModelState { present: ALL, ..s }));
             return;
         }
         for node in [1, 2, 4] {
             let replicas = s.record.map_or(ALL, |record| record.replicas);
             if replicas & !node != 0 {
                 let present = ALL & !node;
-                steps.push(("a node falls silent", State { present, ..s }));
+                steps.push(("a node falls silent", ModelState { present, ..s }));
             }
         }
     }
 
-    fn gateway(&self, s: State, steps: &mut Steps) {
+    fn gateway(&self, s: ModelState, steps: &mut Steps) {
         let writer = s.gateway;
-        let set = |s: State, gateway| State { gateway, ..s };
+        let set = |s: ModelState, gateway| ModelState { gateway, ..s };
         lease_steps(s, writer, "the gateway", steps, set);
         let Some(write) = writer.write else {
             if writer.has_lease {
@@ -371,9 +371,9 @@ impl Model {
         }
     }
 
-    fn reconciler(&self, s: State, steps: &mut Steps) {
+    fn reconciler(&self, s: ModelState, steps: &mut Steps) {
         let writer = s.reconciler;
-        let set = |s: State, reconciler| State { reconciler, ..s };
+        let set = |s: ModelState, reconciler| ModelState { reconciler, ..s };
         lease_steps(s, writer, "the reconciler", steps, set);
         if let Some(write) = writer.write {
             self.late_answer(s, writer, write, steps, set);
@@ -401,11 +401,11 @@ impl Model {
     /// The node stores the file, and then the process records it.
     fn late_answer(
         &self,
-        s: State,
+        s: ModelState,
         writer: Writer,
         write: Write,
         steps: &mut Steps,
-        set: impl Fn(State, Writer) -> State,
+        set: impl Fn(ModelState, Writer) -> ModelState,
     ) {
         if write.answered == 0 {
             let next = self.answer(s, write.late);
@@ -440,8 +440,8 @@ impl Model {
     }
 
     /// A node has stored the file, and has drawn a new token.
-    fn answer(&self, s: State, node: Nodes) -> State {
-        let mut next = State {
+    fn answer(&self, s: ModelState, node: Nodes) -> ModelState {
+        let mut next = ModelState {
             disk: s.disk | node,
             ..s
         };
@@ -454,7 +454,7 @@ impl Model {
         next
     }
 
-    fn release(&self, s: State, steps: &mut Steps) {
+    fn release(&self, s: ModelState, steps: &mut Steps) {
         let record = s.record;
         let replicas = record.map_or(0, |record| record.replicas);
         let counted = if self.has(Rule::Counted) {
@@ -478,14 +478,14 @@ impl Model {
                     valid: replicas & s.present,
                     unchanged: true,
                 });
-                steps.push(("a release reads tokens", State { release, ..s }));
+                steps.push(("a release reads tokens", ModelState { release, ..s }));
             }
             return;
         };
         let Some(barrier) = plan.barrier else {
             let barrier = Some(s.last() + 2);
             let release = Some(Doomed { barrier, ..plan });
-            steps.push(("it commits a barrier", State { release, ..s }));
+            steps.push(("it commits a barrier", ModelState { release, ..s }));
             return;
         };
         if !self.floors_passed(s, barrier) {
@@ -504,7 +504,7 @@ impl Model {
             }
         }
         if self.has(Rule::RecordFirst) {
-            let next = State {
+            let next = ModelState {
                 release: None,
                 deletes: s.deletes | freed & plan.valid,
                 ..s
@@ -514,12 +514,12 @@ impl Model {
             let doomed = if is_referenced { !kept } else { ALL };
             let disk = s.disk & !(plan.valid & doomed);
             let release = None;
-            steps.push(("it deletes first", State { release, disk, ..s }));
+            steps.push(("it deletes first", ModelState { release, disk, ..s }));
         }
     }
 
     /// Deletes files without a record.
-    fn audit(&self, s: State, steps: &mut Steps) {
+    fn audit(&self, s: ModelState, steps: &mut Steps) {
         let replicas = s.record.map_or(0, |record| record.replicas);
         let Some(plan) = s.audit else {
             let unrecorded = s.disk & s.present & !replicas;
@@ -530,20 +530,20 @@ impl Model {
                     valid: of,
                     unchanged: true,
                 });
-                steps.push(("an audit reads a token", State { audit, ..s }));
+                steps.push(("an audit reads a token", ModelState { audit, ..s }));
             }
             return;
         };
         let Some(barrier) = plan.barrier else {
             let barrier = Some(s.last() + 2);
             let audit = Some(Doomed { barrier, ..plan });
-            steps.push(("it commits a barrier", State { audit, ..s }));
+            steps.push(("it commits a barrier", ModelState { audit, ..s }));
             return;
         };
         if self.floors_passed(s, barrier) {
             let is_doomed = plan.unchanged && replicas & plan.of == 0;
             let doomed = if is_doomed { plan.valid } else { 0 };
-            let next = State {
+            let next = ModelState {
                 audit: None,
                 deletes: s.deletes | doomed,
                 ..s
@@ -552,7 +552,7 @@ impl Model {
         }
     }
 
-    fn floors_passed(&self, s: State, barrier: u8) -> bool {
+    fn floors_passed(&self, s: ModelState, barrier: u8) -> bool {
         let writers = [s.gateway, s.reconciler].into_iter();
         let writes = writers.filter(|writer| writer.has_lease);
         let writes = writes.filter_map(|writer| writer.write.filter(|write| write.has_lease));
@@ -563,8 +563,8 @@ impl Model {
     }
 
     /// Plans are void after a change of the replicas in the record.
-    fn void_plans(&self, before: State, mut now: State) -> State {
-        let replicas = |state: &State| state.record.map_or(0, |record| record.replicas);
+    fn void_plans(&self, before: ModelState, mut now: ModelState) -> ModelState {
+        let replicas = |state: &ModelState| state.record.map_or(0, |record| record.replicas);
         if self.has(Rule::Unchanged) && replicas(&before) != replicas(&now) {
             for plan in [&mut now.release, &mut now.audit].into_iter().flatten() {
                 plan.unchanged = false;
@@ -575,11 +575,11 @@ impl Model {
 }
 
 fn lease_steps(
-    s: State,
+    s: ModelState,
     writer: Writer,
     who: &'static str,
     steps: &mut Steps,
-    set: impl Fn(State, Writer) -> State,
+    set: impl Fn(ModelState, Writer) -> ModelState,
 ) {
     let next = if writer.has_lease {
         let write = writer.write.map(|write| Write {
@@ -605,12 +605,12 @@ fn lease_steps(
     steps.push((name, set(s, next)));
 }
 
-fn reader(s: State, steps: &mut Steps) {
+fn reader(s: ModelState, steps: &mut Steps) {
     if s.reader.is_some() {
-        steps.push(("a read ends", State { reader: None, ..s }));
+        steps.push(("a read ends", ModelState { reader: None, ..s }));
     } else if let Some(record) = s.record.filter(|record| record.is_referenced) {
         let reader = Some((s.last() + 1, record.replicas & s.present));
-        steps.push(("a reader looks it up", State { reader, ..s }));
+        steps.push(("a reader looks it up", ModelState { reader, ..s }));
     }
 }
 
@@ -621,7 +621,7 @@ fn first_two(layout: bool, nodes: Nodes) -> Nodes {
     found.take(2).sum()
 }
 
-impl State {
+impl ModelState {
     fn with_record(self, record: Option<Record>) -> Self {
         Self { record, ..self }
     }

@@ -22,8 +22,8 @@ fn administration() -> Vec<Case> {
     let bearer = [("Authorization", "Bearer wrong token here")];
     let basic = [("Authorization", "Basic YWRtaW46YWRtaW4=")];
     let foreign = [("Origin", "http://elsewhere.example")];
-    type Row<'a> = (&'static str, &'static str, Headers<'a>, u16, &'static str);
-    let table: [Row<'_>; 8] = [
+    type InternalCase<'a> = (&'static str, &'static str, Headers<'a>, u16, &'static str);
+    let table: [InternalCase<'_>; 8] = [
         (
             "the status without a token",
             "GET /v1/admin/status",

@@ -112,7 +112,7 @@ fn names(native: &Native) -> Vec<Case> {
 
 /// Methods, headers and parameters.
 fn headers(native: &Native) -> Vec<Case> {
-    type Row = (
+    type HeaderCase = (
         &'static str,
         &'static str,
         &'static str,
@@ -120,7 +120,7 @@ fn headers(native: &Native) -> Vec<Case> {
         u16,
         &'static str,
     );
-    let table: [Row; 27] = [
+    let table: [HeaderCase; 27] = [
         (
             "a method that objects do not take",
             "POST",

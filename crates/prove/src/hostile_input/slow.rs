@@ -181,7 +181,7 @@ async fn stopped_reader(address: &str, get: &[u8]) -> Result<()> {
     let mut some = vec![0; 1000];
     stream.read_exact(&mut some).await?;
     let begun = Instant::now();
-    // waits: for the store's patience with a reader to end, which the reader cannot see without
+    // waits: for the store's timeout for a slow reader, which the reader cannot see without
     // reading.
     tokio::time::sleep(Duration::from_secs(65)).await;
     let mut rest = 0_u64;

@@ -11,11 +11,11 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 /// Time limit for an answer. It is longer than all limits of the store.
-const PATIENCE: Duration = Duration::from_secs(100);
+const TIMEOUT: Duration = Duration::from_secs(100);
 
 /// The answer: its status (0 if the connection ended without one) and its text.
 #[derive(Clone, Debug)]
-pub struct Answer {
+pub struct RawResponse {
     /// HTTP status, or 0.
     pub status: u16,
     /// Everything that was received.
@@ -34,13 +34,13 @@ pub enum Then {
 }
 
 /// Sends `bytes` to `address` and collects what comes back until the connection ends.
-pub async fn exchange(address: &str, bytes: &[u8], then: Then) -> Result<Answer> {
+pub async fn exchange(address: &str, bytes: &[u8], then: Then) -> Result<RawResponse> {
     let mut stream = TcpStream::connect(address).await.context("connecting")?;
     // The other side may have answered and gone before it has everything.
     let sent = stream.write_all(bytes).await;
     match then {
         Then::Leaves => {
-            return Ok(Answer {
+            return Ok(RawResponse {
                 status: 0,
                 text: String::new(),
             });
@@ -52,11 +52,11 @@ pub async fn exchange(address: &str, bytes: &[u8], then: Then) -> Result<Answer>
 }
 
 /// Returns everything that arrives until the connection ends.
-pub async fn answer(stream: &mut TcpStream) -> Answer {
+pub async fn answer(stream: &mut TcpStream) -> RawResponse {
     let mut bytes = Vec::new();
     let mut piece = vec![0; 16 << 10];
     // A reset after an answer is an end as well.
-    while let Ok(Ok(count @ 1..)) = tokio::time::timeout(PATIENCE, stream.read(&mut piece)).await {
+    while let Ok(Ok(count @ 1..)) = tokio::time::timeout(TIMEOUT, stream.read(&mut piece)).await {
         bytes.extend_from_slice(&piece[..count]);
     }
     let text = String::from_utf8_lossy(&bytes).into_owned();
@@ -64,7 +64,7 @@ pub async fn answer(stream: &mut TcpStream) -> Answer {
         .strip_prefix("HTTP/1.1 ")
         .and_then(|rest| rest.get(..3)?.parse().ok())
         .unwrap_or(0);
-    Answer { status, text }
+    RawResponse { status, text }
 }
 
 /// A request head and body as bytes. The connection ends with the answer, so that the answer has an

@@ -11,7 +11,7 @@ use api::keys::access_key_id;
 use bootstrap::{Process, SystemClock};
 use bytes::Bytes;
 use cli::ClientFile;
-use client::s3::Place;
+use client::s3::Target;
 use client::{S3, TcpConnector};
 use domain::sigv4::AccessKey;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -126,7 +126,7 @@ async fn fill(s3: &S3, samples: &[Sample]) -> Result<()> {
         );
         match part {
             None => {
-                let place = Place {
+                let place = Target {
                     bucket,
                     key: key.as_bytes(),
                     query: &[],
@@ -179,7 +179,7 @@ async fn upload(
     content: &[u8],
     length: u64,
 ) -> Result<()> {
-    let place = Place {
+    let place = Target {
         bucket,
         key: key.as_bytes(),
         query: &[("uploads", "")],
@@ -192,7 +192,7 @@ async fn upload(
     let mut parts = String::new();
     for (at, part) in content.chunks(length as usize).enumerate() {
         let number = (at + 1).to_string();
-        let place = Place {
+        let place = Target {
             query: &[("uploadId", id), ("partNumber", &number)],
             ..place
         };
@@ -222,7 +222,7 @@ async fn ask(
     query: &[(&str, &str)],
     document: &str,
 ) -> Result<String> {
-    let place = Place {
+    let place = Target {
         bucket,
         key: key.as_bytes(),
         query,
@@ -238,7 +238,7 @@ async fn put(s3: &S3, bucket: &str, key: &str, content: &str) -> Result<()> {
 }
 
 async fn get(s3: &S3, bucket: &str, key: &str) -> Result<(HeaderMap, Bytes)> {
-    let place = Place {
+    let place = Target {
         bucket,
         key: key.as_bytes(),
         query: &[],

@@ -19,7 +19,7 @@ const BUCKET: &str = "upgraded";
 const WRITERS: u64 = 8;
 
 /// Time limit of a client for a request, at one gateway after the other.
-const PATIENCE: Duration = Duration::from_secs(10);
+const RETRY_FOR: Duration = Duration::from_secs(10);
 
 /// The section. `old` is the earlier `kvfs`.
 pub async fn run(old: &Path) -> Result<()> {
@@ -101,7 +101,7 @@ impl Clients {
     async fn work(self: Arc<Self>, writer: u64) -> Result<(u64, u64)> {
         let mut nth = 0;
         while !self.is_over.load(Ordering::Relaxed) {
-            self.patiently(|native| async move {
+            self.retry(|native| async move {
                 let (content, key) = (content(writer, nth), key(writer, nth));
                 let length = Some(content.size);
                 let put = native.upload(BUCKET, &key, length, HeaderMap::new(), content.body());
@@ -117,7 +117,7 @@ impl Clients {
     }
 
     async fn read(&self, writer: u64, nth: u64) -> Result<()> {
-        let read = self.patiently(|native| async move {
+        let read = self.retry(|native| async move {
             let mut found = Vec::new();
             let mut download = native
                 .get(BUCKET, &key(writer, nth), HeaderMap::new())
@@ -133,7 +133,7 @@ impl Clients {
     }
 
     /// Repeats a request until it succeeds, at one gateway after the other.
-    async fn patiently<F: Future<Output = Result<()>>>(
+    async fn retry<F: Future<Output = Result<()>>>(
         &self,
         request: impl Fn(Native) -> F,
     ) -> Result<()> {
@@ -141,7 +141,7 @@ impl Clients {
         for native in self.natives.iter().cycle() {
             match request(native.clone()).await {
                 Ok(()) => return Ok(()),
-                Err(error) if begun.elapsed() > PATIENCE => return Err(error),
+                Err(error) if begun.elapsed() > RETRY_FOR => return Err(error),
                 Err(_) => {
                     self.retries.fetch_add(1, Ordering::Relaxed);
                     tokio::time::sleep(Duration::from_millis(100)).await;

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 /// Time limit of a command. A page may run a story first.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 const DRIVER: &str = "chromedriver";
 
@@ -100,7 +100,7 @@ impl Browser {
         let ask = Ask::new(Method::POST, path.as_str()).body(body.to_string());
         let ask = ask
             .header("content-type", "application/json")
-            .patience(PATIENCE);
+            .timeout(TIMEOUT);
         let reply = self.http.send(&self.address, &ask).await?;
         let mut answer: Value = serde_json::from_slice(&reply.body)?;
         let value = answer["value"].take();
@@ -142,11 +142,11 @@ impl Browser {
 
     /// Waits until an expression is true.
     pub async fn until(&self, expression: &str) -> Result<()> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while self.value(expression).await? != Value::Bool(true) {
             ensure!(
                 Instant::now() < deadline,
-                "not within {PATIENCE:?}: {expression}"
+                "not within {TIMEOUT:?}: {expression}"
             );
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -190,7 +190,7 @@ impl Browser {
     /// Saves a picture of the window.
     pub async fn picture(&self, path: &Path) -> Result<()> {
         let url = format!("{}/screenshot", self.session);
-        let ask = Ask::new(Method::GET, url).patience(PATIENCE);
+        let ask = Ask::new(Method::GET, url).timeout(TIMEOUT);
         let reply = self.http.send(&self.address, &ask).await?;
         let answer: Value = serde_json::from_slice(&reply.body)?;
         let picture = answer["value"].as_str().context("no picture")?;

@@ -12,7 +12,7 @@ use serde::de::{Error, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
-use super::{Caller, Wish};
+use super::{AccessRequest, Caller};
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::pattern::matches;
 
@@ -66,7 +66,7 @@ pub struct Policy {
 
 /// The result of a policy for a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum Decision {
     /// A statement denies it.
     Deny,
     /// A statement allows it, and none denies it.
@@ -250,19 +250,19 @@ impl Policy {
     }
 
     /// Returns what the policy says about a request. An invalid policy denies everything.
-    pub fn judge(&self, wish: &Wish<'_>) -> Verdict {
-        debug_assert!(ACTIONS.contains(&wish.action), "{}", wish.action);
+    pub fn judge(&self, access: &AccessRequest<'_>) -> Decision {
+        debug_assert!(ACTIONS.contains(&access.action), "{}", access.action);
         let Some(statements) = &self.statements else {
-            return Verdict::Deny;
+            return Decision::Deny;
         };
-        let about = statements.iter().filter(|it| it.is_about(wish));
+        let about = statements.iter().filter(|it| it.is_about(access));
         let effects: Vec<Effect> = about.map(|it| it.effect).collect();
         if effects.contains(&Effect::Deny) {
-            Verdict::Deny
+            Decision::Deny
         } else if effects.is_empty() {
-            Verdict::Silent
+            Decision::Silent
         } else {
-            Verdict::Allow
+            Decision::Allow
         }
     }
 
@@ -322,17 +322,17 @@ impl Statement {
         })
     }
 
-    fn is_about(&self, wish: &Wish<'_>) -> bool {
-        let is_meant = self.principals.iter().any(|name| match wish.caller {
+    fn is_about(&self, access: &AccessRequest<'_>) -> bool {
+        let is_meant = self.principals.iter().any(|name| match access.caller {
             Caller::Anonymous => name == "*",
             Caller::User(user) => name == "*" || name == user,
         });
         let mut resources = self.resources.iter();
         let mut conditions = self.conditions.iter();
         is_meant
-            && self.actions.contains(&wish.action)
-            && resources.any(|pattern| matches(pattern, wish.resource))
-            && conditions.all(|condition| condition.holds(wish, self.effect))
+            && self.actions.contains(&access.action)
+            && resources.any(|pattern| matches(pattern, access.resource))
+            && conditions.all(|condition| condition.holds(access, self.effect))
     }
 }
 
@@ -452,8 +452,8 @@ impl Condition {
         })
     }
 
-    fn holds(&self, wish: &Wish<'_>, effect: Effect) -> bool {
-        let found = (wish.values)(&self.key);
+    fn holds(&self, access: &AccessRequest<'_>, effect: Effect) -> bool {
+        let found = (access.values)(&self.key);
         // Each request has an address. If it is unknown, it must not open anything.
         if found.is_none() && self.key == "aws:sourceip" {
             return effect == Effect::Deny;
@@ -585,7 +585,7 @@ mod tests {
     use super::*;
 
     /// Returns the verdict about `GetObject` of `arn:aws:s3:::b/public/k` by `caller`.
-    fn judge(statement: &str, caller: &str) -> Result<Verdict> {
+    fn judge(statement: &str, caller: &str) -> Result<Decision> {
         let policy = Policy::parse(format!(
             "{{\"Version\":\"2012-10-17\",\"Statement\":{statement}}}"
         ))?;
@@ -599,7 +599,7 @@ mod tests {
             "s3:existingobjecttag/Level" => Some(vec!["Low".to_string()]),
             _ => None,
         };
-        Ok(policy.judge(&Wish {
+        Ok(policy.judge(&AccessRequest {
             caller: &caller,
             action: "s3:GetObject",
             resource: "arn:aws:s3:::b/public/k",
@@ -618,7 +618,7 @@ mod tests {
         };
         let all = r#"{"AWS":"*"}"#;
         let alice = r#"{"AWS":["arn:aws:iam:::user/alice"]}"#;
-        use Verdict::*;
+        use Decision::*;
         #[rustfmt::skip]
         let table = [
             (statement("Allow", all, "s3:GetObject", "b/*", ""), "", Allow),
@@ -657,7 +657,7 @@ mod tests {
     fn unsupported_policies_are_refused() {
         let good = r#"{"Effect":"Allow","Principal":"*","Action":"s3:GetObject",
             "Resource":"arn:aws:s3:::b/*"}"#;
-        assert_eq!(judge(good, ""), Ok(Verdict::Allow));
+        assert_eq!(judge(good, ""), Ok(Decision::Allow));
         for (old, new) in [
             ("Allow", "Maybe"),
             ("Effect", "effect"),
@@ -728,7 +728,7 @@ mod tests {
 
     #[test]
     fn an_unknown_address_opens_nothing() {
-        for (effect, expected) in [("Allow", Verdict::Silent), ("Deny", Verdict::Deny)] {
+        for (effect, expected) in [("Allow", Decision::Silent), ("Deny", Decision::Deny)] {
             for operator in ["IpAddress", "NotIpAddress", "IpAddressIfExists", "Null"] {
                 let value = if operator == "Null" {
                     "true"
@@ -739,7 +739,7 @@ mod tests {
                     r#"{{"Statement":{{"Effect":"{effect}","Principal":"*","Action":"*",
                     "Resource":"*","Condition":{{"{operator}":{{"aws:SourceIp":"{value}"}}}}}}}}"#
                 );
-                let verdict = Policy::parse(text).unwrap().judge(&Wish {
+                let verdict = Policy::parse(text).unwrap().judge(&AccessRequest {
                     caller: &Caller::Anonymous,
                     action: "s3:GetObject",
                     resource: "arn:aws:s3:::b/k",

@@ -16,8 +16,8 @@ use parking_lot::Mutex;
 use super::attributes::{self, StoredAttributes, body_request, divide, lock, stored_etag};
 use super::{ATTEMPTS, Cluster, Reader, refused, refused_condition, unexpected};
 use crate::store::{
-    Attribute, Attributes, Bucket, Content, Deleted, Deletion, Found, Incoming, Object, Opened,
-    Stored, Summary, VersionId,
+    Attribute, Attributes, Bucket, Content, Deleted, Deletion, Incoming, Object, ObjectLookup,
+    Opened, Stored, Summary, VersionId,
 };
 use crate::wire::error::{Code, Result, S3Error};
 
@@ -94,7 +94,7 @@ impl Cluster {
         &self,
         name: &ObjectName,
         version: Option<VersionId>,
-    ) -> Result<(Arc<Bucket>, Found)> {
+    ) -> Result<(Arc<Bucket>, ObjectLookup)> {
         let recent = self.buckets.get(&name.bucket);
         let known = recent.as_ref().and_then(|bucket| bucket.changed_at);
         let opened = self.objects.open_version(name, version, known).await;
@@ -105,12 +105,12 @@ impl Cluster {
             None => self.learn(&found)?,
         };
         let found = match opened.version {
-            None => Found::Nothing,
-            Some(opened) if opened.row.info.is_marker => Found::Marker {
+            None => ObjectLookup::Nothing,
+            Some(opened) if opened.row.info.is_marker => ObjectLookup::Marker {
                 version: opened.row.id(opened.at),
                 modified_ms: opened.row.object.created_ms,
             },
-            Some(opened) => Found::Object(Box::new(Opened {
+            Some(opened) => ObjectLookup::Object(Box::new(Opened {
                 object: attributes::object(opened.at, &opened.row)?,
                 content: Arc::new(Reader(opened.reader)),
             })),

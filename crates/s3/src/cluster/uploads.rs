@@ -1,6 +1,6 @@
 //! Uploads in parts in a cluster.
 
-use api::reads::{Answer, Read};
+use api::reads::{Read, ReadResponse};
 use domain::change::{Change, NewBody, Outcome, PutPart};
 use domain::record::ObjectName;
 use domain::version::PartRow;
@@ -50,15 +50,15 @@ impl Cluster {
     pub(super) async fn find_upload(&self, name: &ObjectName, id: &str) -> Result<Upload> {
         let id = position(id)?;
         match self.read(Read::Upload(name.clone(), id)).await? {
-            Answer::Upload(Some(row)) => attributes::upload(id, &row),
-            Answer::Upload(None) => Err(Code::NoSuchUpload.into()),
+            ReadResponse::Upload(Some(row)) => attributes::upload(id, &row),
+            ReadResponse::Upload(None) => Err(Code::NoSuchUpload.into()),
             other => Err(unexpected(&other)),
         }
     }
 
     pub(super) async fn found_parts(&self, id: &str) -> Result<Vec<(u16, PartRow)>> {
         match self.read(Read::Parts(position(id)?)).await? {
-            Answer::Parts(parts) => Ok(parts),
+            ReadResponse::Parts(parts) => Ok(parts),
             other => Err(unexpected(&other)),
         }
     }

@@ -77,20 +77,20 @@ struct Line {
 }
 
 /// The place of a request in the log.
-pub(super) struct Place {
+pub(super) struct LogSlot {
     permit: OwnedPermit<String>,
     clock: Arc<dyn Clock>,
     begun: Duration,
 }
 
 /// Reserves a line for a request. Returns `None` if there is no log, or no room in it.
-pub(super) fn reserve(front: &Front) -> Result<Option<Place>> {
+pub(super) fn reserve(front: &Front) -> Result<Option<LogSlot>> {
     let Some(audit) = &front.audit else {
         return Ok(None);
     };
     let is_stopped = audit.is_required && audit.is_failing.load(Ordering::Relaxed);
     match audit.lines.clone().try_reserve_owned() {
-        Ok(permit) if !is_stopped => Ok(Some(Place {
+        Ok(permit) if !is_stopped => Ok(Some(LogSlot {
             permit,
             clock: front.clock.clone(),
             begun: front.clock.monotonic(),
@@ -106,7 +106,7 @@ pub(super) fn reserve(front: &Front) -> Result<Option<Place>> {
     }
 }
 
-impl Place {
+impl LogSlot {
     /// Writes the line when the body of `response` has ended.
     pub fn follow(
         self,
@@ -166,7 +166,7 @@ fn length(headers: &HeaderMap) -> u64 {
 }
 
 /// Writes its line when it is dropped.
-struct Entry(Option<(Place, Line)>);
+struct Entry(Option<(LogSlot, Line)>);
 
 impl Drop for Entry {
     fn drop(&mut self) {

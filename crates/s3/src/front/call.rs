@@ -18,7 +18,7 @@ use super::headers::{self, MAX_TAGS};
 use super::rights::allows;
 use crate::access::acl::{Acl, Permission};
 use crate::access::policy::with_version;
-use crate::access::{Caller, Wish};
+use crate::access::{AccessRequest, Caller};
 use crate::store::{Bucket, Store, Tags, VersionId};
 use crate::wire::address::{Address, parse_source};
 use crate::wire::digests::Digests;
@@ -345,14 +345,14 @@ impl<'a> Call<'a> {
             Some(key) if !is_list(action) => format!("arn:aws:s3:::{}/{key}", target.bucket),
             _ => format!("arn:aws:s3:::{}", target.bucket),
         };
-        let wish = Wish {
+        let access = AccessRequest {
             caller: &self.caller,
             action,
             resource: &resource,
             grant,
             values: &|name| self.value(name, action, target),
         };
-        allows(bucket, &wish)
+        allows(bucket, &access)
     }
 
     /// Returns the value for a condition of a policy.

@@ -11,9 +11,9 @@ use super::document;
 use super::objects::{describe_new_version, write_checksum};
 use super::uploads::part_number;
 use crate::access::acl::{Acl, Permission};
-use crate::store::{Bucket, Content, Found, Opened, StoredChecksum, Tags, VersionId};
+use crate::store::{Bucket, Content, ObjectLookup, Opened, StoredChecksum, Tags, VersionId};
 use crate::wire::address::parse_source;
-use crate::wire::conditions::{self, Verdict};
+use crate::wire::conditions::{self, ConditionResult};
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::xml::{NAMESPACE, XmlWriter};
 
@@ -36,7 +36,7 @@ impl Source {
             .map_err(|()| Code::InvalidArgument)?;
         let (bucket, found) = call.store().find(&name, version).await?;
         call.check_owner(&bucket, "x-amz-source-expected-bucket-owner")?;
-        let Found::Object(opened) = found else {
+        let ObjectLookup::Object(opened) = found else {
             let read = Some((&bucket.acl, Permission::Read));
             let target = target(&name, version, &[]);
             let may_know = call.may(&bucket, "s3:ListBucket", read, target);
@@ -60,8 +60,10 @@ impl Source {
         let object = &source.opened.object;
         let (etag, modified_ms) = (&object.etag, object.modified_ms);
         match conditions::evaluate(call.headers, conditions::SOURCE, etag, modified_ms) {
-            Verdict::Holds => Ok(source),
-            Verdict::NotModified | Verdict::Failed => Err(Code::PreconditionFailed.into()),
+            ConditionResult::Holds => Ok(source),
+            ConditionResult::NotModified | ConditionResult::Failed => {
+                Err(Code::PreconditionFailed.into())
+            }
         }
     }
 

@@ -24,10 +24,10 @@ use crate::access::Ownership;
 use crate::access::acl::Permission;
 use crate::access::lock::Retention;
 use crate::store::{
-    Attribute, Bucket, Content, Deleted, Deletion, Found, Object, ObjectPart, Opened, Stored,
-    StoredChecksum, VersionId, Versioning,
+    Attribute, Bucket, Content, Deleted, Deletion, Object, ObjectLookup, ObjectPart, Opened,
+    Stored, StoredChecksum, VersionId, Versioning,
 };
-use crate::wire::conditions::{self, Verdict};
+use crate::wire::conditions::{self, ConditionResult};
 use crate::wire::documents;
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::lifecycle::Seen;
@@ -70,7 +70,7 @@ async fn written_before(
     request: Option<String>,
 ) -> Result<Option<Stored>> {
     let (_, found) = call.store().find(name, None).await?;
-    let Found::Object(opened) = found else {
+    let ObjectLookup::Object(opened) = found else {
         return Ok(None);
     };
     let object = opened.object;
@@ -122,7 +122,7 @@ async fn find(
     let version = call.version()?;
     let (bucket, found) = call.store().find(&call.object_name()?, version).await?;
     call.check_owner(&bucket, EXPECTED_OWNER)?;
-    if let Found::Object(opened) = found {
+    if let ObjectLookup::Object(opened) = found {
         let attributes = &opened.object.attributes;
         let grant = permission.map(|permission| (&attributes.acl, permission));
         let target = Target {
@@ -141,7 +141,7 @@ async fn find(
     if !call.may(&bucket, "s3:ListBucket", read, call.target()?) {
         return Err(Code::AccessDenied.into());
     }
-    let is_marker = matches!(found, Found::Marker { .. });
+    let is_marker = matches!(found, ObjectLookup::Marker { .. });
     let code = match version {
         // A marker has no content, so it cannot be read.
         Some(_) if is_marker => Code::MethodNotAllowed,
@@ -160,9 +160,9 @@ pub(super) async fn get(call: &Call<'_>) -> Result<Response> {
         &object.etag,
         object.modified_ms,
     ) {
-        Verdict::Holds => {}
-        Verdict::Failed => return Err(Code::PreconditionFailed.into()),
-        Verdict::NotModified => {
+        ConditionResult::Holds => {}
+        ConditionResult::Failed => return Err(Code::PreconditionFailed.into()),
+        ConditionResult::NotModified => {
             let mut response = empty(StatusCode::NOT_MODIFIED);
             describe(&mut response, &bucket, &object);
             return Ok(response);

@@ -1,33 +1,33 @@
 //! Combines policy, ACL, owner and public access block.
 
 use crate::access::acl::Acl;
-use crate::access::policy::Verdict;
-use crate::access::{Ownership, Wish};
+use crate::access::policy::Decision;
+use crate::access::{AccessRequest, Ownership};
 use crate::store::Bucket;
 
 /// Returns whether a request is allowed.
-pub(super) fn allows(bucket: &Bucket, wish: &Wish<'_>) -> bool {
-    let is_owner = |acl: &Acl| !acl.owner.is_empty() && wish.caller.name() == acl.owner;
+pub(super) fn allows(bucket: &Bucket, access: &AccessRequest<'_>) -> bool {
+    let is_owner = |acl: &Acl| !acl.owner.is_empty() && access.caller.name() == acl.owner;
     let block = bucket.public_access.unwrap_or_default();
     let has_public_policy = || bucket.policy.as_ref().is_some_and(|it| it.is_public());
     if block.restrict && !is_owner(&bucket.acl) && has_public_policy() {
         return false;
     }
     let policy = bucket.policy.as_ref();
-    match policy.map_or(Verdict::Silent, |policy| policy.judge(wish)) {
+    match policy.map_or(Decision::Silent, |policy| policy.judge(access)) {
         // The owner can always repair the policy.
-        Verdict::Deny => is_owner(&bucket.acl) && wish.action.ends_with("BucketPolicy"),
-        Verdict::Allow => true,
-        Verdict::Silent => {
+        Decision::Deny => is_owner(&bucket.acl) && access.action.ends_with("BucketPolicy"),
+        Decision::Allow => true,
+        Decision::Silent => {
             // If ACLs are disabled, the owner of the bucket owns everything in it.
             let has_acls = bucket.ownership != Some(Ownership::BucketOwnerEnforced);
-            match wish.grant.filter(|_| has_acls) {
+            match access.grant.filter(|_| has_acls) {
                 None => is_owner(&bucket.acl),
                 Some((acl, permission)) => {
                     // Objects that were written without S3 belong to the owner of the bucket.
                     let has_owner = !acl.owner.is_empty();
                     is_owner(if has_owner { acl } else { &bucket.acl })
-                        || acl.grants(wish.caller, permission, !block.ignore_acls)
+                        || acl.grants(access.caller, permission, !block.ignore_acls)
                 }
             }
         }
@@ -77,14 +77,14 @@ mod tests {
                 ..Bucket::default()
             };
             let may = |caller: &Caller| {
-                let wish = Wish {
+                let access = AccessRequest {
                     caller,
                     action: "s3:GetObject",
                     resource: "arn:aws:s3:::b/k",
                     grant: Some((&acl, Permission::Read)),
                     values: &|_| None,
                 };
-                allows(&bucket, &wish)
+                allows(&bucket, &access)
             };
             let found = (may(&owner), may(&other), may(&Caller::Anonymous));
             assert_eq!(

@@ -45,14 +45,14 @@ pub struct Decoder {
     has_trailer: bool,
     /// Number of bytes without the frames that are still to come.
     left: u64,
-    state: State,
+    state: Expected,
     /// The beginning of a line.
     line: Vec<u8>,
     trailers: Vec<(String, String)>,
 }
 
 /// The expected next element.
-enum State {
+enum Expected {
     /// The length of a chunk.
     Length,
     /// Data, and then the end of its line.
@@ -79,7 +79,7 @@ impl Decoder {
             seed,
             has_trailer,
             left: length,
-            state: State::Length,
+            state: Expected::Length,
             line: Vec::new(),
             trailers: Vec::new(),
         }
@@ -89,7 +89,7 @@ impl Decoder {
     /// no further data.
     pub fn next(&mut self, input: &mut Bytes) -> Result<Option<Bytes>> {
         while !input.is_empty() {
-            if let State::Data { left, chunk } = &mut self.state {
+            if let Expected::Data { left, chunk } = &mut self.state {
                 let part = usize::try_from(*left)
                     .unwrap_or(usize::MAX)
                     .min(input.len());
@@ -113,7 +113,7 @@ impl Decoder {
     /// Ends the body. Returns the names and values of the trailer, or an error if something is
     /// missing.
     pub fn finish(self) -> Result<Vec<(String, String)>> {
-        if matches!(self.state, State::End) {
+        if matches!(self.state, Expected::End) {
             Ok(self.trailers)
         } else {
             Err(Code::IncompleteBody.into())
@@ -142,16 +142,18 @@ impl Decoder {
 
     fn read_line(&mut self, line: &[u8]) -> Result<()> {
         match self.state {
-            State::Length => self.begin_chunk(line),
-            State::DataEnd if line.is_empty() => {
-                self.state = State::Length;
+            Expected::Length => self.begin_chunk(line),
+            Expected::DataEnd if line.is_empty() => {
+                self.state = Expected::Length;
                 Ok(())
             }
-            State::Trailer => self.read_trailer(line),
+            Expected::Trailer => self.read_trailer(line),
             // Some clients write an empty line too many.
-            State::End if line.is_empty() => Ok(()),
-            State::End => Err(malformed("bytes follow the last chunk")),
-            State::DataEnd | State::Data { .. } => Err(malformed("a chunk is longer than it says")),
+            Expected::End if line.is_empty() => Ok(()),
+            Expected::End => Err(malformed("bytes follow the last chunk")),
+            Expected::DataEnd | Expected::Data { .. } => {
+                Err(malformed("a chunk is longer than it says"))
+            }
         }
     }
 
@@ -181,7 +183,7 @@ impl Decoder {
             hash: Sha256::new(),
         };
         let is_last = length == 0;
-        self.state = State::Data {
+        self.state = Expected::Data {
             left: length,
             chunk,
         };
@@ -190,15 +192,15 @@ impl Decoder {
                 return Err(Code::IncompleteBody.into());
             }
             self.end_chunk()?;
-            self.state = State::Trailer;
+            self.state = Expected::Trailer;
         }
         Ok(())
     }
 
     /// Checks the signature of a chunk.
     fn end_chunk(&mut self) -> Result<()> {
-        let state = std::mem::replace(&mut self.state, State::DataEnd);
-        if let (State::Data { chunk, .. }, Some(seed)) = (state, &mut self.seed) {
+        let state = std::mem::replace(&mut self.state, Expected::DataEnd);
+        if let (Expected::Data { chunk, .. }, Some(seed)) = (state, &mut self.seed) {
             let nothing = hex(&Sha256::digest(b""));
             let hash = hex(&chunk.hash.finalize());
             let claimed = chunk.signature.unwrap_or_default();
@@ -212,7 +214,7 @@ impl Decoder {
         let is_open = self.has_trailer && self.seed.is_some();
         if line.is_empty() {
             if !is_open {
-                self.state = State::End;
+                self.state = Expected::End;
             }
             return Ok(());
         }
@@ -237,7 +239,7 @@ impl Decoder {
                     &[&hash],
                     parse_signature(&value)?,
                 )?;
-                self.state = State::End;
+                self.state = Expected::End;
             }
             _ => self.trailers.push((name, value)),
         }

@@ -37,7 +37,7 @@ pub const SOURCE: Names = Names {
 
 /// The result of the conditions of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum ConditionResult {
     /// All of them hold.
     Holds,
     /// The client has the object already.
@@ -56,7 +56,12 @@ pub fn precondition(headers: &HeaderMap) -> Precondition {
 
 /// Evaluates the conditions of a read. Those about tags have precedence over those about times,
 /// which have a resolution of one second.
-pub fn evaluate(headers: &HeaderMap, names: Names, etag: &str, modified_ms: u64) -> Verdict {
+pub fn evaluate(
+    headers: &HeaderMap,
+    names: Names,
+    etag: &str,
+    modified_ms: u64,
+) -> ConditionResult {
     let modified = modified_ms / 1000;
     let hits = |tags: Vec<String>| tags.is_empty() || tags.iter().any(|tag| tag == etag);
     let is_as_expected = match tags(headers, names.if_match) {
@@ -64,16 +69,16 @@ pub fn evaluate(headers: &HeaderMap, names: Names, etag: &str, modified_ms: u64)
         None => seconds(headers, names.if_unmodified_since).is_none_or(|date| modified <= date),
     };
     if !is_as_expected {
-        return Verdict::Failed;
+        return ConditionResult::Failed;
     }
     let is_known = match tags(headers, names.if_none_match) {
         Some(tags) => hits(tags),
         None => seconds(headers, names.if_modified_since).is_some_and(|date| modified <= date),
     };
     if is_known {
-        Verdict::NotModified
+        ConditionResult::NotModified
     } else {
-        Verdict::Holds
+        ConditionResult::Holds
     }
 }
 
@@ -154,9 +159,9 @@ mod tests {
             "Thu, 01 Jan 1970 00:00:09 GMT",
             "Thu, 01 Jan 1970 00:00:10 GMT",
         );
-        use Verdict::*;
+        use ConditionResult::*;
         #[rustfmt::skip]
-        let table: [(&[(&'static str, &str)], Verdict); 13] = [
+        let table: [(&[(&'static str, &str)], ConditionResult); 13] = [
             (&[], Holds),
             (&[("if-match", "*")], Holds),
             (&[("if-match", "\"x\", \"tag\"")], Holds),

@@ -61,10 +61,10 @@ pub struct FormDecoder {
     buffer: BytesMut,
     /// Length of the fields that were decoded, with everything around them.
     decoded: usize,
-    state: State,
+    state: FormState,
 }
 
-enum State {
+enum FormState {
     Fields(Fields),
     File,
     End,
@@ -86,21 +86,21 @@ impl FormDecoder {
             // The first boundary has no line break in front of it.
             buffer: BytesMut::from(&b"\r\n"[..]),
             decoded: 0,
-            state: State::Fields(Fields::default()),
+            state: FormState::Fields(Fields::default()),
         })
     }
 
     /// Adds bytes of the body.
     pub fn push(&mut self, bytes: &[u8]) {
         // Everything after the file is ignored.
-        if !matches!(self.state, State::End) {
+        if !matches!(self.state, FormState::End) {
             self.buffer.extend_from_slice(bytes);
         }
     }
 
     /// Returns the fields as soon as the file begins. Call it after each [`Self::push`] until then.
     pub fn fields(&mut self) -> Result<Option<Fields>> {
-        let State::Fields(fields) = &mut self.state else {
+        let FormState::Fields(fields) = &mut self.state else {
             return Ok(None);
         };
         while let Some(end) = head_end(&self.buffer, &self.delimiter)? {
@@ -114,7 +114,7 @@ impl FormDecoder {
                 self.buffer.advance(end);
                 fields.file_name = file_name;
                 let fields = std::mem::take(fields);
-                self.state = State::File;
+                self.state = FormState::File;
                 return Ok(Some(fields));
             }
             let Some(length) = memmem::find(&self.buffer[end..], &self.delimiter) else {
@@ -137,11 +137,11 @@ impl FormDecoder {
 
     /// Returns the next bytes of the file, if there are any.
     pub fn next_bytes(&mut self) -> Option<Bytes> {
-        if !matches!(self.state, State::File) {
+        if !matches!(self.state, FormState::File) {
             return None;
         }
         if let Some(end) = memmem::find(&self.buffer, &self.delimiter) {
-            self.state = State::End;
+            self.state = FormState::End;
             let data = self.buffer.split_to(end).freeze();
             self.buffer.clear();
             return (!data.is_empty()).then_some(data);
@@ -153,9 +153,9 @@ impl FormDecoder {
     /// Returns the error if the body ended before the file did.
     pub fn finish(&self) -> Result<()> {
         match self.state {
-            State::End => Ok(()),
-            State::File => Err(Code::IncompleteBody.into()),
-            State::Fields(_) => Err(malformed("it has no file")),
+            FormState::End => Ok(()),
+            FormState::File => Err(Code::IncompleteBody.into()),
+            FormState::Fields(_) => Err(malformed("it has no file")),
         }
     }
 }

@@ -10,7 +10,7 @@ use crate::entropy::split_mix;
 /// Size of the units that a crash keeps or loses.
 const SECTOR_BYTES: usize = 512;
 
-pub(super) struct State {
+pub(super) struct DiskState {
     pub(super) dirs: Vec<Dir>,
     pub(super) files: Vec<Contents>,
     pub(super) locks: BTreeSet<PathBuf>,
@@ -30,7 +30,7 @@ pub(super) struct State {
     /// Jobs that are held back while the disk hangs. `None` if it responds.
     pub(super) held: Option<Vec<Job>>,
     /// The state before each change. `None` if these are not recorded.
-    pub(super) recorded: Option<Vec<State>>,
+    pub(super) recorded: Option<Vec<DiskState>>,
 }
 
 /// A job for [`api::disk::Disk::spawn`].
@@ -76,7 +76,7 @@ pub(super) enum Synced {
     Lie,
 }
 
-impl State {
+impl DiskState {
     pub(super) fn new(seed: u64) -> Self {
         Self {
             dirs: vec![Dir::default()],

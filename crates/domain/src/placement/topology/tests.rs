@@ -31,8 +31,8 @@ fn sites<'a>(names: &'a [String], domains: &'a [&str], weights: &[u32]) -> Vec<S
         .collect()
 }
 
-fn placed(key: &str, wish: PlacementRequest, sites: &[Site]) -> Vec<usize> {
-    place(key, wish, sites)
+fn placed(key: &str, request: PlacementRequest, sites: &[Site]) -> Vec<usize> {
+    place(key, request, sites)
         .into_iter()
         .map(|ranked| ranked.site)
         .collect()
@@ -115,7 +115,7 @@ fn a_class_comes_first_where_it_has_enough_nodes() {
 }
 
 #[test]
-fn who_stands_in_takes_the_place_of_the_failed() {
+fn replacement_takes_the_position_of_the_failed_node() {
     let candidates = [(0, "a"), (0, "b"), (1, "c"), (0, "")];
     assert_eq!(
         next(candidates, &["a", "b"]),
@@ -190,7 +190,7 @@ fn load_follows_weights() {
 }
 
 #[test]
-fn movement_is_what_weights_demand() {
+fn movement_matches_the_weights() {
     let names = names(9);
     let weights = [1, 2, 3, 1, 2, 3, 1, 2, 5];
     let all = sites(&names, &[], &weights);

@@ -21,7 +21,7 @@ pub(crate) const LARGE_READ_BYTES: usize = 64 << 10;
 
 /// Recent measurements of one node.
 #[derive(Debug, Default)]
-pub(crate) struct Experience(Mutex<Past>);
+pub(crate) struct NodeStats(Mutex<Past>);
 
 #[derive(Debug, Default)]
 struct Past {
@@ -73,7 +73,7 @@ impl Window {
     }
 }
 
-impl Experience {
+impl NodeStats {
     /// Records the duration of a put.
     pub fn put_took(&self, took: Duration) {
         let mut past = self.0.lock();
@@ -163,7 +163,7 @@ impl Experience {
 }
 
 /// An unfinished read.
-pub(crate) struct Asked<'a>(&'a Experience);
+pub(crate) struct Asked<'a>(&'a NodeStats);
 
 impl Drop for Asked<'_> {
     fn drop(&mut self) {
@@ -180,71 +180,71 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quantiles_of_the_recent_past() {
-        let experience = Experience::default();
-        assert_eq!(experience.put_median(), None);
-        (0..1000).for_each(|_| experience.get_took(1, Duration::from_secs(9)));
-        (0..64).for_each(|ms| experience.get_took(1, Duration::from_millis(ms)));
+    fn quantiles_cover_recent_requests() {
+        let stats = NodeStats::default();
+        assert_eq!(stats.put_median(), None);
+        (0..1000).for_each(|_| stats.get_took(1, Duration::from_secs(9)));
+        (0..64).for_each(|ms| stats.get_took(1, Duration::from_millis(ms)));
         assert_eq!(
-            experience.get_p95(1),
+            stats.get_p95(1),
             Some(Duration::from_millis(60)),
             "the nine seconds are forgotten"
         );
         assert_eq!(
-            experience.get_p95(LARGE_READ_BYTES + 1),
+            stats.get_p95(LARGE_READ_BYTES + 1),
             None,
             "large reads are remembered apart"
         );
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_was_not_asked_lately_has_no_opinion() {
-        let (experience, lately) = (Experience::default(), Duration::from_secs(3));
-        assert_eq!(experience.seen(lately), None);
-        experience.put_took(Duration::from_millis(1));
-        assert_eq!(experience.seen(lately), Some(Seen::Answers));
+    async fn unused_node_has_no_recent_statistics() {
+        let (stats, lately) = (NodeStats::default(), Duration::from_secs(3));
+        assert_eq!(stats.seen(lately), None);
+        stats.put_took(Duration::from_millis(1));
+        assert_eq!(stats.seen(lately), Some(Seen::Answers));
         // waits: the clock is paused.
         tokio::time::sleep(lately * 2).await;
-        assert_eq!(experience.seen(lately), None);
-        experience.get_took(1, Duration::from_millis(1));
-        assert_eq!(experience.seen(lately), Some(Seen::Answers));
-        experience.mark_slow();
-        assert_eq!(experience.seen(lately), Some(Seen::Silent));
+        assert_eq!(stats.seen(lately), None);
+        stats.get_took(1, Duration::from_millis(1));
+        assert_eq!(stats.seen(lately), Some(Seen::Answers));
+        stats.mark_slow();
+        assert_eq!(stats.seen(lately), Some(Seen::Silent));
     }
 
     #[tokio::test(start_paused = true)]
     async fn silence_is_counted_from_the_last_sign_of_life() {
-        let (experience, time) = (Experience::default(), Duration::from_millis(50));
+        let (stats, time) = (NodeStats::default(), Duration::from_millis(50));
         // waits: the clock is paused.
         let wait = || tokio::time::sleep(Duration::from_millis(40));
         let first = Instant::now();
-        let asked = experience.begin_get(0);
+        let asked = stats.begin_get(0);
         wait().await;
-        let other = experience.begin_get(0);
+        let other = stats.begin_get(0);
         assert_eq!(
-            experience.silent_at(time),
+            stats.silent_at(time),
             first + time,
             "it has not answered the first get either"
         );
         drop(asked);
         assert_eq!(
-            experience.silent_at(time),
+            stats.silent_at(time),
             first + time,
             "given up is not answered"
         );
-        experience.get_answered();
-        assert_eq!(experience.silent_at(time), Instant::now() + time);
+        stats.get_answered();
+        assert_eq!(stats.silent_at(time), Instant::now() + time);
 
         let answered = Instant::now();
         wait().await;
-        assert!(!experience.has_moved(0));
-        assert_eq!(experience.silent_at(time), answered + time);
-        assert!(experience.has_moved(1), "a piece of a reply has arrived");
-        assert_eq!(experience.silent_at(time), Instant::now() + time);
+        assert!(!stats.has_moved(0));
+        assert_eq!(stats.silent_at(time), answered + time);
+        assert!(stats.has_moved(1), "a piece of a reply has arrived");
+        assert_eq!(stats.silent_at(time), Instant::now() + time);
         drop(other);
         wait().await;
         assert_eq!(
-            experience.silent_at(time),
+            stats.silent_at(time),
             Instant::now() + time,
             "it has no unanswered request"
         );
@@ -252,9 +252,9 @@ mod tests {
 
     #[test]
     fn slow_is_news_once() {
-        let experience = Experience::default();
-        assert!(experience.mark_slow() && !experience.mark_slow());
-        experience.mark_well();
-        assert!(!experience.is_slow() && experience.mark_slow());
+        let stats = NodeStats::default();
+        assert!(stats.mark_slow() && !stats.mark_slow());
+        stats.mark_well();
+        assert!(!stats.is_slow() && stats.mark_slow());
     }
 }

@@ -1,5 +1,5 @@
-//! The interface to stored chunks. Implementations: a data node in this process, a data node behind
-//! HTTP, and simulated nodes with faults.
+//! The interface to stored chunks. It is implemented by `dn::Node` in this process, by
+//! `client::HttpChunkStore` for a node in another process, and by simulated nodes with faults.
 
 use std::ops::Range;
 use std::time::Duration;

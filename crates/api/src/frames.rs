@@ -14,7 +14,7 @@
 //! The signature covers the operation, the id of the chunk and all checksums. As in HTTP, the bytes
 //! of the chunk are only protected by their checksum.
 //!
-//! Long chunks and all other requests use HTTP.
+//! Long chunks use [`crate::bulk`]. All other requests use HTTP.
 
 use bytes::{Buf, Bytes, BytesMut};
 use domain::peer_auth::{Side, StreamKey};

@@ -1,9 +1,9 @@
-//! Access to a data node over HTTP. Implements `ChunkStore`.
+//! Implements `ChunkStore` for a node in another process, with frames, bulk connections or HTTP.
 //!
 //! All operations are idempotent, so they are retried if a connection breaks: a repeated put finds
-//! its chunk, and a repeated delete finds it missing. Received data is verified here, because it
-//! can be damaged on the way: whole chunks with the CRC-32C that the caller knows, parts with the
-//! one that the node sends.
+//! its chunk, and a repeated delete finds it missing. Whole chunks are verified here with the
+//! CRC-32C that the caller knows, because they can be damaged on the way. The caller must verify
+//! parts (see [`ChunkPart`]).
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -46,9 +46,9 @@ pub struct HttpChunkStore {
     caller: String,
     /// Number of received pieces of responses.
     pieces: Arc<AtomicU64>,
-    /// For small requests, if they should not use HTTP.
+    /// The connection for chunks of up to 64 KiB. `None` means HTTP.
     frames: Option<Arc<FrameClient>>,
-    /// For long chunks, likewise.
+    /// The connections for longer chunks. `None` means HTTP.
     bulk: Option<Arc<BulkClient>>,
 }
 

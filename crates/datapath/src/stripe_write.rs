@@ -28,7 +28,7 @@ use crate::stripe::{self, Stripe};
 use crate::write::{KeepAlive, LateAck, WriteError, failure, put, send_late};
 
 /// If a shard is not durable after this time, it is also sent to another node.
-const COMPANY_AFTER: Duration = Duration::from_secs(1);
+const ASK_MORE_AFTER: Duration = Duration::from_secs(1);
 
 /// A stripe to write.
 pub struct StripeWrite {
@@ -118,14 +118,14 @@ impl ShardNodes {
     fn is_late(&self, now: Instant) -> bool {
         self.pending
             .iter()
-            .all(|(_, peer, since)| peer.stats.is_slow() || now >= *since + COMPANY_AFTER)
+            .all(|(_, peer, since)| peer.stats.is_slow() || now >= *since + ASK_MORE_AFTER)
     }
 
     /// Returns `true` if all nodes that were asked had enough time to answer.
     fn is_overdue(&self, now: Instant) -> bool {
         self.pending
             .iter()
-            .all(|(.., since)| now >= *since + COMPANY_AFTER)
+            .all(|(.., since)| now >= *since + ASK_MORE_AFTER)
     }
 }
 
@@ -274,7 +274,7 @@ impl<'a> Writing<'a> {
             }
             let pending = open.iter().flat_map(|index| &self.places[*index].pending);
             let wake = pending
-                .map(|(_, _, since)| *since + COMPANY_AFTER)
+                .map(|(_, _, since)| *since + ASK_MORE_AFTER)
                 .filter(|at| *at > now)
                 .min();
             let answer = match wake {

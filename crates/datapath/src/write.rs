@@ -32,7 +32,7 @@ pub type KeepAlive = Arc<dyn Any + Send + Sync>;
 const MAX_EXTRA_WAIT: Duration = Duration::from_millis(50);
 
 /// If a put takes this long without a quorum, one more node is asked for each unanswered put.
-const COMPANY_AFTER: Duration = Duration::from_millis(500);
+const ASK_MORE_AFTER: Duration = Duration::from_millis(500);
 
 /// A node that needs this long for a put is slow.
 const SILENT_AFTER: Duration = Duration::from_secs(1);
@@ -122,7 +122,7 @@ const BUSY_RETRY: Duration = Duration::from_millis(10);
 type ReplicaAck = (NodeId, Result<Incarnation, ChunkError>);
 
 impl Nodes {
-    /// Writes a chunk. Sends one message to each of R nodes and waits for the W fastest.
+    /// Writes a chunk. Sends one message to each of N nodes and waits for the W fastest.
     pub async fn write(
         &self,
         request: WriteRequest,
@@ -251,12 +251,12 @@ impl<'a> Writing<'a> {
     }
 
     async fn until_quorum(&mut self) -> Result<(), WriteError> {
-        let mut company = Instant::now() + COMPANY_AFTER;
+        let mut ask_more_at = Instant::now() + ASK_MORE_AFTER;
         while !self.written() {
             if self.pending.is_empty() && !self.start_next() {
                 return Err(self.failure());
             }
-            match timeout_at(company, self.answers.recv()).await {
+            match timeout_at(ask_more_at, self.answers.recv()).await {
                 Ok(Some(answer)) => {
                     let failed = answer.1.is_err();
                     self.note(answer);
@@ -269,7 +269,7 @@ impl<'a> Writing<'a> {
                     for _ in 0..self.pending.len() {
                         self.start_next();
                     }
-                    company = Instant::now() + COMPANY_AFTER;
+                    ask_more_at = Instant::now() + ASK_MORE_AFTER;
                 }
             }
         }

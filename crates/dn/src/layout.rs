@@ -11,16 +11,16 @@
 //!
 //! A chunk can be in a file or in a segment, so a directory can contain both.
 //!
-//! To store a chunk: write a temporary file, `fdatasync` it, rename it, and `fsync` the directory.
-//! The directory is opened before the rename. So a process with too many open files fails only this
-//! operation, and an error after the rename is always a failed sync. After a crash, the old or the
-//! new state remains, and perhaps a temporary file.
+//! To store a chunk in its own file: write a temporary file, `fdatasync` it, rename it, and `fsync`
+//! the directory. The directory is opened before the rename. So a process with too many open files
+//! fails only this operation, and an error after the rename is always a failed sync. After a crash,
+//! the old or the new state remains, and perhaps a temporary file.
 //!
 //! **A name exists only after its data was synced.** So at a start, the node only syncs the 256
 //! directories and can then trust all chunks in them. When a directory of the Go version is
 //! adopted, each file is synced once, because that implementation does not sync.
 //!
-//! Each put needs two syncs, which it does not share with others.
+//! A chunk in its own file needs two syncs. Chunks in a segment share one.
 
 use std::io::{self, ErrorKind};
 use std::ops::Range;
@@ -178,7 +178,7 @@ impl Layout {
 
     /// Stores `bytes` durably under `id`. With `replaces`, there may be an earlier copy.
     pub fn write(&self, id: ChunkId, bytes: &Bytes, replaces: bool) -> Result<(), DiskError> {
-        if self.shares_file(bytes.len()) {
+        if self.goes_to_segment(bytes.len()) {
             self.segments.put(id, bytes)?;
             return if replaces {
                 self.remove_file(id)
@@ -194,13 +194,13 @@ impl Layout {
         Ok(())
     }
 
-    /// Returns the segments. They take chunks for which [`Self::shares_file`] returns `true`.
+    /// Returns the segments. They take chunks for which [`Self::goes_to_segment`] returns `true`.
     pub fn segments(&self) -> &Arc<Segments> {
         &self.segments
     }
 
     /// Returns whether a new chunk of this length goes to a segment.
-    pub fn shares_file(&self, length: usize) -> bool {
+    pub fn goes_to_segment(&self, length: usize) -> bool {
         self.is_packing && length <= segments::MAX_CHUNK_BYTES
     }
 

@@ -225,7 +225,7 @@ impl Node {
         (self.shared.writes.used(), self.shared.reads.used())
     }
 
-    /// [`put`](ChunkStore::put) with a share taken before.
+    /// [`put`](ChunkStore::put) with a share of the byte budget that is already reserved.
     pub async fn put_reserved(
         &self,
         id: ChunkId,
@@ -236,10 +236,12 @@ impl Node {
         self.check_incoming(id, crc, &bytes)?;
         self.check_directory()?;
         let (turn, generation) = (self.lock_chunk(&id).await, self.generation);
-        if self.shared.store.can_share_put(&id, &bytes) {
+
+        // A new small chunk goes to a segment with the next batch. Other puts need a disk job.
+        if self.shared.store.can_batch_put(&id, &bytes) {
             self.shared.store.obey(generation)?;
             let begin = |done| self.shared.store.begin_put(id, &bytes, done);
-            return self.share((turn, share), begin).await;
+            return self.run_in_batch((turn, share), begin).await;
         }
 
         self.job(move |store| {
@@ -252,7 +254,7 @@ impl Node {
 
     /// Runs a change that shares a sync with others, and needs no disk job of its own. `held` is
     /// dropped when it has ended, even if the caller has gone before.
-    async fn share<T: Send + 'static>(
+    async fn run_in_batch<T: Send + 'static>(
         &self,
         held: impl Send + 'static,
         begin: impl FnOnce(Callback<T>),
@@ -534,10 +536,10 @@ impl ChunkStore for Node {
     async fn delete(&self, id: ChunkId, token: Token) -> Result<(), ChunkError> {
         self.check_directory()?;
         let (turn, generation) = (self.lock_chunk(&id).await, self.generation);
-        if self.shared.store.shares_file(&id) {
+        if self.shared.store.is_in_segment(&id) {
             self.shared.store.obey(generation)?;
             let begin = |done| self.shared.store.begin_delete(id, token, done);
-            return self.share(turn, begin).await;
+            return self.run_in_batch(turn, begin).await;
         }
 
         self.job(move |store| {

@@ -1,7 +1,7 @@
 //! The chunks of one directory: which of them are durable, and their tokens.
 //!
-//! All functions block. The caller must ensure that changes of the *same* chunk do not overlap;
-//! [`crate::Node`] does. The rules:
+//! Functions block, except those that begin a change or read from the cache. The caller must ensure
+//! that changes of the *same* chunk do not overlap; [`crate::Node`] does. The rules:
 //!
 //! - **Chunks in the inventory are durable.** A chunk is added after its last sync, or at a start
 //!   after its directory was synced.
@@ -371,12 +371,12 @@ impl FilesStore {
 
     /// Returns whether a put can share a sync with others, so that it needs no disk job of its own.
     /// See [`Self::begin_put`].
-    pub fn can_share_put(&self, id: &ChunkId, bytes: &Bytes) -> bool {
+    pub fn can_batch_put(&self, id: &ChunkId, bytes: &Bytes) -> bool {
         // The next job asks for the free space.
         let ask = || Err(ErrorKind::WouldBlock.into());
         let (length, now) = (bytes.len() as u64, self.clock.monotonic());
         self.poison.check().is_ok()
-            && self.layout.shares_file(bytes.len())
+            && self.layout.goes_to_segment(bytes.len())
             && !self.is_listed(id)
             && self.room.admit(length, now, ask).is_ok()
     }
@@ -485,12 +485,12 @@ impl FilesStore {
         self.end_delete(id, removed)
     }
 
-    /// Returns whether the chunk shares a file with others. See [`Self::begin_delete`].
-    pub fn shares_file(&self, id: &ChunkId) -> bool {
+    /// Returns whether the chunk is in a segment. See [`Self::begin_delete`].
+    pub fn is_in_segment(&self, id: &ChunkId) -> bool {
         self.layout.is_in_segment(id).unwrap_or(false)
     }
 
-    /// Does the same as [`Self::delete`] for a chunk that shares its file. Calls `done` when the
+    /// Does the same as [`Self::delete`] for a chunk in a segment. Calls `done` when the
     /// chunk is removed durably.
     pub fn begin_delete(self: &Arc<Self>, id: ChunkId, token: Token, done: Callback<()>) {
         if let Err(refused) = self.check_token(id, token) {
@@ -716,7 +716,7 @@ impl FilesStore {
     }
 
     fn is_listed(&self, id: &ChunkId) -> bool {
-        self.shares_file(id) || self.state.lock().files.get(id).is_some()
+        self.is_in_segment(id) || self.state.lock().files.get(id).is_some()
     }
 
     /// Returns `true` if the stored copy equals `bytes`. If they differ, fails unless `bytes` match
@@ -739,11 +739,11 @@ impl FilesStore {
     }
 
     fn list_with_new_token(&self, identity: NodeIdentity, id: ChunkId) -> Token {
-        let shares_file = self.shares_file(&id);
+        let is_in_segment = self.is_in_segment(&id);
         let mut state = self.state.lock();
         state.draws += 1;
         let draw = state.draws;
-        if shares_file {
+        if is_in_segment {
             state.files.remove(&id);
         } else {
             state.files.insert(id, ());

@@ -205,7 +205,7 @@ impl Machine<'_> {
         name: &ObjectName,
         mut row: VersionRow,
     ) -> Result<VersionId, CommandError> {
-        self.make_room(name)?;
+        self.retire_current(name)?;
         let versioning = bucket_info(&*self.tables, &name.bucket)?.versioning;
         row.info.has_id = versioning == Versioning::Enabled;
         self.count_logical(signed(row.object.size))?;
@@ -213,9 +213,9 @@ impl Machine<'_> {
         Ok(row.id(self.at))
     }
 
-    /// Removes the current version from `objects`: to the history, or for good if it has no id and
-    /// the next version has none either.
-    fn make_room(&mut self, name: &ObjectName) -> Result<(), CommandError> {
+    /// Removes the current version from `objects`. Unless versioning is enabled, the version
+    /// without an id is deleted. Any other current version moves to the history.
+    fn retire_current(&mut self, name: &ObjectName) -> Result<(), CommandError> {
         let versioning = bucket_info(&*self.tables, &name.bucket)?.versioning;
         if versioning != Versioning::Enabled
             && let Some(null) = find(&*self.tables, name, Some(VersionId::Null))?
@@ -338,7 +338,7 @@ impl Machine<'_> {
         attributes: &[u8],
     ) -> Result<Deleted, CommandError> {
         let versioning = bucket_info(&*self.tables, &name.bucket)?.versioning;
-        self.make_room(name)?;
+        self.retire_current(name)?;
         if versioning == Versioning::Never {
             return Ok(Deleted {
                 version: None,

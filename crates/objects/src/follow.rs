@@ -57,8 +57,8 @@ pub(crate) async fn confirm_late(meta: Arc<dyn Metadata>, mut answers: mpsc::Rec
         };
         // If no more answers arrive, the existing ones are confirmed after this time.
         tokio::time::timeout(CONFIRM_EVERY, fill).await.ok();
-        for (work, change) in confirmations(&batch) {
-            tell(&*meta, work, change).await;
+        for (guard, change) in confirmations(&batch) {
+            tell(&*meta, guard, change).await;
         }
         // This releases the floors of these puts.
         batch.clear();
@@ -74,15 +74,15 @@ fn confirmations(batch: &[LateAck]) -> Vec<(&FloorGuard, Change)> {
     let mut leases: BTreeMap<LogPosition, (&FloorGuard, Vec<LateReplica>)> = BTreeMap::new();
     for late in batch {
         // All uploads hold their floors with this type.
-        let Some(work) = late.hold.downcast_ref::<FloorGuard>() else {
+        let Some(guard) = late.hold.downcast_ref::<FloorGuard>() else {
             continue;
         };
-        let of_lease = leases.entry(work.lease());
-        let (_, replicas) = of_lease.or_insert_with(|| (work, Vec::new()));
+        let of_lease = leases.entry(guard.lease());
+        let (_, replicas) = of_lease.or_insert_with(|| (guard, Vec::new()));
         replicas.push(late.replica);
     }
 
-    let change = |(work, late)| (work, Change::Confirm { late });
+    let change = |(guard, late)| (guard, Change::Confirm { late });
     leases.into_values().map(change).collect()
 }
 
@@ -93,8 +93,8 @@ pub(crate) async fn report_bad(
     mut reports: mpsc::Receiver<Change>,
 ) {
     while let Some(report) = reports.recv().await {
-        if let Some(work) = keeper.begin() {
-            tell(&*meta, &work, report).await;
+        if let Some(guard) = keeper.begin() {
+            tell(&*meta, &guard, report).await;
         }
     }
 }
@@ -113,9 +113,9 @@ pub(crate) async fn report_nodes(meta: Arc<dyn Metadata>, keeper: LeaseKeeper, n
     }
 }
 
-/// Sends a change with the lease of `work`.
-async fn tell(meta: &dyn Metadata, work: &FloorGuard, change: Change) {
-    let request = work.request();
+/// Sends a change with the lease of `guard`.
+async fn tell(meta: &dyn Metadata, guard: &FloorGuard, change: Change) {
+    let request = guard.request();
     match meta.change(request.session(), change).await {
         Ok(Changed {
             outcome: Err(refusal),
@@ -154,12 +154,12 @@ mod tests {
         }
 
         let mut found = Vec::new();
-        for (work, change) in confirmations(&batch) {
+        for (guard, change) in confirmations(&batch) {
             let Change::Confirm { late } = change else {
                 panic!("{change:?}")
             };
             found.push((
-                work.lease().index(),
+                guard.lease().index(),
                 late.iter()
                     .map(|replica| replica.node.0)
                     .collect::<Vec<_>>(),

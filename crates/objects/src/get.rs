@@ -1,12 +1,12 @@
 //! Reads an object: one lookup, then verified pieces of its chunks. The next piece is read in
 //! advance.
 //!
-//! Chunks are read in pieces of 1 MiB, or less for slow clients (see [`crate::memory`]). Each piece
-//! is compared with the CRC-32C of the whole chunk before its first byte is sent (see
-//! `api::chunk_store::ChunkPart`). If a node fails in the middle of a chunk, the next piece comes
-//! from another node, and the client does not notice. Only stripes are read as a whole, because
-//! their shards come from several nodes at once, and so are chunks of which several copies must
-//! agree.
+//! Chunks are read in pieces of 1 MiB, or less for slow clients (see [`crate::memory`]). With each
+//! piece, the node sends the checksums of the bytes before and after it. Joined with the checksum
+//! of the piece, they must give the one in the metadata (see `api::chunk_store::ChunkPart`). Only
+//! then is the piece sent. If a node fails in the middle of a chunk, the next piece comes from
+//! another node, and the client does not notice. Only stripes are read as a whole, because their
+//! shards come from several nodes at once, and so are chunks of which several copies must agree.
 //!
 //! The first piece is read before the response begins. So an unreadable object is an error and not
 //! an interrupted download. Further extents are requested when they are needed. The body exists
@@ -38,7 +38,7 @@ use tokio::time::{Instant, timeout};
 use crate::error::ObjectError;
 use crate::lease::FloorGuard;
 use crate::memory::{FAST_READ_WITHIN, PIECE_BYTES, SHORT_PIECE_BYTES, SMALL_BYTES};
-use crate::parts::{Segment, Wanted, WantedPart, parts_of};
+use crate::parts::{BodySpan, Wanted, WantedPart, parts_of};
 use crate::service::Objects;
 
 /// A request to read an object.
@@ -72,7 +72,7 @@ pub struct ObjectHead {
 pub struct ObjectReader {
     objects: Objects,
     found: LookupResult,
-    work: Arc<FloorGuard>,
+    guard: Arc<FloorGuard>,
     request: GetRequest,
 }
 
@@ -97,13 +97,13 @@ pub struct OpenedVersion {
 impl Objects {
     /// Looks an object up. Its bytes can be read until the reader is dropped.
     pub async fn open(&self, request: GetRequest) -> Result<ObjectReader, ObjectError> {
-        let work = self.begin()?;
+        let guard = self.begin()?;
         let found = self.look_up(&request.name).await?;
-        work.reads(found.row.body);
+        guard.reads(found.row.body);
         Ok(ObjectReader {
             objects: self.clone(),
             found,
-            work: Arc::new(work),
+            guard: Arc::new(guard),
             request,
         })
     }
@@ -116,7 +116,7 @@ impl Objects {
         id: Option<VersionId>,
         known: Option<LogPosition>,
     ) -> Result<Opened, ObjectError> {
-        let work = self.begin()?;
+        let guard = self.begin()?;
         let read = Read::Version {
             name: name.clone(),
             id,
@@ -137,7 +137,7 @@ impl Objects {
         };
         self.inner.keeper.learn(found.index);
         if !found.row.info.is_marker {
-            work.reads(found.row.object.body);
+            guard.reads(found.row.object.body);
         }
         let policy = self.policy(&name.bucket);
         let reader = ObjectReader {
@@ -150,7 +150,7 @@ impl Objects {
                 class: found.class,
                 first: found.first,
             },
-            work: Arc::new(work),
+            guard: Arc::new(guard),
             request: GetRequest {
                 name: name.clone(),
                 read_quorum: policy.read_quorum.unwrap_or(1),
@@ -229,19 +229,19 @@ impl ObjectReader {
     }
 
     /// Returns the bodies with bytes in `range`, in order.
-    async fn segments(&self, range: &Range<u64>) -> Result<VecDeque<Segment>, ObjectError> {
+    async fn spans(&self, range: &Range<u64>) -> Result<VecDeque<BodySpan>, ObjectError> {
         let mut end = 0;
         let parts = self.parts().await?.into_iter().map(|part| {
             let start = end;
             end += part.size;
-            Segment {
+            BodySpan {
                 body: part.body,
                 class: part.class,
                 start,
                 end,
             }
         });
-        let overlaps = |part: &Segment| part.start < range.end && part.end > range.start;
+        let overlaps = |part: &BodySpan| part.start < range.end && part.end > range.start;
         Ok(parts.filter(overlaps).collect())
     }
 
@@ -249,13 +249,13 @@ impl ObjectReader {
     pub async fn read(&self, range: Range<u64>) -> Result<ObjectBody, ObjectError> {
         let is_small = range.end - range.start <= SMALL_BYTES;
         let found = &self.found;
-        let segments = self.segments(&range).await?;
+        let spans = self.spans(&range).await?;
         let source = Source {
             objects: self.objects.clone(),
             name: self.request.name.clone(),
             read_quorum: self.request.read_quorum,
             is_small,
-            _work: self.work.clone(),
+            _guard: self.guard.clone(),
             request_id: request_id::current(),
             moved: Mutex::default(),
         };
@@ -265,24 +265,26 @@ impl ObjectReader {
             range,
             parts: VecDeque::new(),
             next_extent: None,
-            segments,
+            spans,
             ahead: None,
-            frames: VecDeque::new(),
+            buffers: VecDeque::new(),
             pace: ReaderPace::default(),
             is_crowded: false,
         };
-        if state.segments.is_empty() {
+
+        // An object from a single put has one body, and the lookup contains its first extent.
+        if state.spans.is_empty() {
             let first = FoundExtent {
                 index: found.index,
                 located: found.first.clone(),
             };
-            let segment = Segment {
+            let span = BodySpan {
                 body: found.row.body,
                 class: found.class,
                 start: 0,
                 end: found.row.size,
             };
-            state.enter(&first, NextExtent::first_of(segment));
+            state.enter(&first, NextExtent::first_of(span));
         }
 
         state.ahead = match state.next_part().await? {
@@ -312,12 +314,12 @@ impl Stream for ObjectBody {
     }
 }
 
-/// The bytes of a part, in frames.
-type Frames = VecDeque<Bytes>;
+/// The bytes of a piece, divided for the response.
+type Buffers = VecDeque<Bytes>;
 
 enum Prefetch {
-    Ready(Frames),
-    Coming(JoinHandle<Result<Frames, ObjectError>>),
+    Ready(Buffers),
+    Coming(JoinHandle<Result<Buffers, ObjectError>>),
 }
 
 /// The state of a stream between two pieces.
@@ -326,11 +328,11 @@ struct Streaming {
     range: Range<u64>,
     parts: VecDeque<WantedPart>,
     next_extent: Option<NextExtent>,
-    /// The bodies behind that extent's.
-    segments: VecDeque<Segment>,
+    /// The bodies after the present one. Empty unless the object was uploaded in parts.
+    spans: VecDeque<BodySpan>,
     ahead: Option<Prefetch>,
     /// Bytes that were read and not sent yet.
-    frames: Frames,
+    buffers: Buffers,
     pace: ReaderPace,
     /// Whether there was too little memory for the last read.
     is_crowded: bool,
@@ -339,18 +341,18 @@ struct Streaming {
 /// An extent that was not looked up yet.
 #[derive(Clone, Copy)]
 struct NextExtent {
-    segment: Segment,
+    span: BodySpan,
     index: u32,
     /// The position of its first byte in the object.
     offset: u64,
 }
 
 impl NextExtent {
-    fn first_of(segment: Segment) -> Self {
+    fn first_of(span: BodySpan) -> Self {
         Self {
-            segment,
+            span,
             index: 0,
-            offset: segment.start,
+            offset: span.start,
         }
     }
 }
@@ -395,10 +397,10 @@ impl ReaderPace {
 impl Streaming {
     async fn step(mut self) -> Result<Option<(Bytes, Self)>, ObjectError> {
         self.pace.taken();
-        if self.frames.is_empty() && !self.refill().await? {
+        if self.buffers.is_empty() && !self.refill().await? {
             return Ok(None);
         }
-        let Some(frame) = self.frames.pop_front() else {
+        let Some(frame) = self.buffers.pop_front() else {
             return Ok(None);
         };
         self.pace.give(&frame);
@@ -407,8 +409,8 @@ impl Streaming {
 
     /// Gets the frames of the next part. Returns `false` at the end.
     async fn refill(&mut self) -> Result<bool, ObjectError> {
-        self.frames = match self.ahead.take() {
-            Some(Prefetch::Ready(frames)) => frames,
+        self.buffers = match self.ahead.take() {
+            Some(Prefetch::Ready(buffers)) => buffers,
             Some(Prefetch::Coming(coming)) => coming.await.map_err(|error| {
                 ObjectError::NotReady(format!("a read was cut short: {error}"))
             })??,
@@ -425,7 +427,7 @@ impl Streaming {
 
     /// Reads `part`, or only a short piece of it if the client is slow or there is too little
     /// memory.
-    async fn fetch(&mut self, mut part: WantedPart) -> Result<Frames, ObjectError> {
+    async fn fetch(&mut self, mut part: WantedPart) -> Result<Buffers, ObjectError> {
         let memory = self.source.objects.inner.memory.clone();
         let is_long = !self.source.is_small && part.bytes() > SHORT_PIECE_BYTES as usize;
         let must_be_whole = is_long && self.source.read_quorum > 1;
@@ -494,11 +496,11 @@ impl Streaming {
                     part
                 }));
             }
-            let following = || self.segments.pop_front().map(NextExtent::first_of);
+            let following = || self.spans.pop_front().map(NextExtent::first_of);
             let Some(next) = self.next_extent.take().or_else(following) else {
                 return Ok(None);
             };
-            let found = self.source.extent(next.segment, next.index).await?;
+            let found = self.source.extent(next.span, next.index).await?;
             self.enter(&found, next);
         }
     }
@@ -516,19 +518,19 @@ impl Streaming {
     /// Continues with the parts of an extent.
     fn enter(&mut self, found: &FoundExtent, extent: NextExtent) {
         let NextExtent {
-            segment,
+            span,
             index,
             offset,
         } = extent;
         let lengths = found.located.lengths().into_iter().map(u64::from);
         let end = offset + lengths.sum::<u64>();
-        let is_last = end >= self.range.end.min(segment.end);
+        let is_last = end >= self.range.end.min(span.end);
         self.next_extent = (!is_last).then_some(NextExtent {
-            segment,
+            span,
             index: index + 1,
             offset: end,
         });
-        self.parts = parts_of(found, segment, index, offset, &self.range);
+        self.parts = parts_of(found, span, index, offset, &self.range);
     }
 }
 
@@ -540,7 +542,7 @@ struct Source {
     /// `true` if at most [`SMALL_BYTES`] are read in total.
     is_small: bool,
     /// Protects the body from deletion.
-    _work: Arc<FloorGuard>,
+    _guard: Arc<FloorGuard>,
     request_id: Option<Arc<str>>,
     /// The last chunk with bad copies or new nodes, with the good nodes first. So the same copies
     /// are not requested again for each piece.
@@ -554,32 +556,32 @@ impl Source {
         self: Arc<Self>,
         part: WantedPart,
         room: Reservation,
-    ) -> Result<Frames, ObjectError> {
+    ) -> Result<Buffers, ObjectError> {
         // The body is read after the request handler has returned, so the request id is set here.
-        let frames = request_id::scope(self.request_id.clone(), self.fetch_now(part, room)).await;
-        if frames.is_err() {
+        let buffers = request_id::scope(self.request_id.clone(), self.fetch_now(part, room)).await;
+        if buffers.is_err() {
             self.objects.inner.lookups.forget(&self.name);
         }
-        frames
+        buffers
     }
 
     async fn fetch_now(
         &self,
         part: WantedPart,
         mut room: Reservation,
-    ) -> Result<Frames, ObjectError> {
-        let frames = match self.read(&part).await {
-            Ok(frames) => frames,
+    ) -> Result<Buffers, ObjectError> {
+        let buffers = match self.read(&part).await {
+            Ok(buffers) => buffers,
             Err(error) => self.read_elsewhere(part, error).await?,
         };
 
         if self.is_small {
-            return Ok(frames.into());
+            return Ok(buffers.into());
         }
         // Rebuilding a stripe needs more memory than its result.
-        room.shrink_to(frames.iter().map(Bytes::len).sum());
+        room.shrink_to(buffers.iter().map(Bytes::len).sum());
         let room = Arc::new(room);
-        Ok(frames
+        Ok(buffers
             .into_iter()
             .map(|bytes| {
                 Bytes::from_owner(InRoom {
@@ -602,7 +604,7 @@ impl Source {
         };
         let again = part
             .clone()
-            .located(&self.extent(part.place.segment, part.place.extent).await?);
+            .located(&self.extent(part.place.span, part.place.extent).await?);
         if again.wanted == part.wanted {
             return Err(error.into());
         }
@@ -664,7 +666,7 @@ impl Source {
     fn report(&self, unit: Unit, part: &WantedPart, copies: Vec<BadCopy>) {
         tracing::warn!(%unit, ?copies, "found bad copies, used others");
         let report = Change::Report {
-            class: part.place.segment.class,
+            class: part.place.span.class,
             unit,
             seen: part.seen,
             copies,
@@ -711,11 +713,11 @@ impl Source {
         outcome
     }
 
-    async fn extent(&self, segment: Segment, extent: u32) -> Result<FoundExtent, ObjectError> {
+    async fn extent(&self, span: BodySpan, extent: u32) -> Result<FoundExtent, ObjectError> {
         let meta = &self.objects.inner.meta;
         let located = self
             .objects
-            .retrying(|| meta.extent(segment.body, extent))
+            .retrying(|| meta.extent(span.body, extent))
             .await;
         located.inspect_err(|error| {
             tracing::warn!(object = %self.name, extent, %error, "an extent \

@@ -547,8 +547,8 @@ mod tests {
     #[test]
     fn lowest_open_request_number_is_reported() {
         let keeper = keeper(1);
-        let work = keeper.begin().unwrap();
-        let (first, second) = (work.request(), work.request());
+        let guard = keeper.begin().unwrap();
+        let (first, second) = (guard.request(), guard.request());
         assert_eq!((second.session().request, second.session().lowest), (2, 1));
         drop(first);
         assert_eq!(second.session().lowest, 2);

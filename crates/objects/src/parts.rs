@@ -37,7 +37,7 @@ impl ReadPart {
 
 /// A body that contains a part of the object. Objects that were uploaded in parts have several.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Segment {
+pub(crate) struct BodySpan {
     pub body: LogPosition,
     /// Storage class of its chunks.
     pub class: ClassId,
@@ -50,7 +50,7 @@ pub(crate) struct Segment {
 /// The place of a chunk or stripe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PartPosition {
-    pub segment: Segment,
+    pub span: BodySpan,
     /// Index of its extent.
     pub extent: u32,
     /// Its index in the extent.
@@ -157,10 +157,10 @@ impl WantedPart {
 }
 
 /// Returns the parts of an extent for a `range` of the object. `offset` is the position of the
-/// extent in the object, and `segment` its body.
+/// extent in the object, and `span` its body.
 pub(crate) fn parts_of(
     found: &FoundExtent,
-    segment: Segment,
+    span: BodySpan,
     extent: u32,
     offset: u64,
     range: &Range<u64>,
@@ -189,7 +189,7 @@ pub(crate) fn parts_of(
         wanted.into_iter().map(move |wanted| WantedPart {
             wanted,
             place: PartPosition {
-                segment,
+                span,
                 extent,
                 index,
             },
@@ -361,7 +361,7 @@ mod tests {
             let pieces = WantedPart {
                 wanted,
                 place: PartPosition {
-                    segment: Segment {
+                    span: BodySpan {
                         body: LogPosition(1),
                         class: ClassId(0),
                         start: 0,

@@ -5,9 +5,9 @@
 //! Memory for a chunk is reserved as its bytes arrive (see [`crate::memory`]). A body that arrives
 //! in one piece is not copied.
 //!
-//! Long bodies commit their references in several steps, as extents of an unpublished body. So
-//! commands stay small, and the floor of the lease advances. The last command makes the key refer
-//! to the body.
+//! Most uploads need one commit. One that reaches 1,024 chunks or takes more than 30 s commits its
+//! references in several steps, as extents of an unpublished body. So commands stay small, and the
+//! floor of the lease advances. The last command makes the key refer to the body.
 
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -211,7 +211,9 @@ impl Objects {
 /// The state of an upload.
 pub(crate) struct Upload<'a> {
     pub objects: &'a Objects,
-    work: Arc<FloorGuard>,
+    /// Protects the chunks that are written and not yet committed. Each write has another guard
+    /// for its late responses (see [`Self::new_floor`]).
+    guard: Arc<FloorGuard>,
     /// The storage class. It is chosen once, because all pieces must be committed with the same
     /// one.
     pub class: ClassId,
@@ -243,12 +245,12 @@ impl<'a> Upload<'a> {
         request: &BodyRequest,
         policy: ResolvedPolicy,
     ) -> Result<Self, ObjectError> {
-        let work = Arc::new(objects.begin()?);
+        let guard = Arc::new(objects.begin()?);
         // Nothing is written yet.
-        work.release_floor();
+        guard.release_floor();
         Ok(Self {
             objects,
-            work,
+            guard,
             class: objects.class(),
             chunk_mode: request.chunk_mode.unwrap_or(objects.settings().chunk_mode),
             copies: (policy.copies, policy.quorum),
@@ -418,7 +420,7 @@ impl<'a> Upload<'a> {
     ) {
         // From now on the upload relies on chunks on the nodes, so the floor must be held before
         // the first request.
-        self.work.hold_floor();
+        self.guard.hold_floor();
         self.uncommitted_since.get_or_insert_with(Instant::now);
         self.in_flight
             .push_back(tokio::spawn(request_id::carry(write)));
@@ -472,13 +474,13 @@ impl<'a> Upload<'a> {
             extent,
             units,
         };
-        self.objects.change(&self.work, append).await?;
+        self.objects.change(&self.guard, append).await?;
         if let Some(long) = &mut self.body {
             long.extents += 1;
         }
         self.uncommitted_since = None;
         // The committed chunks have references now, and no other chunk was written.
-        self.work.release_floor();
+        self.guard.release_floor();
         Ok(())
     }
 
@@ -496,9 +498,10 @@ impl<'a> Upload<'a> {
             class: self.class,
             kind: self.written.kind(),
         };
-        let request = Arc::new(self.work.request());
+        let request = Arc::new(self.guard.request());
         let sender = self.objects.inner.unfinished.clone();
-        let mut building = Building::new(self.work.clone(), request.clone(), begin.clone(), sender);
+        let mut building =
+            Building::new(self.guard.clone(), request.clone(), begin.clone(), sender);
         match self.objects.change_as(&request, begin).await? {
             Outcome::Body(id) => {
                 building.begun(id);
@@ -538,7 +541,7 @@ impl<'a> Upload<'a> {
             etag: std::mem::take(&mut self.etag).finish(),
         };
 
-        let outcome = self.objects.change(&self.work, change(&stored)).await?;
+        let outcome = self.objects.change(&self.guard, change(&stored)).await?;
         if let Some(long) = self.body.take() {
             long.building.finish();
         }

@@ -165,8 +165,8 @@ impl Objects {
         self.inner.keeper.problem()
     }
 
-    /// Waits until writes are possible. With `all`, also waits until there are enough nodes for R
-    /// copies, unless nodes are down.
+    /// Waits until writes are possible. With `all`, also waits until there are enough nodes for
+    /// all copies, unless nodes are down.
     pub async fn until_ready(&self, all: bool) {
         let (mut view, mut lease) = (self.inner.view.clone(), self.inner.keeper.ready());
         let (copies, quorum) = (self.inner.settings.copies, self.inner.settings.write_quorum);
@@ -242,9 +242,9 @@ impl Objects {
 
     /// Removes an object if the condition `when` holds.
     pub async fn delete(&self, name: &ObjectName, when: Precondition) -> Result<(), ObjectError> {
-        let work = self.begin()?;
+        let guard = self.begin()?;
         self.change(
-            &work,
+            &guard,
             Change::DeleteObject {
                 name: name.clone(),
                 when,
@@ -256,9 +256,9 @@ impl Objects {
 
     /// Creates a bucket.
     pub async fn create_bucket(&self, bucket: &BucketName) -> Result<(), ObjectError> {
-        let work = self.begin()?;
+        let guard = self.begin()?;
         self.change(
-            &work,
+            &guard,
             Change::CreateBucket {
                 bucket: bucket.clone(),
             },
@@ -269,9 +269,9 @@ impl Objects {
 
     /// Removes an empty bucket.
     pub async fn delete_bucket(&self, bucket: &BucketName) -> Result<(), ObjectError> {
-        let work = self.begin()?;
+        let guard = self.begin()?;
         self.change(
-            &work,
+            &guard,
             Change::DeleteBucket {
                 bucket: bucket.clone(),
             },
@@ -282,8 +282,8 @@ impl Objects {
 
     /// Makes a change that needs no data.
     pub async fn commit(&self, change: Change) -> Result<Outcome, ObjectError> {
-        let work = self.begin()?;
-        self.change(&work, change).await
+        let guard = self.begin()?;
+        self.change(&guard, change).await
     }
 
     /// Reads versions, settings, lists or uploads.
@@ -306,7 +306,8 @@ impl Objects {
             .await
     }
 
-    /// Begins a request that relies on the present metadata.
+    /// Begins a request. The guard holds the floor of the lease, so that the chunks of the request
+    /// are not deleted. Fails without a lease.
     pub(crate) fn begin(&self) -> Result<FloorGuard, ObjectError> {
         self.inner
             .keeper
@@ -318,13 +319,13 @@ impl Objects {
     /// carried out once.
     pub(crate) async fn change(
         &self,
-        work: &FloorGuard,
+        guard: &FloorGuard,
         change: Change,
     ) -> Result<Outcome, ObjectError> {
         // Dropped after `request`. The renewal that this triggers then tells the coordinators to
         // refuse the change if it arrives late.
         let undecided = self.inner.keeper.undecided();
-        let request = work.request();
+        let request = guard.request();
         let outcome = self.change_as(&request, change).await;
         if !matches!(outcome, Err(ObjectError::Meta(_))) {
             undecided.decided();

@@ -32,7 +32,7 @@ pub(crate) struct Building {
 
 /// A body that must be aborted.
 pub(crate) struct Unfinished {
-    work: Arc<FloorGuard>,
+    guard: Arc<FloorGuard>,
     body: Begun,
 }
 
@@ -47,14 +47,14 @@ enum Begun {
 impl Building {
     /// Prepares for the body that `begin` creates when it is sent as `request`.
     pub fn new(
-        work: Arc<FloorGuard>,
+        guard: Arc<FloorGuard>,
         request: Arc<ChangeNumber>,
         begin: Change,
         sender: mpsc::Sender<Unfinished>,
     ) -> Self {
         Self {
             unfinished: Some(Unfinished {
-                work,
+                guard,
                 body: Begun::Perhaps(request, Box::new(begin)),
             }),
             sender,
@@ -80,7 +80,7 @@ impl Drop for Building {
             return;
         };
         // The chunks of the upload will never be committed.
-        unfinished.work.release_floor();
+        unfinished.guard.release_floor();
         if self.sender.try_send(unfinished).is_err() {
             tracing::debug!("too many broken uploads to remember; one goes with its lease");
         }
@@ -106,7 +106,7 @@ impl Unfinished {
         let Begun::Yes(body) = self.body else {
             return Ok(());
         };
-        let request = self.work.request();
+        let request = self.guard.request();
         // If this is refused, the body does not exist any longer.
         meta.change(request.session(), Change::Abort { body })
             .await
@@ -172,13 +172,13 @@ mod tests {
         keeper.set_lease(LogPosition::new(1, 0));
         let (sender, receiver) = mpsc::channel(MAX_UNFINISHED);
         let building = || {
-            let work = Arc::new(keeper.begin().unwrap());
-            let request = Arc::new(work.request());
+            let guard = Arc::new(keeper.begin().unwrap());
+            let request = Arc::new(guard.request());
             let begin = Change::BeginBody {
                 class: ClassId(0),
                 kind: BodyKind::Chunks,
             };
-            Building::new(work, request, begin, sender.clone())
+            Building::new(guard, request, begin, sender.clone())
         };
 
         let body = LogPosition::new(7, 0);

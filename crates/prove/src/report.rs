@@ -9,7 +9,10 @@ use anyhow::Result;
 pub struct Report {
     /// Whether the short form was asked for.
     pub quick: bool,
+    /// The sections to run; empty for all.
     only: Vec<String>,
+    /// The names of all sections so far, also of those that did not run.
+    known: Vec<String>,
     passed: usize,
     failed: Vec<String>,
 }
@@ -20,6 +23,7 @@ impl Report {
         Self {
             quick,
             only: only.iter().map(|name| name.to_string()).collect(),
+            known: Vec::new(),
             passed: 0,
             failed: Vec::new(),
         }
@@ -27,7 +31,7 @@ impl Report {
 
     /// Runs a section and prints how it went. `work` prints its numbers itself, with [`number`].
     pub fn section(&mut self, name: &str, what: &str, work: impl FnOnce(bool) -> Result<()>) {
-        if !self.only.is_empty() && !self.only.iter().any(|only| only == name) {
+        if !self.select(name) {
             return;
         }
         println!("== {name}: {what}");
@@ -48,14 +52,28 @@ impl Report {
     }
 
     /// Prints that a section cannot run here. It does not count as passed.
-    pub fn not_run(&self, name: &str, what: &str, why: &str) {
-        if self.only.is_empty() || self.only.iter().any(|only| only == name) {
+    pub fn not_run(&mut self, name: &str, what: &str, why: &str) {
+        if self.select(name) {
             println!("== {name}: {what}\n   not run: {why}");
         }
     }
 
-    /// Prints the counts and gives the exit code.
-    pub fn close(self) -> ExitCode {
+    /// Records that the section `name` exists. Returns whether it should run.
+    fn select(&mut self, name: &str) -> bool {
+        self.known.push(name.to_string());
+        self.only.is_empty() || self.only.iter().any(|only| only == name)
+    }
+
+    /// Prints the counts and returns the exit code. An unknown section counts as failed.
+    pub fn close(mut self) -> ExitCode {
+        for name in self.only {
+            if !self.known.contains(&name) {
+                let known = self.known.join(", ");
+                println!("error: unknown section {name:?}; expected one of {known}");
+                self.failed.push(name);
+            }
+        }
+
         if !self.failed.is_empty() {
             println!("failed: {}", self.failed.join(", "));
         }
@@ -87,4 +105,20 @@ pub fn run(section: impl Future<Output = Result<()>>) -> Result<()> {
         .enable_all()
         .build()?
         .block_on(section)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Regression test: a misspelled section ran nothing, and the proof succeeded.
+    #[test]
+    fn unknown_section_fails_the_proof() {
+        for (asked, code) in [("small", ExitCode::SUCCESS), ("smal", ExitCode::FAILURE)] {
+            let mut report = Report::new(true, &[asked]);
+            report.section("small", "passes", |_| Ok(()));
+            report.section("large", "must not run", |_| anyhow::bail!("it ran"));
+            assert_eq!(report.close(), code, "{asked}");
+        }
+    }
 }

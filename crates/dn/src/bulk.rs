@@ -8,11 +8,11 @@ use api::frames::{FrameError, Frames};
 use api::pages::Incoming;
 use bootstrap::access_log::{AccessLog, LoggedResponse};
 use bytes::{Buf, Bytes, BytesMut};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::connection::{About, IDLE_LIMIT, SEND_WITHIN, logged};
+use crate::connection::{About, IDLE_LIMIT, SEND_WITHIN, logged, send};
 use crate::node::Node;
 use crate::wire::situation;
 
@@ -51,13 +51,14 @@ pub(crate) async fn serve(
         };
         let (answer, bytes): (BulkResponse, Bytes) = match answer(node, log, request, body).await {
             Ok((outcome, bytes)) => (Ok(outcome), bytes),
+            // The rest of the body may still arrive, and must not be read as a request.
+            Err(ChunkError::Unreachable { .. }) => return Ok(()),
             Err(error) => (Err(error), Bytes::new()),
         };
         let mut frame = Vec::new();
         sent.encode(&answer, &mut frame);
-        let mut all = Buf::chain(frame.as_slice(), bytes);
-        let sending = timeout(SEND_WITHIN, connection.write_all_buf(&mut all));
-        if !matches!(sending.await, Ok(Ok(()))) {
+        let all = Buf::chain(frame.as_slice(), bytes);
+        if send(&mut connection, all).await.is_err() {
             return Ok(());
         }
     }
@@ -153,7 +154,7 @@ fn whole(bytes: Bytes) -> ChunkPart {
     }
 }
 
-/// Returns the error for the log. The other side cannot receive an answer.
+/// Returns the error for a body that was not received completely. It ends the connection.
 fn broken(error: io::Error) -> ChunkError {
     ChunkError::Unreachable {
         reason: format!("the connection broke during a put: {error}"),

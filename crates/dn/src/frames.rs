@@ -22,11 +22,11 @@ use domain::peer_auth::Side;
 use futures_util::future::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use http::{StatusCode, header};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::time::{sleep, timeout};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::connection::{About, IDLE_LIMIT, SEND_WITHIN, logged};
+use crate::connection::{About, IDLE_LIMIT, logged, send};
 use crate::node::Node;
 use crate::wire::{Failure, NodeForCaller, situation};
 
@@ -112,18 +112,18 @@ async fn serve(
 
         if !output.is_empty() {
             std::mem::swap(&mut output, &mut batch);
-            let mut sending = pin!(timeout(SEND_WITHIN, connection.write_all(&batch)));
+            output.clear();
+            let mut sending = pin!(send(&mut connection, batch.as_slice()));
             let is_sent = loop {
                 // The other requests must continue: some may hold a place that others wait for.
                 tokio::select! {
-                    done = &mut sending => break matches!(done, Ok(Ok(()))),
+                    done = &mut sending => break done.is_ok(),
                     Some(answer) = work.next() => sent.encode(&answer, &mut output),
                 }
             };
             if !is_sent {
                 return Ok(());
             }
-            batch.clear();
             continue;
         }
         if is_ending && work.is_empty() {

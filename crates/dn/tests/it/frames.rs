@@ -8,7 +8,8 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use api::chunk_store::ChunkPart;
-use api::{ChunkError, ChunkStore};
+use api::frames::Frames;
+use api::{ChunkError, ChunkStore, bulk};
 use async_trait::async_trait;
 use axum::Router;
 use bootstrap::server::{ServerOptions, serve_stream};
@@ -21,7 +22,9 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use testkit::clock::SimClock;
 use testkit::sim_disk::SimDisk;
-use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
+use tokio::io::{
+    AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufWriter, DuplexStream, ReadBuf,
+};
 use tokio_util::sync::CancellationToken;
 
 use crate::support::{NOW_MS, in_frames, no_reserve, node_on, packing, secret};
@@ -110,6 +113,8 @@ impl Connector for Breakable {
         };
         tokio::spawn(async move {
             let options = ServerOptions::default();
+            // Like TLS, this may keep written bytes until they are flushed.
+            let there = BufWriter::with_capacity(1 << 20, there);
             let serving = serve_stream(there, router, options, CancellationToken::new());
             closed.run_until_cancelled(serving).await;
         });
@@ -189,6 +194,20 @@ async fn fragile(node: &Node) -> (HttpChunkStore, Arc<Breakable>) {
         tokio::task::yield_now().await;
     }
     (store, connector)
+}
+
+/// Regression test: with TLS and a full socket, the end of a response stayed in the node.
+#[tokio::test(start_paused = true)]
+async fn responses_are_flushed() {
+    let node = node_on(&SimDisk::new(1), no_reserve()).await;
+    let (store, _) = fragile(&node).await;
+    for length in [100, 100_000] {
+        let bytes = Bytes::from(vec![7; length]);
+        let (id, crc) = (ChunkId::of(&bytes), Crc32c::of(&bytes));
+        let stored = store.put(id, crc, bytes).await;
+        assert!(stored.is_ok(), "{length} bytes: {stored:?}");
+        assert!(store.uses_frames(), "{length} bytes");
+    }
 }
 
 /// Regression test: requests used a connection for minutes after the network had lost it.
@@ -287,4 +306,38 @@ async fn long_chunks_use_a_connection_again() {
     let (id, crc) = (ChunkId::of(&bytes), Crc32c::of(&bytes));
     store.put(id, crc, bytes.clone()).await.unwrap();
     assert_eq!(store.get(id, Some(crc)).await, Ok(bytes));
+}
+
+/// Regression test: the node answered, and then read the rest of the chunk as further requests.
+#[tokio::test(start_paused = true)]
+async fn connection_is_closed_if_a_long_chunk_stalls() {
+    let node = node_on(&SimDisk::new(1), no_reserve()).await;
+    let (_, connector) = fragile(&node).await;
+    let mut connection = connector.connect("dn1:8080").await.unwrap();
+    let opening = format!(
+        "GET /frames HTTP/1.1\r\nhost: dn1\r\nconnection: upgrade\r\nupgrade: {}\r\n\r\n",
+        bulk::PROTOCOL
+    );
+    connection.write_all(opening.as_bytes()).await.unwrap();
+    let mut head = Vec::new();
+    while !head.ends_with(b"\r\n\r\n") {
+        head.push(connection.read_u8().await.unwrap());
+    }
+    assert!(head.starts_with(b"HTTP/1.1 101"));
+
+    let put = bulk::Request {
+        request_id: None,
+        operation: bulk::Operation::Put {
+            id: ChunkId::of(b"never sent"),
+            crc: Crc32c(0),
+            length: 100_000,
+        },
+    };
+    let mut frame = Vec::new();
+    Frames::default().encode(&put, &mut frame);
+    connection.write_all(&frame).await.unwrap();
+
+    let mut response = Vec::new();
+    connection.read_to_end(&mut response).await.unwrap();
+    assert!(response.is_empty(), "{response:?}");
 }

@@ -63,6 +63,8 @@ impl Contents {
             }
             Operation::TruncateAfter(last) => {
                 let from = after(*last);
+                // Truncated entries are no longer needed, so no purge has to cover them.
+                self.missing = self.missing.min(last.map(|last| last.index));
                 if self.last.is_some_and(|end| end.index >= from) {
                     self.last = (*last).max(self.purged);
                 }

@@ -241,3 +241,33 @@ fn older_purge_before_a_gap_is_valid() {
     assert_eq!(log.bounds(), bounds);
     assert_eq!(log.read(0, 9, usize::MAX).unwrap(), entries(7..=7));
 }
+
+/// Regression test: a purge in a later term removes a file whose last entries were truncated.
+/// Reading reported them as missing, so the coordinator did not start.
+#[test]
+fn truncated_entries_of_a_removed_file_are_not_missing() {
+    let disk = SimDisk::new(1);
+    let small_files = || Settings {
+        log_file_bytes: 200,
+        ..settings()
+    };
+    let in_term = |term, indexes: std::ops::RangeInclusive<u64>| -> Vec<_> {
+        let entry = |index| LogEntry {
+            at: EntryId { term, index },
+            ..entry(index, 100)
+        };
+        indexes.map(entry).collect()
+    };
+    let log = open_with(&disk, small_files());
+    durably(|done| log.append(in_term(1, 1..=9), done)).unwrap();
+    durably(|done| log.purge(at(1), done)).unwrap();
+    durably(|done| log.append(in_term(1, 10..=10), done)).unwrap();
+
+    // A new leader replaces the entries from 4 on.
+    durably(|done| log.truncate_after(Some(at(3)), done)).unwrap();
+    durably(|done| log.append(in_term(2, 4..=6), done)).unwrap();
+    durably(|done| log.purge(EntryId { term: 2, index: 5 }, done)).unwrap();
+
+    let log = open_with(&disk, small_files());
+    assert_eq!(log.read(0, 11, usize::MAX).unwrap(), in_term(2, 6..=6));
+}

@@ -53,6 +53,13 @@ struct Need {
 }
 
 impl Need {
+    fn of_put(bytes: u64) -> Self {
+        Self {
+            bytes: bytes.next_multiple_of(BLOCK_BYTES) + BLOCK_BYTES,
+            inodes: 1,
+        }
+    }
+
     fn and(self, other: Self) -> Self {
         Self {
             bytes: self.bytes + other.bytes,
@@ -94,23 +101,11 @@ impl Room {
         now: Duration,
         ask: impl Fn() -> std::io::Result<Space>,
     ) -> Result<Admission<'_>, ChunkError> {
-        let cost = Need {
-            bytes: bytes.next_multiple_of(BLOCK_BYTES) + BLOCK_BYTES,
-            inodes: 1,
-        };
-
-        let near = Need {
-            bytes: NEAR_BYTES,
-            inodes: NEAR_INODES,
-        };
-
+        let cost = Need::of_put(bytes);
         let mut gauge = self.gauge.lock();
-        let known = gauge
-            .asked
-            .filter(|(at, _)| now.saturating_sub(*at) < FRESH);
-        let space = match known {
-            Some((_, space)) if self.fits(space, gauge.promised.and(cost).and(near)) => space,
-            _ => gauge.ask(now, ask)?,
+        let space = match self.plenty(&gauge, cost, now) {
+            Some(space) => space,
+            None => gauge.ask(now, ask)?,
         };
 
         if !self.fits(space, gauge.promised.and(cost)) {
@@ -126,6 +121,32 @@ impl Room {
         gauge.promised = gauge.promised.and(cost);
         gauge.unfinished = gauge.unfinished.and(cost);
         Ok(Admission { room: self, cost })
+    }
+
+    /// Admits a put of `bytes` if plenty of space is known to be free. Never waits, so it may be
+    /// called outside of a disk job.
+    pub fn admit_now(&self, bytes: u64, now: Duration) -> bool {
+        // A job holds the lock while it asks the system, and that call hangs if the disk does.
+        let Some(mut gauge) = self.gauge.try_lock() else {
+            return false;
+        };
+        let cost = Need::of_put(bytes);
+        let is_admitted = self.plenty(&gauge, cost, now).is_some();
+        if is_admitted {
+            gauge.promised = gauge.promised.and(cost);
+        }
+        is_admitted
+    }
+
+    /// Returns the last answer of the system, if it is recent and far from the reserve.
+    fn plenty(&self, gauge: &Gauge, cost: Need, now: Duration) -> Option<Space> {
+        let near = Need {
+            bytes: NEAR_BYTES,
+            inodes: NEAR_INODES,
+        };
+        let (asked_at, space) = gauge.asked?;
+        let is_fresh = now.saturating_sub(asked_at) < FRESH;
+        (is_fresh && self.fits(space, gauge.promised.and(cost).and(near))).then_some(space)
     }
 
     fn fits(&self, space: Space, need: Need) -> bool {
@@ -202,8 +223,23 @@ mod tests {
                     ..
                 })
             ),
-            "an old answer is not believed"
+            "an old answer is not used"
         );
+    }
+
+    /// Regression test: while `statvfs` hung, each small put blocked a network thread.
+    #[test]
+    fn admit_now_does_not_wait_for_the_system() {
+        let room = Room::new(Some(10_000));
+        let ask = || {
+            assert!(!room.admit_now(1, Duration::ZERO));
+            Ok(space(10_000 + NEAR_BYTES + 2 * 8192, 1 << 40))
+        };
+        room.admit(1, Duration::ZERO, ask).unwrap();
+
+        assert!(!room.admit_now(1, FRESH), "the answer is too old");
+        assert!(room.admit_now(1, Duration::ZERO));
+        assert!(!room.admit_now(1, Duration::ZERO), "little space is left");
     }
 
     #[test]

@@ -372,13 +372,12 @@ impl FilesStore {
     /// Returns whether a put can share a sync with others, so that it needs no disk job of its own.
     /// See [`Self::begin_put`].
     pub fn can_batch_put(&self, id: &ChunkId, bytes: &Bytes) -> bool {
-        // The next job asks for the free space.
-        let ask = || Err(ErrorKind::WouldBlock.into());
-        let (length, now) = (bytes.len() as u64, self.clock.monotonic());
         self.poison.check().is_ok()
             && self.layout.goes_to_segment(bytes.len())
             && !self.is_listed(id)
-            && self.room.admit(length, now, ask).is_ok()
+            && self
+                .room
+                .admit_now(bytes.len() as u64, self.clock.monotonic())
     }
 
     /// Stores a new small chunk together with others. Calls `done` when it is durable.

@@ -152,6 +152,16 @@ impl SimDisk {
         seen.get_mut(offset).map(|byte| *byte ^= 1).is_some()
     }
 
+    /// Lets all reads of the byte at `offset` fail. Returns false if the file does not exist.
+    pub fn make_unreadable(&self, path: &Path, offset: u64) -> bool {
+        let mut state = self.0.lock();
+        let Ok(Entry::File(file)) = state.find(path) else {
+            return false;
+        };
+        state.files[file].bad_sector = Some(offset);
+        true
+    }
+
     /// Returns the numbers of operations.
     pub fn counters(&self) -> Counters {
         self.0.lock().counters
@@ -421,12 +431,15 @@ fn copy_range(contents: &[u8], out: &mut [u8], offset: u64) -> io::Result<()> {
 impl DiskFile for SimFile {
     fn read_at(&self, out: &mut [u8], offset: u64) -> io::Result<()> {
         let state = self.alive(self.disk.up()?)?;
-        copy_range(&state.files[self.file].seen, out, offset)
+        let contents = &state.files[self.file];
+        contents.check_readable(offset, out.len())?;
+        copy_range(&contents.seen, out, offset)
     }
 
     fn read_uncached_at(&self, out: &mut [u8], offset: u64) -> io::Result<()> {
         let state = self.alive(self.disk.up()?)?;
         let contents = &state.files[self.file];
+        contents.check_readable(offset, out.len())?;
         // Like a direct read on Linux, this sees writes that are not synced yet.
         if contents.pending.is_empty() {
             copy_range(&contents.durable, out, offset)

@@ -5,6 +5,7 @@
 //! counts.
 
 use std::collections::HashMap;
+use std::io;
 
 use bytes::Bytes;
 use domain::ChunkId;
@@ -42,9 +43,12 @@ impl Segments {
                 let at = batch.data_at + u64::from(data.at);
                 let (bytes, _) = format::read(&*file, at, data.length)?;
                 // With the old checksum, damage stays visible.
-                Ok((Bytes::from(bytes), data.crc))
+                io::Result::Ok((Bytes::from(bytes), data.crc))
             });
-            let data = data.transpose().map_err(DiskError::Io)?;
+            // An unreadable chunk stays here with its segment. It must not stop other compactions.
+            let Ok(data) = data.transpose() else {
+                continue;
+            };
             bytes += record.data.map_or(0, |data| data.length as usize);
             moves.push((batch, record, (record.id, data)));
             if moves.len() == MAX_BATCH.0 || bytes > MAX_BATCH.1 {
@@ -59,7 +63,7 @@ impl Segments {
             self.index().map_err(DiskError::Io)?.keep(segment);
             tracing::warn!(
                 segment,
-                "the tables of a segment are damaged, so it cannot be compacted"
+                "segment has damaged tables or unreadable chunks, will compact it after a restart"
             );
             return Ok(());
         }

@@ -1,15 +1,17 @@
 //! The bytes of a segment file, and how they are read after a crash.
 //!
 //! ```text
-//! block 0       batch 17: table (id, length, CRC-32C of each chunk), the chunks, zeros
-//! block 3       batch 18: …
+//! block 0       batch 16: a table without records
+//! block 1       batch 17: table (id, length, CRC-32C of each chunk), the chunks, zeros
+//! block 4       batch 18: …
 //! ```
 //!
 //! A block has 4 KiB, because disks and file systems write such blocks whole. Each batch starts at
 //! a new block, so an interrupted write cannot damage an earlier batch.
 //!
 //! All tables of a segment contain the same random number, its salt. So a chunk that contains the
-//! bytes of a batch is not mistaken for one.
+//! bytes of a batch is not mistaken for one. The first batch is empty, so a reader finds the salt
+//! before the bytes of any chunk, even if a crash has torn the batch of that chunk.
 //!
 //! **A batch is written after the previous one was synced.** Therefore only the last batch of a
 //! segment can be incomplete after a crash. An invalid block with valid batches after it was
@@ -132,7 +134,14 @@ pub(super) fn scan(file: &dyn DiskFile) -> io::Result<Vec<Batch>> {
     let length = file.len()?;
     let (mut batches, mut at, mut salt) = (Vec::<Batch>::new(), 0, None);
     while at + BLOCK <= length {
-        let batch = read_table(file, at, length)?;
+        let is_searching = at != batches.last().map_or(0, Batch::end);
+        let batch = match read_table(file, at, length)? {
+            Ok(batch) => Some(batch),
+            Err(CodecError::Damaged(_)) => None,
+            // After an invalid block, these may be the bytes of a chunk.
+            Err(_) if is_searching => None,
+            Err(other_format) => return Err(io::Error::other(other_format)),
+        };
         match batch.filter(|batch| salt.is_none_or(|salt| salt == batch.table.salt)) {
             Some(batch) => {
                 salt = Some(batch.table.salt);
@@ -166,28 +175,21 @@ fn skip_zeros(file: &dyn DiskFile, mut at: u64, length: u64) -> io::Result<u64> 
     Ok(at)
 }
 
-/// Reads the table at `at`. `None` if there is none.
-fn read_table(file: &dyn DiskFile, at: u64, length: u64) -> io::Result<Option<Batch>> {
+/// Reads the table at `at`. The inner error says why there is none.
+fn read_table(file: &dyn DiskFile, at: u64, length: u64) -> io::Result<Result<Batch, CodecError>> {
     let mut bytes = vec![0; BLOCK as usize];
     file.read_at(&mut bytes, at)?;
     let end = framed::length(&bytes).unwrap_or(0);
     if end > MAX_TABLE_BYTES || at + end as u64 > length {
-        return Ok(None);
+        return Ok(Err(CodecError::Damaged("it is too long".into())));
     }
     if end > bytes.len() {
         bytes.resize(end, 0);
         file.read_at(&mut bytes, at)?;
     }
 
-    match framed::decode(&bytes) {
-        Ok(table) => Ok(Some(Batch {
-            table,
-            at,
-            data_at: at + end as u64,
-        })),
-        Err(CodecError::Damaged(_)) => Ok(None),
-        Err(other_format) => Err(io::Error::other(other_format)),
-    }
+    let data_at = at + end as u64;
+    Ok(framed::decode(&bytes).map(|table| Batch { table, at, data_at }))
 }
 
 /// Removes the chunks from the last batch whose bytes are not what was written.

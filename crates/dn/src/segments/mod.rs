@@ -412,6 +412,12 @@ impl Segments {
             Some(open) if open.end < open.size => open,
             full => self.open_next(writer, full)?,
         };
+        if open.end == 0 && !changes.is_empty() {
+            // The salt must be durable before any bytes of clients are written (see `format`).
+            writer.open = Some(open);
+            self.try_write_batch(writer, &[])?;
+            return self.try_write_batch(writer, changes);
+        }
         let open = writer.open.insert(open);
 
         writer.last_batch += 1;

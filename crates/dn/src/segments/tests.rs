@@ -290,9 +290,10 @@ fn with_damage(at: usize) -> Vec<bool> {
 #[test]
 fn damage_costs_only_the_chunks_in_its_batch() {
     let block = format::BLOCK as usize;
-    assert_eq!(with_damage(9), [false, true, true], "a table");
-    assert_eq!(with_damage(2 * block - 1), [true; 3], "unused space");
-    let bytes = with_damage(2 * block + 100);
+    assert_eq!(with_damage(9), [true; 3], "the empty first batch");
+    assert_eq!(with_damage(block + 9), [false, true, true], "a table");
+    assert_eq!(with_damage(3 * block - 1), [true; 3], "unused space");
+    let bytes = with_damage(3 * block + 100);
     assert_eq!(bytes, [true, true, false], "the bytes of a chunk");
 }
 
@@ -310,28 +311,81 @@ fn damage_in_the_last_batch_is_visible_after_a_stop() {
     assert_eq!(on(&disk, 2).read(id).unwrap(), Some(damaged));
 }
 
-/// A chunk contains the bytes of a batch that deletes another chunk. The table of its own batch is
-/// damaged, so a start looks for batches in all later blocks.
+/// Stores chunk 1. Then stores a chunk that contains `forged` at the beginning of a block, in a new
+/// segment. Its table is damaged, so the next start looks for batches in its bytes. Returns chunk 1
+/// as that start finds it.
+fn read_after_forgery(forged: &[u8]) -> Option<Vec<u8>> {
+    let (id, bytes) = chunk(1);
+    let block = format::BLOCK as usize;
+    let with_gap = |gap| Bytes::from([&vec![1; gap], forged].concat());
+    let data = |bytes: Bytes| Some((bytes.clone(), Crc32c::of(&bytes)));
+    let table = format::encode(&mut Vec::new(), (1, 2), &[(id, data(with_gap(block)))], 0);
+    // The length of a table depends a little on the checksum in it.
+    let gaps = block - table.data_at as usize - 2..;
+
+    let (disk, place) = gaps
+        .take(5)
+        .find_map(|gap| {
+            let disk = SimDisk::new(1);
+            start(&disk, 1).unwrap().put(id, &bytes).unwrap();
+            let segments = start(&disk, 2).unwrap();
+            let malicious = ChunkId::of(&with_gap(gap));
+            segments.put(malicious, &with_gap(gap)).unwrap();
+            let place = segments.place(&malicious).unwrap().unwrap();
+            (place.at as usize + gap)
+                .is_multiple_of(block)
+                .then_some((disk, place))
+        })
+        .expect("one gap aligns the forged bytes");
+    let table_at = place.at as usize / block * block;
+    assert!(disk.corrupt(Path::new("/segments/00000002"), table_at + 9));
+
+    start(&disk, 3).unwrap().read(id).unwrap()
+}
+
+/// Regression test: in the first batch of a segment, a forged delete was accepted.
 #[test]
 fn bytes_of_a_chunk_are_not_mistaken_for_a_batch() {
     let (id, bytes) = chunk(1);
-    let mut batch = Vec::new();
-    format::encode(&mut batch, (7, 1000), &[(id, None)], 0);
-    let block = format::BLOCK as usize;
-    let with_gap = |gap| Bytes::from([vec![1; gap], batch.clone()].concat());
-    let data = |bytes: Bytes| Some((bytes.clone(), Crc32c::of(&bytes)));
-    let table = format::encode(&mut Vec::new(), (1, 2), &[(id, data(with_gap(block)))], 0);
-    let malicious = with_gap(block - table.data_at as usize);
+    let mut delete = Vec::new();
+    format::encode(&mut delete, (7, 1000), &[(id, None)], 0);
+    assert_eq!(read_after_forgery(&delete), Some(bytes.to_vec()));
+}
 
+/// Regression test: the node took these bytes for a segment of a later version, and did not start.
+#[test]
+fn bytes_of_a_chunk_are_not_mistaken_for_another_format() {
+    let length_and_format = [1, 0, 0, 0, 0xee];
+    let checksum = Crc32c::of(&length_and_format).0.to_le_bytes();
+    let record = [&checksum[..], &length_and_format].concat();
+    assert_eq!(read_after_forgery(&record), Some(chunk(1).1.to_vec()));
+}
+
+/// Regression test: compaction tried the same segment again and again, and freed no space.
+#[test]
+fn unreadable_chunk_does_not_stop_compaction() {
     let disk = SimDisk::new(1);
     let segments = start(&disk, 1).unwrap();
+    let (id, bytes) = chunk(1);
     segments.put(id, &bytes).unwrap();
-    segments.put(ChunkId::of(&malicious), &malicious).unwrap();
-    drop(segments);
-    assert!(disk.corrupt(Path::new("/segments/00000001"), block + 9));
+    let place = segments.place(&id).unwrap().unwrap();
+    assert!(disk.make_unreadable(Path::new("/segments/00000001"), place.at.into()));
 
-    let segments = start(&disk, 2).unwrap();
-    assert_eq!(segments.read(id).unwrap(), Some(bytes.to_vec()));
+    // Half of these chunks stay, so that the first segment is the emptiest.
+    let mut live_bytes = 0;
+    for nth in 0..200_u32 {
+        let bytes = Bytes::from(nth.to_le_bytes().repeat(5000));
+        let id = ChunkId::of(&bytes);
+        segments.put(id, &bytes).unwrap();
+        if nth % 2 == 0 {
+            segments.remove(id).unwrap();
+        } else {
+            live_bytes += bytes.len() as u64;
+        }
+    }
+
+    assert!(used_bytes(&disk) < live_bytes * 3 / 2);
+    assert!(segments.read(id).is_err(), "the damage stays visible");
 }
 
 #[test]

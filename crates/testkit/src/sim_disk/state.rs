@@ -61,6 +61,8 @@ pub(super) struct Contents {
     pub(super) seen: Vec<u8>,
     pub(super) durable: Vec<u8>,
     pub(super) pending: Vec<Change>,
+    /// Reads that include the byte at this position fail.
+    pub(super) bad_sector: Option<u64>,
 }
 
 #[derive(Clone)]
@@ -229,6 +231,15 @@ impl Renaming {
 }
 
 impl Contents {
+    /// Fails if the `length` bytes at `offset` include the bad sector.
+    pub(super) fn check_readable(&self, offset: u64, length: usize) -> io::Result<()> {
+        let range = offset..offset + length as u64;
+        if self.bad_sector.is_some_and(|bad| range.contains(&bad)) {
+            return Err(io::Error::other("unreadable sector"));
+        }
+        Ok(())
+    }
+
     pub(super) fn apply(&mut self, change: Change) {
         change.apply(&mut self.seen);
         self.pending.push(change);

@@ -311,11 +311,18 @@ fn damage_in_the_last_batch_is_visible_after_a_stop() {
     assert_eq!(on(&disk, 2).read(id).unwrap(), Some(damaged));
 }
 
-/// Stores chunk 1. Then stores a chunk that contains `forged` at the beginning of a block, in a new
-/// segment. Its table is damaged, so the next start looks for batches in its bytes. Returns chunk 1
-/// as that start finds it.
-fn read_after_forgery(forged: &[u8]) -> Option<Vec<u8>> {
-    let (id, bytes) = chunk(1);
+/// A chunk that fills its segment well. Otherwise compaction would write it again, and so undo a
+/// forged delete.
+fn victim() -> (ChunkId, Bytes) {
+    let bytes = Bytes::from(vec![3; 60_000]);
+    (ChunkId::of(&bytes), bytes)
+}
+
+/// Stores the victim. Then stores a chunk that contains `forged` at the beginning of a block, in a
+/// new segment. Its table is damaged, so the next start looks for batches in its bytes. Returns
+/// whether that start finds the victim.
+fn victim_survives(forged: &[u8]) -> bool {
+    let (id, bytes) = victim();
     let block = format::BLOCK as usize;
     let with_gap = |gap| Bytes::from([&vec![1; gap], forged].concat());
     let data = |bytes: Bytes| Some((bytes.clone(), Crc32c::of(&bytes)));
@@ -340,16 +347,15 @@ fn read_after_forgery(forged: &[u8]) -> Option<Vec<u8>> {
     let table_at = place.at as usize / block * block;
     assert!(disk.corrupt(Path::new("/segments/00000002"), table_at + 9));
 
-    start(&disk, 3).unwrap().read(id).unwrap()
+    start(&disk, 3).unwrap().read(id).unwrap() == Some(bytes.to_vec())
 }
 
 /// Regression test: in the first batch of a segment, a forged delete was accepted.
 #[test]
 fn bytes_of_a_chunk_are_not_mistaken_for_a_batch() {
-    let (id, bytes) = chunk(1);
     let mut delete = Vec::new();
-    format::encode(&mut delete, (7, 1000), &[(id, None)], 0);
-    assert_eq!(read_after_forgery(&delete), Some(bytes.to_vec()));
+    format::encode(&mut delete, (7, 1000), &[(victim().0, None)], 0);
+    assert!(victim_survives(&delete));
 }
 
 /// Regression test: the node took these bytes for a segment of a later version, and did not start.
@@ -358,7 +364,7 @@ fn bytes_of_a_chunk_are_not_mistaken_for_another_format() {
     let length_and_format = [1, 0, 0, 0, 0xee];
     let checksum = Crc32c::of(&length_and_format).0.to_le_bytes();
     let record = [&checksum[..], &length_and_format].concat();
-    assert_eq!(read_after_forgery(&record), Some(chunk(1).1.to_vec()));
+    assert!(victim_survives(&record));
 }
 
 /// Regression test: compaction tried the same segment again and again, and freed no space.

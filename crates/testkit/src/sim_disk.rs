@@ -420,6 +420,15 @@ impl SimFile {
     }
 }
 
+/// Fails if the `length` bytes at `offset` include the bad sector of the file.
+fn check_readable(contents: &Contents, offset: u64, length: usize) -> io::Result<()> {
+    let range = offset..offset + length as u64;
+    if contents.bad_sector.is_some_and(|bad| range.contains(&bad)) {
+        return Err(io::Error::other("unreadable sector"));
+    }
+    Ok(())
+}
+
 /// Fills `out` with the bytes of `contents` from `offset`.
 fn copy_range(contents: &[u8], out: &mut [u8], offset: u64) -> io::Result<()> {
     let from = offset as usize;
@@ -432,14 +441,14 @@ impl DiskFile for SimFile {
     fn read_at(&self, out: &mut [u8], offset: u64) -> io::Result<()> {
         let state = self.alive(self.disk.up()?)?;
         let contents = &state.files[self.file];
-        contents.check_readable(offset, out.len())?;
+        check_readable(contents, offset, out.len())?;
         copy_range(&contents.seen, out, offset)
     }
 
     fn read_uncached_at(&self, out: &mut [u8], offset: u64) -> io::Result<()> {
         let state = self.alive(self.disk.up()?)?;
         let contents = &state.files[self.file];
-        contents.check_readable(offset, out.len())?;
+        check_readable(contents, offset, out.len())?;
         // Like a direct read on Linux, this sees writes that are not synced yet.
         if contents.pending.is_empty() {
             copy_range(&contents.durable, out, offset)

@@ -231,15 +231,6 @@ impl Renaming {
 }
 
 impl Contents {
-    /// Fails if the `length` bytes at `offset` include the bad sector.
-    pub(super) fn check_readable(&self, offset: u64, length: usize) -> io::Result<()> {
-        let range = offset..offset + length as u64;
-        if self.bad_sector.is_some_and(|bad| range.contains(&bad)) {
-            return Err(io::Error::other("unreadable sector"));
-        }
-        Ok(())
-    }
-
     pub(super) fn apply(&mut self, change: Change) {
         change.apply(&mut self.seen);
         self.pending.push(change);

@@ -18,6 +18,7 @@ pub mod logging;
 pub mod metrics;
 pub mod paced;
 pub mod peer_layer;
+pub mod ports;
 pub mod process;
 pub mod real_disk;
 pub mod rebinding;

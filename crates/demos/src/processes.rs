@@ -5,7 +5,6 @@
 //! failure or Ctrl-C.
 
 use std::collections::BTreeMap;
-use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::Arc;
@@ -13,6 +12,7 @@ use std::sync::Arc;
 use api::{Admin, Clock};
 use async_trait::async_trait;
 use bootstrap::Launch;
+use bootstrap::ports::free_port;
 use client::{Http, HttpAdmin, Native, TcpConnector};
 use domain::ChunkId;
 use tempfile::TempDir;
@@ -176,13 +176,6 @@ impl Processes {
             .filter(|who| self.network(*who).is_none())
             .collect();
 
-        // Find free ports. Hold all of them until the end, so that none is chosen twice.
-        let held = hosts
-            .iter()
-            .map(|_| TcpListener::bind("127.0.0.1:0"))
-            .collect::<Result<Vec<_>, _>>();
-        let held = held.map_err(DemoError::io("finding free ports"))?;
-
         for who in self.shape.hosts() {
             if let Some(nth) = self.network(who) {
                 self.reserved
@@ -190,11 +183,9 @@ impl Processes {
             }
         }
 
-        for (who, listener) in hosts.into_iter().zip(held) {
-            let address = listener
-                .local_addr()
-                .map_err(DemoError::io("finding free ports"))?;
-            self.reserved.insert(who, address.to_string());
+        for who in hosts {
+            let port = free_port().map_err(DemoError::io("finding free ports"))?;
+            self.reserved.insert(who, format!("127.0.0.1:{port}"));
         }
 
         Ok(())

@@ -9,8 +9,6 @@
 //! The registry contains the addresses of data nodes. So the ports are chosen at the first start
 //! and saved in `ports.toml`.
 
-use std::net::TcpListener;
-use std::ops::Range;
 use std::path::PathBuf;
 use std::process::{ExitCode, ExitStatus};
 use std::sync::Arc;
@@ -18,6 +16,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use api::poison::EXIT_POISONED;
+use bootstrap::ports::free_port;
 use bootstrap::settings::{Resolved, Sources};
 use bootstrap::{Launch, Process, ProcessError, RealDisk, Secret, shutdown};
 use cli::ClientFile;
@@ -141,10 +140,6 @@ async fn serve(
     }
 }
 
-/// Ports for the processes. Systems use higher ones for outgoing connections, which could take a
-/// port before its process has started.
-const PORTS: Range<u16> = 12_000..32_000;
-
 /// The saved ports.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -164,19 +159,11 @@ impl Ports {
             Err(_) => Self::default(),
         };
 
-        let first = std::process::id() as usize * 97 % PORTS.len();
-        let mut candidates = PORTS.cycle().skip(first).take(PORTS.len());
-        let mut free = || {
-            candidates
-                .find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok())
-                .with_context(|| format!("no port from {} to {} is free", PORTS.start, PORTS.end))
-        };
-
         if ports.coordinator == 0 {
-            ports.coordinator = free()?;
+            ports.coordinator = free_port()?;
         }
         while ports.nodes.len() < nodes as usize {
-            ports.nodes.push(free()?);
+            ports.nodes.push(free_port()?);
         }
         let text = toml::to_string(&ports)?;
         api::disk::replace(&RealDisk, &path, text.as_bytes())
@@ -468,7 +455,11 @@ mod tests {
         all.sort_unstable();
         all.dedup();
         assert_eq!(all.len(), 6);
-        assert!(all.iter().all(|port| PORTS.contains(port)), "{all:?}");
+        assert!(
+            all.iter()
+                .all(|port| bootstrap::ports::PORTS.contains(port)),
+            "{all:?}"
+        );
         assert_eq!(Ports::of(&home, 5).unwrap().nodes, ports.nodes);
     }
 }

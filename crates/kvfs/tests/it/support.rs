@@ -1,7 +1,7 @@
 //! A store to talk to, and requests as bytes.
 
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::sync::Arc;
@@ -108,9 +108,8 @@ impl Group {
         });
         let url = |address: &str| format!("{scheme}://{address}");
         let list = nodes.each_ref().map(|node| url(&node.address)).join(",");
-        // These ports were free a moment ago.
-        let held = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-        let addresses = held.map(|listener| listener.local_addr().unwrap().to_string());
+        let addresses =
+            [(); 3].map(|()| format!("127.0.0.1:{}", bootstrap::ports::free_port().unwrap()));
         let urls = addresses.each_ref().map(|address| url(address));
         let peers = urls.join(",");
 

@@ -72,12 +72,22 @@ impl Cluster {
             run_node(&machines, home.path(), &addr(nth), &nth.to_string(), 0).await;
         }
         let coordinator = start_coordinator(&disk, &machines, change(settings())).await;
-        Self {
+        let cluster = Self {
             coordinator,
             machines,
             home,
             disk,
-        }
+        };
+
+        // On a busy machine, the coordinator starts before it has stamped all nodes.
+        let are_stamped = |status: &ClusterStatus| {
+            let mut nodes = status.nodes.iter();
+            nodes.all(|node| node.incarnation.is_some())
+        };
+        cluster
+            .until_status("all nodes are stamped", are_stamped)
+            .await;
+        cluster
     }
 
     /// Stops the coordinator and starts it on what it saved.

@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
+use futures_util::future::BoxFuture;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::shutdown;
@@ -96,10 +97,12 @@ pub struct Process {
 
 impl Launch {
     /// Starts the process and waits until it is ready.
-    pub async fn start(&self) -> Result<Process, ProcessError> {
-        let mut process = self.spawn()?;
-        process.until_ready().await?;
-        Ok(process)
+    pub fn start(&self) -> BoxFuture<'_, Result<Process, ProcessError>> {
+        Box::pin(async move {
+            let mut process = self.spawn()?;
+            process.until_ready().await?;
+            Ok(process)
+        })
     }
 
     /// Starts the process without waiting.

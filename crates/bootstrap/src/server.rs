@@ -143,46 +143,53 @@ impl Server {
 
     /// Serves `router` until `shutdown` is cancelled and all requests have finished, or the drain
     /// timeout has passed.
-    pub async fn run(self, router: Router, options: ServerOptions, shutdown: CancellationToken) {
-        let connections = TaskTracker::new();
-        let cut = CancellationToken::new();
-        let places = Arc::new(Semaphore::new(options.max_connections));
+    pub fn run(
+        self,
+        router: Router,
+        options: ServerOptions,
+        shutdown: CancellationToken,
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let connections = TaskTracker::new();
+            let cut = CancellationToken::new();
+            let places = Arc::new(Semaphore::new(options.max_connections));
 
-        while let Some(stream) = accept(&self.listener, &shutdown).await {
-            let Ok(place) = places.clone().try_acquire_owned() else {
+            while let Some(stream) = accept(&self.listener, &shutdown).await {
+                let Ok(place) = places.clone().try_acquire_owned() else {
+                    tracing::warn!(
+                        max = options.max_connections,
+                        "too many connections, closed a new one"
+                    );
+                    continue;
+                };
+                let router = router.clone();
+                let options = options.clone();
+                let shutdown = shutdown.clone();
+                let serving = serve_socket(stream, self.tls.clone(), router, options, shutdown);
+                let cut = cut.clone();
+                connections.spawn(async move {
+                    let _place = place;
+                    tokio::select! {
+                        () = serving => {}
+                        () = cut.cancelled() => {}
+                    }
+                });
+            }
+
+            drop(self.listener);
+            connections.close();
+            if tokio::time::timeout(options.drain, connections.wait())
+                .await
+                .is_err()
+            {
                 tracing::warn!(
-                    max = options.max_connections,
-                    "too many connections, closed a new one"
+                    left = connections.len(),
+                    "aborted requests that did not finish before the drain timeout"
                 );
-                continue;
-            };
-            let router = router.clone();
-            let options = options.clone();
-            let shutdown = shutdown.clone();
-            let serving = serve_socket(stream, self.tls.clone(), router, options, shutdown);
-            let cut = cut.clone();
-            connections.spawn(async move {
-                let _place = place;
-                tokio::select! {
-                    () = serving => {}
-                    () = cut.cancelled() => {}
-                }
-            });
-        }
-
-        drop(self.listener);
-        connections.close();
-        if tokio::time::timeout(options.drain, connections.wait())
-            .await
-            .is_err()
-        {
-            tracing::warn!(
-                left = connections.len(),
-                "aborted requests that did not finish before the drain timeout"
-            );
-            cut.cancel();
-            connections.wait().await;
-        }
+                cut.cancel();
+                connections.wait().await;
+            }
+        })
     }
 }
 

@@ -42,6 +42,7 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::Subcommand;
+use futures_util::future::LocalBoxFuture;
 
 pub use client_file::ClientFile;
 pub use errors::{exit_code, hint};
@@ -138,42 +139,46 @@ pub enum Command {
 
 impl Command {
     /// Runs the command.
-    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
-        match self {
-            Command::Put(put) => put.run(session).await,
-            Command::Get(get) => get.run(session).await,
-            Command::Cp(cp) => cp.run(session).await,
-            Command::Import(import) => import.run(session).await,
-            Command::Ls(ls) => ls.run(session).await,
-            Command::Stat(stat) => stat.run(session).await,
-            Command::Rm(rm) => rm.run(session).await,
-            Command::Mb(mb) => mb.run(session).await,
-            Command::Rb(rb) => rb.run(session).await,
-            Command::Sign(sign) => sign.run(session),
-            Command::Node(node) => node.run(session).await,
-            Command::Dns(dns) => dns.run(session).await,
-            Command::Bucket(bucket) => bucket.run(session).await,
-            Command::Urlkey(urlkey) => urlkey.run(session).await,
-            Command::Keys(keys) => keys.run(session).await,
-            Command::Heartbeat => insight::heartbeat(session).await,
-            Command::Role => insight::role(session).await,
-            Command::Inspect(inspect) => inspect.run(session).await,
-            Command::Status(status) => status.run(session).await,
-            Command::Events(events) => events.run(session).await,
-            Command::Ui => ui::run(session).await,
-            Command::Repair {
-                verb: Some(verb), ..
-            } => verb.run(session).await,
-            Command::Repair { verb: None, go } | Command::Rebalance(go) => go.repair(session).await,
-            Command::Gc(go) => go.run(session).await,
-            Command::Auto => go_commands::auto(session).await,
-            Command::AntiEntropy(verb) => verb.run(session).await,
-            Command::Meta(meta) => meta.run(session).await,
-            Command::Fsck(fsck) => fsck.run(session).await,
-            Command::Recover(recover) => recover.run(session).await,
-            Command::PlacementSim(simulation) => simulation.run(session).await,
-            Command::Bench(bench) => bench.run(session).await,
-        }
+    pub fn run<'a>(self, session: &'a mut Session<'_>) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            match self {
+                Command::Put(put) => put.run(session).await,
+                Command::Get(get) => get.run(session).await,
+                Command::Cp(cp) => cp.run(session).await,
+                Command::Import(import) => import.run(session).await,
+                Command::Ls(ls) => ls.run(session).await,
+                Command::Stat(stat) => stat.run(session).await,
+                Command::Rm(rm) => rm.run(session).await,
+                Command::Mb(mb) => mb.run(session).await,
+                Command::Rb(rb) => rb.run(session).await,
+                Command::Sign(sign) => sign.run(session),
+                Command::Node(node) => node.run(session).await,
+                Command::Dns(dns) => dns.run(session).await,
+                Command::Bucket(bucket) => bucket.run(session).await,
+                Command::Urlkey(urlkey) => urlkey.run(session).await,
+                Command::Keys(keys) => keys.run(session).await,
+                Command::Heartbeat => insight::heartbeat(session).await,
+                Command::Role => insight::role(session).await,
+                Command::Inspect(inspect) => inspect.run(session).await,
+                Command::Status(status) => status.run(session).await,
+                Command::Events(events) => events.run(session).await,
+                Command::Ui => ui::run(session).await,
+                Command::Repair {
+                    verb: Some(verb), ..
+                } => verb.run(session).await,
+                Command::Repair { verb: None, go } | Command::Rebalance(go) => {
+                    go.repair(session).await
+                }
+                Command::Gc(go) => go.run(session).await,
+                Command::Auto => go_commands::auto(session).await,
+                Command::AntiEntropy(verb) => verb.run(session).await,
+                Command::Meta(meta) => meta.run(session).await,
+                Command::Fsck(fsck) => fsck.run(session).await,
+                Command::Recover(recover) => recover.run(session).await,
+                Command::PlacementSim(simulation) => simulation.run(session).await,
+                Command::Bench(bench) => bench.run(session).await,
+            }
+        })
     }
 }
 
@@ -198,12 +203,14 @@ pub enum Coord {
 
 impl Coord {
     /// Runs the command.
-    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
-        match self {
-            Coord::Init { data_dir, self_url } => {
-                offline::init(session, &data_dir, &offline::host_port(&self_url))
+    pub fn run<'a>(self, session: &'a mut Session<'_>) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            match self {
+                Coord::Init { data_dir, self_url } => {
+                    offline::init(session, &data_dir, &offline::host_port(&self_url))
+                }
+                Coord::Members(members) => members.run(session).await,
             }
-            Coord::Members(members) => members.run(session).await,
-        }
+        })
     }
 }

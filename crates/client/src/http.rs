@@ -22,6 +22,7 @@ use api::routes::{HEADER_AUTH, HEADER_CRC, HEADER_REQUEST_ID, HEADER_TIME};
 use api::{Clock, request_id};
 use domain::Crc32c;
 use domain::peer_auth::{self, Signed};
+use futures_util::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper::upgrade::Upgraded;
 use hyper_util::client::legacy::{self, Client};
@@ -106,16 +107,24 @@ impl Http {
 
     /// Sends `ask` to `address` (`host:port`) and returns the complete response, whatever its
     /// status.
-    pub async fn send(&self, address: &str, ask: &Ask) -> Result<Reply, HttpError> {
-        let signature = self.sign(address, ask);
-        let reply = self.send_signed(address, ask, signature.as_ref()).await?;
+    pub fn send<'a>(
+        &'a self,
+        address: &'a str,
+        ask: &'a Ask,
+    ) -> BoxFuture<'a, Result<Reply, HttpError>> {
+        Box::pin(async move {
+            let signature = self.sign(address, ask);
+            let reply = self.send_signed(address, ask, signature.as_ref()).await?;
 
-        if signature.is_some_and(|signature| self.learn_offset(address, ask, &signature, &reply)) {
-            self.send_signed(address, ask, self.sign(address, ask).as_ref())
-                .await
-        } else {
-            Ok(reply)
-        }
+            if signature
+                .is_some_and(|signature| self.learn_offset(address, ask, &signature, &reply))
+            {
+                self.send_signed(address, ask, self.sign(address, ask).as_ref())
+                    .await
+            } else {
+                Ok(reply)
+            }
+        })
     }
 
     /// Sends `ask` once, and returns the status and body as soon as the head of the response has

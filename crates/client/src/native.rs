@@ -11,6 +11,7 @@ use domain::BucketName;
 use domain::sigv4::{AccessKey, Unsigned};
 use domain::urlkey;
 use futures_util::Stream;
+use futures_util::future::BoxFuture;
 use http_body_util::{BodyExt, Full, StreamBody, combinators::BoxBody};
 use hyper::body::{Frame, Incoming};
 use hyper::client::conn::http1::SendRequest;
@@ -353,14 +354,16 @@ impl Native {
     }
 
     /// Reads an object. `headers` may select a range or a condition.
-    pub async fn get(
-        &self,
-        bucket: &str,
-        key: &[u8],
+    pub fn get<'a>(
+        &'a self,
+        bucket: &'a str,
+        key: &'a [u8],
         headers: HeaderMap,
-    ) -> Result<Download, NativeError> {
-        let path = self.path(bucket, key);
-        self.download(&path, "", headers).await
+    ) -> BoxFuture<'a, Result<Download, NativeError>> {
+        Box::pin(async move {
+            let path = self.path(bucket, key);
+            self.download(&path, "", headers).await
+        })
     }
 
     /// Reads what is at `path`.
@@ -387,77 +390,100 @@ impl Native {
     }
 
     /// Returns the headers of an object.
-    pub async fn head(&self, bucket: &str, key: &[u8]) -> Result<HeaderMap, NativeError> {
-        let path = self.path(bucket, key);
-        Ok(self
-            .send(Method::HEAD, &path, "", HeaderMap::new(), empty())
-            .await?
-            .into_parts()
-            .0
-            .headers)
+    pub fn head<'a>(
+        &'a self,
+        bucket: &'a str,
+        key: &'a [u8],
+    ) -> BoxFuture<'a, Result<HeaderMap, NativeError>> {
+        Box::pin(async move {
+            let path = self.path(bucket, key);
+            Ok(self
+                .send(Method::HEAD, &path, "", HeaderMap::new(), empty())
+                .await?
+                .into_parts()
+                .0
+                .headers)
+        })
     }
 
     /// Deletes an object.
-    pub async fn delete(&self, bucket: &str, key: &[u8]) -> Result<(), NativeError> {
-        let path = self.path(bucket, key);
-        self.send(Method::DELETE, &path, "", HeaderMap::new(), empty())
-            .await
-            .map(drop)
+    pub fn delete<'a>(
+        &'a self,
+        bucket: &'a str,
+        key: &'a [u8],
+    ) -> BoxFuture<'a, Result<(), NativeError>> {
+        Box::pin(async move {
+            let path = self.path(bucket, key);
+            self.send(Method::DELETE, &path, "", HeaderMap::new(), empty())
+                .await
+                .map(drop)
+        })
     }
 
     /// Returns a page of the objects whose keys start with `prefix`. `after` is `next` of the
     /// previous page.
-    pub async fn list(
-        &self,
-        bucket: &str,
-        prefix: &[u8],
-        after: Option<&str>,
-    ) -> Result<ListAnswer, NativeError> {
-        let path = format!(
-            "{}{}",
-            routes::LIST_PREFIX,
-            percent_encode(bucket.as_bytes(), PATH)
-        );
-        let query = format!(
-            "&prefix={}&after={}",
-            percent_encode(prefix, NON_ALPHANUMERIC),
-            after.unwrap_or_default()
-        );
-        self.json(Method::GET, &path, &query, HeaderMap::new(), empty())
-            .await
+    pub fn list<'a>(
+        &'a self,
+        bucket: &'a str,
+        prefix: &'a [u8],
+        after: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<ListAnswer, NativeError>> {
+        Box::pin(async move {
+            let path = format!(
+                "{}{}",
+                routes::LIST_PREFIX,
+                percent_encode(bucket.as_bytes(), PATH)
+            );
+            let query = format!(
+                "&prefix={}&after={}",
+                percent_encode(prefix, NON_ALPHANUMERIC),
+                after.unwrap_or_default()
+            );
+            self.json(Method::GET, &path, &query, HeaderMap::new(), empty())
+                .await
+        })
     }
 
     /// Returns a page of buckets.
-    pub async fn buckets(&self, after: Option<&str>) -> Result<BucketsAnswer, NativeError> {
-        let query = format!(
-            "&after={}",
-            percent_encode(after.unwrap_or_default().as_bytes(), NON_ALPHANUMERIC)
-        );
-        self.json(
-            Method::GET,
-            routes::BUCKETS,
-            &query,
-            HeaderMap::new(),
-            empty(),
-        )
-        .await
+    pub fn buckets<'a>(
+        &'a self,
+        after: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<BucketsAnswer, NativeError>> {
+        Box::pin(async move {
+            let query = format!(
+                "&after={}",
+                percent_encode(after.unwrap_or_default().as_bytes(), NON_ALPHANUMERIC)
+            );
+            self.json(
+                Method::GET,
+                routes::BUCKETS,
+                &query,
+                HeaderMap::new(),
+                empty(),
+            )
+            .await
+        })
     }
 
     /// Creates a bucket.
-    pub async fn create_bucket(&self, bucket: &str) -> Result<(), NativeError> {
-        let path = self.bucket_path(bucket);
-        let answer = self.send(Method::PUT, &path, "", HeaderMap::new(), empty());
-        self.unless_silent(Arc::new(Mutex::new(Instant::now())), answer)
-            .await
-            .map(drop)
+    pub fn create_bucket<'a>(&'a self, bucket: &'a str) -> BoxFuture<'a, Result<(), NativeError>> {
+        Box::pin(async move {
+            let path = self.bucket_path(bucket);
+            let answer = self.send(Method::PUT, &path, "", HeaderMap::new(), empty());
+            self.unless_silent(Arc::new(Mutex::new(Instant::now())), answer)
+                .await
+                .map(drop)
+        })
     }
 
     /// Deletes an empty bucket.
-    pub async fn delete_bucket(&self, bucket: &str) -> Result<(), NativeError> {
-        let path = self.bucket_path(bucket);
-        self.send(Method::DELETE, &path, "", HeaderMap::new(), empty())
-            .await
-            .map(drop)
+    pub fn delete_bucket<'a>(&'a self, bucket: &'a str) -> BoxFuture<'a, Result<(), NativeError>> {
+        Box::pin(async move {
+            let path = self.bucket_path(bucket);
+            self.send(Method::DELETE, &path, "", HeaderMap::new(), empty())
+                .await
+                .map(drop)
+        })
     }
 
     /// Waits for `answer`. Fails if no bytes of the body are sent for the timeout.

@@ -25,6 +25,7 @@ use api::clock::Clock;
 use api::disk::Disk;
 use api::entropy::Entropy;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -129,40 +130,42 @@ enum FormationState {
 impl Formation {
     /// Starts the coordinator. If it is a member, its group is open when this returns. Otherwise it
     /// starts to ask the others.
-    pub async fn start(mut config: FormationConfig) -> Result<Self, ConsensusError> {
-        config.peers.sort();
-        config.peers.dedup();
-        Failure::new(&config.settings.dir, config.disk.clone()).check_marker()?;
-        let identity = Self::known(&config)
-            .map_err(ConsensusError::storage("reading who this coordinator is"))?;
-        let waiting =
-            FormationState::Waiting("it has not heard from the other coordinators yet".into());
-        let (state, turn, initializer) = (
-            watch::Sender::new(waiting),
-            tokio::sync::Mutex::default(),
-            Mutex::default(),
-        );
-        let formation = Self {
-            inner: Arc::new(Inner {
-                config,
-                state,
-                turn,
-                initializer,
-            }),
-        };
+    pub fn start(mut config: FormationConfig) -> BoxFuture<'static, Result<Self, ConsensusError>> {
+        Box::pin(async move {
+            config.peers.sort();
+            config.peers.dedup();
+            Failure::new(&config.settings.dir, config.disk.clone()).check_marker()?;
+            let identity = Self::known(&config)
+                .map_err(ConsensusError::storage("reading who this coordinator is"))?;
+            let waiting =
+                FormationState::Waiting("it has not heard from the other coordinators yet".into());
+            let (state, turn, initializer) = (
+                watch::Sender::new(waiting),
+                tokio::sync::Mutex::default(),
+                Mutex::default(),
+            );
+            let formation = Self {
+                inner: Arc::new(Inner {
+                    config,
+                    state,
+                    turn,
+                    initializer,
+                }),
+            };
 
-        if let Some(identity) = identity {
-            formation.open(identity).await?;
-        }
-        if formation
-            .group()
-            .is_none_or(|group| !group.is_initialized())
-        {
-            let initializer = tokio::spawn(formation.clone().initialize());
-            formation.inner.initializer.lock().replace(initializer);
-        }
+            if let Some(identity) = identity {
+                formation.open(identity).await?;
+            }
+            if formation
+                .group()
+                .is_none_or(|group| !group.is_initialized())
+            {
+                let initializer = tokio::spawn(formation.clone().initialize());
+                formation.inner.initializer.lock().replace(initializer);
+            }
 
-        Ok(formation)
+            Ok(formation)
+        })
     }
 
     fn known(config: &FormationConfig) -> io::Result<Option<Identity>> {
@@ -197,31 +200,35 @@ impl Formation {
     }
 
     /// Waits until this coordinator is a member. Fails if its group could not be opened.
-    pub async fn joined(&self) -> Result<Group, ConsensusError> {
-        let mut state = self.inner.state.subscribe();
-        let settled = state
-            .wait_for(|state| !matches!(state, FormationState::Waiting(_)))
-            .await;
-        match settled.as_deref() {
-            Ok(FormationState::Member(_, _, group)) => Ok(group.clone()),
-            Ok(FormationState::Failed(why)) => Err(ConsensusError::Raft {
-                doing: "taking the seat",
-                why: why.clone(),
-            }),
-            _ => Err(ConsensusError::Raft {
-                doing: "taking the seat",
-                why: "it was given up".into(),
-            }),
-        }
+    pub fn joined(&self) -> BoxFuture<'_, Result<Group, ConsensusError>> {
+        Box::pin(async move {
+            let mut state = self.inner.state.subscribe();
+            let settled = state
+                .wait_for(|state| !matches!(state, FormationState::Waiting(_)))
+                .await;
+            match settled.as_deref() {
+                Ok(FormationState::Member(_, _, group)) => Ok(group.clone()),
+                Ok(FormationState::Failed(why)) => Err(ConsensusError::Raft {
+                    doing: "taking the seat",
+                    why: why.clone(),
+                }),
+                _ => Err(ConsensusError::Raft {
+                    doing: "taking the seat",
+                    why: "it was given up".into(),
+                }),
+            }
+        })
     }
 
     /// Answers a message of another coordinator. Errors are returned as a refusal with a reason.
-    pub async fn handle(&self, bytes: Bytes) -> Bytes {
-        let answer = match wire::decode::<Message>(&bytes) {
-            Ok(message) => self.answer(message).await,
-            Err(why) => PeerResponse::Refused(why),
-        };
-        wire::encode(&answer)
+    pub fn handle(&self, bytes: Bytes) -> BoxFuture<'_, Bytes> {
+        Box::pin(async move {
+            let answer = match wire::decode::<Message>(&bytes) {
+                Ok(message) => self.answer(message).await,
+                Err(why) => PeerResponse::Refused(why),
+            };
+            wire::encode(&answer)
+        })
     }
 
     async fn answer(&self, message: Message) -> PeerResponse {
@@ -476,14 +483,16 @@ impl Formation {
     }
 
     /// Shuts the group down.
-    pub async fn shutdown(&self) -> Result<(), ConsensusError> {
-        if let Some(initializer) = self.inner.initializer.lock().take() {
-            initializer.abort();
-        }
-        match self.group() {
-            Some(group) => group.shutdown().await,
-            None => Ok(()),
-        }
+    pub fn shutdown(&self) -> BoxFuture<'_, Result<(), ConsensusError>> {
+        Box::pin(async move {
+            if let Some(initializer) = self.inner.initializer.lock().take() {
+                initializer.abort();
+            }
+            match self.group() {
+                Some(group) => group.shutdown().await,
+                None => Ok(()),
+            }
+        })
     }
 }
 

@@ -8,6 +8,7 @@ use api::{Clock, Entropy, MetaError};
 use consensus::Group;
 use datapath::Connect;
 use domain::view::ClusterView;
+use futures_util::future::BoxFuture;
 use meta::query;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -28,50 +29,52 @@ impl Coordinator {
     /// Starts a coordinator over a group. Whenever it leads, it initializes the cluster if that is
     /// new, registers the nodes of the settings, and runs its loops. In a group of one, this
     /// returns when the loops have started.
-    pub async fn start(
+    pub fn start(
         group: Group,
         connect: Arc<dyn Connect>,
         clock: Arc<dyn Clock>,
         entropy: Arc<dyn Entropy>,
         settings: Settings,
-    ) -> Result<Self, MetaError> {
-        let first = ClusterView {
-            revision: entropy.u64() >> 20,
-            ..ClusterView::default()
-        };
+    ) -> BoxFuture<'static, Result<Self, MetaError>> {
+        Box::pin(async move {
+            let first = ClusterView {
+                revision: entropy.u64() >> 20,
+                ..ClusterView::default()
+            };
 
-        let core = Arc::new(Core {
-            group,
-            connect,
-            clock,
-            entropy,
-            settings,
-            view: watch::Sender::new(first),
-            leader_term: watch::Sender::new(None),
-            probes: Mutex::default(),
-            gc: Mutex::default(),
-            repair: Mutex::default(),
-            work: Notify::new(),
-            check: Mutex::default(),
-            check_again: AtomicBool::new(false),
-            damaged: Mutex::default(),
-            audits: Mutex::default(),
-            audit_now: Notify::new(),
-            known_layout: Mutex::default(),
-            backups: Backups::default(),
-            full: AtomicBool::new(false),
-            gateway_reports: GatewayReports::default(),
-        });
+            let core = Arc::new(Core {
+                group,
+                connect,
+                clock,
+                entropy,
+                settings,
+                view: watch::Sender::new(first),
+                leader_term: watch::Sender::new(None),
+                probes: Mutex::default(),
+                gc: Mutex::default(),
+                repair: Mutex::default(),
+                work: Notify::new(),
+                check: Mutex::default(),
+                check_again: AtomicBool::new(false),
+                damaged: Mutex::default(),
+                audits: Mutex::default(),
+                audit_now: Notify::new(),
+                known_layout: Mutex::default(),
+                backups: Backups::default(),
+                full: AtomicBool::new(false),
+                gateway_reports: GatewayReports::default(),
+            });
 
-        if core.group.is_alone() {
-            leader::begin_alone(&core).await?;
-        }
-        let mut loops = JoinSet::new();
-        loops.spawn(leader::run(core.clone()));
-        loops.spawn(scheduled_backups::run(core.clone()));
-        Ok(Self {
-            core,
-            _loops: Arc::new(loops),
+            if core.group.is_alone() {
+                leader::begin_alone(&core).await?;
+            }
+            let mut loops = JoinSet::new();
+            loops.spawn(leader::run(core.clone()));
+            loops.spawn(scheduled_backups::run(core.clone()));
+            Ok(Self {
+                core,
+                _loops: Arc::new(loops),
+            })
         })
     }
 
@@ -92,8 +95,10 @@ impl Coordinator {
     }
 
     /// Collects garbage now, and returns what was done.
-    pub async fn delete_garbage(&self) -> GcReport {
-        gc::pass(&self.core, true).await;
-        self.core.gc.lock().clone()
+    pub fn delete_garbage(&self) -> BoxFuture<'_, GcReport> {
+        Box::pin(async move {
+            gc::pass(&self.core, true).await;
+            self.core.gc.lock().clone()
+        })
     }
 }

@@ -104,35 +104,39 @@ pub enum ReadError {
 
 impl Nodes {
     /// Reads `part` of `chunk` from one of `holders`. Adds damaged and missing copies to `bad`.
-    pub async fn read(
-        &self,
-        chunk: &ChunkRef,
-        holders: &[NodeId],
-        part: &Part,
-        bad: &mut Vec<BadCopy>,
-    ) -> Result<Bytes, ReadError> {
-        self.hedges.count(1);
-        let mut reading = Reading::new(self, *chunk, holders, part);
-        let outcome = reading.first_good().await;
-        bad.append(&mut reading.bad);
-        listen_on(self, reading.asked, reading.waiting, |(node, ..)| {
-            (0, node.id)
-        });
-        outcome
+    pub fn read<'a>(
+        &'a self,
+        chunk: &'a ChunkRef,
+        holders: &'a [NodeId],
+        part: &'a Part,
+        bad: &'a mut Vec<BadCopy>,
+    ) -> BoxFuture<'a, Result<Bytes, ReadError>> {
+        Box::pin(async move {
+            self.hedges.count(1);
+            let mut reading = Reading::new(self, *chunk, holders, part);
+            let outcome = reading.first_good().await;
+            bad.append(&mut reading.bad);
+            listen_on(self, reading.asked, reading.waiting, |(node, ..)| {
+                (0, node.id)
+            });
+            outcome
+        })
     }
 
     /// Reads `copies` complete copies of `chunk`, compares each with its SHA-256, and returns one.
-    pub async fn read_agreeing(
-        &self,
-        chunk: &ChunkRef,
-        holders: &[NodeId],
+    pub fn read_agreeing<'a>(
+        &'a self,
+        chunk: &'a ChunkRef,
+        holders: &'a [NodeId],
         copies: u8,
-        bad: &mut Vec<BadCopy>,
-    ) -> Result<Bytes, ReadError> {
-        let mut reading = Reading::new(self, *chunk, holders, &Part::Whole);
-        let outcome = reading.agreeing(copies).await;
-        bad.append(&mut reading.bad);
-        outcome
+        bad: &'a mut Vec<BadCopy>,
+    ) -> BoxFuture<'a, Result<Bytes, ReadError>> {
+        Box::pin(async move {
+            let mut reading = Reading::new(self, *chunk, holders, &Part::Whole);
+            let outcome = reading.agreeing(copies).await;
+            bad.append(&mut reading.bad);
+            outcome
+        })
     }
 }
 

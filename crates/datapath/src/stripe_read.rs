@@ -24,6 +24,7 @@ use domain::record::ChunkRef;
 use domain::view::NodeView;
 use erasure::ShardSet;
 use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
 use tokio::time::{Instant, timeout_at};
 
 use crate::nodes::{Nodes, Peer, doubt};
@@ -53,20 +54,22 @@ pub struct StripeBytes {
 
 impl Nodes {
     /// Reads a part of a stripe. Adds damaged and missing copies to `bad`.
-    pub async fn read_stripe(
-        &self,
-        stripe: &LocatedStripe,
-        part: &StripePart,
-        bad: &mut Vec<BadCopy>,
-    ) -> Result<StripeBytes, ReadError> {
-        self.hedges.count(part.shards.len());
-        let mut reading = Reading::new(self, stripe, part);
-        let outcome = reading.run().await;
-        bad.append(&mut reading.bad);
-        listen_on(self, reading.asked, reading.waiting, |(shard, node, ..)| {
-            (*shard, node.id)
-        });
-        outcome
+    pub fn read_stripe<'a>(
+        &'a self,
+        stripe: &'a LocatedStripe,
+        part: &'a StripePart,
+        bad: &'a mut Vec<BadCopy>,
+    ) -> BoxFuture<'a, Result<StripeBytes, ReadError>> {
+        Box::pin(async move {
+            self.hedges.count(part.shards.len());
+            let mut reading = Reading::new(self, stripe, part);
+            let outcome = reading.run().await;
+            bad.append(&mut reading.bad);
+            listen_on(self, reading.asked, reading.waiting, |(shard, node, ..)| {
+                (*shard, node.id)
+            });
+            outcome
+        })
     }
 }
 

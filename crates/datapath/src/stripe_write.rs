@@ -20,6 +20,7 @@ use domain::placement::topology::{self, PlacementRequest};
 use domain::stripe::Unit;
 use domain::view::NodeView;
 use domain::{ClassId, Incarnation, NodeId, Scheme};
+use futures_util::future::BoxFuture;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
@@ -47,39 +48,43 @@ type ShardAck = (u8, NodeId, Result<Incarnation, ChunkError>);
 impl Nodes {
     /// Creates a stripe from `payload`, which has 1 to K × `shard_bytes` bytes. Its buffer should
     /// have room for K + M shards. Computes SHA-256 and CRC-32C of all shards, and the parity.
-    pub async fn cut_stripe(
+    pub fn cut_stripe(
         &self,
         scheme: Scheme,
         payload: Gathered,
         shard_bytes: u32,
-    ) -> Result<Stripe, WriteError> {
-        let encode = |error: erasure::Error| WriteError::Encode {
-            reason: error.to_string(),
-        };
-        let codec = self.codecs.get(scheme).map_err(encode)?;
-        stripe::cut(&codec, scheme, payload, shard_bytes)
-            .await
-            .map_err(encode)
+    ) -> BoxFuture<'_, Result<Stripe, WriteError>> {
+        Box::pin(async move {
+            let encode = |error: erasure::Error| WriteError::Encode {
+                reason: error.to_string(),
+            };
+            let codec = self.codecs.get(scheme).map_err(encode)?;
+            stripe::cut(&codec, scheme, payload, shard_bytes)
+                .await
+                .map_err(encode)
+        })
     }
 
     /// Writes a stripe. Sends one message to each of K + M nodes and waits for the slowest, or for
     /// a second if one hangs unexpectedly.
-    pub async fn write_stripe(
-        &self,
+    pub fn write_stripe<'a>(
+        &'a self,
         request: StripeWrite,
-        late: &mpsc::Sender<LateAck>,
-    ) -> Result<WrittenStripe, WriteError> {
-        let request = Arc::new(request);
-        let mut writing = Writing::new(self, &request);
-        for index in 0..writing.places.len() {
-            if let Some(spare) = writing.next_spare(index, |_| true) {
-                writing.start(index, spare);
+        late: &'a mpsc::Sender<LateAck>,
+    ) -> BoxFuture<'a, Result<WrittenStripe, WriteError>> {
+        Box::pin(async move {
+            let request = Arc::new(request);
+            let mut writing = Writing::new(self, &request);
+            for index in 0..writing.places.len() {
+                if let Some(spare) = writing.next_spare(index, |_| true) {
+                    writing.start(index, spare);
+                }
             }
-        }
-        writing.until_written().await?;
-        let written = writing.written();
-        writing.leave_the_rest(late.clone());
-        Ok(written)
+            writing.until_written().await?;
+            let written = writing.written();
+            writing.leave_the_rest(late.clone());
+            Ok(written)
+        })
     }
 }
 

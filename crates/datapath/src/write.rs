@@ -20,6 +20,7 @@ use domain::record::ChunkRef;
 use domain::stripe::Unit;
 use domain::view::NodeView;
 use domain::{ChunkId, ClassId, Crc32c, Incarnation, NodeId};
+use futures_util::future::BoxFuture;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
@@ -123,34 +124,37 @@ type ReplicaAck = (NodeId, Result<Incarnation, ChunkError>);
 
 impl Nodes {
     /// Writes a chunk. Sends one message to each of N nodes and waits for the W fastest.
-    pub async fn write(
-        &self,
+    pub fn write<'a>(
+        &'a self,
         request: WriteRequest,
-        late: &mpsc::Sender<LateAck>,
-    ) -> Result<WrittenChunk, WriteError> {
-        let request = Arc::new(request);
-        let view = self.view();
-        let placement = PlacementRequest {
-            class: request.class,
-            copies: request.copies.into(),
-        };
+        late: &'a mpsc::Sender<LateAck>,
+    ) -> BoxFuture<'a, Result<WrittenChunk, WriteError>> {
+        Box::pin(async move {
+            let request = Arc::new(request);
+            let view = self.view();
+            let placement = PlacementRequest {
+                class: request.class,
+                copies: request.copies.into(),
+            };
 
-        let mut writing = Writing::new(self, &request, view.place(&request.chunk.id, placement));
-        for _ in 0..request.copies {
-            writing.start_next();
-        }
-        let outcome = writing.until_quorum().await;
-        let answers = match outcome {
-            Ok(()) => writing.wait_for_the_rest().await,
-            Err(error) => return Err(error),
-        };
+            let mut writing =
+                Writing::new(self, &request, view.place(&request.chunk.id, placement));
+            for _ in 0..request.copies {
+                writing.start_next();
+            }
+            let outcome = writing.until_quorum().await;
+            let answers = match outcome {
+                Ok(()) => writing.wait_for_the_rest().await,
+                Err(error) => return Err(error),
+            };
 
-        writing.leave_the_rest(late.clone());
-        Ok(WrittenChunk {
-            chunk: request.chunk,
-            answers,
-            quorum: request.quorum,
-            copies: request.copies,
+            writing.leave_the_rest(late.clone());
+            Ok(WrittenChunk {
+                chunk: request.chunk,
+                answers,
+                quorum: request.quorum,
+                copies: request.copies,
+            })
         })
     }
 }

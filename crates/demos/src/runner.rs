@@ -5,6 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use api::Clock;
+use futures_util::future::LocalBoxFuture;
 use tokio::time::Instant;
 
 use crate::cluster::Cluster;
@@ -17,67 +18,69 @@ use crate::stage::Stage;
 ///
 /// Returns an error only if writing to the audience fails. Dropping the future ends the demo and
 /// all processes of the cluster.
-pub async fn run(
-    script: &Script,
+pub fn run<'a>(
+    script: &'a Script,
     cluster: Box<dyn Cluster>,
     clock: Arc<dyn Clock>,
     sabotage: bool,
-    audience: &mut Audience<'_>,
-) -> io::Result<DemoReport> {
-    let begun = Instant::now();
-    let mut stage = Stage::new(cluster, clock);
-    let header = &script.header;
+    audience: &'a mut Audience<'_>,
+) -> LocalBoxFuture<'a, io::Result<DemoReport>> {
+    Box::pin(async move {
+        let begun = Instant::now();
+        let mut stage = Stage::new(cluster, clock);
+        let header = &script.header;
 
-    audience.begin(header, &script.file)?;
-    let mut report = DemoReport {
-        name: header.name.clone(),
-        alias: header.alias.clone(),
-        passed: true,
-        sabotage: sabotage.then(|| header.sabotage.clone()),
-        break_line: None,
-        failed_line: None,
-        seconds: 0.0,
-        lines: Vec::new(),
-        oracles: Vec::new(),
-    };
-
-    if sabotage {
-        audience.sabotage(header)?;
-    }
-
-    for step in &script.steps {
-        let line = match step {
-            Step::Say(prose) => {
-                audience.say(prose)?;
-                continue;
-            }
-            Step::Do(line) if line.words.verb() == "plant" && !sabotage => continue,
-            Step::Do(line) => line,
+        audience.begin(header, &script.file)?;
+        let mut report = DemoReport {
+            name: header.name.clone(),
+            alias: header.alias.clone(),
+            passed: true,
+            sabotage: sabotage.then(|| header.sabotage.clone()),
+            break_line: None,
+            failed_line: None,
+            seconds: 0.0,
+            lines: Vec::new(),
+            oracles: Vec::new(),
         };
 
-        if line.breaks && sabotage {
-            report.break_line = Some(line.number);
+        if sabotage {
+            audience.sabotage(header)?;
         }
-        let done = carry_out(&mut stage, line).await;
-        audience.done(&script.file, &done)?;
-        if !done.passed() {
-            report.failed_line = Some(done.line);
-        }
-        report.lines.push(done);
-        if report.failed_line.is_some() {
-            break;
-        }
-    }
 
-    if report.failed_line.is_none() {
-        report.oracles = stage.run_oracles().await;
-    }
-    report.passed =
-        report.failed_line.is_none() && report.oracles.iter().all(|verdict| verdict.passed);
-    drop(stage);
-    report.seconds = begun.elapsed().as_secs_f64();
-    audience.end(&report)?;
-    Ok(report)
+        for step in &script.steps {
+            let line = match step {
+                Step::Say(prose) => {
+                    audience.say(prose)?;
+                    continue;
+                }
+                Step::Do(line) if line.words.verb() == "plant" && !sabotage => continue,
+                Step::Do(line) => line,
+            };
+
+            if line.breaks && sabotage {
+                report.break_line = Some(line.number);
+            }
+            let done = carry_out(&mut stage, line).await;
+            audience.done(&script.file, &done)?;
+            if !done.passed() {
+                report.failed_line = Some(done.line);
+            }
+            report.lines.push(done);
+            if report.failed_line.is_some() {
+                break;
+            }
+        }
+
+        if report.failed_line.is_none() {
+            report.oracles = stage.run_oracles().await;
+        }
+        report.passed =
+            report.failed_line.is_none() && report.oracles.iter().all(|verdict| verdict.passed);
+        drop(stage);
+        report.seconds = begun.elapsed().as_secs_f64();
+        audience.end(&report)?;
+        Ok(report)
+    })
 }
 
 async fn carry_out(stage: &mut Stage, line: &Line) -> Done {

@@ -28,6 +28,7 @@ use domain::chunking::MAX_CHUNK_BYTES;
 use domain::record::HoldingRow;
 use domain::registry::Directory;
 use domain::{ChunkId, Crc32c, NodeId, Token};
+use futures_util::future::BoxFuture;
 use tokio::sync::{Mutex, OwnedMutexGuard, OwnedSemaphorePermit, Semaphore, oneshot};
 
 use crate::blocks::{Blocks, Verified, VerifiedPart};
@@ -114,47 +115,49 @@ struct Shared {
 impl Node {
     /// Opens `directory`, which must be on one file system and must not be in use. It can be empty
     /// or absent.
-    pub async fn open(
+    pub fn open(
         disk: Arc<dyn Disk>,
         clock: Arc<dyn Clock>,
         entropy: Arc<dyn Entropy>,
         directory: PathBuf,
         options: Options,
-    ) -> Result<Self, OpenError> {
-        let (files, path) = (disk.clone(), directory.clone());
-        let job_clock = clock.clone();
-        let (reserve, segments) = (options.reserve_bytes, options.segments);
-        let open = move || FilesStore::open(files, clock, entropy, path, reserve, segments);
-        let jobs = Arc::new(Jobs {
-            clock: job_clock,
-            begun: parking_lot::Mutex::default(),
-            of_clients: AtomicUsize::new(0),
-        });
+    ) -> BoxFuture<'static, Result<Self, OpenError>> {
+        Box::pin(async move {
+            let (files, path) = (disk.clone(), directory.clone());
+            let job_clock = clock.clone();
+            let (reserve, segments) = (options.reserve_bytes, options.segments);
+            let open = move || FilesStore::open(files, clock, entropy, path, reserve, segments);
+            let jobs = Arc::new(Jobs {
+                clock: job_clock,
+                begun: parking_lot::Mutex::default(),
+                of_clients: AtomicUsize::new(0),
+            });
 
-        let opened = disk::run(&*disk, move || Ok(open())).await;
-        let store = opened.unwrap_or_else(|source| {
-            Err(OpenError::Disk {
-                path: directory,
-                source,
+            let opened = disk::run(&*disk, move || Ok(open())).await;
+            let store = opened.unwrap_or_else(|source| {
+                Err(OpenError::Disk {
+                    path: directory,
+                    source,
+                })
+            })?;
+            let shared = Shared {
+                disk,
+                store: Arc::new(store),
+                writes: Budget::new(options.write_budget_bytes),
+                reads: Budget::new(options.read_budget_bytes),
+                locks: (0..LOCKS).map(|_| Arc::default()).collect(),
+                blocks: Blocks::default(),
+                jobs,
+                last_status: parking_lot::Mutex::default(),
+                slots: Arc::new(Semaphore::new(MAX_JOBS)),
+                background_slots: Arc::new(Semaphore::new(BACKGROUND_JOBS as usize)),
+            };
+            Ok(Self {
+                shared: Arc::new(shared),
+                is_background: false,
+                generation: None,
+                directory: None,
             })
-        })?;
-        let shared = Shared {
-            disk,
-            store: Arc::new(store),
-            writes: Budget::new(options.write_budget_bytes),
-            reads: Budget::new(options.read_budget_bytes),
-            locks: (0..LOCKS).map(|_| Arc::default()).collect(),
-            blocks: Blocks::default(),
-            jobs,
-            last_status: parking_lot::Mutex::default(),
-            slots: Arc::new(Semaphore::new(MAX_JOBS)),
-            background_slots: Arc::new(Semaphore::new(BACKGROUND_JOBS as usize)),
-        };
-        Ok(Self {
-            shared: Arc::new(shared),
-            is_background: false,
-            generation: None,
-            directory: None,
         })
     }
 
@@ -184,11 +187,13 @@ impl Node {
 
     /// Closes the open segment before the process ends. Durability does not depend on this, so it
     /// gives up if the disk hangs.
-    pub async fn close(&self) {
-        let closed = tokio::time::timeout(CLOSE_TIMEOUT, self.job(FilesStore::close)).await;
-        if !matches!(closed, Ok(Ok(()))) {
-            tracing::warn!("the last segment was not closed; the next start will close it");
-        }
+    pub fn close(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let closed = tokio::time::timeout(CLOSE_TIMEOUT, self.job(FilesStore::close)).await;
+            if !matches!(closed, Ok(Ok(()))) {
+                tracing::warn!("the last segment was not closed; the next start will close it");
+            }
+        })
     }
 
     /// Returns the identity of this node, if its directory is stamped.

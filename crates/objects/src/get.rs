@@ -31,6 +31,7 @@ use domain::stripe::Unit;
 use domain::version::{PartRef, VersionId, VersionRow};
 use domain::{BucketName, LogPosition, Scheme};
 use futures_util::Stream;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
@@ -96,77 +97,84 @@ pub struct OpenedVersion {
 
 impl Objects {
     /// Looks an object up. Its bytes can be read until the reader is dropped.
-    pub async fn open(&self, request: GetRequest) -> Result<ObjectReader, ObjectError> {
-        let guard = self.begin()?;
-        let found = self.look_up(&request.name).await?;
-        guard.reads(found.row.body);
-        Ok(ObjectReader {
-            objects: self.clone(),
-            found,
-            guard: Arc::new(guard),
-            request,
+    pub fn open(&self, request: GetRequest) -> BoxFuture<'_, Result<ObjectReader, ObjectError>> {
+        Box::pin(async move {
+            let guard = self.begin()?;
+            let found = self.look_up(&request.name).await?;
+            guard.reads(found.row.body);
+            Ok(ObjectReader {
+                objects: self.clone(),
+                found,
+                guard: Arc::new(guard),
+                request,
+            })
         })
     }
 
     /// Looks up the version with this id, or the newest one, which may be a delete marker. `known`
     /// are the settings of the bucket that the caller has.
-    pub async fn open_version(
-        &self,
-        name: &ObjectName,
+    pub fn open_version<'a>(
+        &'a self,
+        name: &'a ObjectName,
         id: Option<VersionId>,
         known: Option<LogPosition>,
-    ) -> Result<Opened, ObjectError> {
-        let guard = self.begin()?;
-        let read = Read::Version {
-            name: name.clone(),
-            id,
-            known,
-        };
-        let FoundObject { bucket, version } = match self.read_metadata(&read).await? {
-            ReadResponse::Version(found) => *found,
-            other => {
-                let why = format!("a version was answered with {other:?}");
-                return Err(ObjectError::NotReady(why));
-            }
-        };
-        let Some(found) = version else {
-            return Ok(Opened {
-                bucket,
-                version: None,
-            });
-        };
-        self.inner.keeper.learn(found.index);
-        if !found.row.info.is_marker {
-            guard.reads(found.row.object.body);
-        }
-        let policy = self.policy(&name.bucket);
-        let reader = ObjectReader {
-            objects: self.clone(),
-            found: LookupResult {
-                index: found.index,
-                version: found.at,
-                row: found.row.object.clone(),
-                extents: found.extents,
-                class: found.class,
-                first: found.first,
-            },
-            guard: Arc::new(guard),
-            request: GetRequest {
+    ) -> BoxFuture<'a, Result<Opened, ObjectError>> {
+        Box::pin(async move {
+            let guard = self.begin()?;
+            let read = Read::Version {
                 name: name.clone(),
-                read_quorum: policy.read_quorum.unwrap_or(1),
-            },
-        };
-        let version = Some(OpenedVersion {
-            at: found.at,
-            row: found.row,
-            reader,
-        });
-        Ok(Opened { bucket, version })
+                id,
+                known,
+            };
+            let FoundObject { bucket, version } = match self.read_metadata(&read).await? {
+                ReadResponse::Version(found) => *found,
+                other => {
+                    let why = format!("a version was answered with {other:?}");
+                    return Err(ObjectError::NotReady(why));
+                }
+            };
+            let Some(found) = version else {
+                return Ok(Opened {
+                    bucket,
+                    version: None,
+                });
+            };
+            self.inner.keeper.learn(found.index);
+            if !found.row.info.is_marker {
+                guard.reads(found.row.object.body);
+            }
+            let policy = self.policy(&name.bucket);
+            let reader = ObjectReader {
+                objects: self.clone(),
+                found: LookupResult {
+                    index: found.index,
+                    version: found.at,
+                    row: found.row.object.clone(),
+                    extents: found.extents,
+                    class: found.class,
+                    first: found.first,
+                },
+                guard: Arc::new(guard),
+                request: GetRequest {
+                    name: name.clone(),
+                    read_quorum: policy.read_quorum.unwrap_or(1),
+                },
+            };
+            let version = Some(OpenedVersion {
+                at: found.at,
+                row: found.row,
+                reader,
+            });
+            Ok(Opened { bucket, version })
+        })
     }
 
     /// Returns an object without its bytes.
-    pub async fn head(&self, name: &ObjectName) -> Result<ObjectHead, ObjectError> {
-        Ok(head_of(&self.look_up(name).await?))
+    pub fn head<'a>(
+        &'a self,
+        name: &'a ObjectName,
+    ) -> BoxFuture<'a, Result<ObjectHead, ObjectError>> {
+        Box::pin(async move { Ok(head_of(&self.look_up(name).await?)) })
     }
 
     /// Asks the coordinators, or returns a cached answer if this is permitted.
@@ -215,17 +223,19 @@ impl ObjectReader {
     }
 
     /// Returns the bodies that the object consists of, if it was uploaded in parts.
-    pub async fn parts(&self) -> Result<Vec<PartRef>, ObjectError> {
-        if self.found.row.size == 0 || self.found.first.references() > 0 {
-            return Ok(Vec::new());
-        }
-        let read = Read::PartsOfBody(self.found.row.body);
-        match self.objects.read_metadata(&read).await? {
-            ReadResponse::PartsOfBody(parts) => Ok(parts),
-            other => Err(ObjectError::NotReady(format!(
-                "parts were answered with {other:?}"
-            ))),
-        }
+    pub fn parts(&self) -> BoxFuture<'_, Result<Vec<PartRef>, ObjectError>> {
+        Box::pin(async move {
+            if self.found.row.size == 0 || self.found.first.references() > 0 {
+                return Ok(Vec::new());
+            }
+            let read = Read::PartsOfBody(self.found.row.body);
+            match self.objects.read_metadata(&read).await? {
+                ReadResponse::PartsOfBody(parts) => Ok(parts),
+                other => Err(ObjectError::NotReady(format!(
+                    "parts were answered with {other:?}"
+                ))),
+            }
+        })
     }
 
     /// Returns the bodies with bytes in `range`, in order.
@@ -246,54 +256,56 @@ impl ObjectReader {
     }
 
     /// Returns the bytes in `range` as a stream. Reads the first piece before it returns.
-    pub async fn read(&self, range: Range<u64>) -> Result<ObjectBody, ObjectError> {
-        let is_small = range.end - range.start <= SMALL_BYTES;
-        let found = &self.found;
-        let spans = self.spans(&range).await?;
-        let source = Source {
-            objects: self.objects.clone(),
-            name: self.request.name.clone(),
-            read_quorum: self.request.read_quorum,
-            is_small,
-            _guard: self.guard.clone(),
-            request_id: request_id::current(),
-            moved: Mutex::default(),
-        };
-
-        let mut state = Streaming {
-            source: Arc::new(source),
-            range,
-            parts: VecDeque::new(),
-            next_extent: None,
-            spans,
-            ahead: None,
-            buffers: VecDeque::new(),
-            pace: ReaderPace::default(),
-            is_crowded: false,
-        };
-
-        // An object from a single put has one body, and the lookup contains its first extent.
-        if state.spans.is_empty() {
-            let first = FoundExtent {
-                index: found.index,
-                located: found.first.clone(),
+    pub fn read(&self, range: Range<u64>) -> BoxFuture<'_, Result<ObjectBody, ObjectError>> {
+        Box::pin(async move {
+            let is_small = range.end - range.start <= SMALL_BYTES;
+            let found = &self.found;
+            let spans = self.spans(&range).await?;
+            let source = Source {
+                objects: self.objects.clone(),
+                name: self.request.name.clone(),
+                read_quorum: self.request.read_quorum,
+                is_small,
+                _guard: self.guard.clone(),
+                request_id: request_id::current(),
+                moved: Mutex::default(),
             };
-            let span = BodySpan {
-                body: found.row.body,
-                class: found.class,
-                start: 0,
-                end: found.row.size,
+
+            let mut state = Streaming {
+                source: Arc::new(source),
+                range,
+                parts: VecDeque::new(),
+                next_extent: None,
+                spans,
+                ahead: None,
+                buffers: VecDeque::new(),
+                pace: ReaderPace::default(),
+                is_crowded: false,
             };
-            state.enter(&first, NextExtent::first_of(span));
-        }
 
-        state.ahead = match state.next_part().await? {
-            Some(part) => Some(Prefetch::Ready(state.fetch(part).await?)),
-            None => None,
-        };
+            // An object from a single put has one body, and the lookup contains its first extent.
+            if state.spans.is_empty() {
+                let first = FoundExtent {
+                    index: found.index,
+                    located: found.first.clone(),
+                };
+                let span = BodySpan {
+                    body: found.row.body,
+                    class: found.class,
+                    start: 0,
+                    end: found.row.size,
+                };
+                state.enter(&first, NextExtent::first_of(span));
+            }
 
-        Ok(ObjectBody {
-            inner: Box::pin(futures_util::stream::try_unfold(state, Streaming::step)),
+            state.ahead = match state.next_part().await? {
+                Some(part) => Some(Prefetch::Ready(state.fetch(part).await?)),
+                None => None,
+            };
+
+            Ok(ObjectBody {
+                inner: Box::pin(futures_util::stream::try_unfold(state, Streaming::step)),
+            })
         })
     }
 }

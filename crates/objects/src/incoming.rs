@@ -17,9 +17,12 @@ use crate::error::{BodyError, ObjectError};
 use crate::memory::{Memory, UploadRoom};
 use crate::service::SLOWEST_WHEN_SHORT;
 
+/// The bytes of a body as they arrive.
+pub(crate) type Frames<'a> = &'a mut (dyn Stream<Item = Result<Bytes, BodyError>> + Send + Unpin);
+
 /// A body that is received in chunks.
-pub(crate) struct Incoming<S> {
-    body: S,
+pub(crate) struct Incoming<'a> {
+    body: Frames<'a>,
     spare: Bytes,
     /// Finds content-defined boundaries, if they are used.
     pub cutter: Option<Cutter>,
@@ -27,8 +30,8 @@ pub(crate) struct Incoming<S> {
     memory: Memory,
 }
 
-impl<S: Stream<Item = Result<Bytes, E>> + Unpin, E: Into<BodyError>> Incoming<S> {
-    pub fn new(body: S, stall_timeout: Duration, memory: Memory) -> Self {
+impl<'a> Incoming<'a> {
+    pub fn new(body: Frames<'a>, stall_timeout: Duration, memory: Memory) -> Self {
         Self {
             body,
             spare: Bytes::new(),
@@ -107,7 +110,7 @@ impl<S: Stream<Item = Result<Bytes, E>> + Unpin, E: Into<BodyError>> Incoming<S>
             let began = Instant::now();
             let frame = match timeout(self.pace.left(), self.body.next()).await {
                 Ok(None) => return Ok(None),
-                Ok(Some(Err(error))) => return Err(error.into().into()),
+                Ok(Some(Err(error))) => return Err(error.into()),
                 Ok(Some(Ok(frame))) => Some(frame),
                 Err(_) => None,
             };
@@ -240,10 +243,11 @@ mod tests {
         let body = futures_util::stream::iter(0..pieces).then(|_| async move {
             // waits: a slow sender, on a paused clock
             tokio::time::sleep(Duration::from_secs(1)).await;
-            Ok::<_, String>(Bytes::from(vec![0; bytes]))
+            Ok(Bytes::from(vec![0; bytes]))
         });
 
-        let mut incoming = Incoming::new(Box::pin(body), Duration::from_secs(30), memory.clone());
+        let mut body = Box::pin(body);
+        let mut incoming = Incoming::new(&mut body, Duration::from_secs(30), memory.clone());
         let mut found = 0;
         while let Some(frame) = incoming.next_frame().await? {
             found += frame.len();
@@ -268,10 +272,10 @@ mod tests {
         for frame in [1000, 65_536, body.len()] {
             let frames = body
                 .chunks(frame)
-                .map(|frame| Ok::<_, String>(Bytes::copy_from_slice(frame)));
-            let frames = futures_util::stream::iter(frames);
+                .map(|frame| Ok(Bytes::copy_from_slice(frame)));
+            let mut frames = futures_util::stream::iter(frames);
             let memory = Memory::new(64 << 20);
-            let mut incoming = Incoming::new(frames, Duration::from_secs(30), memory.clone());
+            let mut incoming = Incoming::new(&mut frames, Duration::from_secs(30), memory.clone());
             incoming.cutter = Some(Cutter::new(Profile::DEFAULT));
             let mut found = Vec::new();
             loop {

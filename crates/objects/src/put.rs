@@ -27,12 +27,13 @@ use domain::policy::Redundancy;
 use domain::record::{ChunkRef, MAX_EXTENT_CHUNKS, ObjectName};
 use domain::stripe::{MAX_EXTENT_ROWS, rows_of};
 use domain::{BucketName, ClassId, LogPosition, Scheme};
+use futures_util::future::BoxFuture;
 use futures_util::{Stream, StreamExt};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::error::{BodyError, ObjectError};
-use crate::incoming::Incoming;
+use crate::incoming::{Frames, Incoming};
 use crate::late::LateAnswers;
 use crate::lease::FloorGuard;
 use crate::memory::UploadRoom;
@@ -180,31 +181,45 @@ impl Objects {
         &self,
         request: BodyRequest,
         body: S,
-        change: impl FnOnce(&StoredBody) -> Change,
+        change: impl FnOnce(&StoredBody) -> Change + Send,
     ) -> Result<(Outcome, StoredBody), ObjectError>
     where
         S: Stream<Item = Result<Bytes, E>> + Send + Unpin,
         E: Into<BodyError>,
     {
-        if request
-            .length
-            .is_some_and(|length| length > MAX_OBJECT_BYTES)
-        {
-            return Err(ObjectError::TooLarge {
-                limit: MAX_OBJECT_BYTES,
-            });
-        }
-
-        let policy = self.resolve_policy(&request.bucket, request.keep, request.write_quorum)?;
-        if let Some(scheme) = policy.scheme {
-            let mode = request.chunk_mode.unwrap_or(self.settings().chunk_mode);
-            self.check_scheme(scheme, mode).await?;
-        }
-
-        let mut upload = Upload::begin(self, &request, policy)?;
         // The end of the stream is read more than once, which some streams do not support.
-        upload.receive(body.fuse()).await?;
-        upload.commit(change).await
+        let mut body = body.map(|frame| frame.map_err(Into::into)).fuse();
+        self.upload(request, &mut body, Box::new(change)).await
+    }
+
+    /// Does the work of [`Self::put_body`]. It is not generic, so that it is compiled only once.
+    fn upload<'a>(
+        &'a self,
+        request: BodyRequest,
+        body: Frames<'a>,
+        change: Box<dyn FnOnce(&StoredBody) -> Change + Send + 'a>,
+    ) -> BoxFuture<'a, Result<(Outcome, StoredBody), ObjectError>> {
+        Box::pin(async move {
+            if request
+                .length
+                .is_some_and(|length| length > MAX_OBJECT_BYTES)
+            {
+                return Err(ObjectError::TooLarge {
+                    limit: MAX_OBJECT_BYTES,
+                });
+            }
+
+            let policy =
+                self.resolve_policy(&request.bucket, request.keep, request.write_quorum)?;
+            if let Some(scheme) = policy.scheme {
+                let mode = request.chunk_mode.unwrap_or(self.settings().chunk_mode);
+                self.check_scheme(scheme, mode).await?;
+            }
+
+            let mut upload = Upload::begin(self, &request, policy)?;
+            upload.receive(body).await?;
+            upload.commit(change).await
+        })
     }
 }
 
@@ -266,11 +281,7 @@ impl<'a> Upload<'a> {
         })
     }
 
-    async fn receive<S, E>(&mut self, body: S) -> Result<(), ObjectError>
-    where
-        S: Stream<Item = Result<Bytes, E>> + Send + Unpin,
-        E: Into<BodyError>,
-    {
+    async fn receive(&mut self, body: Frames<'_>) -> Result<(), ObjectError> {
         let mut body = Incoming::new(
             body,
             self.objects.settings().stall_timeout,
@@ -297,11 +308,7 @@ impl<'a> Upload<'a> {
         }
     }
 
-    async fn receive_chunks<S, E>(&mut self, body: &mut Incoming<S>) -> Result<(), ObjectError>
-    where
-        S: Stream<Item = Result<Bytes, E>> + Send + Unpin,
-        E: Into<BodyError>,
-    {
+    async fn receive_chunks(&mut self, body: &mut Incoming<'_>) -> Result<(), ObjectError> {
         let longest = match self.chunk_mode {
             ChunkMode::Fixed => self.objects.settings().chunk_bytes,
             ChunkMode::ContentDefined => Profile::DEFAULT.max(),

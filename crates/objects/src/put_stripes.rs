@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::pages::Gathered;
-use bytes::Bytes;
 use datapath::{Reservation, StripeWrite};
 use domain::cdc::Profile;
 use domain::change::WrittenUnits;
@@ -19,10 +18,9 @@ use domain::registry::NodeState;
 use domain::stripe::{DEFAULT_PAYLOAD_BYTES, SMALL_BODY_BYTES};
 use domain::view::{ClusterView, Health, NodeView};
 use domain::{ChunkId, Crc32c, Scheme};
-use futures_util::Stream;
 use tokio::sync::watch;
 
-use crate::error::{BodyError, ObjectError};
+use crate::error::ObjectError;
 use crate::incoming::Incoming;
 use crate::put::{Upload, WrittenUnit};
 use crate::service::Objects;
@@ -132,15 +130,11 @@ impl Objects {
 impl Upload<'_> {
     /// Receives a body in stripes of `scheme`. All have the same length except the last one. With
     /// content-defined chunking, each stripe ends at a boundary.
-    pub async fn receive_stripes<S, E>(
+    pub async fn receive_stripes(
         &mut self,
         scheme: Scheme,
-        body: &mut Incoming<S>,
-    ) -> Result<(), ObjectError>
-    where
-        S: Stream<Item = Result<Bytes, E>> + Send + Unpin,
-        E: Into<BodyError>,
-    {
+        body: &mut Incoming<'_>,
+    ) -> Result<(), ObjectError> {
         let shape = self.objects.shape(scheme, self.chunk_mode);
         while self.announced != Some(self.received) {
             let expected = self.left().min(shape.payload);

@@ -13,6 +13,7 @@ use domain::chunking::ChunkMode;
 use domain::record::{BucketRow, ObjectName};
 use domain::view::{ClusterView, Health, NodeView};
 use domain::{BucketName, ClassId, quorum};
+use futures_util::future::BoxFuture;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
@@ -167,24 +168,26 @@ impl Objects {
 
     /// Waits until writes are possible. With `all`, also waits until there are enough nodes for
     /// all copies, unless nodes are down.
-    pub async fn until_ready(&self, all: bool) {
-        let (mut view, mut lease) = (self.inner.view.clone(), self.inner.keeper.ready());
-        let (copies, quorum) = (self.inner.settings.copies, self.inner.settings.write_quorum);
-        let enough = |view: &Arc<ClusterView>| {
-            let stamped = view
-                .nodes
-                .iter()
-                .filter(|node| node.incarnation.is_some())
-                .count();
-            let coming =
-                |node: &NodeView| node.incarnation.is_none() && node.health != Health::Down;
-            let complete = stamped >= usize::from(copies) || !view.nodes.iter().any(coming);
-            stamped >= usize::from(quorum) && (complete || !all)
-        };
+    pub fn until_ready(&self, all: bool) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let (mut view, mut lease) = (self.inner.view.clone(), self.inner.keeper.ready());
+            let (copies, quorum) = (self.inner.settings.copies, self.inner.settings.write_quorum);
+            let enough = |view: &Arc<ClusterView>| {
+                let stamped = view
+                    .nodes
+                    .iter()
+                    .filter(|node| node.incarnation.is_some())
+                    .count();
+                let coming =
+                    |node: &NodeView| node.incarnation.is_none() && node.health != Health::Down;
+                let complete = stamped >= usize::from(copies) || !view.nodes.iter().any(coming);
+                stamped >= usize::from(quorum) && (complete || !all)
+            };
 
-        // `self` owns the senders, so this only ends when the condition is met.
-        view.wait_for(enough).await.ok();
-        lease.wait_for(|ready| *ready).await.ok();
+            // `self` owns the senders, so this only ends when the condition is met.
+            view.wait_for(enough).await.ok();
+            lease.wait_for(|ready| *ready).await.ok();
+        })
     }
 
     /// Returns the cluster view as a channel.
@@ -236,74 +239,102 @@ impl Objects {
 
     /// Ends the lease. Call this last, before the process ends: the background task opens another
     /// lease after a few seconds.
-    pub async fn close(&self) {
-        self.inner.keeper.close(&*self.inner.meta).await;
+    pub fn close(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.inner.keeper.close(&*self.inner.meta).await;
+        })
     }
 
     /// Removes an object if the condition `when` holds.
-    pub async fn delete(&self, name: &ObjectName, when: Precondition) -> Result<(), ObjectError> {
-        let guard = self.begin()?;
-        self.change(
-            &guard,
-            Change::DeleteObject {
-                name: name.clone(),
-                when,
-            },
-        )
-        .await
-        .map(drop)
+    pub fn delete<'a>(
+        &'a self,
+        name: &'a ObjectName,
+        when: Precondition,
+    ) -> BoxFuture<'a, Result<(), ObjectError>> {
+        Box::pin(async move {
+            let guard = self.begin()?;
+            self.change(
+                &guard,
+                Change::DeleteObject {
+                    name: name.clone(),
+                    when,
+                },
+            )
+            .await
+            .map(drop)
+        })
     }
 
     /// Creates a bucket.
-    pub async fn create_bucket(&self, bucket: &BucketName) -> Result<(), ObjectError> {
-        let guard = self.begin()?;
-        self.change(
-            &guard,
-            Change::CreateBucket {
-                bucket: bucket.clone(),
-            },
-        )
-        .await
-        .map(drop)
+    pub fn create_bucket<'a>(
+        &'a self,
+        bucket: &'a BucketName,
+    ) -> BoxFuture<'a, Result<(), ObjectError>> {
+        Box::pin(async move {
+            let guard = self.begin()?;
+            self.change(
+                &guard,
+                Change::CreateBucket {
+                    bucket: bucket.clone(),
+                },
+            )
+            .await
+            .map(drop)
+        })
     }
 
     /// Removes an empty bucket.
-    pub async fn delete_bucket(&self, bucket: &BucketName) -> Result<(), ObjectError> {
-        let guard = self.begin()?;
-        self.change(
-            &guard,
-            Change::DeleteBucket {
-                bucket: bucket.clone(),
-            },
-        )
-        .await
-        .map(drop)
+    pub fn delete_bucket<'a>(
+        &'a self,
+        bucket: &'a BucketName,
+    ) -> BoxFuture<'a, Result<(), ObjectError>> {
+        Box::pin(async move {
+            let guard = self.begin()?;
+            self.change(
+                &guard,
+                Change::DeleteBucket {
+                    bucket: bucket.clone(),
+                },
+            )
+            .await
+            .map(drop)
+        })
     }
 
     /// Makes a change that needs no data.
-    pub async fn commit(&self, change: Change) -> Result<Outcome, ObjectError> {
-        let guard = self.begin()?;
-        self.change(&guard, change).await
+    pub fn commit(&self, change: Change) -> BoxFuture<'_, Result<Outcome, ObjectError>> {
+        Box::pin(async move {
+            let guard = self.begin()?;
+            self.change(&guard, change).await
+        })
     }
 
     /// Reads versions, settings, lists or uploads.
-    pub async fn read_metadata(&self, read: &Read) -> Result<ReadResponse, ObjectError> {
-        self.retrying(|| self.inner.meta.read(read)).await
+    pub fn read_metadata<'a>(
+        &'a self,
+        read: &'a Read,
+    ) -> BoxFuture<'a, Result<ReadResponse, ObjectError>> {
+        Box::pin(async move { self.retrying(|| self.inner.meta.read(read)).await })
     }
 
     /// Returns a page of a bucket's objects.
-    pub async fn list(&self, query: &ListQuery) -> Result<ListPage, ObjectError> {
-        self.retrying(|| self.inner.meta.list(query)).await
+    pub fn list<'a>(
+        &'a self,
+        query: &'a ListQuery,
+    ) -> BoxFuture<'a, Result<ListPage, ObjectError>> {
+        Box::pin(async move { self.retrying(|| self.inner.meta.list(query)).await })
     }
 
     /// Returns up to `limit` buckets after `after`.
-    pub async fn buckets(
-        &self,
-        after: Option<&str>,
+    pub fn buckets<'a>(
+        &'a self,
+        after: Option<&'a str>,
         limit: usize,
-    ) -> Result<Vec<(BucketName, BucketRow)>, ObjectError> {
-        self.retrying(|| self.inner.meta.buckets(after, limit))
-            .await
+    ) -> BoxFuture<'a, Result<Vec<(BucketName, BucketRow)>, ObjectError>> {
+        Box::pin(async move {
+            self.retrying(|| self.inner.meta.buckets(after, limit))
+                .await
+        })
     }
 
     /// Begins a request. The guard holds the floor of the lease, so that the chunks of the request

@@ -6,6 +6,7 @@ use api::{ChunkError, ChunkStore};
 use consensus::Snapshot;
 use domain::record::ChunkRow;
 use domain::{ChunkId, NodeId, codec};
+use futures_util::future::BoxFuture;
 use meta::{Table, Tables, keys, query};
 
 use crate::cluster::Cluster;
@@ -14,13 +15,15 @@ use crate::cluster::Cluster;
 pub type Damaged = BTreeSet<(usize, ChunkId)>;
 
 /// Returns the current metadata tables.
-pub async fn tables(cluster: &Cluster) -> Result<Snapshot, String> {
-    let coordinator = cluster.coordinator().ok_or("no coordinator runs")?;
-    coordinator
-        .group()
-        .read()
-        .await
-        .map_err(|error| error.to_string())
+pub fn tables(cluster: &Cluster) -> BoxFuture<'_, Result<Snapshot, String>> {
+    Box::pin(async move {
+        let coordinator = cluster.coordinator().ok_or("no coordinator runs")?;
+        coordinator
+            .group()
+            .read()
+            .await
+            .map_err(|error| error.to_string())
+    })
 }
 
 /// Returns all chunk records.
@@ -59,98 +62,109 @@ pub fn is_whole(cluster: &Cluster, nth: usize, chunk: ChunkId) -> bool {
 
 /// Audits the metadata, and checks that every copy in the records exists and is correct. Removes
 /// repaired copies from `damaged`.
-pub async fn sound(cluster: &Cluster, damaged: &mut Damaged) -> Result<(), String> {
-    let tables = tables(cluster).await?;
-    let problems = meta::audit::audit(&tables).map_err(|error| error.to_string())?;
-    if !problems.is_empty() {
-        return Err(format!("the audit failed: {}", problems.join("; ")));
-    }
-    let machines = machines(&tables)?;
-    let layout = query::layout(&tables).map_err(|error| error.to_string())?;
-    damaged.retain(|(nth, chunk)| !is_whole(cluster, *nth, *chunk));
-    for (chunk, row) in chunks(&tables)? {
-        for replica in row.replicas.iter().filter(|replica| layout.counts(replica)) {
-            let nth = machines[&replica.node];
-            if !damaged.contains(&(nth, chunk)) && !is_whole(cluster, nth, chunk) {
-                return Err(format!(
-                    "node {nth} should have a correct copy of chunk {chunk}: {row:?}"
-                ));
+pub fn sound<'a>(
+    cluster: &'a Cluster,
+    damaged: &'a mut Damaged,
+) -> BoxFuture<'a, Result<(), String>> {
+    Box::pin(async move {
+        let tables = tables(cluster).await?;
+        let problems = meta::audit::audit(&tables).map_err(|error| error.to_string())?;
+        if !problems.is_empty() {
+            return Err(format!("the audit failed: {}", problems.join("; ")));
+        }
+        let machines = machines(&tables)?;
+        let layout = query::layout(&tables).map_err(|error| error.to_string())?;
+        damaged.retain(|(nth, chunk)| !is_whole(cluster, *nth, *chunk));
+        for (chunk, row) in chunks(&tables)? {
+            for replica in row.replicas.iter().filter(|replica| layout.counts(replica)) {
+                let nth = machines[&replica.node];
+                if !damaged.contains(&(nth, chunk)) && !is_whole(cluster, nth, chunk) {
+                    return Err(format!(
+                        "node {nth} should have a correct copy of chunk {chunk}: {row:?}"
+                    ));
+                }
             }
         }
-    }
 
-    Ok(())
+        Ok(())
+    })
 }
 
 /// Checks that nodes store no chunk without a record. Call it after garbage collection.
-pub async fn no_strangers(cluster: &Cluster) -> Result<(), String> {
-    let known = chunks(&tables(cluster).await?)?;
-    for nth in 0..cluster.options().nodes {
-        let node = cluster.node(nth).ok_or("a node is down")?;
-        let held = node
-            .inventory(None, usize::MAX)
-            .await
-            .map_err(|error| error.to_string())?;
-        let (listed, on_disk) = (
-            BTreeSet::from_iter(held.iter().copied()),
-            files(cluster, nth)?,
-        );
-        for chunk in listed.symmetric_difference(&on_disk) {
-            // At the end of a segment, a damaged chunk looks like one that was not written
-            // completely.
-            let verified = node.verify(*chunk, false).await;
-            if !(listed.contains(chunk) && matches!(verified, Err(ChunkError::Damaged { .. }))) {
-                return Err(format!(
-                    "node {nth}: chunk {chunk} is only in one of inventory and disk: {verified:?}"
-                ));
+pub fn no_strangers(cluster: &Cluster) -> BoxFuture<'_, Result<(), String>> {
+    Box::pin(async move {
+        let known = chunks(&tables(cluster).await?)?;
+        for nth in 0..cluster.options().nodes {
+            let node = cluster.node(nth).ok_or("a node is down")?;
+            let held = node
+                .inventory(None, usize::MAX)
+                .await
+                .map_err(|error| error.to_string())?;
+            let (listed, on_disk) = (
+                BTreeSet::from_iter(held.iter().copied()),
+                files(cluster, nth)?,
+            );
+            for chunk in listed.symmetric_difference(&on_disk) {
+                // At the end of a segment, a damaged chunk looks like one that was not written
+                // completely.
+                let verified = node.verify(*chunk, false).await;
+                if !(listed.contains(chunk) && matches!(verified, Err(ChunkError::Damaged { .. })))
+                {
+                    return Err(format!(
+                        "node {nth}: chunk {chunk} is only in one of inventory and disk: \
+                         {verified:?}"
+                    ));
+                }
+            }
+            if let Some(stranger) = held.iter().find(|chunk| !known.contains_key(chunk)) {
+                return Err(format!("node {nth} stores {stranger}, which has no record"));
             }
         }
-        if let Some(stranger) = held.iter().find(|chunk| !known.contains_key(chunk)) {
-            return Err(format!("node {nth} stores {stranger}, which has no record"));
-        }
-    }
 
-    Ok(())
+        Ok(())
+    })
 }
 
 /// Checks that neither the tables nor the disks contain data of objects. Call it after all objects
 /// were deleted and collected.
-pub async fn empty(cluster: &Cluster) -> Result<(), String> {
-    let tables = tables(cluster).await?;
-    let of_objects = [
-        Table::Objects,
-        Table::Bodies,
-        Table::Extents,
-        Table::Uploads,
-        Table::Chunks,
-        Table::Garbage,
-        Table::Trash,
-        Table::Repair,
-        Table::Holdings,
-        Table::Stripes,
-        Table::Shards,
-    ];
-    for table in of_objects {
-        let rows = tables.count(table).map_err(|error| error.to_string())?;
-        if rows > 0 {
-            return Err(format!(
-                "all objects are deleted, but table {} has {rows} rows",
-                table.name()
-            ));
+pub fn empty(cluster: &Cluster) -> BoxFuture<'_, Result<(), String>> {
+    Box::pin(async move {
+        let tables = tables(cluster).await?;
+        let of_objects = [
+            Table::Objects,
+            Table::Bodies,
+            Table::Extents,
+            Table::Uploads,
+            Table::Chunks,
+            Table::Garbage,
+            Table::Trash,
+            Table::Repair,
+            Table::Holdings,
+            Table::Stripes,
+            Table::Shards,
+        ];
+        for table in of_objects {
+            let rows = tables.count(table).map_err(|error| error.to_string())?;
+            if rows > 0 {
+                return Err(format!(
+                    "all objects are deleted, but table {} has {rows} rows",
+                    table.name()
+                ));
+            }
         }
-    }
 
-    for nth in 0..cluster.options().nodes {
-        let files = files(cluster, nth)?;
-        if !files.is_empty() {
-            return Err(format!(
-                "all objects are deleted, but node {nth} has {} files",
-                files.len()
-            ));
+        for nth in 0..cluster.options().nodes {
+            let files = files(cluster, nth)?;
+            if !files.is_empty() {
+                return Err(format!(
+                    "all objects are deleted, but node {nth} has {} files",
+                    files.len()
+                ));
+            }
         }
-    }
 
-    Ok(())
+        Ok(())
+    })
 }
 
 /// Returns the ids of all chunk files on node `nth`.

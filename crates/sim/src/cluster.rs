@@ -19,6 +19,7 @@ use consensus::{ConsensusError, Formation, FormationConfig, Group};
 use coord::Coordinator;
 use coord::seal::Sealer;
 use domain::ChunkId;
+use futures_util::future::BoxFuture;
 use futures_util::future::try_join_all;
 use objects::Objects;
 use testkit::clock::SimClock;
@@ -241,52 +242,56 @@ impl Cluster {
     }
 
     /// Starts the process of a machine, which must not run.
-    pub async fn boot(&self, who: ProcessId) -> Result<(), BootError> {
-        self.reap();
-        if let ProcessId::Coordinator(_) = who {
-            self.repair_disk(who)?;
-        }
-        let (process, disk) = self.0.power.boot(who);
-        let started = async {
-            match who {
-                ProcessId::Node(nth) => self.boot_node(nth, disk, &process).await,
-                ProcessId::Coordinator(nth) => self.boot_coordinator(nth, disk, &process).await,
-                ProcessId::Gateway(nth) => self.boot_gateway(nth).await,
-            }
-        };
-
-        let outcome = tokio::time::timeout(UP_WITHIN, started).await;
-        if process.is_over() {
+    pub fn boot(&self, who: ProcessId) -> BoxFuture<'_, Result<(), BootError>> {
+        Box::pin(async move {
             self.reap();
-            return Err(BootError::Cut);
-        }
+            if let ProcessId::Coordinator(_) = who {
+                self.repair_disk(who)?;
+            }
+            let (process, disk) = self.0.power.boot(who);
+            let started = async {
+                match who {
+                    ProcessId::Node(nth) => self.boot_node(nth, disk, &process).await,
+                    ProcessId::Coordinator(nth) => self.boot_coordinator(nth, disk, &process).await,
+                    ProcessId::Gateway(nth) => self.boot_gateway(nth).await,
+                }
+            };
 
-        if outcome.is_ok() {
-            self.record_start(who);
-        }
-        let outcome = outcome.unwrap_or_else(|_| Err(format!("not ready after {UP_WITHIN:?}")));
-        outcome.map_err(|why| BootError::Broken(format!("{who:?} did not start: {why}")))
+            let outcome = tokio::time::timeout(UP_WITHIN, started).await;
+            if process.is_over() {
+                self.reap();
+                return Err(BootError::Cut);
+            }
+
+            if outcome.is_ok() {
+                self.record_start(who);
+            }
+            let outcome = outcome.unwrap_or_else(|_| Err(format!("not ready after {UP_WITHIN:?}")));
+            outcome.map_err(|why| BootError::Broken(format!("{who:?} did not start: {why}")))
+        })
     }
 
     /// Shuts all processes down cleanly: releases the lease and saves the tables.
-    pub async fn shut_down(&self) -> Result<(), BootError> {
-        for nth in 0..self.0.options.gateways {
-            if let Some(objects) = self.0.directory.remove_gateway(nth) {
-                objects.close().await;
+    pub fn shut_down(&self) -> BoxFuture<'_, Result<(), BootError>> {
+        Box::pin(async move {
+            for nth in 0..self.0.options.gateways {
+                if let Some(objects) = self.0.directory.remove_gateway(nth) {
+                    objects.close().await;
+                }
             }
-        }
-        for nth in 0..self.0.options.coordinators {
-            if let Some(coordinator) = self.0.directory.remove_coordinator(nth) {
-                let saved = coordinator.group().shutdown().await;
-                saved.map_err(|error| {
-                    BootError::Broken(format!("the coordinator failed to stop: {error}"))
-                })?;
+            for nth in 0..self.0.options.coordinators {
+                if let Some(coordinator) = self.0.directory.remove_coordinator(nth) {
+                    let saved = coordinator.group().shutdown().await;
+                    saved.map_err(|error| {
+                        BootError::Broken(format!("the coordinator failed to stop: {error}"))
+                    })?;
+                }
             }
-        }
-        for who in self.0.power.all() {
-            self.kill(who);
-        }
-        Ok(())
+            for who in self.0.power.all() {
+                self.kill(who);
+            }
+            Ok(())
+        })
     }
 
     async fn boot_node(

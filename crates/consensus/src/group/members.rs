@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use meta::Command;
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
@@ -96,106 +97,116 @@ impl Group {
 
     /// Adds the coordinator at `address` as a learner and returns its id. It must be empty, or a
     /// former member of this group.
-    pub async fn add_member(&self, address: &str) -> Result<u64, MembersError> {
-        // Two proposals at the same time could get the same log index.
-        let _turn = self.inner.taking_in.lock().await;
-        self.must_lead()?;
-        let members = self.members();
-        let others = self.inner.member.transport.as_ref();
-        let state = match transport::ask(others, address, &Message::GetState, PEER_TIMEOUT).await {
-            Ok(PeerResponse::State(state)) => state,
-            Ok(other) => {
-                return Err(MembersError::Refused(format!(
-                    "{address} does not answer as a coordinator: {other:?}"
-                )));
-            }
-            Err(error) => return Err(MembersError::Refused(error.to_string())),
-        };
+    pub fn add_member<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<u64, MembersError>> {
+        Box::pin(async move {
+            // Two proposals at the same time could get the same log index.
+            let _turn = self.inner.taking_in.lock().await;
+            self.must_lead()?;
+            let members = self.members();
+            let others = self.inner.member.transport.as_ref();
+            let state =
+                match transport::ask(others, address, &Message::GetState, PEER_TIMEOUT).await {
+                    Ok(PeerResponse::State(state)) => state,
+                    Ok(other) => {
+                        return Err(MembersError::Refused(format!(
+                            "{address} does not answer as a coordinator: {other:?}"
+                        )));
+                    }
+                    Err(error) => return Err(MembersError::Refused(error.to_string())),
+                };
 
-        let node = match state {
-            MemberState::Member(key, node) if key == self.key() => {
-                if members.iter().any(|member| member.node == node) {
+            let node = match state {
+                MemberState::Member(key, node) if key == self.key() => {
+                    if members.iter().any(|member| member.node == node) {
+                        return Err(MembersError::Refused(format!(
+                            "{address} is a member already, by number {node}"
+                        )));
+                    }
+                    node
+                }
+                MemberState::Member(key, _) => {
                     return Err(MembersError::Refused(format!(
-                        "{address} is a member already, by number {node}"
+                        "{address} belongs to cluster {:032x} in generation {}, not to \
+                         this one; empty \
+                    its directory if it should not",
+                        key.cluster, key.generation
                     )));
                 }
-                node
-            }
-            MemberState::Member(key, _) => {
-                return Err(MembersError::Refused(format!(
-                    "{address} belongs to cluster {:032x} in generation {}, not to this one; empty \
-                    its directory if it should not",
-                    key.cluster, key.generation
-                )));
-            }
-            MemberState::Uninitialized(_) => {
-                let drawn = self
-                    .propose(vec![Command::Barrier])
-                    .await
-                    .map_err(|error| self.not_changed(&error))?;
-                let node = DRAWN + drawn.index;
-                let told = transport::ask(
-                    others,
-                    address,
-                    &Message::Join(self.key(), node),
-                    PEER_TIMEOUT,
-                )
-                .await;
-                told.map_err(|error| MembersError::Refused(error.to_string()))?;
-                node
-            }
-        };
+                MemberState::Uninitialized(_) => {
+                    let drawn = self
+                        .propose(vec![Command::Barrier])
+                        .await
+                        .map_err(|error| self.not_changed(&error))?;
+                    let node = DRAWN + drawn.index;
+                    let told = transport::ask(
+                        others,
+                        address,
+                        &Message::Join(self.key(), node),
+                        PEER_TIMEOUT,
+                    )
+                    .await;
+                    told.map_err(|error| MembersError::Refused(error.to_string()))?;
+                    node
+                }
+            };
 
-        self.change(ChangeMembers::AddNodes([(node, Node::new(address))].into()))
-            .await?;
-        Ok(node)
+            self.change(ChangeMembers::AddNodes([(node, Node::new(address))].into()))
+                .await?;
+            Ok(node)
+        })
     }
 
     /// Lets a learner vote.
-    pub async fn promote_member(&self, node: u64) -> Result<(), MembersError> {
-        self.must_lead()?;
-        self.must_be_close(node)?;
-        self.change(ChangeMembers::AddVoterIds([node].into())).await
+    pub fn promote_member(&self, node: u64) -> BoxFuture<'_, Result<(), MembersError>> {
+        Box::pin(async move {
+            self.must_lead()?;
+            self.must_be_close(node)?;
+            self.change(ChangeMembers::AddVoterIds([node].into())).await
+        })
     }
 
     /// Removes a member. Fails if it is the last voter.
-    pub async fn remove_member(&self, node: u64) -> Result<(), MembersError> {
-        self.must_lead()?;
-        let member = self.member(node)?;
-        let others = self
-            .members()
-            .iter()
-            .filter(|other| other.voter && other.node != node)
-            .count();
-        if member.voter && others == 0 {
-            return Err(MembersError::Refused(format!(
-                "coordinator {node} is the only voter: without it there is no group"
-            )));
-        }
+    pub fn remove_member(&self, node: u64) -> BoxFuture<'_, Result<(), MembersError>> {
+        Box::pin(async move {
+            self.must_lead()?;
+            let member = self.member(node)?;
+            let others = self
+                .members()
+                .iter()
+                .filter(|other| other.voter && other.node != node)
+                .count();
+            if member.voter && others == 0 {
+                return Err(MembersError::Refused(format!(
+                    "coordinator {node} is the only voter: without it there is no group"
+                )));
+            }
 
-        if member.voter {
-            self.change(ChangeMembers::RemoveVoters(BTreeSet::from([node])))
-                .await?;
-        }
+            if member.voter {
+                self.change(ChangeMembers::RemoveVoters(BTreeSet::from([node])))
+                    .await?;
+            }
 
-        self.change(ChangeMembers::RemoveNodes(BTreeSet::from([node])))
-            .await
+            self.change(ChangeMembers::RemoveNodes(BTreeSet::from([node])))
+                .await
+        })
     }
 
     /// Lets the learner `new` vote in place of `old`, which is removed.
-    pub async fn replace_member(&self, old: u64, new: u64) -> Result<(), MembersError> {
-        self.must_lead()?;
-        self.member(old)?;
-        self.must_be_close(new)?;
-        let nodes = BTreeMap::from([(new, Node::new(self.member(new)?.address))]);
-        let removed = ChangeMembers::RemoveVoters(BTreeSet::from([old]));
-        self.change(ChangeMembers::Batch(vec![
-            ChangeMembers::AddVoters(nodes),
-            removed,
-        ]))
-        .await?;
-        self.change(ChangeMembers::RemoveNodes(BTreeSet::from([old])))
-            .await
+    pub fn replace_member(&self, old: u64, new: u64) -> BoxFuture<'_, Result<(), MembersError>> {
+        Box::pin(async move {
+            self.must_lead()?;
+            self.member(old)?;
+            self.must_be_close(new)?;
+            let nodes = BTreeMap::from([(new, Node::new(self.member(new)?.address))]);
+            let removed = ChangeMembers::RemoveVoters(BTreeSet::from([old]));
+            self.change(ChangeMembers::Batch(vec![
+                ChangeMembers::AddVoters(nodes),
+                removed,
+            ]))
+            .await?;
+            self.change(ChangeMembers::RemoveNodes(BTreeSet::from([old])))
+                .await
+        })
     }
 
     fn member(&self, node: u64) -> Result<MemberStatus, MembersError> {

@@ -19,6 +19,7 @@ use std::time::Duration;
 use api::clock::Clock;
 use api::disk::{self, Disk};
 use domain::codec;
+use futures_util::future::BoxFuture;
 use meta::Command;
 use openraft::async_runtime::{Instant as _, WatchReceiver};
 use parking_lot::Mutex;
@@ -108,38 +109,40 @@ impl Group {
     ///
     /// Returns when the log and the tables are open, all entries of the log are applied, and this
     /// process leads. Must be called inside a tokio runtime, which runs the group's tasks.
-    pub async fn open(
+    pub fn open(
         settings: Settings,
         disk: Arc<dyn Disk>,
         clock: Arc<dyn Clock>,
-    ) -> Result<Group, ConsensusError> {
-        let identity = Identity {
-            key: ClusterKey {
-                cluster: 0,
-                generation: 1,
-            },
-            node: ALONE,
-            initial_members: Vec::new(),
-        };
+    ) -> BoxFuture<'static, Result<Group, ConsensusError>> {
+        Box::pin(async move {
+            let identity = Identity {
+                key: ClusterKey {
+                    cluster: 0,
+                    generation: 1,
+                },
+                node: ALONE,
+                initial_members: Vec::new(),
+            };
 
-        let member = Member {
-            identity,
-            transport: Arc::new(Alone),
-        };
+            let member = Member {
+                identity,
+                transport: Arc::new(Alone),
+            };
 
-        let group = Self::start(settings, member, disk, clock).await?;
-        if let Err(error) = opening::lead(&group.inner.raft, ALONE).await {
-            let why = group.inner.failure.get();
-            let _ = group.shutdown().await;
-            group.inner.failure.check_poisoned()?;
-            return Err(why.map_or(error, |why| ConsensusError::Raft {
-                doing: "starting",
-                why,
-            }));
-        }
+            let group = Self::start(settings, member, disk, clock).await?;
+            if let Err(error) = opening::lead(&group.inner.raft, ALONE).await {
+                let why = group.inner.failure.get();
+                let _ = group.shutdown().await;
+                group.inner.failure.check_poisoned()?;
+                return Err(why.map_or(error, |why| ConsensusError::Raft {
+                    doing: "starting",
+                    why,
+                }));
+            }
 
-        group.ballast_tick().await?;
-        Ok(group)
+            group.ballast_tick().await?;
+            Ok(group)
+        })
     }
 
     /// Opens this member's part of a group, and recovers it if it exists. Returns when the log and
@@ -296,80 +299,82 @@ impl Group {
     ///
     /// Concurrent proposals share syncs. If the future is dropped while the proposal waits, the
     /// proposal is dropped too. If the proposal is already in an entry, it will be carried out.
-    pub async fn propose(&self, commands: Vec<Command>) -> Result<Proposed, ProposeError> {
-        self.propose_in(None, commands).await
+    pub fn propose(&self, commands: Vec<Command>) -> BoxFuture<'_, Result<Proposed, ProposeError>> {
+        Box::pin(async move { self.propose_in(None, commands).await })
     }
 
     /// Like [`Group::propose`], for commands that were planned while this process led in term
     /// `expected_term`. In a later term, all members refuse them, because the next leader has its
     /// own plans.
-    pub async fn propose_in(
+    pub fn propose_in(
         &self,
         expected_term: Option<u64>,
         commands: Vec<Command>,
-    ) -> Result<Proposed, ProposeError> {
-        if let Some(why) = self.inner.failure.get() {
-            return Err(ProposeError::Failed(why));
-        }
-        if self.hangs() {
-            return Err(ProposeError::Unavailable(HANGS.into()));
-        }
-        if commands.len() > meta::MAX_COMMANDS {
-            return Err(ProposeError::TooMany {
-                found: commands.len(),
-                limit: meta::MAX_COMMANDS,
-            });
-        }
-
-        let level = commands.iter().map(Command::level).max();
-        let level = level.unwrap_or_default();
-        if let Some(voter) = self.voter_below(level)
-            && !self.is_in_log(level)
-        {
-            return Err(ProposeError::OldVoter(voter));
-        }
-
-        let bytes = codec::encode(&commands).len();
-        if bytes + proposals::OVERHEAD > MAX_ENTRY_BYTES {
-            return Err(ProposeError::TooLarge {
-                found: bytes + proposals::OVERHEAD,
-                limit: MAX_ENTRY_BYTES,
-            });
-        }
-
-        let (answer, answered) = oneshot::channel();
-        match self.inner.proposals.try_send(Proposal {
-            expected_term,
-            commands,
-            bytes,
-            answer,
-        }) {
-            Ok(()) => {}
-            Err(TrySendError::Full(_)) => {
-                return Err(ProposeError::Unavailable(format!(
-                    "{} proposals wait already",
-                    proposals::QUEUE
-                )));
+    ) -> BoxFuture<'_, Result<Proposed, ProposeError>> {
+        Box::pin(async move {
+            if let Some(why) = self.inner.failure.get() {
+                return Err(ProposeError::Failed(why));
             }
-            Err(TrySendError::Closed(_)) => {
-                return Err(self.inner.failure.get().map_or_else(
-                    || ProposeError::Unavailable("the group is shut down".into()),
-                    ProposeError::Failed,
-                ));
+            if self.hangs() {
+                return Err(ProposeError::Unavailable(HANGS.into()));
             }
-        }
+            if commands.len() > meta::MAX_COMMANDS {
+                return Err(ProposeError::TooMany {
+                    found: commands.len(),
+                    limit: meta::MAX_COMMANDS,
+                });
+            }
 
-        let lost = || ProposeError::OutcomeUnknown("the group is shutting down".into());
-        match self.unless_it_hangs(answered).await {
-            Some(answered) => answered.unwrap_or_else(|_| {
-                Err(self
-                    .inner
-                    .failure
-                    .get()
-                    .map_or_else(lost, ProposeError::Failed))
-            }),
-            None => Err(ProposeError::OutcomeUnknown(HANGS.into())),
-        }
+            let level = commands.iter().map(Command::level).max();
+            let level = level.unwrap_or_default();
+            if let Some(voter) = self.voter_below(level)
+                && !self.is_in_log(level)
+            {
+                return Err(ProposeError::OldVoter(voter));
+            }
+
+            let bytes = codec::encode(&commands).len();
+            if bytes + proposals::OVERHEAD > MAX_ENTRY_BYTES {
+                return Err(ProposeError::TooLarge {
+                    found: bytes + proposals::OVERHEAD,
+                    limit: MAX_ENTRY_BYTES,
+                });
+            }
+
+            let (answer, answered) = oneshot::channel();
+            match self.inner.proposals.try_send(Proposal {
+                expected_term,
+                commands,
+                bytes,
+                answer,
+            }) {
+                Ok(()) => {}
+                Err(TrySendError::Full(_)) => {
+                    return Err(ProposeError::Unavailable(format!(
+                        "{} proposals wait already",
+                        proposals::QUEUE
+                    )));
+                }
+                Err(TrySendError::Closed(_)) => {
+                    return Err(self.inner.failure.get().map_or_else(
+                        || ProposeError::Unavailable("the group is shut down".into()),
+                        ProposeError::Failed,
+                    ));
+                }
+            }
+
+            let lost = || ProposeError::OutcomeUnknown("the group is shutting down".into());
+            match self.unless_it_hangs(answered).await {
+                Some(answered) => answered.unwrap_or_else(|_| {
+                    Err(self
+                        .inner
+                        .failure
+                        .get()
+                        .map_or_else(lost, ProposeError::Failed))
+                }),
+                None => Err(ProposeError::OutcomeUnknown(HANGS.into())),
+            }
+        })
     }
 
     /// Returns another voter that does not know all commands of this level.
@@ -395,10 +400,12 @@ impl Group {
     ///
     /// Its header contains the time `now_ms`. Until the stream is dropped, the tables keep the
     /// pages of this moment.
-    pub async fn backup(&self, now_ms: u64) -> Result<snapshot::Stream, ReadError> {
-        let writer = snapshot::Writer::new(self.read().await?, now_ms);
-        let writer = writer.map_err(|error| ReadError::Failed(error.to_string()))?;
-        Ok(snapshot::Stream::new(writer, self.inner.disk.clone()))
+    pub fn backup(&self, now_ms: u64) -> BoxFuture<'_, Result<snapshot::Stream, ReadError>> {
+        Box::pin(async move {
+            let writer = snapshot::Writer::new(self.read().await?, now_ms);
+            let writer = writer.map_err(|error| ReadError::Failed(error.to_string()))?;
+            Ok(snapshot::Stream::new(writer, self.inner.disk.clone()))
+        })
     }
 
     /// Returns a backup of this member's tables. Does not need a leader.
@@ -490,56 +497,62 @@ impl Group {
     ///
     /// Backups and the shutdown need this. Other callers do not: an answered proposal is durable in
     /// the log.
-    pub async fn checkpoint(&self) -> Result<u64, ConsensusError> {
-        let done = checkpoint(&self.inner.store, &self.inner.disk).await;
-        done.map_err(ConsensusError::storage("checkpointing the tables"))
+    pub fn checkpoint(&self) -> BoxFuture<'_, Result<u64, ConsensusError>> {
+        Box::pin(async move {
+            let done = checkpoint(&self.inner.store, &self.inner.disk).await;
+            done.map_err(ConsensusError::storage("checkpointing the tables"))
+        })
     }
 
     /// Gives the leadership to another voter, if this member leads. Call this as soon as the
     /// process gets the signal to stop. New connections are refused while the last requests end, so
     /// clients could not reach the leader.
-    pub async fn hand_over(&self) {
-        if let Some(to) = successor(&self.inner.raft) {
-            // If it fails, the others elect a leader after the shutdown.
-            self.inner.raft.trigger().transfer_leader(to).await.ok();
-        }
+    pub fn hand_over(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if let Some(to) = successor(&self.inner.raft) {
+                // If it fails, the others elect a leader after the shutdown.
+                self.inner.raft.trigger().transfer_leader(to).await.ok();
+            }
+        })
     }
 
     /// Stops the group: refuses proposals, makes a last checkpoint, and closes the files.
-    pub async fn shutdown(&self) -> Result<(), ConsensusError> {
-        for task in self.inner.tasks.lock().drain(..) {
-            task.abort();
-        }
-        self.inner.sole_voter.close();
-        stop(&self.inner.raft)
-            .await
-            .map_err(ConsensusError::raft("shutting down"))?;
-        let last = match self.inner.failure.get() {
-            None => self.checkpoint().await.map(drop),
-            Some(why) => Err(ConsensusError::Raft {
-                doing: "shutting down",
-                why,
-            }),
-        };
+    pub fn shutdown(&self) -> BoxFuture<'_, Result<(), ConsensusError>> {
+        Box::pin(async move {
+            for task in self.inner.tasks.lock().drain(..) {
+                task.abort();
+            }
+            self.inner.sole_voter.close();
+            stop(&self.inner.raft)
+                .await
+                .map_err(ConsensusError::raft("shutting down"))?;
+            let last = match self.inner.failure.get() {
+                None => self.checkpoint().await.map(drop),
+                Some(why) => Err(ConsensusError::Raft {
+                    doing: "shutting down",
+                    why,
+                }),
+            };
 
-        let (home, store) = (self.inner.home.clone(), self.inner.store.clone());
-        let closed = disk::run(&*self.inner.disk, move || {
-            home.close();
-            store.close();
-            Ok(())
-        });
+            let (home, store) = (self.inner.home.clone(), self.inner.store.clone());
+            let closed = disk::run(&*self.inner.disk, move || {
+                home.close();
+                store.close();
+                Ok(())
+            });
 
-        closed
-            .await
-            .map_err(ConsensusError::storage("closing the log and the tables"))?;
-        self.inner.lock.lock().take();
-        last
+            closed
+                .await
+                .map_err(ConsensusError::storage("closing the log and the tables"))?;
+            self.inner.lock.lock().take();
+            last
+        })
     }
 
     /// Waits until the group has stopped because storage failed, and returns the reason. The
     /// process must exit.
-    pub async fn failed(&self) -> String {
-        self.inner.failure.wait().await
+    pub fn failed(&self) -> BoxFuture<'_, String> {
+        Box::pin(async move { self.inner.failure.wait().await })
     }
 
     /// Returns `true` if an operator must check the disk before the group can start again.

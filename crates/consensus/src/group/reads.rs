@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use openraft::ReadPolicy;
 use openraft::errors::{Fatal, RaftError};
 use tokio::time::Instant;
@@ -24,16 +25,18 @@ impl Group {
     /// index of the last committed entry, and wait until their own tables contain it. Concurrent
     /// reads share these questions (see [`read_rounds`](super::read_rounds)). The only voter need
     /// not ask (see [`sole_voter`](super::sole_voter)).
-    pub async fn read(&self) -> Result<Snapshot, ReadError> {
-        let inner = &self.inner;
-        let may_skip = inner.failure.get().is_none() && !self.hangs();
-        if !(may_skip && inner.sole_voter.is_current(&inner.raft)) {
-            match self.unless_it_hangs(self.catch_up()).await {
-                Some(caught_up) => caught_up?,
-                None => return Err(ReadError::Unavailable(HANGS.into())),
+    pub fn read(&self) -> BoxFuture<'_, Result<Snapshot, ReadError>> {
+        Box::pin(async move {
+            let inner = &self.inner;
+            let may_skip = inner.failure.get().is_none() && !self.hangs();
+            if !(may_skip && inner.sole_voter.is_current(&inner.raft)) {
+                match self.unless_it_hangs(self.catch_up()).await {
+                    Some(caught_up) => caught_up?,
+                    None => return Err(ReadError::Unavailable(HANGS.into())),
+                }
             }
-        }
-        self.stale_read()
+            self.stale_read()
+        })
     }
 
     /// Returns the tables of this member, which may be outdated.

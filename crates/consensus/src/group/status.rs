@@ -1,6 +1,7 @@
 //! The state of a group: its position in the log, and the free space on its disk.
 
 use api::disk::{self, Space};
+use futures_util::future::BoxFuture;
 
 use crate::error::ConsensusError;
 use crate::group::Group;
@@ -38,10 +39,12 @@ impl Group {
     }
 
     /// Returns the space on the file system of the group's directory.
-    pub async fn disk_space(&self) -> Result<Space, ConsensusError> {
-        let (disk, dir) = (self.inner.disk.clone(), self.inner.settings.dir.clone());
-        let space = disk::run(&*self.inner.disk, move || disk.space(&dir)).await;
-        space.map_err(ConsensusError::storage("measuring free space"))
+    pub fn disk_space(&self) -> BoxFuture<'_, Result<Space, ConsensusError>> {
+        Box::pin(async move {
+            let (disk, dir) = (self.inner.disk.clone(), self.inner.settings.dir.clone());
+            let space = disk::run(&*self.inner.disk, move || disk.space(&dir)).await;
+            space.map_err(ConsensusError::storage("measuring free space"))
+        })
     }
 
     /// Removes the ballast if too little space is free, and creates it again later. Should be
@@ -51,9 +54,11 @@ impl Group {
     /// [`Settings::reserve_bytes`](crate::Settings::reserve_bytes), the caller should refuse
     /// commands that add rows. If the disk fills up completely, storage fails:
     /// [`ProposeError::Failed`](crate::ProposeError::Failed).
-    pub async fn ballast_tick(&self) -> Result<Space, ConsensusError> {
-        let (disk, ballast) = (self.inner.disk.clone(), self.inner.ballast.clone());
-        let space = disk::run(&*self.inner.disk, move || ballast.tick(disk.as_ref())).await;
-        space.map_err(ConsensusError::storage("tending the ballast"))
+    pub fn ballast_tick(&self) -> BoxFuture<'_, Result<Space, ConsensusError>> {
+        Box::pin(async move {
+            let (disk, ballast) = (self.inner.disk.clone(), self.inner.ballast.clone());
+            let space = disk::run(&*self.inner.disk, move || ballast.tick(disk.as_ref())).await;
+            space.map_err(ConsensusError::storage("tending the ballast"))
+        })
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use api::disk::{self, Disk};
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 
 use super::{Header, Writer};
 
@@ -32,19 +33,21 @@ impl Stream {
 
     /// Returns the next piece of the stream; `None` after the last. Not cancel-safe: if the future
     /// is dropped, the stream cannot be continued.
-    pub async fn next_block(&mut self) -> io::Result<Option<Bytes>> {
-        let writer = self
-            .writer
-            .take()
-            .ok_or_else(|| io::Error::other("the snapshot broke off before"))?;
-        let read = move || {
-            let mut writer = writer;
-            let block = writer.next_block()?;
-            Ok((writer, block))
-        };
-        let (writer, block) = disk::run(&*self.disk, read).await?;
-        self.writer = Some(writer);
-        Ok(block)
+    pub fn next_block(&mut self) -> BoxFuture<'_, io::Result<Option<Bytes>>> {
+        Box::pin(async move {
+            let writer = self
+                .writer
+                .take()
+                .ok_or_else(|| io::Error::other("the snapshot broke off before"))?;
+            let read = move || {
+                let mut writer = writer;
+                let block = writer.next_block()?;
+                Ok((writer, block))
+            };
+            let (writer, block) = disk::run(&*self.disk, read).await?;
+            self.writer = Some(writer);
+            Ok(block)
+        })
     }
 }
 

@@ -1,14 +1,13 @@
 //! Starts, stops, kills and observes real processes: a `kvfs up`, or data nodes and a gateway.
 
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use api::Admin;
 use api::admin::{ClusterStatus, NodeInfo};
+pub use bootstrap::ports::free_port;
 use bootstrap::{Launch, Process, RealDisk, SystemClock};
 use cli::ClientFile;
 use client::{Http, HttpAdmin, Native, TcpConnector};
@@ -32,23 +31,6 @@ pub fn binary() -> Result<PathBuf> {
     } else {
         bail!("there is no kvfs next to this program; build it, or set KVFS_BIN")
     }
-}
-
-/// Returns a free port. The system uses ports from 32768 for outgoing connections, so this returns
-/// a lower one. It never returns a port twice.
-pub fn free_port() -> Result<u16> {
-    const PORTS: std::ops::Range<u32> = 12_000..32_000;
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    let first = std::process::id().wrapping_mul(97);
-    for _ in PORTS {
-        let nth =
-            first.wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed)) % (PORTS.end - PORTS.start);
-        let port = (PORTS.start + nth) as u16;
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            return Ok(port);
-        }
-    }
-    bail!("no port from {} to {} is free", PORTS.start, PORTS.end)
 }
 
 /// Variables of every process, unless a section sets them. Many sections count files, and backups
@@ -231,7 +213,7 @@ impl Fleet {
     pub async fn start_with(dir: &Path, count: usize, extra: &[(&str, &str)]) -> Result<Self> {
         let ports = (0..count)
             .map(|_| free_port())
-            .collect::<Result<Vec<_>>>()?;
+            .collect::<Result<Vec<_>, _>>()?;
         let mut nodes = Vec::new();
         for (index, port) in ports.iter().enumerate() {
             nodes.push(Some(start_node(dir, index, *port).await?));

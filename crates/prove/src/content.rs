@@ -5,7 +5,7 @@ use bytes::Bytes;
 use client::NativeError;
 use client::native::Download;
 use sha2::{Digest, Sha256};
-use testkit::entropy::split_mix;
+use testkit::entropy::random_bytes;
 
 /// Bytes in a piece of a stream.
 const PIECE: usize = 64 << 10;
@@ -26,12 +26,7 @@ impl Content {
         let count = self.size.div_ceil(PIECE as u64);
         (0..count).map(move |piece| {
             let length = (self.size - piece * PIECE as u64).min(PIECE as u64) as usize;
-            let mut bytes = Vec::with_capacity(length + 8);
-            while bytes.len() < length {
-                bytes.extend_from_slice(&split_mix(&mut state).to_le_bytes());
-            }
-            bytes.truncate(length);
-            Bytes::from(bytes)
+            Bytes::from(random_bytes(&mut state, length))
         })
     }
 
@@ -44,7 +39,7 @@ impl Content {
 
     /// Returns all bytes.
     pub fn bytes(self) -> Vec<u8> {
-        self.pieces().flatten().collect()
+        self.pieces().collect::<Vec<_>>().concat()
     }
 
     /// Compares a download with this content.

@@ -44,16 +44,6 @@ impl Defect {
     }
 }
 
-/// Checks that each defect can still be planted. Takes no time.
-pub fn check(defects: &[Defect]) -> Result<()> {
-    let root = std::env::current_dir()?;
-    for defect in defects {
-        defect.plant(&root)?;
-    }
-    number("defects that can be planted", defects.len());
-    Ok(())
-}
-
 /// Runs the tests with each defect, one at a time. They must fail.
 pub fn find(defects: &[Defect], tests: &Tests) -> Result<()> {
     let root = std::env::current_dir()?;

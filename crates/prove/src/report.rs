@@ -1,102 +1,157 @@
-//! Sections, their numbers, and the verdict.
+//! Runs sections, prints their numbers, and counts the results.
 
+use std::cell::RefCell;
+use std::fmt::Display;
 use std::process::ExitCode;
 use std::time::Instant;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 
-/// Collects what sections found.
+use crate::section::{Section, Tier};
+
+thread_local! {
+    /// The goals of the section that runs on this thread.
+    static GOALS: RefCell<Option<Goals>> = const { RefCell::new(None) };
+}
+
+/// The goals that a section has stated so far.
+#[derive(Default)]
+struct Goals {
+    /// Only benchmarks compare measurements with goals.
+    are_checked: bool,
+    stated: usize,
+    missed: Vec<String>,
+}
+
+/// The results of the sections so far.
 pub struct Report {
-    /// Whether the short form was asked for.
-    pub quick: bool,
-    /// The sections to run; empty for all.
-    only: Vec<String>,
-    /// The names of all sections so far, also of those that did not run.
-    known: Vec<String>,
+    tier: Tier,
     passed: usize,
     failed: Vec<String>,
+    skipped: usize,
 }
 
 impl Report {
-    /// A report of the sections in `only`, or of all.
-    pub fn new(quick: bool, only: &[&str]) -> Self {
+    /// Returns an empty report for sections of this tier.
+    pub fn new(tier: Tier) -> Self {
         Self {
-            quick,
-            only: only.iter().map(|name| name.to_string()).collect(),
-            known: Vec::new(),
+            tier,
             passed: 0,
             failed: Vec::new(),
+            skipped: 0,
         }
     }
 
-    /// Runs a section and prints how it went. `work` prints its numbers itself, with [`number`].
-    pub fn section(&mut self, name: &str, what: &str, work: impl FnOnce(bool) -> Result<()>) {
-        if !self.select(name) {
+    /// Runs a section and prints its result. The section prints its numbers itself.
+    pub fn run(&mut self, suite: &str, section: &Section) {
+        let name = format!("{suite} {}", section.name);
+        println!("== {name}: {}", section.what);
+        if let Some(why) = section.missing() {
+            self.skipped += 1;
+            println!("   skipped: {why}");
             return;
         }
-        println!("== {name}: {what}");
+
         let begun = Instant::now();
-        match work(self.quick) {
+        let outcome = self.check(section);
+        let seconds = begun.elapsed().as_secs_f64();
+        match outcome {
             Ok(()) => {
                 self.passed += 1;
-                println!("   passed in {:.1} s", begun.elapsed().as_secs_f64());
+                println!("   passed in {seconds:.1} s");
             }
             Err(error) => {
-                self.failed.push(name.to_string());
-                println!(
-                    "   FAILED after {:.1} s: {error:#}",
-                    begun.elapsed().as_secs_f64()
-                );
-            }
-        }
-    }
-
-    /// Prints that a section cannot run here. It does not count as passed.
-    pub fn not_run(&mut self, name: &str, what: &str, why: &str) {
-        if self.select(name) {
-            println!("== {name}: {what}\n   not run: {why}");
-        }
-    }
-
-    /// Records that the section `name` exists. Returns whether it should run.
-    fn select(&mut self, name: &str) -> bool {
-        self.known.push(name.to_string());
-        self.only.is_empty() || self.only.iter().any(|only| only == name)
-    }
-
-    /// Prints the counts and returns the exit code. An unknown section counts as failed.
-    pub fn close(mut self) -> ExitCode {
-        for name in self.only {
-            if !self.known.contains(&name) {
-                let known = self.known.join(", ");
-                println!("error: unknown section {name:?}; expected one of {known}");
                 self.failed.push(name);
+                println!("   FAILED after {seconds:.1} s: {error:#}");
             }
         }
+    }
 
+    fn check(&self, section: &Section) -> Result<()> {
+        GOALS.set(Some(Goals {
+            are_checked: self.tier == Tier::Bench,
+            ..Goals::default()
+        }));
+        (section.work)(self.tier == Tier::Test)?;
+
+        let goals = GOALS.take().unwrap_or_default();
+        ensure!(
+            goals.stated == 0 || section.tiers.contains(&Tier::Bench),
+            "no benchmark checks its goals: declare the section `with_goals`"
+        );
+        ensure!(
+            goals.stated > 0 || !goals.are_checked,
+            "it is a benchmark, but states no goal"
+        );
+        ensure!(
+            goals.missed.is_empty(),
+            "missed: {}",
+            goals.missed.join("; ")
+        );
+        Ok(())
+    }
+
+    /// Prints the counts and returns the exit code.
+    pub fn close(self) -> ExitCode {
         if !self.failed.is_empty() {
             println!("failed: {}", self.failed.join(", "));
         }
-        println!("{} passed, {} failed", self.passed, self.failed.len());
-        ExitCode::from(u8::from(!self.failed.is_empty()))
+        let failed = self.failed.len();
+        println!(
+            "{} passed, {failed} failed, {} skipped",
+            self.passed, self.skipped
+        );
+        ExitCode::from(u8::from(failed > 0))
     }
 }
 
 /// Prints one number of a section.
-pub fn number(name: &str, value: impl std::fmt::Display) {
+pub fn number(name: &str, value: impl Display) {
     println!("   {name:<58} {value}");
 }
 
-/// Prints one number of a section next to its limit. A machine may be too slow for the limit, so a
-/// miss is shown and does not fail the section.
-pub fn limited(
-    name: &str,
-    value: impl std::fmt::Display,
-    limit: impl std::fmt::Display,
-    met: bool,
-) {
-    let verdict = if met { "met" } else { "MISSED" };
-    number(name, format!("{value}; limit {limit}: {verdict}"));
+/// Prints a number that does not depend on the speed of the machine, and fails if it is above
+/// `most`.
+pub fn at_most<T: Display + PartialOrd>(name: &str, value: T, most: T, unit: &str) -> Result<()> {
+    number(name, format!("{value:.3} {unit}; at most {most}"));
+    ensure!(
+        value <= most,
+        "{name}: {value:.3} {unit}, expected at most {most}"
+    );
+    Ok(())
+}
+
+/// Prints a rate or a time. A benchmark that misses the goal continues, and fails at its end. The
+/// other tiers only print the value, because they share the machine with other work.
+///
+/// # Panics
+/// If it is called from a spawned task, where its result would be lost.
+pub fn goal(name: &str, value: impl Display, goal: impl Display, met: bool) {
+    GOALS.with_borrow_mut(|goals| {
+        let goals = goals
+            .as_mut()
+            .expect("a goal is stated on the thread of its section");
+        goals.stated += 1;
+        if !goals.are_checked {
+            return number(name, value);
+        }
+
+        let verdict = if met { "met" } else { "FAILED" };
+        number(name, format!("{value}; goal {goal}: {verdict}"));
+        if !met {
+            goals.missed.push(name.trim().to_string());
+        }
+    });
+}
+
+/// States the [`goal`] that something takes at most `most`.
+pub fn within(name: &str, took: std::time::Duration, most: std::time::Duration) {
+    goal(
+        name,
+        format!("{took:.2?}"),
+        format!("at most {most:.2?}"),
+        took <= most,
+    );
 }
 
 /// Runs an async section in its own runtime.
@@ -110,15 +165,44 @@ pub fn run(section: impl Future<Output = Result<()>>) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::needs::Need;
+    use crate::section::Work;
 
-    /// Regression test: a misspelled section ran nothing, and the proof succeeded.
     #[test]
-    fn unknown_section_fails_the_proof() {
-        for (asked, code) in [("small", ExitCode::SUCCESS), ("smal", ExitCode::FAILURE)] {
-            let mut report = Report::new(true, &[asked]);
-            report.section("small", "passes", |_| Ok(()));
-            report.section("large", "must not run", |_| anyhow::bail!("it ran"));
-            assert_eq!(report.close(), code, "{asked}");
+    fn result_depends_on_tier_goals_and_needs() {
+        let met: Work = |_| {
+            run(async {
+                goal("rate", 2, 1, true);
+                Ok(())
+            })
+        };
+        let missed: Work = |_| {
+            run(async {
+                goal("rate", 0, 1, false);
+                Ok(())
+            })
+        };
+        let large: Work = |_| at_most("memory", 2, 1, "MiB");
+        let test = |work| Section::test("a", "b", work);
+        let absent = &[Need::Program("no-such-program-as-this")];
+
+        #[rustfmt::skip]
+        let cases = [
+            // case                 tier         section                    passed, failed, skipped
+            ("goal met",            Tier::Bench, test(met).with_goals(),          (1, 0, 0)),
+            ("goal missed",         Tier::Bench, test(missed).with_goals(),       (0, 1, 0)),
+            ("slow in a test",      Tier::Test,  test(missed).with_goals(),       (1, 0, 0)),
+            ("goal is not checked", Tier::Test,  test(met),                       (0, 1, 0)),
+            ("no goal",             Tier::Bench, test(|_| Ok(())).with_goals(),   (0, 1, 0)),
+            ("limit exceeded",      Tier::Test,  test(large),                     (0, 1, 0)),
+            ("program is missing",  Tier::Test,  test(large).needs(absent),       (0, 0, 1)),
+        ];
+        for (case, tier, section, expected) in cases {
+            let mut report = Report::new(tier);
+            report.run("suite", &section);
+            let counts = (report.passed, report.failed.len(), report.skipped);
+            assert_eq!(counts, expected, "{case}");
+            assert_eq!(report.close(), ExitCode::from(expected.1 as u8), "{case}");
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The conformance suite for `ChunkStore`. All implementations pass it: on disk, in memory, and
 //! over HTTP.
 //!
-//! ```ignore
+//! ```text
 //! testkit::chunk_suite::run(|| async { MySubject::new() }).await;
 //! ```
 

@@ -13,6 +13,16 @@ pub fn split_mix(state: &mut u64) -> u64 {
     mixed ^ (mixed >> 31)
 }
 
+/// Returns the bytes of the next numbers of [`split_mix`].
+pub fn random_bytes(state: &mut u64, length: usize) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(length + 8);
+    while bytes.len() < length {
+        bytes.extend_from_slice(&split_mix(state).to_le_bytes());
+    }
+    bytes.truncate(length);
+    bytes
+}
+
 /// A source of random bytes. The same seed produces the same bytes.
 #[derive(Debug)]
 pub struct SeededEntropy(Mutex<u64>);

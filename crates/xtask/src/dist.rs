@@ -11,7 +11,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 
 use crate::prove::target;
-use crate::{deb, docs, steps};
+use crate::{deb, steps};
 
 /// Shells with completions, and the file name that each shell expects.
 const COMPLETIONS: [(&str, &str); 3] = [
@@ -20,10 +20,20 @@ const COMPLETIONS: [(&str, &str); 3] = [
     ("fish", "kvfs.fish"),
 ];
 
-/// Builds the binary and packs the archive. Always returns true, because failures are errors.
+/// Builds the binary with the profile `dist`, unless `KVFS_BIN` names one, and packs it. Always
+/// returns true, because failures are errors.
 pub fn run(root: &Path) -> Result<bool> {
-    let binary = docs::binaries(root)?.join("kvfs");
     let target = target(root)?;
+    let binary = match std::env::var_os("KVFS_BIN") {
+        Some(built) => built.into(),
+        None => {
+            steps::run(steps::cargo(
+                root,
+                &["build", "--profile", "dist", "--locked"],
+            ))?;
+            target.join("dist").join("kvfs")
+        }
+    };
     let version = output(&binary, &["--version"])?;
     let version = version.trim().trim_start_matches("kvfs ");
     let name = format!("kvfs-{version}-{}", std::env::consts::ARCH);
@@ -31,14 +41,7 @@ pub fn run(root: &Path) -> Result<bool> {
     fs::remove_dir_all(&dist).ok();
     fs::create_dir_all(dist.join("completions"))
         .with_context(|| format!("creating {}", dist.display()))?;
-    // Line numbers of the code are three quarters of the file.
-    let mut strip = Command::new("strip");
-    strip
-        .arg("-S")
-        .arg(&binary)
-        .arg("-o")
-        .arg(dist.join("kvfs"));
-    steps::run(strip)?;
+    fs::copy(&binary, dist.join("kvfs")).context("copying the binary")?;
     for file in ["README.md", "LICENSE", "CHANGELOG.md"] {
         fs::copy(root.join(file), dist.join(file)).with_context(|| format!("copying {file}"))?;
     }

@@ -175,7 +175,14 @@ pub fn check_output(root: &Path, binaries: &Path) -> Result<Counts> {
                 println!("{path}: `{command}` now prints\n{now}");
             }
             let (passed, failed) = (u64::from(is_equal), u64::from(!is_equal));
-            counts.set(counts.get() + Counts { passed, failed });
+            counts.set(
+                counts.get()
+                    + Counts {
+                        passed,
+                        failed,
+                        skipped: 0,
+                    },
+            );
             Ok(None)
         };
         refresh(&page, &contents).with_context(|| path.clone())?;

@@ -196,7 +196,8 @@ impl Language {
         match self {
             Self::JavaScript => (
                 "js",
-                "/** @param {string} id */\nexport const find = (id) => document.getElementById(id);\n",
+                "/** @param {string} id */\n\
+                 export const find = (id) => document.getElementById(id);\n",
             ),
             Self::Python => (
                 "py",

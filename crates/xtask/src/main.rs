@@ -1,4 +1,4 @@
-//! Tasks for developers and CI: `cargo xtask test`, `tidy`, `prove SUITE`, `bench`, `docs`, `dist`.
+//! Tasks for developers and CI: `cargo xtask test`, `tidy`, `prove`, `bench` and more.
 //!
 //! It depends on no other crate of the workspace, so it builds in seconds and can check a tree that
 //! does not compile.
@@ -6,6 +6,7 @@
 mod deb;
 mod dist;
 mod docs;
+mod lint;
 mod markdown;
 mod needs;
 mod prove;
@@ -23,15 +24,16 @@ use anyhow::{Context, Result, bail};
 const USAGE: &str = "\
 usage: cargo xtask COMMAND
 
-  test                  run all checks of CI: format, clippy, tidy, tests, doc tests, a short proof
+  test                  run all checks of CI: format, tidy, linters, clippy, tests
   tidy                  check rules that the compiler does not: dependencies between crates, module
                         comments, leftovers, links
+  lint                  check JavaScript, Python and shell scripts
   prove SUITE [--quick] [SECTION…]
-                        run a proof suite against the real binary and print its numbers; --quick \
-runs
-                        a short form on the dev profile
-  prove --list          list the proof suites
-  bench                 measure the speed compared with this machine, and keep the results
+                        run the long form of a suite against the release binary; --quick runs the
+                        short form, which the tests include
+  prove --list          list the suites
+  bench [SUITE [SECTION…]]
+                        measure rates and times of the release binary; fail if a goal is missed
   docs                  copy source code and the output of commands into the pages of docs
   docs --check          check the copied code and output, and all links, as CI does
   docs --site           build a website of the book and all other pages in target/book
@@ -57,6 +59,7 @@ fn run(words: &[&str]) -> Result<bool> {
     match words {
         ["test"] => test::run(&root),
         ["tidy"] => tidy::run(&root),
+        ["lint"] => Ok(lint::run(&root)?.failed == 0),
         ["prove", "--list"] => {
             println!("{}", prove::SUITES.join("\n"));
             Ok(true)
@@ -72,7 +75,7 @@ fn run(words: &[&str]) -> Result<bool> {
             };
             prove::run(&root, suite, sections, names.len() < rest.len())
         }
-        ["bench"] => prove::bench(&root),
+        ["bench", selection @ ..] => prove::bench(&root, selection),
         ["docs"] => docs::run(&root),
         ["docs", "--check"] => {
             let output = docs::check_output(&root, &docs::binaries(&root)?)?;

@@ -1,4 +1,4 @@
-//! Finds the tools that the tests need, and installs missing ones if possible.
+//! Finds the programs that the tests need, and installs missing ones if possible.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -7,67 +7,66 @@ use anyhow::{Context, Result, bail};
 
 use crate::steps;
 
-/// A tool that the tests need.
+/// A program, and the Debian package that contains it.
 struct Need {
-    /// Command that succeeds if the tool is installed.
+    /// Command that succeeds if the program is installed.
     probe: &'static [&'static str],
-    /// Source of the tool.
-    from: Source,
+    package: &'static str,
 }
 
-/// Source of a tool.
-enum Source {
-    /// A component of rustup.
-    Rustup(&'static str),
-    /// A Debian package.
-    Debian(&'static str),
-}
+/// Components of the Rust toolchain, and the command of cargo that each provides.
+const COMPONENTS: [(&str, &str); 2] = [("rustfmt", "fmt"), ("clippy", "clippy")];
 
-/// All required tools.
+/// Programs without which nothing can be checked.
 #[rustfmt::skip]
-const NEEDS: &[Need] = &[
-    Need { probe: &["cargo", "--version"], from: Source::Rustup("cargo") },
-    Need { probe: &["cargo", "fmt", "--version"], from: Source::Rustup("rustfmt") },
-    Need { probe: &["cargo", "clippy", "--version"], from: Source::Rustup("clippy") },
-    // `tidy` checks the files that git tracks.
-    Need { probe: &["git", "--version"], from: Source::Debian("git") },
-    // `prove durability` reads the order of syncs and answers from a trace.
-    Need { probe: &["strace", "--version"], from: Source::Debian("strace") },
-    // `prove first-steps` runs the documentation's commands, in network namespaces.
-    Need { probe: &["curl", "--version"], from: Source::Debian("curl") },
-    Need { probe: &["openssl", "version"], from: Source::Debian("openssl") },
-    Need { probe: &["unshare", "--version"], from: Source::Debian("util-linux") },
-    Need { probe: &["ip", "-V"], from: Source::Debian("iproute2") },
-    // `prove coordinators` changes clocks, and `prove erasure-coding` uses ISA-L.
-    Need { probe: &["faketime", "--version"], from: Source::Debian("faketime") },
-    Need { probe: &["cc", "--version"], from: Source::Debian("gcc") },
-    // `prove s3` runs the clients that people have.
-    Need { probe: &["test", "-e", "/usr/bin/aws"], from: Source::Debian("awscli") },
-    Need { probe: &["test", "-e", "/usr/bin/rclone"], from: Source::Debian("rclone") },
-    Need { probe: &["test", "-e", "/usr/bin/restic"], from: Source::Debian("restic") },
-    Need { probe: &["/usr/bin/python3", "-c", "import boto3"], from: Source::Debian("python3-boto3") },
-    Need { probe: &["test", "-e", "/usr/include/isa-l.h"], from: Source::Debian("libisal-dev") },
+const REQUIRED: &[Need] = &[
+    // `tidy` and the linters check the files that git tracks.
+    Need { probe: &["git", "--version"], package: "git" },
+    Need { probe: &["cc", "--version"], package: "gcc" },
 ];
 
-/// Installs missing tools, or returns an error that says how to install them.
+/// Programs that some tests need. Without them, these tests are skipped.
+#[rustfmt::skip]
+const OPTIONAL: &[Need] = &[
+    // The order of syncs and responses is read from a trace.
+    Need { probe: &["strace", "--version"], package: "strace" },
+    // The commands of the documentation run in network namespaces.
+    Need { probe: &["curl", "--version"], package: "curl" },
+    Need { probe: &["openssl", "version"], package: "openssl" },
+    Need { probe: &["unshare", "--version"], package: "util-linux" },
+    Need { probe: &["ip", "-V"], package: "iproute2" },
+    // Small file systems are filled and frozen.
+    Need { probe: &["mkfs.ext4", "-V"], package: "e2fsprogs" },
+    // Clients of S3.
+    Need { probe: &["aws", "--version"], package: "awscli" },
+    Need { probe: &["rclone", "--version"], package: "rclone" },
+    Need { probe: &["restic", "version"], package: "restic" },
+    Need { probe: &["/usr/bin/python3", "-c", "import boto3"], package: "python3-boto3" },
+    // The console and the lab.
+    Need { probe: &["chromedriver", "--version"], package: "chromium-driver" },
+    // The linters.
+    Need { probe: &["shellcheck", "--version"], package: "shellcheck" },
+    Need { probe: &["npm", "--version"], package: "npm" },
+    Need { probe: &["python3", "-c", "import ensurepip"], package: "python3-venv" },
+];
+
+/// As root on Debian, installs the missing programs. Otherwise names them, and fails only if one of
+/// them is required.
 pub fn provide(root: &Path) -> Result<()> {
-    let missing: Vec<_> = NEEDS
-        .iter()
-        .filter(|need| !is_there(root, need.probe))
-        .map(|need| &need.from)
-        .collect();
-    let packages: Vec<_> = missing.iter().filter_map(|from| from.debian()).collect();
-    let components: Vec<_> = missing.iter().filter_map(|from| from.rustup()).collect();
-    if !components.is_empty() {
-        let names = components.join(" ");
-        bail!(
-            "missing components of the Rust toolchain: {names}; \
-             install them with `rustup component add {names}`"
-        );
+    for (component, verb) in COMPONENTS {
+        if !is_there(root, &["cargo", verb, "--version"]) {
+            bail!("{component} is missing; install it with `rustup component add {component}`");
+        }
     }
 
+    let missing = |needs: &[Need]| -> Vec<&str> {
+        let missing = needs.iter().filter(|need| !is_there(root, need.probe));
+        missing.map(|need| need.package).collect()
+    };
+    let required = missing(REQUIRED);
+    let packages = [required.clone(), missing(OPTIONAL)].concat();
     if packages.is_empty() {
-        println!("   all tools are installed");
+        println!("   all programs are installed");
         return Ok(());
     }
 
@@ -75,15 +74,21 @@ pub fn provide(root: &Path) -> Result<()> {
         "apt-get install --no-install-recommends {}",
         packages.join(" ")
     );
-    if !is_root() || !is_there(root, &["apt-get", "--version"]) {
+    if is_root() && is_there(root, &["apt-get", "--version"]) {
+        return install(root, &packages).context(by_hand);
+    }
+    if !required.is_empty() {
         bail!(
-            "missing: {}; install them with `{by_hand}` or the package manager of your system",
-            packages.join(", ")
+            "missing: {}; on Debian, run `{by_hand}`",
+            required.join(", ")
         );
     }
+    println!("   tests that need a missing program are skipped; on Debian, run `{by_hand}`");
+    Ok(())
+}
 
-    let mut words = vec!["install", "--yes", "--no-install-recommends"];
-    words.extend(&packages);
+fn install(root: &Path, packages: &[&str]) -> Result<()> {
+    let words = [&["install", "--yes", "--no-install-recommends"], packages].concat();
     let apt_get = |words: &[&str]| {
         let mut command = steps::command(root, "apt-get", words);
         command.env("DEBIAN_FRONTEND", "noninteractive");
@@ -91,25 +96,14 @@ pub fn provide(root: &Path) -> Result<()> {
     };
 
     // New images have no package lists. Fetch them only if the first attempt fails.
-    apt_get(&words)
-        .or_else(|_| apt_get(&["update"]).and_then(|()| apt_get(&words)))
-        .context(by_hand)
+    apt_get(&words).or_else(|_| apt_get(&["update"]).and_then(|()| apt_get(&words)))
 }
 
-impl Source {
-    fn debian(&self) -> Option<&'static str> {
-        match self {
-            Source::Debian(package) => Some(package),
-            Source::Rustup(_) => None,
-        }
-    }
-
-    fn rustup(&self) -> Option<&'static str> {
-        match self {
-            Source::Rustup(component) => Some(component),
-            Source::Debian(_) => None,
-        }
-    }
+/// Returns whether this user can create a network namespace and configure it.
+pub fn has_network_namespaces(root: &Path) -> bool {
+    let user: &[&str] = if is_root() { &[] } else { &["--map-root-user"] };
+    let inside = ["--net", "ip", "link", "set", "lo", "up"];
+    is_there(root, &[&["unshare"], user, &inside].concat())
 }
 
 /// Returns whether this command exists and succeeds.

@@ -1,7 +1,7 @@
-//! `cargo xtask prove SUITE`: builds `kvfs` and the package `prove`, and runs a proof suite.
+//! `cargo xtask prove` and `cargo xtask bench`: build `kvfs` and the package `prove`, and run it.
 //!
-//! Full runs use the release binary. `--quick` uses the dev binary of the tests, so that CI
-//! compiles everything only once. In both cases, `KVFS_BIN` contains the path of the binary.
+//! Long forms and benchmarks use the release binary. Short forms use the dev binary of the tests,
+//! so that CI compiles everything only once.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -10,9 +10,9 @@ use anyhow::{Context, Result, bail};
 use serde_json::Value;
 
 use crate::steps::{self, cargo, linted};
-use crate::summary::{self, Counts};
+use crate::summary;
 
-/// All proof suites. The tests include their short form.
+/// All suites of the package `prove`.
 pub const SUITES: [&str; 10] = [
     "durability",
     "first-steps",
@@ -26,21 +26,49 @@ pub const SUITES: [&str; 10] = [
     "web",
 ];
 
-/// Runs a proof suite, or only the named sections of it. Returns whether all of them passed.
+/// Runs a suite, or only the named sections of it. Returns whether none of them failed.
 pub fn run(root: &Path, suite: &str, sections: &[&str], short: bool) -> Result<bool> {
     check(suite)?;
-    let counts = if short {
+    let (built, tier) = if short {
         build_dev(root)?;
-        quick(root, suite, sections)?
+        (target(root)?.join("debug"), "test")
     } else {
-        let (output, success) = full(root, suite, sections)?;
-        summary::counts(&output, success, summary::plain)?
+        (build_release(root)?, "long")
     };
-    Ok(counts.failed == 0)
+
+    let mut prove = program(root, &built, &[tier, suite]);
+    prove.args(sections);
+    let (output, success) = steps::run_and_keep(prove)?;
+    Ok(summary::counts(&output, success, summary::plain)?.failed == 0)
 }
 
-/// Builds everything that tests and short proofs need: all packages and targets with the dev
-/// profile. Returns the output, which contains the warnings of clippy.
+/// Runs the benchmarks: all, those of a suite, or some of its sections. Adds the results to a file
+/// in the target directory, next to those of earlier commits. Returns whether all goals were met.
+pub fn bench(root: &Path, selection: &[&str]) -> Result<bool> {
+    if let Some(suite) = selection.first() {
+        check(suite)?;
+    }
+    let mut prove = program(root, &build_release(root)?, &["bench"]);
+    prove.args(selection);
+    let (output, success) = steps::run_and_keep(prove)?;
+
+    let describe = ["describe", "--always", "--dirty"];
+    let version = steps::command(root, "git", &describe).output();
+    let version = version.context("running git")?.stdout;
+    let version = String::from_utf8_lossy(&version).trim().to_owned();
+
+    let path = target(root)?.join("bench-history.txt");
+    let mut history = std::fs::read_to_string(&path).unwrap_or_default();
+    for line in output.lines().filter(|line| line.contains("; goal ")) {
+        history += &format!("{version} {}\n", line.trim());
+    }
+    std::fs::write(&path, history).with_context(|| format!("writing {}", path.display()))?;
+    println!("earlier results: {}", path.display());
+    Ok(summary::counts(&output, success, summary::plain)?.failed == 0)
+}
+
+/// Builds everything that the tests need: all packages and targets with the dev profile. Returns
+/// the output, which contains the warnings of clippy.
 pub fn build_dev(root: &Path) -> Result<String> {
     let words = ["build", "--workspace", "--all-targets", "--locked"];
     let (output, success) = steps::run_and_keep(linted(root, &words))?;
@@ -50,50 +78,20 @@ pub fn build_dev(root: &Path) -> Result<String> {
     Ok(output)
 }
 
-/// Runs the short form of a suite with the binaries of [`build_dev`].
-pub fn quick(root: &Path, suite: &str, sections: &[&str]) -> Result<Counts> {
-    let built = target(root)?.join("debug");
-    let mut prove = steps::command(root, built.join("prove"), &[suite, "--quick"]);
-    prove.args(sections);
+/// Returns a command for the `prove` in the directory `built`, which checks the `kvfs` next to it.
+pub fn program(root: &Path, built: &Path, arguments: &[&str]) -> Command {
+    let mut prove = steps::command(root, built.join("prove"), arguments);
     prove.env("KVFS_BIN", built.join("kvfs"));
-    let (output, success) = output_of(prove)?;
-    summary::counts(&output, success, summary::plain)
+    prove
 }
 
-/// Runs the suite `speed` in full, and adds its ratios to a file in the target directory, next to
-/// those of earlier commits. Returns whether it succeeded.
-pub fn bench(root: &Path) -> Result<bool> {
-    let (output, success) = full(root, "speed", &[])?;
-    let describe = ["describe", "--always", "--dirty"];
-    let version = steps::command(root, "git", &describe).output();
-    let version = version.context("running git")?.stdout;
-    let version = String::from_utf8_lossy(&version).trim().to_owned();
-
-    let path = target(root)?.join("bench-history.txt");
-    let mut history = std::fs::read_to_string(&path).unwrap_or_default();
-    for line in output.lines().filter(|line| line.contains("; limit ")) {
-        history += &format!("{version} {}\n", line.trim());
-    }
-    std::fs::write(&path, history).with_context(|| format!("writing {}", path.display()))?;
-    println!("earlier results: {}", path.display());
-    Ok(success)
-}
-
-fn full(root: &Path, suite: &str, sections: &[&str]) -> Result<(String, bool)> {
+/// Builds `kvfs` and `prove` with the release profile, and returns their directory.
+fn build_release(root: &Path) -> Result<PathBuf> {
     // Two builds would select different features, and compile most crates twice.
     let mut build = cargo(root, &["build", "--release", "--locked"]);
     build.args(["--package", "kvfs", "--package", "prove"]);
     steps::run(build)?;
-
-    let built = target(root)?.join("release");
-    let mut prove = steps::command(root, built.join("prove"), &[suite]);
-    prove.args(sections);
-    prove.env("KVFS_BIN", built.join("kvfs"));
-    output_of(prove)
-}
-
-fn output_of(prove: Command) -> Result<(String, bool)> {
-    steps::run_and_keep(prove).context("is there a package `prove` in this workspace?")
+    Ok(target(root)?.join("release"))
 }
 
 /// Fails for an unknown suite, before anything is built.

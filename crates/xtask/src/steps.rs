@@ -18,6 +18,8 @@ use crate::summary::Counts;
 pub struct Steps {
     counts: Counts,
     failures: Vec<String>,
+    /// The title of each step, and its time in seconds.
+    times: Vec<(String, f64)>,
 }
 
 impl Steps {
@@ -28,6 +30,7 @@ impl Steps {
         let begun = Instant::now();
         let outcome = work();
         let taken = begun.elapsed().as_secs_f64();
+        self.times.push((title.to_string(), taken));
         let failure = match outcome {
             Ok(counts) if counts.failed == 0 => {
                 self.counts = self.counts + counts;
@@ -50,16 +53,16 @@ impl Steps {
         false
     }
 
-    /// Records a step that cannot run because an earlier one failed.
-    pub fn skip(&mut self, title: &str) {
-        self.counts.failed += 1;
-        self.failures.push(format!("{title}: not run"));
-    }
-
-    /// Lists the failures, and prints the totals as the last line. Returns whether there were no
-    /// failures.
+    /// Lists the times and the failures, and prints the totals as the last line. Returns whether
+    /// there were no failures.
     pub fn finish(&self) -> bool {
         println!();
+        for (title, seconds) in &self.times {
+            println!("{seconds:>7.1} s  {title}");
+        }
+        let total: f64 = self.times.iter().map(|(_, seconds)| seconds).sum();
+        println!("{total:>7.1} s  in all");
+
         for failure in &self.failures {
             println!("failed: {failure}");
         }
@@ -70,7 +73,12 @@ impl Steps {
 
 impl fmt::Display for Counts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} passed, {} failed", self.passed, self.failed)
+        let Self {
+            passed,
+            failed,
+            skipped,
+        } = self;
+        write!(f, "{passed} passed, {failed} failed, {skipped} skipped")
     }
 }
 
@@ -189,12 +197,12 @@ mod tests {
         let mut steps = Steps::default();
         assert!(steps.step("tests", || Ok(Counts {
             passed: 3,
-            failed: 0
+            failed: 0,
+            skipped: 2
         })));
         assert!(!steps.step("clippy", || bail!("a warning")));
-        steps.skip("proof");
-        assert_eq!(steps.counts.to_string(), "3 passed, 2 failed");
-        assert_eq!(steps.failures, ["clippy: a warning", "proof: not run"]);
+        assert_eq!(steps.counts.to_string(), "3 passed, 1 failed, 2 skipped");
+        assert_eq!(steps.failures, ["clippy: a warning"]);
         assert!(!steps.finish());
     }
 

@@ -1,16 +1,18 @@
-//! Reads the numbers of passed and failed tests from the output of test runners.
+//! Reads the numbers of passed, failed and skipped tests from the output of test runners.
 
 use std::ops::Add;
 
 use anyhow::{Result, bail};
 
-/// Numbers of passed and failed tests.
+/// Numbers of tests, by their result.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     /// Passed.
     pub passed: u64,
     /// Failed tests, including those that timed out.
     pub failed: u64,
+    /// Tests that need something that this machine lacks.
+    pub skipped: u64,
 }
 
 impl Add for Counts {
@@ -20,6 +22,7 @@ impl Add for Counts {
         Self {
             passed: self.passed + other.passed,
             failed: self.failed + other.failed,
+            skipped: self.skipped + other.skipped,
         }
     }
 }
@@ -44,17 +47,22 @@ pub fn nextest(output: &str) -> Option<Counts> {
         .find(|line| line.trim_start().starts_with("Summary ["))?;
     let (_, outcomes) = line.split_once(" run: ")?;
     let mut counts = Counts::default();
-    for outcome in outcomes.split(", ") {
+    for outcome in without_remarks(outcomes).split(", ") {
         let (number, word) = outcome.trim().split_once(' ')?;
         let number: u64 = number.parse().ok()?;
-        match word.split(" (").next()? {
+        match word.trim() {
             "passed" => counts.passed += number,
-            "skipped" => {}
+            "skipped" => counts.skipped += number,
             _ => counts.failed += number,
         }
     }
 
     Some(counts)
+}
+
+/// Removes what is in parentheses, such as `(1 slow, 2 leaky)`.
+fn without_remarks(text: &str) -> String {
+    text.split(['(', ')']).step_by(2).collect()
 }
 
 /// Reads the summaries of libtest, such as `test result: ok. 5 passed; 0 failed; …`, and adds the
@@ -76,20 +84,22 @@ pub fn libtest(output: &str) -> Option<Counts> {
         Some(Counts {
             passed: before("passed")?,
             failed: before("failed")?,
+            skipped: before("ignored")? + before("filtered").unwrap_or(0),
         })
     });
 
     counts.flatten().reduce(Add::add)
 }
 
-/// Reads the summary of `prove`: the last line of the form `5 passed, 0 failed`.
+/// Reads the summary of `prove`: the last line of the form `5 passed, 0 failed, 1 skipped`.
 pub fn plain(output: &str) -> Option<Counts> {
     output.lines().rev().find_map(|line| {
-        let (passed, failed) = line.trim().split_once(" passed, ")?;
-        let failed = failed.strip_suffix(" failed")?;
+        let (passed, rest) = line.trim().split_once(" passed, ")?;
+        let (failed, rest) = rest.split_once(" failed, ")?;
         Some(Counts {
             passed: passed.parse().ok()?,
             failed: failed.parse().ok()?,
+            skipped: rest.strip_suffix(" skipped")?.parse().ok()?,
         })
     })
 }
@@ -98,8 +108,12 @@ pub fn plain(output: &str) -> Option<Counts> {
 mod tests {
     use super::*;
 
-    fn some(passed: u64, failed: u64) -> Option<Counts> {
-        Some(Counts { passed, failed })
+    fn some(passed: u64, failed: u64, skipped: u64) -> Option<Counts> {
+        Some(Counts {
+            passed,
+            failed,
+            skipped,
+        })
     }
 
     #[test]
@@ -107,12 +121,12 @@ mod tests {
         let table = [
             (
                 "     Summary [   1.234s] 123 tests run: 123 passed, 0 skipped\n",
-                some(123, 0),
+                some(123, 0, 0),
             ),
             (
-                "Summary [ 60.1s] 9/12 tests run: 6 passed (1 slow), 2 failed, \
+                "Summary [ 60.1s] 9/12 tests run: 6 passed (1 slow, 1 leaky), 2 failed, \
                  1 timed out, 3 skipped\n",
-                some(6, 3),
+                some(6, 3, 3),
             ),
             ("no summary\n", None),
         ];
@@ -121,21 +135,21 @@ mod tests {
         }
         let two = "test result: ok. 5 passed; 0 failed; 1 ignored; 0 measured\nnoise\n\
                    test result: FAILED. 1 passed; 2 failed; 0 ignored\n";
-        assert_eq!(libtest(two), some(6, 2));
+        assert_eq!(libtest(two), some(6, 2, 1));
         assert_eq!(libtest("error: could not compile\n"), None);
         assert_eq!(
-            plain("1 passed, 1 failed\nmore\n7 passed, 0 failed\n"),
-            some(7, 0)
+            plain("1 passed, 1 failed, 0 skipped\nmore\n7 passed, 0 failed, 2 skipped\n"),
+            some(7, 0, 2)
         );
         assert_eq!(plain("all passed, none failed\n"), None);
     }
 
     #[test]
     fn counts_rejects_contradicting_exit_code() {
-        assert!(counts("2 passed, 0 failed", true, plain).is_ok());
-        assert!(counts("2 passed, 1 failed", false, plain).is_ok());
-        assert!(counts("2 passed, 0 failed", false, plain).is_err());
-        assert!(counts("2 passed, 1 failed", true, plain).is_err());
+        assert!(counts("2 passed, 0 failed, 0 skipped", true, plain).is_ok());
+        assert!(counts("2 passed, 1 failed, 0 skipped", false, plain).is_ok());
+        assert!(counts("2 passed, 0 failed, 0 skipped", false, plain).is_err());
+        assert!(counts("2 passed, 1 failed, 0 skipped", true, plain).is_err());
         assert!(counts("", true, plain).is_err());
     }
 }

@@ -10,17 +10,22 @@ use anyhow::{Result, bail};
 
 use crate::steps::{self, Steps, cargo, linted};
 use crate::summary::{self, Counts};
-use crate::{docs, needs, prove, tidy};
+use crate::{docs, lint, needs, prove, tidy};
 
-fn proof(suite: &str) -> String {
-    format!("proof {suite}, short")
-}
+/// Tests that run at the same time, beyond one for each core. Many of them mostly wait.
+const WAITING_TESTS: usize = 3;
+
+/// Part of the names of the tests of the demo that needs network namespaces.
+const NAMESPACE_DEMO: &str = "demos::coord_partition";
 
 /// Runs all steps. Returns whether all succeeded.
 pub fn run(root: &Path) -> Result<bool> {
     let mut steps = Steps::default();
     let quiet = |work: Result<()>| work.map(|()| Counts::default());
-    steps.step("required tools", || quiet(needs::provide(root)));
+    if !steps.step("tools", || quiet(needs::provide(root))) {
+        return Ok(steps.finish());
+    }
+
     steps.step("format", || {
         quiet(steps::run(cargo(root, &["fmt", "--all", "--check"])))
     });
@@ -31,6 +36,7 @@ pub fn run(root: &Path) -> Result<bool> {
             bail!("found violations, see the list above")
         }
     });
+    steps.step("linters", || lint::run(root));
 
     let mut output = String::new();
     if steps.step("build", || {
@@ -38,21 +44,11 @@ pub fn run(root: &Path) -> Result<bool> {
         Ok(Counts::default())
     }) {
         steps.step("warnings", || quiet(no_warnings(&output)));
-        steps.step("tests", || tests(root));
         steps.step("doc tests", || doc_tests(root));
         steps.step("book", || {
-            let binaries = prove::target(root)?.join("debug");
-            docs::check_output(root, &binaries)
+            docs::check_output(root, &prove::target(root)?.join("debug"))
         });
-        for suite in prove::SUITES {
-            steps.step(&proof(suite), || prove::quick(root, suite, &[]));
-        }
-    } else {
-        steps.skip("tests");
-        steps.skip("doc tests");
-        prove::SUITES
-            .iter()
-            .for_each(|suite| steps.skip(&proof(suite)));
+        steps.step("tests", || tests(root));
     }
 
     Ok(steps.finish())
@@ -70,30 +66,40 @@ fn no_warnings(output: &str) -> Result<()> {
     Ok(())
 }
 
+/// Runs the tests of all crates, including the short forms of `prove`. Then prints why tests were
+/// skipped.
 fn tests(root: &Path) -> Result<Counts> {
-    if needs::is_there(root, &["cargo", "nextest", "--version"]) {
-        let words = [
-            "nextest",
-            "run",
-            "--workspace",
-            "--locked",
-            "--no-fail-fast",
-        ];
-        let (output, success) = steps::run_and_keep(linted(root, &words))?;
-        return summary::counts(&output, success, summary::nextest);
+    let has_nextest = needs::is_there(root, &["cargo", "nextest", "--version"]);
+    let mut command = if has_nextest {
+        let threads = std::thread::available_parallelism()?.get() + WAITING_TESTS;
+        linted(
+            root,
+            &["nextest", "run", "--test-threads", &threads.to_string()],
+        )
+    } else {
+        println!("   cargo-nextest is not installed; with it, the tests take less time");
+        linted(root, &["test", "--lib", "--bins", "--tests"])
+    };
+    command.args(["--workspace", "--locked", "--no-fail-fast"]);
+
+    let has_namespaces = needs::has_network_namespaces(root);
+    if !has_namespaces {
+        command.args(["--", "--skip", NAMESPACE_DEMO]);
+    }
+    let (output, success) = steps::run_and_keep(command)?;
+
+    let built = prove::target(root)?.join("debug");
+    steps::run(prove::program(root, &built, &["skipped"]))?;
+    if !has_namespaces {
+        println!("skipped: {NAMESPACE_DEMO}*: needs root or user namespaces, `unshare` and `ip`");
     }
 
-    let words = [
-        "test",
-        "--workspace",
-        "--lib",
-        "--bins",
-        "--tests",
-        "--locked",
-        "--no-fail-fast",
-    ];
-    let (output, success) = steps::run_and_keep(linted(root, &words))?;
-    summary::counts(&output, success, summary::libtest)
+    let read = if has_nextest {
+        summary::nextest
+    } else {
+        summary::libtest
+    };
+    summary::counts(&output, success, read)
 }
 
 /// Runs the examples in the documentation, because nextest does not.

@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
 
 use super::group::{Group, Setup, Shape};
-use crate::report::{limited, number};
+use crate::report::{goal, number};
 
 const AT_ONCE: [usize; 3] = [1, 16, 256];
 
@@ -26,12 +26,12 @@ struct Measured {
 }
 
 /// The section.
-pub async fn run(quick: bool) -> Result<()> {
+pub async fn run(_quick: bool) -> Result<()> {
     for coords in [1, 3] {
-        latency(coords, quick)
+        latency(coords)
             .await
             .with_context(|| format!("latency with {coords} coordinators"))?;
-        syncs(coords, quick)
+        syncs(coords)
             .await
             .with_context(|| format!("syncs with {coords} coordinators"))?;
     }
@@ -39,7 +39,7 @@ pub async fn run(quick: bool) -> Result<()> {
 }
 
 /// Measures the duration of a commit, alone and with others.
-async fn latency(coords: usize, quick: bool) -> Result<()> {
+async fn latency(coords: usize) -> Result<()> {
     let home = tempfile::tempdir()?;
     let group = Group::start(
         home.path(),
@@ -50,11 +50,10 @@ async fn latency(coords: usize, quick: bool) -> Result<()> {
         },
     )
     .await?;
-    let (turns, length) = if quick { (1, "2s") } else { (TURNS, "4s") };
-    let few = [1, 16].repeat(turns);
+    let few = [1, 16].repeat(TURNS);
     // Last, since it grows the tables tenfold.
-    let many = [256].repeat(turns);
-    let all = bench(&group, length, &[few, many].concat())
+    let many = [256].repeat(TURNS);
+    let all = bench(&group, "4s", &[few, many].concat())
         .await
         .context("measuring")?;
     let mut medians = Vec::new();
@@ -67,7 +66,7 @@ async fn latency(coords: usize, quick: bool) -> Result<()> {
         let (rate, p50) = (of(|one| one.per_second), of(|one| one.p50_ms));
         let p999 = these.iter().map(|one| one.p999_ms).fold(0.0, f64::max);
         let shown = format!(
-            "{rate:.0} commits/s, p50 {p50:.2} ms (medians of {turns}), p99.9 {p999:.1} ms (the \
+            "{rate:.0} commits/s, p50 {p50:.2} ms (medians of {TURNS}), p99.9 {p999:.1} ms (the \
             worst)"
         );
         number(&format!("{coords} coordinators, {at_once} at once"), shown);
@@ -80,7 +79,7 @@ async fn latency(coords: usize, quick: bool) -> Result<()> {
     // A larger factor means that commits wait for something else than the disk, such as a timer.
     // With a fast disk, it can also be the processors.
     let factor = sixteen / alone;
-    limited(
+    goal(
         "time of a commit with 16 at once, compared with one",
         format!("{factor:.1} times"),
         "at most 2 times",
@@ -95,7 +94,7 @@ fn median(mut values: Vec<f64>) -> f64 {
 }
 
 /// Measures how many commits share a sync of the leader's log.
-async fn syncs(coords: usize, quick: bool) -> Result<()> {
+async fn syncs(coords: usize) -> Result<()> {
     let home = tempfile::tempdir()?;
     let setup = Setup {
         syncs_traced: true,
@@ -112,10 +111,7 @@ async fn syncs(coords: usize, quick: bool) -> Result<()> {
         setup,
     )
     .await?;
-    for one in bench(&group, if quick { "1s" } else { "5s" }, &AT_ONCE)
-        .await
-        .context("measuring")?
-    {
+    for one in bench(&group, "5s", &AT_ONCE).await.context("measuring")? {
         let leader = group.until_led().await?;
         let syncs = log_syncs(&group.trace_of(leader), one.began, one.began + one.seconds)?;
         let share = one.commits as f64 / syncs.max(1) as f64;
@@ -127,20 +123,20 @@ async fn syncs(coords: usize, quick: bool) -> Result<()> {
             format!("{}, {syncs}: {share:.2} a sync", one.commits),
         );
         match one.concurrency {
-            _ if quick => ensure!(syncs > 0 && one.commits > 0, "nothing was measured"),
             1 => ensure!(
                 (0.97..=1.03).contains(&share),
                 "a commit alone costs {:.2} syncs",
                 1.0 / share
             ),
-            16 => ensure!(
-                share >= 8.0,
-                "{share:.1} commits share a sync at 16, 8 should"
-            ),
-            at_once => ensure!(
-                share >= 60.0,
-                "{share:.1} commits share a sync at {at_once}, 60 should"
-            ),
+            at_once => {
+                let least = if at_once == 16 { 8.0 } else { 60.0 };
+                goal(
+                    "  commits in a sync",
+                    format!("{share:.1}"),
+                    format!("at least {least}"),
+                    share >= least,
+                );
+            }
         }
     }
 

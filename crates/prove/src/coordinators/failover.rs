@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 
 use super::group::{Group, Setup, USUAL};
 use crate::content::Content;
-use crate::report::number;
+use crate::report::{number, within};
 
 const CLIENTS: u64 = 32;
 const KEYS: u64 = 40;
@@ -53,13 +53,7 @@ pub async fn run(quick: bool) -> Result<()> {
 
     let mut group = Group::start_as(home.path(), USUAL, setup).await?;
     quiet(&group, calm).await.context("without kills")?;
-    let most = if quick {
-        DEADLINE
-    } else {
-        Duration::from_millis(2_500)
-    };
-
-    kill_after_kill(&mut group, kills, most)
+    kill_after_kill(&mut group, kills)
         .await
         .context("with kills")
 }
@@ -85,7 +79,7 @@ async fn quiet(group: &Group, length: Duration) -> Result<()> {
     Ok(())
 }
 
-async fn kill_after_kill(group: &mut Group, kills: u64, most: Duration) -> Result<()> {
+async fn kill_after_kill(group: &mut Group, kills: u64) -> Result<()> {
     let (load, clients) = begin(group, 1);
     let mut random = 4;
     let mut moments = Vec::new();
@@ -124,14 +118,10 @@ async fn kill_after_kill(group: &mut Group, kills: u64, most: Duration) -> Resul
         "longest request around a kill: median",
         format!("{:.2?}", at(50)),
     );
-    number(
+    within(
         "longest request around a kill: p99",
-        format!("{:.2?}", at(99)),
-    );
-    ensure!(
-        at(99) < most,
-        "p99 of the time without service is {:?}",
-        at(99)
+        at(99),
+        Duration::from_millis(2_500),
     );
     Ok(())
 }

@@ -37,6 +37,7 @@ pub async fn run(quick: bool) -> Result<()> {
         let begun = Instant::now();
         group.kill_coord(leader).await?;
         lost.push(leader);
+        group.until_led().await?;
         put_all(&group, each * round..each * (round + 1))
             .await
             .with_context(|| format!("with {} of five", 5 - round))?;

@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use super::group::{Group, URL_SECRET, USUAL};
 use super::objects::{is_there, put, put_all};
 use crate::cluster::native;
-use crate::report::number;
+use crate::report::{number, within};
 
 const CLIENTS: u64 = 16;
 
@@ -64,13 +64,10 @@ pub async fn run(quick: bool) -> Result<()> {
         "requests by live keys, none refused",
         requests.load(Ordering::Relaxed),
     );
-    number(
+    within(
         "slowest until both gateways took a new key",
-        format!("{slowest:.2?}"),
-    );
-    ensure!(
-        quick || slowest < Duration::from_secs(1),
-        "a new key is known everywhere within a second, not {slowest:?}"
+        slowest,
+        Duration::from_secs(1),
     );
     Ok(())
 }

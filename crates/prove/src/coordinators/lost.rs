@@ -300,10 +300,10 @@ pub async fn run(quick: bool) -> Result<()> {
 
 /// As many objects as make a snapshot large, and a log that no longer reaches back to the first.
 async fn fill(group: &Group, quick: bool) -> Result<()> {
-    let (objects, chunks) = if quick {
-        ("2000", "50")
+    let (objects, chunks, at_once) = if quick {
+        ("2000", "50", "32")
     } else {
-        ("1000000", "10000")
+        ("1000000", "10000", "256")
     };
 
     let (begun, coords) = (Instant::now(), group.coords_list());
@@ -313,7 +313,7 @@ async fn fill(group: &Group, quick: bool) -> Result<()> {
         "--objects",
         objects,
         "--concurrency",
-        "256",
+        at_once,
         "--chunks",
         chunks,
     ];

@@ -17,50 +17,58 @@ mod strangers;
 
 use anyhow::Result;
 
-use crate::report::{Report, run};
+use crate::needs::Need;
+use crate::report::run;
+use crate::section::Section;
 
-/// Runs every section.
-pub fn prove(report: &mut Report) {
-    report.section(
-        "commits",
-        "what a commit costs, alone and with others",
-        |quick| run(commits::run(quick)),
-    );
-    report.section(
-        "failover",
-        "the leader killed every 5 s, and no client notices",
-        |quick| run(failover::run(quick)),
-    );
-    report.section(
-        "partitions",
-        "cut, stopped, slow, with wrong clocks: linearizable",
-        |quick| run(partitions::run(quick)),
-    );
-    report.section("race", "fifty writers at once, and one winner", |quick| {
-        run(race::run(quick))
-    });
-    report.section(
-        "strangers",
-        "every path of every listener, without the right credentials",
-        |quick| run(strangers::run(quick)),
-    );
-    report.section("lost", "coordinators that lose their disks", |quick| {
-        run(lost::run(quick))
-    });
-    report.section(
-        "five",
-        "five coordinators, of which two are lost",
-        |quick| run(five::run(quick)),
-    );
-    report.section(
-        "restarts",
-        "everything restarted, and nodes that are not themselves",
-        |quick| run(restarts::run(quick)),
-    );
-    report.section("backups", "under load, damaged, and restored", |quick| {
-        run(backups::run(quick))
-    });
-    report.section("keys", "rotated under load", |quick| run(keys::run(quick)));
+/// Returns the sections of this suite.
+pub fn sections() -> Vec<Section> {
+    vec![
+        Section::long(
+            "commits",
+            "what a commit costs, alone and with others",
+            |quick| run(commits::run(quick)),
+        )
+        .with_goals()
+        .needs(&[Need::Program("strace")]),
+        Section::test(
+            "failover",
+            "the leader killed every 5 s, and no client notices",
+            |quick| run(failover::run(quick)),
+        )
+        .with_goals(),
+        Section::test(
+            "partitions",
+            "cut, stopped, slow, with wrong clocks: linearizable",
+            |quick| run(partitions::run(quick)),
+        )
+        .needs(&[Need::Namespaces]),
+        Section::test("race", "fifty writers at once, and one winner", |quick| {
+            run(race::run(quick))
+        }),
+        Section::test(
+            "strangers",
+            "every path of every listener, without the right credentials",
+            |quick| run(strangers::run(quick)),
+        ),
+        Section::test("lost", "coordinators that lose their disks", |quick| {
+            run(lost::run(quick))
+        }),
+        Section::test(
+            "five",
+            "five coordinators, of which two are lost",
+            |quick| run(five::run(quick)),
+        ),
+        Section::test(
+            "restarts",
+            "everything restarted, and nodes that are not themselves",
+            |quick| run(restarts::run(quick)),
+        ),
+        Section::test("backups", "under load, damaged, and restored", |quick| {
+            run(backups::run(quick))
+        }),
+        Section::test("keys", "rotated under load", |quick| run(keys::run(quick))).with_goals(),
+    ]
 }
 
 /// Runs the part that needs its own network namespace.

@@ -63,9 +63,10 @@ struct Bounds {
 
 /// The section: everything in a network namespace of its own, by way of this program again.
 pub async fn run(quick: bool) -> Result<()> {
-    let mut inside = tokio::process::Command::new("unshare");
+    let outer = net::outer()?;
+    let mut inside = tokio::process::Command::new(outer[0]);
     inside
-        .arg("--net")
+        .args(&outer[1..])
         .arg(std::env::current_exe()?)
         .arg("inside");
     if quick {
@@ -75,7 +76,7 @@ pub async fn run(quick: bool) -> Result<()> {
         .kill_on_drop(true)
         .status()
         .await
-        .context("making a network namespace (are you root?)")?;
+        .context("making a network namespace")?;
     ensure!(
         status.success(),
         "inside its network namespace it ended with {status}"

@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use super::history::{History, KeyContents, resolve};
 use crate::cluster::Up;
 use crate::content::Content;
-use crate::report::number;
+use crate::report::{number, within};
 
 /// Writers at once.
 const WRITERS: u64 = 16;
@@ -314,14 +314,10 @@ async fn restart_with_many(dir: &Path, mut up: Up, live: u64, wanted: u64) -> Re
 
     up.daemon.kill().await?;
     let up = Up::start(dir, &[]).await?;
-    number(
+    within(
         &format!("start with {wanted} objects after a kill"),
-        format!("{:?}", up.daemon.started_in),
-    );
-    ensure!(
-        up.daemon.started_in < Duration::from_secs(2),
-        "the start took {:?}",
-        up.daemon.started_in
+        up.daemon.started_in,
+        Duration::from_secs(2),
     );
     Ok(up.daemon.stop().await?)
 }

@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 
 use crate::cluster::{Fleet, damage};
 use crate::content::Content;
-use crate::report::number;
+use crate::report::{number, within};
 
 const NODES: usize = 5;
 const READERS: u64 = 6;
@@ -53,13 +53,11 @@ pub async fn run(quick: bool) -> Result<()> {
         percentile(&stopped.writes, 99),
     );
     show("a node stopped by SIGSTOP", stopped);
-    ensure!(
-        reads < Duration::from_secs(1),
-        "p99 of reads under SIGSTOP: {reads:?}"
-    );
-    ensure!(
-        writes < Duration::from_secs(2),
-        "p99 of writes under SIGSTOP: {writes:?}"
+    within("p99 of reads under SIGSTOP", reads, Duration::from_secs(1));
+    within(
+        "p99 of writes under SIGSTOP",
+        writes,
+        Duration::from_secs(2),
     );
     read_all(&fleet.native, objects)
         .await

@@ -9,39 +9,46 @@ mod real_input;
 mod simulated;
 mod start;
 
-use crate::report::{Report, run};
+use crate::needs::Need;
+use crate::report::run;
+use crate::section::Section;
 
-/// Runs every section.
-pub fn prove(report: &mut Report) {
-    report.section(
-        "start",
-        "serves within 2 s, and the next two commands work",
-        |_| run(start::run()),
-    );
-    report.section(
-        "input",
-        "real files come back, in bounded memory",
-        |quick| run(real_input::run(quick)),
-    );
-    report.section(
-        "crash",
-        "kill -9 at random moments under writers",
-        |quick| run(crash_loop::run(quick)),
-    );
-    report.section(
-        "faults",
-        "nodes killed, stopped and damaged under load",
-        |quick| run(faults::run(quick)),
-    );
-    report.section("fsync", "no 201 before the disks have it", |quick| {
-        run(fsync_trace::run(quick))
-    });
-    report.section(
-        "model",
-        "random operations and crashes against the model",
-        simulated::run,
-    );
-    report.section("full", "a full disk, deletes, and on", |quick| {
-        run(full_disk::run(quick))
-    });
+/// Returns the sections of this suite.
+pub fn sections() -> Vec<Section> {
+    vec![
+        Section::test("start", "serves, and the next two commands work", |_| {
+            run(start::run())
+        })
+        .with_goals(),
+        Section::test(
+            "input",
+            "real files come back, in bounded memory",
+            |quick| run(real_input::run(quick)),
+        ),
+        Section::test(
+            "crash",
+            "kill -9 at random moments under writers",
+            |quick| run(crash_loop::run(quick)),
+        )
+        .with_goals(),
+        Section::test(
+            "faults",
+            "nodes killed, stopped and damaged under load",
+            |quick| run(faults::run(quick)),
+        )
+        .with_goals(),
+        Section::test("fsync", "no 201 before the disks have it", |quick| {
+            run(fsync_trace::run(quick))
+        })
+        .needs(&[Need::Program("strace")]),
+        Section::test(
+            "model",
+            "random operations and crashes against the model",
+            simulated::run,
+        ),
+        Section::test("full", "a full disk, deletes, and on", |quick| {
+            run(full_disk::run(quick))
+        })
+        .needs(&[Need::Mounts]),
+    ]
 }

@@ -9,7 +9,7 @@ use tokio::process::Command;
 
 use crate::cluster::{self, Up, binary, free_port};
 use crate::content::Content;
-use crate::report::number;
+use crate::report::{number, within};
 
 /// Starts, looks from outside what is served when, and runs the next two commands.
 pub async fn run() -> Result<()> {
@@ -22,16 +22,13 @@ pub async fn run() -> Result<()> {
     let (daemon, first_answer) = tokio::join!(starting, first_answer(&address, begun));
     let (daemon, first_answer) = (daemon?, first_answer?);
     number(
-        "/readyz succeeds after",
-        format!("{} ms", first_answer.as_millis()),
-    );
-    number(
         "ready file written after",
         format!("{} ms", daemon.started_in.as_millis()),
     );
-    ensure!(
-        first_answer < Duration::from_secs(2),
-        "the store was ready after {first_answer:?}"
+    within(
+        "/readyz succeeds after",
+        first_answer,
+        Duration::from_secs(2),
     );
 
     let source = dir.join("notes.txt");

@@ -10,19 +10,11 @@ use serde_json::Value;
 
 use crate::cluster::binary;
 use crate::content::Content;
-use crate::report::{limited, number};
+use crate::report::{goal, number};
 
-/// The section.
-pub fn run(quick: bool) -> Result<()> {
-    speed(quick)?;
-    insertions(quick)
-}
-
-/// `kvfs bench chunking`, held against what is promised; a dev binary is only asked whether it
-/// answers.
-fn speed(quick: bool) -> Result<()> {
-    let run_ms = if quick { "1" } else { "1000" };
-    let arguments = ["bench", "chunking", "--run-ms", run_ms, "--output", "json"];
+/// Compares the results of `kvfs bench chunking` with their goals.
+pub fn speed() -> Result<()> {
+    let arguments = ["bench", "chunking", "--run-ms", "1000", "--output", "json"];
     let output = Command::new(binary()?)
         .args(arguments)
         .output()
@@ -45,7 +37,7 @@ fn speed(quick: bool) -> Result<()> {
             row["chunks"]
         );
         let speed = row["mib_per_s"].as_f64().unwrap_or(0.0) * f64::from(1 << 20) / 1e9;
-        limited(
+        goal(
             op,
             format!("{speed:.2} GB/s on one core"),
             format!("{promised} GB/s"),
@@ -58,7 +50,7 @@ fn speed(quick: bool) -> Result<()> {
 
 /// One byte at a random place of a large body, again and again: chunks and bytes that were not
 /// there before.
-fn insertions(quick: bool) -> Result<()> {
+pub fn insertions(quick: bool) -> Result<()> {
     let (bytes, positions) = if quick {
         (24 << 20, 4)
     } else {
@@ -69,9 +61,7 @@ fn insertions(quick: bool) -> Result<()> {
         seed: 5,
         size: bytes,
     }
-    .pieces()
-    .flatten()
-    .collect();
+    .bytes();
     let known: BTreeSet<_> = chunks(&body).into_iter().map(|(id, _)| id).collect();
     number(
         "bytes, and chunks of them",

@@ -23,8 +23,8 @@ pub struct Task {
 pub const NAMES: [&str; 2] = ["rustfs-erasure-codec", "reed-solomon-simd"];
 
 /// One run of each, in MiB of data a second of the thread's own time.
-pub fn speeds(task: Task, quick: bool) -> Result<[(&'static str, f64); 2]> {
-    let seconds = if quick { 0.001 } else { 0.1 };
+pub fn speeds(task: Task) -> Result<[(&'static str, f64); 2]> {
+    let seconds = 0.1;
     Ok([
         (NAMES[0], matrix(task, seconds)?),
         (NAMES[1], fft(task, seconds)?),

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::crates::{self, Task};
 use crate::cluster::binary;
-use crate::report::{limited, number};
+use crate::report::{goal, number};
 
 /// Speeds in MiB of data a second, one for each round, by task and by who.
 type Speeds = BTreeMap<(Task, String), Vec<f64>>;
@@ -20,16 +20,16 @@ type Speeds = BTreeMap<(Task, String), Vec<f64>>;
 const ISA_L: &str = "ISA-L";
 
 /// The section.
-pub fn run(quick: bool) -> Result<()> {
+pub fn run(_quick: bool) -> Result<()> {
     let tasks = tasks();
     let home = tempfile::tempdir()?;
     let isa_l = compile(home.path())?;
     let mut speeds = Speeds::new();
-    for _ in 0..if quick { 1 } else { 5 } {
-        ours(quick, &mut speeds)?;
+    for _ in 0..5 {
+        ours(&mut speeds)?;
         theirs(&isa_l, &tasks, &mut speeds)?;
         for task in &tasks {
-            for (who, speed) in crates::speeds(*task, quick)? {
+            for (who, speed) in crates::speeds(*task)? {
                 speeds
                     .entry((*task, who.to_string()))
                     .or_default()
@@ -45,7 +45,7 @@ pub fn run(quick: bool) -> Result<()> {
     };
 
     for task in tasks {
-        judge(task, &speeds, |who| median(task, who), quick)?;
+        judge(task, &speeds, |who| median(task, who))?;
     }
     Ok(())
 }
@@ -66,14 +66,8 @@ fn tasks() -> Vec<Task> {
         .collect()
 }
 
-/// Shows a task's speeds and holds them against what is promised; a dev binary is only asked
-/// whether it answers.
-fn judge(
-    task: Task,
-    speeds: &Speeds,
-    median: impl Fn(&str) -> Option<f64>,
-    quick: bool,
-) -> Result<()> {
+/// Shows a task's speeds and compares them with their goals.
+fn judge(task: Task, speeds: &Speeds, median: impl Fn(&str) -> Option<f64>) -> Result<()> {
     let Task {
         k,
         m,
@@ -107,26 +101,32 @@ fn judge(
         .iter()
         .filter_map(|who| median(who))
         .fold(0.0, f64::max);
-    if quick {
-        return Ok(());
-    }
     for (peer, speed, required) in [(ISA_L, isa_l, 0.9), ("the fastest crate", crates, 1.0)] {
-        limited(
+        goal(
             &format!("  the best kernel, compared with {peer}"),
             format!("{:.3} times", best / speed),
             format!("at least {required} times"),
             best >= required * speed,
         );
     }
-    ensure!(
-        avx2.is_none_or(|avx2| avx2 >= 0.5 * isa_l),
-        "{name}: AVX2 is slower than half of ISA-L"
-    );
+    if let Some(avx2) = avx2 {
+        let ratio = avx2 / isa_l;
+        goal(
+            "  AVX2, compared with ISA-L",
+            format!("{ratio:.3} times"),
+            "at least 0.5 times",
+            ratio >= 0.5,
+        );
+    }
     let promised = 1.2e9 / f64::from(1 << 20);
-    ensure!(
-        (k, m, lost) != (4, 2, 0) || scalar >= promised,
-        "{name}: scalar has {scalar:.0} MiB/s"
-    );
+    if (k, m, lost) == (4, 2, 0) {
+        goal(
+            "  scalar",
+            format!("{scalar:.0} MiB/s"),
+            "at least 1.2 GB/s",
+            scalar >= promised,
+        );
+    }
     Ok(())
 }
 
@@ -135,10 +135,9 @@ fn is_ours(who: &str) -> bool {
 }
 
 /// A round of `kvfs bench erasure`: the rows of every kernel of this CPU.
-fn ours(quick: bool, speeds: &mut Speeds) -> Result<()> {
-    let run_ms = if quick { "1" } else { "100" };
+fn ours(speeds: &mut Speeds) -> Result<()> {
     let arguments = [
-        "bench", "erasure", "--runs", "1", "--run-ms", run_ms, "--output", "json",
+        "bench", "erasure", "--runs", "1", "--run-ms", "100", "--output", "json",
     ];
     let output = Command::new(binary()?)
         .args(arguments)

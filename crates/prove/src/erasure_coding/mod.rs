@@ -11,40 +11,51 @@ mod silent;
 mod striped;
 mod stripes;
 
-use crate::report::{Report, run};
+use crate::needs::Need;
+use crate::report::run;
+use crate::section::Section;
 
-/// Runs every section.
-pub fn prove(report: &mut Report) {
-    report.section(
-        "erasure",
-        "the code, compared with ISA-L and the fastest crates",
-        erasure::run,
-    );
-    report.section(
-        "chunking",
-        "cuts by content: how fast, and what an inserted byte costs",
-        chunking::run,
-    );
-    report.section(
-        "releases",
-        "two releases of a source tree, cut by content",
-        |quick| run(releases::run(quick)),
-    );
-    report.section("placement", "movement, loads and racks", placement::run);
-    report.section(
-        "stripes",
-        "large objects with M shards of each stripe gone, and with one more",
-        |quick| run(stripes::run(quick)),
-    );
-    report.section(
-        "silent",
-        "what a stopped or killed node costs a read",
-        |quick| run(silent::run(quick)),
-    );
-    report.section("hanging", "writes while nodes hang", |quick| {
-        run(hanging::run(quick))
-    });
-    report.section("overheads", "bytes on disk", |quick| {
-        run(overheads::run(quick))
-    });
+/// Returns the sections of this suite.
+pub fn sections() -> Vec<Section> {
+    vec![
+        Section::bench(
+            "erasure",
+            "the code, compared with ISA-L and the fastest crates",
+            erasure::run,
+        )
+        .needs(&[Need::File("/usr/include/isa-l.h", "libisal-dev")]),
+        Section::bench(
+            "chunking-speed",
+            "the speed of content-defined chunking",
+            |_| chunking::speed(),
+        ),
+        Section::test(
+            "chunking",
+            "what an inserted byte costs with content-defined chunks",
+            chunking::insertions,
+        ),
+        Section::long(
+            "releases",
+            "two releases of a source tree, cut by content",
+            |quick| run(releases::run(quick)),
+        ),
+        Section::test("placement", "movement, loads and racks", placement::run),
+        Section::test(
+            "stripes",
+            "large objects with M shards of each stripe gone, and with one more",
+            |quick| run(stripes::run(quick)),
+        ),
+        Section::test(
+            "silent",
+            "what a stopped or killed node costs a read",
+            |quick| run(silent::run(quick)),
+        )
+        .with_goals(),
+        Section::test("hanging", "writes while nodes hang", |quick| {
+            run(hanging::run(quick))
+        }),
+        Section::test("overheads", "bytes on disk", |quick| {
+            run(overheads::run(quick))
+        }),
+    ]
 }

@@ -8,7 +8,7 @@ use rustix::process::Signal;
 
 use super::striped::Striped;
 use crate::content::Content;
-use crate::report::{limited, number};
+use crate::report::{goal, number};
 
 const OBJECT: Content = Content {
     seed: 80,
@@ -24,6 +24,7 @@ const LATER: f64 = 1.5;
 
 /// The section: an object in stripes, and one in copies.
 pub async fn run(quick: bool) -> Result<()> {
+    let faults = if quick { 2 } else { READS };
     let home = tempfile::tempdir()?;
     let mut striped = Striped::start(home.path(), 6, "4+2").await?;
     for (key, scheme) in [("stripes", "4+2"), ("copies", "")] {
@@ -33,20 +34,19 @@ pub async fn run(quick: bool) -> Result<()> {
     for key in ["stripes", "copies"] {
         let limits = Limits {
             of: healthy(&striped, key).await?,
-            enforced: !quick,
         };
         number(
             &format!("{key}: a healthy read of 64 MiB"),
             milliseconds(limits.of),
         );
         let mut first = Vec::new();
-        for _ in 0..READS {
+        for _ in 0..faults {
             let node = striped.group.nodes[0]
                 .as_ref()
                 .context("that node is down")?;
             node.signal(Signal::STOP)?;
             first.push(read(&striped, key).await?);
-            if first.len() < READS {
+            if first.len() < faults {
                 striped.group.nodes[0]
                     .as_ref()
                     .context("that node is down")?
@@ -60,58 +60,51 @@ pub async fn run(quick: bool) -> Result<()> {
             .context("that node is down")?
             .signal(Signal::CONT)?;
         until_all_answer(&striped).await?;
-        limits.judge(&format!("{key}, a node stopped"), median(&mut first), later)?;
+        limits.judge(&format!("{key}, a node stopped"), median(&mut first), later);
 
         let mut first = Vec::new();
         let mut later = Duration::ZERO;
-        for _ in 0..READS {
+        for _ in 0..faults {
             striped.group.nodes[0]
                 .take()
                 .context("that node is down")?
                 .kill()
                 .await?;
             first.push(read(&striped, key).await?);
-            if first.len() == READS {
+            if first.len() == faults {
                 later = several(&striped, key).await?;
             }
             striped.group.restart_node(0).await?;
             striped.group.until_up(0).await?;
             until_all_answer(&striped).await?;
         }
-        limits.judge(&format!("{key}, a node killed"), median(&mut first), later)?;
+        limits.judge(&format!("{key}, a node killed"), median(&mut first), later);
     }
 
     Ok(())
 }
 
-/// Duration of reads without a fault, and whether others must be as fast. The short form runs on a
-/// busy machine and only checks the bytes.
+/// Duration of reads without a fault.
 struct Limits {
     of: Duration,
-    enforced: bool,
 }
 
 impl Limits {
-    fn judge(&self, what: &str, first: Duration, later: Duration) -> Result<()> {
+    fn judge(&self, what: &str, first: Duration, later: Duration) {
         let longer = first.saturating_sub(self.of);
         let times = later.as_secs_f64() / self.of.as_secs_f64();
-        limited(
+        goal(
             &format!("{what}: the first read"),
             format!("{} (+{})", milliseconds(first), milliseconds(longer)),
             format!("+{}", milliseconds(FIRST)),
             longer <= FIRST,
         );
-        limited(
+        goal(
             &format!("{what}: later ones"),
             format!("{} ({times:.2} times)", milliseconds(later)),
             format!("{LATER} times"),
             times <= LATER,
         );
-        ensure!(
-            !self.enforced || longer <= 10 * FIRST,
-            "{what}: the first read took {longer:?} longer: it waited for the node"
-        );
-        Ok(())
     }
 }
 

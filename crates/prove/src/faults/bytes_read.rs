@@ -10,7 +10,7 @@ use rustix::process::Signal;
 
 use crate::cluster::Fleet;
 use crate::content::Content;
-use crate::report::number;
+use crate::report::{number, within};
 
 const LARGE: Content = Content {
     seed: 160,
@@ -110,13 +110,10 @@ pub async fn run(quick: bool) -> Result<()> {
     }
 
     fleet.node(0)?.signal(Signal::CONT)?;
-    number(
+    within(
         "the longest download of 4 MiB while a node hangs",
-        format!("{} ms", longest.as_millis()),
-    );
-    ensure!(
-        longest <= HANGING,
-        "a download took {longest:?} while a node hangs, {HANGING:?} are allowed"
+        longest,
+        HANGING,
     );
     Ok(())
 }

@@ -9,7 +9,7 @@ use domain::view::Health;
 use crate::cluster::Fleet;
 use crate::coordinators::objects::put;
 use crate::mount::Mount;
-use crate::report::number;
+use crate::report::{number, within};
 
 /// More than the GiB that a node keeps in reserve. The file is sparse.
 const DISK_BYTES: u64 = 2 << 30;
@@ -40,16 +40,7 @@ pub async fn run(_quick: bool) -> Result<()> {
             node.health == Health::Down
         })
         .await?;
-    ensure!(
-        begun.elapsed() < DOWN_WITHIN,
-        "the killed node was up for {:?}",
-        begun.elapsed()
-    );
-    number(
-        "a killed node is down after",
-        format!("{:.1} s", begun.elapsed().as_secs_f64()),
-    );
-
+    within("a killed node is down after", begun.elapsed(), DOWN_WITHIN);
     disk.thaw().await?;
     operator
         .until_node("the new node is up", &new, |node| node.health == Health::Up)

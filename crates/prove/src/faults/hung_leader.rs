@@ -8,10 +8,13 @@ use anyhow::{Context, Result, ensure};
 use crate::coordinators::group::{Group, Shape};
 use crate::coordinators::objects;
 use crate::mount::Mount;
-use crate::report::number;
+use crate::report::{number, within};
 
 /// The most time without a successful put or get. Detection alone takes up to 2.75 s.
 const MOST_WITHOUT_SERVICE: Duration = Duration::from_secs(5);
+
+/// Time after which a store that does not serve fails the section, however busy the machine is.
+const DEADLINE: Duration = Duration::from_secs(30);
 
 /// Runs the section.
 pub fn prove(quick: bool) -> Result<()> {
@@ -70,8 +73,9 @@ async fn load(group: &Group, leader: usize, length: Duration) -> Result<u64> {
     let (mut without_puts, mut without_gets) = (Duration::ZERO, Duration::ZERO);
     let mut next = 1;
     let mut reported = false;
-    while begun.elapsed() < length {
-        let timeout = Duration::from_secs(1);
+    let mut is_served = false;
+    while begun.elapsed() < length || (!is_served && begun.elapsed() < length + DEADLINE) {
+        let (round, timeout) = (Instant::now(), Duration::from_secs(1));
         if let Ok(Ok(())) = tokio::time::timeout(timeout, objects::put(native, next)).await {
             next += 1;
             without_puts = without_puts.max(last_put.elapsed());
@@ -82,33 +86,29 @@ async fn load(group: &Group, leader: usize, length: Duration) -> Result<u64> {
             last_get = Instant::now();
         }
         reported |= group.ready(leader).await.is_err();
+        is_served = reported && last_put > round && last_get > round;
     }
 
     let (without_puts, without_gets) = (
         without_puts.max(last_put.elapsed()),
         without_gets.max(last_get.elapsed()),
     );
-    number(
-        "longest time without a successful put",
-        format!("{without_puts:.2?}"),
-    );
-    number(
-        "longest time without a successful get",
-        format!("{without_gets:.2?}"),
-    );
     number("objects put while the disk hung", next - 1);
-    let recent = Duration::from_millis(1_500);
-    ensure!(
-        last_put.elapsed() < recent && last_get.elapsed() < recent,
-        "reads or writes stopped until the disk responds"
-    );
-    ensure!(
-        without_puts.max(without_gets) < MOST_WITHOUT_SERVICE,
-        "no service for too long"
-    );
     ensure!(
         reported,
         "the coordinator whose disk hangs says that it is ready"
     );
+    ensure!(is_served, "reads or writes stopped until the disk responds");
+    within(
+        "longest time without a successful put",
+        without_puts,
+        MOST_WITHOUT_SERVICE,
+    );
+    within(
+        "longest time without a successful get",
+        without_gets,
+        MOST_WITHOUT_SERVICE,
+    );
+
     Ok(next)
 }

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use api::{Insight, Metadata};
 use bootstrap::{Secret, SystemClock};
 use bytes::Bytes;
@@ -35,10 +35,23 @@ const DELAY: Duration = Duration::from_millis(400);
 /// Puts whose third copy is confirmed after the end of their lease.
 const PUTS: u64 = 8;
 
+/// Number of stores in which the situation is set up at most.
+const SETUPS: usize = 3;
+
 /// A lease ends while the answer of a late node is on its way. The gateway notices when it renews
 /// the lease, 5 s after it was opened, and opens another one. The late answer must not be confirmed
 /// under that: the node's copy may have been deleted as soon as the lease had ended.
 async fn confirmations() -> Result<()> {
+    for _ in 0..SETUPS {
+        if end_lease_before_answers().await? {
+            return Ok(());
+        }
+    }
+    bail!("in {SETUPS} stores, all late answers were confirmed by the time their lease had ended")
+}
+
+/// Returns `false` if all answers arrived before the lease ended, so that nothing could be checked.
+async fn end_lease_before_answers() -> Result<bool> {
     let home = tempfile::tempdir()?;
     let Store {
         edge,
@@ -55,7 +68,6 @@ async fn confirmations() -> Result<()> {
         vec![edge.address.clone()],
     );
     let admin = HttpAdmin::new(http(None), vec![edge.address.clone()], ADMIN_TOKEN);
-    let own = meta.open_lease("prove").await?;
 
     // waits: until shortly before the lease is renewed.
     tokio::time::sleep(Duration::from_millis(3600).saturating_sub(opened.elapsed())).await;
@@ -77,14 +89,25 @@ async fn confirmations() -> Result<()> {
             .await?;
     }
 
-    // The gateway's lease is one of the first entries of the log. Closing other entries has no
-    // effect.
+    // The gateway's lease is an earlier entry of the log. Closing other entries has no effect.
+    let own = meta.open_lease("prove").await?;
     let closing = (1..own.index).map(|index| meta.close_lease(LogPosition::new(index, 0)));
     join_all(closing)
         .await
         .into_iter()
         .collect::<Result<Vec<_>, _>>()?;
     let closed = opened.elapsed();
+
+    // On a busy machine, some answers are confirmed before the lease ends, which is right.
+    let mut unconfirmed = Vec::new();
+    for key in (0..PUTS).map(|seed| seed.to_string()) {
+        if copies(&admin, &key).await? == 2 {
+            unconfirmed.push(key);
+        }
+    }
+    if unconfirmed.is_empty() {
+        return Ok(false);
+    }
 
     // A put succeeds again when the gateway has another lease. Its late answer is confirmed after
     // all earlier ones.
@@ -112,8 +135,8 @@ async fn confirmations() -> Result<()> {
     }
 
     let mut wrong = 0;
-    for seed in 0..PUTS {
-        wrong += usize::from(copies(&admin, &format!("{seed}")).await? > 2);
+    for key in &unconfirmed {
+        wrong += usize::from(copies(&admin, key).await? > 2);
     }
     number(
         "the lease ended after",
@@ -121,13 +144,14 @@ async fn confirmations() -> Result<()> {
     );
     number(
         "late copies recorded under the next lease",
-        format!("{wrong} of {PUTS}"),
+        format!("{wrong} of {}", unconfirmed.len()),
     );
     ensure!(
         wrong == 0,
-        "{wrong} of {PUTS} late copies were recorded under another lease than that of their put"
+        "{wrong} late copies were recorded under another lease than that of their put"
     );
-    Ok(edge.stop().await?)
+    edge.stop().await?;
+    Ok(true)
 }
 
 /// Time between the first chunk and the end of the upload. Late answers were confirmed after a

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use bytes::Bytes;
 use client::Native;
 use futures_util::{StreamExt, stream};
@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 
 use crate::cluster::start_up;
 use crate::content::Content;
-use crate::report::{limited, number};
+use crate::report::within;
 
 const CLIENTS: usize = 100;
 
@@ -39,12 +39,11 @@ const LARGE: Content = Content {
     size: 16 << 20,
 };
 
-/// Time limit of a short request. On an idle machine it takes 5 ms. Before, it took 7.5 s or failed
-/// after 30 s.
+/// Goal for a short request. On an idle machine it takes 5 ms.
 const SHORT_WITHIN: Duration = Duration::from_secs(1);
 
-/// Time limit of a read of 1 MiB while slow clients read two copies each. It waits a second for the
-/// memory of a whole chunk and then uses pieces. Before, it failed after 30 s.
+/// Goal for a read of 1 MiB while slow clients read two copies each. It waits a second for the
+/// memory of a whole chunk and then uses pieces.
 const MEDIUM_WITHIN: Duration = Duration::from_secs(5);
 
 const MEDIUM: Content = Content {
@@ -82,15 +81,14 @@ pub async fn run(quick: bool) -> Result<()> {
             ));
         }
         let longest = longest_short(&native, lasts, &SMALL_BYTES).await?;
-        check(&format!("slow readers, {budget_mib} MiB"), longest)?;
+        within(
+            &format!("{CLIENTS} slow readers, {budget_mib} MiB"),
+            longest,
+            SHORT_WITHIN,
+        );
         // Above 64 KiB, a read shares the memory of the slow readers and may have to wait for it.
         let longest = longest_short(&native, lasts, &SHORT_BYTES).await?;
-        limited(
-            "the same with 100 KB",
-            format!("{} ms", longest.as_millis()),
-            format!("{SHORT_WITHIN:?}"),
-            longest <= SHORT_WITHIN,
-        );
+        within("the same with 100 KB", longest, SHORT_WITHIN);
         ensure_none_ended(&mut readers, "reader")?;
         drop(readers);
 
@@ -109,13 +107,10 @@ pub async fn run(quick: bool) -> Result<()> {
         let before = Instant::now();
         get(&native, b"medium").await?;
         let took = before.elapsed();
-        number(
+        within(
             &format!("{CLIENTS} slow readers of two copies, {budget_mib} MiB: a read of 1 MiB"),
-            format!("{} ms", took.as_millis()),
-        );
-        ensure!(
-            took <= MEDIUM_WITHIN,
-            "with slow readers of two copies, a read of 1 MiB took {took:?}"
+            took,
+            MEDIUM_WITHIN,
         );
         drop(readers);
 
@@ -125,28 +120,16 @@ pub async fn run(quick: bool) -> Result<()> {
                 uploads.spawn(upload_slowly(native.clone(), nth, upload));
             }
             let longest = longest_short(&native, lasts, &SHORT_BYTES).await?;
-            check(
-                &format!("slow uploads of {what} objects, {budget_mib} MiB"),
+            within(
+                &format!("{CLIENTS} slow uploads of {what} objects, {budget_mib} MiB"),
                 longest,
-            )?;
+                SHORT_WITHIN,
+            );
             ensure_none_ended(&mut uploads, "upload")?;
         }
         daemon.stop().await?;
     }
 
-    Ok(())
-}
-
-/// Prints the longest time of a short request, and fails if it is too long.
-fn check(slow: &str, longest: Duration) -> Result<()> {
-    number(
-        &format!("{CLIENTS} {slow}"),
-        format!("{} ms", longest.as_millis()),
-    );
-    ensure!(
-        longest <= SHORT_WITHIN,
-        "with {CLIENTS} {slow}, a short request took {longest:?}"
-    );
     Ok(())
 }
 

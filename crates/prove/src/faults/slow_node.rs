@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use client::Native;
 use http::HeaderMap;
 
@@ -11,7 +11,7 @@ use crate::cluster::{self, CLUSTER_SECRET, free_port, native};
 use crate::content::Content;
 use crate::coordinators::group::{ADMIN_TOKEN, URL_SECRET};
 use crate::coordinators::proxy::{LinkFaults, Proxy};
-use crate::report::number;
+use crate::report::{number, within};
 use bootstrap::Process;
 
 /// Delay of the node in each direction.
@@ -20,7 +20,7 @@ const DELAY: Duration = Duration::from_millis(40);
 /// Puts after which the gateway knows that a node is late: it remembers 64, and goes by the median.
 const FIRST: u64 = 40;
 
-/// Allowed increase of the median put by the slow node. It was 50 ms before.
+/// Allowed increase of the median put by the slow node.
 const LONGER: Duration = Duration::from_millis(20);
 
 /// A gateway over three data nodes, of which the first can be made late.
@@ -116,13 +116,10 @@ pub async fn run(quick: bool) -> Result<()> {
         "a put of 4 KiB",
         format!("{:.1} ms", healthy.as_secs_f64() * 1e3),
     );
-    number(
+    within(
         "the same while a node is 80 ms late",
-        format!("{:.1} ms", late.as_secs_f64() * 1e3),
-    );
-    ensure!(
-        late <= healthy + LONGER,
-        "one late node makes puts take {late:?} instead of {healthy:?}"
+        late,
+        healthy + LONGER,
     );
     Ok(edge.stop().await?)
 }

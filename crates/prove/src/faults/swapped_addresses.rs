@@ -11,7 +11,7 @@ use domain::view::Health;
 
 use crate::cluster::{Fleet, Up};
 use crate::coordinators::objects::{is_there, put};
-use crate::report::number;
+use crate::report::{number, within};
 
 const OBJECTS: u64 = 20;
 
@@ -86,10 +86,10 @@ async fn missing_directory() -> Result<()> {
     let up = Up::start(home.path(), &[])
         .await
         .context("starting without the directory")?;
-    ensure!(
-        up.daemon.started_in < Duration::from_secs(10),
-        "the start took {:?}",
-        up.daemon.started_in
+    within(
+        "start without the directory of a node",
+        up.daemon.started_in,
+        Duration::from_secs(10),
     );
     ensure!(is_there(&up.native, 0).await?, "the object is gone");
     put(&up.native, 1).await?;

@@ -9,12 +9,12 @@ use serde_json::Value;
 use tokio::process::Command;
 
 use crate::cluster::binary;
-use crate::report::number;
+use crate::report::{number, within};
 
 /// Time limit of a demo.
 const WITHIN: Duration = Duration::from_secs(10);
 
-/// Those that this issue promises, by the Go version's letters.
+/// The demos with a goal for their time, by the Go version's letters.
 const DEMOS: [&str; 5] = ["alpha", "epsilon", "zeta", "iota", "sigma"];
 
 /// Runs each twice.
@@ -25,11 +25,8 @@ pub async fn run() -> Result<()> {
             code == Some(0) && report["passed"] == true,
             "{name}: {code:?}: {report:#}"
         );
-        number(
-            &format!("{name}: {}", report["name"].as_str().unwrap_or_default()),
-            format!("{:.1} s", took.as_secs_f64()),
-        );
-        ensure!(took < WITHIN, "{name} took {took:?}");
+        let title = report["name"].as_str().unwrap_or_default();
+        within(&format!("{name}: {title}"), took, WITHIN);
         let (code, report, took) = demo(&[name, "--break"]).await?;
         let line = &report["failed_line"];
         ensure!(

@@ -6,28 +6,40 @@ mod go_version;
 pub(crate) mod sandbox;
 mod settings;
 
-use crate::report::{Report, run};
+use crate::needs::Need;
+use crate::report::run;
+use crate::section::Section;
 
-/// Runs every section.
-pub fn prove(report: &mut Report) {
-    // The tests run the demos too, without a limit of time.
-    if !report.quick {
-        report.section("demos", "five demos, as they are and sabotaged", |_| {
+/// Returns the sections of this suite.
+pub fn sections() -> Vec<Section> {
+    vec![
+        Section::long("demos", "five demos, as they are and sabotaged", |_| {
             run(demos::run())
-        });
-    }
-
-    report.section(
-        "settings",
-        "wrong settings, each with its exact message",
-        |_| run(settings::run()),
-    );
-    report.section(
-        "go-version",
-        "the commands of the Go version's users, unchanged",
-        |_| run(go_version::run()),
-    );
-    report.section("docs", "every command of the documentation", |_| {
-        run(docs::run())
-    });
+        })
+        .with_goals(),
+        Section::test(
+            "settings",
+            "wrong settings, each with its exact message",
+            |_| run(settings::run()),
+        ),
+        Section::test(
+            "go-version",
+            "the commands of the Go version's users, unchanged",
+            |_| run(go_version::run()),
+        )
+        .needs(&[
+            Need::Namespaces,
+            Need::Program("curl"),
+            Need::Program("openssl"),
+        ]),
+        Section::test("docs", "every command of the documentation", |_| {
+            run(docs::run())
+        })
+        .needs(&[
+            Need::Namespaces,
+            Need::Program("curl"),
+            Need::Program("openssl"),
+            Need::Program("aws"),
+        ]),
+    ]
 }

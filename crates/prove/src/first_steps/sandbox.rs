@@ -62,6 +62,7 @@ pub async fn run(dir: &Path, script: &str) -> Result<CommandOutput> {
             format!("{}:{path}:/usr/sbin:/sbin", tools.path().display()),
         )
         .env("HOME", dir)
+        .env("AWS_EC2_METADATA_DISABLED", "true")
         .env("KVFS_LOG", "warn")
         .stdin(Stdio::null())
         .kill_on_drop(true)

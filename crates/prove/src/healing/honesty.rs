@@ -90,7 +90,7 @@ const DESTRUCTIVE: [Fault; 3] = [Fault::NewDisk, Fault::OldDisk, Fault::BadFiles
 pub async fn run(quick: bool) -> Result<()> {
     let runs = match std::env::var("KVFS_RUNS") {
         Ok(runs) => runs.parse().context("KVFS_RUNS is not a number")?,
-        Err(_) if quick => 2,
+        Err(_) if quick => 1,
         Err(_) => 40,
     };
     let mut times = Vec::new();

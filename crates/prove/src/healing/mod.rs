@@ -16,50 +16,56 @@ mod planted;
 mod rebuild;
 mod scale;
 
-use crate::report::{Report, run};
+use crate::report::run;
+use crate::section::Section;
 
-/// Runs every section.
-pub fn prove(report: &mut Report) {
-    report.section(
-        "honesty",
-        "random faults, and a status that fsck confirms",
-        |quick| run(honesty::run(quick)),
-    );
-    report.section(
-        "planted",
-        "bugs in repairs, which the status or fsck must contradict",
-        planted::run,
-    );
-    report.section(
-        "model",
-        "all states of the protocol on a small cluster",
-        model::run,
-    );
-    report.section("moves", "a node joins, and one is drained", |quick| {
-        run(moves::run(quick))
-    });
-    report.section("rebuild", "the speed of repairs", |quick| {
-        run(rebuild::run(quick))
-    });
-    report.section("scale", "audits and scans of many records", |quick| {
-        run(scale::run(quick))
-    });
-    report.section("flips", "damaged files on a node", |quick| {
-        run(flips::run(quick))
-    });
-    report.section(
-        "overwrites",
-        "garbage collection under constant overwrites",
-        |quick| run(overwrites::run(quick)),
-    );
-    report.section(
-        "deletes",
-        "deletes while leases end, leaders change and nodes are drained",
-        |quick| run(deletes::run(quick)),
-    );
-    report.section(
-        "lost_coordinator",
-        "the only coordinator loses its disk, and the data nodes have a backup",
-        |quick| run(lost_coordinator::run(quick)),
-    );
+/// Returns the sections of this suite.
+pub fn sections() -> Vec<Section> {
+    vec![
+        Section::test(
+            "honesty",
+            "random faults, and a status that fsck confirms",
+            |quick| run(honesty::run(quick)),
+        ),
+        Section::test(
+            "planted",
+            "bugs in repairs, which the status or fsck must contradict",
+            planted::run,
+        ),
+        Section::test(
+            "model",
+            "all states of the protocol on a small cluster",
+            model::run,
+        ),
+        Section::test("moves", "a node joins, and one is drained", |quick| {
+            run(moves::run(quick))
+        })
+        .with_goals(),
+        Section::long("rebuild", "the speed of repairs", |quick| {
+            run(rebuild::run(quick))
+        })
+        .with_goals(),
+        Section::long("scale", "audits and scans of many records", |quick| {
+            run(scale::run(quick))
+        })
+        .with_goals(),
+        Section::test("flips", "damaged files on a node", |quick| {
+            run(flips::run(quick))
+        }),
+        Section::test(
+            "overwrites",
+            "garbage collection under constant overwrites",
+            |quick| run(overwrites::run(quick)),
+        ),
+        Section::test(
+            "deletes",
+            "deletes while leases end, leaders change and nodes are drained",
+            |quick| run(deletes::run(quick)),
+        ),
+        Section::test(
+            "lost_coordinator",
+            "the only coordinator loses its disk, and the data nodes have a backup",
+            |quick| run(lost_coordinator::run(quick)),
+        ),
+    ]
 }

@@ -14,7 +14,7 @@ use http::HeaderMap;
 use tokio::task::JoinHandle;
 
 use super::fleet;
-use crate::report::{limited, number};
+use crate::report::{goal, number};
 
 const CHUNK_BYTES: u64 = 16 << 10;
 
@@ -65,7 +65,7 @@ pub async fn run(quick: bool) -> Result<()> {
     let left = node.context("it is registered")?.copies;
     ensure!(left == 0, "{left} files are left on the drained node");
     admin.remove_node(&drained).await?;
-    limited(
+    goal(
         "99 % of the reads while chunks move, compared with before",
         format!("{:.2} times {:.1} ms", busy / idle, idle * 1000.0),
         format!("at most {SLOWEST_READS}"),

@@ -19,7 +19,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use super::fleet;
 use crate::cluster::{CLUSTER_SECRET, Fleet};
 use crate::content::Content;
-use crate::report::limited;
+use crate::report::{at_most, goal};
 
 const NODES: usize = 8;
 
@@ -36,7 +36,7 @@ const LIMIT: u64 = 32 << 20;
 const REPAIRED_WITHIN: Duration = Duration::from_secs(240);
 
 /// Runs the section.
-pub async fn run(quick: bool) -> Result<()> {
+pub async fn run(_quick: bool) -> Result<()> {
     let home = tempfile::tempdir()?;
     let extra = [
         ("EDGE_REPAIR_RATE", "17179869184"),
@@ -44,7 +44,7 @@ pub async fn run(quick: bool) -> Result<()> {
         ("EDGE_SWEEP_DELAY", "1h"),
     ];
     let mut store = fleet::start(home.path(), NODES, &extra).await?;
-    let objects = if quick { 2 } else { 32 };
+    let objects = 32;
     let mut shards = HeaderMap::new();
     let scheme = HeaderValue::from_static("4+2");
     shards.insert(HeaderName::from_static(api::routes::HEADER_EC), scheme);
@@ -53,12 +53,12 @@ pub async fn run(quick: bool) -> Result<()> {
     let admin = store.operator().admin;
     fleet::until_safe(&admin, REPAIRED_WITHIN).await?;
 
-    let copies = plain_copies(&store, if quick { 8 } else { 128 }).await?;
-    let shards = plain_shards(&store, if quick { 8 } else { 128 }).await?;
+    let copies = plain_copies(&store, 128).await?;
+    let shards = plain_shards(&store, 128).await?;
     // A node has three replicas of chunks for 1.5 times their bytes in shards.
     let plain = 3.0 / (2.0 / copies + 1.0 / shards);
     let speed = lose(&mut store, &admin, 0).await?;
-    limited(
+    goal(
         "a lost node is created again",
         format!(
             "{:.0} MiB/s, {:.2} times the plain loops ({:.0} and {:.0} MiB/s)",
@@ -71,20 +71,14 @@ pub async fn run(quick: bool) -> Result<()> {
         speed / plain >= LEAST_SHARE,
     );
 
-    let rate = if quick { 4 * LIMIT } else { LIMIT };
     let change = RepairChange {
-        rate: Some(rate),
+        rate: Some(LIMIT),
         paused: None,
     };
     admin.change_repairs(&change).await?;
     let speed = lose(&mut store, &admin, 1).await?;
-    let share = speed / rate as f64;
-    limited(
-        "the speed with a limit",
-        format!("{share:.3} times the limit"),
-        "at most 1.05",
-        share <= 1.05,
-    );
+    let share = speed / LIMIT as f64;
+    at_most("the speed with a limit", share, 1.05, "times the limit")?;
     fleet::until_safe(&admin, REPAIRED_WITHIN).await?;
     for nth in 0..2 * objects {
         fleet::get(&store.native, nth, OBJECT_BYTES).await?;

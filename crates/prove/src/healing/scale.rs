@@ -22,7 +22,7 @@ use domain::view::{ClusterView, NodeView};
 use domain::{BucketName, ChunkId, ClassId, Crc32c, LogPosition, ObjectKey};
 use testkit::mem_chunk_store::MemChunkStore;
 
-use crate::report::{limited, number};
+use crate::report::{goal, number};
 
 const NODES: [&str; 2] = ["dn1:8080", "dn2:8080"];
 
@@ -38,9 +38,9 @@ const MOST_WHEN_IDLE: f64 = 0.01;
 const DONE_WITHIN: Duration = Duration::from_secs(120);
 
 /// Runs the section.
-pub async fn run(quick: bool) -> Result<()> {
+pub async fn run(_quick: bool) -> Result<()> {
     let home = tempfile::tempdir()?;
-    let objects = if quick { 20 } else { 1000 };
+    let objects = 1000;
     let mut store = Store::start(home.path()).await?;
     for _ in 0..2 {
         store.fill(objects).await?;
@@ -51,9 +51,9 @@ pub async fn run(quick: bool) -> Result<()> {
 
     let (begun, before) = (Instant::now(), processor_time()?);
     // waits: to measure what the loops take while nothing happens.
-    tokio::time::sleep(Duration::from_secs(if quick { 2 } else { 20 })).await;
+    tokio::time::sleep(Duration::from_secs(20)).await;
     let used = (processor_time()? - before).as_secs_f64() / begun.elapsed().as_secs_f64();
-    limited(
+    goal(
         "share of a processor while there is nothing to do",
         format!("{:.2} %", used * 100.0),
         "at most 1 %",
@@ -203,7 +203,7 @@ impl Store {
         let used = (processor_time()? - before).saturating_sub(by_nodes);
         let lists = self.lists() - lists;
         ensure!(lists == 0, "{lists} lists of files were read");
-        limited(
+        goal(
             &format!("an audit with {} records", self.records()),
             format!("{used:?} of processor time, {} KiB", bytes >> 10),
             format!("at most {MOST_FOR_AUDIT:?}"),
@@ -249,7 +249,7 @@ impl Store {
         let is_over = |status: &ClusterStatus| status.epoch > epoch && is_safe(status);
         until(&self.coordinator, "all records are planned again", is_over).await?;
         let each = (processor_time()? - before) / u32::try_from(self.records())?;
-        limited(
+        goal(
             &format!("a placement scan of {} records", self.records()),
             format!("{each:?} of processor time for each"),
             format!("at most {MOST_FOR_RECORD:?}"),

@@ -11,27 +11,26 @@ pub mod wire;
 
 use anyhow::Result;
 
-use crate::report::{Report, run};
+use crate::report::run;
+use crate::section::Section;
 
-/// Runs every section.
-pub fn prove(report: &mut Report) {
-    report.section(
-        "hostile",
-        "wrong requests, each with its exact answer",
-        |quick| run(hostile::run(quick)),
-    );
-    // The tests run the same targets with fewer inputs.
-    if !report.quick {
-        report.section("fuzz", "every parser, with a million inputs", |_| {
+/// Returns the sections of this suite.
+pub fn sections() -> Vec<Section> {
+    vec![
+        Section::test(
+            "hostile",
+            "wrong requests, each with its exact answer",
+            |quick| run(hostile::run(quick)),
+        ),
+        Section::long("fuzz", "every parser, with a million inputs", |_| {
             fuzz::run()
-        });
-    }
-
-    report.section(
-        "slow",
-        "clients that are too slow, and idle connections",
-        |quick| run(slow::run(quick)),
-    );
+        }),
+        Section::test(
+            "slow",
+            "clients that are too slow, and idle connections",
+            |quick| run(slow::run(quick)),
+        ),
+    ]
 }
 
 /// Holds idle connections in a separate program, which has its own limit of open files.

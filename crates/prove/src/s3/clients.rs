@@ -134,10 +134,10 @@ impl Client {
         place: &Path,
         environment: &[(&str, String)],
     ) -> Result<()> {
-        let system = "/usr/local/bin:/usr/bin:/bin";
+        let system = format!("/usr/local/bin:/usr/bin:/bin:{}", std::env::var("PATH")?);
         let path = match tools {
             Some(tools) => format!("{}:{system}", tools.display()),
-            None => system.to_string(),
+            None => system,
         };
         let script = place.join("script");
         std::fs::write(&script, self.script)?;
@@ -153,6 +153,7 @@ impl Client {
             .env_clear()
             .env("PATH", path)
             .env("HOME", place)
+            .env("AWS_EC2_METADATA_DISABLED", "true")
             .envs(environment.iter().map(|(name, value)| (name, value)))
             .stdin(Stdio::null())
             .kill_on_drop(true)

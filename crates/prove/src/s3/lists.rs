@@ -10,7 +10,7 @@ use client::s3::Target;
 use http::{HeaderMap, Method};
 
 use crate::coordinators::group::{Group, USUAL};
-use crate::report::{limited, number};
+use crate::report::{goal, number};
 
 /// The bucket of `kvfs bench meta`.
 const BUCKET: &str = "kvfs-bench";
@@ -34,7 +34,7 @@ pub async fn run() -> Result<()> {
     number("first page with 10,000 keys", format!("{small:.2?}"));
     let ratio = large.as_secs_f64() / small.as_secs_f64();
     let shown = format!("{large:.2?}, {ratio:.2} times as long");
-    limited(
+    goal(
         "first page with 1,000,000 keys",
         shown,
         "2 times",
@@ -72,7 +72,7 @@ pub async fn run() -> Result<()> {
     ensure!(found >= 1_000_000, "{found} of 1,000,000 keys were listed");
     let speed = keys.len() as f64 / took;
     let shown = format!("{speed:.0} keys/s");
-    limited(
+    goal(
         "a complete list",
         shown,
         format!("{FAST:.0}"),

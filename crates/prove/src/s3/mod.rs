@@ -8,55 +8,72 @@ mod lists;
 mod speed;
 mod upgrade;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use crate::coordinators::race;
 use crate::hostile_input::fuzz;
-use crate::report::{Report, run};
+use crate::needs::Need;
+use crate::report::run;
+use crate::section::Section;
 
-/// Runs every section.
-pub fn prove(report: &mut Report) {
-    let (name, what) = ("conformance", "the core tests of ceph/s3-tests");
-    match std::env::var_os("S3_TESTS") {
-        Some(tests) => report.section(name, what, |_| run(conformance::run(Path::new(&tests)))),
-        None => report.not_run(name, what, "set S3_TESTS to a checkout of ceph/s3-tests"),
-    }
-    report.section(
-        "clients",
-        "the usual cycle of each client, against one gateway of three",
-        |quick| run(clients::run(quick)),
-    );
-    let what = "buckets of another store, from a `kvfs up` or from the server in MINIO";
-    let minio = std::env::var_os("MINIO").map(PathBuf::from);
-    report.section("import", what, |quick| run(import::run(minio, quick)));
-    if report.quick {
-        return;
-    }
-
-    report.section("races", "fifty conditional writers, one winner", |quick| {
-        run(race::over_s3(quick))
-    });
-    report.section("lists", "a million keys, listed while others write", |_| {
-        run(lists::run())
-    });
-    report.section("speed", "compared with the native API", |_| {
-        run(speed::run())
-    });
-    report.section(
-        "first-minute",
-        "from `kvfs up` to a stored file, as the terminal says",
-        |_| run(first_minute::run()),
-    );
-    report.section("fuzz", "a million inputs for each target", |_| {
-        fuzz::run_in("s3", 5)
-    });
-    let (name, what) = ("upgrade", "each process replaced under load");
-    match std::env::var_os("KVFS_OLD_BIN") {
-        Some(old) => report.section(name, what, |_| run(upgrade::run(Path::new(&old)))),
-        None => report.not_run(
-            name,
-            what,
-            "set KVFS_OLD_BIN to a kvfs of an earlier release",
+/// Returns the sections of this suite.
+pub fn sections() -> Vec<Section> {
+    vec![
+        Section::long("conformance", "the core tests of ceph/s3-tests", |_| {
+            run(conformance::run(&path_in("S3_TESTS")))
+        })
+        .needs(&[Need::Variable("S3_TESTS", "a checkout of ceph/s3-tests")]),
+        Section::test(
+            "clients",
+            "the usual cycle of each client, against one gateway of three",
+            |quick| run(clients::run(quick)),
+        )
+        .needs(&[
+            Need::Program("aws"),
+            Need::Program("rclone"),
+            Need::Program("restic"),
+            Need::Python("boto3"),
+        ]),
+        Section::test(
+            "import",
+            "buckets of another store, from a `kvfs up` or from the server in MINIO",
+            |quick| {
+                run(import::run(
+                    std::env::var_os("MINIO").map(PathBuf::from),
+                    quick,
+                ))
+            },
         ),
-    }
+        Section::long("races", "fifty conditional writers, one winner", |quick| {
+            run(race::over_s3(quick))
+        }),
+        Section::long("lists", "a million keys, listed while others write", |_| {
+            run(lists::run())
+        })
+        .with_goals(),
+        Section::bench("speed", "compared with the native API", |_| {
+            run(speed::run())
+        }),
+        Section::long(
+            "first-minute",
+            "from `kvfs up` to a stored file, as the terminal says",
+            |_| run(first_minute::run()),
+        )
+        .needs(&[Need::Namespaces, Need::Program("aws")]),
+        Section::long("fuzz", "a million inputs for each target", |_| {
+            fuzz::run_in("s3", 5)
+        }),
+        Section::long("upgrade", "each process replaced under load", |_| {
+            run(upgrade::run(&path_in("KVFS_OLD_BIN")))
+        })
+        .needs(&[Need::Variable(
+            "KVFS_OLD_BIN",
+            "a kvfs of an earlier release",
+        )]),
+    ]
+}
+
+/// Returns the path in an environment variable that the section needs.
+fn path_in(variable: &str) -> PathBuf {
+    std::env::var_os(variable).unwrap_or_default().into()
 }

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use tokio::process::Command;
 
 use crate::cluster::{binary, start_up};
-use crate::report::limited;
+use crate::report::goal;
 
 /// Both APIs take turns, so that other work on the machine affects both.
 const TURNS: usize = 5;
@@ -42,7 +42,7 @@ pub async fn run() -> Result<()> {
         for (_, operation, limit) in LIMITS.iter().filter(|(found, ..)| *found == size) {
             let (native, s3) = (median(&native, operation), median(&s3, operation));
             let ratio = s3 / native;
-            limited(
+            goal(
                 &format!("{operation} of {size}"),
                 format!("{s3:.0}/s over S3, {native:.0}/s natively: {ratio:.2}"),
                 limit,

@@ -15,8 +15,8 @@ const FILE_BYTES: u64 = 512 << 20;
 
 /// Returns the MiB per second of each of three writers, as three data nodes on one disk. They sync
 /// after each write.
-pub fn three_writers(dir: &Path, quick: bool) -> Result<f64> {
-    let length = Duration::from_millis(if quick { 300 } else { 3000 });
+pub fn three_writers(dir: &Path) -> Result<f64> {
+    let length = Duration::from_millis(3000);
     let written = std::thread::scope(|scope| {
         let writers = [0, 1, 2].map(|nth| {
             let path = dir.join(format!("writer{nth}"));

@@ -5,7 +5,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 
 use crate::planted::{self, Defect, Tests};
-use crate::report::{limited, number};
+use crate::report::{at_most, number};
 
 /// Number of crashes.
 const CRASHES: u64 = 100_000;
@@ -84,11 +84,8 @@ const DEFECTS: [Defect; 11] = [
     },
 ];
 
-/// Runs the section in the root of the repository. The quick form does not build anything.
-pub fn run(quick: bool) -> Result<()> {
-    if quick {
-        return planted::check(&DEFECTS);
-    }
+/// Runs the section in the root of the repository.
+pub fn run(_quick: bool) -> Result<()> {
     crash()?;
     planted::find(&DEFECTS, &TESTS)
 }
@@ -119,6 +116,5 @@ fn crash() -> Result<()> {
 
     let space: f64 = before(" times the live data")?.parse()?;
     let name = "space for each live byte, under steady overwriting";
-    limited(name, space, "at most 1.3", space <= 1.3);
-    Ok(())
+    at_most(name, space, 1.3, "times")
 }

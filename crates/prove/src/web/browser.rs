@@ -18,18 +18,25 @@ use tokio::time::Instant;
 /// Time limit of a command. A page may run a story first.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-const DRIVER: &str = "chromedriver";
+/// The program that controls Chromium.
+pub const DRIVER: &str = "chromedriver";
+
+/// Chromium ends when the pipe to its driver closes, and contacts no other host.
+const ARGUMENTS: [&str; 9] = [
+    "--headless=new",
+    "--hide-scrollbars",
+    "--remote-debugging-pipe",
+    "--disable-background-networking",
+    "--disable-component-update",
+    "--disable-gpu",
+    "--disable-quic",
+    "--disable-sync",
+    "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost",
+];
 
 /// Part of the message about a bucket without a policy. S3 has no other answer than 404 for it.
 const NO_POLICY: &str =
     "?policy= - Failed to load resource: the server responded with a status of 404";
-
-/// Returns what is missing to control a browser.
-pub fn missing() -> Option<String> {
-    let found = Command::new(DRIVER).arg("--version").output();
-    let why = "install Chromium and its driver (Debian: chromium and chromium-driver)";
-    found.is_err().then(|| why.into())
-}
 
 /// A process that ends when this is dropped.
 pub struct Running(Child);
@@ -67,13 +74,15 @@ pub struct Browser {
     address: String,
     session: String,
     _driver: Running,
+    _profile: tempfile::TempDir,
 }
 
 impl Browser {
     /// Starts a browser.
     pub async fn start() -> Result<Self> {
         let mut driver = Command::new(DRIVER);
-        driver.arg("--port=0");
+        let profile = tempfile::tempdir()?;
+        driver.arg("--port=0").env("TMPDIR", profile.path());
         let (driver, port) = start(driver, "successfully on port ")?;
         let http = Http::new(Arc::new(TcpConnector), Arc::new(SystemClock::new()), None);
         let mut browser = Self {
@@ -81,9 +90,14 @@ impl Browser {
             address: format!("127.0.0.1:{port}"),
             session: String::new(),
             _driver: driver,
+            _profile: profile,
         };
 
-        let arguments = ["--headless=new", "--no-sandbox", "--hide-scrollbars"];
+        let mut arguments = ARGUMENTS.to_vec();
+        if rustix::process::geteuid().is_root() {
+            // Chromium does not start as root with its sandbox.
+            arguments.push("--no-sandbox");
+        }
         let wanted = json!({
             "goog:chromeOptions": { "args": arguments },
             "goog:loggingPrefs": { "browser": "ALL" },

@@ -39,20 +39,34 @@ const PICTURE: &str = "<svg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 320 
     <path fill='#4a7080' d='M0 130l90-60 60 40 80-70 90 80v80H0z'/>\
     <circle cx='250' cy='50' r='18' fill='#ffe9b0'/></svg>";
 
-/// Runs the section. Pictures go to the directory in `PICTURES`, if it is set.
+/// Signs in, uploads files, and checks what the pages say and what uploaded pages can read.
+pub async fn visit(browser: &Browser) -> Result<()> {
+    let home = tempfile::tempdir()?;
+    let (_store, _) = start_up(home.path(), &[]).await?;
+    let page = sign_in(browser, home.path()).await?;
+    files(browser, &page).await?;
+    honesty(browser, &page).await?;
+    attack(browser, &page).await
+}
+
+/// Resumes a large upload, and opens all pages. Pictures go to the directory in `PICTURES`, if it
+/// is set.
 pub async fn run() -> Result<()> {
     let home = tempfile::tempdir()?;
     let (_store, _) = start_up(home.path(), &[]).await?;
     let browser = Browser::start().await?;
-    browser.look(SIZES[0], SCHEMES[0]).await?;
-    let link = link(home.path())?;
-    browser.open(&link).await?;
-    let page = link.split('#').next().unwrap_or_default();
+    let page = sign_in(&browser, home.path()).await?;
+    files(&browser, &page).await?;
+    interrupted(&browser, &page).await?;
+    looks(&browser, &page).await
+}
 
-    files(&browser, page).await?;
-    looks(&browser, page).await?;
-    honesty(&browser, page).await?;
-    attack(&browser, page).await
+/// Follows the link that `kvfs ui` prints, and returns the address of the console.
+async fn sign_in(browser: &Browser, home: &Path) -> Result<String> {
+    browser.look(SIZES[0], SCHEMES[0]).await?;
+    let link = link(home)?;
+    browser.open(&link).await?;
+    Ok(link.split('#').next().unwrap_or_default().to_string())
 }
 
 /// Returns the link that `kvfs ui` prints.
@@ -118,7 +132,7 @@ async fn files(browser: &Browser, page: &str) -> Result<()> {
     browser.value(&click("Undo")).await?;
     browser.until(&rows(4)).await?;
     number("files uploaded, deleted and restored in the page", "works");
-    interrupted(browser, page).await
+    Ok(())
 }
 
 /// Closes the page while it uploads a file in three parts, and chooses the file again.

@@ -5,30 +5,41 @@ mod console;
 mod page;
 mod recordings;
 
-use crate::report::{Report, run};
+use anyhow::Result;
 
-/// Runs every section.
-pub fn prove(report: &mut Report) {
-    report.section(
-        "recordings",
-        "equal stories in different processes",
-        recordings::run,
-    );
+use self::browser::Browser;
+use crate::needs::Need;
+use crate::report::run;
+use crate::section::Section;
 
-    let (name, what) = ("lab", "the lab in headless Chromium");
-    let missing = if report.quick {
-        Some("only the full form uses a browser".into())
-    } else {
-        browser::missing()
-    };
-    match missing {
-        None => report.section(name, what, |_| run(page::run())),
-        Some(missing) => report.not_run(name, what, &missing),
-    }
+const BROWSER: &[Need] = &[Need::Program(browser::DRIVER)];
 
-    let (name, what) = ("console", "the console in headless Chromium");
-    match browser::missing() {
-        None => report.section(name, what, |_| run(console::run())),
-        Some(missing) => report.not_run(name, what, &missing),
-    }
+/// Returns the sections of this suite.
+pub fn sections() -> Vec<Section> {
+    vec![
+        Section::test(
+            "recordings",
+            "equal stories in different processes",
+            recordings::run,
+        ),
+        Section::test(
+            "visit",
+            "sign in, upload files, and play a step of the lab",
+            |_| run(visit()),
+        )
+        .needs(BROWSER),
+        Section::long("lab", "all views of the lab", |_| run(page::run()))
+            .with_goals()
+            .needs(BROWSER),
+        Section::long("console", "all pages of the console", |_| {
+            run(console::run())
+        })
+        .needs(BROWSER),
+    ]
+}
+
+async fn visit() -> Result<()> {
+    let browser = Browser::start().await?;
+    console::visit(&browser).await?;
+    page::visit(&browser).await
 }

@@ -7,9 +7,9 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-use super::browser::{Browser, start};
+use super::browser::{Browser, Running, start};
 use crate::cluster::binary;
-use crate::report::{limited, number};
+use crate::report::{at_most, goal, number};
 
 pub(super) const SIZES: [(u32, u32); 2] = [(1440, 900), (390, 844)];
 pub(super) const SCHEMES: [&str; 2] = ["light", "dark"];
@@ -30,16 +30,32 @@ const MOMENT: &str = "Number(document.querySelector('.diagram input').value)";
 const STEP: &str = "document.querySelector('[aria-current=step]').textContent";
 const BUTTON: &str = "document.querySelector('.turn .main').textContent";
 
-/// Runs the section. Pictures go to the directory in `PICTURES`, if it is set.
+/// Plays the first steps of a story, and checks the size of the page.
+pub async fn visit(browser: &Browser) -> Result<()> {
+    let (_lab, url) = start_lab()?;
+    keys(browser, &url).await?;
+
+    let size = "performance.getEntriesByType('resource') \
+        .filter(one => !/recording\\?|stories$/.test(one.name)) \
+        .reduce((sum, one) => sum + one.encodedBodySize, 0)";
+    let bytes = browser.value(size).await?.as_u64().context("no size")?;
+    at_most("files of the page", bytes, 80_000, "bytes")
+}
+
+/// Opens all views and measures the speed. Pictures go to the directory in `PICTURES`, if it is
+/// set.
 pub async fn run() -> Result<()> {
+    let (_lab, url) = start_lab()?;
+    let browser = Browser::start().await?;
+    looks(&browser, &url).await?;
+    speed(&browser, &url).await
+}
+
+/// Starts `kvfs lab`, and returns it with its address.
+fn start_lab() -> Result<(Running, String)> {
     let mut lab = Command::new(binary()?);
     lab.args(["lab", "--addr", "127.0.0.1:0"]);
-    let (_lab, url) = start(lab, "The lab is at ")?;
-    let browser = Browser::start().await?;
-
-    looks(&browser, &url).await?;
-    keys(&browser, &url).await?;
-    speed(&browser, &url).await
+    start(lab, "The lab is at ")
 }
 
 /// Opens the views in all sizes and colours.
@@ -144,28 +160,17 @@ async fn speed(browser: &Browser, url: &str) -> Result<()> {
     }
     paints.sort_by(f64::total_cmp);
     let paint = paints[paints.len() / 2];
-    limited(
+    goal(
         "first paint",
         format!("{paint:.0} ms"),
         "500 ms",
         paint <= 500.0,
     );
 
-    let size = "performance.getEntriesByType('resource') \
-        .filter(one => !/recording\\?|stories$/.test(one.name)) \
-        .reduce((sum, one) => sum + one.encodedBodySize, 0)";
-    let size = browser.value(size).await?.as_f64().context("no size")? / 1000.0;
-    limited(
-        "files of the page",
-        format!("{size:.0} KB"),
-        "80 KB",
-        size <= 80.0,
-    );
-
     let frames = "new Promise(done => { let frames = 0; const begun = performance.now(); \
         document.querySelector('.icon').click(); const next = () => { frames += 1; \
         performance.now() - begun < 1000 ? requestAnimationFrame(next) : done(frames) }; next() })";
     let frames = browser.value(frames).await?.as_u64().context("no frames")?;
-    limited("frames in a second", frames, 50, frames >= 50);
+    goal("frames in a second", frames, 50, frames >= 50);
     Ok(())
 }

@@ -23,7 +23,7 @@ const TABLE: &[(&str, &[&str])] = &[
     ("consensus", &["meta", "api"]),
     ("fsck", &["consensus", "erasure"]),
     ("cli", &["client", "bootstrap", "fsck", "dn", "s3"]),
-    ("demos", &["cli"]),
+    ("demos", &["client", "bootstrap"]),
     ("bootstrap", &["api"]),
     // Processes.
     ("dn", &["api", "bootstrap"]),
@@ -36,7 +36,7 @@ const TABLE: &[(&str, &[&str])] = &[
     ("sim", &["dn", "coord", "objects", "fsck", "testkit"]),
     ("lab", &["sim", "demos", "edge", "web"]),
     // Composition.
-    ("kvfs", &["dn", "coord", "edge", "s3", "web", "demos", "lab"]),
+    ("kvfs", &["dn", "coord", "edge", "s3", "web", "cli", "demos", "lab"]),
     // Proof.
     ("prove", &["kvfs", "testkit", "sim"]),
     ("xtask", &[]),

@@ -11,38 +11,54 @@ struct Wall {
     absent: &'static [&'static str],
     /// The reason.
     why: &'static str,
+    /// What to do instead.
+    remedy: &'static str,
 }
+
+const ELSEWHERE: &str = "Do this in another crate, and pass in the result.";
 
 const WALLS: &[Wall] = &[
     Wall {
         inside: "datapath",
         absent: &["http", "Uri", "hyper", "axum"],
         why: "datapath does not handle URLs",
+        remedy: ELSEWHERE,
     },
     Wall {
         inside: "objects",
         absent: &["http", "Uri", "hyper", "axum"],
         why: "objects does not depend on HTTP",
+        remedy: ELSEWHERE,
     },
     Wall {
         inside: "meta",
         absent: &["openraft", "raft"],
         why: "meta does not depend on the consensus protocol",
+        remedy: ELSEWHERE,
+    },
+    Wall {
+        inside: "consensus",
+        absent: &["pub async fn"],
+        why: "each crate that awaits it would compile Raft again",
+        remedy: "Return a `BoxFuture` from a plain function.",
     },
     Wall {
         inside: "erasure",
         absent: &["ChunkId", "chunk", "Chunk"],
         why: "erasure does not depend on chunks",
+        remedy: ELSEWHERE,
     },
     Wall {
         inside: "plan",
         absent: &["ChunkStore", "Metadata"],
         why: "plan does not read its views itself",
+        remedy: ELSEWHERE,
     },
     Wall {
         inside: "api",
         absent: &["tokio", "hyper", "axum", "reqwest", "std::net", "std::fs"],
         why: "api uses no sockets",
+        remedy: ELSEWHERE,
     },
 ];
 
@@ -82,10 +98,7 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
 }
 
 fn behind(tree: &Tree, wall: &Wall) -> Vec<Finding> {
-    let remedy = format!(
-        "{}. Do this in another crate, and pass in the result.",
-        wall.why
-    );
+    let remedy = format!("{}. {}", wall.why, wall.remedy);
     let mut findings = Vec::new();
     for absent in wall.absent {
         for source in tree.sources_of(wall.inside) {

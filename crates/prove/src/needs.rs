@@ -1,0 +1,61 @@
+//! What a section needs from the machine. If something is missing, the section is skipped.
+
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+/// A requirement of a section.
+#[derive(Clone, Copy, Debug)]
+pub enum Need {
+    /// The right to mount file systems, and `mkfs.ext4`.
+    Mounts,
+    /// Namespaces for networks and processes, and `ip`.
+    Namespaces,
+    /// A program in `PATH`.
+    Program(&'static str),
+    /// A module of the system's Python.
+    Python(&'static str),
+    /// A file, and the Debian package that contains it.
+    File(&'static str, &'static str),
+    /// An environment variable, and what it must name.
+    Variable(&'static str, &'static str),
+}
+
+impl Need {
+    /// Returns what is missing, or `None` if the requirement is met.
+    pub fn missing(self) -> Option<String> {
+        match self {
+            Need::Mounts if !rustix::process::geteuid().is_root() => {
+                Some("needs root, to mount a file system".into())
+            }
+            Need::Mounts => Need::Program("mkfs.ext4").missing(),
+            Need::Namespaces => {
+                let words = "--map-root-user --net --pid --fork --mount-proc ip link set lo up";
+                let works = succeeds(Command::new("unshare").args(words.split(' ')));
+                (!works).then(|| "needs user namespaces, `unshare` and `ip`".into())
+            }
+            Need::Program(name) => {
+                let path = std::env::var_os("PATH").unwrap_or_default();
+                let found = std::env::split_paths(&path).any(|dir| dir.join(name).is_file());
+                (!found).then(|| format!("needs the program `{name}`"))
+            }
+            Need::Python(module) => {
+                // An import would take half a second.
+                let find = format!("import importlib.util as u; assert u.find_spec('{module}')");
+                let found = succeeds(Command::new("/usr/bin/python3").args(["-c", &find]));
+                (!found).then(|| format!("needs the module `{module}` for /usr/bin/python3"))
+            }
+            Need::File(path, package) => {
+                (!Path::new(path).exists()).then(|| format!("needs {path} (Debian: {package})"))
+            }
+            Need::Variable(name, what) => {
+                let is_set = std::env::var_os(name).is_some();
+                (!is_set).then(|| format!("set {name} to {what}"))
+            }
+        }
+    }
+}
+
+fn succeeds(command: &mut Command) -> bool {
+    let quiet = command.stdout(Stdio::null()).stderr(Stdio::null());
+    quiet.status().is_ok_and(|status| status.success())
+}

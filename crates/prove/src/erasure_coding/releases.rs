@@ -16,7 +16,7 @@ use crate::report::number;
 const CRATE: &str = "windows-sys";
 const RELEASES: [&str; 2] = ["0.61.1", "0.61.2"];
 
-/// The section. Its short form asks for the same: it takes seconds.
+/// Runs the section. It downloads the two releases.
 pub async fn run(_quick: bool) -> Result<()> {
     let home = tempfile::tempdir()?;
     let mut archives = Vec::new();

@@ -1,4 +1,4 @@
-//! What a section needs from the machine. If something is missing, the section is skipped.
+//! Requirements of sections. A section is skipped if the machine does not meet one of them.
 
 use std::path::Path;
 use std::process::{Command, Stdio};

@@ -11,7 +11,7 @@ struct Wall {
     absent: &'static [&'static str],
     /// The reason.
     why: &'static str,
-    /// What to do instead.
+    /// The advice in a finding.
     remedy: &'static str,
 }
 

@@ -10,6 +10,8 @@ mod reads;
 mod serve;
 mod sole_voter;
 mod status;
+#[cfg(test)]
+mod tests;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -212,6 +214,7 @@ impl Group {
         let network = Network {
             transport: member.transport.clone(),
             sender: sender.clone(),
+            home: home.clone(),
             followers: followers.clone(),
             key,
             me: node,
@@ -219,7 +222,7 @@ impl Group {
 
         let rolled_back = RolledBack::read(disk.as_ref(), &settings.dir);
         let config = opening::config(&settings, rolled_back.why().is_none())?;
-        let raft = Raft::new(node, Arc::new(config), network, log, machine).await;
+        let raft = Raft::new(node, Arc::new(config), network, log.clone(), machine).await;
         let raft = raft.map_err(ConsensusError::raft("starting"))?;
         let (proposals, queue) = mpsc::channel(proposals::QUEUE);
         let (seen, leadership) = watch::channel(Leadership::default());
@@ -263,7 +266,7 @@ impl Group {
             tokio::spawn(follow(raft.clone(), seen, hangs.subscribe(), began)),
         ];
         let inner = Inner {
-            receiver: Receiver::new(&settings.dir, disk.clone(), failure.clone(), key),
+            receiver: Receiver::new(&settings.dir, disk.clone(), failure.clone(), key, log),
             ballast: Ballast::new(
                 &settings.dir,
                 settings.ballast_bytes,
@@ -388,11 +391,15 @@ impl Group {
     /// Returns whether the log has commands of this level. Then all voters know it, also those that
     /// have not responded to this leader yet.
     fn is_in_log(&self, level: u32) -> bool {
-        let tables = self.inner.store.snapshot();
-        let known = tables
-            .ok()
-            .and_then(|tables| meta::query::level(&tables).ok());
-        known.is_some_and(|known| known > meta::LOWEST_LEVEL && known >= level)
+        let known = self.recorded_level();
+        known > meta::LOWEST_LEVEL && known >= level
+    }
+
+    /// Returns the highest level in the log. Tables that cannot be read stop the group anyway.
+    fn recorded_level(&self) -> u32 {
+        let tables = self.inner.store.snapshot().ok();
+        let known = tables.and_then(|tables| meta::query::level(&tables).ok());
+        known.unwrap_or(meta::LOWEST_LEVEL)
     }
 
     /// Returns all tables as a snapshot stream with all proposals that were answered before this

@@ -43,6 +43,9 @@ use self::frame::Operation;
 use crate::record::{EntryId, LogEntry, StoredVote};
 use crate::settings::Settings;
 
+/// The directory of the log, in that of the group.
+pub(crate) const DIRECTORY: &str = "log";
+
 /// Called once, when a write is durable or has failed.
 pub(crate) type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
 
@@ -120,7 +123,7 @@ impl LogState {
 
 /// Opens the log in `dir/log`, or creates it. Blocks.
 pub(crate) fn open(settings: &Settings, disk: &Arc<dyn Disk>) -> io::Result<Arc<Log>> {
-    let dir = settings.dir.join("log");
+    let dir = settings.dir.join(DIRECTORY);
     disk.create_dir_all(&dir)?;
     disk.sync_dir(&settings.dir)?;
     settle(disk.as_ref(), &dir)?;
@@ -306,6 +309,19 @@ impl Log {
         self.state.lock().is_closed = true;
         self.files.lock().close(closed());
         self.state.lock().contents = Contents::default();
+    }
+}
+
+#[cfg(test)]
+impl Log {
+    /// Keeps writes waiting until [`Log::resume`], as a slow disk does.
+    pub(crate) fn pause(&self) {
+        self.state.lock().has_job = true;
+    }
+
+    /// Writes what has waited since [`Log::pause`].
+    pub(crate) fn resume(&self) {
+        self.write_waiting();
     }
 }
 

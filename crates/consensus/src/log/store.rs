@@ -32,6 +32,14 @@ impl LogStore {
         Self { home, failure }
     }
 
+    /// Waits until all earlier writes are durable.
+    pub(crate) async fn sync(&self) -> io::Result<()> {
+        self.durable("syncing the log", |home, done| {
+            home.append(Vec::new(), done)
+        })
+        .await
+    }
+
     /// Starts a write and waits until it is durable.
     async fn durable(&self, doing: &str, start: impl FnOnce(&Arc<Log>, Done)) -> io::Result<()> {
         let (tell, told) = oneshot::channel();

@@ -12,6 +12,7 @@ use openraft::raft::{
 };
 use openraft::{RaftNetworkFactory, RaftNetworkV2};
 
+use crate::log::Log;
 use crate::raft::machine::{Snapshot, SnapshotSource};
 use crate::raft::peer::Peer;
 use crate::raft::rollback::{Asked, Followers};
@@ -29,6 +30,7 @@ const RETRY: Duration = Duration::from_millis(100);
 pub(crate) struct Network {
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) sender: Arc<Sender>,
+    pub(crate) home: Arc<Log>,
     pub(crate) followers: Arc<Followers>,
     pub(crate) key: ClusterKey,
     pub(crate) me: u64,
@@ -38,6 +40,7 @@ pub(crate) struct Network {
 pub(crate) struct Connection {
     peer: Peer,
     sender: Arc<Sender>,
+    home: Arc<Log>,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
@@ -55,11 +58,31 @@ impl RaftNetworkFactory<TypeConfig> for Network {
         Connection {
             peer,
             sender: self.sender.clone(),
+            home: self.home.clone(),
         }
     }
 }
 
 impl Connection {
+    /// Fails if this member has seen a later term than that of `append`.
+    ///
+    /// openraft 0.10.0-alpha.37 checks its leadership first, and reads the commit index afterwards.
+    /// If the task pauses between them, it sends entries of the old term with the commit index of a
+    /// later one. A follower would then apply an entry that was never committed. A member saves its
+    /// vote before it commits anything in a term, so this later check finds every such request.
+    fn check_term(&self, append: &Append) -> Result<(), Unreachable> {
+        match self.home.vote() {
+            Some(vote) if vote.term > append.ballot.term => Err(Unreachable {
+                to: self.peer.address.clone(),
+                why: format!(
+                    "the request is of term {}, which is over",
+                    append.ballot.term
+                ),
+            }),
+            _ => Ok(()),
+        }
+    }
+
     async fn candidacy(
         &self,
         ask: Ask,
@@ -93,6 +116,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
         let append = Append::of(request);
+        self.check_term(&append).map_err(unreachable)?;
         let asked = Asked::of(&append);
         // The answer may be old, so it is only compared with entries that were acknowledged before
         // the request.

@@ -1,8 +1,8 @@
 //! Detects a disk that does not respond, and moves the leadership to a member whose disk does.
 //!
 //! A disk can hang without an error, for example because of a frozen file system or a lost
-//! connection to a storage network. Raft does not notice: heartbeats need no disk, so the leader
-//! stays the leader, but requests that need its tables are not answered.
+//! connection to a storage network. Raft does not notice: the leader sends heartbeats without its
+//! disk, so it stays the leader, but requests that need its tables are not answered.
 //!
 //! So a task checks the oldest write of the log and the present apply. If one of them takes longer
 //! than [`LIMIT`], the disk hangs. This member then answers no requests and does not take part in

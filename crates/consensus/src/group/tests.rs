@@ -1,0 +1,134 @@
+//! Orders of events that a simulation on one thread does not produce.
+
+use std::sync::atomic::AtomicU32;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use openraft::network::RPCOption;
+use openraft::raft::AppendEntriesRequest;
+use openraft::{EntryPayload, LogId, RaftNetworkFactory, RaftNetworkV2};
+use testkit::clock::SimClock;
+use testkit::sim_disk::SimDisk;
+
+use super::*;
+use crate::log::durably;
+use crate::raft::transport::Unreachable;
+use crate::record::{Members, StoredVote};
+use crate::types::{Entry, Node, TypeConfig};
+use crate::wire::{self, Append, Appended, Ask, PeerResponse};
+
+const KEY: ClusterKey = ClusterKey {
+    cluster: 7,
+    generation: 1,
+};
+
+/// The vote of member 1 as the leader of term 1.
+const LEADER: StoredVote = StoredVote {
+    term: 1,
+    granted: true,
+    node: 1,
+};
+
+/// Counts requests, and accepts all of them.
+#[derive(Default)]
+struct Follower(AtomicU32);
+
+#[async_trait]
+impl Transport for Follower {
+    async fn call(&self, _: &str, _: Bytes, _: Duration) -> Result<Bytes, Unreachable> {
+        self.0.fetch_add(1, Ordering::Relaxed);
+        Ok(wire::encode(&PeerResponse::Append {
+            appended: Appended::All,
+            level: meta::LEVEL,
+        }))
+    }
+}
+
+/// Opens an empty member, which has the id 2.
+async fn empty_member() -> Group {
+    let member = Member {
+        identity: Identity {
+            key: KEY,
+            node: 2,
+            initial_members: Vec::new(),
+        },
+        transport: Arc::new(Alone),
+    };
+    let (disk, clock) = (Arc::new(SimDisk::new(1)), Arc::new(SimClock::new(0)));
+    let opened = Group::open_member(Settings::simulated("/meta"), member, disk, clock);
+    opened.await.unwrap()
+}
+
+/// Returns the first two entries of [`LEADER`], with the commit index of an entry of `term`.
+fn first_entries(term: u64) -> AppendEntriesRequest<TypeConfig> {
+    let members = Members::alone(1, "leader:1").to_raft().unwrap();
+    let payloads = [EntryPayload::Membership(members), EntryPayload::Blank];
+    let entry = |(index, payload)| Entry {
+        log_id: LogId::new_term_index(1, index),
+        payload,
+    };
+    AppendEntriesRequest {
+        vote: LEADER.to_raft(),
+        prev_log_id: None,
+        entries: (0..).zip(payloads).map(entry).collect(),
+        leader_commit: Some(LogId::new_term_index(term, 1)),
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn entries_of_an_earlier_term_are_not_sent_with_a_later_commit() {
+    let group = empty_member().await;
+    let (inner, follower) = (&group.inner, Arc::new(Follower::default()));
+    let mut network = Network {
+        transport: follower.clone(),
+        sender: Arc::new(Sender::new(inner.store.clone(), inner.disk.clone())),
+        home: inner.home.clone(),
+        followers: Arc::default(),
+        key: KEY,
+        me: 1,
+    };
+    let mut connection = network.new_client(3, &Node::new("follower:1")).await;
+
+    for (term, is_sent) in [(1, true), (3, false)] {
+        durably(|done| inner.home.save_vote(StoredVote { term, ..LEADER }, done)).unwrap();
+        let option = RPCOption::new(Duration::from_secs(1));
+        let sent = connection.append_entries(first_entries(term), option).await;
+        assert_eq!(sent.is_ok(), is_sent, "in term {term}");
+        assert_eq!(follower.0.swap(0, Ordering::Relaxed), u32::from(is_sent));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_skipped_snapshot_is_acknowledged_when_its_entries_are_durable() {
+    let group = empty_member().await;
+    let heartbeat = AppendEntriesRequest {
+        entries: Vec::new(),
+        leader_commit: None,
+        ..first_entries(1)
+    };
+    group.answer(1, Ask::Append(Append::of(heartbeat))).await;
+
+    // The entries are committed by others, and applied here before the log is synced.
+    group.inner.home.pause();
+    let (follower, append) = (group.clone(), Append::of(first_entries(1)));
+    tokio::spawn(async move { follower.answer(1, Ask::Append(append)).await });
+    group.applied().wait_for(|at| *at == 1).await.unwrap();
+
+    let (mut writer, mut stream) = (group.local_backup(0).unwrap(), Vec::new());
+    while let Some(block) = writer.next_block().unwrap() {
+        stream.extend(block);
+    }
+    let snapshot = Ask::Snapshot {
+        ballot: LEADER,
+        transfer: 1,
+        offset: 0,
+        bytes: stream.into(),
+        last: true,
+    };
+    let mut response = std::pin::pin!(group.answer(1, snapshot));
+    let early = tokio::time::timeout(Duration::from_secs(1), &mut response).await;
+    assert!(early.is_err(), "acknowledged before the sync: {early:?}");
+
+    group.inner.home.resume();
+    assert!(matches!(response.await, PeerResponse::Snapshot { .. }));
+}

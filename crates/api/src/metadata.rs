@@ -132,7 +132,7 @@ pub enum MetaError {
         /// The reason, and what the operator can do.
         reason: String,
     },
-    /// The caller has another cluster secret.
+    /// The caller has another cluster secret, or is too old for a lease.
     #[error("the coordinator refused the request: {reason}")]
     Refused {
         /// The answer of the coordinator.

@@ -82,10 +82,11 @@ async fn raise_level(core: Arc<Core>) {
     std::future::pending().await
 }
 
-/// Records the level of this version. Refused while an older voter takes part.
+/// Records each level up to that of this version. Refused at the first that a voter does not know.
 async fn record_level(core: &Core) -> Result<(), MetaError> {
-    if query::level(&core.read().await?)? < meta::LEVEL {
-        core.propose(Command::RaiseLevel).await?;
+    let recorded = query::level(&core.read().await?)?;
+    for level in (recorded + 1).max(meta::EVENTS_LEVEL)..=meta::LEVEL {
+        core.propose(Command::raise_level_to(level)).await?;
     }
     Ok(())
 }

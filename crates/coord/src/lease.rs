@@ -17,7 +17,7 @@ pub(crate) const HOLDER: &str = "repair by the leader";
 /// index, so that it does not delay deletes that are already waiting.
 pub(crate) async fn open_lease(core: &Core) -> Result<LogPosition, MetaError> {
     let known = *core.group.applied().borrow();
-    let holder = HOLDER.into();
+    let holder = domain::level::holder(HOLDER);
     let opened = core.propose_in_term(Command::OpenLease { holder, known });
     match opened.await? {
         (_, Reply::Lease(lease)) => Ok(lease),

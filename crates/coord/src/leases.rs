@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::MetaError;
+use domain::level::split_holder;
 use meta::{Command, query};
 
 use crate::core::Core;
@@ -29,7 +30,9 @@ pub(crate) async fn run(core: Arc<Core>) {
 /// could be deleted until the leases expire.
 pub(crate) async fn close_those_of_earlier_leaders(core: &Core) -> Result<(), MetaError> {
     let leases = query::leases(&core.read().await?)?;
-    let old = leases.iter().filter(|(_, row)| row.holder == HOLDER);
+    let old = leases
+        .iter()
+        .filter(|(_, row)| split_holder(&row.holder).0 == HOLDER);
     let commands: Vec<_> = old
         .map(|&(lease, _)| Command::CloseLease { lease })
         .collect();

@@ -10,6 +10,7 @@ use api::reads::{self, FoundBucket, FoundObject, FoundVersion, Read, ReadRespons
 use async_trait::async_trait;
 use consensus::Snapshot;
 use domain::change::{Change, Renewal, Session};
+use domain::level::MAX_HOLDER_CHARS;
 use domain::record::{BucketRow, ObjectName};
 use domain::urlkey::UrlKey;
 use domain::version::Browse;
@@ -24,13 +25,14 @@ use crate::service::Coordinator;
 impl Metadata for Coordinator {
     async fn open_lease(&self, holder: &str) -> Result<Grant, MetaError> {
         let known = *self.core.group.applied().borrow();
-        let holder = holder.chars().take(128).collect();
+        let holder = holder.chars().take(MAX_HOLDER_CHARS).collect();
         match self
             .core
             .propose(Command::OpenLease { holder, known })
             .await?
         {
             (index, Reply::Lease(lease)) => Ok(Grant { lease, index }),
+            (_, Reply::Refused(reason)) => Err(MetaError::Refused { reason }),
             (_, other) => Err(unexpected(&other)),
         }
     }

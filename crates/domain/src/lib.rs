@@ -16,6 +16,7 @@ pub mod event;
 pub mod id;
 mod joined_crc;
 pub mod layout;
+pub mod level;
 pub mod located;
 pub mod merkle;
 pub mod names;

@@ -6,11 +6,11 @@ use domain::change::{Change, MAX_NAMED_BODIES, Outcome, Refusal, Renewal, Sessio
 use domain::event::{Event, EventKind};
 use domain::record::{ClusterRow, LeaseRow, RepairSettings, TotalsRow};
 
-use crate::command::{Batch, Command, LOWEST_LEVEL, Reply};
+use crate::command::{Batch, Command, Reply};
 use crate::keys;
 use crate::machine::{self, CommandError, Machine, contradiction};
 use crate::tables::{StorageError, Table, TablesMut};
-use crate::{query, totals};
+use crate::totals;
 
 /// The most commands of an entry, because each needs its own position.
 pub const MAX_COMMANDS: usize = 1 << 16;
@@ -119,14 +119,6 @@ impl Machine<'_> {
         }
     }
 
-    /// Records that all voters know commands of this level.
-    fn note_level(&mut self, level: u32) -> Result<(), CommandError> {
-        if level > LOWEST_LEVEL && level > query::level(&*self.tables)? {
-            self.put(Table::Cluster, keys::LEVEL, &level)?;
-        }
-        Ok(())
-    }
-
     fn undo_and_hold(&mut self, what: &str) -> Result<Reply, CommandError> {
         self.take_back()?;
         (self.nodes, self.layout) = (None, None);
@@ -167,7 +159,10 @@ impl Machine<'_> {
             Command::RenewLease { lease, renewal } => self.renew_lease(*lease, renewal),
             Command::CloseLease { lease } => self.close_lease(*lease),
             Command::ExpireLease { lease, after_ms } => self.expire_lease(*lease, *after_ms),
-            Command::Barrier | Command::RaiseLevel => Ok(Reply::Done),
+            Command::Barrier | Command::RaiseLevel | Command::RaiseLevelTo { .. } => {
+                Ok(Reply::Done)
+            }
+            Command::RequireGateways { level } => self.require_gateways(*level),
             Command::Record { events } => {
                 for event in events {
                     self.record(event.clone())?;
@@ -289,6 +284,9 @@ impl Machine<'_> {
     }
 
     fn open_lease(&mut self, holder: &str, known: u64) -> Result<Reply, CommandError> {
+        if let Some(refusal) = self.refuse_old_gateway(holder)? {
+            return Ok(refusal);
+        }
         let row = LeaseRow {
             holder: holder.to_string(),
             floor: known,

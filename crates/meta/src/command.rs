@@ -3,6 +3,7 @@
 use domain::change::{Change, Outcome, Refusal, Renewal, Session};
 use domain::codec::{self, CodecError};
 use domain::event::Event;
+use domain::level::LOWEST_LEVEL;
 use domain::policy::BucketPolicy;
 use domain::record::{RepairSettings, ScanRow};
 use domain::registry::{LossCause, NodeLabels};
@@ -49,14 +50,11 @@ pub struct Garbage {
     pub unit: Unit,
 }
 
-/// The highest [`Command::level`] that this version knows. A new command raises it.
-pub const LEVEL: u32 = 3;
-
 /// From this level on, coordinators keep events (see [`crate::events`]).
 pub const EVENTS_LEVEL: u32 = 3;
 
-/// The level that every version with this record format knows.
-pub const LOWEST_LEVEL: u32 = 1;
+/// From this level on, commands name the level to record, and gateways have levels.
+pub const NAMED_LEVEL: u32 = 4;
 
 /// A deterministic step of the state machine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -287,24 +285,48 @@ pub enum Command {
         /// Number of these nodes.
         nodes: u32,
     },
-    /// Does nothing, but is of the highest level. So it records that all voters know this level.
+    /// Records that all voters know level 3. Later levels use [`Command::RaiseLevelTo`].
     RaiseLevel,
     /// Records events that only the leader can see.
     Record {
         /// What has happened.
         events: Vec<Event>,
     },
+    /// Records that all voters know a level. The level is part of the command, so that all versions
+    /// that apply it record the same.
+    RaiseLevelTo {
+        /// The level, at least [`NAMED_LEVEL`].
+        level: u32,
+    },
+    /// Refuses leases to gateways below a level from now on. Is refused itself while such a gateway
+    /// has a lease. Must succeed before the first use of a feature that they would ignore.
+    RequireGateways {
+        /// The level of the feature.
+        level: u32,
+    },
 }
 
 impl Command {
+    /// Returns the command that records `level`, which is at least [`EVENTS_LEVEL`].
+    pub fn raise_level_to(level: u32) -> Self {
+        if level < NAMED_LEVEL {
+            Self::RaiseLevel
+        } else {
+            Self::RaiseLevelTo { level }
+        }
+    }
+
     /// Returns the level that a coordinator must have to apply this command. The leader only
     /// proposes it when all voters have this level (see `docs/adr/121-format-rule.md`).
     pub fn level(&self) -> u32 {
         match self {
             // Versions, uploads in parts and settings of buckets.
             Self::Change { change, .. } if !change.is_in_first_release() => 2,
-            Self::Record { .. } => EVENTS_LEVEL,
-            Self::RaiseLevel => LEVEL,
+            Self::Record { .. } | Self::RaiseLevel => EVENTS_LEVEL,
+            // The leader needs leases, too. So all voters must know the level of the gateways.
+            Self::RaiseLevelTo { level } | Self::RequireGateways { level } => {
+                NAMED_LEVEL.max(*level)
+            }
             _ => LOWEST_LEVEL,
         }
     }

@@ -26,6 +26,9 @@ pub const SCRUB: &[u8] = b"scrub";
 /// The key of the highest [`Command::level`](crate::Command::level) in the log so far.
 pub const LEVEL: &[u8] = b"level";
 
+/// The key of the level that gateways need for a lease.
+pub const GATEWAY_LEVEL: &[u8] = b"gateway-level";
+
 /// The key of the list of backups in the same table.
 pub const BACKUPS: &[u8] = b"backups";
 

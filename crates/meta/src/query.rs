@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use domain::change::ShardAt;
 use domain::layout::Layout;
+use domain::level::LOWEST_LEVEL;
 use domain::located::{LocatedChunk, LocatedExtent, LocatedShard, LocatedStripe};
 use domain::policy::BucketPolicy;
 use domain::record::{
@@ -17,7 +18,7 @@ use domain::stripe::{ClassUnit, StripeRef, Unit};
 use domain::{BucketName, ChunkId, ClassId, Incarnation, LogPosition, NodeId, ObjectKey, StripeId};
 use serde::de::DeserializeOwned;
 
-use crate::command::{Garbage, LOWEST_LEVEL};
+use crate::command::Garbage;
 use crate::keys;
 use crate::machine::{self, damaged_key, decode, get};
 use crate::reads::Readers;
@@ -73,6 +74,11 @@ pub fn cluster(tables: &dyn Tables) -> Result<Option<ClusterRow>, StorageError> 
 /// could not have applied the log.
 pub fn level(tables: &dyn Tables) -> Result<u32, StorageError> {
     Ok(get(tables, Table::Cluster, keys::LEVEL)?.unwrap_or(LOWEST_LEVEL))
+}
+
+/// Returns the level that a gateway needs for a lease.
+pub fn gateway_level(tables: &dyn Tables) -> Result<u32, StorageError> {
+    Ok(get(tables, Table::Cluster, keys::GATEWAY_LEVEL)?.unwrap_or(LOWEST_LEVEL))
 }
 
 /// Returns the record of a chunk.

@@ -22,14 +22,37 @@ use domain::layout::Layout;
 use domain::record::{HoldingRow, RepairCause, RepairRow, UnitCount, UnitRow};
 use domain::repair::{self, Standing};
 use domain::stripe::{ClassUnit, Unit};
-use domain::{ChunkId, ClassId, Incarnation, NodeId};
+use domain::{ChunkId, ClassId, Incarnation, LogPosition, NodeId};
 
-use crate::keys;
 use crate::machine::{self, CommandError, Machine, contradiction};
-use crate::tables::Table;
+use crate::tables::{StorageError, Table, TablesMut};
+use crate::{keys, totals};
 
 /// A file in a directory.
 type Placed = (NodeId, Incarnation, ChunkId);
+
+/// Adds the records of a store in another format, and everything that is derived from them. The
+/// tables must contain the cluster, its nodes and its totals. Repairs are due since `now_ms`.
+pub fn add_units(
+    tables: &mut dyn TablesMut,
+    now_ms: u64,
+    units: impl IntoIterator<Item = (ClassUnit, UnitRow)>,
+) -> Result<(), StorageError> {
+    let cluster = machine::get(&*tables, Table::Cluster, keys::CLUSTER)?;
+    let cluster = cluster.ok_or_else(|| StorageError("the cluster has no row".into()))?;
+    let totals = totals::totals(&*tables)?;
+    let mut machine = Machine::new(tables, LogPosition::default(), now_ms, cluster, totals);
+    for (at, row) in units {
+        machine.at = row.replicas_changed_at;
+        let added = machine.put_unit(at, None, row, RepairCause::Nodes);
+        added.map_err(CommandError::fatal)?;
+        machine.undo.clear();
+    }
+
+    let totals = machine.totals.clone();
+    let written = machine.put(Table::Cluster, keys::TOTALS, &totals);
+    written.map_err(CommandError::fatal)
+}
 
 impl Machine<'_> {
     /// Returns the record of a chunk or stripe.

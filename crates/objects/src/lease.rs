@@ -35,7 +35,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::Metadata;
+use api::{MetaError, Metadata};
 use domain::LogPosition;
 use domain::change::{MAX_NAMED_BODIES, Renewal, Session};
 use parking_lot::Mutex;
@@ -221,6 +221,7 @@ impl LeaseKeeper {
     }
 
     async fn open(&self, meta: &dyn Metadata, holder: &str) {
+        let mut is_reported = false;
         loop {
             match meta.open_lease(holder).await {
                 Ok(grant) => {
@@ -231,6 +232,10 @@ impl LeaseKeeper {
                     drop(state);
                     self.ready.send_replace(true);
                     return;
+                }
+                Err(error @ MetaError::Refused { .. }) if !is_reported => {
+                    tracing::warn!(%error, "the coordinator refuses a lease, will retry");
+                    is_reported = true;
                 }
                 Err(error) => tracing::debug!(%error, "no lease yet"),
             }

@@ -119,7 +119,8 @@ impl Objects {
             bad_reports,
         ));
         background.spawn(abort_unfinished(meta.clone(), keeper.clone(), bodies));
-        let (kept, keeping_meta, holder) = (keeper.clone(), meta.clone(), settings.holder.clone());
+        let (kept, keeping_meta) = (keeper.clone(), meta.clone());
+        let holder = domain::level::holder(&settings.holder);
         background.spawn(async move { kept.keep(keeping_meta, holder).await });
         let nodes = Nodes::new(view.clone(), connect);
         background.spawn(follow::report_nodes(

@@ -164,7 +164,8 @@ impl Writer {
         run: u64,
         part: usize,
     ) -> Result<Self> {
-        let grant = meta.open_lease("kvfs bench meta").await?;
+        let holder = domain::level::holder("kvfs bench meta");
+        let grant = meta.open_lease(&holder).await?;
         let prefix = format!("{run:x}/{part}/");
         let requests = AtomicU64::new(0);
         let answered = AtomicU64::new(0);

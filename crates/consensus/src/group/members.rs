@@ -32,6 +32,9 @@ const DRAWN: u64 = 1_000;
 /// Time in which a new coordinator must respond.
 const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// Time between two looks at the level of a new coordinator.
+const LOOK_EVERY: Duration = Duration::from_millis(20);
+
 /// A member, as the leader knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberStatus {
@@ -161,6 +164,7 @@ impl Group {
         Box::pin(async move {
             self.must_lead()?;
             self.must_be_close(node)?;
+            self.must_know_the_log(node).await?;
             self.change(ChangeMembers::AddVoterIds([node].into())).await
         })
     }
@@ -197,6 +201,7 @@ impl Group {
             self.must_lead()?;
             self.member(old)?;
             self.must_be_close(new)?;
+            self.must_know_the_log(new).await?;
             let nodes = BTreeMap::from([(new, Node::new(self.member(new)?.address))]);
             let removed = ChangeMembers::RemoveVoters(BTreeSet::from([old]));
             self.change(ChangeMembers::Batch(vec![
@@ -246,6 +251,23 @@ impl Group {
         } else {
             Ok(())
         }
+    }
+
+    /// Fails unless `node` knows all commands in the log. The leader relies on that for each voter.
+    /// A learner that was just added tells its level with its first response.
+    async fn must_know_the_log(&self, node: u64) -> Result<(), MembersError> {
+        let level = self.recorded_level();
+        let deadline = tokio::time::Instant::now() + PEER_TIMEOUT;
+        while node != self.node() && self.inner.followers.level(node) < level {
+            if tokio::time::Instant::now() >= deadline {
+                return Err(MembersError::Refused(format!(
+                    "coordinator {node} does not respond, or its version does not know level \
+                    {level} of the metadata: start or upgrade it first"
+                )));
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+        Ok(())
     }
 
     /// Makes one change. A member that loses its vote stays as a learner.

@@ -78,6 +78,7 @@ impl Installer {
         tables::make_durable(&path, self.disk.as_ref())?;
         let (found, _) = tables::open(&path, FILL_CACHE_BYTES, self.disk.as_ref(), &self.failure)?;
         let reached = tables::read_applied(&found)?;
+        tables::check_level(&found)?;
         drop(found);
         if reached != applied {
             return Err(damaged(

@@ -10,7 +10,7 @@ use api::disk::Disk;
 use redb::{Builder, Database, ReadableDatabase};
 
 use super::backend::Backend;
-use super::rows::Definition;
+use super::rows::{Definition, Snapshot};
 use super::{APPLIED_KEY, RAFT, write_applied};
 use crate::failure::Failure;
 use crate::record::{Applied, decode};
@@ -95,6 +95,18 @@ pub(crate) fn read_applied(database: &Database) -> io::Result<Applied> {
     let table = transaction.open_table(RAFT).map_err(io::Error::other)?;
     let row = table.get(APPLIED_KEY).map_err(io::Error::other)?;
     row.map_or_else(|| Ok(Applied::default()), |row| decode(row.value()))
+}
+
+/// Returns the present rows of `database`, which must outlive them.
+pub(crate) fn read_rows(database: &Database) -> io::Result<Snapshot> {
+    let applied = read_applied(database)?;
+    let transaction = database.begin_read().map_err(io::Error::other)?;
+    Ok(Snapshot::new(transaction, applied, Arc::default()))
+}
+
+/// Fails if the rows of `database` need a newer version of kvfs.
+pub(crate) fn check_level(database: &Database) -> io::Result<()> {
+    meta::check_level(&read_rows(database)?).map_err(io::Error::other)
 }
 
 /// Opens or creates the database in `backend`. Also returns `true` if it had to be repaired.

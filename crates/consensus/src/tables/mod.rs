@@ -31,14 +31,16 @@ use crate::failure::Failure;
 use crate::record::{Applied, Kind, LogEntry, Members, damaged, decode};
 use audit_log::AuditLog;
 use file::create;
-pub(crate) use file::{FILE, NEW_FILE, empty, make_durable, open, read_applied, seal};
+pub(crate) use file::{
+    FILE, NEW_FILE, check_level, empty, make_durable, open, read_applied, read_rows, seal,
+};
+use rows::Retired;
 pub use rows::Snapshot;
-pub(crate) use rows::Writer;
-use rows::{Definition, Retired};
+pub(crate) use rows::{Definition, Writer};
 
 /// The log position of the tables: one row, at [`APPLIED_KEY`].
-const RAFT: Definition<'static> = Definition::new("raft");
-const APPLIED_KEY: &[u8] = b"applied";
+pub(crate) const RAFT: Definition<'static> = Definition::new("raft");
+pub(crate) const APPLIED_KEY: &[u8] = b"applied";
 
 /// Complete and durable tables with a temporary name. [`Store::install`] uses them.
 #[must_use]
@@ -111,6 +113,7 @@ impl Store {
         disk.sync_dir(dir)?;
         let (database, repaired) = open(&path, cache_bytes, disk, &failure)?;
         let applied = read_applied(&database)?;
+        check_level(&database)?;
         let open_audit = |path| {
             AuditLog::open(
                 path,

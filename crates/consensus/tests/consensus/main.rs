@@ -9,6 +9,7 @@ mod faults;
 mod group_commit;
 mod hangs;
 mod leader_restore;
+mod levels;
 mod reads;
 mod restarts;
 mod restores;

@@ -7,7 +7,7 @@ use testkit::sim_disk::SimDisk;
 use crate::common::*;
 use crate::test_cluster::*;
 
-async fn groups(cluster: &[(SimDisk, consensus::Formation)]) -> Vec<Group> {
+pub async fn groups(cluster: &[(SimDisk, consensus::Formation)]) -> Vec<Group> {
     let mut groups = Vec::new();
     for (_, formation) in cluster {
         groups.push(formation.joined().await.unwrap());
@@ -270,46 +270,6 @@ fn plans_are_refused_in_a_later_term() {
             "{late:?}"
         );
         assert!(!marks(all[leader]).await.contains_key("outlived"));
-    });
-}
-
-/// A command is only proposed when all voters know it. Otherwise the older one would stop at its
-/// log entry.
-#[test]
-fn commands_wait_for_the_upgrade_of_all_voters() {
-    life(async {
-        let cluster = TestCluster::default();
-        let formations = cluster.initialized().await;
-        let mut groups = groups(&formations).await;
-        let leader = groups.remove(leader(&groups.iter().collect::<Vec<_>>()).await);
-        let other = groups[0].node() as u32;
-        drop(groups);
-        let disk = &formations[other as usize - 1].0;
-
-        cluster.kill(other, disk).await;
-        let old = cluster.start_at_level(other, disk, &[1, 2, 3], 0).await;
-        old.unwrap().joined().await.unwrap();
-        let deadline = tokio::time::Instant::now() + std::time::Duration::from_secs(60);
-        loop {
-            match propose(&leader, "early").await {
-                Err(error) => {
-                    assert_eq!(error, ProposeError::OldVoter(u64::from(other)));
-                    break;
-                }
-                // The leader has not heard from the older voter yet.
-                Ok(_) => assert!(tokio::time::Instant::now() < deadline),
-            }
-        }
-
-        cluster.kill(other, disk).await;
-        let new = cluster.start(other, disk, &[1, 2, 3]).await.unwrap();
-        new.joined().await.unwrap();
-        while let Err(error) = propose(&leader, "after the upgrade").await {
-            assert!(matches!(error, ProposeError::OldVoter(_)), "{error}");
-            assert!(tokio::time::Instant::now() < deadline);
-            // waits: between two attempts, with a deadline.
-            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-        }
     });
 }
 

@@ -192,7 +192,8 @@ async fn garbage_is_kept_although_a_dead_node_was_full() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_leader_closes_the_leases_of_earlier_repairs() {
     let cluster = Cluster::start().await;
-    for holder in ["repair by the leader", "a gateway"] {
+    let leader = domain::level::holder("repair by the leader");
+    for holder in ["repair by the leader", &leader, "a gateway"] {
         cluster.coordinator.open_lease(holder).await.unwrap();
     }
     let cluster = cluster.restart_coordinator(|settings| settings).await;

@@ -5,6 +5,7 @@ mod classes;
 mod contradictions;
 mod events;
 mod fuzz;
+mod levels;
 mod lost_secrets;
 mod model;
 mod moves;

@@ -1,0 +1,81 @@
+//! Groups whose members have different versions.
+
+use consensus::ProposeError;
+use meta::Command;
+use testkit::sim_disk::SimDisk;
+
+use crate::common::*;
+use crate::test_cluster::*;
+
+/// A command is only proposed when all voters know it. Otherwise the older one would stop at its
+/// log entry.
+#[test]
+fn commands_wait_for_the_upgrade_of_all_voters() {
+    life(async {
+        let cluster = TestCluster::default();
+        let formations = cluster.initialized().await;
+        let mut groups = crate::several::groups(&formations).await;
+        let leader = groups.remove(leader(&groups.iter().collect::<Vec<_>>()).await);
+        let other = groups[0].node() as u32;
+        drop(groups);
+        let disk = &formations[other as usize - 1].0;
+
+        cluster.kill(other, disk).await;
+        let old = cluster.start_at_level(other, disk, &[1, 2, 3], 0).await;
+        old.unwrap().joined().await.unwrap();
+        let deadline = tokio::time::Instant::now() + std::time::Duration::from_secs(60);
+        loop {
+            match propose(&leader, "early").await {
+                Err(error) => {
+                    assert_eq!(error, ProposeError::OldVoter(u64::from(other)));
+                    break;
+                }
+                // The leader has not heard from the older voter yet.
+                Ok(_) => assert!(tokio::time::Instant::now() < deadline),
+            }
+        }
+
+        cluster.kill(other, disk).await;
+        let new = cluster.start(other, disk, &[1, 2, 3]).await.unwrap();
+        new.joined().await.unwrap();
+        while let Err(error) = propose(&leader, "after the upgrade").await {
+            assert!(matches!(error, ProposeError::OldVoter(_)), "{error}");
+            assert!(tokio::time::Instant::now() < deadline);
+            // waits: between two attempts, with a deadline.
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        }
+    });
+}
+
+#[test]
+fn a_learner_below_the_recorded_level_gets_no_vote() {
+    life(async {
+        let cluster = TestCluster::default();
+        let formations = cluster.initialized().await;
+        let groups = crate::several::groups(&formations).await;
+        let all: Vec<_> = groups.iter().collect();
+        insist(&all, "first").await;
+        let leader = all[leader(&all).await];
+        let raise = || vec![Command::raise_level_to(meta::LEVEL)];
+        while leader.propose(raise()).await.is_err() {
+            // waits: until all voters have told their level; paused time makes this a yield.
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        }
+
+        let disk = SimDisk::new(4);
+        let old = cluster.start_at_level(4, &disk, &[], meta::LEVEL - 1);
+        old.await.unwrap();
+        let node = leader.add_member(&address(4)).await.unwrap();
+        let refusals = [
+            leader.promote_member(node).await,
+            leader.replace_member(leader.node(), node).await,
+        ];
+        for refusal in refusals {
+            assert!(refusal.unwrap_err().to_string().contains("upgrade it"));
+        }
+
+        cluster.kill(4, &disk).await;
+        cluster.start(4, &disk, &[]).await.unwrap();
+        leader.promote_member(node).await.unwrap();
+    });
+}

@@ -1,0 +1,65 @@
+//! Levels: which features a version of kvfs knows.
+//!
+//! Old and new versions run side by side during an upgrade. A coordinator that cannot apply a
+//! command must stop. A gateway that does not know a setting of a bucket would ignore it, and drop
+//! it when it saves the other settings. So each such feature has a level, and can only be used when
+//! all processes that it concerns know this level (see `docs/adr/121-format-rule.md`).
+//!
+//! A gateway states its level at the end of the name of its lease: `edge (level 4)`. Versions
+//! without levels for gateways store such a name like any other.
+
+/// The highest level that this version knows. A new command raises it. So does a change of what an
+/// existing command does, and a feature that older gateways would ignore.
+pub const LEVEL: u32 = 4;
+
+/// The level that every version with this record format knows.
+pub const LOWEST_LEVEL: u32 = 1;
+
+/// The longest name of a lease's holder, in characters, including its level.
+pub const MAX_HOLDER_CHARS: usize = 128;
+
+/// Returns the name under which this version opens a lease. A long `name` is cut, so that the level
+/// always fits.
+pub fn holder(name: &str) -> String {
+    let level = format!(" (level {LEVEL})");
+    let name = name.chars().take(MAX_HOLDER_CHARS - level.len());
+    name.chain(level.chars()).collect()
+}
+
+/// Splits the holder of a lease into its name and its level. A holder that states no level has the
+/// lowest.
+pub fn split_holder(holder: &str) -> (&str, u32) {
+    let stated = || {
+        let (name, level) = holder.strip_suffix(')')?.rsplit_once(" (level ")?;
+        Some((name, level.parse().ok()?))
+    };
+    stated().unwrap_or((holder, LOWEST_LEVEL))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn holders_state_their_level() {
+        #[rustfmt::skip]
+        let cases = [
+            ("edge",                       ("edge", LOWEST_LEVEL)),
+            ("edge (level 12)",            ("edge", 12)),
+            ("edge (level 9) (level 4)",   ("edge (level 9)", 4)),
+            ("edge (level four)",          ("edge (level four)", LOWEST_LEVEL)),
+            ("edge (level 4",              ("edge (level 4", LOWEST_LEVEL)),
+        ];
+        for (text, expected) in cases {
+            assert_eq!(split_holder(text), expected);
+        }
+        assert_eq!(split_holder(&holder("edge")), ("edge", LEVEL));
+    }
+
+    #[test]
+    fn a_long_name_keeps_its_level() {
+        let long = holder(&"ä".repeat(500));
+        assert_eq!(long.chars().count(), MAX_HOLDER_CHARS);
+        assert_eq!(split_holder(&long).1, LEVEL);
+    }
+}

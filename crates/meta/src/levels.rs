@@ -1,0 +1,70 @@
+//! The levels that coordinators and gateways must know (see [`domain::level`]).
+//!
+//! Both only grow. A gateway reads and writes objects under a lease. So if no lease has a lower
+//! level, and none can be opened, no older gateway works on the store.
+
+use domain::level::{LEVEL, LOWEST_LEVEL, split_holder};
+
+use crate::command::Reply;
+use crate::machine::{self, CommandError, Machine};
+use crate::tables::{StorageError, Table, Tables};
+use crate::{keys, query};
+
+/// Fails if the tables have a level that this version does not know. It could apply commands
+/// differently from the other coordinators.
+pub fn check_level(tables: &dyn Tables) -> Result<(), StorageError> {
+    check_known(query::level(tables)?)
+}
+
+fn check_known(level: u32) -> Result<(), StorageError> {
+    if level <= LEVEL {
+        return Ok(());
+    }
+    Err(StorageError(format!(
+        "the metadata has level {level}, and this version of kvfs knows levels up to {LEVEL}: \
+        upgrade this coordinator"
+    )))
+}
+
+impl Machine<'_> {
+    /// Records that all voters know commands of this level.
+    pub(crate) fn note_level(&mut self, level: u32) -> Result<(), CommandError> {
+        check_known(level)?;
+        if level > LOWEST_LEVEL && level > query::level(&*self.tables)? {
+            self.put(Table::Cluster, keys::LEVEL, &level)?;
+        }
+        Ok(())
+    }
+
+    /// Raises the level that a lease needs, unless a lease has a lower one.
+    pub(crate) fn require_gateways(&mut self, level: u32) -> Result<Reply, CommandError> {
+        if level <= query::gateway_level(&*self.tables)? {
+            return Ok(Reply::Done);
+        }
+
+        for (id, lease) in machine::leases(&*self.tables)? {
+            let (name, known) = split_holder(&lease.holder);
+            if known < level {
+                return Ok(Reply::Refused(format!(
+                    "this needs gateways of level {level}, and {name:?} (lease {id}) is older: \
+                    upgrade or stop that gateway"
+                )));
+            }
+        }
+
+        self.put(Table::Cluster, keys::GATEWAY_LEVEL, &level)?;
+        Ok(Reply::Done)
+    }
+
+    /// Returns the refusal of a lease if the level of `holder` is too low.
+    pub(crate) fn refuse_old_gateway(&self, holder: &str) -> Result<Option<Reply>, CommandError> {
+        let required = query::gateway_level(&*self.tables)?;
+        let (_, known) = split_holder(holder);
+        Ok((known < required).then(|| {
+            Reply::Refused(format!(
+                "the store uses features of level {required}, which this version of kvfs does not \
+                know: upgrade this gateway"
+            ))
+        }))
+    }
+}

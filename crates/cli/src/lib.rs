@@ -20,6 +20,7 @@ pub mod link;
 mod ls;
 mod members;
 mod meta;
+pub mod migrate;
 mod node;
 mod node_backups;
 mod offline;
@@ -129,6 +130,8 @@ pub enum Command {
     Fsck(fsck::Fsck),
     /// Write all readable objects of a stopped store as files.
     Recover(fsck::Recover),
+    /// Convert a directory or a backup that the first release has written (format 1).
+    Migrate(migrate::Migrate),
     /// Simulate the placement of chunks, and count how many would move if nodes were added, removed
     /// or relabelled.
     PlacementSim(placement_sim::PlacementSim),
@@ -175,6 +178,7 @@ impl Command {
                 Command::Meta(meta) => meta.run(session).await,
                 Command::Fsck(fsck) => fsck.run(session).await,
                 Command::Recover(recover) => recover.run(session).await,
+                Command::Migrate(migrate) => migrate.run(session),
                 Command::PlacementSim(simulation) => simulation.run(session).await,
                 Command::Bench(bench) => bench.run(session).await,
             }

@@ -197,7 +197,8 @@ pub(crate) fn host_port(endpoint: &str) -> String {
         .to_string()
 }
 
-fn read(path: &Path) -> Result<(Summary, [u8; 32])> {
+/// Verifies a backup. Returns its summary and the hash of its rows.
+pub(crate) fn read(path: &Path) -> Result<(Summary, [u8; 32])> {
     let mut file = File::open(path).with_context(|| format!("opening {}", path.display()))?;
     let bytes = file.metadata().map(|metadata| metadata.len()).ok();
     let (mut reader, mut hash, progress) =

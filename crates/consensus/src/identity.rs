@@ -15,7 +15,7 @@ use crate::record::decode;
 use crate::wire::ClusterKey;
 
 /// The file's name in the group's directory.
-const FILE: &str = "identity";
+pub(crate) const FILE: &str = "identity";
 
 /// A member's identity.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -50,6 +50,7 @@
 //! | `group` | the handle: proposals, reads, members, status |
 //! | `formation` | how coordinators become members of one group |
 //! | `recovery` | restore, recovery from a single survivor, replay of the audit log |
+//! | `migration` | converts directories and backups of format 1 |
 //!
 //! Source: Ongaro & Ousterhout, "In Search of an Understandable Consensus Algorithm", ATC 2014;
 //! read index: Ongaro's dissertation, §6.4.
@@ -64,6 +65,7 @@ mod fuzz;
 mod group;
 mod identity;
 mod log;
+pub mod migration;
 mod raft;
 mod record;
 mod recovery;

@@ -16,6 +16,15 @@ pub enum OpenError {
         /// The error.
         source: io::Error,
     },
+    /// The directory has format 1.
+    #[error(
+        "{path} was written by an earlier version of kvfs (format 1): convert it with `kvfs \
+        migrate {path}`"
+    )]
+    NeedsMigration {
+        /// The directory.
+        path: PathBuf,
+    },
     /// The stamp file is invalid.
     #[error(
         "{path}: {source}; if the disk is damaged, start a node with another address on an empty \

@@ -8,7 +8,7 @@
 //! |---|---|
 //! | [`layout`] | Where is a chunk on the disk, and in which order is it written and synced? |
 //! | [`segments`] | How are small chunks written together? |
-//! | `stamp` | Which node does this directory belong to? How can the file be written on a full disk? |
+//! | [`stamp`] | Which node does this directory belong to? How can the file be written on a full disk? |
 //! | [`store`] | Which chunks are durable, and what follows from an error? |
 //! | [`node`] | How do many callers share one store? |
 //! | [`blocks`] | Which parts of a chunk can be verified without the rest? |
@@ -36,7 +36,7 @@ pub mod node;
 pub mod poison;
 pub mod room;
 pub mod segments;
-mod stamp;
+pub mod stamp;
 pub mod store;
 pub mod wire;
 

@@ -29,7 +29,7 @@ use crate::layout::Layout;
 const SLOT_BYTES: usize = 4096;
 
 /// The file's name in the data directory.
-const NAME: &str = "stamp";
+pub const NAME: &str = "stamp";
 
 /// The stamp's file.
 pub(crate) struct StampFile {
@@ -56,6 +56,9 @@ impl StampFile {
             Err(source) => return Err(OpenError::Disk { path, source }),
         };
 
+        if first_format(&bytes).is_some() {
+            return Err(OpenError::NeedsMigration { path: root.into() });
+        }
         match newest(&bytes) {
             Ok((counter, identity)) => Ok((
                 Self {
@@ -87,6 +90,19 @@ impl StampFile {
     }
 }
 
+/// Converts the stamp of a directory in format 1. Returns `None` if `bytes` are anything else.
+/// Nothing else in such a directory has to change.
+pub fn convert_first_format(bytes: &[u8]) -> Option<Vec<u8>> {
+    let mut file = encode(1, &first_format(bytes)?);
+    file.resize(2 * SLOT_BYTES, 0);
+    Some(file)
+}
+
+fn first_format(bytes: &[u8]) -> Option<NodeIdentity> {
+    // A stamp with slots is never valid as one record, because bytes follow it.
+    codec::decode_as(codec::FIRST_FORMAT, bytes).ok()
+}
+
 /// Returns the position of the slot for `counter`.
 fn offset(counter: u64) -> u64 {
     if counter % 2 == 1 {
@@ -105,7 +121,7 @@ fn encode(counter: u64, identity: &NodeIdentity) -> Vec<u8> {
 /// Returns the valid slot with the larger counter.
 fn newest(bytes: &[u8]) -> Result<(u64, NodeIdentity), CodecError> {
     if bytes.len() != 2 * SLOT_BYTES {
-        // Before format 3 the file was a single record, which this reports.
+        // In formats 1 and 2, the file is a single record, which this reports.
         codec::decode::<NodeIdentity>(bytes)?;
         return Err(CodecError::Damaged(format!(
             "it has {} bytes instead of {}",

@@ -1,7 +1,7 @@
 //! Records on disk, in the log and in messages: one byte for the format, then postcard.
 //!
 //! All records share one format number. A change that older data does not fit raises it. Data of
-//! another format is then refused with an error that names both numbers, and never misread.
+//! another format is then refused with an error that says what to do, and never misread.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -9,10 +9,16 @@ use serde::de::DeserializeOwned;
 /// The reason why a stored record cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
-    /// The record has another format.
+    /// The record has [`FIRST_FORMAT`].
+    #[error(
+        "it was written by an earlier version of kvfs (format {FIRST_FORMAT}): stop that version, \
+        and convert its directories and backups with `kvfs migrate PATH`"
+    )]
+    NeedsMigration,
+    /// The record has a format that no earlier release has written.
     #[error(
         "it was written by another version of kvfs (format {found} instead of {FORMAT}); use that \
-        version, or start with an empty directory"
+        version"
     )]
     Format {
         /// The format of the record.
@@ -23,8 +29,11 @@ pub enum CodecError {
     Damaged(String),
 }
 
-/// The format of all records. Formats 1 to 3 were used before the first release.
+/// The format of all records. Formats 2 to 4 were never released.
 pub const FORMAT: u8 = 5;
+
+/// The format of the first release, which `kvfs migrate` converts.
+pub const FIRST_FORMAT: u8 = 1;
 
 /// Encodes a record: the format, then its fields.
 pub fn encode<T: Serialize>(record: &T) -> Vec<u8> {
@@ -43,7 +52,12 @@ pub fn append<T: Serialize>(record: &T, out: &mut Vec<u8>) {
 
 /// Decodes the record in `bytes`, which must contain nothing else.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
-    let (record, rest) = decode_first(bytes)?;
+    decode_as(FORMAT, bytes)
+}
+
+/// Like [`decode`], for a record that begins with `format`. Only migrations need this.
+pub fn decode_as<T: DeserializeOwned>(format: u8, bytes: &[u8]) -> Result<T, CodecError> {
+    let (record, rest) = decode_first_as(format, bytes)?;
     if rest.is_empty() {
         Ok(record)
     } else {
@@ -56,14 +70,22 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
 
 /// Decodes the first record in `bytes`, and returns what follows it.
 pub fn decode_first<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), CodecError> {
+    decode_first_as(FORMAT, bytes)
+}
+
+fn decode_first_as<T: DeserializeOwned>(
+    format: u8,
+    bytes: &[u8],
+) -> Result<(T, &[u8]), CodecError> {
     let (&found, fields) = bytes
         .split_first()
         .ok_or_else(|| CodecError::Damaged("it is empty".into()))?;
-    if found != FORMAT {
-        return Err(CodecError::Format { found });
+    match found {
+        _ if found == format => postcard::take_from_bytes(fields)
+            .map_err(|error| CodecError::Damaged(error.to_string())),
+        FIRST_FORMAT => Err(CodecError::NeedsMigration),
+        _ => Err(CodecError::Format { found }),
     }
-
-    postcard::take_from_bytes(fields).map_err(|error| CodecError::Damaged(error.to_string()))
 }
 
 #[cfg(test)]
@@ -81,5 +103,7 @@ mod tests {
         assert!(decode::<(u32, String)>(&bytes[..3]).is_err(), "cut short");
         assert!(decode::<u32>(&bytes).is_err(), "longer than the record");
         assert!(decode::<u32>(&[]).is_err(), "empty");
+        assert_eq!(decode::<u32>(&[1, 7]), Err(CodecError::NeedsMigration));
+        assert_eq!(decode_as(FIRST_FORMAT, &[1, 7]), Ok(7u32));
     }
 }

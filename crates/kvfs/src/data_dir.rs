@@ -54,6 +54,7 @@ impl DataDir {
 
     /// Creates the directory and missing secrets.
     pub fn prepare(&self, entropy: &dyn Entropy) -> Result<Secrets> {
+        cli::migrate::refuse_first_format(&self.0)?;
         let dir = self.0.join("secrets");
         std::fs::create_dir_all(&dir).with_context(|| format!("making {}", dir.display()))?;
         let secret = |name: &str| {

@@ -16,11 +16,14 @@ use crate::log::{self, Log};
 use crate::raft::machine::Raft;
 use crate::record::damaged;
 use crate::settings::Settings;
-use crate::tables::Store;
+use crate::tables::{self, FILE, Store};
 use crate::types::Node;
 
-/// The marker file of an unfinished restore.
-pub(crate) const RESTORING: &str = "restoring";
+/// The marker file of an unfinished restore or migration. No version opens a directory with it.
+pub const RESTORING: &str = "restoring";
+
+/// The contents of [`RESTORING`] during a migration. A restore leaves the file empty.
+pub const MIGRATING: &[u8] = b"kvfs migrate\n";
 
 /// Time in which a start must apply the entries of the log. The entries of one checkpoint interval
 /// need far less.
@@ -30,6 +33,7 @@ pub(crate) type Files = (Box<dyn Send + Sync>, Arc<Log>, Arc<Store>);
 
 /// Fails if there is an unfinished restore in `dir`.
 pub(crate) fn refuse_unfinished(dir: &Path, disk: &dyn Disk) -> io::Result<()> {
+    refuse_unfinished_migration(dir, disk)?;
     if !is_unfinished(dir, disk)? {
         Ok(())
     } else {
@@ -37,6 +41,27 @@ pub(crate) fn refuse_unfinished(dir: &Path, disk: &dyn Disk) -> io::Result<()> {
             "a restore into this directory was not finished: run `kvfs meta restore` again".into(),
         ))
     }
+}
+
+/// Fails if the files in `dir` are partly converted.
+pub(crate) fn refuse_unfinished_migration(dir: &Path, disk: &dyn Disk) -> io::Result<()> {
+    if is_unfinished(dir, disk)? && disk::read(disk, &dir.join(RESTORING))? == MIGRATING {
+        return Err(damaged(format!(
+            "its conversion was not finished: run `kvfs migrate {}` again",
+            dir.display()
+        )));
+    }
+    Ok(())
+}
+
+/// Fails if the tables in `dir` have format 1. Opening its log would convert that, and then the
+/// version that wrote the tables could no longer use them.
+fn refuse_first_format(dir: &Path, disk: &dyn Disk, failure: &Failure) -> io::Result<()> {
+    if log::old::is_in(&dir.join(log::DIRECTORY), disk) && disk.len(&dir.join(FILE)).is_ok() {
+        let (database, _) = tables::open(&dir.join(FILE), 1 << 20, disk, failure)?;
+        tables::read_applied(&database)?;
+    }
+    Ok(())
 }
 
 /// Returns whether there is an unfinished restore in `dir`.
@@ -71,6 +96,7 @@ pub(crate) fn open(
 
     let lock = files.lock(&settings.dir)?;
     refuse_unfinished(&settings.dir, files.as_ref())?;
+    refuse_first_format(&settings.dir, files.as_ref(), failure)?;
     let home = log::open(settings, files)?;
     let (audit_log, cache) = (settings.audit_log.as_deref(), settings.table_cache_bytes);
     let store = Store::open(

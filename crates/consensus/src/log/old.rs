@@ -29,11 +29,20 @@ const LOCK: &str = "LOCK";
 /// Payload of the entries that are written at once.
 const STEP_BYTES: usize = 4 << 20;
 
+/// Returns whether `dir` exists and contains an old log.
+pub(crate) fn is_in(dir: &Path, disk: &dyn Disk) -> bool {
+    let names = disk.list(dir);
+    names.is_ok_and(|names| names.iter().any(|name| is_old(name)))
+}
+
+fn is_old(name: &str) -> bool {
+    name.ends_with(".wal")
+}
+
 /// Converts the log in `dir` if it is an old one. The caller has synced its files.
 pub(crate) fn convert(dir: &Path, settings: &Settings, disk: &Arc<dyn Disk>) -> io::Result<()> {
-    let is_old = |name: &String| name.ends_with(".wal");
     let names = disk.list(dir)?;
-    if !names.iter().any(is_old) {
+    if !names.iter().any(|name| is_old(name)) {
         return Ok(());
     }
 

@@ -19,7 +19,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use api::disk::{Disk, DiskFile};
+use api::disk::Disk;
 
 use crate::error::ConsensusError;
 use crate::failure::Failure;
@@ -129,11 +129,5 @@ fn write(store: &Store, disk: &dyn Disk, path: &Path, now_ms: u64) -> io::Result
     {
         return Err(error);
     }
-    let (file, mut offset): (Box<dyn DiskFile>, u64) = (disk.create(path)?, 0);
-    let mut writer = Writer::new(store.snapshot()?, now_ms)?;
-    while let Some(block) = writer.next_block()? {
-        file.write_at(&block, offset)?;
-        offset += block.len() as u64;
-    }
-    file.sync_data()
+    Writer::new(store.snapshot()?, now_ms)?.save(disk, path)
 }

@@ -9,7 +9,7 @@ use api::disk::Disk;
 use crate::failure::Failure;
 use crate::record::damaged;
 use crate::snapshot::{Installer, state_hash};
-use crate::tables::audit_log::Line;
+use crate::tables::audit_log::{Head, Line};
 use crate::tables::{FILE, Store};
 
 /// Number of bytes that a replay reads at once.
@@ -61,8 +61,9 @@ pub fn replay(
     };
 
     lines(disk.as_ref(), log, &mut |number, text| {
-        let line: Line = serde_json::from_slice(text)
-            .map_err(|error| damaged(format!("line {number}: {error}")))?;
+        let invalid = |error| damaged(format!("line {number}: {error}"));
+        // Lines before the backup are not parsed further: they may have the commands of format 1.
+        let line: Head = serde_json::from_slice(text).map_err(invalid)?;
         let expected = next.unwrap_or(if entries == 0 && batch.is_empty() {
             first_of(line.seq)
         } else {
@@ -80,6 +81,7 @@ pub fn replay(
             )));
         }
         next = Some(line.seq + 1);
+        let line: Line = serde_json::from_slice(text).map_err(invalid)?;
         batch.push(line.into_stored());
         if batch.len() >= REPLAY_ENTRIES {
             entries += batch.len() as u64;

@@ -33,7 +33,7 @@ use meta::TablesMut;
 
 use crate::error::ConsensusError;
 use crate::failure::Failure;
-use crate::group::opening::{RESTORING, is_unfinished};
+use crate::group::opening::{RESTORING, is_unfinished, refuse_unfinished_migration};
 use crate::identity::Identity;
 use crate::log::{self, durably};
 use crate::record::{Applied, EntryId, Members, StoredVote, damaged};
@@ -142,6 +142,7 @@ pub fn restore_with(
     failure.check_marker()?;
     let storage = |doing: &str| ConsensusError::storage(format!("{doing} {}", dir.display()));
     let _lock = prepare(dir, disk.as_ref()).map_err(storage("preparing"))?;
+    refuse_unfinished_migration(dir, disk.as_ref()).map_err(storage("looking into"))?;
     let names = occupants(dir, disk.as_ref()).map_err(storage("looking into"))?;
     let unfinished = is_unfinished(dir, disk.as_ref()).map_err(storage("looking into"))?;
     if !names.is_empty() && !how.force && !unfinished {

@@ -11,40 +11,40 @@ use crate::MAX_ENTRY_BYTES;
 use crate::record::{Applied, damaged};
 
 /// The first bytes of every stream.
-pub(super) const MAGIC: &[u8; 8] = b"kvfsmeta";
+pub(crate) const MAGIC: &[u8; 8] = b"kvfsmeta";
 
 /// The layout described in [`super`].
-pub(super) const VERSION: u32 = 1;
+pub(crate) const VERSION: u32 = 1;
 
 /// Length of the magic bytes and the version.
-pub(super) const PREAMBLE_BYTES: usize = 12;
+pub(crate) const PREAMBLE_BYTES: usize = 12;
 
 /// Length of a frame's head.
-pub(super) const HEAD_BYTES: usize = 9;
+pub(crate) const HEAD_BYTES: usize = 9;
 
 /// Length of the digest at the end.
-pub(super) const DIGEST_BYTES: usize = 32;
+pub(crate) const DIGEST_BYTES: usize = 32;
 
 /// Payload after which a frame of rows ends.
-pub(super) const BLOCK_BYTES: usize = 256 << 10;
+pub(crate) const BLOCK_BYTES: usize = 256 << 10;
 
 /// The largest key and value of a row together. A command cannot write more than an entry contains.
-pub(super) const MAX_ROW_BYTES: usize = MAX_ENTRY_BYTES;
+pub(crate) const MAX_ROW_BYTES: usize = MAX_ENTRY_BYTES;
 
 /// The largest payload of a frame: a row of the largest size, and the table's name.
-pub(super) const MAX_PAYLOAD_BYTES: usize = MAX_ROW_BYTES + 256;
+pub(crate) const MAX_PAYLOAD_BYTES: usize = MAX_ROW_BYTES + 256;
 
 /// The kind of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub(super) enum FrameKind {
+pub(crate) enum FrameKind {
     Header = b'H',
     Rows = b'R',
     Trailer = b'T',
 }
 
 impl FrameKind {
-    pub(super) fn from_byte(byte: u8) -> Option<Self> {
+    pub(crate) fn from_byte(byte: u8) -> Option<Self> {
         [Self::Header, Self::Rows, Self::Trailer]
             .into_iter()
             .find(|kind| *kind as u8 == byte)
@@ -53,7 +53,7 @@ impl FrameKind {
 
 /// Returns the checksum of the frame with the number `ordinal`. It covers the number, the kind and
 /// the payload.
-pub(super) fn checksum(ordinal: u64, kind: u8, payload: &[u8]) -> Crc32c {
+pub(crate) fn checksum(ordinal: u64, kind: u8, payload: &[u8]) -> Crc32c {
     let mut crc = CrcStream::new();
     crc.update(&ordinal.to_le_bytes());
     crc.update(&[kind]);
@@ -94,11 +94,11 @@ impl Header {
 
 /// The last frame.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Trailer {
+pub(crate) struct Trailer {
     /// Number of rows in each table, by name.
-    pub(super) rows: Vec<(String, u64)>,
+    pub(crate) rows: Vec<(String, u64)>,
     /// The same as in the header.
-    pub(super) applied: Applied,
+    pub(crate) applied: Applied,
 }
 
 /// Summary of a complete stream.
@@ -129,6 +129,9 @@ pub enum SnapshotError {
         /// The version found.
         found: u32,
     },
+    /// Its records have format 1.
+    #[error("it is a backup of an earlier version of kvfs: convert it with `kvfs migrate FILE`")]
+    NeedsMigration,
     /// The contents are invalid.
     #[error(
         "the snapshot is damaged in block {block}, at byte {offset}: {what}; use another copy of it"

@@ -38,7 +38,7 @@
 //! Compression, because most rows contain ids and hashes. Incremental snapshots, because the log
 //! has that purpose.
 
-mod format;
+pub(crate) mod format;
 mod hash;
 mod install;
 mod read;
@@ -53,6 +53,7 @@ pub(crate) use tests::sample;
 pub use format::{Header, SnapshotError, Summary};
 pub use hash::{StateHash, state_hash};
 pub(crate) use install::Installer;
+pub(crate) use read::first_row;
 pub use read::{Block, Reader};
 pub use stream::Stream;
 pub use write::Writer;

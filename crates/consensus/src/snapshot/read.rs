@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use domain::codec;
+use domain::codec::{self, CodecError};
 use domain::record::ClusterRow;
 use meta::{Table, keys};
 use sha2::{Digest, Sha256};
@@ -332,7 +332,10 @@ impl Reader {
     }
 
     fn record<T: serde::de::DeserializeOwned>(&self, bytes: &[u8]) -> Result<T, SnapshotError> {
-        codec::decode(bytes).map_err(|error| self.damaged(error.to_string()))
+        codec::decode(bytes).map_err(|error| match error {
+            CodecError::NeedsMigration => SnapshotError::NeedsMigration,
+            other => self.damaged(other.to_string()),
+        })
     }
 
     fn damaged(&self, what: impl Into<String>) -> SnapshotError {
@@ -362,7 +365,7 @@ fn preamble(item: &[u8]) -> Result<Expect, SnapshotError> {
 
 /// Returns key and value of the first row in `bytes`, and the remaining bytes; `None` if the row is
 /// incomplete.
-fn first_row(bytes: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
+pub(crate) fn first_row(bytes: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
     let (key_length, rest) = bytes.split_first_chunk::<4>()?;
     let (value_length, rest) = rest.split_first_chunk::<4>()?;
     let (key, rest) = rest.split_at_checked(u32::from_le_bytes(*key_length) as usize)?;

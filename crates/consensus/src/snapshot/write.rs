@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Bound;
+use std::path::Path;
 
+use api::disk::Disk;
 use bytes::Bytes;
 use domain::codec;
 use domain::record::ClusterRow;
@@ -88,6 +90,17 @@ impl Writer {
         };
         self.written_bytes += block.len() as u64;
         Ok(Some(block.into()))
+    }
+
+    /// Writes the stream to the new file `path`, and syncs it.
+    pub(crate) fn save(mut self, disk: &dyn Disk, path: &Path) -> io::Result<()> {
+        let file = disk.create(path)?;
+        let mut offset = 0;
+        while let Some(block) = self.next_block()? {
+            file.write_at(&block, offset)?;
+            offset += block.len() as u64;
+        }
+        file.sync_data()
     }
 
     fn first(&mut self) -> Vec<u8> {

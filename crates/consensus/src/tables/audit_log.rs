@@ -203,7 +203,7 @@ fn place_to_cut(file: &dyn DiskFile, applied: Option<u64>) -> io::Result<(u64, u
         while let Some(size) = tail[begin..].iter().position(|byte| *byte == b'\n') {
             let line = serde_json::from_slice::<Head>(&tail[begin..begin + size]);
             match line {
-                Ok(Head { seq }) if Some(seq) <= applied => {
+                Ok(Head { seq, .. }) if Some(seq) <= applied => {
                     found = Some((from + (begin + size + 1) as u64, seq))
                 }
                 _ => break,
@@ -225,8 +225,10 @@ fn place_to_cut(file: &dyn DiskFile, applied: Option<u64>) -> io::Result<(u64, u
 
 /// The part of a line that is needed to cut the file.
 #[derive(Deserialize)]
-struct Head {
-    seq: u64,
+pub(crate) struct Head {
+    pub(crate) seq: u64,
+    #[serde(rename = "term")]
+    _term: u64,
 }
 
 /// Returns the contents of a file after it was cut back to `applied`. Used by the fuzz target.

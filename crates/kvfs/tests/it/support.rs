@@ -2,7 +2,7 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,12 +21,19 @@ const DEFAULTS: [(&str, &str); 3] = [
     ("EDGE_NODE_BACKUPS", "0s"),
 ];
 
+/// Returns the `kvfs` under test: this version, or the one in `KVFS_GOLDEN_BIN`, which lets a
+/// release write its golden store.
+fn binary() -> PathBuf {
+    let release = std::env::var_os("KVFS_GOLDEN_BIN");
+    release.map_or(env!("CARGO_BIN_EXE_kvfs").into(), PathBuf::from)
+}
+
 /// Starts `kvfs` and waits until it is ready.
 pub fn start(dir: &Path, name: &str, arguments: &[&str], variables: &[(&str, &str)]) -> Process {
     let variables = DEFAULTS.iter().chain(variables);
     let launch = Launch {
         name: name.into(),
-        binary: env!("CARGO_BIN_EXE_kvfs").into(),
+        binary: binary(),
         wrapper: Vec::new(),
         arguments: arguments.iter().map(ToString::to_string).collect(),
         variables: variables
@@ -271,7 +278,7 @@ pub fn send(address: &str, request: &[u8]) -> HttpResponse {
 
 /// The binary, in a directory, with an empty environment.
 pub fn kvfs(dir: &Path) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_kvfs"));
+    let mut command = Command::new(binary());
     command
         .current_dir(dir)
         .env_clear()

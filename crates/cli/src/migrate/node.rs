@@ -1,0 +1,72 @@
+//! Converts the directory of a data node. Only its stamp changes, in one rename.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::Result;
+use api::Disk;
+use bootstrap::RealDisk;
+use dn::stamp;
+
+use super::files::{self, KEPT};
+use super::{Outcome, Prepared};
+
+/// A locked directory.
+pub(super) struct Node {
+    stamp: PathBuf,
+    old: Vec<u8>,
+    /// `None` if the stamp has the present format.
+    new: Option<Vec<u8>>,
+    _lock: Box<dyn Send + Sync>,
+}
+
+/// Returns whether `dir` is the directory of a data node.
+pub(super) fn is_in(dir: &Path) -> bool {
+    dir.join(stamp::NAME).exists()
+}
+
+/// Returns whether `dir` has a stamp of format 1.
+pub(super) fn is_old(dir: &Path) -> bool {
+    let bytes = fs::read(dir.join(stamp::NAME));
+    bytes.is_ok_and(|bytes| stamp::convert_first_format(&bytes).is_some())
+}
+
+/// Locks `dir`, and converts its stamp in memory.
+pub(super) fn prepare(dir: &Path) -> Result<Node> {
+    let lock = RealDisk.lock(dir)?;
+    let path = dir.join(stamp::NAME);
+    let old = fs::read(&path)?;
+    let new = stamp::convert_first_format(&old);
+    if new.is_some() {
+        files::check_not_poisoned(dir)?;
+        files::check_owner(&path)?;
+    } else {
+        // This fails if the stamp is damaged.
+        dn::directory::open(Arc::new(RealDisk), dir)?;
+    }
+    Ok(Node {
+        stamp: path,
+        old,
+        new,
+        _lock: lock,
+    })
+}
+
+impl Prepared for Node {
+    fn commit(self: Box<Self>) -> Result<Outcome> {
+        let Some(new) = &self.new else {
+            // An interrupted run may have renamed the stamp without the sync.
+            RealDisk.sync_dir(files::parent(&self.stamp))?;
+            return Ok(Outcome::default());
+        };
+        let kept = self.stamp.with_added_extension(KEPT);
+        api::disk::replace(&RealDisk, &kept, &self.old)?;
+        api::disk::replace(&RealDisk, &self.stamp, new)?;
+        Ok(Outcome {
+            converted: true,
+            kept: Some(kept),
+            contents: None,
+        })
+    }
+}

@@ -1,0 +1,296 @@
+//! The rows of format 1, which commit d6a45aa wrote, and what each of them becomes.
+//!
+//! Only the records that differ from format 5 are declared here. The others are decoded with their
+//! present types, which cannot change (see `docs/adr/121-format-rule.md`).
+
+use std::io;
+
+use domain::codec::{self, FIRST_FORMAT};
+use domain::record::{self as new, BodyKind, BucketRow, Extent, ObjectRow, StripeExtent, UnitRow};
+use domain::registry::{self, Loss, NodeState, Witness};
+use domain::secret::{CredentialRow, UrlKeyRow};
+use domain::standing::Standing;
+use domain::stripe::{ClassUnit, Unit};
+use domain::{ChunkId, ClassId, Crc32c, Incarnation, LogPosition, NodeId, Scheme, StripeId};
+use meta::{Table, keys};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::record::damaged;
+
+/// What an old row becomes.
+pub(super) enum Successor {
+    /// Rows of the new tables: none, one or two.
+    Rows(Vec<(Table, Vec<u8>, Vec<u8>)>),
+    /// An object, which keeps its key.
+    Object(ObjectRow),
+    /// The record of a chunk or stripe. Its standing is not planned yet.
+    Unit(ClassUnit, UnitRow),
+    /// Nothing, but the new totals must be the same.
+    Totals(Totals),
+}
+
+/// The sizes of everything in the store, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+pub(super) struct Totals {
+    pub(super) logical_bytes: u64,
+    pub(super) unique_bytes: u64,
+    pub(super) stored_bytes: u64,
+}
+
+/// Converts a row of the table with the name `table`.
+pub(super) fn convert(table: &str, key: &[u8], value: &[u8]) -> io::Result<Successor> {
+    let converted = convert_row(table, key, value);
+    converted.map_err(|error| damaged(format!("a row of the table {table:?}: {error}")))
+}
+
+fn convert_row(table: &str, key: &[u8], value: &[u8]) -> io::Result<Successor> {
+    Ok(match table {
+        "cluster" if key == keys::TOTALS => Successor::Totals(decode(value)?),
+        "cluster" => row(Table::Cluster, key, &cluster(decode(value)?)),
+        "buckets" => row(Table::Buckets, key, &decode::<BucketRow>(value)?),
+        "policies" => row(Table::Policies, key, &()),
+        "objects" => Successor::Object(decode(value)?),
+        "bodies" => body(key, value)?,
+        "extents" => extent(key, value)?,
+        "chunks" => chunk(key, decode(value)?)?,
+        "stripes" => stripe(key, decode(value)?)?,
+        "nodes" => row(Table::Nodes, key, &node(decode(value)?)),
+        "urlkeys" => row(Table::UrlKeys, key, &decode::<UrlKeyRow>(value)?),
+        "credentials" => row(Table::Credentials, key, &decode::<CredentialRow>(value)?),
+        // These are derived again from bodies, chunks and stripes.
+        "trash" | "garbage" | "misplaced" | "degraded" | "holdings" | "shards" => {
+            Successor::Rows(Vec::new())
+        }
+        // Old gateways cannot reach a new coordinator, so their leases end.
+        "leases" | "sessions" | "uploads" => Successor::Rows(Vec::new()),
+        _ => return Err(damaged("format 1 has no such table".into())),
+    })
+}
+
+/// The first byte of a body of stripes. All other records begin with the format.
+const STRIPED_BODY: u8 = 2;
+
+#[derive(Deserialize)]
+struct ClusterRow {
+    cluster_id: u128,
+    generation: u64,
+    epoch: u64,
+    next_node: u32,
+    hold_deletes: Option<String>,
+    ticks_ms: u64,
+    classes: Vec<String>,
+    _most_copies: u8,
+    keys_revision: u64,
+}
+
+#[derive(Deserialize)]
+struct BodyRow {
+    uses: u32,
+    _builder: Option<LogPosition>,
+    class: ClassId,
+    size: u64,
+    extents: u32,
+}
+
+#[derive(Deserialize)]
+struct ChunkRow {
+    length: u32,
+    crc: Crc32c,
+    count: u64,
+    zero_at: Option<LogPosition>,
+    wanted: u8,
+    placement: LogPosition,
+    replicas: Vec<Replica>,
+}
+
+#[derive(Deserialize)]
+struct StripeRow {
+    scheme: Scheme,
+    shard_bytes: u32,
+    count: u64,
+    zero_at: Option<LogPosition>,
+    placement: LogPosition,
+    shards: Vec<ShardRow>,
+}
+
+#[derive(Deserialize)]
+struct ShardRow {
+    id: ChunkId,
+    crc: Crc32c,
+    replicas: Vec<Replica>,
+}
+
+#[derive(Deserialize)]
+struct Replica {
+    node: NodeId,
+    incarnation: Incarnation,
+    state: ReplicaState,
+}
+
+/// No command of format 1 writes the first or the third state.
+#[derive(Deserialize)]
+enum ReplicaState {
+    Incoming,
+    Held,
+    Leaving,
+    Missing { since_ms: u64 },
+}
+
+#[derive(Deserialize)]
+struct NodeRow {
+    name: String,
+    addr: String,
+    incarnation: Option<Incarnation>,
+    boot: u64,
+    witness: u64,
+    lost: Option<Loss>,
+    /// The progress of marking the replicas of a lost directory. Format 5 needs none, because it
+    /// compares their incarnations.
+    _sweep: Option<Sweep>,
+    state: NodeState,
+    domain: String,
+    class: ClassId,
+    weight: u32,
+    added: LogPosition,
+}
+
+#[derive(Deserialize)]
+#[expect(dead_code, reason = "the fields are only decoded to find the next one")]
+enum Sweep {
+    Begin,
+    Chunk(ClassId, ChunkId),
+    Stripe(Option<(ClassId, StripeId)>),
+}
+
+fn decode<T: DeserializeOwned>(value: &[u8]) -> io::Result<T> {
+    codec::decode_as(FIRST_FORMAT, value).map_err(io::Error::other)
+}
+
+fn row<T: Serialize>(table: Table, key: &[u8], value: &T) -> Successor {
+    Successor::Rows(vec![(table, key.to_vec(), codec::encode(value))])
+}
+
+fn damaged_key() -> io::Error {
+    damaged("its key is damaged".into())
+}
+
+fn cluster(old: ClusterRow) -> new::ClusterRow {
+    new::ClusterRow {
+        cluster_id: old.cluster_id,
+        generation: old.generation,
+        epoch: old.epoch,
+        laid_out_at: 0,
+        next_node: old.next_node,
+        hold_deletes: old.hold_deletes,
+        outdated: None,
+        ticks_ms: old.ticks_ms,
+        classes: old.classes,
+        keys_revision: old.keys_revision,
+        repair: new::RepairSettings::default(),
+    }
+}
+
+/// Converts a body. One without objects goes to the trash, also if it was under construction.
+fn body(key: &[u8], value: &[u8]) -> io::Result<Successor> {
+    let (old, kind): (BodyRow, _) = if value.first() == Some(&STRIPED_BODY) {
+        let (old, scheme) = codec::decode_as(STRIPED_BODY, value).map_err(io::Error::other)?;
+        (old, BodyKind::Stripes(scheme))
+    } else {
+        (decode(value)?, BodyKind::Chunks)
+    };
+    let body = new::BodyRow {
+        kind,
+        uses: old.uses,
+        builder: None,
+        class: old.class,
+        size: old.size,
+        extents: old.extents,
+    };
+
+    let mut rows = vec![(Table::Bodies, key.to_vec(), codec::encode(&body))];
+    if body.uses == 0 {
+        // Format 1 did not record since when. No read needs the body, so any position is safe.
+        let id = keys::parse_position(key).ok_or_else(damaged_key)?;
+        rows.push((Table::Trash, keys::pair(id, id.0), codec::encode(&())));
+    }
+    Ok(Successor::Rows(rows))
+}
+
+/// Converts an extent. Only its body knows its kind, but neither kind has changed. So if the bytes
+/// are valid as both, both give the same row.
+fn extent(key: &[u8], value: &[u8]) -> io::Result<Successor> {
+    Ok(match decode::<Extent>(value) {
+        Ok(chunks) => row(Table::Extents, key, &chunks),
+        Err(_) => row(Table::Extents, key, &decode::<StripeExtent>(value)?),
+    })
+}
+
+fn chunk(key: &[u8], old: ChunkRow) -> io::Result<Successor> {
+    let (class, id) = keys::parse_chunk(key).ok_or_else(damaged_key)?;
+    let row = new::ChunkRow {
+        length: old.length,
+        crc: old.crc,
+        count: old.count,
+        zero_at: old.zero_at,
+        copies: old.wanted,
+        replicas_changed_at: old.placement,
+        standing: Standing::default(),
+        replicas: old.replicas.into_iter().map(replica).collect(),
+    };
+    Ok(Successor::Unit((class, Unit::Chunk(id)), row.into_unit(id)))
+}
+
+fn stripe(key: &[u8], old: StripeRow) -> io::Result<Successor> {
+    let (class, id) = keys::parse_stripe(key).ok_or_else(damaged_key)?;
+    let shard = |old: ShardRow| new::ShardRow {
+        id: old.id,
+        crc: old.crc,
+        replicas: old.replicas.into_iter().map(replica).collect(),
+    };
+    let row = new::StripeRow {
+        scheme: old.scheme,
+        shard_bytes: old.shard_bytes,
+        count: old.count,
+        zero_at: old.zero_at,
+        replicas_changed_at: old.placement,
+        standing: Standing::default(),
+        shards: old.shards.into_iter().map(shard).collect(),
+    };
+    Ok(Successor::Unit((class, Unit::Stripe(id)), row.into_unit()))
+}
+
+fn replica(old: Replica) -> new::Replica {
+    let missing = |since_ms| new::ReplicaState::Missing { since_ms };
+    new::Replica {
+        node: old.node,
+        incarnation: old.incarnation,
+        state: match old.state {
+            ReplicaState::Held => new::ReplicaState::Held,
+            ReplicaState::Missing { since_ms } => missing(since_ms),
+            ReplicaState::Incoming | ReplicaState::Leaving => missing(0),
+        },
+    }
+}
+
+fn node(old: NodeRow) -> registry::NodeRow {
+    registry::NodeRow {
+        name: old.name,
+        addr: old.addr,
+        incarnation: old.incarnation,
+        boot: old.boot,
+        // A later witness on the node shows that an old copy of the metadata was converted. With
+        // `adopt`, the files of all objects since that copy would be deleted as unrecorded.
+        witness: Witness {
+            before: old.witness,
+            last: old.witness,
+            adopt: false,
+        },
+        lost: old.lost,
+        state: old.state,
+        domain: old.domain,
+        class: old.class,
+        weight: old.weight,
+        added: old.added,
+    }
+}

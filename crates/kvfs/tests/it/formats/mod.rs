@@ -1,0 +1,119 @@
+//! This version opens what earlier ones have written.
+//!
+//! `tests/formats` contains golden stores: the directory of a `kvfs up`, a backup of its metadata,
+//! its audit log, and the responses of the version that wrote it. These files never change. If a
+//! test fails after a change of the code, the code must still read the old form (ADR 121).
+
+mod migrate;
+mod responses;
+mod write;
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::process::Output;
+
+use tempfile::TempDir;
+
+use super::support::{Store, kvfs, noise, stop};
+
+const STORES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/formats");
+
+/// The store of the first release, which needs `kvfs migrate`.
+const FIRST: &str = "1-d6a45aa";
+
+/// Objects of each store: their names, lengths, and the arguments with which they were stored.
+#[rustfmt::skip]
+const OBJECTS: [(&str, usize, &[&str]); 4] = [
+    ("b/empty",   0,      &[]),
+    ("b/chunks",  10_000, &[]),
+    ("b/content", 9_000,  &["--chunk-mode", "cdc"]),
+    ("b/shards",  10_000, &["--ec", "2+1"]),
+];
+
+/// With `KVFS_GOLDEN=NAME`, first writes a new store. Each level needs one.
+#[test]
+fn opens_what_each_format_has_written() {
+    if let Some(name) = std::env::var_os("KVFS_GOLDEN") {
+        return write::store(&Path::new(STORES).join(name));
+    }
+
+    let newest = format!("5-level-{}", domain::level::LEVEL);
+    for name in [FIRST, "5-dfe7f11", &newest] {
+        assert!(
+            Path::new(STORES).join(name).join(responses::FILE).exists(),
+            "the store {name} is missing: see \"Stored formats\" in CONTRIBUTING.md"
+        );
+    }
+
+    for stored in fs::read_dir(STORES).unwrap() {
+        let name = stored.unwrap().file_name().into_string().unwrap();
+        println!("the store {name}");
+        let dir = unpack(&name);
+        if name == FIRST {
+            migrate::everything(dir.path());
+        }
+        opens(dir);
+    }
+}
+
+/// Checks the store in `dir` with `kvfs fsck`, starts it, and reads everything.
+fn opens(dir: TempDir) {
+    let nodes = fs::read_dir(dir.path().join("kvfs-data/nodes")).unwrap();
+    let nodes = nodes.map(|node| node.unwrap().path());
+    let mut fsck = kvfs(dir.path());
+    fsck.args(["fsck", "--meta", "kvfs-data/backup", "--node"]);
+    let found = fsck.args(nodes).output().unwrap();
+    assert!(found.status.success(), "{found:?}");
+
+    let store = start(dir, &[]);
+    let get = |name: &str| store.kvfs(&["get", name, "-"]);
+    for (nth, (name, size, _)) in OBJECTS.iter().enumerate() {
+        let found = get(name);
+        assert!(found.status.success(), "{found:?}");
+        assert!(found.stdout == noise(*size, nth as u64), "{name}");
+    }
+    assert!(!get("b/deleted").status.success());
+    responses::check(&store);
+
+    fs::write(store.dir.path().join("file"), "new").unwrap();
+    run(store.dir.path(), &["put", "file", "b/chunks"]);
+    assert_eq!(get("b/chunks").stdout, b"new");
+    stop(store.up);
+}
+
+/// Starts `kvfs up` with small chunks, so that small objects have several.
+fn start(dir: TempDir, variables: &[(&str, &str)]) -> Store {
+    let variables = [variables, &[("UP_CHUNK_SIZE", "4096")]].concat();
+    Store::start_with(dir, &[], &variables)
+}
+
+/// Runs a command that must succeed.
+fn run(dir: &Path, arguments: &[&str]) -> Output {
+    let output = kvfs(dir).args(arguments).output().unwrap();
+    assert!(output.status.success(), "{arguments:?}: {output:?}");
+    output
+}
+
+/// Returns a directory whose `kvfs-data` is a copy of a golden store.
+fn unpack(name: &str) -> TempDir {
+    let dir = tempfile::tempdir().unwrap();
+    copy(&Path::new(STORES).join(name), &dir.path().join("kvfs-data"));
+    dir
+}
+
+/// Copies a directory. The copies of files can only be read by their owner, which secrets need and
+/// a checkout does not keep.
+fn copy(from: &Path, to: &Path) {
+    fs::create_dir_all(to).unwrap();
+    for entry in fs::read_dir(from).unwrap() {
+        let entry = entry.unwrap();
+        let to = to.join(entry.file_name());
+        if entry.file_type().unwrap().is_dir() {
+            copy(&entry.path(), &to);
+        } else {
+            fs::copy(entry.path(), &to).unwrap();
+            fs::set_permissions(&to, Permissions::from_mode(0o600)).unwrap();
+        }
+    }
+}

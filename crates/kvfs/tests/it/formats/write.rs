@@ -1,0 +1,256 @@
+//! Writes a golden store. A feature that stores something new adds its example here.
+
+use std::fs;
+use std::path::Path;
+
+use serde_json::Value;
+
+use super::responses::{self, Request, S3Request};
+use super::{FIRST, OBJECTS, copy, run, start};
+use crate::support::{Store, noise, stop};
+
+const AUDIT_LOG: &str = "kvfs-data/audit.jsonl";
+
+/// A hundred years.
+const URL_TTL: &str = "876000h";
+
+/// Writes a store to the new directory `to`, and records its responses.
+pub fn store(to: &Path) {
+    assert!(!to.exists(), "{to:?} exists, and must never change");
+    let is_first = to.ends_with(FIRST);
+    let variables = [("UP_WAL_PATH", AUDIT_LOG), ("UP_GC_DELAY", "1h")];
+    let store = start(tempfile::tempdir().unwrap(), &variables);
+    let mut requests = write_native(&store);
+    if !is_first {
+        requests.extend(write_s3(&store));
+        requests.push(command(&format!("meta replay {AUDIT_LOG}")));
+        requests.push(command("meta hash kvfs-data/backup"));
+    }
+    run(
+        store.dir.path(),
+        &["meta", "backup", "--out", "kvfs-data/backup"],
+    );
+
+    let Store { dir, up, .. } = store;
+    stop(up);
+    copy(&dir.path().join("kvfs-data"), to);
+
+    // Some requests change the store, so they go to the original.
+    let store = start(dir, &[]);
+    fs::write(
+        to.join(responses::FILE),
+        responses::record(&store, requests),
+    )
+    .unwrap();
+    if is_first {
+        // The tables get this change with the next checkpoint, which the kill prevents.
+        run(store.dir.path(), &["mb", "only-in-the-log"]);
+        drop(store.up);
+        copy(&store.dir.path().join("kvfs-data/meta"), &to.join("killed"));
+    }
+    remove_prepared_space(to);
+}
+
+fn command(line: &str) -> Request {
+    Request::Command(line.split(' ').map(Into::into).collect())
+}
+
+/// Writes what the first release knows: objects, policies, labels of nodes and URL keys.
+fn write_native(store: &Store) -> Vec<Request> {
+    let kvfs = |line: &str| {
+        let output = run(store.dir.path(), &line.split(' ').collect::<Vec<_>>());
+        String::from_utf8(output.stdout).unwrap()
+    };
+    let put = |name: &str, content: Vec<u8>, more: &[&str]| {
+        fs::write(store.dir.path().join("file"), content).unwrap();
+        run(store.dir.path(), &[&["put", "file", name], more].concat());
+    };
+    let url = |name: &str| {
+        let signed = kvfs(&format!("sign GET {name} --ttl {URL_TTL}"));
+        Request::Url(signed.trim().into())
+    };
+
+    put("b/deleted", noise(100, 100), &[]);
+    put("b/chunks", noise(100, 101), &[]);
+    for (nth, (name, size, more)) in OBJECTS.iter().enumerate() {
+        put(name, noise(*size, nth as u64), more);
+    }
+    kvfs("rm b/deleted");
+    put(
+        "b/same chunks/ü",
+        noise(10_000, 1),
+        &["--content-type", "a/b"],
+    );
+    for line in [
+        "mb empty",
+        "mb striped",
+        "bucket policy striped --ec 2+1",
+        "mb pairs",
+        "bucket policy pairs --copies 2 -W 2 -R 1",
+        "node relabel node-1 --domain rack-1 --weight 2",
+    ] {
+        kvfs(line);
+    }
+    put("striped/k", noise(20_000, 102), &[]);
+    put("pairs/k", noise(5000, 103), &[]);
+
+    // URLs of three keys: a former primary, one that is removed, and the primary.
+    let mut requests = vec![url("b/chunks")];
+    kvfs("urlkey rotate --kid removed");
+    requests.push(url("b/chunks"));
+    kvfs("urlkey rotate --kid primary");
+    kvfs("urlkey remove --kid removed");
+    requests.extend(["b/shards", "striped/k", "pairs/k", "b/deleted"].map(url));
+    #[rustfmt::skip]
+    let commands = [
+        "ls", "ls b", "stat b/chunks", "bucket policy striped", "bucket policy pairs",
+        "bucket policy b", "node list", "urlkey list",
+    ];
+    requests.extend(commands.map(command));
+    requests
+}
+
+/// Sends S3 requests with one access key.
+struct User<'a> {
+    store: &'a Store,
+    key: (String, String),
+}
+
+impl<'a> User<'a> {
+    fn create(store: &'a Store, name: &str) -> Self {
+        let output = run(
+            store.dir.path(),
+            &["keys", "create", name, "--output", "json"],
+        );
+        let key: Value = serde_json::from_slice(&output.stdout).unwrap();
+        let field = |name: &str| key[name].as_str().unwrap().to_string();
+        let user = Self {
+            store,
+            key: (field("id"), field("secret")),
+        };
+        // A gateway learns of a key within a second.
+        while user.request("GET ", &[], "").send(store)["status"] == 403 {}
+        user
+    }
+
+    fn request(&self, line: &str, headers: &[(&str, &str)], body: &str) -> S3Request {
+        let headers = headers.iter().map(|&(name, it)| (name.into(), it.into()));
+        S3Request {
+            key: self.key.clone(),
+            line: line.into(),
+            headers: headers.collect(),
+            body: body.into(),
+        }
+    }
+
+    /// Sends a request that must succeed.
+    fn send(&self, line: &str, headers: &[(&str, &str)], body: &str) -> Value {
+        let response = self.request(line, headers, body).send(self.store);
+        assert!(response["status"].is_null(), "{line}: {response}");
+        response
+    }
+
+    fn later(&self, line: &str) -> Request {
+        Request::S3(self.request(line, &[], ""))
+    }
+
+    /// Begins a multipart upload. Returns the line and the document that complete it.
+    fn upload(&self, name: &str, parts: &[String]) -> (String, String) {
+        let begun = self.send(&format!("POST {name}?uploads"), &[], "");
+        let id = begun["xml"]["UploadId"][0].as_str().unwrap();
+        let part = |(number, body): (u32, &String)| {
+            let line = format!("PUT {name}?partNumber={number}&uploadId={id}");
+            let etag = self.send(&line, &[], body)["etag"].clone();
+            let etag = etag.as_str().unwrap();
+            format!("<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag></Part>")
+        };
+        let parts: String = (1..).zip(parts).map(part).collect();
+        let document = format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>");
+        (format!("{name}?uploadId={id}"), document)
+    }
+}
+
+/// Writes versions, multipart uploads, a lock, a policy and access keys.
+fn write_s3(store: &Store) -> Vec<Request> {
+    let [owner, reader, disabled] = ["owner", "reader", "gone"].map(|it| User::create(store, it));
+    run(store.dir.path(), &["keys", "disable", &disabled.key.0]);
+    let version = |response: Value| response["x-amz-version-id"].as_str().unwrap().to_string();
+
+    owner.send("PUT versions", &[], "");
+    owner.send("PUT versions/k", &[], "before versioning");
+    let enabled = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+    owner.send("PUT versions?versioning", &[], enabled);
+    let first = version(owner.send("PUT versions/k", &[], "first"));
+    let attributes = [("x-amz-meta-color", "red"), ("x-amz-tagging", "a=b")];
+    owner.send("PUT versions/k", &attributes, "second");
+    owner.send("PUT versions/deleted", &[], "hidden");
+    owner.send("DELETE versions/deleted", &[], "");
+
+    // Its chunks are equal, so a part of the smallest size takes little space.
+    owner.send("PUT parts", &[], "");
+    let (upload, document) = owner.upload("parts/whole", &["x".repeat(5 << 20), "end".into()]);
+    owner.send(&format!("POST {upload}"), &[], &document);
+    let (open, completion) = owner.upload("parts/open", &["a part".into()]);
+
+    owner.send(
+        "PUT locked",
+        &[("x-amz-bucket-object-lock-enabled", "true")],
+        "",
+    );
+    let lock = [
+        ("x-amz-object-lock-mode", "COMPLIANCE"),
+        (
+            "x-amz-object-lock-retain-until-date",
+            "2100-01-01T00:00:00Z",
+        ),
+    ];
+    let locked = version(owner.send("PUT locked/k", &lock, "kept"));
+
+    let policy = r#"{"Version":"2012-10-17","Statement":[{"Effect":"Allow","Principal":"*",
+        "Action":"s3:GetObject","Resource":"arn:aws:s3:::versions/k"}]}"#;
+    owner.send("PUT versions?policy", &[], policy);
+
+    vec![
+        command("keys list"),
+        owner.later("GET versions?versions"),
+        owner.later("GET versions/k"),
+        owner.later(&format!("GET versions/k?versionId={first}")),
+        owner.later("GET versions/k?versionId=null"),
+        owner.later("GET versions/k?tagging"),
+        owner.later("GET versions/deleted"),
+        owner.later("GET versions?policy"),
+        reader.later("GET versions/k"),
+        reader.later("GET parts/whole"),
+        disabled.later("GET versions/k"),
+        Request::Url("/versions/k".into()),
+        Request::Url("/parts/whole".into()),
+        owner.later("GET parts/whole"),
+        owner.later("GET parts/whole?partNumber=2"),
+        owner.later("GET parts?uploads"),
+        owner.later(&format!("GET {open}")),
+        Request::S3(owner.request(&format!("POST {open}"), &[], &completion)),
+        owner.later("GET parts?uploads"),
+        owner.later(&format!("DELETE locked/k?versionId={locked}")),
+        owner.later("GET locked/k"),
+    ]
+}
+
+/// Removes the files that only reserve space, and the zeros that the log and segments write to
+/// later.
+fn remove_prepared_space(dir: &Path) {
+    for entry in fs::read_dir(dir).unwrap() {
+        let path = entry.unwrap().path();
+        let is_log = path.extension().is_some_and(|it| it == "log");
+        if path.is_dir() {
+            remove_prepared_space(&path);
+        } else if path.ends_with("spare") || path.ends_with("ballast") {
+            fs::remove_file(path).unwrap();
+        } else if is_log || dir.ends_with("segments") {
+            let bytes = fs::read(&path).unwrap();
+            let used = bytes.iter().rposition(|byte| *byte != 0);
+            let end = used.map_or(0, |last| last + 1).next_multiple_of(4096);
+            let file = fs::File::options().write(true).open(&path).unwrap();
+            file.set_len(end.min(bytes.len()) as u64).unwrap();
+        }
+    }
+}

@@ -1,25 +1,32 @@
 //! An upgrade without downtime: all processes run an earlier release, and are replaced one by one
-//! while clients read and write.
+//! while S3 clients read and write. After each coordinator, all of them must have equal metadata.
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use client::Native;
-use http::HeaderMap;
+use api::MetaAdmin;
+use client::{HttpAdmin, Native, NativeError};
+use consensus::snapshot::{Reader, StateHash};
+use domain::id::hex;
+use http::{HeaderMap, StatusCode};
+use tokio::sync::RwLock;
 use tokio::task::JoinSet;
 
 use crate::content::Content;
-use crate::coordinators::group::{Group, Setup, Shape};
+use crate::coordinators::group::{ADMIN_TOKEN, Group, Setup, Shape};
 use crate::report::number;
 
 const BUCKET: &str = "upgraded";
 const WRITERS: u64 = 8;
 
-/// Time limit of a client for a request, at one gateway after the other.
-const RETRY_FOR: Duration = Duration::from_secs(10);
+/// Attempts of a client for a request. This is the default of the AWS SDKs.
+const ATTEMPTS: usize = 3;
+
+/// Time in which the cluster must reach a state that is expected.
+const WAIT_FOR: Duration = Duration::from_secs(30);
 
 /// The section. `old` is the earlier `kvfs`.
 pub async fn run(old: &Path) -> Result<()> {
@@ -34,11 +41,17 @@ pub async fn run(old: &Path) -> Result<()> {
         ..Setup::default()
     };
     let mut group = Group::start_as(home.path(), shape, setup).await?;
+    let key = group.access_key().await?;
+    let gateways = group.natives.iter().map(|it| it.over_s3(key.clone()));
     let clients = Arc::new(Clients {
-        natives: group.natives.clone(),
+        natives: gateways.collect(),
+        running: RwLock::new(()),
         is_over: AtomicBool::new(false),
+        requests: AtomicUsize::new(0),
         retries: AtomicU64::new(0),
     });
+    clients.until_the_key_works().await?;
+    clients.natives[0].create_bucket(BUCKET).await?;
     let mut writers = JoinSet::new();
     for writer in 0..WRITERS {
         writers.spawn(clients.clone().work(writer));
@@ -58,6 +71,8 @@ pub async fn run(old: &Path) -> Result<()> {
         group.stop_coord(nth).await?;
         group.restart_coord(nth).await?;
         group.until_led().await?;
+        let _paused = clients.running.write().await;
+        common_state(&group).await?;
     }
     for nth in 0..shape.edges {
         group.restart_edge(nth).await?;
@@ -84,23 +99,100 @@ pub async fn run(old: &Path) -> Result<()> {
         clients.retries.load(Ordering::Relaxed),
     );
 
-    // Now the new release can do things that the old one could not.
-    let s3 = group.natives[0].over_s3(group.access_key().await?);
-    s3.create_bucket("after-the-upgrade").await?;
-    Ok(())
+    let state = common_state(&group).await?;
+    number("hash of all coordinators", hex(&state.hash));
+    let has_level = async || Ok(common_state(&group).await?.level == meta::LEVEL);
+    until("the level of this version is recorded", has_level).await
+}
+
+/// The metadata of a coordinator.
+#[derive(Debug, PartialEq)]
+struct State {
+    index: u64,
+    hash: [u8; 32],
+    level: u32,
+}
+
+/// Returns the state of all coordinators. Fails if two of them differ at the same log index.
+async fn common_state(group: &Group) -> Result<State> {
+    let mut states = Vec::new();
+    let at_one_index = async || {
+        states.clear();
+        for address in &group.coord_addrs {
+            states.push(state_of(group, address).await?);
+        }
+        Ok(states.iter().all(|it| it.index == states[0].index))
+    };
+    until("all coordinators are at one log index", at_one_index).await?;
+    ensure!(
+        states.iter().all(|it| *it == states[0]),
+        "the metadata differs: {states:?}"
+    );
+    Ok(states.remove(0))
+}
+
+/// Reads a backup, which each coordinator makes from its own tables.
+async fn state_of(group: &Group, address: &str) -> Result<State> {
+    let admin = HttpAdmin::new(group.http().clone(), vec![address.into()], ADMIN_TOKEN);
+    let mut backup = admin.backup().await?;
+    let (mut reader, mut hash, mut level) = (Reader::new(), StateHash::new(), meta::LOWEST_LEVEL);
+    while let Some(piece) = backup.next().await? {
+        reader.push(&piece, &mut |block| {
+            hash.block(&block);
+            let mut rows = block.rows().filter(|_| block.table == meta::Table::Cluster);
+            if let Some((_, value)) = rows.find(|(key, _)| *key == meta::keys::LEVEL) {
+                level = domain::codec::decode(value).map_err(std::io::Error::other)?;
+            }
+            Ok(())
+        })?;
+    }
+    Ok(State {
+        index: reader.finish()?.header.index(),
+        hash: hash.finish(),
+        level,
+    })
+}
+
+/// Repeats `check` until it returns `true`, for at most [`WAIT_FOR`].
+async fn until(what: &str, mut check: impl AsyncFnMut() -> Result<bool>) -> Result<()> {
+    let begun = Instant::now();
+    loop {
+        match check().await {
+            Ok(true) => return Ok(()),
+            last => ensure!(begun.elapsed() < WAIT_FOR, "expected that {what}: {last:?}"),
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
 }
 
 struct Clients {
     natives: Vec<Native>,
+    /// Held by each writer during its requests, so that the writers can be paused.
+    running: RwLock<()>,
     is_over: AtomicBool,
+    requests: AtomicUsize,
     retries: AtomicU64,
 }
 
 impl Clients {
+    /// Waits until all gateways know the new access key.
+    async fn until_the_key_works(&self) -> Result<()> {
+        for native in &self.natives {
+            let is_known = async || {
+                let found = native.get(BUCKET, b"none", HeaderMap::new()).await;
+                let absent = StatusCode::NOT_FOUND;
+                Ok(matches!(found, Err(NativeError::Refused { status, .. }) if status == absent))
+            };
+            until("the gateways know the key", is_known).await?;
+        }
+        Ok(())
+    }
+
     /// Writes and reads objects until the upgrade is over. Returns the writer and their number.
     async fn work(self: Arc<Self>, writer: u64) -> Result<(u64, u64)> {
         let mut nth = 0;
         while !self.is_over.load(Ordering::Relaxed) {
+            let _running = self.running.read().await;
             self.retry(|native| async move {
                 let (content, key) = (content(writer, nth), key(writer, nth));
                 let length = Some(content.size);
@@ -132,23 +224,30 @@ impl Clients {
             .with_context(|| format!("reading object {nth} of writer {writer}"))
     }
 
-    /// Repeats a request until it succeeds, at one gateway after the other.
+    /// Repeats a request as SDKs do: after a broken connection or a status of 500 or more, and at
+    /// most [`ATTEMPTS`] times, with exponential backoff. Each attempt goes to the next gateway.
     async fn retry<F: Future<Output = Result<()>>>(
         &self,
         request: impl Fn(Native) -> F,
     ) -> Result<()> {
-        let begun = Instant::now();
-        for native in self.natives.iter().cycle() {
-            match request(native.clone()).await {
-                Ok(()) => return Ok(()),
-                Err(error) if begun.elapsed() > RETRY_FOR => return Err(error),
-                Err(_) => {
-                    self.retries.fetch_add(1, Ordering::Relaxed);
-                    tokio::time::sleep(Duration::from_millis(100)).await;
-                }
+        let first = self.requests.fetch_add(1, Ordering::Relaxed);
+        let mut attempt = 0;
+        loop {
+            let native = &self.natives[(first + attempt) % self.natives.len()];
+            let Err(error) = request(native.clone()).await else {
+                return Ok(());
+            };
+            let is_transient = match error.downcast_ref() {
+                Some(NativeError::Refused { status, .. }) => status.is_server_error(),
+                other => other.is_some(),
+            };
+            attempt += 1;
+            if !is_transient || attempt == ATTEMPTS {
+                return Err(error);
             }
+            self.retries.fetch_add(1, Ordering::Relaxed);
+            tokio::time::sleep(Duration::from_millis(100 << attempt)).await;
         }
-        Ok(())
     }
 }
 

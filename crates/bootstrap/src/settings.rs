@@ -178,6 +178,8 @@ pub struct Reader {
     resolved: Vec<Resolved>,
     problems: Vec<Problem>,
     known: BTreeSet<String>,
+    /// Values that replace those of the sources.
+    replaced: BTreeMap<String, (Option<String>, Origin)>,
 }
 
 impl Reader {
@@ -188,6 +190,7 @@ impl Reader {
             resolved: Vec::new(),
             problems: Vec::new(),
             known: BTreeSet::new(),
+            replaced: BTreeMap::new(),
         }
     }
 
@@ -276,6 +279,17 @@ impl Reader {
         self.find(name).0.filter(|text| !text.is_empty())
     }
 
+    /// Makes later reads of `name` return `value`, with the source of the setting `from`.
+    pub fn inherit(&mut self, name: &str, value: String, from: &str) {
+        let (_, origin) = self.find(from);
+        self.replaced.insert(name.into(), (Some(value), origin));
+    }
+
+    /// Makes later reads of `name` return its default.
+    pub fn ignore(&mut self, name: &str) {
+        self.replaced.insert(name.into(), (None, Origin::Default));
+    }
+
     /// Allows a setting in the file that is read elsewhere.
     pub fn allow(&mut self, name: &str) {
         self.known.insert(name.to_owned());
@@ -342,6 +356,9 @@ impl Reader {
 
     fn find(&mut self, name: &str) -> (Option<String>, Origin) {
         self.known.insert(name.to_owned());
+        if let Some(replaced) = self.replaced.get(name) {
+            return replaced.clone();
+        }
         if let Some(text) = self.sources.flags.get(name) {
             return (Some(text.clone()), Origin::Flag);
         }

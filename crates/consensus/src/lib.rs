@@ -86,7 +86,7 @@ pub use recovery::{
     Replayed, Restore, RestoreError, Restored, recover, replay, restore, restore_with,
 };
 pub use runtime::seed_elections;
-pub use settings::Settings;
+pub use settings::{Settings, Timers};
 pub use tables::Snapshot;
 pub use wire::{ClusterKey, MemberState, name_of};
 

@@ -38,6 +38,31 @@ pub struct Settings {
     /// Lets a restarted leader continue without an election. **Unsafe**: its term then uses log ids
     /// a second time. A test shows this.
     pub leader_restore: bool,
+    /// Heartbeat interval and election timeouts.
+    pub timers: Timers,
+}
+
+/// The timers of Raft. Each must be longer than the one before it, in whole milliseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Timers {
+    /// Interval between two heartbeats of the leader. Openraft also uses it as the timeout of each
+    /// append, so it must be longer than a round trip between the members.
+    pub heartbeat: Duration,
+    /// Lower limit of the random election timeout.
+    pub election_min: Duration,
+    /// Upper limit of the random election timeout.
+    pub election_max: Duration,
+}
+
+impl Default for Timers {
+    /// Returns timers for members in one data centre or region.
+    fn default() -> Self {
+        Self {
+            heartbeat: Duration::from_millis(100),
+            election_min: Duration::from_millis(300),
+            election_max: Duration::from_millis(600),
+        }
+    }
 }
 
 impl Settings {
@@ -59,6 +84,7 @@ impl Settings {
             ballast_bytes: 64 << 20,
             level: meta::LEVEL,
             leader_restore: false,
+            timers: Timers::default(),
         }
     }
 

@@ -25,13 +25,6 @@ use crate::core::Core;
 use crate::lease::{change_and_close, change_under_lease, open_lease};
 use crate::verify::bad_copy;
 
-/// Units that are repaired at the same time. Each needs up to 32 MiB of memory, and usually less
-/// than 12.
-const REPAIRS: usize = 8;
-
-/// Units that are moved at the same time. Nothing is missing, so clients have priority.
-const MOVES: usize = 2;
-
 /// Time limit for a unit.
 const UNIT_WITHIN: Duration = Duration::from_secs(10);
 
@@ -67,9 +60,9 @@ pub(crate) async fn copy(
 ) -> Result<Vec<Done>, MetaError> {
     let is_complete = |task: &Task| task.row.standing.rank == Some(Rank::Misplaced);
     let at_a_time = if tasks.iter().all(is_complete) {
-        MOVES
+        core.settings.rebalance_concurrency
     } else {
-        REPAIRS
+        core.settings.repair_concurrency
     };
     let lease = open_lease(core).await?;
     let begun = core.clock.monotonic();

@@ -60,6 +60,12 @@ pub struct Settings {
     pub scrub_period: Duration,
     /// Bytes that repair copies in a second at most. 0 switches it off.
     pub repair_rate: u64,
+    /// Units that are repaired at the same time, at least 1. Each needs up to 32 MiB of memory, and
+    /// usually less than 12.
+    pub repair_concurrency: usize,
+    /// Units that are moved at the same time, at least 1. Nothing is missing, so clients have
+    /// priority.
+    pub rebalance_concurrency: usize,
     /// Interval between two passes of garbage collection.
     pub gc_every: Duration,
     /// Time for which garbage is kept for backups. Ignored while a node is short of room.
@@ -92,6 +98,8 @@ impl Default for Settings {
             rebalance_after: Duration::from_secs(30),
             scrub_period: Duration::from_secs(14 * 24 * 3600),
             repair_rate: 128 << 20,
+            repair_concurrency: 8,
+            rebalance_concurrency: 2,
             gc_every: Duration::from_secs(5),
             gc_delay: Duration::from_secs(3600),
             sweep_every: Duration::from_secs(600),

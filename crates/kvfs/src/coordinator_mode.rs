@@ -35,7 +35,10 @@ impl CoordinatorMode {
             return Ok(Self::Alone(open_group(platform, dir, log).await?));
         };
         let config = FormationConfig {
-            settings: group_settings(dir, log),
+            settings: consensus::Settings {
+                timers: member.timers,
+                ..group_settings(dir, log)
+            },
             own: member.own.clone(),
             peers: member.peers.clone(),
             transport: Arc::new(HttpTransport(platform.http_to_coords(secret))),

@@ -78,6 +78,11 @@ const COORDINATOR: &[Setting] = &[
         "Time in which all files on the nodes are read and verified once; 0s switches that off"),
     setting("REPAIR_RATE", "", "134217728",
         "Bytes that repair and rebalancing copy in a second at most; 0 switches both off"),
+    setting("REPAIR_CONCURRENCY", "", "8",
+        "Chunks or stripes that are repaired at the same time, 1 to 32. Each needs up to 32 MiB of \
+        memory"),
+    setting("REBALANCE_CONCURRENCY", "", "2",
+        "Chunks or stripes that are moved at the same time, 1 to 32"),
     setting("GC_INTERVAL", "", "5s", "Interval between two garbage collections"),
     setting("SWEEP_INTERVAL", "", "10m",
         "Interval between two comparisons of a node's files with the metadata"),
@@ -91,6 +96,22 @@ const COORDINATOR: &[Setting] = &[
         "Time for which log entries are kept for coordinators that lag, up to 2 GiB. One that \
         lags further is sent a snapshot"),
     setting("WAL_PATH", "wal-path", "", "File for the audit log: all changes as lines of JSON"),
+];
+
+/// Largest value of `REPAIR_CONCURRENCY` and `REBALANCE_CONCURRENCY`. It limits their memory to
+/// 1 GiB.
+pub const MAX_CONCURRENCY: usize = 32;
+
+/// The timers of a group of coordinators.
+#[rustfmt::skip]
+pub const ELECTION: &[Setting] = &[
+    setting("ELECTION_HB_INTERVAL", "", "100ms",
+        "Interval between two heartbeats in a group, 10ms to 10s. Must be longer than a round trip \
+        between the coordinators"),
+    setting("ELECTION_TIMEOUT_MIN", "", "300ms",
+        "Shortest election timeout, up to 1m. If it is unset, at least three heartbeat intervals"),
+    setting("ELECTION_TIMEOUT_MAX", "", "600ms",
+        "Longest election timeout, up to 2m. If it is unset, at least twice the shortest"),
 ];
 
 const REPAIR_AFTER: &str =
@@ -185,7 +206,7 @@ pub const COORD: Role = Role {
         setting("GC_DELAY", "", "1h", GC_DELAY),
         setting("REPAIR_AFTER", "", "15m", REPAIR_AFTER),
         setting("NODE_BACKUPS", "", "5m", NODE_BACKUPS),
-    ], COORDINATOR],
+    ], COORDINATOR, ELECTION],
 };
 
 /// `kvfs edge`.
@@ -207,7 +228,7 @@ pub const EDGE: Role = Role {
             "Accept requests without a signature, on loopback only"),
         READY_FILE,
         setting("METRICS", "", "true", "Whether /metrics is served"),
-    ], OBJECTS, S3, HOSTED, COORDINATOR],
+    ], OBJECTS, S3, HOSTED, COORDINATOR, ELECTION],
 };
 
 #[rustfmt::skip]
@@ -223,6 +244,12 @@ const HOSTED: &[Setting] = &[
     setting("REPAIR_AFTER", "", "15m", REPAIR_AFTER),
     setting("NODE_BACKUPS", "", "5m", NODE_BACKUPS),
 ];
+
+/// Returns the names of the settings of a gateway that only its own coordinator uses.
+pub fn of_own_coordinator() -> impl Iterator<Item = &'static str> {
+    let settings = HOSTED.iter().chain(COORDINATOR);
+    settings.map(|setting| setting.name)
+}
 
 impl Role {
     /// Returns all settings.

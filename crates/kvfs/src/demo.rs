@@ -15,7 +15,7 @@ use demos::script::Script;
 use demos::{Audience, DemoReport, Processes, net};
 
 /// Set if this command runs inside a network namespace that was created for it.
-const INSIDE: &str = "KVFS_DEMO_INSIDE";
+pub const INSIDE: &str = "KVFS_DEMO_INSIDE";
 
 /// Exit code if a demo did not show what its script expects.
 const DEVIATED: u8 = 1;

@@ -11,16 +11,19 @@ mod deferred_router;
 mod demo;
 mod dn_role;
 mod edge_role;
+mod election;
 mod go_settings;
 mod lab;
 mod manual;
 mod measure;
 mod path_router;
 mod processes;
+mod role_reader;
 mod s3_front;
 mod settings;
 mod tls;
 mod up;
+mod variables;
 mod wiring;
 
 use std::io::Write;
@@ -72,6 +75,7 @@ async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
     let json = cli.log_format == LogFormat::Json;
     let filter = log_filter(cli.log.as_deref(), role);
     let logging = bootstrap::logging::start(filter, json, role).map_err(anyhow::Error::msg)?;
+    variables::warn_about_unknown();
     let outcome = match cli.verb {
         Verb::Up {
             flags,
@@ -112,7 +116,13 @@ async fn command(cli: Cli) -> anyhow::Result<ExitCode> {
         } => certs::dev(session, &directory, &hosts),
         Verb::Config {
             verb: ConfigVerb::Show { role },
-        } => settings::show(session, role, cli.config.as_deref()),
+        } => {
+            // Show the same warnings as a start of the role.
+            let json = cli.log_format == LogFormat::Json;
+            bootstrap::logging::start(Some("warn"), json, "config").map_err(anyhow::Error::msg)?;
+            variables::warn_about_unknown();
+            settings::show(session, role, cli.config.as_deref())
+        }
         Verb::Completions { shell } => manual::completions(shell, session.out),
         Verb::Man { directory } => manual::pages(&directory, session.out),
         Verb::Up { .. } | Verb::Dn(_) | Verb::Coord { .. } | Verb::Edge(_) => Ok(()),

@@ -227,13 +227,16 @@ impl Plan<'_> {
         let coordinator = format!("http://127.0.0.1:{}", self.ports.coordinator);
         let own = [
             ("ADDR", self.settings.addr.clone()),
-            (
-                "DATA_DIR",
-                self.home.0.join("gateway").display().to_string(),
-            ),
             ("COORD_URL", coordinator),
         ];
-        self.process_spec("gateway", ("edge", declared::EDGE), &own)
+        let mut launch = self.process_spec("gateway", ("edge", declared::EDGE), &own);
+
+        // The coordinator is another process, so the gateway would warn about its settings.
+        for name in declared::of_own_coordinator() {
+            let unused = declared::EDGE.variable(name);
+            launch.variables.retain(|(name, _)| *name != unused);
+        }
+        launch
     }
 
     /// Returns a process with its `own` settings, and with those of `up` that it has as well.

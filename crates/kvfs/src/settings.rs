@@ -1,22 +1,20 @@
 //! The settings of each role. All errors are reported together.
 
-use std::fmt::Display;
 use std::path::{Path, PathBuf};
-use std::str::FromStr;
 use std::time::Duration;
 
 use anyhow::Result;
+use bootstrap::Secret;
 use bootstrap::server::is_loopback;
-use bootstrap::settings::{Reader, Resolved, Sources};
-use bootstrap::{Secret, durations};
+use bootstrap::settings::{Resolved, Sources};
 use cli::{Session, link};
 use domain::chunking::ChunkMode;
 use domain::quorum;
 use http::HeaderValue;
 
-use crate::declared::{self, Role};
+use crate::role_reader::RoleReader;
 use crate::tls::{self, TlsFiles};
-use crate::{args, go_settings};
+use crate::{args, declared, election, go_settings};
 
 /// Settings of all servers.
 #[derive(Clone, Debug)]
@@ -98,6 +96,8 @@ pub struct Member {
     /// Coordinators that found the group, including this one. If the list is empty, this
     /// coordinator waits until it is added.
     pub peers: Vec<String>,
+    /// Heartbeat interval and election timeouts.
+    pub timers: consensus::Timers,
 }
 
 /// Settings of a coordinator.
@@ -164,57 +164,6 @@ pub struct GroupLog {
 
 /// The settings of a role, and the source of each.
 pub type Read<T> = Result<(T, Vec<Resolved>)>;
-
-/// Reads the declared settings of a role.
-struct RoleReader {
-    role: Role,
-    reader: Reader,
-}
-
-impl RoleReader {
-    fn new(role: Role, sources: Sources) -> Self {
-        let reader = Reader::new(sources);
-        Self { role, reader }
-    }
-
-    fn text(&mut self, name: &str) -> String {
-        let variable = self.role.variable(name);
-        self.reader.text(&variable, self.role.default(name))
-    }
-
-    /// Reads a number. `expectation` describes valid values, for error messages.
-    fn number<T: FromStr + Display + Default>(&mut self, name: &str, expectation: &str) -> T {
-        let default = self.role.default(name).parse().unwrap_or_default();
-        let variable = self.role.variable(name);
-        self.reader.parse(&variable, default, expectation)
-    }
-
-    fn duration(&mut self, name: &str) -> Duration {
-        let default = durations::parse(self.role.default(name)).unwrap_or_default();
-        self.duration_or(name, default)
-    }
-
-    /// Reads a duration whose default depends on other settings.
-    fn duration_or(&mut self, name: &str, default: Duration) -> Duration {
-        self.reader.duration(&self.role.variable(name), default)
-    }
-
-    fn switch(&mut self, name: &str) -> bool {
-        let default = self.role.default(name) == "true";
-        self.reader.flag(&self.role.variable(name), default)
-    }
-
-    fn path(&mut self, name: &str) -> Option<PathBuf> {
-        let text = self.text(name);
-        (!text.is_empty()).then(|| text.into())
-    }
-
-    /// Reports a problem that a single value does not show.
-    fn problem(&mut self, name: &str, value: &str, expected: &str) {
-        let variable = self.role.variable(name);
-        self.reader.problem(&variable, value, expected);
-    }
-}
 
 /// Reads the settings of `up`.
 pub fn up(sources: Sources) -> Read<Up> {
@@ -316,6 +265,7 @@ pub fn dn(sources: Sources) -> Read<Dn> {
 /// Reads the settings of a coordinator.
 pub fn coord(sources: Sources) -> Read<Coord> {
     let mut reader = RoleReader::new(declared::COORD, sources);
+    go_settings::apply(&mut reader, true);
     let addr = listener(&mut reader);
     let data_dir = directory(&mut reader);
     let ready_file = reader.path("READY_FILE");
@@ -334,7 +284,6 @@ pub fn coord(sources: Sources) -> Read<Coord> {
         reader.problem("SELF_URL", "", remedy);
     }
 
-    go_settings::warn("COORD", &mut reader.reader);
     finish(
         reader,
         Coord {
@@ -360,6 +309,7 @@ pub fn edge(sources: Sources) -> Read<Edge> {
     let to_nodes = ("EDGE_DN_TLS_CA", common.tls.nodes.is_some());
     let to_coords = ("EDGE_COORD_TLS_CA", common.tls.coords.is_some());
     let coord_urls = addresses(&mut reader, "COORD_URL", to_coords);
+    go_settings::apply(&mut reader, coord_urls.is_empty());
     let data_dir = directory(&mut reader);
     let ready_file = reader.path("READY_FILE");
     let mut objects = objects(&mut reader);
@@ -405,7 +355,6 @@ pub fn edge(sources: Sources) -> Read<Edge> {
         reader.problem("SELF_URL", "", remedy);
     }
 
-    go_settings::warn("EDGE", &mut reader.reader);
     let settings = Edge {
         addr,
         coord_urls,
@@ -589,6 +538,8 @@ fn coord_loops(reader: &mut RoleReader) -> coord::Settings {
         rebalance_after: reader.duration("REBALANCE_AFTER"),
         scrub_period: reader.duration("SCRUB_PERIOD"),
         repair_rate: reader.number("REPAIR_RATE", "a number of bytes"),
+        repair_concurrency: concurrency(reader, "REPAIR_CONCURRENCY"),
+        rebalance_concurrency: concurrency(reader, "REBALANCE_CONCURRENCY"),
         gc_every: reader.duration("GC_INTERVAL"),
         // Chunks must exist for some time after a backup refers to them.
         gc_delay: match &backups {
@@ -601,6 +552,15 @@ fn coord_loops(reader: &mut RoleReader) -> coord::Settings {
         node_backups: reader.duration("NODE_BACKUPS"),
         ..defaults
     }
+}
+
+fn concurrency(reader: &mut RoleReader, name: &str) -> usize {
+    let expected = format!("a number, 1 to {}", declared::MAX_CONCURRENCY);
+    let count = reader.number(name, &expected);
+    if !(1..=declared::MAX_CONCURRENCY).contains(&count) {
+        reader.problem(name, &count.to_string(), &expected);
+    }
+    count
 }
 
 /// Reads `…_SELF_URL` and `…_PEERS`.
@@ -617,12 +577,14 @@ fn member(reader: &mut RoleReader, (ca_name, tls): (&str, &TlsFiles)) -> Option<
         reader.problem("SELF_URL", &own.join(","), &remedy);
     }
 
+    let timers = election::timers(reader, !own.is_empty());
     let shown = own.join(",");
     match own.as_slice() {
         [] if peers.is_empty() => None,
         [own] if peers.is_empty() || peers.contains(own) => Some(Member {
             own: own.clone(),
             peers,
+            timers,
         }),
         [_] => {
             let remedy = format!("an address that {role}_PEERS lists too, written the same way");

@@ -16,7 +16,6 @@ mod tests;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use api::clock::Clock;
 use api::disk::{self, Disk};
@@ -43,7 +42,7 @@ use crate::group::sole_voter::SoleVoter;
 use crate::identity::Identity;
 use crate::log::store::LogStore;
 use crate::log::{Commits, Log};
-use crate::raft::leadership::{Leadership, Ticks, follow};
+use crate::raft::leadership::{Leadership, Ticks, follow, quorum_timeout};
 use crate::raft::machine::{Applying, Machine, Raft};
 use crate::raft::network::Network;
 use crate::raft::rollback::{Followers, RolledBack};
@@ -101,10 +100,6 @@ pub(crate) struct Member {
     pub(crate) identity: Identity,
     pub(crate) transport: Arc<dyn Transport>,
 }
-
-/// Time after which a leader no longer counts if no majority has responded. Elections begin
-/// earlier.
-const QUORUM_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Group {
     /// Opens a group of one, and recovers it if it exists.
@@ -454,7 +449,7 @@ impl Group {
         let sole = now.membership_config.membership().voter_ids().eq([now.id]);
         let answered = || {
             now.last_quorum_acked
-                .is_some_and(|acked| acked.elapsed() < QUORUM_TIMEOUT)
+                .is_some_and(|acked| acked.elapsed() < quorum_timeout(&self.inner.raft))
         };
         self.leadership().mine && (sole || answered())
     }

@@ -155,9 +155,9 @@ fn whole(log: &Log, tables: &Store) -> io::Result<()> {
 pub(crate) fn config(settings: &Settings, elects: bool) -> Result<Config, ConsensusError> {
     let config = Config {
         cluster_name: "kvfs".into(),
-        heartbeat_interval: 100,
-        election_timeout_min: 300,
-        election_timeout_max: 600,
+        heartbeat_interval: settings.timers.heartbeat.as_millis() as u64,
+        election_timeout_min: settings.timers.election_min.as_millis() as u64,
+        election_timeout_max: settings.timers.election_max.as_millis() as u64,
         enable_elect: elects,
         enable_pre_vote: Some(true),
         enable_leader_restore: Some(settings.leader_restore),

@@ -26,6 +26,12 @@ pub struct Leadership {
     pub mine: bool,
 }
 
+/// Returns the time after which a leader no longer counts if no majority has responded: 1 s with
+/// the default timers or shorter ones. Elections begin earlier.
+pub(crate) fn quorum_timeout(raft: &Raft) -> Duration {
+    Duration::from_millis((raft.config().election_timeout_max * 5 / 3).max(1_000))
+}
+
 /// Updates `seen` until openraft ends. Reports to `began` whenever this process starts to lead.
 ///
 /// While the disk of a member `hangs`, it reports no leader, because openraft may wait for the

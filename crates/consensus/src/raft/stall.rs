@@ -19,6 +19,7 @@ use openraft::async_runtime::{Instant as _, WatchReceiver};
 use tokio::sync::watch;
 
 use crate::log::Log;
+use crate::raft::leadership::quorum_timeout;
 use crate::raft::machine::{Applying, Raft};
 
 /// Time after which a write of the log or an apply counts as hanging. A slow disk needs tenths of a
@@ -27,9 +28,6 @@ const LIMIT: Duration = Duration::from_millis(2_500);
 
 /// Time between two checks.
 const CHECK_EVERY: Duration = Duration::from_millis(250);
-
-/// Only a voter that responded within this time can become the next leader.
-const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
 
 /// The answer to requests while the disk hangs.
 pub(crate) const HANGS: &str = "the disk of this coordinator does not respond";
@@ -87,7 +85,7 @@ pub(crate) fn successor(raft: &Raft) -> Option<u64> {
     let (matched, heard) = (now.replication.as_ref()?, now.heartbeat.as_ref()?);
     let answers = |id: &u64| {
         let heard = heard.get(id).and_then(Option::as_ref);
-        heard.is_some_and(|at| at.elapsed() < ANSWERED_WITHIN)
+        heard.is_some_and(|at| at.elapsed() < 2 * quorum_timeout(raft))
     };
     let others = now
         .membership_config

@@ -15,4 +15,5 @@ mod restarts;
 mod restores;
 mod rollbacks;
 mod several;
+mod slow_network;
 mod test_cluster;

@@ -9,7 +9,7 @@ use api::disk::Disk;
 use async_trait::async_trait;
 use bytes::Bytes;
 use consensus::{
-    ConsensusError, Formation, FormationConfig, Group, ProposeError, Settings, Transport,
+    ConsensusError, Formation, FormationConfig, Group, ProposeError, Settings, Timers, Transport,
     Unreachable,
 };
 use futures_util::FutureExt;
@@ -24,6 +24,7 @@ use crate::common::*;
 #[derive(Clone, Default)]
 pub struct TestCluster {
     inner: Arc<Mutex<Inner>>,
+    timers: Timers,
 }
 
 #[derive(Default)]
@@ -35,6 +36,8 @@ struct Inner {
     hasty: BTreeSet<String>,
     /// Messages to and from these members are lost, and their senders notice nothing.
     silent: BTreeSet<String>,
+    /// Time that a request and its response spend on the network.
+    round_trip: Duration,
     /// Number of sent messages, by kind.
     sent: BTreeMap<&'static str, u64>,
 }
@@ -91,7 +94,13 @@ impl Transport for Lines {
                 .ok_or_else(|| lost("hung up on"));
         }
 
-        let answer = tokio::time::timeout(timeout, formation.handle(request))
+        let exchange = async {
+            self.cluster.travel().await;
+            let answer = formation.handle(request).await;
+            self.cluster.travel().await;
+            answer
+        };
+        let answer = tokio::time::timeout(timeout, exchange)
             .await
             .map_err(|_| lost("silent"))?;
         if self.cluster.inner.lock().cut.contains(&back) {
@@ -107,6 +116,27 @@ pub fn address(nth: u32) -> String {
 }
 
 impl TestCluster {
+    /// Returns a cluster whose coordinators will start with `timers`.
+    pub fn with_timers(timers: Timers) -> Self {
+        Self {
+            timers,
+            ..Self::default()
+        }
+    }
+
+    /// Delays all further requests and responses by half of `round_trip` each.
+    pub fn set_round_trip(&self, round_trip: Duration) {
+        self.inner.lock().round_trip = round_trip;
+    }
+
+    async fn travel(&self) {
+        let one_way = self.inner.lock().round_trip / 2;
+        if !one_way.is_zero() {
+            // waits: the delay of the network, in paused time.
+            tokio::time::sleep(one_way).await;
+        }
+    }
+
     /// Starts coordinator `nth` on `disk`, told of the peers with these numbers.
     pub async fn start(
         &self,
@@ -131,6 +161,7 @@ impl TestCluster {
         let config = FormationConfig {
             settings: Settings {
                 level,
+                timers: self.timers,
                 ..sim_settings()
             },
             own: address(nth),

@@ -14,6 +14,7 @@ mod operators;
 mod processes;
 mod repair;
 mod roles;
+mod settings;
 mod stripes;
 mod support;
 mod tls;

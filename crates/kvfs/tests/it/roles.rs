@@ -151,11 +151,7 @@ fn gateways_report_read_only_mode_and_lookup_cache() {
         ("KVFS_ADMIN_TOKEN", TOKEN),
         ("EDGE_URLKEY_SECRET", URL),
     ];
-    let coordinator = [
-        ("COORD_ADDR", "127.0.0.1:0"),
-        ("COORD_DNS", &*node.address),
-        ("COORD_REPLICAS", "1"),
-    ];
+    let coordinator = [("COORD_ADDR", "127.0.0.1:0"), ("COORD_DNS", &*node.address)];
     let coord = support::start(
         dir,
         "coord",

@@ -1,0 +1,102 @@
+//! The environment variables that kvfs knows, and a warning for misspelled ones.
+//!
+//! Several roles and the commands often share one environment. So a variable is only unknown if
+//! none of them reads it. Values are never logged, because a misspelled name can hold a secret.
+
+use std::collections::BTreeSet;
+use std::sync::mpsc;
+
+use bootstrap::settings::Sources;
+use clap::{Command, CommandFactory};
+
+use crate::args::Cli;
+use crate::{demo, settings};
+
+/// Variables with other prefixes belong to other programs.
+const PREFIXES: [&str; 5] = ["KVFS_", "UP_", "DN_", "COORD_", "EDGE_"];
+
+/// Variables that are read directly, and are neither a setting of a role nor that of a flag.
+const OTHERS: [&str; 4] = [
+    "KVFS_SECRET_ACCESS_KEY",
+    "KVFS_BIN",
+    bootstrap::shutdown::SUPERVISED,
+    demo::INSIDE,
+];
+
+/// Logs a warning with the nearest known name for each unknown variable that has one of our
+/// prefixes.
+pub fn warn_about_unknown() {
+    let known = known();
+    for (name, value) in std::env::vars_os() {
+        let name = &*name.to_string_lossy();
+        let is_ours = PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+            && !is_service_link(name, &value.to_string_lossy());
+        if !is_ours || value.is_empty() || known.contains(name) {
+            continue;
+        }
+
+        if let Some(nearest) = nearest(name, &known) {
+            tracing::warn!(
+                name,
+                "unknown setting is ignored; the nearest name is {nearest}"
+            );
+        }
+    }
+}
+
+/// Returns the names of all variables that a role or a command reads.
+pub fn known() -> BTreeSet<String> {
+    // Let each role read an empty environment, and record the names that it looks up.
+    let (record, names) = mpsc::channel();
+    let sources = || {
+        let record = record.clone();
+        let env = move |name: &str| {
+            // The receiver lives until all roles are done.
+            record.send(name.to_owned()).ok();
+            None
+        };
+        Sources {
+            env: Box::new(env),
+            ..Sources::new()
+        }
+    };
+
+    // A role looks up all of its settings, even if required ones are missing.
+    settings::up(sources()).ok();
+    settings::dn(sources()).ok();
+    settings::coord(sources()).ok();
+    settings::edge(sources()).ok();
+
+    let mut known: BTreeSet<String> = names.try_iter().collect();
+    known.extend(OTHERS.map(String::from));
+    add_variables_of_flags(&Cli::command(), &mut known);
+    known
+}
+
+fn add_variables_of_flags(command: &Command, known: &mut BTreeSet<String>) {
+    let names = command.get_arguments().filter_map(|flag| flag.get_env());
+    known.extend(names.map(|name| name.to_string_lossy().into_owned()));
+    for subcommand in command.get_subcommands() {
+        add_variables_of_flags(subcommand, known);
+    }
+}
+
+/// Returns whether Kubernetes sets this variable for a service with a name such as `coord`:
+/// `COORD_SERVICE_HOST`, `COORD_SERVICE_PORT_HTTP`, `COORD_PORT`, `COORD_PORT_9000_TCP_ADDR`.
+fn is_service_link(name: &str, value: &str) -> bool {
+    let words: Vec<&str> = name.split('_').collect();
+    let is_service = |pair: &[&str]| matches!(pair, ["SERVICE", "HOST" | "PORT"]);
+    let is_port = |three: &[&str]| matches!(three, ["PORT", _, "TCP" | "UDP" | "SCTP"]);
+
+    // `COORD_PORT=tcp://10.0.0.7:9000` is a link, and `COORD_PORT=9000` is a mistake.
+    words.windows(2).any(is_service)
+        || words.windows(3).any(is_port)
+        || (name.ends_with("_PORT") && value.contains("://"))
+}
+
+fn nearest<'a>(name: &str, known: &'a BTreeSet<String>) -> Option<&'a String> {
+    let name = name.to_uppercase();
+    known
+        .iter()
+        .min_by_key(|other| strsim::osa_distance(&name, other))
+}

@@ -13,6 +13,8 @@ mod dn_role;
 mod edge_role;
 mod election;
 mod go_settings;
+#[cfg(test)]
+mod interface;
 mod lab;
 mod manual;
 mod measure;

@@ -8,6 +8,7 @@ mod demos;
 mod formats;
 mod fsck;
 mod group;
+mod interface;
 mod native_api;
 mod node_backups;
 mod operators;

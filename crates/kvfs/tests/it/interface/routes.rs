@@ -1,0 +1,52 @@
+//! Finds the routes of each role by sending requests to all paths that the code declares.
+
+use std::collections::BTreeSet;
+
+use super::cluster::Cluster;
+
+const METHODS: [&str; 5] = ["DELETE", "GET", "HEAD", "POST", "PUT"];
+
+/// No route has this method, so a path exists if it gets the status 405.
+const UNUSED_METHOD: &str = "PATCH";
+
+/// Returns a line for each method and path that a role serves.
+pub fn probe(cluster: &Cluster) -> BTreeSet<String> {
+    let mut items = BTreeSet::new();
+    for role in ["dn", "coord", "edge", "up"] {
+        for path in paths() {
+            for method in methods(cluster, role, path) {
+                items.insert(format!("route {role} {method} {path}"));
+            }
+        }
+    }
+    items
+}
+
+/// Returns the methods that a role serves at `path`.
+fn methods(cluster: &Cluster, role: &str, path: &str) -> Vec<&'static str> {
+    let refusal = cluster.request(role, UNUSED_METHOD, path, "");
+    if refusal.status != 405 {
+        return Vec::new();
+    }
+
+    // The console sends no such header, so each of its methods is tried.
+    let allowed = refusal.header("Allow");
+    let is_served = |method: &&str| match allowed.as_str() {
+        "" => cluster.request(role, method, path, "").status != 405,
+        allowed => allowed.contains(method),
+    };
+    METHODS.into_iter().filter(is_served).collect()
+}
+
+/// Returns the paths that any role might serve.
+fn paths() -> BTreeSet<&'static str> {
+    let mut paths = BTreeSet::from(["/metrics", "/ui/", web::SESSION, web::LINK]);
+    paths.extend(edge::ROUTES.iter().map(|(path, _)| *path));
+    paths.extend(coord::http::ROUTES.iter().map(|(_, path, _)| *path));
+    paths.extend(dn::http::ENDPOINTS.iter().map(|endpoint| endpoint.path));
+
+    // A router can use a constant that is in none of these tables. Prefixes end with a slash.
+    let literals = include_str!("../../../../api/src/routes.rs").split('"');
+    paths.extend(literals.filter(|text| text.starts_with("/v1/") && !text.ends_with('/')));
+    paths
+}

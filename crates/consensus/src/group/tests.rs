@@ -1,6 +1,7 @@
 //! Orders of events that a simulation on one thread does not produce.
 
 use std::sync::atomic::AtomicU32;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;

@@ -88,6 +88,12 @@ impl Cluster {
         std::fs::write(path, CONTENT).unwrap();
     }
 
+    /// Copies a file of a golden store to `golden`.
+    pub fn copy_golden(&self, path: &str) {
+        let from = format!("{}/tests/formats/{path}", env!("CARGO_MANIFEST_DIR"));
+        std::fs::copy(from, self.dir.path().join("golden")).unwrap();
+    }
+
     /// Makes the placeholder `{name}` stand for `text`.
     pub fn define(&mut self, name: &str, text: &str) {
         self.values.insert(name.into(), text.into());

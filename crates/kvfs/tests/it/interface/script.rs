@@ -61,6 +61,7 @@ fn step(line: &str, cluster: &mut Cluster, items: &mut BTreeSet<String>) -> Resu
         }
         "stop" => rest.split(' ').for_each(|name| cluster.stop(name)),
         "create" => cluster.create(rest),
+        "golden" => cluster.copy_golden(rest),
         "error" => {
             let (name, target) = split(rest, " ");
             let json = cluster.request(name, "GET", target, "").json();

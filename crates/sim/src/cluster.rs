@@ -72,6 +72,8 @@ struct Parts {
     network: Arc<Network>,
     directory: Arc<Directory>,
     clock: Arc<dyn Clock>,
+    /// The same clock, to set it wrong.
+    settable_clock: Arc<SimClock>,
     entropy: Arc<dyn Entropy>,
     secret: Secret,
 }
@@ -82,7 +84,8 @@ impl Cluster {
     /// # Panics
     /// If called outside of a tokio runtime.
     pub fn new(options: Options) -> Self {
-        let clock: Arc<dyn Clock> = Arc::new(SimClock::new(BEGIN_MS));
+        let settable_clock = Arc::new(SimClock::new(BEGIN_MS));
+        let clock: Arc<dyn Clock> = settable_clock.clone();
         let entropy: Arc<dyn Entropy> = Arc::new(SeededEntropy::new(options.seed));
         let secret = Secret::draw(&*entropy);
         let mut random = Random::new(options.seed);
@@ -100,6 +103,7 @@ impl Cluster {
             directory: Directory::new(&options, clock.clone(), &secret),
             options,
             clock,
+            settable_clock,
             entropy,
             secret,
         }))
@@ -150,6 +154,11 @@ impl Cluster {
     /// Returns the clock of all machines.
     pub fn clock(&self) -> &Arc<dyn Clock> {
         &self.0.clock
+    }
+
+    /// Sets the wall clock of all machines ahead of the right time, or behind it.
+    pub fn set_skew_ms(&self, skew_ms: i64) {
+        self.0.settable_clock.set_skew_ms(skew_ms);
     }
 
     /// Returns the metadata as gateway `nth` reaches them.

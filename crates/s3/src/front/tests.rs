@@ -13,6 +13,8 @@
 //! lines use it as `$name`. In bodies and words, `~` stands for a space, and `\n` for the end of a
 //! line. `wait 2` lets two days pass.
 
+mod model;
+
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +24,7 @@ use std::time::Duration;
 use api::keys::NewAccessKey;
 use api::{Clock, KeyAdmin};
 use axum::Router;
-use axum::body::{Body, to_bytes};
+use axum::body::{Body, Bytes, to_bytes};
 use axum::http::{HeaderName, HeaderValue, Request, Response};
 use serde_json::json;
 use tower::ServiceExt;
@@ -52,6 +54,23 @@ const USERS: [&str; 2] = ["alice", "bob"];
 
 fn secret(user: &str) -> String {
     format!("the secret of {user}")
+}
+
+/// Gives each of the [`USERS`] an access key.
+async fn add_users(cluster: &sim::cluster::Cluster) {
+    let all = 0..cluster.options().coordinators;
+    let mut coordinators = all.flat_map(|nth| cluster.coordinator_at(nth));
+    let admin = coordinators
+        .find(|it| it.group().leadership().mine)
+        .unwrap();
+    for user in USERS {
+        let key = NewAccessKey {
+            id: user.into(),
+            secret: secret(user),
+            user: user.into(),
+        };
+        admin.put_access_key(&key).await.unwrap();
+    }
 }
 
 /// A store, and the values that a script has stored.
@@ -98,15 +117,7 @@ impl Run {
 
     /// Creates a gateway of a cluster.
     async fn over(cluster: sim::cluster::Cluster) -> Self {
-        let admin = cluster.coordinator().unwrap();
-        for user in USERS {
-            let key = NewAccessKey {
-                id: user.into(),
-                secret: secret(user),
-                user: user.into(),
-            };
-            admin.put_access_key(&key).await.unwrap();
-        }
+        add_users(&cluster).await;
         let (objects, clock) = (cluster.objects().unwrap(), cluster.clock().clone());
         let store = Cluster::new(objects, cluster.metadata(0), clock.clone());
         store.until_keyed().await;
@@ -168,7 +179,8 @@ impl Run {
         self.check(line, response, expected).await;
     }
 
-    fn request(&self, head: &str, body: String) -> Request<Body> {
+    fn request(&self, head: &str, body: impl Into<Bytes>) -> Request<Body> {
+        let body = body.into();
         let mut words = head.split_whitespace();
         let (user, method, target) = (
             words.next().unwrap(),

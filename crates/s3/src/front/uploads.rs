@@ -25,6 +25,12 @@ const MAX_DOCUMENT: usize = 3 << 20;
 /// The length of the shortest part, except for the last one.
 const MIN_PART: u64 = 5 << 20;
 
+#[cfg(test)]
+thread_local! {
+    /// Replaces [`MIN_PART`] in a simulation, whose chunks are 4,096 times shorter than real ones.
+    pub(super) static SHORTEST_PART: std::cell::Cell<u64> = const { std::cell::Cell::new(MIN_PART) };
+}
+
 pub(super) async fn begin(call: &Call<'_>) -> Result<Response> {
     let bucket = call.bucket("s3:PutObject", Some(Permission::Write)).await?;
     let checksum = wanted_checksum(call)?;
@@ -219,7 +225,11 @@ fn choose<'p>(named: &[NamedPart], parts: &'p [Part]) -> Result<Vec<&'p Part>> {
     });
     let chosen = chosen.collect::<Result<Vec<_>>>()?;
     let but_last = &chosen[..chosen.len().saturating_sub(1)];
-    if but_last.iter().any(|part| part.size < MIN_PART) {
+    #[cfg(test)]
+    let shortest = SHORTEST_PART.get();
+    #[cfg(not(test))]
+    let shortest = MIN_PART;
+    if but_last.iter().any(|part| part.size < shortest) {
         return Err(Code::EntityTooSmall.into());
     }
     Ok(chosen)

@@ -1,0 +1,209 @@
+//! The contents of a store, as the model knows them and as they are observed.
+
+use std::collections::BTreeMap;
+
+use domain::record::ObjectName;
+use domain::{BucketName, ObjectKey};
+
+use crate::access::lock::{Mode, Retention};
+use crate::store::{self, Browse, Entry, Listed, Store, VersionId, Versioning};
+use crate::wire::error::{Code, Result};
+
+pub const BUCKETS: [&str; 2] = ["one", "two"];
+pub const KEYS: [&str; 2] = ["a", "b"];
+
+/// Stands for the id of what a step has just created, and for the end of a default retention.
+pub const NEW: u64 = 0;
+
+pub type Name = &'static str;
+pub type State = BTreeMap<Name, Bucket>;
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Bucket {
+    pub owner: String,
+    /// Whether a policy gives the other user all rights on the objects.
+    pub is_shared: bool,
+    pub versioning: Versioning,
+    pub has_lock: bool,
+    /// The mode of the default retention, which lasts one day.
+    pub default: Option<Mode>,
+    /// The versions of each key that has any, newest first.
+    pub keys: BTreeMap<Name, Vec<Version>>,
+    pub uploads: BTreeMap<u64, Upload>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Version {
+    /// Its position in the log.
+    pub at: u64,
+    pub has_id: bool,
+    /// `None` for a delete marker.
+    pub size: Option<u64>,
+    pub retention: Option<Retention>,
+    pub is_held: bool,
+    pub tag: Option<String>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Upload {
+    pub key: Name,
+    pub parts: BTreeMap<u16, Part>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Part {
+    /// Wall clock of its commit, which tells it from a part that it has replaced.
+    pub at: u64,
+    pub size: u64,
+    pub etag: String,
+}
+
+/// Something that has bytes: a version by its position, or a part by its upload and number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Owner {
+    Version(u64),
+    Part(u64, u16),
+}
+
+pub type Contents = BTreeMap<Owner, Vec<u8>>;
+
+impl Version {
+    pub fn id(&self) -> VersionId {
+        if self.has_id {
+            VersionId::Number(self.at)
+        } else {
+            VersionId::Null
+        }
+    }
+}
+
+impl Bucket {
+    /// Returns the current version of a key, unless that is a delete marker.
+    pub fn current(&self, key: Name) -> Option<&Version> {
+        self.keys.get(key)?.first().filter(|it| it.size.is_some())
+    }
+
+    /// Returns all versions with their keys.
+    pub fn versions(&self) -> impl Iterator<Item = (Name, &Version)> {
+        let keys = self.keys.iter();
+        keys.flat_map(|(key, versions)| versions.iter().map(move |it| (*key, it)))
+    }
+}
+
+pub fn object_name(bucket: Name, key: Name) -> ObjectName {
+    ObjectName {
+        bucket: BucketName::parse(bucket).unwrap(),
+        key: ObjectKey::parse(key.as_bytes()).unwrap(),
+    }
+}
+
+/// Reads everything but the bytes.
+pub async fn observe(store: &dyn Store) -> Result<State> {
+    let mut state = State::new();
+    for name in BUCKETS {
+        match store.bucket(&BucketName::parse(name).unwrap()).await {
+            Ok(found) => drop(state.insert(name, observe_bucket(store, name, &found).await?)),
+            Err(error) if error.code == Code::NoSuchBucket => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(state)
+}
+
+async fn observe_bucket(store: &dyn Store, name: Name, found: &store::Bucket) -> Result<Bucket> {
+    let mut bucket = Bucket {
+        owner: found.acl.owner.clone(),
+        is_shared: found.policy.is_some(),
+        versioning: found.versioning,
+        has_lock: found.lock.is_some(),
+        default: found.lock.and_then(|lock| Some(lock.default?.mode)),
+        ..Bucket::default()
+    };
+    for what in [Listed::Versions, Listed::Uploads] {
+        let everything = Browse {
+            what,
+            prefix: Vec::new(),
+            delimiter: Vec::new(),
+            after: Vec::new(),
+            after_place: None,
+            limit: 1000,
+        };
+        let listed = BucketName::parse(name).unwrap();
+        for entry in store.browse(&listed, &everything).await?.entries {
+            let key = KEYS.into_iter().find(|it| it.as_bytes() == entry.name());
+            let (key, at) = (key.unwrap(), entry.place().unwrap().0);
+            if let Entry::Upload { upload, .. } = entry {
+                let parts = store.parts(&object_name(name, key), &upload.id).await?;
+                let parts = parts.into_iter().map(part).collect();
+                bucket.uploads.insert(at, Upload { key, parts });
+            } else {
+                bucket.keys.entry(key).or_default().push(version(at, entry));
+            }
+        }
+    }
+    Ok(bucket)
+}
+
+fn part(part: store::Part) -> (u16, Part) {
+    let (at, size, etag) = (part.modified_ms, part.size, part.etag);
+    (part.number, Part { at, size, etag })
+}
+
+fn version(at: u64, entry: Entry) -> Version {
+    match entry {
+        Entry::Object { object, .. } => Version {
+            at,
+            has_id: object.version != VersionId::Null,
+            size: Some(object.size),
+            retention: object.attributes.lock.retention,
+            is_held: object.attributes.lock.legal_hold == Some(true),
+            tag: object.attributes.tags.first().map(|(_, it)| it.clone()),
+        },
+        Entry::Marker { version, .. } => Version {
+            at,
+            has_id: version != VersionId::Null,
+            ..Version::default()
+        },
+        other => panic!("not a version: {other:?}"),
+    }
+}
+
+/// Replaces what the model cannot predict by [`NEW`]: the ids of everything that `before` lacks,
+/// and the end of a new version's retention if it is in `default_ends`. Also returns what has new
+/// bytes.
+pub fn mask_new(
+    observed: &State,
+    before: &State,
+    default_ends: std::ops::Range<u64>,
+) -> (State, Option<Owner>) {
+    let (mut masked, mut created, none) = (observed.clone(), None, Bucket::default());
+    for (name, bucket) in &mut masked {
+        let old = before.get(name).unwrap_or(&none);
+        for version in bucket.keys.values_mut().flatten() {
+            if old.versions().any(|(_, it)| it.at == version.at) {
+                continue;
+            }
+            created = version.size.and(Some(Owner::Version(version.at)));
+            version.at = NEW;
+            let retention = version.retention.as_mut();
+            if let Some(retention) = retention.filter(|it| default_ends.contains(&it.until_ms)) {
+                retention.until_ms = NEW;
+            }
+        }
+
+        for (id, mut upload) in std::mem::take(&mut bucket.uploads) {
+            let Some(old) = old.uploads.get(&id) else {
+                bucket.uploads.insert(NEW, upload);
+                continue;
+            };
+            for (number, part) in &mut upload.parts {
+                if old.parts.get(number) != Some(part) {
+                    created = Some(Owner::Part(id, *number));
+                    (part.at, part.etag) = (NEW, String::new());
+                }
+            }
+            bucket.uploads.insert(id, upload);
+        }
+    }
+    (masked, created)
+}

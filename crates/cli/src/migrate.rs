@@ -125,7 +125,13 @@ pub fn refuse_first_format(store: &Path) -> Result<()> {
 fn parts(path: &Path) -> Result<Vec<(Kind, PathBuf)>> {
     let found = std::fs::metadata(path).with_context(|| format!("opening {}", path.display()))?;
     if found.is_file() {
-        return Ok(vec![(Kind::Backup, path.into())]);
+        // The file behind a link is converted, so that the link stays valid.
+        let file = if path.is_symlink() {
+            path.canonicalize()?
+        } else {
+            path.into()
+        };
+        return Ok(vec![(Kind::Backup, file)]);
     }
 
     let candidates = [path.to_path_buf(), path.join("meta")];

@@ -69,6 +69,10 @@ pub(super) fn prepare(dir: &Path, progress: &mut dyn FnMut(Step)) -> Result<Coor
 }
 
 fn convert(dir: &Path, progress: &mut dyn FnMut(Step)) -> Result<State> {
+    ensure!(
+        !fs::canonicalize(dir)?.ends_with(KEPT),
+        "these are the files that a conversion has kept: move them back first"
+    );
     files::check_owner(&dir.join(CONVERTED_FILES[0]))?;
     let scratch = Scratch::create(dir.join(SCRATCH))?;
     let (old, new) = (scratch.path().join("old"), scratch.path().join(NEW));
@@ -85,10 +89,16 @@ fn convert(dir: &Path, progress: &mut dyn FnMut(Step)) -> Result<State> {
         return Ok(State::Current);
     };
     for name in CONVERTED_FILES {
+        ensure!(
+            !dir.join(name).is_symlink(),
+            "{name} is a symbolic link, and the new one would not be on its disk: move its target \
+            here, and link it again afterwards"
+        );
         let kept = dir.join(KEPT).join(name);
         ensure!(
             !kept.exists(),
-            "{} is left from an earlier conversion: move it away",
+            "{} is left from an earlier conversion: move it back if you went back without it, or \
+            else move it away",
             kept.display()
         );
     }

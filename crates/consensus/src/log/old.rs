@@ -77,13 +77,27 @@ pub(crate) fn convert(dir: &Path, settings: &Settings, disk: &Arc<dyn Disk>) -> 
     disk.sync_dir(dir)
 }
 
-/// Writes the contents of the old log to a new one.
-fn copy(dir: &Path, settings: &Settings, disk: &Arc<dyn Disk>) -> io::Result<()> {
+/// Makes the next [`convert`] replace the new log in `dir`, if the old log there is in use. That is
+/// so if somebody has copied the old files back next to the new ones. Returns whether it is.
+pub(crate) fn prefer_if_used(dir: &Path, settings: &Settings, disk: &dyn Disk) -> io::Result<bool> {
+    let is_used = is_in(dir, disk) && open(dir, settings)?.log_state().vote().is_some();
+    if is_used && disk.len(&dir.join(CONVERTING)).is_err() {
+        disk.create(&dir.join(CONVERTING))?;
+    }
+    Ok(is_used)
+}
+
+fn open(dir: &Path, settings: &Settings) -> io::Result<RaftLog<Types>> {
     let mut config = raft_log::Config::new(dir.display());
     config.log_cache_capacity = Some(settings.log_cache_bytes);
     config.wal.chunk_max_size = Some(settings.log_file_bytes);
     config.wal.read_buffer_size = Some(1 << 20);
-    let old = RaftLog::<Types>::open(Arc::new(config))?;
+    RaftLog::open(Arc::new(config))
+}
+
+/// Writes the contents of the old log to a new one.
+fn copy(dir: &Path, settings: &Settings, disk: &Arc<dyn Disk>) -> io::Result<()> {
+    let old = open(dir, settings)?;
     let new = Log::open(dir, settings, disk)?;
 
     if let Some(vote) = old.log_state().vote() {

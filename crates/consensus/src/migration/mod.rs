@@ -56,9 +56,11 @@ pub fn convert_directory(
         return Ok(None);
     };
 
-    let old_log = log::open(&Settings::new(old), disk)?;
+    let settings = Settings::new(old);
+    let is_original = log::old::prefer_if_used(&old.join(log::DIRECTORY), &settings, &**disk)?;
+    let old_log = log::open(&settings, disk)?;
     let new_log = log::open(&Settings::new(new), disk)?;
-    let continued = continue_log(&old_log, &new_log, source.applied());
+    let continued = continue_log(&old_log, &new_log, source.applied(), is_original);
     old_log.close();
     new_log.close();
     continued?;
@@ -103,8 +105,9 @@ pub fn convert_backup(
 /// Starts the log `new` after `applied`, with the vote of `old`.
 ///
 /// Later entries may be committed, so none is dropped. Those of elections are empty, and are
-/// copied. Any other is an error.
-fn continue_log(old: &Log, new: &Arc<Log>, applied: &Applied) -> io::Result<()> {
+/// copied. Any other is an error. `is_original` is `false` if a start of dfe7f11 has converted the
+/// files of the log.
+fn continue_log(old: &Log, new: &Arc<Log>, applied: &Applied, is_original: bool) -> io::Result<()> {
     let next = applied.last.map_or(0, |last| last.index + 1);
     let bounds = old.bounds();
     let voted = old.vote().map_or(0, |vote| vote.term);
@@ -121,11 +124,18 @@ fn continue_log(old: &Log, new: &Arc<Log>, applied: &Applied) -> io::Result<()> 
     for index in next..end {
         rest.extend(old.read(index, index + 1, 1)?);
         if rest.last().is_none_or(|entry| entry.kind != Kind::Blank) {
+            let remedy = if is_original {
+                "Start it with the version that wrote it, together with the other members if it \
+                has a group, and wait until it is ready. Then stop the gateways, the data nodes \
+                and the coordinators, in this order, with SIGTERM or ctrl-c"
+            } else {
+                "The version that wrote it can no longer apply them, because a later one was \
+                started here and has converted the files of the log. Use a copy of the directory \
+                from before that start, another member of its group, or a backup"
+            };
             return Err(damaged(format!(
                 "it was not stopped in order: its log has {} entries that are not in its tables. \
-                Start it with the version that wrote it, together with the other members if it has \
-                a group, and wait until it is ready. Then stop the gateways, the data nodes and \
-                the coordinators, in this order, with SIGTERM or ctrl-c",
+                {remedy}",
                 end - next
             )));
         }

@@ -81,7 +81,12 @@ pub fn replay(
             )));
         }
         next = Some(line.seq + 1);
-        let line: Line = serde_json::from_slice(text).map_err(invalid)?;
+        let line: Line = serde_json::from_slice(text).map_err(|error| {
+            damaged(format!(
+                "line {number}: {error}; if it was written before `kvfs migrate`, begin with a \
+                later backup (--from)"
+            ))
+        })?;
         batch.push(line.into_stored());
         if batch.len() >= REPLAY_ENTRIES {
             entries += batch.len() as u64;

@@ -143,8 +143,21 @@ fn a_refusal_names_its_cause_and_changes_nothing() {
         fs::remove_dir_all(data.join("meta")).unwrap();
         copy(&data.join("killed"), &data.join("meta"));
     };
+    // An operator has gone back by copying the old files over the new ones.
+    let mixed: Fault = |data| {
+        run(data, &["migrate", "meta"]);
+        fs::remove_dir_all(data.join("meta/format-1")).unwrap();
+        copy(&data.join("killed"), &data.join("meta"));
+    };
+    let linked: Fault = |data| {
+        fs::rename(data.join("meta/tables.redb"), data.join("tables")).unwrap();
+        std::os::unix::fs::symlink("../tables", data.join("meta/tables.redb")).unwrap();
+    };
     #[rustfmt::skip]
-    let cases: [(&str, Fault, &str); 10] = [
+    let cases: [(&str, Fault, &str); 13] = [
+        ("",        mixed,                                                 "not stopped in order"),
+        ("",        linked,                                                "symbolic link"),
+        ("meta/format-1", |it| drop(run(it, &["migrate", "meta"])),        "has kept"),
         ("",        killed,                                                "not stopped in order"),
         ("",        |it| fs::remove_dir_all(it.join("meta/log")).unwrap(), "not belong together"),
         ("",        |it| damage(&it.join("meta/tables.redb"), b"a/b"),     "damaged"),

@@ -40,6 +40,8 @@ pub enum Read {
     PartsOfBody(LogPosition),
     /// All credentials that are active.
     Credentials,
+    /// The level and the time of the metadata. Coordinators before level 4 do not know this read.
+    Cluster,
 }
 
 /// The most buckets in the answer to [`Read::Buckets`]. Each can have 256 KiB of settings.
@@ -57,6 +59,16 @@ pub enum ReadResponse {
     Parts(Vec<(u16, PartRow)>),
     PartsOfBody(Vec<PartRef>),
     Credentials(Vec<Credential>),
+    Cluster(ClusterFacts),
+}
+
+/// The answer to [`Read::Cluster`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterFacts {
+    /// The level that all voters know.
+    pub level: u32,
+    /// Wall clock of the coordinator that answers, in milliseconds. 0 if it is too old to tell.
+    pub now_ms: u64,
 }
 
 /// A bucket and its settings.

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use ::http::{Method, StatusCode};
 use api::metadata::{MetaError, VIEW_POLL};
+use api::reads::{ClusterFacts, Read, ReadResponse};
 use api::routes;
 use api::rpc::{Carry, MetaReply, MetaRequest, Remote};
 use async_trait::async_trait;
@@ -182,6 +183,12 @@ impl Coordinators {
             StatusCode::UNAUTHORIZED => Err(MetaError::Refused {
                 reason: reply.text(),
             }),
+            StatusCode::BAD_REQUEST if matches!(request, MetaRequest::Read(Read::Cluster)) => {
+                let (level, now_ms) = (domain::level::LOWEST_LEVEL, 0);
+                // A coordinator before level 4 cannot decode this request.
+                let facts = ClusterFacts { level, now_ms };
+                Ok(MetaReply::Answer(ReadResponse::Cluster(facts)))
+            }
             StatusCode::SERVICE_UNAVAILABLE if let Some(leader) = leader_named(&reply) => {
                 Err(MetaError::NotLeader {
                     leader: Some(leader),

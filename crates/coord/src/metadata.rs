@@ -212,6 +212,10 @@ impl Metadata for Coordinator {
                 let body = query::body(&tables, *id)?.ok_or(MetaError::NotFound)?;
                 ReadResponse::PartsOfBody(query::parts_of_body(&tables, *id, &body)?)
             }
+            Read::Cluster => ReadResponse::Cluster(reads::ClusterFacts {
+                level: query::level(&tables)?,
+                now_ms: self.core.clock.wall_ms(),
+            }),
             Read::Credentials => ReadResponse::Credentials(self.core.open_credentials(&tables)?),
         })
     }
@@ -275,6 +279,9 @@ impl Core {
 /// Returns whether a change adds rows. A nearly full disk keeps its last room for changes that
 /// remove some.
 fn adds_rows(change: &Change) -> bool {
+    if let Change::Guarded { change, .. } = change {
+        return adds_rows(&change.unguarded());
+    }
     matches!(
         change,
         Change::PutObject(_)

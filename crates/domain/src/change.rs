@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::backup::BackupInfo;
 pub use crate::condition::Precondition;
+use crate::guarded::BucketChange;
+use crate::level::{ENFORCING_LEVEL, LOWEST_LEVEL};
 use crate::record::{BodyKind, ChunkRef, ObjectName, RepairCause};
 use crate::stripe::{StripeRef, Unit, rows_of};
 use crate::version::{Deleted, Deletion, Lock, VersionId, Versioning};
@@ -389,6 +391,13 @@ pub enum Change {
         /// The id of the upload.
         upload: LogPosition,
     },
+    /// A change that is refused if its bucket has other settings by now (see [`crate::guarded`]).
+    Guarded {
+        /// The position of the settings with which the gateway has allowed it.
+        settings: LogPosition,
+        /// The change.
+        change: BucketChange,
+    },
 }
 
 impl Change {
@@ -410,12 +419,13 @@ impl Change {
                 };
                 deletions.iter().map(named).collect()
             }
+            Change::Guarded { change, .. } => change.unguarded().objects(),
             _ => Vec::new(),
         }
     }
 
-    /// Returns whether the first release with this record format can read the change.
-    pub fn is_in_first_release(&self) -> bool {
+    /// Returns the level that a coordinator must have to apply the change.
+    pub fn level(&self) -> u32 {
         match self {
             Change::CreateBucket { .. }
             | Change::DeleteBucket { .. }
@@ -426,14 +436,15 @@ impl Change {
             | Change::DeleteObject { .. }
             | Change::Confirm { .. }
             | Change::Report { .. }
-            | Change::PutBackup(_) => true,
+            | Change::PutBackup(_) => LOWEST_LEVEL,
             Change::SetBucket { .. }
             | Change::PutVersion(_)
             | Change::SetVersion(_)
             | Change::DeleteVersions { .. }
             | Change::BeginUpload { .. }
             | Change::PutPart(_)
-            | Change::AbortUpload { .. } => false,
+            | Change::AbortUpload { .. } => 2,
+            Change::Guarded { .. } => ENFORCING_LEVEL,
         }
     }
 }

@@ -15,6 +15,10 @@ pub const LEVEL: u32 = 4;
 /// The level that every version with this record format knows.
 pub const LOWEST_LEVEL: u32 = 1;
 
+/// From this level on, the state machine enforces locks, default retentions, the size of objects
+/// and the shape of bodies itself, and knows [guarded changes](crate::guarded).
+pub const ENFORCING_LEVEL: u32 = 4;
+
 /// The longest name of a lease's holder, in characters, including its level.
 pub const MAX_HOLDER_CHARS: usize = 128;
 

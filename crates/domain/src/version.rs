@@ -24,6 +24,9 @@ pub const MAX_ATTRIBUTES: usize = 256 << 10;
 /// The most deletes in one command.
 pub const MAX_DELETIONS: usize = 1000;
 
+/// The longest object, in bytes: 5 TiB, as in S3.
+pub const MAX_OBJECT_BYTES: u64 = 5 << 40;
+
 /// The most parts of an object.
 pub const MAX_PARTS: usize = 10_000;
 

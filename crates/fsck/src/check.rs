@@ -304,8 +304,8 @@ impl<'a> Check<'a> {
             units.any(|(unit, _)| self.unreadable.contains(&(body.row.class, *unit)))
         };
         let lost = self.records.objects.iter().filter(|(_, object)| {
-            let bodies = self.records.content(object.body);
-            bodies.is_none_or(|bodies| bodies.into_iter().any(unreadable))
+            let bodies = self.records.bodies_of(object.body);
+            bodies.is_none_or(|bodies| bodies.into_values().any(unreadable))
         });
         let lost: Vec<_> = lost.map(|(name, _)| name.to_string()).collect();
         self.report.verdict = match (lost.is_empty(), self.report.missing) {

@@ -125,8 +125,8 @@ impl Records {
         let bodies = self
             .named_bodies
             .iter()
-            .filter_map(|id| self.bodies.get(id));
-        named.extend(bodies.flat_map(|body| &body.parts));
+            .filter_map(|id| self.bodies_of(*id));
+        named.extend(bodies.flat_map(BTreeMap::into_keys));
         let named = &named;
         let units = |is_named: bool| {
             let bodies = self.bodies.iter();
@@ -140,16 +140,27 @@ impl Records {
         removed
     }
 
-    /// Returns the bodies with the content of an object, in order. `None` if one has no record.
-    pub(crate) fn content(&self, id: LogPosition) -> Option<Vec<&Body>> {
-        let body = self.bodies.get(&id)?;
-        if body.parts.is_empty() {
-            return Some(vec![body]);
+    /// Returns a body and its parts, each once. `None` if one has no record.
+    pub(crate) fn bodies_of(&self, id: LogPosition) -> Option<BTreeMap<LogPosition, &Body>> {
+        let (mut found, mut open) = (BTreeMap::new(), vec![id]);
+        while let Some(id) = open.pop() {
+            let body = self.bodies.get(&id)?;
+            if found.insert(id, body).is_none() {
+                open.extend(&body.parts);
+            }
         }
-        body.parts
-            .iter()
-            .map(|part| self.bodies.get(part))
-            .collect()
+        Some(found)
+    }
+
+    /// Returns the bodies with the content of an object, in order. `None` if one has no record. In
+    /// stores before level 4, a part can have parts.
+    pub(crate) fn content(&self, id: LogPosition) -> Option<impl Iterator<Item = &Body>> {
+        let (bodies, mut open) = (self.bodies_of(id)?, vec![id]);
+        Some(std::iter::from_fn(move || {
+            let body = bodies[&open.pop()?];
+            open.extend(body.parts.iter().rev());
+            Some(body)
+        }))
     }
 
     fn take(&mut self, block: &Block<'_>) -> io::Result<()> {

@@ -64,7 +64,7 @@ pub fn recover(records: &Records, nodes: &Nodes, to: &Path) -> Result<Recovered,
                 (path, made.map_err(FsckError::io(doing()))?)
             }
         };
-        match copy(records, nodes, &bodies, file).map_err(FsckError::io(doing()))? {
+        match copy(records, nodes, bodies, file).map_err(FsckError::io(doing()))? {
             Ok(bytes) => {
                 recovered.objects += 1;
                 recovered.bytes += bytes;
@@ -103,16 +103,14 @@ fn create(to: &Path, name: &ObjectName) -> Option<(PathBuf, File)> {
 
 /// Writes the content of an object to `file`. Returns its size, or the first unit that cannot be
 /// read.
-fn copy(
+fn copy<'a>(
     records: &Records,
     nodes: &Nodes,
-    bodies: &[&Body],
+    bodies: impl Iterator<Item = &'a Body>,
     mut file: File,
 ) -> io::Result<Result<u64, Unit>> {
     let mut size = 0;
-    let units = bodies
-        .iter()
-        .flat_map(|body| body.units.iter().map(|unit| (*body, unit)));
+    let units = bodies.flat_map(|body| body.units.iter().map(move |unit| (body, unit)));
     for (body, (unit, length)) in units {
         let bytes = match unit {
             Unit::Chunk(id) => read(nodes, *id),

@@ -12,6 +12,10 @@ use crate::keys;
 use crate::machine::{damaged_key, decode, decode_version};
 use crate::tables::{Row, StorageError, Table, Tables};
 
+/// A page ends early after this many bytes of rows. A thousand rows with the longest attributes
+/// would not fit into a response.
+const MAX_PAGE_BYTES: usize = 4 << 20;
+
 /// Returns a page of a list.
 pub fn browse(
     tables: &dyn Tables,
@@ -31,6 +35,7 @@ pub fn browse(
     // behind a group is short.
     let most = query.limit.saturating_add(1);
     let mut batch = if query.delimiter.is_empty() { most } else { 1 };
+    let mut bytes = 0;
     let mut last_key: Option<Vec<u8>> = None;
 
     while from < end {
@@ -40,7 +45,7 @@ pub fn browse(
         for (table, (row_key, value)) in &rows {
             let (key, at) =
                 keys::parse_object(&row_key[skip..]).ok_or_else(|| damaged_key(*table))?;
-            if listing.entries.len() == query.limit {
+            if listing.entries.len() == query.limit || bytes > MAX_PAGE_BYTES {
                 listing.more = query.limit > 0;
                 return Ok(listing);
             }
@@ -52,6 +57,7 @@ pub fn browse(
                 break;
             }
             from = [&row_key[..], &[0]].concat();
+            bytes += row_key.len() + value.len();
             let is_latest = last_key.as_ref() != Some(&key) && !is_continued(query, &key);
             listing.entries.push(if *table == Table::Multiparts {
                 Entry::Upload {

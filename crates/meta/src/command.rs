@@ -320,8 +320,7 @@ impl Command {
     /// proposes it when all voters have this level (see `docs/adr/121-format-rule.md`).
     pub fn level(&self) -> u32 {
         match self {
-            // Versions, uploads in parts and settings of buckets.
-            Self::Change { change, .. } if !change.is_in_first_release() => 2,
+            Self::Change { change, .. } => change.level(),
             Self::Record { .. } | Self::RaiseLevel => EVENTS_LEVEL,
             // The leader needs leases, too. So all voters must know the level of the gateways.
             Self::RaiseLevelTo { level } | Self::RequireGateways { level } => {

@@ -108,6 +108,11 @@ pub fn bucket_attributes(name: &BucketName) -> Vec<u8> {
     [name.as_str().as_bytes(), &[0]].concat()
 }
 
+/// The object lock of a bucket that has one.
+pub fn bucket_lock(name: &BucketName) -> Vec<u8> {
+    [name.as_str().as_bytes(), &[0, 1]].concat()
+}
+
 /// An upload in parts. Those of a key are in the order in which they began.
 pub fn upload(name: &ObjectName, id: LogPosition) -> Vec<u8> {
     let mut key = versions_of(&name.bucket, name.key.as_bytes());

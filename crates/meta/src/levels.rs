@@ -3,7 +3,7 @@
 //! Both only grow. A gateway reads and writes objects under a lease. So if no lease has a lower
 //! level, and none can be opened, no older gateway works on the store.
 
-use domain::level::{LEVEL, LOWEST_LEVEL, split_holder};
+use domain::level::{ENFORCING_LEVEL, LEVEL, LOWEST_LEVEL, split_holder};
 
 use crate::command::Reply;
 use crate::machine::{self, CommandError, Machine};
@@ -30,10 +30,22 @@ impl Machine<'_> {
     /// Records that all voters know commands of this level.
     pub(crate) fn note_level(&mut self, level: u32) -> Result<(), CommandError> {
         check_known(level)?;
-        if level > LOWEST_LEVEL && level > query::level(&*self.tables)? {
+        if level == LOWEST_LEVEL {
+            return Ok(());
+        }
+        let before = query::level(&*self.tables)?;
+        if level > before {
             self.put(Table::Cluster, keys::LEVEL, &level)?;
         }
+        if before < ENFORCING_LEVEL && level >= ENFORCING_LEVEL {
+            self.record_all_locks()?;
+        }
         Ok(())
+    }
+
+    /// Returns whether the rules of [`ENFORCING_LEVEL`] apply. Older entries replay without them.
+    pub(crate) fn is_enforcing(&self) -> Result<bool, CommandError> {
+        Ok(query::level(&*self.tables)? >= ENFORCING_LEVEL)
     }
 
     /// Raises the level that a lease needs, unless a lease has a lower one.

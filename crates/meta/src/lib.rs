@@ -32,6 +32,7 @@ pub mod events;
 pub mod gc;
 pub mod keys;
 mod levels;
+mod locks;
 pub mod lost_secrets;
 mod machine;
 pub mod objects;

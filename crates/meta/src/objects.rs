@@ -11,12 +11,13 @@ use domain::record::{
     BodyKind, BodyRow, BucketRow, Extent, MAX_EXTENT_CHUNKS, ObjectName, ObjectRow, StripeExtent,
 };
 use domain::stripe::MAX_EXTENT_ROWS;
-use domain::version::{VersionId, VersionInfo, VersionRow};
+use domain::version::{MAX_OBJECT_BYTES, VersionId, VersionInfo, VersionRow};
 use domain::{BucketName, ClassId, LogPosition};
 
 use crate::keys;
 use crate::machine::{self, CommandError, Machine, contradiction};
 use crate::tables::Table;
+use crate::versions::bucket_info;
 
 /// The most bodies that a lease may have under construction. Removing the lease must clear them in
 /// one command.
@@ -63,6 +64,12 @@ impl Machine<'_> {
             }
             Change::PutPart(put) => return self.put_part(lease, put),
             Change::AbortUpload { name, upload } => self.abort_upload(name, *upload)?,
+            Change::Guarded { settings, change } => {
+                if bucket_info(&*self.tables, change.bucket())?.changed_at != *settings {
+                    return Err(Refusal::Changed.into());
+                }
+                return self.change(lease, &change.unguarded());
+            }
             Change::Confirm { late } => {
                 within("late answers", late.len(), MAX_CONFIRM)?;
                 self.confirm(late)?;
@@ -102,6 +109,7 @@ impl Machine<'_> {
         self.delete(Table::Policies, &keys::bucket(bucket))?;
         self.delete(Table::Settings, &keys::bucket_info(bucket))?;
         self.delete(Table::Settings, &keys::bucket_attributes(bucket))?;
+        self.delete(Table::Settings, &keys::bucket_lock(bucket))?;
         self.delete(Table::Buckets, &keys::bucket(bucket))?;
         self.record_bucket(EventKind::BucketRemoved, bucket)
     }
@@ -178,13 +186,15 @@ impl Machine<'_> {
         &mut self,
         lease: LogPosition,
         put: &PutObject,
-        info: VersionInfo,
+        mut info: VersionInfo,
     ) -> Result<(u64, VersionId), CommandError> {
         let name = &put.name;
         if !put.make_bucket {
             self.must_exist(&name.bucket)?;
         }
         let replaced = self.check_precondition(name, &put.when)?;
+        self.check_size(put.size)?;
+        info.lock = self.with_default(info.lock, self.check_replaced(name)?);
         let body = match &put.body {
             NewBody::Parts { upload, parts } => self.join_parts(name, *upload, parts, put.size)?,
             body => self.complete_body(lease, body, put.size)?,
@@ -205,6 +215,20 @@ impl Machine<'_> {
         };
         let id = self.add_version(name, VersionRow { object, info })?;
         Ok((revision, id))
+    }
+
+    /// Refuses an object or a part that is too long. Copies and parts need no upload, so a gateway's
+    /// count of the bytes that it receives is not enough.
+    pub(crate) fn check_size(&self, size: u64) -> Result<(), CommandError> {
+        if size <= MAX_OBJECT_BYTES || !self.is_enforcing()? {
+            return Ok(());
+        }
+        Err(Refusal::TooMany {
+            what: "bytes".into(),
+            found: size,
+            limit: MAX_OBJECT_BYTES,
+        }
+        .into())
     }
 
     fn delete_object(

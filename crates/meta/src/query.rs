@@ -47,20 +47,25 @@ pub fn bucket_attributes(
     Ok(attributes.unwrap_or_default())
 }
 
-/// Returns the chunks and stripes of a body, with those of its parts.
+/// Returns the chunks and stripes of a body, with those of its parts. A part that occurs several
+/// times is listed once.
 pub fn units_of_body(tables: &dyn Tables, id: LogPosition) -> Result<Vec<ClassUnit>, StorageError> {
-    let Some(body) = body(tables, id)? else {
-        return Ok(Vec::new());
-    };
-    let mut found = Vec::new();
-    if body.kind == BodyKind::Parts {
-        for part in parts_of_body(tables, id, &body)? {
-            found.extend(units_of_body(tables, part.body)?);
+    let (mut found, mut open, mut seen) = (Vec::new(), vec![id], std::collections::BTreeSet::new());
+    while let Some(id) = open.pop() {
+        if !seen.insert(id) {
+            continue;
         }
-    }
-    for index in 0..body.extents {
-        let units = machine::units(tables, id, body.kind, index)?;
-        found.extend(units.into_iter().map(|unit| (body.class, unit)));
+        let Some(body) = body(tables, id)? else {
+            continue;
+        };
+        if body.kind == BodyKind::Parts {
+            let parts = parts_of_body(tables, id, &body)?;
+            open.extend(parts.iter().rev().map(|part| part.body));
+        }
+        for index in 0..body.extents {
+            let units = machine::units(tables, id, body.kind, index)?;
+            found.extend(units.into_iter().map(|unit| (body.class, unit)));
+        }
     }
     Ok(found)
 }

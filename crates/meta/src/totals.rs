@@ -26,7 +26,13 @@ const PAGE: usize = 1024;
 impl Machine<'_> {
     /// Adds `by` to the sizes of all objects.
     pub fn count_logical(&mut self, by: i64) -> Result<(), CommandError> {
-        self.totals.logical_bytes = self.shifted(self.totals.logical_bytes, by, "logical")?;
+        let total = self.totals.logical_bytes;
+        // Copies take no space, so a user can make this sum overflow. It is only a statistic, and
+        // must not stop the puts of others. So it counts modulo 2⁶⁴.
+        self.totals.logical_bytes = match self.shifted(total, by, "logical") {
+            Err(_) if self.is_enforcing()? => total.wrapping_add_signed(by),
+            shifted => shifted?,
+        };
         Ok(())
     }
 
@@ -62,7 +68,8 @@ pub fn count(tables: &dyn Tables) -> Result<TotalsRow, StorageError> {
     let mut totals = TotalsRow::default();
     for table in [Table::Objects, Table::History] {
         for (_, value) in tables.scan(table, &[], &[], usize::MAX)? {
-            totals.logical_bytes += decode_version(table, &value)?.object.size;
+            let size = decode_version(table, &value)?.object.size;
+            totals.logical_bytes = totals.logical_bytes.wrapping_add(size);
         }
     }
 

@@ -5,11 +5,14 @@
 //! use, which is now in that list. So no data and no chunk records change, whatever the size of the
 //! object. Parts that the object does not contain lose their use and go to the trash.
 //!
+//! A part is never a body of parts itself. Versions before level 4 accepted that, so readers still
+//! descend into such bodies.
+//!
 //! An upload has no time limit and depends on no lease, because clients continue uploads after
 //! days.
 
 use domain::LogPosition;
-use domain::change::{Outcome, PutPart, Refusal};
+use domain::change::{NewBody, Outcome, PutPart, Refusal};
 use domain::record::{BodyKind, BodyRow, MAX_EXTENT_CHUNKS, ObjectName};
 use domain::version::{MAX_ATTRIBUTES, MAX_PARTS, PartExtent, PartRef, PartRow, UploadRow};
 
@@ -85,6 +88,16 @@ impl Machine<'_> {
         within("parts", usize::from(put.number), MAX_PARTS)?;
         if upload(&*self.tables, &put.name, put.upload)?.is_none() {
             return Err(Refusal::NoSuchUpload.into());
+        }
+        self.check_size(put.size)?;
+        // Each level of nesting could double the size of an object, and the work to read it.
+        if let NewBody::Share(body) = put.body
+            && self
+                .body(body)?
+                .is_some_and(|row| row.kind == BodyKind::Parts)
+            && self.is_enforcing()?
+        {
+            return Err(Refusal::BodyKind { body }.into());
         }
         let body = self.complete_body(lease, &put.body, put.size)?;
 

@@ -19,7 +19,7 @@
 use domain::change::{Outcome, PutVersion, Refusal, SetVersion};
 use domain::record::{ObjectName, ObjectRow};
 use domain::version::{
-    BucketInfo, Deleted, Deletion, Lock, MAX_ATTRIBUTES, MAX_DELETIONS, VersionId, VersionInfo,
+    BucketInfo, Deleted, Deletion, MAX_ATTRIBUTES, MAX_DELETIONS, VersionId, VersionInfo,
     VersionRow, Versioning,
 };
 use domain::{BucketName, LogPosition};
@@ -126,7 +126,7 @@ impl Machine<'_> {
                 let bucket = bucket.clone();
                 return Err(Refusal::BucketExists { bucket }.into());
             }
-            None => self.put_bucket(bucket)?,
+            None => {}
             Some(seen) => {
                 self.must_exist(bucket)?;
                 // A bucket that had versions keeps those that exist.
@@ -137,6 +137,12 @@ impl Machine<'_> {
             }
         }
 
+        if let Some(lock) = self.check_bucket_lock(bucket, versioning, attributes)? {
+            self.put(Table::Settings, &keys::bucket_lock(bucket), &lock)?;
+        }
+        if seen.is_none() {
+            self.put_bucket(bucket)?;
+        }
         let info = BucketInfo {
             changed_at: self.at,
             versioning,
@@ -169,15 +175,6 @@ impl Machine<'_> {
         })
     }
 
-    /// Returns the lock with its end in cluster ticks.
-    fn timed(&self, lock: Lock) -> Lock {
-        let left = lock.until_ms.saturating_sub(self.now_ms);
-        Lock {
-            until_ticks: self.ticks_ms.saturating_add(left),
-            ..lock
-        }
-    }
-
     /// Changes what is stored with a version.
     pub fn set_version(&mut self, set: &SetVersion) -> Result<(), CommandError> {
         within("bytes of attributes", set.attributes.len(), MAX_ATTRIBUTES)?;
@@ -194,7 +191,7 @@ impl Machine<'_> {
             return Err(Refusal::Changed.into());
         }
         info.changed_at = self.at;
-        info.lock = self.timed(set.lock);
+        info.lock = self.relocked(info.lock, set.lock)?;
         info.attributes = set.attributes.clone();
         self.put_version(found.table, &keys::object(&set.name, set.at), &found.row)
     }
@@ -325,12 +322,6 @@ impl Machine<'_> {
         })
     }
 
-    fn is_locked(&self, lock: &Lock, bypass: bool) -> bool {
-        let is_over = lock.until_ms <= self.now_ms && lock.until_ticks <= self.ticks_ms;
-        let is_retained = lock.until_ms > 0 && !is_over && !(bypass && lock.can_bypass);
-        is_retained || lock.is_held
-    }
-
     /// Deletes a key. In a bucket with versions, this only adds a marker.
     pub fn delete_current(
         &mut self,
@@ -338,6 +329,7 @@ impl Machine<'_> {
         attributes: &[u8],
     ) -> Result<Deleted, CommandError> {
         let versioning = bucket_info(&*self.tables, &name.bucket)?.versioning;
+        self.check_replaced(name)?;
         self.retire_current(name)?;
         if versioning == Versioning::Never {
             return Ok(Deleted {

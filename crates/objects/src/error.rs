@@ -155,6 +155,7 @@ fn code_of_refusal(refusal: &Refusal) -> ErrorCode {
         | Refusal::StripeMalformed { .. }
         | Refusal::BodyKind { .. }
         | Refusal::NoSuchClass { .. } => ErrorCode::Internal,
+        Refusal::TooMany { what, .. } if what.starts_with("bytes") => ErrorCode::TooLarge,
         Refusal::TooMany { .. } => ErrorCode::Busy,
     }
 }

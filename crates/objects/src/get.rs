@@ -39,7 +39,7 @@ use tokio::time::{Instant, timeout};
 use crate::error::ObjectError;
 use crate::lease::FloorGuard;
 use crate::memory::{FAST_READ_WITHIN, PIECE_BYTES, SHORT_PIECE_BYTES, SMALL_BYTES};
-use crate::parts::{BodySpan, Wanted, WantedPart, parts_of};
+use crate::parts::{BodySpan, Wanted, WantedPart, parts_of, spans_of};
 use crate::service::Objects;
 
 /// A request to read an object.
@@ -177,6 +177,15 @@ impl Objects {
         Box::pin(async move { Ok(head_of(&self.look_up(name).await?)) })
     }
 
+    async fn parts_of_body(&self, body: LogPosition) -> Result<Vec<PartRef>, ObjectError> {
+        match self.read_metadata(&Read::PartsOfBody(body)).await? {
+            ReadResponse::PartsOfBody(parts) => Ok(parts),
+            other => Err(ObjectError::NotReady(format!(
+                "parts were answered with {other:?}"
+            ))),
+        }
+    }
+
     /// Asks the coordinators, or returns a cached answer if this is permitted.
     async fn look_up(&self, name: &ObjectName) -> Result<LookupResult, ObjectError> {
         if let Some(found) = self.inner.lookups.get(name) {
@@ -228,31 +237,8 @@ impl ObjectReader {
             if self.found.row.size == 0 || self.found.first.references() > 0 {
                 return Ok(Vec::new());
             }
-            let read = Read::PartsOfBody(self.found.row.body);
-            match self.objects.read_metadata(&read).await? {
-                ReadResponse::PartsOfBody(parts) => Ok(parts),
-                other => Err(ObjectError::NotReady(format!(
-                    "parts were answered with {other:?}"
-                ))),
-            }
+            self.objects.parts_of_body(self.found.row.body).await
         })
-    }
-
-    /// Returns the bodies with bytes in `range`, in order.
-    async fn spans(&self, range: &Range<u64>) -> Result<VecDeque<BodySpan>, ObjectError> {
-        let mut end = 0;
-        let parts = self.parts().await?.into_iter().map(|part| {
-            let start = end;
-            end += part.size;
-            BodySpan {
-                body: part.body,
-                class: part.class,
-                start,
-                end,
-            }
-        });
-        let overlaps = |part: &BodySpan| part.start < range.end && part.end > range.start;
-        Ok(parts.filter(overlaps).collect())
     }
 
     /// Returns the bytes in `range` as a stream. Reads the first piece before it returns.
@@ -260,7 +246,7 @@ impl ObjectReader {
         Box::pin(async move {
             let is_small = range.end - range.start <= SMALL_BYTES;
             let found = &self.found;
-            let spans = self.spans(&range).await?;
+            let spans = spans_of(self.parts().await?, 0, &range).collect();
             let source = Source {
                 objects: self.objects.clone(),
                 name: self.request.name.clone(),
@@ -512,9 +498,23 @@ impl Streaming {
             let Some(next) = self.next_extent.take().or_else(following) else {
                 return Ok(None);
             };
-            let found = self.source.extent(next.span, next.index).await?;
-            self.enter(&found, next);
+            match self.source.extent(next.span, next.index).await {
+                Err(ObjectError::NotFound) if next.index == 0 => self.descend(next.span).await?,
+                found => self.enter(&found?, next),
+            }
         }
+    }
+
+    /// Continues with the parts of a part. Only versions before level 4 have stored such objects.
+    async fn descend(&mut self, span: BodySpan) -> Result<(), ObjectError> {
+        let parts = self.source.objects.parts_of_body(span.body).await?;
+        let mut inner: VecDeque<_> = spans_of(parts, span.start, &self.range).collect();
+        if inner.is_empty() {
+            return Err(ObjectError::NotFound);
+        }
+        inner.append(&mut self.spans);
+        self.spans = inner;
+        Ok(())
     }
 
     /// Cuts `part` into pieces of at most `bytes`. Returns the first one and leaves the others for
@@ -731,10 +731,15 @@ impl Source {
             .objects
             .retrying(|| meta.extent(span.body, extent))
             .await;
-        located.inspect_err(|error| {
-            tracing::warn!(object = %self.name, extent, %error, "an extent \
-            could not be fetched")
-        })
+        match &located {
+            // A body of parts has no extents of chunks.
+            Err(ObjectError::NotFound) if extent == 0 => {}
+            Err(error) => {
+                tracing::warn!(object = %self.name, extent, %error, "failed to fetch an extent");
+            }
+            Ok(_) => {}
+        }
+        located
     }
 }
 

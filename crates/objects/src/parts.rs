@@ -8,6 +8,7 @@ use api::metadata::FoundExtent;
 use datapath::{Part, StripePart};
 use domain::chunking;
 use domain::located::{LocatedChunk, LocatedExtent, LocatedStripe};
+use domain::version::PartRef;
 use domain::{ClassId, LogPosition};
 
 /// A requested range of an object.
@@ -45,6 +46,26 @@ pub(crate) struct BodySpan {
     pub start: u64,
     /// The position behind its last byte.
     pub end: u64,
+}
+
+/// Returns those `parts` that have bytes in `range`. The first part begins at `offset`.
+pub(crate) fn spans_of(
+    parts: Vec<PartRef>,
+    offset: u64,
+    range: &Range<u64>,
+) -> impl Iterator<Item = BodySpan> {
+    let mut end = offset;
+    let spans = parts.into_iter().map(move |part| {
+        let start = end;
+        end += part.size;
+        BodySpan {
+            body: part.body,
+            class: part.class,
+            start,
+            end,
+        }
+    });
+    spans.filter(|span| span.start.max(range.start) < span.end.min(range.end))
 }
 
 /// The place of a chunk or stripe.

@@ -26,6 +26,7 @@ use domain::etag::EtagHasher;
 use domain::policy::Redundancy;
 use domain::record::{ChunkRef, MAX_EXTENT_CHUNKS, ObjectName};
 use domain::stripe::{MAX_EXTENT_ROWS, rows_of};
+use domain::version::MAX_OBJECT_BYTES;
 use domain::{BucketName, ClassId, LogPosition, Scheme};
 use futures_util::future::BoxFuture;
 use futures_util::{Stream, StreamExt};
@@ -40,9 +41,6 @@ use crate::memory::UploadRoom;
 use crate::policy::ResolvedPolicy;
 use crate::service::Objects;
 use crate::unfinished::Building;
-
-/// The largest object: 5 TiB.
-const MAX_OBJECT_BYTES: u64 = 5 << 40;
 
 /// Longest time between two commits of a body's references, also while no bytes arrive. So a slow
 /// upload does not hold the floor for longer.

@@ -1,9 +1,9 @@
 //! Buckets and objects in a cluster: a [`Store`] over the object service.
 //!
 //! The coordinators decide about everything that two gateways could do at the same time:
-//! conditions, versions, locks, and whether an upload is complete. A setting or attribute is
-//! changed in two steps: read it, and write the new value if the old one is still there. Otherwise,
-//! both steps are repeated.
+//! conditions, versions, locks, and whether an upload is complete. Each change names the settings
+//! of the bucket with which it was allowed, and fails if they have changed (see
+//! [`domain::guarded`]). The front then repeats the request from the check of its rights.
 //!
 //! Buckets that were created through the native API belong to the user [`ADMIN`].
 
@@ -15,31 +15,32 @@ mod uploads;
 use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ::objects::{ObjectError, ObjectReader, Objects};
-use api::reads::{Credential, FoundBucket, Read, ReadResponse};
+use api::reads::{ClusterFacts, Credential, FoundBucket, Read, ReadResponse};
 use api::{Clock, ErrorCode, Metadata};
 use async_trait::async_trait;
 use domain::change::{Change, Outcome, Precondition, Refusal};
+use domain::guarded::BucketChange;
+use domain::level::ENFORCING_LEVEL;
 use domain::record::ObjectName;
 use domain::{BucketName, LogPosition};
 use futures_util::StreamExt;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use self::attributes::Outline;
 use crate::store::{
-    AccessKey, Attribute, Attributes, Body, Browse, Bucket, Completion, Content, Deleted, Deletion,
-    Listed, Object, ObjectLookup, ObjectPart, Page, Part, Readable, Setting, Store, Stored, Upload,
-    VersionId,
+    AccessKey, Attribute, Attributes, Body, Browse, Bucket, Completion, Content, DecidedAt,
+    Deleted, Deletion, Listed, Object, ObjectLookup, ObjectPart, Page, Part, Readable, Setting,
+    Store, Stored, Upload, VersionId,
 };
 use crate::wire::checksum::Algorithm;
 use crate::wire::error::{Code, Result, S3Error};
 
 pub use attributes::ADMIN;
-
-/// Attempts for a change while others change the same thing. Each time, one of them succeeds.
-const ATTEMPTS: usize = 20;
 
 /// Time in which gateways learn of a new access key.
 const NEWS_WITHIN: Duration = Duration::from_millis(300);
@@ -49,8 +50,8 @@ pub struct Cluster {
     objects: Objects,
     keys: watch::Receiver<Arc<Vec<Credential>>>,
     buckets: RecentBuckets,
-    /// Held while settings are changed, so that the requests of one gateway do not compete.
-    changing: tokio::sync::Mutex<()>,
+    /// Whether the metadata is known to have [`ENFORCING_LEVEL`].
+    is_enforced: AtomicBool,
     clock: Arc<dyn Clock>,
 }
 
@@ -98,7 +99,7 @@ impl Cluster {
             objects,
             keys,
             buckets: RecentBuckets::default(),
-            changing: tokio::sync::Mutex::default(),
+            is_enforced: AtomicBool::new(false),
             clock,
         }
     }
@@ -129,8 +130,51 @@ impl Cluster {
         self.objects.read_metadata(&read).await.map_err(refused)
     }
 
-    async fn commit(&self, change: Change) -> Result<Outcome> {
+    async fn facts(&self) -> Result<ClusterFacts> {
+        match self.read(Read::Cluster).await? {
+            ReadResponse::Cluster(facts) => Ok(facts),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Returns whether the state machine knows guards and default retentions. It does unless an
+    /// upgrade of the coordinators is under way.
+    async fn is_enforced(&self) -> Result<bool> {
+        if !self.is_enforced.load(Ordering::Relaxed) {
+            let is_enforced = self.facts().await?.level >= ENFORCING_LEVEL;
+            self.is_enforced.fetch_or(is_enforced, Ordering::Relaxed);
+        }
+        Ok(self.is_enforced.load(Ordering::Relaxed))
+    }
+
+    /// Returns the guard for a change. Without guards in the state machine, the gateway compares the
+    /// settings itself, which leaves only a moment in which they can change.
+    async fn guard(&self, bucket: &BucketName, decided_at: DecidedAt) -> Result<DecidedAt> {
+        if decided_at.is_none() || self.is_enforced().await? {
+            return Ok(decided_at);
+        }
+        if self.bucket(bucket).await?.changed_at != decided_at {
+            return Err(Code::OperationAborted.into());
+        }
+        Ok(None)
+    }
+
+    async fn commit(&self, change: BucketChange, decided_at: DecidedAt) -> Result<Outcome> {
+        let settings = self.guard(change.bucket(), decided_at).await?;
+        let change = change.guarded_by(settings);
         self.objects.commit(change).await.map_err(refused)
+    }
+
+    /// Returns the next buckets with their encoded settings. Empty after the last one.
+    async fn buckets_after(&self, last: Option<&FoundBucket>) -> Result<Vec<FoundBucket>> {
+        let read = Read::Buckets {
+            after: last.map(|found| found.name.as_str().to_string()),
+            limit: api::reads::MAX_BUCKETS,
+        };
+        match self.read(read).await? {
+            ReadResponse::Buckets(page) => Ok(page),
+            other => Err(unexpected(&other)),
+        }
     }
 
     async fn found_bucket(&self, name: &BucketName) -> Result<FoundBucket> {
@@ -236,25 +280,16 @@ impl Store for Cluster {
         self.keys.borrow().iter().any(|key| key.user == name)
     }
 
-    async fn buckets(&self) -> Result<Vec<(BucketName, Bucket)>> {
-        let mut buckets: Vec<(BucketName, Bucket)> = Vec::new();
-        loop {
-            let last = buckets.last().map(|(name, _)| name.as_str().to_string());
-            let read = Read::Buckets {
-                after: last,
-                limit: api::reads::MAX_BUCKETS,
-            };
-            let page = match self.read(read).await? {
-                ReadResponse::Buckets(page) => page,
-                other => return Err(unexpected(&other)),
-            };
-            if page.is_empty() {
-                return Ok(buckets);
-            }
-            for found in page {
-                buckets.push((found.name.clone(), attributes::bucket(&found)?));
-            }
+    async fn buckets_of(&self, owner: &str) -> Result<Vec<(BucketName, u64)>> {
+        let mut own = Vec::new();
+        let mut page = self.buckets_after(None).await?;
+        while !page.is_empty() {
+            let is_own = |found: &&FoundBucket| Outline::of(found).acl.owner == owner;
+            let found = page.iter().filter(is_own);
+            own.extend(found.map(|found| (found.name.clone(), found.row.created_ms)));
+            page = self.buckets_after(page.last()).await?;
         }
+        Ok(own)
     }
 
     fn recent_bucket(&self, name: &BucketName) -> Option<Arc<Bucket>> {
@@ -285,29 +320,21 @@ impl Store for Cluster {
         }
     }
 
-    async fn set_bucket(&self, name: &BucketName, setting: Setting) -> Result<()> {
-        let _changing = self.changing.lock().await;
-        for _ in 0..ATTEMPTS {
-            let found = self.found_bucket(name).await?;
-            let mut bucket = attributes::bucket(&found)?;
-            bucket.set(setting.clone());
-            let change = Change::SetBucket {
-                bucket: name.clone(),
-                seen: Some(found.info.changed_at),
-                versioning: bucket.versioning,
-                attributes: attributes::encode_bucket(&bucket)?,
-            };
-            let result = self.objects.commit(change).await;
-            self.buckets.forget(name);
-            match result {
-                Err(ObjectError::Refused(Refusal::Changed)) => {}
-                result => return result.map(drop).map_err(refused),
-            }
-        }
-        Err(Code::OperationAborted.into())
+    async fn set_bucket(&self, name: &BucketName, seen: &Bucket, setting: Setting) -> Result<()> {
+        let mut bucket = seen.clone();
+        bucket.set(setting);
+        let change = Change::SetBucket {
+            bucket: name.clone(),
+            seen: Some(seen.changed_at.unwrap_or_default()),
+            versioning: bucket.versioning,
+            attributes: attributes::encode_bucket(&bucket)?,
+        };
+        let result = self.objects.commit(change).await;
+        self.buckets.forget(name);
+        result.map(drop).map_err(refused)
     }
 
-    async fn delete_bucket(&self, name: &BucketName) -> Result<()> {
+    async fn delete_bucket(&self, name: &BucketName, decided_at: DecidedAt) -> Result<()> {
         let first = |what| Browse {
             what,
             prefix: Vec::new(),
@@ -324,9 +351,10 @@ impl Store for Cluster {
         {
             return Err(Code::BucketNotEmpty.into());
         }
-        self.abort_all(name).await?;
+        self.abort_all(name, decided_at).await?;
         let bucket = name.clone();
-        self.commit(Change::DeleteBucket { bucket }).await?;
+        self.commit(BucketChange::DeleteBucket { bucket }, decided_at)
+            .await?;
         self.buckets.forget(name);
         Ok(())
     }
@@ -354,8 +382,10 @@ impl Store for Cluster {
         name: &ObjectName,
         object: &Object,
         attribute: Attribute,
+        decided_at: DecidedAt,
     ) -> Result<()> {
-        self.set_attribute(name, object, attribute).await
+        self.set_attribute(name, object, attribute, decided_at)
+            .await
     }
 
     async fn delete(
@@ -363,8 +393,10 @@ impl Store for Cluster {
         bucket: &BucketName,
         user: &str,
         deletions: Vec<Deletion>,
+        decided_at: DecidedAt,
     ) -> Result<Vec<Result<Deleted>>> {
-        self.delete_objects(bucket, user, deletions).await
+        self.delete_objects(bucket, user, deletions, decided_at)
+            .await
     }
 
     async fn browse(&self, bucket: &BucketName, query: &Browse) -> Result<Page> {
@@ -401,8 +433,9 @@ impl Store for Cluster {
         id: &str,
         number: u16,
         content: Content,
+        decided_at: DecidedAt,
     ) -> Result<Part> {
-        self.store_part(name, id, number, content).await
+        self.store_part(name, id, number, content, decided_at).await
     }
 
     async fn complete(&self, completion: Completion) -> Result<Stored> {
@@ -413,11 +446,11 @@ impl Store for Cluster {
         self.joined(name, id).await
     }
 
-    async fn abort(&self, name: &ObjectName, id: &str) -> Result<()> {
-        let change = Change::AbortUpload {
+    async fn abort(&self, name: &ObjectName, id: &str, decided_at: DecidedAt) -> Result<()> {
+        let change = BucketChange::AbortUpload {
             name: name.clone(),
             upload: uploads::position(id)?,
         };
-        self.commit(change).await.map(drop)
+        self.commit(change, decided_at).await.map(drop)
     }
 }

@@ -3,17 +3,23 @@
 //! Each request goes through the same steps: find the address and the operation, check the
 //! signature, check the permission, and then read the body. A request that is refused before its
 //! body is read does not get `100 Continue`, so the client does not send the body for nothing.
+//!
+//! A change is committed only if its bucket still has the settings that allowed it. Otherwise, the
+//! request is repeated from the check of its permission, with the document that it has sent.
 
 mod attributes;
 mod audit;
 mod body;
 mod buckets;
+mod budget;
 mod call;
 mod copy;
+mod deletes;
 mod forms;
 mod headers;
 mod list;
 mod objects;
+mod properties;
 mod refusal;
 mod rights;
 #[cfg(test)]
@@ -30,6 +36,7 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::Response;
 use parking_lot::Mutex;
+use tracing::Instrument;
 
 use crate::store::Store;
 use crate::wire::address::Address;
@@ -37,6 +44,7 @@ use crate::wire::cors;
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::operation::Operation;
 use audit::Seen;
+use budget::DocumentBudget;
 use call::Call;
 use refusal::{drain, refusal};
 
@@ -66,21 +74,50 @@ pub struct Front {
     pub audit: Option<Audit>,
 }
 
-/// Returns the router of an S3 listener. It answers every path.
-pub fn router(front: Front) -> Router {
-    Router::new().fallback(handle).with_state(front)
+/// Attempts of a request while others change the same bucket. Each time, one of them succeeds.
+const ATTEMPTS: usize = 20;
+
+/// A listener with the state that its requests share.
+struct Listener {
+    front: Front,
+    documents: DocumentBudget,
+    /// Held by a request that is repeated, so that those of one gateway do not compete again.
+    turn: tokio::sync::Mutex<()>,
 }
 
-async fn handle(State(front): State<Front>, request: Request) -> Response {
+/// Returns the router of an S3 listener. It answers every path.
+pub fn router(front: Front) -> Router {
+    Router::new()
+        .fallback(accept)
+        .with_state(Arc::new(Listener {
+            front,
+            documents: DocumentBudget::default(),
+            turn: tokio::sync::Mutex::default(),
+        }))
+}
+
+async fn accept(State(listener): State<Arc<Listener>>, request: Request) -> Response {
+    if listener.front.audit.is_none() {
+        return handle(listener, request).await;
+    }
+    // A client that hangs up drops this future, but its change is still committed. In a task of its
+    // own, the request always reaches its line in the audit log.
+    let handled = request_id::carry(handle(listener, request)).in_current_span();
+    let handled = tokio::spawn(handled).await;
+    handled.unwrap_or_else(|_| empty(StatusCode::INTERNAL_SERVER_ERROR))
+}
+
+async fn handle(listener: Arc<Listener>, request: Request) -> Response {
+    let front = &listener.front;
     let (parts, body) = request.into_parts();
     let id = request_id::current().unwrap_or_else(|| "-".into());
     let body = Mutex::new(Some(body));
-    let sites = allowed_sites(&front, &parts).await;
+    let sites = allowed_sites(front, &parts).await;
     let seen = Seen::default();
-    let (line, answer) = match audit::reserve(&front) {
+    let (line, answer) = match audit::reserve(front) {
         Ok(line) => (
             line,
-            answer(&front, &parts, &body, &seen, sites.is_some()).await,
+            answer(&listener, &parts, &body, &seen, sites.is_some()).await,
         ),
         Err(error) => (None, Err(error)),
     };
@@ -103,75 +140,104 @@ async fn handle(State(front): State<Front>, request: Request) -> Response {
         drain(&parts, body).await;
     }
     match line {
-        Some(line) => line.follow(&front, &parts, &id, &seen, refused, response),
+        Some(line) => line.follow(front, &parts, &id, &seen, refused, response),
         None => response,
     }
 }
 
 async fn answer(
-    front: &Front,
+    listener: &Listener,
     parts: &axum::http::request::Parts,
     body: &Mutex<Option<Body>>,
     seen: &Seen,
     is_allowed_site: bool,
 ) -> Result<Response> {
     let headers = headers::with_query(&parts.headers, parts.uri.query().unwrap_or_default())?;
-    let call = match Call::begin(front, parts, &headers, body, seen) {
+    let call = match Call::begin(listener, parts, &headers, body, seen) {
         Err(error) if error.code == Code::InvalidAccessKeyId => {
-            front.store.until_keys_change().await;
-            Call::begin(front, parts, &headers, body, seen)?
+            listener.front.store.until_keys_change().await;
+            Call::begin(listener, parts, &headers, body, seen)?
         }
         call => call?,
     };
+
+    let (mut attempt, mut turn) = (1, None);
+    loop {
+        match carry_out(&call, parts, is_allowed_site).await {
+            Err(error) if error.code == Code::OperationAborted && attempt < ATTEMPTS => {}
+            answer => return answer,
+        }
+        attempt += 1;
+        match call.operation {
+            // Its body is gone, so the client must send it again.
+            Operation::PutObject | Operation::PostObject | Operation::UploadPart => {
+                let message = "The settings of the bucket have changed in the meantime. Try again.";
+                return Err(S3Error::new(Code::ServiceUnavailable, message));
+            }
+            // A copy can take minutes, and must not keep the others waiting.
+            Operation::CopyObject | Operation::UploadPartCopy => {}
+            _ if turn.is_none() => turn = Some(listener.turn.lock().await),
+            _ => {}
+        }
+    }
+}
+
+async fn carry_out(
+    call: &Call<'_>,
+    parts: &axum::http::request::Parts,
+    is_allowed_site: bool,
+) -> Result<Response> {
     use Operation::*;
     match call.operation {
         Preflight => preflight(parts, is_allowed_site),
-        ListBuckets => buckets::list(&call).await,
-        CreateBucket => buckets::create(&call).await,
-        DeleteBucket => buckets::delete(&call).await,
-        HeadBucket => buckets::head(&call).await,
-        GetBucketLocation => buckets::location(&call).await,
-        GetBucketVersioning | PutBucketVersioning => buckets::versioning(&call).await,
-        GetBucketAcl | PutBucketAcl => buckets::acl(&call).await,
+        ListBuckets => buckets::list(call).await,
+        CreateBucket => buckets::create(call).await,
+        DeleteBucket => buckets::delete(call).await,
+        HeadBucket => buckets::head(call).await,
+        GetBucketLocation => buckets::location(call).await,
+        GetBucketVersioning | PutBucketVersioning => buckets::versioning(call).await,
+        GetBucketAcl | PutBucketAcl => buckets::acl(call).await,
         GetBucketPolicy | PutBucketPolicy | DeleteBucketPolicy | GetBucketPolicyStatus => {
-            buckets::policy(&call).await
+            buckets::policy(call).await
         }
-        GetBucketTagging | PutBucketTagging | DeleteBucketTagging => buckets::tagging(&call).await,
+        GetBucketTagging | PutBucketTagging | DeleteBucketTagging => buckets::tagging(call).await,
         GetBucketOwnershipControls | PutBucketOwnershipControls | DeleteBucketOwnershipControls => {
-            buckets::ownership(&call).await
+            buckets::ownership(call).await
         }
         GetPublicAccessBlock | PutPublicAccessBlock | DeletePublicAccessBlock => {
-            buckets::public_access(&call).await
+            buckets::public_access(call).await
         }
-        GetBucketEncryption => buckets::encryption(&call).await,
+        GetBucketEncryption => buckets::encryption(call).await,
 
         ListObjects | ListObjectsV2 | ListObjectVersions | ListMultipartUploads => {
-            list::list(&call).await
+            list::list(call).await
         }
-        PutObject => objects::put(&call).await,
-        GetObject | HeadObject => objects::get(&call).await,
-        GetObjectAttributes => objects::attributes(&call).await,
-        DeleteObject => objects::delete(&call).await,
-        DeleteObjects => objects::delete_many(&call).await,
-        GetObjectAcl | PutObjectAcl => objects::acl(&call).await,
-        GetObjectTagging | PutObjectTagging | DeleteObjectTagging => objects::tagging(&call).await,
-        CopyObject => copy::object(&call).await,
+        PutObject => objects::put(call).await,
+        GetObject | HeadObject => objects::get(call).await,
+        GetObjectAttributes => objects::attributes(call).await,
+        DeleteObject => deletes::delete(call).await,
+        DeleteObjects => deletes::delete_many(call).await,
+        GetObjectAcl | PutObjectAcl => properties::acl(call).await,
+        GetObjectTagging | PutObjectTagging | DeleteObjectTagging => {
+            properties::tagging(call).await
+        }
+        CopyObject => copy::object(call).await,
 
-        CreateMultipartUpload => uploads::begin(&call).await,
-        UploadPart => uploads::part(&call).await,
-        UploadPartCopy => copy::part(&call).await,
-        ListParts => uploads::list(&call).await,
-        CompleteMultipartUpload => uploads::complete(&call).await,
-        AbortMultipartUpload => uploads::abort(&call).await,
+        CreateMultipartUpload => uploads::begin(call).await,
+        UploadPart => uploads::part(call).await,
+        UploadPartCopy => copy::part(call).await,
+        ListParts => uploads::list(call).await,
+        CompleteMultipartUpload => uploads::complete(call).await,
+        AbortMultipartUpload => uploads::abort(call).await,
 
-        PostObject => forms::post(&call).await,
-        GetBucketCors | PutBucketCors | DeleteBucketCors => buckets::cors(&call).await,
+        PostObject => forms::post(call).await,
+        GetBucketCors | PutBucketCors | DeleteBucketCors => buckets::cors(call).await,
         GetBucketLifecycleConfiguration
         | PutBucketLifecycleConfiguration
-        | DeleteBucketLifecycle => buckets::lifecycle(&call).await,
-        GetObjectLockConfiguration | PutObjectLockConfiguration => buckets::lock(&call).await,
-        GetObjectRetention | PutObjectRetention => objects::retention(&call).await,
-        GetObjectLegalHold | PutObjectLegalHold => objects::legal_hold(&call).await,
+        | DeleteBucketLifecycle => buckets::lifecycle(call).await,
+        GetObjectLockConfiguration | PutObjectLockConfiguration => buckets::lock(call).await,
+        GetObjectRetention | PutObjectRetention => properties::retention(call).await,
+        GetObjectLegalHold | PutObjectLegalHold => properties::legal_hold(call).await,
     }
 }
 

@@ -24,6 +24,10 @@ use crate::wire::checksum::Algorithm;
 use crate::wire::error::Result;
 use crate::wire::{cors, lifecycle};
 
+/// The [`Bucket::changed_at`] of the settings with which a change was allowed. If the bucket has
+/// other settings at the commit, the change fails with `OperationAborted`, and must be decided again.
+pub type DecidedAt = Option<LogPosition>;
+
 /// Names and values of tags.
 pub type Tags = Vec<(String, String)>;
 
@@ -104,8 +108,8 @@ pub struct Attributes {
     pub lock: ObjectLock,
     /// Identifies the request that wrote it. SDKs send the same id with each attempt.
     pub request: Option<String>,
-    /// [`Bucket::changed_at`] of the settings on which the decision to write is based.
-    pub decided_at: Option<LogPosition>,
+    /// The settings that have allowed the write.
+    pub decided_at: DecidedAt,
 }
 
 /// A change of an existing version.
@@ -117,8 +121,8 @@ pub enum Attribute {
     Tags(Tags),
     /// Replaces the retention, if the present one allows it.
     Retention {
-        /// The new one.
-        retention: Retention,
+        /// The new one. `None` removes it.
+        retention: Option<Retention>,
         /// Whether the caller can remove a retention in the mode `GOVERNANCE`, and wants to.
         bypass: bool,
     },
@@ -133,8 +137,8 @@ impl Attributes {
             Attribute::Acl(acl) => self.acl = acl,
             Attribute::Tags(tags) => self.tags = tags,
             Attribute::Retention { retention, bypass } => {
-                self.lock.allow_retention(&retention, now_ms, bypass)?;
-                self.lock.retention = Some(retention);
+                self.lock.allow_retention(retention, now_ms, bypass)?;
+                self.lock.retention = retention;
             }
             Attribute::LegalHold(is_held) => self.lock.legal_hold = Some(is_held),
         }
@@ -395,6 +399,8 @@ pub struct Completion {
     pub summary: Summary,
     /// The object is written only if this holds.
     pub when: Precondition,
+    /// The settings that have allowed it.
+    pub decided_at: DecidedAt,
 }
 
 /// A secret key and its user.
@@ -420,8 +426,8 @@ pub trait Store: Send + Sync + 'static {
     /// Returns whether there is such a user. Only users can get permissions.
     fn is_user(&self, name: &str) -> bool;
 
-    /// Returns all buckets, in the order of their names.
-    async fn buckets(&self) -> Result<Vec<(BucketName, Bucket)>>;
+    /// Returns the buckets of a user with their [`Bucket::created_ms`], in the order of their names.
+    async fn buckets_of(&self, owner: &str) -> Result<Vec<(BucketName, u64)>>;
     /// Returns a bucket as it was some time ago, without a request. A put that is based on it is
     /// refused if the settings have changed since then.
     fn recent_bucket(&self, name: &BucketName) -> Option<Arc<Bucket>>;
@@ -430,12 +436,13 @@ pub trait Store: Send + Sync + 'static {
     /// Creates a bucket. If it exists, returns that instead of changing it.
     async fn create_bucket(&self, name: &BucketName, bucket: Bucket)
     -> Result<Option<Arc<Bucket>>>;
-    /// Changes a setting of a bucket.
-    async fn set_bucket(&self, name: &BucketName, setting: Setting) -> Result<()>;
+    /// Changes a setting of a bucket, which must still be as `seen`.
+    async fn set_bucket(&self, name: &BucketName, seen: &Bucket, setting: Setting) -> Result<()>;
     /// Removes a bucket without objects. Its uploads are aborted.
-    async fn delete_bucket(&self, name: &BucketName) -> Result<()>;
+    async fn delete_bucket(&self, name: &BucketName, decided_at: DecidedAt) -> Result<()>;
 
-    /// Writes a new version of an object.
+    /// Writes a new version of an object. Without a retention of its own, it gets the default of
+    /// its bucket.
     async fn put(
         &self,
         name: &ObjectName,
@@ -457,6 +464,7 @@ pub trait Store: Send + Sync + 'static {
         name: &ObjectName,
         object: &Object,
         attribute: Attribute,
+        decided_at: DecidedAt,
     ) -> Result<()>;
     /// Deletes objects or versions. Returns a result for each. It is no error if one does not
     /// exist.
@@ -465,6 +473,7 @@ pub trait Store: Send + Sync + 'static {
         bucket: &BucketName,
         user: &str,
         deletions: Vec<Deletion>,
+        decided_at: DecidedAt,
     ) -> Result<Vec<Result<Deleted>>>;
     /// Returns a page of a list.
     async fn browse(&self, bucket: &BucketName, query: &Browse) -> Result<Page>;
@@ -488,6 +497,7 @@ pub trait Store: Send + Sync + 'static {
         id: &str,
         number: u16,
         content: Content,
+        decided_at: DecidedAt,
     ) -> Result<Part>;
     /// Writes a new version from parts, and ends the upload.
     async fn complete(&self, completion: Completion) -> Result<Stored>;
@@ -495,5 +505,5 @@ pub trait Store: Send + Sync + 'static {
     /// they did not get the response.
     async fn completed(&self, name: &ObjectName, id: &str) -> Result<Option<Stored>>;
     /// Removes an upload and its parts.
-    async fn abort(&self, name: &ObjectName, id: &str) -> Result<()>;
+    async fn abort(&self, name: &ObjectName, id: &str, decided_at: DecidedAt) -> Result<()>;
 }

@@ -113,6 +113,7 @@ pub fn name_of(change: &Change) -> Cow<'static, str> {
         Change::SetBucket { .. } => "set up a bucket".into(),
         Change::PutVersion(put) => format!("put {}", text_of(&put.put.name)).into(),
         Change::SetVersion(set) => format!("describe {}", text_of(&set.name)).into(),
+        Change::Guarded { change, .. } => name_of(&change.unguarded()),
         Change::DeleteVersions { .. } => "delete versions".into(),
         Change::BeginUpload { .. } | Change::PutPart(_) | Change::AbortUpload { .. } => {
             "an upload in parts".into()

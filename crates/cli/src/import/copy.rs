@@ -3,12 +3,15 @@
 use std::ops::Range;
 
 use anyhow::{Context, Result, bail};
+use api::Clock;
+use bootstrap::SystemClock;
 use client::S3;
 use client::native::Download;
 use client::s3::Target;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use s3::wire::query::encode;
+use s3::wire::time::parse_rfc3339;
 use s3::wire::xml::{Element, NAMESPACE, XmlWriter};
 
 use super::plan::Version;
@@ -17,6 +20,8 @@ use crate::progress::Progress;
 /// Parts of an object that are copied at the same time. Several objects are copied at once anyway,
 /// so this only matters for the last large one.
 const PARTS_AT_ONCE: usize = 4;
+
+const RETAIN_UNTIL: &str = "x-amz-object-lock-retain-until-date";
 
 /// Headers of an object that are copied, besides `x-amz-meta-…` and `x-amz-object-lock-…`.
 const COPIED: [HeaderName; 6] = [
@@ -124,6 +129,14 @@ impl Copier {
             if is_copied {
                 headers.append(name, value.clone());
             }
+        }
+
+        // The store refuses a retention that has ended, and the source still reports it.
+        let until = headers.get(RETAIN_UNTIL).and_then(|it| it.to_str().ok());
+        let now_s = (SystemClock::new().wall_ms() / 1000) as i64;
+        if until.and_then(parse_rfc3339).is_some_and(|it| it <= now_s) {
+            headers.remove(RETAIN_UNTIL);
+            headers.remove("x-amz-object-lock-mode");
         }
 
         if found.contains_key("x-amz-tagging-count") {

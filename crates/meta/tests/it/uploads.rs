@@ -8,7 +8,7 @@ use meta::{Table, Tables, audit, query};
 
 use crate::state_machine::{Cluster, name, put, whole, written};
 
-fn begin(cluster: &mut Cluster, key: &str) -> LogPosition {
+pub(crate) fn begin(cluster: &mut Cluster, key: &str) -> LogPosition {
     let change = Change::BeginUpload {
         name: name(key),
         attributes: vec![3],
@@ -19,7 +19,7 @@ fn begin(cluster: &mut Cluster, key: &str) -> LogPosition {
     }
 }
 
-fn put_part(upload: LogPosition, number: u16, letters: &[u8]) -> Change {
+pub(crate) fn put_part(upload: LogPosition, number: u16, letters: &[u8]) -> Change {
     Change::PutPart(PutPart {
         name: name("k"),
         upload,
@@ -31,7 +31,7 @@ fn put_part(upload: LogPosition, number: u16, letters: &[u8]) -> Change {
     })
 }
 
-fn join(cluster: &Cluster, upload: LogPosition, numbers: &[u16], size: usize) -> Change {
+pub(crate) fn join(cluster: &Cluster, upload: LogPosition, numbers: &[u16], size: usize) -> Change {
     let parts = query::parts(&cluster.tables, upload).unwrap();
     let body = |number: &u16| {
         let part = parts.iter().find(|(found, _)| found == number);
@@ -41,7 +41,7 @@ fn join(cluster: &Cluster, upload: LogPosition, numbers: &[u16], size: usize) ->
     put("k", NewBody::Parts { upload, parts }, size)
 }
 
-fn new_cluster() -> Cluster {
+pub(crate) fn new_cluster() -> Cluster {
     let mut cluster = Cluster::new();
     cluster
         .change(Change::CreateBucket {

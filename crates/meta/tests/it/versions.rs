@@ -24,7 +24,7 @@ pub(crate) fn set_versioning(cluster: &mut Cluster, versioning: Versioning) {
     assert_eq!(cluster.change(change), Ok(Outcome::Done));
 }
 
-fn put_version(key: &str, letter: u8, lock: Lock) -> Change {
+pub(crate) fn put_version(key: &str, letter: u8, lock: Lock) -> Change {
     let Change::PutObject(mut put) = put(key, whole(written(&[letter])), 1) else {
         unreachable!()
     };
@@ -37,7 +37,7 @@ fn put_version(key: &str, letter: u8, lock: Lock) -> Change {
     })
 }
 
-fn deletion(key: &str, version: Option<VersionId>) -> Deletion {
+pub(crate) fn deletion(key: &str, version: Option<VersionId>) -> Deletion {
     Deletion {
         key: ObjectKey::parse(key.as_bytes()).unwrap(),
         version,
@@ -47,7 +47,7 @@ fn deletion(key: &str, version: Option<VersionId>) -> Deletion {
     }
 }
 
-fn delete(cluster: &mut Cluster, deletion: Deletion) -> Result<Deleted, Refusal> {
+pub(crate) fn delete(cluster: &mut Cluster, deletion: Deletion) -> Result<Deleted, Refusal> {
     let change = Change::DeleteVersions {
         bucket: name("a").bucket,
         deletions: vec![deletion],

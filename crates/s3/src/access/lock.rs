@@ -83,6 +83,11 @@ pub struct ObjectLock {
 }
 
 impl ObjectLock {
+    /// Adds the default retention of a bucket, unless there is a retention.
+    pub fn add_default(&mut self, bucket: Option<BucketLock>, now_ms: u64) {
+        self.retention = self.retention.or_else(|| bucket?.retention(now_ms));
+    }
+
     /// Returns the error if the version cannot be deleted. `bypass` is `true` if the caller can
     /// remove a retention in the mode `GOVERNANCE`, and wants to.
     pub fn allow_delete(&self, now_ms: u64, bypass: bool) -> Result<()> {
@@ -95,12 +100,17 @@ impl ObjectLock {
         Ok(())
     }
 
-    /// Returns the error if the retention cannot be replaced by `new`.
-    pub fn allow_retention(&self, new: &Retention, now_ms: u64, bypass: bool) -> Result<()> {
-        let Some(old) = self.retention.filter(|old| old.until_ms > now_ms) else {
+    /// Returns the error if the retention cannot be replaced by `new`, or removed.
+    ///
+    /// An earlier date is weaker whatever the clock says, because the clock may be wrong. Only the
+    /// mode may change once the date has passed, and the state machine checks that with its ticks.
+    pub fn allow_retention(&self, new: Option<Retention>, now_ms: u64, bypass: bool) -> Result<()> {
+        let Some(old) = self.retention else {
             return Ok(());
         };
-        let is_weaker = new.mode != old.mode || new.until_ms < old.until_ms;
+        let is_weaker = new.is_none_or(|new| {
+            new.until_ms < old.until_ms || (new.mode != old.mode && old.until_ms > now_ms)
+        });
         if is_weaker && !(bypass && old.mode == Mode::Governance) {
             return Err(S3Error::new(
                 Code::AccessDenied,
@@ -171,11 +181,24 @@ impl BucketLock {
 }
 
 impl Retention {
-    /// Parses the document of `PutObjectRetention`.
-    pub fn parse(document: &[u8]) -> Result<Self> {
+    /// Parses the document of `PutObjectRetention`. An empty one removes the retention.
+    pub fn parse(document: &[u8]) -> Result<Option<Self>> {
         let root = Element::parse(document, "Retention")?;
         root.only(&["Mode", "RetainUntilDate"])?;
-        Self::new(root.required("Mode")?, root.required("RetainUntilDate")?)
+        if root.child("Mode")?.is_none() && root.child("RetainUntilDate")?.is_none() {
+            return Ok(None);
+        }
+        Self::new(root.required("Mode")?, root.required("RetainUntilDate")?).map(Some)
+    }
+
+    /// Returns the error if the retention has ended. It would protect nothing, and would replace
+    /// the default of the bucket.
+    pub fn must_last(self, now_ms: u64) -> Result<Self> {
+        if self.until_ms > now_ms {
+            return Ok(self);
+        }
+        let message = "The retain until date must be in the future.";
+        Err(S3Error::new(Code::InvalidArgument, message))
     }
 
     /// Creates a retention from the name of its mode and its date.
@@ -238,10 +261,11 @@ mod tests {
             (lock(COMPLIANCE, 20), COMPLIANCE, 15, true, false),
             (lock(COMPLIANCE, 20), GOVERNANCE, 30, true, false),
             (lock(COMPLIANCE, 10), GOVERNANCE, 15, false, true),
+            (lock(GOVERNANCE, 10), GOVERNANCE, 5, false, false),
             (ObjectLock::default(), GOVERNANCE, 15, false, true),
         ] {
             let new = Retention { mode, until_ms };
-            let found = old.allow_retention(&new, 10, bypass).is_ok();
+            let found = old.allow_retention(Some(new), 10, bypass).is_ok();
             assert_eq!(found, expected, "{old:?} {new:?} {bypass}");
         }
     }

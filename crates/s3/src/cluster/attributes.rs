@@ -9,11 +9,11 @@ use domain::codec;
 use domain::record::ObjectRow;
 use domain::version::{Entry as FoundEntry, Listing, Lock, PartRef, PartRow, VersionRow};
 use domain::{BucketName, LogPosition};
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 
 use crate::access::acl::Acl;
-use crate::access::lock::{Mode, ObjectLock};
+use crate::access::lock::{Mode, ObjectLock, Retention};
 use crate::store::{
     Attributes, Bucket, Entry, Object, ObjectPart, Page, Part, StoredChecksum, Tags, Upload,
     place_text,
@@ -101,6 +101,28 @@ pub(super) fn bucket(found: &FoundBucket) -> Result<Bucket> {
     })
 }
 
+/// The settings that a pass over all buckets needs. Parsing the policies of other users would make
+/// each pass as slow as they like.
+#[derive(Deserialize)]
+pub(super) struct Outline {
+    #[serde(default)]
+    pub acl: Acl,
+    #[serde(default)]
+    pub lifecycle: Vec<IgnoredAny>,
+}
+
+impl Outline {
+    /// Returns the outline of a bucket. One without valid settings belongs to [`ADMIN`], so that it
+    /// cannot stop the lists of others.
+    pub fn of(found: &FoundBucket) -> Self {
+        let attributes = found.attributes.as_deref().unwrap_or_default();
+        serde_json::from_slice(attributes).unwrap_or_else(|_| Self {
+            acl: Acl::private(ADMIN),
+            lifecycle: Vec::new(),
+        })
+    }
+}
+
 /// Encodes the settings of a bucket.
 pub(super) fn encode_bucket(bucket: &Bucket) -> Result<Vec<u8>> {
     serde_json::to_vec(bucket).map_err(|error| damaged(&error))
@@ -116,6 +138,17 @@ pub(super) fn lock(lock: &ObjectLock) -> Lock {
             .is_some_and(|retention| retention.mode == Mode::Governance),
         is_held: lock.legal_hold == Some(true),
     }
+}
+
+/// Returns the retention in a lock. The state machine adds the default of the bucket only here.
+fn retention(lock: &Lock) -> Option<Retention> {
+    let mode = if lock.can_bypass {
+        Mode::Governance
+    } else {
+        Mode::Compliance
+    };
+    let until_ms = lock.until_ms;
+    (until_ms > 0).then_some(Retention { mode, until_ms })
 }
 
 /// Divides headers into the media type, which has a field of its own, and the others.
@@ -150,7 +183,10 @@ pub(super) fn object(at: LogPosition, row: &VersionRow) -> Result<Object> {
             headers,
             tags: stored.tags,
             acl: stored.acl,
-            lock: stored.lock,
+            lock: ObjectLock {
+                retention: retention(&row.info.lock),
+                ..stored.lock
+            },
             request: stored.request,
             decided_at: None,
         },

@@ -1,20 +1,27 @@
 //! Deletes what lifecycle rules say.
 //!
 //! Each gateway does this by itself, several times a day. Two gateways can find the same object,
-//! so each delete names the version that was seen, and changes nothing if there is a newer one.
+//! so each delete names the version that was seen, and changes nothing if there is a newer one. It
+//! also names the settings, so a pass ends when the rules are changed.
+//!
+//! The age of an object is the difference between two clocks: that of the leader at its commit, and
+//! that of this gateway. So a gateway whose clock differs from a coordinator's deletes nothing.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Weak};
+use std::sync::Weak;
 use std::time::Duration;
 
+use api::reads::FoundBucket;
 use domain::record::ObjectName;
+use domain::timestamp::rfc3339;
 use domain::version::{Browse, Deletion, Listed, MAX_DELETIONS, VersionId};
 use domain::{BucketName, LogPosition, ObjectKey};
 use tokio::time::Instant;
 
 use super::Cluster;
+use super::attributes::{self, Outline};
 use crate::store::{Bucket, Entry, Store, Tags};
-use crate::wire::error::{Code, Result};
+use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::lifecycle::{self, Due, Seen};
 
 /// Passes in a day. Rules count whole days, so an object can stay for an hour more.
@@ -22,6 +29,20 @@ const PASSES: u32 = 24;
 
 /// The most entries in a page of a list.
 const PAGE: usize = 1000;
+
+/// Time before the first pass. A gateway that restarts each hour must apply the rules, too.
+const FIRST_PASS_AFTER: Duration = Duration::from_secs(60);
+
+/// Clocks that differ by more than five minutes are not synchronized.
+const MAX_SKEW_MS: u64 = 5 * 60 * 1000;
+
+/// A pass over one bucket: its time, and the numbers of what it has deleted.
+struct Pass {
+    now_ms: u64,
+    day_ms: u64,
+    versions: usize,
+    uploads: usize,
+}
 
 /// A version or delete marker, as rules see it.
 struct Listing {
@@ -36,57 +57,102 @@ struct Listing {
 impl Cluster {
     /// Applies the rules of all buckets until the store is dropped. `day` is the length of a day.
     pub async fn apply_rules(store: Weak<Self>, day: Duration) {
+        let mut pause = FIRST_PASS_AFTER.min(day / PASSES);
         loop {
-            tokio::time::sleep(day / PASSES).await;
+            tokio::time::sleep(pause).await;
+            pause = day / PASSES;
             let Some(store) = store.upgrade() else {
                 return;
             };
-            if let Err(error) = store.apply_rules_once(day).await {
-                tracing::debug!(%error, "lifecycle rules were not applied, will retry");
+            if let Err(error) = store.apply_rules_once(day.as_millis() as u64).await {
+                tracing::warn!(%error, "lifecycle rules were not applied, will retry");
             }
         }
     }
 
-    async fn apply_rules_once(self: &Arc<Self>, day: Duration) -> Result<()> {
-        let day_ms = day.as_millis() as u64;
-        for (name, bucket) in self.buckets().await? {
-            if !bucket.lifecycle.is_empty() {
-                self.expire_versions(&name, &bucket, day_ms).await?;
-                self.expire_uploads(&name, &bucket, day_ms).await?;
+    /// Applies the rules of each bucket. An error in one does not affect the others.
+    async fn apply_rules_once(&self, day_ms: u64) -> Result<()> {
+        let mut page = self.buckets_after(None).await?;
+        while !page.is_empty() {
+            for found in page
+                .iter()
+                .filter(|it| !Outline::of(it).lifecycle.is_empty())
+            {
+                let mut pass = Pass {
+                    now_ms: self.agreed_time().await?,
+                    day_ms,
+                    versions: 0,
+                    uploads: 0,
+                };
+                let outcome = self.apply_rules_of(found, &mut pass).await;
+                let (bucket, versions, uploads) =
+                    (found.name.as_str(), pass.versions, pass.uploads);
+                if versions + uploads > 0 {
+                    tracing::info!(bucket, versions, uploads, "lifecycle rules have deleted");
+                }
+                if let Err(error) = outcome {
+                    tracing::warn!(bucket, %error, "lifecycle rules failed, will retry");
+                }
             }
+            page = self.buckets_after(page.last()).await?;
         }
         Ok(())
     }
 
-    async fn expire_versions(&self, name: &BucketName, bucket: &Bucket, day_ms: u64) -> Result<()> {
+    /// Returns the earlier one of this gateway's and a coordinator's wall clock. Fails if they
+    /// differ by more than [`MAX_SKEW_MS`].
+    async fn agreed_time(&self) -> Result<u64> {
+        let (theirs, own) = (self.facts().await?.now_ms, self.clock.wall_ms());
+        if own.abs_diff(theirs) <= MAX_SKEW_MS {
+            return Ok(own.min(theirs));
+        }
+        let message = match theirs {
+            0 => "The coordinators are not upgraded yet.".to_string(),
+            _ => format!(
+                "The clock of this gateway says {}, and that of the coordinator {}.",
+                rfc3339(own),
+                rfc3339(theirs)
+            ),
+        };
+        Err(S3Error::new(Code::RequestTimeTooSkewed, message))
+    }
+
+    async fn apply_rules_of(&self, found: &FoundBucket, pass: &mut Pass) -> Result<()> {
+        let bucket = attributes::bucket(found)?;
+        self.expire_versions(&found.name, &bucket, pass).await?;
+        self.expire_uploads(&found.name, &bucket, pass).await
+    }
+
+    async fn expire_versions(
+        &self,
+        name: &BucketName,
+        bucket: &Bucket,
+        pass: &mut Pass,
+    ) -> Result<()> {
         let mut key = Vec::new();
         let mut versions = Vec::new();
         let mut deletions = Vec::new();
         let mut pages = Pages::new(Listed::Versions);
         while let Some(entry) = pages.next(self, name).await? {
             if entry.name() != key {
-                let found = self.expired(bucket, &key, &versions, day_ms);
+                let found = Self::expired(bucket, &key, &versions, pass);
                 deletions.extend(found);
                 versions.clear();
                 key = entry.name().to_vec();
             }
             versions.extend(listing(entry));
             if deletions.len() >= PAGE {
-                self.delete_expired(name, &mut deletions).await?;
+                self.delete_expired(name, bucket, &mut deletions, pass)
+                    .await?;
             }
         }
-        deletions.extend(self.expired(bucket, &key, &versions, day_ms));
-        self.delete_expired(name, &mut deletions).await
+        deletions.extend(Self::expired(bucket, &key, &versions, pass));
+        self.delete_expired(name, bucket, &mut deletions, pass)
+            .await
     }
 
     /// Returns what the rules delete now of the versions of a key.
-    fn expired(
-        &self,
-        bucket: &Bucket,
-        key: &[u8],
-        versions: &[Listing],
-        day_ms: u64,
-    ) -> Vec<Deletion> {
+    fn expired(bucket: &Bucket, key: &[u8], versions: &[Listing], pass: &Pass) -> Vec<Deletion> {
         let Ok(key) = ObjectKey::parse(key) else {
             return Vec::new();
         };
@@ -96,7 +162,7 @@ impl Cluster {
             tags: &version.tags,
         });
         let seen: Vec<Seen<'_>> = seen.collect();
-        let now_ms = self.clock.wall_ms();
+        let (now_ms, day_ms) = (pass.now_ms, pass.day_ms);
         let due = lifecycle::due(&bucket.lifecycle, key.as_bytes(), &seen, now_ms, day_ms);
         let deletion = |due| {
             let (at, version) = match due {
@@ -114,30 +180,46 @@ impl Cluster {
         due.into_iter().map(deletion).collect()
     }
 
-    async fn delete_expired(&self, name: &BucketName, found: &mut Vec<Deletion>) -> Result<()> {
+    async fn delete_expired(
+        &self,
+        name: &BucketName,
+        bucket: &Bucket,
+        found: &mut Vec<Deletion>,
+        pass: &mut Pass,
+    ) -> Result<()> {
         while !found.is_empty() {
             let first = found.drain(..found.len().min(MAX_DELETIONS)).collect();
             // A locked version stays until its lock ends, and a new one until the next pass.
-            self.delete(name, "", first).await?;
+            let results = self.delete(name, "", first, bucket.changed_at).await?;
+            pass.versions += results.iter().flatten().count();
         }
         Ok(())
     }
 
-    async fn expire_uploads(&self, name: &BucketName, bucket: &Bucket, day_ms: u64) -> Result<()> {
+    async fn expire_uploads(
+        &self,
+        name: &BucketName,
+        bucket: &Bucket,
+        pass: &mut Pass,
+    ) -> Result<()> {
         let mut pages = Pages::new(Listed::Uploads);
         while let Some(entry) = pages.next(self, name).await? {
             let Entry::Upload { key, upload } = entry else {
                 continue;
             };
-            let (begun_ms, now_ms) = (upload.begun_ms, self.clock.wall_ms());
-            if !lifecycle::aborts(&bucket.lifecycle, &key, begun_ms, now_ms, day_ms) {
+            let (begun_ms, now_ms) = (upload.begun_ms, pass.now_ms);
+            if !lifecycle::aborts(&bucket.lifecycle, &key, begun_ms, now_ms, pass.day_ms) {
                 continue;
             }
             let key = ObjectKey::parse(&key).map_err(|_| Code::InternalError)?;
-            let bucket = name.clone();
-            match self.abort(&ObjectName { bucket, key }, &upload.id).await {
-                Err(error) if error.code != Code::NoSuchUpload => return Err(error),
-                _ => {}
+            let name = ObjectName {
+                bucket: name.clone(),
+                key,
+            };
+            match self.abort(&name, &upload.id, bucket.changed_at).await {
+                Ok(()) => pass.uploads += 1,
+                Err(error) if error.code == Code::NoSuchUpload => {}
+                Err(error) => return Err(error),
             }
         }
         Ok(())

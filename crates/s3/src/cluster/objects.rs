@@ -7,6 +7,7 @@ use domain::BucketName;
 use domain::change::{
     Change, NewBody, Outcome, Precondition, PutObject, PutVersion, Refusal, SetVersion,
 };
+use domain::guarded::BucketChange;
 use domain::id::hex;
 use domain::record::ObjectName;
 use futures_util::StreamExt;
@@ -14,21 +15,23 @@ use md5::{Digest, Md5};
 use parking_lot::Mutex;
 
 use super::attributes::{self, StoredAttributes, body_request, divide, lock, stored_etag};
-use super::{ATTEMPTS, Cluster, Reader, refused, refused_condition, unexpected};
+use super::{Cluster, Reader, refused, refused_condition, unexpected};
 use crate::store::{
-    Attribute, Attributes, Bucket, Content, Deleted, Deletion, Incoming, Object, ObjectLookup,
-    Opened, Stored, Summary, VersionId,
+    Attribute, Attributes, Bucket, Content, DecidedAt, Deleted, Deletion, Incoming, Object,
+    ObjectLookup, Opened, Store, Stored, Summary, VersionId,
 };
-use crate::wire::error::{Code, Result, S3Error};
+use crate::wire::error::{Code, Result};
 
 impl Cluster {
     pub(super) async fn put_object(
         &self,
         name: &ObjectName,
-        attributes: Attributes,
+        mut attributes: Attributes,
         content: Content,
         when: Precondition,
     ) -> Result<Stored> {
+        self.add_default_retention(&name.bucket, &mut attributes)
+            .await?;
         let when = with_stored_tags(when);
         let condition = when.clone();
         let put = |body: NewBody, size, summary: &Summary| {
@@ -36,13 +39,23 @@ impl Cluster {
         };
         let (outcome, size, summary) = self.store_content(&name.bucket, content, put).await;
         if let Err(ObjectError::Refused(Refusal::Changed)) = outcome {
-            // The body is gone, so the client must send it again. Then the new settings apply.
             self.buckets.forget(&name.bucket);
-            let message = "The settings of the bucket have changed in the meantime. Try again.";
-            return Err(S3Error::new(Code::ServiceUnavailable, message));
         }
         let outcome = outcome.map_err(|error| refused_condition(error, &when))?;
         stored(outcome, size, summary)
+    }
+
+    /// Adds the default retention of the bucket, as long as the state machine does not.
+    pub(super) async fn add_default_retention(
+        &self,
+        bucket: &BucketName,
+        attributes: &mut Attributes,
+    ) -> Result<()> {
+        if !self.is_enforced().await? {
+            let lock = self.bucket(bucket).await?.lock;
+            attributes.lock.add_default(lock, self.clock.wall_ms());
+        }
+        Ok(())
     }
 
     /// Stores content, and makes the change that refers to it. Returns its length and summary, too.
@@ -123,37 +136,32 @@ impl Cluster {
         name: &ObjectName,
         object: &Object,
         attribute: Attribute,
+        decided_at: DecidedAt,
     ) -> Result<()> {
-        for _ in 0..ATTEMPTS {
-            let opened = self
-                .objects
-                .open_version(name, Some(object.version), None)
-                .await;
-            let opened = opened
-                .map_err(refused)?
-                .version
-                .filter(|opened| opened.at.0 == object.number && !opened.row.info.is_marker);
-            let opened = opened.ok_or(Code::NoSuchKey)?;
-            let upload = StoredAttributes::of(&opened.row)?.upload;
-            let Object {
-                mut attributes,
-                checksum,
-                ..
-            } = attributes::object(opened.at, &opened.row)?;
-            attributes.set(attribute.clone(), self.clock.wall_ms())?;
-            let change = Change::SetVersion(SetVersion {
-                name: name.clone(),
-                at: opened.at,
-                seen: opened.row.info.changed_at,
-                lock: lock(&attributes.lock),
-                attributes: StoredAttributes::new(&attributes, checksum, upload).encode(),
-            });
-            match self.objects.commit(change).await {
-                Err(ObjectError::Refused(Refusal::Changed)) => {}
-                result => return result.map(drop).map_err(refused),
-            }
+        let opened = self.objects.open_version(name, Some(object.version), None);
+        let opened = opened.await.map_err(refused)?.version;
+        let opened = opened.filter(|it| it.at.0 == object.number && !it.row.info.is_marker);
+        let opened = opened.ok_or(Code::NoSuchKey)?;
+        let upload = StoredAttributes::of(&opened.row)?.upload;
+        let Object {
+            mut attributes,
+            checksum,
+            ..
+        } = attributes::object(opened.at, &opened.row)?;
+        // The rights of the caller depend on its ACL and its tags.
+        if attributes != object.attributes {
+            return Err(Code::OperationAborted.into());
         }
-        Err(Code::OperationAborted.into())
+
+        attributes.set(attribute, self.clock.wall_ms())?;
+        let change = BucketChange::SetVersion(SetVersion {
+            name: name.clone(),
+            at: opened.at,
+            seen: opened.row.info.changed_at,
+            lock: lock(&attributes.lock),
+            attributes: StoredAttributes::new(&attributes, checksum, upload).encode(),
+        });
+        self.commit(change, decided_at).await.map(drop)
     }
 
     pub(super) async fn delete_objects(
@@ -161,6 +169,7 @@ impl Cluster {
         bucket: &BucketName,
         user: &str,
         mut deletions: Vec<Deletion>,
+        decided_at: DecidedAt,
     ) -> Result<Vec<Result<Deleted>>> {
         if deletions.is_empty() {
             return Ok(Vec::new());
@@ -169,12 +178,12 @@ impl Cluster {
             deletion.when = with_stored_tags(std::mem::take(&mut deletion.when));
         }
         let conditions: Vec<_> = deletions.iter().map(|it| it.when.clone()).collect();
-        let change = Change::DeleteVersions {
+        let change = BucketChange::DeleteVersions {
             bucket: bucket.clone(),
             deletions,
             attributes: attributes::of_marker(user),
         };
-        let results = match self.commit(change).await? {
+        let results = match self.commit(change, decided_at).await? {
             Outcome::Deleted(results) => results,
             other => return Err(unexpected(&other)),
         };

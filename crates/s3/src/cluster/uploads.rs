@@ -1,7 +1,8 @@
 //! Uploads in parts in a cluster.
 
 use api::reads::{Read, ReadResponse};
-use domain::change::{Change, NewBody, Outcome, PutPart};
+use domain::change::{NewBody, Outcome, PutPart};
+use domain::guarded::BucketChange;
 use domain::record::ObjectName;
 use domain::version::PartRow;
 use domain::{BucketName, LogPosition, codec};
@@ -10,8 +11,8 @@ use super::attributes::{self, StoredAttributes, StoredUpload, encode_checksum};
 use super::objects::{new_version, stored};
 use super::{Cluster, refused, refused_condition, unexpected};
 use crate::store::{
-    Attributes, Browse, Completion, Content, Entry, Listed, Part, Store, Stored, Summary, Upload,
-    parse_place,
+    Attributes, Browse, Completion, Content, DecidedAt, Entry, Listed, Part, Store, Stored,
+    Summary, Upload, parse_place,
 };
 use crate::wire::checksum::Algorithm;
 use crate::wire::error::{Code, Result};
@@ -32,16 +33,17 @@ impl Cluster {
         checksum: Option<(Algorithm, bool)>,
         attributes: Attributes,
     ) -> Result<String> {
+        let decided_at = attributes.decided_at;
         let stored = StoredUpload {
             initiator: initiator.to_string(),
             checksum,
             attributes,
         };
-        let change = Change::BeginUpload {
+        let change = BucketChange::BeginUpload {
             name: name.clone(),
             attributes: codec::encode(&stored),
         };
-        match self.commit(change).await? {
+        match self.commit(change, decided_at).await? {
             Outcome::Upload(id) => Ok(crate::store::place_text(id)),
             other => Err(unexpected(&other)),
         }
@@ -68,11 +70,20 @@ impl Cluster {
         name: &ObjectName,
         id: &str,
         number: u16,
-        content: Content,
+        mut content: Content,
+        decided_at: DecidedAt,
     ) -> Result<Part> {
         let upload = position(id)?;
+        // A part cannot consist of parts. So the bytes of such an object are copied, not shared.
+        if let Content::Copy { source, range } = &mut content
+            && range.is_none()
+            && (source.object.size == 0 || !source.content.parts().await?.is_empty())
+        {
+            *range = Some(0..source.object.size);
+        }
+        let settings = self.guard(&name.bucket, decided_at).await?;
         let put = |body: NewBody, size, summary: &Summary| {
-            Change::PutPart(PutPart {
+            BucketChange::PutPart(PutPart {
                 name: name.clone(),
                 upload,
                 number,
@@ -81,6 +92,7 @@ impl Cluster {
                 etag: summary.etag.clone(),
                 attributes: encode_checksum(&summary.checksum),
             })
+            .guarded_by(settings)
         };
         let (outcome, size, summary) = self.store_content(&name.bucket, content, put).await;
         let outcome = outcome.map_err(refused)?;
@@ -104,10 +116,13 @@ impl Cluster {
             parts,
             summary,
             when,
+            decided_at,
         } = completion;
         let mut upload = self.find_upload(&name, &id).await?;
         // The decision to complete it is new, and based on the present settings.
-        upload.attributes.decided_at = None;
+        upload.attributes.decided_at = decided_at;
+        self.add_default_retention(&name.bucket, &mut upload.attributes)
+            .await?;
         let found = self.found_parts(&id).await?;
         let mut chosen = Vec::with_capacity(parts.len());
         let mut size = 0;
@@ -158,7 +173,7 @@ impl Cluster {
     }
 
     /// Aborts all uploads in a bucket.
-    pub(super) async fn abort_all(&self, bucket: &BucketName) -> Result<()> {
+    pub(super) async fn abort_all(&self, bucket: &BucketName, decided_at: DecidedAt) -> Result<()> {
         let first = Browse {
             what: Listed::Uploads,
             prefix: Vec::new(),
@@ -175,7 +190,10 @@ impl Cluster {
                 };
                 let key = domain::ObjectKey::parse(key).map_err(|_| Code::InternalError)?;
                 let bucket = bucket.clone();
-                match self.abort(&ObjectName { bucket, key }, &upload.id).await {
+                match self
+                    .abort(&ObjectName { bucket, key }, &upload.id, decided_at)
+                    .await
+                {
                     // Its client was faster.
                     Err(error) if error.code == Code::NoSuchUpload => {}
                     result => result?,

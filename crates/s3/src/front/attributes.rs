@@ -8,6 +8,9 @@ use crate::access::lock::{ObjectLock, Retention};
 use crate::store::{Attributes, Bucket};
 use crate::wire::error::{Code, Result, S3Error};
 
+/// The longest id of a request that is stored, in bytes. SDKs send a UUID.
+const MAX_REQUEST_ID: usize = 64;
+
 /// Returns the attributes of a new object.
 pub(super) fn attributes(call: &Call<'_>, bucket: &Bucket) -> Result<Attributes> {
     let tags = call.new_tags()?;
@@ -15,12 +18,15 @@ pub(super) fn attributes(call: &Call<'_>, bucket: &Bucket) -> Result<Attributes>
     if !tags.is_empty() && !call.may(bucket, "s3:PutObjectTagging", write, call.target()?) {
         return Err(Code::AccessDenied.into());
     }
+    let request = call.header("amz-sdk-invocation-id");
     Ok(Attributes {
         headers: stored(call.headers)?,
         tags: sorted(tags),
         acl: new_acl(call, bucket)?,
         lock: new_lock(call, bucket)?,
-        request: call.header("amz-sdk-invocation-id").map(str::to_string),
+        request: request
+            .filter(|id| id.len() <= MAX_REQUEST_ID)
+            .map(str::to_string),
         decided_at: bucket.changed_at,
     })
 }
@@ -33,7 +39,9 @@ fn new_lock(call: &Call<'_>, bucket: &Bucket) -> Result<ObjectLock> {
     let lock = ObjectLock {
         retention: match (mode, until) {
             (None, None) => None,
-            (Some(mode), Some(until)) => Some(Retention::new(mode, until)?),
+            (Some(mode), Some(until)) => {
+                Some(Retention::new(mode, until)?.must_last(call.front.clock.wall_ms())?)
+            }
             _ => return Err(Code::InvalidArgument.into()),
         },
         legal_hold: match hold {
@@ -57,13 +65,7 @@ fn new_lock(call: &Call<'_>, bucket: &Bucket) -> Result<ObjectLock> {
             return Err(Code::AccessDenied.into());
         }
     }
-    // A version without a retention of its own gets that of the bucket.
-    let default = bucket.lock.unwrap_or_default();
-    let default = default.retention(call.front.clock.wall_ms());
-    Ok(ObjectLock {
-        retention: lock.retention.or(default),
-        ..lock
-    })
+    Ok(lock)
 }
 
 /// Returns the ACL of a new object.

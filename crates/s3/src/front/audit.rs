@@ -21,11 +21,12 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use domain::timestamp::rfc3339;
 use http_body::{Frame, SizeHint};
+use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::sync::mpsc::{OwnedPermit, Sender};
 
 use super::Front;
-use crate::wire::address::Address;
+use crate::wire::address::{Address, parse_source};
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::operation::Operation;
 use crate::wire::query;
@@ -47,6 +48,18 @@ pub(super) struct Seen {
     pub operation: OnceLock<Operation>,
     /// The user, and how the request was signed.
     pub caller: OnceLock<(String, &'static str)>,
+    /// The key of a form, which is not in the path.
+    pub form_key: OnceLock<String>,
+    /// The keys of DeleteObjects.
+    pub keys: Mutex<Vec<NamedKey>>,
+}
+
+/// One of several keys of a request.
+#[derive(Serialize)]
+pub(super) struct NamedKey {
+    pub key: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
 }
 
 /// A line of the log.
@@ -67,6 +80,14 @@ struct Line {
     key: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<String>,
+    /// The keys that DeleteObjects has tried to delete, without those that the caller may not.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    keys: Vec<NamedKey>,
+    /// The source of a copy: `bucket/key`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    source: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    source_version: Option<String>,
     status: u16,
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<&'static str>,
@@ -130,6 +151,8 @@ impl LogSlot {
         };
         let mut pairs = query::pairs(parts.uri.query().unwrap_or_default());
         let version = pairs.find(|(name, _)| name == b"versionId");
+        let source = text("x-amz-copy-source");
+        let source = parse_source(&source).ok();
         let peer = parts.extensions.get::<ConnectInfo<SocketAddr>>();
         let (user, signature) = seen.caller.get().cloned().unwrap_or_default();
         let line = Line {
@@ -143,7 +166,14 @@ impl LogSlot {
                 .get()
                 .map_or("", |operation| operation.name()),
             bucket: bucket.map(|bucket| bucket.to_string()),
-            key: key.map(|key| key.to_string()),
+            key: seen
+                .form_key
+                .get()
+                .cloned()
+                .or(key.map(|key| key.to_string())),
+            keys: std::mem::take(&mut seen.keys.lock()),
+            source: source.as_ref().map(|(name, _)| name.to_string()),
+            source_version: source.and_then(|(_, version)| version.map(String::from)),
             version: version.map(|(_, id)| String::from_utf8_lossy(&id).into_owned()),
             status: response.status().as_u16(),
             error: error.map(Code::name),

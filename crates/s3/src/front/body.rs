@@ -135,6 +135,11 @@ impl CheckedBody {
         (incoming, outcome)
     }
 
+    /// Returns the length of the body, if the client has announced it.
+    pub fn length(&self) -> Option<u64> {
+        self.length
+    }
+
     /// Reads the whole body, which has at most `most` bytes.
     pub async fn read(mut self, most: usize) -> Result<Vec<u8>> {
         let outcome = Outcome::default();

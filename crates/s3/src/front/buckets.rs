@@ -21,6 +21,9 @@ use crate::wire::{cors, documents, lifecycle};
 /// The longest document with a setting, in bytes.
 const MAX_DOCUMENT: usize = 64 << 10;
 
+/// The longest document with lifecycle rules, in bytes. It has room for a thousand of them.
+const MAX_LIFECYCLE: usize = 512 << 10;
+
 /// The most buckets in a page.
 const MAX_PAGE: usize = 10_000;
 
@@ -41,22 +44,17 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Response> {
         let message = format!("max-buckets must be between 1 and {MAX_PAGE}.");
         return Err(S3Error::new(Code::InvalidArgument, message));
     }
-    let mut buckets = call.store().buckets().await?;
-    buckets.retain(|(name, bucket)| {
-        bucket.acl.owner == *user && name.as_str().starts_with(prefix) && name.as_str() > after
-    });
+    let mut buckets = call.store().buckets_of(user).await?;
+    buckets.retain(|(name, _)| name.as_str().starts_with(prefix) && name.as_str() > after);
     let next = buckets.get(limit).and(buckets.get(limit.saturating_sub(1)));
 
     let text = XmlWriter::document("ListAllMyBucketsResult", NAMESPACE, |xml| {
         write_user(xml, "Owner", user);
         xml.element("Buckets", |xml| {
-            for (name, bucket) in buckets.iter().take(limit) {
+            for (name, created_ms) in buckets.iter().take(limit) {
                 xml.element("Bucket", |xml| {
                     xml.text("Name", name);
-                    xml.text(
-                        "CreationDate",
-                        domain::timestamp::rfc3339(bucket.created_ms),
-                    );
+                    xml.text("CreationDate", domain::timestamp::rfc3339(*created_ms));
                 });
             }
         });
@@ -85,7 +83,11 @@ pub(super) async fn create(call: &Call<'_>) -> Result<Response> {
     let acl = Acl::in_headers(call.headers, &user, &user, &|name| {
         call.store().is_user(name)
     })?;
-    let location = documents::location(&call.document(MAX_DOCUMENT).await?)?;
+    let is_private = acl.as_ref().is_none_or(|acl| *acl == Acl::private(&user));
+    if ownership == Some(Ownership::BucketOwnerEnforced) && !is_private {
+        return Err(Code::InvalidBucketAclWithObjectOwnership.into());
+    }
+    let location = documents::location(call.document(MAX_DOCUMENT).await?)?;
     let bucket = Bucket {
         acl: acl.unwrap_or_else(|| Acl::private(&user)),
         ownership,
@@ -121,8 +123,10 @@ pub(super) async fn create(call: &Call<'_>) -> Result<Response> {
 }
 
 pub(super) async fn delete(call: &Call<'_>) -> Result<Response> {
-    call.bucket("s3:DeleteBucket", None).await?;
-    call.store().delete_bucket(call.bucket_name()?).await?;
+    let bucket = call.bucket("s3:DeleteBucket", None).await?;
+    call.store()
+        .delete_bucket(call.bucket_name()?, bucket.changed_at)
+        .await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }
 
@@ -159,7 +163,7 @@ pub(super) async fn versioning(call: &Call<'_>) -> Result<Response> {
         return Ok(document(text));
     }
     let bucket = call.bucket("s3:PutBucketVersioning", None).await?;
-    let is_enabled = documents::versioning(&call.document(MAX_DOCUMENT).await?)?;
+    let is_enabled = documents::versioning(call.document(MAX_DOCUMENT).await?)?;
     if bucket.lock.is_some() && !is_enabled {
         return Err(Code::InvalidBucketState.into());
     }
@@ -168,13 +172,13 @@ pub(super) async fn versioning(call: &Call<'_>) -> Result<Response> {
     } else {
         Versioning::Suspended
     };
-    change(call, Setting::Versioning(versioning)).await
+    change(call, &bucket, Setting::Versioning(versioning)).await
 }
 
-/// Changes a setting of the bucket.
-async fn change(call: &Call<'_>, setting: Setting) -> Result<Response> {
+/// Changes a setting of the `bucket` with which the request was allowed.
+async fn change(call: &Call<'_>, bucket: &Bucket, setting: Setting) -> Result<Response> {
     call.store()
-        .set_bucket(call.bucket_name()?, setting)
+        .set_bucket(call.bucket_name()?, bucket, setting)
         .await?;
     let is_delete = matches!(
         call.operation,
@@ -210,7 +214,7 @@ pub(super) async fn acl(call: &Call<'_>) -> Result<Response> {
         return Err(Code::AccessControlListNotSupported.into());
     }
     let acl = sent_acl(call, &bucket, &bucket.acl.owner).await?;
-    change(call, Setting::Acl(acl)).await
+    change(call, &bucket, Setting::Acl(acl)).await
 }
 
 /// Reads the ACL in the headers or the body of a request.
@@ -219,7 +223,7 @@ pub(super) async fn sent_acl(call: &Call<'_>, bucket: &Bucket, owner: &str) -> R
     let is_user = |name: &str| store.is_user(name);
     let acl = match Acl::in_headers(call.headers, owner, &bucket.acl.owner, &is_user)? {
         Some(acl) => acl,
-        None => Acl::parse(&call.document(MAX_DOCUMENT).await?, owner, &is_user)?,
+        None => Acl::parse(call.document(MAX_DOCUMENT).await?, owner, &is_user)?,
     };
     refuse_public(bucket, Some(&acl))?;
     Ok(acl)
@@ -247,13 +251,15 @@ pub(super) async fn policy(call: &Call<'_>) -> Result<Response> {
             Ok(document(text))
         }
         Operation::DeleteBucketPolicy => {
-            call.bucket("s3:DeleteBucketPolicy", None).await?;
-            change(call, Setting::Policy(None)).await
+            let bucket = call.bucket("s3:DeleteBucketPolicy", None).await?;
+            refuse_anonymous(call)?;
+            change(call, &bucket, Setting::Policy(None)).await
         }
         _ => {
             let bucket = call.bucket("s3:PutBucketPolicy", None).await?;
+            refuse_anonymous(call)?;
             let text = call.document(policy::MAX_BYTES).await?;
-            let text = String::from_utf8(text).map_err(|_| Code::MalformedPolicy)?;
+            let text = String::from_utf8(text.to_vec()).map_err(|_| Code::MalformedPolicy)?;
             let policy = Policy::parse(text)?;
             policy.check_resources(call.bucket_name()?.as_str())?;
             let is_blocked = bucket.public_access.is_some_and(|block| block.block_policy);
@@ -263,9 +269,18 @@ pub(super) async fn policy(call: &Call<'_>) -> Result<Response> {
                     "The bucket forbids public policies.",
                 ));
             }
-            change(call, Setting::Policy(Some(policy))).await
+            change(call, &bucket, Setting::Policy(Some(policy))).await
         }
     }
+}
+
+/// Keeps clients without a key from taking a bucket over, even if its policy allows them everything.
+fn refuse_anonymous(call: &Call<'_>) -> Result<()> {
+    if call.caller == Caller::Anonymous {
+        let message = "Only a signed request can change the policy.";
+        return Err(S3Error::new(Code::MethodNotAllowed, message));
+    }
+    Ok(())
 }
 
 pub(super) async fn tagging(call: &Call<'_>) -> Result<Response> {
@@ -278,13 +293,13 @@ pub(super) async fn tagging(call: &Call<'_>) -> Result<Response> {
             Ok(tags_document(&bucket.tags))
         }
         Operation::DeleteBucketTagging => {
-            call.bucket("s3:PutBucketTagging", None).await?;
-            change(call, Setting::Tags(Vec::new())).await
+            let bucket = call.bucket("s3:PutBucketTagging", None).await?;
+            change(call, &bucket, Setting::Tags(Vec::new())).await
         }
         _ => {
-            call.bucket("s3:PutBucketTagging", None).await?;
-            let tags = documents::tags(&call.document(MAX_DOCUMENT).await?, MAX_TAGS)?;
-            change(call, Setting::Tags(sorted(tags))).await
+            let bucket = call.bucket("s3:PutBucketTagging", None).await?;
+            let tags = documents::tags(call.document(MAX_DOCUMENT).await?, MAX_TAGS)?;
+            change(call, &bucket, Setting::Tags(sorted(tags))).await
         }
     }
 }
@@ -317,13 +332,13 @@ pub(super) async fn ownership(call: &Call<'_>) -> Result<Response> {
             Ok(document(text))
         }
         Operation::DeleteBucketOwnershipControls => {
-            call.bucket("s3:PutBucketOwnershipControls", None).await?;
-            change(call, Setting::Ownership(None)).await
+            let bucket = call.bucket("s3:PutBucketOwnershipControls", None).await?;
+            change(call, &bucket, Setting::Ownership(None)).await
         }
         _ => {
             let bucket = call.bucket("s3:PutBucketOwnershipControls", None).await?;
             let text = call.document(MAX_DOCUMENT).await?;
-            let root = Element::parse(&text, "OwnershipControls")?;
+            let root = Element::parse(text, "OwnershipControls")?;
             let rule = root.child("Rule")?.ok_or(Code::MalformedXML)?;
             let ownership = Ownership::parse(rule.required("ObjectOwnership")?);
             let ownership = ownership.ok_or(Code::MalformedXML)?;
@@ -331,7 +346,7 @@ pub(super) async fn ownership(call: &Call<'_>) -> Result<Response> {
             if ownership == Ownership::BucketOwnerEnforced && !is_private {
                 return Err(Code::InvalidBucketAclWithObjectOwnership.into());
             }
-            change(call, Setting::Ownership(Some(ownership))).await
+            change(call, &bucket, Setting::Ownership(Some(ownership))).await
         }
     }
 }
@@ -352,13 +367,13 @@ pub(super) async fn public_access(call: &Call<'_>) -> Result<Response> {
             Ok(document(text))
         }
         Operation::DeletePublicAccessBlock => {
-            call.bucket("s3:PutBucketPublicAccessBlock", None).await?;
-            change(call, Setting::PublicAccess(None)).await
+            let bucket = call.bucket("s3:PutBucketPublicAccessBlock", None).await?;
+            change(call, &bucket, Setting::PublicAccess(None)).await
         }
         _ => {
-            call.bucket("s3:PutBucketPublicAccessBlock", None).await?;
+            let bucket = call.bucket("s3:PutBucketPublicAccessBlock", None).await?;
             let text = call.document(MAX_DOCUMENT).await?;
-            let root = Element::parse(&text, "PublicAccessBlockConfiguration")?;
+            let root = Element::parse(text, "PublicAccessBlockConfiguration")?;
             root.only(&[
                 "BlockPublicAcls",
                 "IgnorePublicAcls",
@@ -371,7 +386,7 @@ pub(super) async fn public_access(call: &Call<'_>) -> Result<Response> {
                 block_policy: root.flag("BlockPublicPolicy")?,
                 restrict: root.flag("RestrictPublicBuckets")?,
             };
-            change(call, Setting::PublicAccess(Some(block))).await
+            change(call, &bucket, Setting::PublicAccess(Some(block))).await
         }
     }
 }
@@ -390,12 +405,12 @@ pub(super) async fn lock(call: &Call<'_>) -> Result<Response> {
     let bucket = call
         .bucket("s3:PutBucketObjectLockConfiguration", None)
         .await?;
-    let lock = BucketLock::parse(&call.document(MAX_DOCUMENT).await?)?;
+    let lock = BucketLock::parse(call.document(MAX_DOCUMENT).await?)?;
     if bucket.versioning != Versioning::Enabled {
         let message = "Object lock needs versioning. Enable it first.";
         return Err(S3Error::new(Code::InvalidBucketState, message));
     }
-    change(call, Setting::Lock(lock)).await
+    change(call, &bucket, Setting::Lock(lock)).await
 }
 
 pub(super) async fn cors(call: &Call<'_>) -> Result<Response> {
@@ -414,10 +429,10 @@ pub(super) async fn cors(call: &Call<'_>) -> Result<Response> {
             NAMESPACE,
             |xml| cors::write(&bucket.cors, xml),
         ))),
-        Operation::DeleteBucketCors => change(call, Setting::Cors(Vec::new())).await,
+        Operation::DeleteBucketCors => change(call, &bucket, Setting::Cors(Vec::new())).await,
         _ => {
-            let rules = cors::parse(&call.document(MAX_DOCUMENT).await?)?;
-            change(call, Setting::Cors(rules)).await
+            let rules = cors::parse(call.document(MAX_DOCUMENT).await?)?;
+            change(call, &bucket, Setting::Cors(rules)).await
         }
     }
 }
@@ -438,10 +453,12 @@ pub(super) async fn lifecycle(call: &Call<'_>) -> Result<Response> {
             NAMESPACE,
             |xml| lifecycle::write(&bucket.lifecycle, xml),
         ))),
-        Operation::DeleteBucketLifecycle => change(call, Setting::Lifecycle(Vec::new())).await,
+        Operation::DeleteBucketLifecycle => {
+            change(call, &bucket, Setting::Lifecycle(Vec::new())).await
+        }
         _ => {
-            let rules = lifecycle::parse(&call.document(MAX_DOCUMENT).await?)?;
-            change(call, Setting::Lifecycle(rules)).await
+            let rules = lifecycle::parse(call.document(MAX_LIFECYCLE).await?)?;
+            change(call, &bucket, Setting::Lifecycle(rules)).await
         }
     }
 }

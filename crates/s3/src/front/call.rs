@@ -7,20 +7,23 @@ use axum::body::{Body, BodyDataStream};
 use axum::extract::ConnectInfo;
 use axum::http::HeaderMap;
 use axum::http::request::Parts;
+use domain::change::Precondition;
 use domain::record::ObjectName;
 use domain::{BucketName, ObjectKey};
 use parking_lot::Mutex;
 
-use super::Front;
 use super::audit::Seen;
 use super::body::CheckedBody;
+use super::budget::{DocumentBudget, Room};
 use super::headers::{self, MAX_TAGS};
 use super::rights::allows;
+use super::{Front, Listener};
 use crate::access::acl::{Acl, Permission};
-use crate::access::policy::with_version;
+use crate::access::policy::{Decision, Policy, with_version};
 use crate::access::{AccessRequest, Caller};
-use crate::store::{Bucket, Store, Tags, VersionId};
+use crate::store::{Bucket, ObjectLookup, Store, Tags, VersionId};
 use crate::wire::address::{Address, parse_source};
+use crate::wire::conditions;
 use crate::wire::digests::Digests;
 use crate::wire::documents;
 use crate::wire::error::{Code, Result, S3Error};
@@ -64,20 +67,26 @@ pub(super) struct Call<'a> {
     /// Taken when it is read.
     body: &'a Mutex<Option<Body>>,
     /// For the audit log.
-    seen: &'a Seen,
+    pub seen: &'a Seen,
     /// The tags that an object gets, if they are not in a header.
     new_tags: OnceLock<Tags>,
+    /// Those in the header. A policy can ask for them for each condition and key.
+    header_tags: OnceLock<Result<Tags>>,
+    documents: &'a DocumentBudget,
+    /// The body, once it was read as a document.
+    document: OnceLock<(Vec<u8>, Option<Room>)>,
 }
 
 impl<'a> Call<'a> {
     /// Checks the signature of a request. `headers` are those of [`headers::with_query`].
     pub fn begin(
-        front: &'a Front,
+        listener: &'a Listener,
         parts: &'a Parts,
         headers: &'a HeaderMap,
         body: &'a Mutex<Option<Body>>,
         seen: &'a Seen,
     ) -> Result<Self> {
+        let front = &listener.front;
         let host = headers.get("host").and_then(|host| host.to_str().ok());
         let domain = front.settings.domain.as_deref();
         let address = Address::parse(parts.uri.path(), host.unwrap_or_default(), domain)?;
@@ -101,6 +110,9 @@ impl<'a> Call<'a> {
             body,
             seen,
             new_tags: OnceLock::new(),
+            header_tags: OnceLock::new(),
+            documents: &listener.documents,
+            document: OnceLock::new(),
         };
 
         let request = Request {
@@ -177,6 +189,7 @@ impl<'a> Call<'a> {
             // Only the form is signed, not the request.
             self.seen.caller.set((user.clone(), "form")).ok();
         }
+        self.seen.form_key.set(key.to_string()).ok();
         Ok(Call {
             front: self.front,
             operation: Operation::PutObject,
@@ -190,6 +203,9 @@ impl<'a> Call<'a> {
             body: self.body,
             seen: self.seen,
             new_tags: tags.map_or_else(OnceLock::new, OnceLock::from),
+            header_tags: OnceLock::new(),
+            documents: self.documents,
+            document: OnceLock::new(),
         })
     }
 
@@ -262,7 +278,8 @@ impl<'a> Call<'a> {
             return Ok(tags.clone());
         }
         let tagging = self.header("x-amz-tagging").unwrap_or_default();
-        documents::tags_in_header(tagging, MAX_TAGS)
+        let parse = || documents::tags_in_header(tagging, MAX_TAGS);
+        self.header_tags.get_or_init(parse).clone()
     }
 
     /// Replaces the tags in the header. Call it before permissions are checked.
@@ -270,19 +287,39 @@ impl<'a> Call<'a> {
         self.new_tags.set(tags).ok();
     }
 
-    /// Like [`Self::bucket`], for a put. It saves a round trip if the store knows the bucket. The
-    /// answer can only be wrong in one way: the store refuses the put if the settings have changed.
-    pub async fn bucket_to_write(&self) -> Result<Arc<Bucket>> {
-        let (action, permission) = ("s3:PutObject", Permission::Write);
-        if let Some(bucket) = self.store().recent_bucket(self.bucket_name()?) {
-            let grant = Some((&bucket.acl, permission));
-            if self.check_owner(&bucket, EXPECTED_OWNER).is_ok()
-                && self.may(&bucket, action, grant, self.target()?)
-            {
-                return Ok(bucket);
+    /// Returns the bucket as the store has last seen it, if the caller could put into it then. This
+    /// saves a round trip. The store refuses the put if the settings have changed.
+    pub fn recent_bucket_to_write(&self) -> Option<Arc<Bucket>> {
+        let bucket = self.store().recent_bucket(self.bucket_name().ok()?)?;
+        self.check_owner(&bucket, EXPECTED_OWNER).ok()?;
+        let grant = Some((&bucket.acl, Permission::Write));
+        let is_allowed = self.may(&bucket, "s3:PutObject", grant, self.target().ok()?);
+        is_allowed.then_some(bucket)
+    }
+
+    /// Returns the condition of a change. One that names an entity tag tells whether the object has
+    /// it, so the caller must be allowed to read the object.
+    pub async fn precondition(&self) -> Result<Precondition> {
+        let names_a_tag = |name| self.header(name).is_some_and(|tags| tags.trim() != "*");
+        if (names_a_tag("if-match") || names_a_tag("if-none-match"))
+            && let (bucket, ObjectLookup::Object(opened)) = self
+                .store()
+                .find(&self.object_name()?, self.version()?)
+                .await?
+        {
+            let attributes = &opened.object.attributes;
+            let target = Target {
+                tags: &attributes.tags,
+                ..self.target()?
+            };
+            let read = Some((&attributes.acl, Permission::Read));
+            // The owner of the bucket sees all entity tags in its list.
+            let may = |grant| self.may(&bucket, "s3:GetObject", grant, target);
+            if !may(read) && !may(None) {
+                return Err(Code::AccessDenied.into());
             }
         }
-        self.bucket(action, Some(permission)).await
+        Ok(conditions::precondition(self.headers))
     }
 
     /// Returns the bucket, if the caller has this right. The permission is that in the ACL of the
@@ -311,10 +348,8 @@ impl<'a> Call<'a> {
     /// Returns the error if a bucket does not belong to the user in this header.
     pub fn check_owner(&self, bucket: &Bucket, header: &str) -> Result<()> {
         match self.header(header) {
-            Some(owner) if owner != bucket.acl.owner => Err(S3Error::new(
-                Code::AccessDenied,
-                "The bucket belongs to another user.",
-            )),
+            // A message of its own would confirm the owner's name to callers without any right.
+            Some(owner) if owner != bucket.acl.owner => Err(Code::AccessDenied.into()),
             _ => Ok(()),
         }
     }
@@ -341,6 +376,26 @@ impl<'a> Call<'a> {
         target: Target<'_>,
     ) -> bool {
         let action = target.version.map_or(action, |_| with_version(action));
+        self.judge(action, grant, target, |access| allows(bucket, access))
+    }
+
+    /// Returns whether the policy of the bucket denies exactly this action.
+    pub fn is_denied(&self, bucket: &Bucket, action: &'static str, target: Target<'_>) -> bool {
+        let denies = |policy: &Policy| {
+            self.judge(action, None, target, |it| {
+                policy.judge(it) == Decision::Deny
+            })
+        };
+        bucket.policy.as_ref().is_some_and(denies)
+    }
+
+    fn judge(
+        &self,
+        action: &'static str,
+        grant: Option<(&Acl, Permission)>,
+        target: Target<'_>,
+        verdict: impl FnOnce(&AccessRequest<'_>) -> bool,
+    ) -> bool {
         let resource = match target.key {
             Some(key) if !is_list(action) => format!("arn:aws:s3:::{}/{key}", target.bucket),
             _ => format!("arn:aws:s3:::{}", target.bucket),
@@ -352,7 +407,7 @@ impl<'a> Call<'a> {
             grant,
             values: &|name| self.value(name, action, target),
         };
-        allows(bucket, &access)
+        verdict(&access)
     }
 
     /// Returns the value for a condition of a policy.
@@ -422,8 +477,17 @@ impl<'a> Call<'a> {
         CheckedBody::new(body, self.headers, digests, self.payload, self.seed.clone())
     }
 
-    /// Reads a document of at most `most` bytes.
-    pub async fn document(&self, most: usize) -> Result<Vec<u8>> {
-        self.take_body()?.read(most).await
+    /// Reads a document of at most `most` bytes. A request that is repeated gets the same one.
+    pub async fn document(&self, most: usize) -> Result<&[u8]> {
+        if let Some((document, _)) = self.document.get() {
+            return Ok(document);
+        }
+        let body = self.take_body()?;
+        let bytes = body
+            .length()
+            .map_or(most, |it| it.min(most as u64) as usize);
+        let room = self.documents.reserve(self.caller.name(), bytes)?;
+        let document = body.read(most).await?;
+        Ok(&self.document.get_or_init(|| (document, room)).0)
     }
 }

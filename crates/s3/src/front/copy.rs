@@ -124,7 +124,7 @@ pub(super) async fn object(call: &Call<'_>) -> Result<Response> {
         source: source.opened,
         range: None,
     };
-    let when = conditions::precondition(call.headers);
+    let when = call.precondition().await?;
     let stored = call.store().put(&name, attributes, content, when).await?;
     let checksum = stored.checksum.as_ref();
     let mut response = result(
@@ -150,7 +150,7 @@ fn keeps(call: &Call<'_>, name: &str) -> Result<bool> {
 }
 
 pub(super) async fn part(call: &Call<'_>) -> Result<Response> {
-    call.bucket("s3:PutObject", Some(Permission::Write)).await?;
+    let bucket = call.bucket("s3:PutObject", Some(Permission::Write)).await?;
     let source = Source::find(call).await?;
     let range = match call.header("x-amz-copy-source-range") {
         None => None,
@@ -175,7 +175,7 @@ pub(super) async fn part(call: &Call<'_>) -> Result<Response> {
     let number = part_number(call)?;
     let part = call
         .store()
-        .put_part(&call.object_name()?, id, number, content)
+        .put_part(&call.object_name()?, id, number, content, bucket.changed_at)
         .await?;
     Ok(result(
         "CopyPartResult",

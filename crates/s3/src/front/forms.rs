@@ -15,7 +15,6 @@ use super::objects::{receive, stored_response};
 use super::{document, set};
 use crate::access::Caller;
 use crate::access::acl::Permission;
-use crate::wire::conditions;
 use crate::wire::digests::Digests;
 use crate::wire::documents;
 use crate::wire::error::{Code, Result};
@@ -58,7 +57,7 @@ pub(super) async fn post(call: &Call<'_>) -> Result<Response> {
     let digests = Digests::expect(&headers, Payload::Unsigned)?;
     let body = CheckedBody::in_form(frames, decoder, digests, lengths);
     let name = put.object_name()?;
-    let when = conditions::precondition(&headers);
+    let when = put.precondition().await?;
     let store = call.store();
     let stored = receive(body, |content| store.put(&name, attributes, content, when)).await?;
     let mut response = stored_response(&bucket, &stored);

@@ -1,4 +1,4 @@
-//! Operations on objects.
+//! Puts and gets of objects.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -6,42 +6,40 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::http::StatusCode;
 use axum::response::Response;
-use domain::change::Precondition;
 use domain::record::ObjectName;
-use domain::{BucketName, ObjectKey};
 use futures_util::StreamExt;
 
 use super::attributes::attributes as new_attributes;
 use super::body::CheckedBody;
-use super::buckets::{sent_acl, tags_document};
 use super::call::{Call, EXPECTED_OWNER, Target};
 use super::headers::{
-    MAX_TAGS, STORED, checksum_type, describe, describe_checksum, describe_expiration,
-    describe_version, sorted,
+    STORED, checksum_type, describe, describe_checksum, describe_expiration, describe_version,
 };
 use super::{document, empty, set};
-use crate::access::Ownership;
 use crate::access::acl::Permission;
-use crate::access::lock::Retention;
 use crate::store::{
-    Attribute, Bucket, Content, Deleted, Deletion, Object, ObjectLookup, ObjectPart, Opened,
-    Stored, StoredChecksum, VersionId, Versioning,
+    Attributes, Bucket, Content, Object, ObjectLookup, ObjectPart, Opened, Stored, StoredChecksum,
+    VersionId, Versioning,
 };
 use crate::wire::conditions::{self, ConditionResult};
-use crate::wire::documents;
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::lifecycle::Seen;
 use crate::wire::operation::Operation;
-use crate::wire::xml::{Element, NAMESPACE, XmlWriter, malformed};
-
-/// The longest document with tags, an ACL or keys to delete, in bytes.
-const MAX_DOCUMENT: usize = 2 << 20;
+use crate::wire::xml::{NAMESPACE, XmlWriter};
 
 pub(super) async fn put(call: &Call<'_>) -> Result<Response> {
-    let bucket = call.bucket_to_write().await?;
-    let attributes = new_attributes(call, &bucket)?;
+    // Old settings may allow a put, because the store checks them. They must not refuse one.
+    let recent = call.recent_bucket_to_write();
+    let recent = recent.and_then(|it| Some((new_attributes(call, &it).ok()?, it)));
+    let (attributes, bucket) = match recent {
+        Some(recent) => recent,
+        None => {
+            let bucket = call.bucket("s3:PutObject", Some(Permission::Write)).await?;
+            (new_attributes(call, &bucket)?, bucket)
+        }
+    };
     let name = call.object_name()?;
-    let when = conditions::precondition(call.headers);
+    let when = call.precondition().await?;
     let body = call.take_body()?;
     let store = call.store();
     let tags = attributes.tags.clone();
@@ -114,7 +112,7 @@ pub(super) fn describe_new_version(response: &mut Response, bucket: &Bucket, ver
 
 /// Returns the object that a request names, if the caller has this right. Without a permission,
 /// only the owner of the bucket and its policy can give it.
-async fn find(
+pub(super) async fn find(
     call: &Call<'_>,
     action: &'static str,
     permission: Option<Permission>,
@@ -152,8 +150,16 @@ async fn find(
 }
 
 pub(super) async fn get(call: &Call<'_>) -> Result<Response> {
-    let (bucket, Opened { object, content }) =
-        find(call, "s3:GetObject", Some(Permission::Read)).await?;
+    let (
+        bucket,
+        Opened {
+            mut object,
+            content,
+        },
+    ) = find(call, "s3:GetObject", Some(Permission::Read)).await?;
+    // Lifecycle rules can depend on tags that the caller may not read.
+    let tags = object.attributes.tags.clone();
+    hide_attributes(call, &bucket, &mut object.attributes)?;
     match conditions::evaluate(
         call.headers,
         conditions::OBJECT,
@@ -192,7 +198,7 @@ pub(super) async fn get(call: &Call<'_>) -> Result<Response> {
         let seen = Seen {
             modified_ms: object.modified_ms,
             size: Some(object.size),
-            tags: &object.attributes.tags,
+            tags: &tags,
         };
         let name = call.object_name()?;
         describe_expiration(&mut response, &bucket, name.key.as_bytes(), &seen);
@@ -244,6 +250,25 @@ pub(super) async fn get(call: &Call<'_>) -> Result<Response> {
     Ok(response)
 }
 
+/// Removes the tags, the retention and the legal hold, unless the caller has the right to read each.
+fn hide_attributes(call: &Call<'_>, bucket: &Bucket, attributes: &mut Attributes) -> Result<()> {
+    let target = Target {
+        tags: &attributes.tags,
+        ..call.target()?
+    };
+    let hides = |action| !call.may(bucket, action, None, target);
+    if attributes.lock.retention.is_some() && hides("s3:GetObjectRetention") {
+        attributes.lock.retention = None;
+    }
+    if attributes.lock.legal_hold.is_some() && hides("s3:GetObjectLegalHold") {
+        attributes.lock.legal_hold = None;
+    }
+    if !attributes.tags.is_empty() && hides("s3:GetObjectTagging") {
+        attributes.tags.clear();
+    }
+    Ok(())
+}
+
 /// Returns the bytes that the request wants, or `None` for all, and the part that they are.
 fn wanted<'p>(
     call: &Call<'_>,
@@ -274,6 +299,14 @@ pub(super) async fn attributes(call: &Call<'_>) -> Result<Response> {
     let read = Some(Permission::Read);
     let (bucket, opened) = find(call, "s3:GetObjectAttributes", read).await?;
     let object = opened.object;
+    let target = Target {
+        tags: &object.attributes.tags,
+        ..call.target()?
+    };
+    let grant = Some((&object.attributes.acl, Permission::Read));
+    if !call.may(&bucket, "s3:GetObject", grant, target) {
+        return Err(Code::AccessDenied.into());
+    }
     let names = call.headers.get_all("x-amz-object-attributes").iter();
     let names = names.flat_map(|value| value.to_str().unwrap_or_default().split(','));
     let names: Vec<&str> = names
@@ -365,251 +398,4 @@ pub(super) fn write_checksum(xml: &mut XmlWriter, checksum: Option<&StoredChecks
         let name = format!("Checksum{}", checksum.algorithm.name());
         xml.text(&name, &checksum.value);
     }
-}
-
-pub(super) async fn delete(call: &Call<'_>) -> Result<Response> {
-    let name = call.object_name()?;
-    let version = call.version()?;
-    let bucket = call.any_bucket().await?;
-    let target = call.target()?;
-    check_deletion(call, &bucket, target)?;
-    let deletion = Deletion {
-        key: name.key,
-        version,
-        when: conditions::precondition(call.headers),
-        seen: None,
-        bypass: call.bypasses_retention(&bucket, target),
-    };
-    let user = call.caller.name();
-    let mut results = call
-        .store()
-        .delete(&name.bucket, user, vec![deletion])
-        .await?;
-    let deleted = results.pop().ok_or(Code::InternalError)??;
-
-    let mut response = empty(StatusCode::NO_CONTENT);
-    if let Some(version) = deleted.version {
-        set(&mut response, "x-amz-version-id", &version.to_string());
-        if deleted.is_marker {
-            set(&mut response, "x-amz-delete-marker", "true");
-        }
-    }
-    Ok(response)
-}
-
-pub(super) async fn delete_many(call: &Call<'_>) -> Result<Response> {
-    let bucket = call.any_bucket().await?;
-    let text = call.document(MAX_DOCUMENT).await?;
-    let (wanted, is_quiet) = documents::deletions(&text)?;
-    let name = call.bucket_name()?.clone();
-
-    // Results are in the order of the request. Those that are allowed go to the store together.
-    let mut results: Vec<Option<S3Error>> = Vec::with_capacity(wanted.len());
-    let mut deletions = Vec::new();
-    for deletion in &wanted {
-        match allowed_deletion(call, &bucket, &name, deletion) {
-            Ok(deletion) => {
-                deletions.push(deletion);
-                results.push(None);
-            }
-            Err(error) => results.push(Some(error)),
-        }
-    }
-    let done = call
-        .store()
-        .delete(&name, call.caller.name(), deletions)
-        .await?;
-    let mut done = done.into_iter();
-    let text = XmlWriter::document("DeleteResult", NAMESPACE, |xml| {
-        for (deletion, refused) in wanted.iter().zip(results) {
-            let result = match refused {
-                Some(error) => Err(error),
-                None => done
-                    .next()
-                    .unwrap_or_else(|| Err(Code::InternalError.into())),
-            };
-            match result {
-                Ok(deleted) if !is_quiet => write_deleted(xml, deletion, deleted),
-                Ok(_) => {}
-                Err(error) => write_error(xml, deletion, &error),
-            }
-        }
-    });
-    Ok(document(text))
-}
-
-/// Returns the error if the caller cannot delete an object. An ACL only gives the right to hide it
-/// behind a newer version, not to destroy it.
-fn check_deletion(call: &Call<'_>, bucket: &Bucket, target: Target<'_>) -> Result<()> {
-    let write = (&bucket.acl, Permission::Write);
-    let grant = target.version.is_none().then_some(write);
-    if call.may(bucket, "s3:DeleteObject", grant, target) {
-        Ok(())
-    } else {
-        Err(Code::AccessDenied.into())
-    }
-}
-
-fn allowed_deletion(
-    call: &Call<'_>,
-    bucket: &Bucket,
-    name: &BucketName,
-    wanted: &documents::Deletion,
-) -> Result<Deletion> {
-    let version = match &wanted.version {
-        None => None,
-        Some(text) => Some(text.parse().map_err(|()| Code::NoSuchVersion)?),
-    };
-    let key = ObjectKey::parse(wanted.key.as_bytes()).map_err(|_| Code::KeyTooLongError)?;
-    let target = Target {
-        bucket: name,
-        key: Some(&key),
-        version,
-        tags: &[],
-    };
-    check_deletion(call, bucket, target)?;
-    let bypass = call.bypasses_retention(bucket, target);
-    Ok(Deletion {
-        key,
-        version,
-        when: Precondition {
-            if_match: wanted.etag.clone().map(|etag| vec![etag]),
-            if_none_match: None,
-        },
-        seen: None,
-        bypass,
-    })
-}
-
-fn write_deleted(xml: &mut XmlWriter, wanted: &documents::Deletion, deleted: Deleted) {
-    xml.element("Deleted", |xml| {
-        xml.text("Key", &wanted.key);
-        if let Some(version) = &wanted.version {
-            xml.text("VersionId", version);
-        }
-        if let (true, Some(version)) = (deleted.is_marker, deleted.version) {
-            xml.text("DeleteMarker", true);
-            xml.text("DeleteMarkerVersionId", version);
-        }
-    });
-}
-
-fn write_error(xml: &mut XmlWriter, wanted: &documents::Deletion, error: &S3Error) {
-    xml.element("Error", |xml| {
-        xml.text("Key", &wanted.key);
-        if let Some(version) = &wanted.version {
-            xml.text("VersionId", version);
-        }
-        xml.text("Code", error.code.name());
-        xml.text("Message", &error.message);
-    });
-}
-
-pub(super) async fn acl(call: &Call<'_>) -> Result<Response> {
-    if call.operation == Operation::GetObjectAcl {
-        let read = Some(Permission::ReadAcp);
-        let (_, opened) = find(call, "s3:GetObjectAcl", read).await?;
-        let acl = opened.object.attributes.acl;
-        let text = XmlWriter::document("AccessControlPolicy", NAMESPACE, |xml| acl.write(xml));
-        return Ok(document(text));
-    }
-    let write = Some(Permission::WriteAcp);
-    let (bucket, Opened { object, .. }) = find(call, "s3:PutObjectAcl", write).await?;
-    if bucket.ownership == Some(Ownership::BucketOwnerEnforced) {
-        return Err(Code::AccessControlListNotSupported.into());
-    }
-    let acl = sent_acl(call, &bucket, &object.attributes.acl.owner).await?;
-    let name = call.object_name()?;
-    call.store()
-        .set_object(&name, &object, Attribute::Acl(acl))
-        .await?;
-    Ok(empty(StatusCode::OK))
-}
-
-pub(super) async fn tagging(call: &Call<'_>) -> Result<Response> {
-    let (action, status) = match call.operation {
-        Operation::GetObjectTagging => ("s3:GetObjectTagging", StatusCode::OK),
-        Operation::DeleteObjectTagging => ("s3:DeleteObjectTagging", StatusCode::NO_CONTENT),
-        _ => ("s3:PutObjectTagging", StatusCode::OK),
-    };
-    if call.operation == Operation::PutObjectTagging {
-        let text = call.document(MAX_DOCUMENT).await?;
-        call.set_new_tags(documents::tags(&text, MAX_TAGS)?);
-    }
-    let (bucket, Opened { object, .. }) = find(call, action, None).await?;
-    let mut response = if call.operation == Operation::GetObjectTagging {
-        tags_document(&object.attributes.tags)
-    } else {
-        let tags = Attribute::Tags(sorted(call.new_tags()?));
-        let name = call.object_name()?;
-        call.store().set_object(&name, &object, tags).await?;
-        empty(status)
-    };
-    describe_version(&mut response, &bucket, object.version);
-    Ok(response)
-}
-
-/// Returns the object whose lock a request is about.
-async fn find_lockable(call: &Call<'_>, action: &'static str) -> Result<(Arc<Bucket>, Object)> {
-    let (bucket, Opened { object, .. }) = find(call, action, None).await?;
-    if bucket.lock.is_none() {
-        return Err(S3Error::new(
-            Code::InvalidRequest,
-            "The bucket has no object lock.",
-        ));
-    }
-    Ok((bucket, object))
-}
-
-pub(super) async fn retention(call: &Call<'_>) -> Result<Response> {
-    if call.operation == Operation::GetObjectRetention {
-        let (_, object) = find_lockable(call, "s3:GetObjectRetention").await?;
-        let retention = object.attributes.lock.retention;
-        let retention = retention.ok_or(Code::NoSuchObjectLockConfiguration)?;
-        let text = XmlWriter::document("Retention", NAMESPACE, |xml| {
-            xml.text("Mode", retention.mode.name());
-            xml.text(
-                "RetainUntilDate",
-                domain::timestamp::rfc3339(retention.until_ms),
-            );
-        });
-        return Ok(document(text));
-    }
-    let (bucket, object) = find_lockable(call, "s3:PutObjectRetention").await?;
-    let attribute = Attribute::Retention {
-        retention: Retention::parse(&call.document(MAX_DOCUMENT).await?)?,
-        bypass: call.bypasses_retention(&bucket, call.target()?),
-    };
-    call.store()
-        .set_object(&call.object_name()?, &object, attribute)
-        .await?;
-    Ok(empty(StatusCode::OK))
-}
-
-pub(super) async fn legal_hold(call: &Call<'_>) -> Result<Response> {
-    if call.operation == Operation::GetObjectLegalHold {
-        let (_, object) = find_lockable(call, "s3:GetObjectLegalHold").await?;
-        let is_held = object.attributes.lock.legal_hold;
-        let is_held = is_held.ok_or(Code::NoSuchObjectLockConfiguration)?;
-        let text = XmlWriter::document("LegalHold", NAMESPACE, |xml| {
-            xml.text("Status", if is_held { "ON" } else { "OFF" });
-        });
-        return Ok(document(text));
-    }
-    let (_, object) = find_lockable(call, "s3:PutObjectLegalHold").await?;
-    let text = call.document(MAX_DOCUMENT).await?;
-    let is_held = match Element::parse(&text, "LegalHold")?.required("Status")? {
-        "ON" => true,
-        "OFF" => false,
-        other => {
-            return Err(malformed(format!(
-                "invalid status {other}; expected ON or OFF"
-            )));
-        }
-    };
-    let attribute = Attribute::LegalHold(is_held);
-    call.store()
-        .set_object(&call.object_name()?, &object, attribute)
-        .await?;
-    Ok(empty(StatusCode::OK))
 }

@@ -13,6 +13,7 @@
 //! lines use it as `$name`. In bodies and words, `~` stands for a space, and `\n` for the end of a
 //! line. `wait 2` lets two days pass.
 
+mod limits;
 mod model;
 
 use std::any::Any;
@@ -290,6 +291,7 @@ scripts! {
     locks
     objects
     other_sites
+    rights
     uploads
     versions
 }
@@ -386,6 +388,7 @@ mod simulated {
         lists
         objects
         other_sites
+        rights
         uploads
         versions
     }

@@ -1,20 +1,22 @@
 //! Uploads in parts.
 
+use std::sync::Arc;
+
 use axum::http::StatusCode;
 use axum::response::Response;
 use domain::id::{hex, unhex};
 use domain::record::ObjectName;
+use domain::version::MAX_OBJECT_BYTES;
 use md5::{Digest, Md5};
 
-use super::attributes::attributes;
+use super::attributes::{attributes, refuse_public};
 use super::call::Call;
 use super::headers::{checksum_type, describe_checksum};
 use super::objects::{describe_new_version, receive, write_checksum};
 use super::{document, empty, set};
 use crate::access::acl::{Permission, write_user};
-use crate::store::{Completion, Part, Stored, StoredChecksum, Summary, Upload};
+use crate::store::{Bucket, Completion, Part, Stored, StoredChecksum, Summary, Upload};
 use crate::wire::checksum::{Algorithm, Checksum};
-use crate::wire::conditions;
 use crate::wire::documents::{self, MAX_PARTS, NamedPart};
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::xml::{NAMESPACE, XmlWriter};
@@ -93,7 +95,7 @@ pub(super) fn part_number(call: &Call<'_>) -> Result<u16> {
 }
 
 pub(super) async fn part(call: &Call<'_>) -> Result<Response> {
-    call.bucket("s3:PutObject", Some(Permission::Write)).await?;
+    let bucket = call.bucket("s3:PutObject", Some(Permission::Write)).await?;
     let number = part_number(call)?;
     let name = call.object_name()?;
     let id = upload_id(call);
@@ -101,7 +103,10 @@ pub(super) async fn part(call: &Call<'_>) -> Result<Response> {
     // A client with a wrong id learns it before it sends the body.
     store.upload(&name, &id).await?;
     let body = call.take_body()?;
-    let part = receive(body, |content| store.put_part(&name, &id, number, content)).await?;
+    let part = receive(body, |content| {
+        store.put_part(&name, &id, number, content, bucket.changed_at)
+    })
+    .await?;
     let mut response = empty(StatusCode::OK);
     set(&mut response, "etag", &format!("\"{}\"", part.etag));
     if let Some(checksum) = &part.checksum {
@@ -114,12 +119,29 @@ fn upload_id(call: &Call<'_>) -> String {
     call.parameter("uploadId").unwrap_or_default().to_string()
 }
 
+/// Returns the upload that a request names, if the caller has begun it or has this right. The
+/// permission is that in the ACL of the bucket.
+async fn find(
+    call: &Call<'_>,
+    action: &'static str,
+    permission: Option<Permission>,
+) -> Result<(Arc<Bucket>, Upload)> {
+    let bucket = call.any_bucket().await?;
+    let (name, target) = (call.object_name()?, call.target()?);
+    let found = call.store().upload(&name, &upload_id(call)).await;
+    let grant = permission.map(|permission| (&bucket.acl, permission));
+    let is_own = |upload: &Upload| upload.initiator == call.caller.name();
+    let is_initiator = found.as_ref().is_ok_and(is_own) && !call.is_denied(&bucket, action, target);
+    if !is_initiator && !call.may(&bucket, action, grant, target) {
+        return Err(Code::AccessDenied.into());
+    }
+    Ok((bucket, found?))
+}
+
 pub(super) async fn list(call: &Call<'_>) -> Result<Response> {
-    call.bucket("s3:ListMultipartUploadParts", Some(Permission::Read))
-        .await?;
+    let (_, upload) = find(call, "s3:ListMultipartUploadParts", None).await?;
     let name = call.object_name()?;
     let id = upload_id(call);
-    let upload = call.store().upload(&name, &id).await?;
     let parts = call.store().parts(&name, &id).await?;
     let after = call.number("part-number-marker")?.unwrap_or(0);
     let limit = call.number("max-parts")?.unwrap_or(1000).min(1000);
@@ -163,10 +185,12 @@ pub(super) async fn complete(call: &Call<'_>) -> Result<Response> {
     let bucket = call.bucket("s3:PutObject", Some(Permission::Write)).await?;
     let name = call.object_name()?;
     let id = upload_id(call);
-    let named = documents::parts(&call.document(MAX_DOCUMENT).await?)?;
+    let named = documents::parts(call.document(MAX_DOCUMENT).await?)?;
     let store = call.store();
     let stored = match store.upload(&name, &id).await {
         Ok(upload) => {
+            // The bucket may have forbidden public ACLs since the upload began.
+            refuse_public(&bucket, Some(&upload.attributes.acl))?;
             let parts = store.parts(&name, &id).await?;
             let chosen = choose(&named, &parts)?;
             let summary = summary(call, &upload, &chosen)?;
@@ -178,7 +202,8 @@ pub(super) async fn complete(call: &Call<'_>) -> Result<Response> {
                     .map(|part| (part.number, part.etag))
                     .collect(),
                 summary,
-                when: conditions::precondition(call.headers),
+                when: call.precondition().await?,
+                decided_at: bucket.changed_at,
             };
             store.complete(completion).await?
         }
@@ -208,7 +233,8 @@ fn completed_document(name: &ObjectName, stored: &Stored) -> String {
 /// Returns the parts that the client has named, if it means the same ones.
 fn choose<'p>(named: &[NamedPart], parts: &'p [Part]) -> Result<Vec<&'p Part>> {
     let find = |named: &NamedPart| {
-        let part = parts.iter().find(|part| part.number == named.number);
+        let at = parts.binary_search_by_key(&named.number, |part| part.number);
+        let part = at.ok().map(|at| &parts[at]);
         let part = part.filter(|part| part.etag == named.etag);
         part.filter(|part| match (&named.checksum, &part.checksum) {
             (None, _) => true,
@@ -231,6 +257,12 @@ fn choose<'p>(named: &[NamedPart], parts: &'p [Part]) -> Result<Vec<&'p Part>> {
     let shortest = MIN_PART;
     if but_last.iter().any(|part| part.size < shortest) {
         return Err(Code::EntityTooSmall.into());
+    }
+    let size = chosen
+        .iter()
+        .fold(0, |sum, part| part.size.saturating_add(sum));
+    if size > MAX_OBJECT_BYTES {
+        return Err(Code::EntityTooLarge.into());
     }
     Ok(chosen)
 }
@@ -309,10 +341,10 @@ fn checksum(
 }
 
 pub(super) async fn abort(call: &Call<'_>) -> Result<Response> {
-    call.bucket("s3:AbortMultipartUpload", Some(Permission::Write))
-        .await?;
+    let (bucket, upload) = find(call, "s3:AbortMultipartUpload", Some(Permission::Write)).await?;
+    let name = call.object_name()?;
     call.store()
-        .abort(&call.object_name()?, &upload_id(call))
+        .abort(&name, &upload.id, bucket.changed_at)
         .await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }

@@ -8,6 +8,7 @@ const PURE: &[&str] = &["domain", "erasure", "meta", "plan"];
 /// Libraries that pure crates may use.
 const LIBRARIES: &[&str] = &[
     "serde",
+    "serde_json",
     "postcard",
     "sha2",
     "hmac",

@@ -22,6 +22,9 @@ const STORES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/formats");
 /// The store of the first release, which needs `kvfs migrate`.
 const FIRST: &str = "1-d6a45aa";
 
+/// An object whose only part is a copy of the multipart object `parts/whole`.
+const NESTED: &str = "parts/nested";
+
 /// Objects of each store: their names, lengths, and the arguments with which they were stored.
 #[rustfmt::skip]
 const OBJECTS: [(&str, usize, &[&str]); 4] = [
@@ -55,6 +58,23 @@ fn opens_what_each_format_has_written() {
         }
         opens(dir);
     }
+}
+
+#[test]
+fn parts_of_parts_are_read_and_recovered() {
+    let dir = unpack("5-dfe7f11");
+    let whole = "x".repeat(5 << 20) + "end";
+    let nodes = "kvfs-data/nodes/node-1 kvfs-data/nodes/node-2 kvfs-data/nodes/node-3";
+    let recover = format!("recover --meta kvfs-data/backup --to saved --node {nodes}");
+    run(dir.path(), &recover.split(' ').collect::<Vec<_>>());
+    assert!(fs::read(dir.path().join("saved").join(NESTED)).unwrap() == whole.as_bytes());
+
+    let store = start(dir, &[]);
+    assert!(run(store.dir.path(), &["get", NESTED, "-"]).stdout == whole.as_bytes());
+    let target = run(store.dir.path(), &["sign", "GET", NESTED]).stdout;
+    let target = String::from_utf8(target).unwrap();
+    let end = store.raw("GET", target.trim(), &[("Range", "bytes=-5")], b"");
+    assert_eq!(end.body, b"xxend");
 }
 
 /// Checks the store in `dir` with `kvfs fsck`, starts it, and reads everything.

@@ -6,7 +6,7 @@ use std::path::Path;
 use serde_json::Value;
 
 use super::responses::{self, Request, S3Request};
-use super::{FIRST, OBJECTS, copy, run, start};
+use super::{FIRST, NESTED, OBJECTS, copy, run, start};
 use crate::support::{Store, noise, stop};
 
 const AUDIT_LOG: &str = "kvfs-data/audit.jsonl";
@@ -189,6 +189,14 @@ fn write_s3(store: &Store) -> Vec<Request> {
     // Its chunks are equal, so a part of the smallest size takes little space.
     owner.send("PUT parts", &[], "");
     let (upload, document) = owner.upload("parts/whole", &["x".repeat(5 << 20), "end".into()]);
+    owner.send(&format!("POST {upload}"), &[], &document);
+    // Before level 4, this made a part that consists of parts, which these versions cannot read.
+    let (upload, _) = owner.upload(NESTED, &[]);
+    let source = [("x-amz-copy-source", "/parts/whole")];
+    let part = owner.send(&format!("PUT {upload}&partNumber=1"), &source, "");
+    let etag = part["xml"]["ETag"][0].as_str().unwrap();
+    let part = format!("<Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part>");
+    let document = format!("<CompleteMultipartUpload>{part}</CompleteMultipartUpload>");
     owner.send(&format!("POST {upload}"), &[], &document);
     let (open, completion) = owner.upload("parts/open", &["a part".into()]);
 

@@ -15,10 +15,10 @@ pub const GATEWAYS: usize = 2;
 pub fn steps(random: &mut Random, state: &State, now_ms: u64) -> Vec<Step> {
     let name = *random.pick(&BUCKETS);
     let mut step = Step {
-        user: *random.pick(&USERS),
+        user: random.pick::<Name>(&USERS),
         gateway: random.below(GATEWAYS as u64) as usize,
         bucket: name,
-        key: *random.pick(&KEYS),
+        key: random.pick::<Name>(&KEYS),
         action: Action::CreateBucket {
             has_lock: random.chance(300),
         },

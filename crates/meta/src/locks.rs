@@ -1,0 +1,177 @@
+//! Object lock: which versions must not disappear, whichever API or gateway asks.
+//!
+//! A retention ends when both the wall clock and the cluster ticks have passed its end. Ticks only
+//! count time that has really passed, so a wrong wall clock ends no lock. From
+//! [`ENFORCING_LEVEL`](domain::level::ENFORCING_LEVEL) on, these rules hold, too:
+//!
+//! - A bucket with a lock keeps it, and keeps its versioning enabled.
+//! - A new version without a retention of its own gets the default of its bucket.
+//! - No put or delete replaces a locked version.
+//! - A retention that cannot be bypassed is only extended. Its ticks move by as much as its date.
+//!
+//! Gateways store the lock of a bucket in their JSON document of settings. It is the only field
+//! that the state machine reads. It copies the field to a row of its own, so that a put does not
+//! parse the document.
+
+use domain::change::Refusal;
+use domain::record::ObjectName;
+use domain::version::{Lock, VersionId, Versioning};
+use domain::{BucketName, codec};
+use serde::{Deserialize, Serialize};
+
+use crate::keys;
+use crate::machine::{CommandError, Machine};
+use crate::tables::Table;
+use crate::versions::{bucket_info, find};
+
+const DAY_MS: u64 = 86_400_000;
+
+/// Rows of settings that are read at once. Each has at most 256 KiB.
+const PAGE: usize = 64;
+
+/// The document of a bucket's settings, without the fields that only gateways read.
+#[derive(Deserialize)]
+struct Settings {
+    lock: Option<BucketLock>,
+}
+
+/// The lock of a bucket.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct BucketLock {
+    default: Option<DefaultRetention>,
+}
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+struct DefaultRetention {
+    mode: Mode,
+    days: u32,
+}
+
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
+enum Mode {
+    Governance,
+    Compliance,
+}
+
+/// Returns the lock in a document of settings. Other bytes have none.
+fn lock_in(attributes: &[u8]) -> Option<BucketLock> {
+    serde_json::from_slice::<Settings>(attributes).ok()?.lock
+}
+
+impl Machine<'_> {
+    /// Returns the lock of a bucket. Before the enforcing level, no bucket has one here.
+    pub(crate) fn bucket_lock(
+        &self,
+        bucket: &BucketName,
+    ) -> Result<Option<BucketLock>, CommandError> {
+        self.get(Table::Settings, &keys::bucket_lock(bucket))
+    }
+
+    /// Records the locks of the buckets that exist when the enforcing level begins.
+    pub(crate) fn record_all_locks(&mut self) -> Result<(), CommandError> {
+        let mut from = Vec::new();
+        loop {
+            let rows = self.tables.scan(Table::Settings, &from, &[], PAGE)?;
+            let Some((last, _)) = rows.last() else {
+                return Ok(());
+            };
+            from = [&last[..], &[0]].concat();
+            for (key, value) in rows {
+                let name = key.strip_suffix(&[0]).map(String::from_utf8_lossy);
+                let bucket = name.and_then(|name| BucketName::parse(&name).ok());
+                let lock = || lock_in(&codec::decode::<Vec<u8>>(&value).ok()?);
+                if let Some((bucket, lock)) = bucket.and_then(|it| Some((it, lock()?))) {
+                    self.put(Table::Settings, &keys::bucket_lock(&bucket), &lock)?;
+                }
+            }
+        }
+    }
+
+    /// Returns the lock in the new settings of a bucket. Refuses them if they endanger its versions.
+    pub(crate) fn check_bucket_lock(
+        &self,
+        bucket: &BucketName,
+        versioning: Versioning,
+        attributes: &[u8],
+    ) -> Result<Option<BucketLock>, CommandError> {
+        if !self.is_enforcing()? {
+            return Ok(None);
+        }
+        let (had_lock, lock) = (self.bucket_lock(bucket)?.is_some(), lock_in(attributes));
+        // Before the enforcing level, a race could suspend the versioning of a bucket with a lock.
+        // Its other settings can still be changed.
+        let was_suspended =
+            had_lock && bucket_info(&*self.tables, bucket)?.versioning == Versioning::Suspended;
+        match lock {
+            None if had_lock => Err(Refusal::Locked.into()),
+            Some(_) if versioning != Versioning::Enabled && !was_suspended => {
+                Err(Refusal::Locked.into())
+            }
+            lock => Ok(lock),
+        }
+    }
+
+    /// Refuses a new version or delete marker that would replace a locked version. Returns the lock
+    /// of the bucket.
+    pub(crate) fn check_replaced(
+        &self,
+        name: &ObjectName,
+    ) -> Result<Option<BucketLock>, CommandError> {
+        let lock = self.bucket_lock(&name.bucket)?;
+        if lock.is_some()
+            && bucket_info(&*self.tables, &name.bucket)?.versioning != Versioning::Enabled
+            && let Some(null) = find(&*self.tables, name, Some(VersionId::Null))?
+            && self.is_locked(&null.row.info.lock, false)
+        {
+            return Err(Refusal::Locked.into());
+        }
+        Ok(lock)
+    }
+
+    /// Returns the lock of a new version: its `own`, or with the default retention of its bucket.
+    pub(crate) fn with_default(&self, own: Lock, bucket: Option<BucketLock>) -> Lock {
+        match bucket.and_then(|lock| lock.default) {
+            Some(default) if own.until_ms == 0 => self.timed(Lock {
+                until_ms: self.now_ms.saturating_add(u64::from(default.days) * DAY_MS),
+                can_bypass: default.mode == Mode::Governance,
+                ..own
+            }),
+            _ => own,
+        }
+    }
+
+    /// Returns the lock with its end in cluster ticks.
+    pub(crate) fn timed(&self, lock: Lock) -> Lock {
+        let left = lock.until_ms.saturating_sub(self.now_ms);
+        Lock {
+            until_ticks: self.ticks_ms.saturating_add(left),
+            ..lock
+        }
+    }
+
+    /// Returns the lock of a version after a gateway has replaced `old` by `new`.
+    pub(crate) fn relocked(&self, old: Lock, new: Lock) -> Result<Lock, CommandError> {
+        if !self.is_enforcing()? || !self.is_retained(&old) {
+            return Ok(self.timed(new));
+        }
+        match new.until_ms.checked_sub(old.until_ms) {
+            Some(longer) if old.can_bypass || !new.can_bypass => Ok(Lock {
+                until_ticks: old.until_ticks.saturating_add(longer),
+                ..new
+            }),
+            // The gateway has checked the right to bypass it.
+            _ if old.can_bypass => Ok(self.timed(new)),
+            _ => Err(Refusal::Locked.into()),
+        }
+    }
+
+    /// Returns whether a version with this lock must not be deleted.
+    pub(crate) fn is_locked(&self, lock: &Lock, bypass: bool) -> bool {
+        lock.is_held || (self.is_retained(lock) && !(bypass && lock.can_bypass))
+    }
+
+    fn is_retained(&self, lock: &Lock) -> bool {
+        let is_over = lock.until_ms <= self.now_ms && lock.until_ticks <= self.ticks_ms;
+        lock.until_ms > 0 && !is_over
+    }
+}

@@ -1,0 +1,81 @@
+//! Limits the memory of the documents that requests send, such as lists of keys to delete.
+//!
+//! A document is read whole, and often before the rights of the request are known, because they
+//! depend on it. So each caller has a share, and all anonymous clients together are one caller.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use crate::wire::error::{Code, Result, S3Error};
+
+/// A document of at most this many bytes is not counted. Its connection needs more.
+const FREE_BYTES: usize = 16 << 10;
+
+/// The share of a caller: eight of the longest lists of keys.
+const CALLER_BYTES: usize = 16 << 20;
+
+/// The limit for all callers together.
+const TOTAL_BYTES: usize = 4 * CALLER_BYTES;
+
+/// The bytes of the documents in memory, by caller.
+#[derive(Clone, Default)]
+pub(super) struct DocumentBudget(Arc<Mutex<HashMap<String, usize>>>);
+
+/// Room for a document, until this is dropped.
+pub(super) struct Room {
+    budget: DocumentBudget,
+    caller: String,
+    bytes: usize,
+}
+
+impl DocumentBudget {
+    /// Reserves room, or refuses at once. A queue would let slow clients delay others.
+    pub fn reserve(&self, caller: &str, bytes: usize) -> Result<Option<Room>> {
+        if bytes <= FREE_BYTES {
+            return Ok(None);
+        }
+        let mut used = self.0.lock();
+        let own = used.get(caller).copied().unwrap_or(0) + bytes;
+        if own > CALLER_BYTES || used.values().sum::<usize>() + bytes > TOTAL_BYTES {
+            let message = "Too many long documents are being sent at the same time. Try again.";
+            return Err(S3Error::new(Code::SlowDown, message));
+        }
+        used.insert(caller.into(), own);
+        Ok(Some(Room {
+            budget: self.clone(),
+            caller: caller.into(),
+            bytes,
+        }))
+    }
+}
+
+impl Drop for Room {
+    fn drop(&mut self) {
+        let mut used = self.budget.0.lock();
+        if let Some(own) = used.get_mut(&self.caller) {
+            *own -= self.bytes;
+        }
+        used.retain(|_, bytes| *bytes > 0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_caller_cannot_take_the_room_of_others() {
+        let budget = DocumentBudget::default();
+        let mut rooms: Vec<_> = (0..8)
+            .map(|_| budget.reserve("", 2 << 20).unwrap())
+            .collect();
+        assert!(budget.reserve("", FREE_BYTES + 1).is_err());
+        assert!(budget.reserve("", FREE_BYTES).is_ok());
+        rooms.extend(["a", "b", "c"].map(|user| budget.reserve(user, CALLER_BYTES).unwrap()));
+        assert!(budget.reserve("d", 1 << 20).is_err());
+        rooms.clear();
+        assert!(budget.0.lock().is_empty());
+    }
+}

@@ -1,0 +1,166 @@
+//! Deletes of one object and of many.
+
+use axum::http::StatusCode;
+use axum::response::Response;
+use domain::change::Precondition;
+use domain::{BucketName, ObjectKey};
+
+use super::audit::NamedKey;
+use super::call::{Call, Target};
+use super::{document, empty, set};
+use crate::access::acl::Permission;
+use crate::store::{Bucket, Deleted, Deletion, Versioning};
+use crate::wire::documents;
+use crate::wire::error::{Code, Result, S3Error};
+use crate::wire::xml::{NAMESPACE, XmlWriter};
+
+/// The longest list of keys, in bytes.
+const MAX_DOCUMENT: usize = 2 << 20;
+
+pub(super) async fn delete(call: &Call<'_>) -> Result<Response> {
+    let name = call.object_name()?;
+    let version = call.version()?;
+    let bucket = call.any_bucket().await?;
+    let target = call.target()?;
+    check_deletion(call, &bucket, target)?;
+    let deletion = Deletion {
+        key: name.key,
+        version,
+        when: call.precondition().await?,
+        seen: None,
+        bypass: call.bypasses_retention(&bucket, target),
+    };
+    let user = call.caller.name();
+    let mut results = call
+        .store()
+        .delete(&name.bucket, user, vec![deletion], bucket.changed_at)
+        .await?;
+    let deleted = results.pop().ok_or(Code::InternalError)??;
+
+    let mut response = empty(StatusCode::NO_CONTENT);
+    if let Some(version) = deleted.version {
+        set(&mut response, "x-amz-version-id", &version.to_string());
+        if deleted.is_marker {
+            set(&mut response, "x-amz-delete-marker", "true");
+        }
+    }
+    Ok(response)
+}
+
+pub(super) async fn delete_many(call: &Call<'_>) -> Result<Response> {
+    let bucket = call.any_bucket().await?;
+    let text = call.document(MAX_DOCUMENT).await?;
+    let (wanted, is_quiet) = documents::deletions(text)?;
+    let name = call.bucket_name()?.clone();
+
+    // Results are in the order of the request. Those that are allowed go to the store together.
+    let mut results: Vec<Option<S3Error>> = Vec::with_capacity(wanted.len());
+    let mut deletions = Vec::new();
+    for deletion in &wanted {
+        match allowed_deletion(call, &bucket, &name, deletion) {
+            Ok(deletion) => {
+                deletions.push(deletion);
+                results.push(None);
+            }
+            Err(error) => results.push(Some(error)),
+        }
+    }
+    let named = deletions.iter().map(|deletion| NamedKey {
+        key: deletion.key.to_string(),
+        version: deletion.version.map(|id| id.to_string()),
+    });
+    *call.seen.keys.lock() = named.collect();
+    let done = call
+        .store()
+        .delete(&name, call.caller.name(), deletions, bucket.changed_at)
+        .await?;
+    let mut done = done.into_iter();
+    let text = XmlWriter::document("DeleteResult", NAMESPACE, |xml| {
+        for (deletion, refused) in wanted.iter().zip(results) {
+            let result = match refused {
+                Some(error) => Err(error),
+                None => done
+                    .next()
+                    .unwrap_or_else(|| Err(Code::InternalError.into())),
+            };
+            match result {
+                Ok(deleted) if !is_quiet => write_deleted(xml, deletion, deleted),
+                Ok(_) => {}
+                Err(error) => write_error(xml, deletion, &error),
+            }
+        }
+    });
+    Ok(document(text))
+}
+
+/// Returns the error if the caller cannot delete an object. An ACL only gives the right to hide it
+/// behind a newer version, not to destroy it.
+fn check_deletion(call: &Call<'_>, bucket: &Bucket, target: Target<'_>) -> Result<()> {
+    let write = (&bucket.acl, Permission::Write);
+    let grant = target.version.is_none().then_some(write);
+    // Without versioning, both actions destroy the object. So a Deny of either one stops both.
+    let is_denied = bucket.versioning == Versioning::Never
+        && ["s3:DeleteObject", "s3:DeleteObjectVersion"]
+            .into_iter()
+            .any(|action| call.is_denied(bucket, action, target));
+    if !is_denied && call.may(bucket, "s3:DeleteObject", grant, target) {
+        Ok(())
+    } else {
+        Err(Code::AccessDenied.into())
+    }
+}
+
+fn allowed_deletion(
+    call: &Call<'_>,
+    bucket: &Bucket,
+    name: &BucketName,
+    wanted: &documents::Deletion,
+) -> Result<Deletion> {
+    let version = match &wanted.version {
+        None => None,
+        Some(text) => Some(text.parse().map_err(|()| Code::NoSuchVersion)?),
+    };
+    let key = ObjectKey::parse(wanted.key.as_bytes()).map_err(|_| Code::KeyTooLongError)?;
+    let target = Target {
+        bucket: name,
+        key: Some(&key),
+        version,
+        tags: &[],
+    };
+    check_deletion(call, bucket, target)?;
+    let bypass = call.bypasses_retention(bucket, target);
+    Ok(Deletion {
+        key,
+        version,
+        when: Precondition {
+            if_match: wanted.etag.clone().map(|etag| vec![etag]),
+            if_none_match: None,
+        },
+        seen: None,
+        bypass,
+    })
+}
+
+fn write_deleted(xml: &mut XmlWriter, wanted: &documents::Deletion, deleted: Deleted) {
+    xml.element("Deleted", |xml| {
+        xml.text("Key", &wanted.key);
+        if let Some(version) = &wanted.version {
+            xml.text("VersionId", version);
+        }
+        if let (true, Some(version)) = (deleted.is_marker, deleted.version) {
+            xml.text("DeleteMarker", true);
+            xml.text("DeleteMarkerVersionId", version);
+        }
+    });
+}
+
+fn write_error(xml: &mut XmlWriter, wanted: &documents::Deletion, error: &S3Error) {
+    xml.element("Error", |xml| {
+        xml.text("Key", &wanted.key);
+        if let Some(version) = &wanted.version {
+            xml.text("VersionId", version);
+        }
+        xml.text("Code", error.code.name());
+        xml.text("Message", &error.message);
+    });
+}

@@ -1,0 +1,136 @@
+//! The ACL, the tags, the retention and the legal hold of an existing version.
+
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+use axum::response::Response;
+
+use super::buckets::{sent_acl, tags_document};
+use super::call::Call;
+use super::headers::{MAX_TAGS, describe_version, sorted};
+use super::objects::find;
+use super::{document, empty};
+use crate::access::Ownership;
+use crate::access::acl::Permission;
+use crate::access::lock::Retention;
+use crate::store::{Attribute, Bucket, Object, Opened};
+use crate::wire::documents;
+use crate::wire::error::{Code, Result, S3Error};
+use crate::wire::operation::Operation;
+use crate::wire::xml::{Element, NAMESPACE, XmlWriter, malformed};
+
+/// The longest document with tags, a retention or a legal hold, in bytes.
+const MAX_DOCUMENT: usize = 64 << 10;
+
+pub(super) async fn acl(call: &Call<'_>) -> Result<Response> {
+    if call.operation == Operation::GetObjectAcl {
+        let read = Some(Permission::ReadAcp);
+        let (_, opened) = find(call, "s3:GetObjectAcl", read).await?;
+        let acl = opened.object.attributes.acl;
+        let text = XmlWriter::document("AccessControlPolicy", NAMESPACE, |xml| acl.write(xml));
+        return Ok(document(text));
+    }
+    let write = Some(Permission::WriteAcp);
+    let (bucket, Opened { object, .. }) = find(call, "s3:PutObjectAcl", write).await?;
+    if bucket.ownership == Some(Ownership::BucketOwnerEnforced) {
+        return Err(Code::AccessControlListNotSupported.into());
+    }
+    let acl = sent_acl(call, &bucket, &object.attributes.acl.owner).await?;
+    let name = call.object_name()?;
+    call.store()
+        .set_object(&name, &object, Attribute::Acl(acl), bucket.changed_at)
+        .await?;
+    Ok(empty(StatusCode::OK))
+}
+
+pub(super) async fn tagging(call: &Call<'_>) -> Result<Response> {
+    let (action, status) = match call.operation {
+        Operation::GetObjectTagging => ("s3:GetObjectTagging", StatusCode::OK),
+        Operation::DeleteObjectTagging => ("s3:DeleteObjectTagging", StatusCode::NO_CONTENT),
+        _ => ("s3:PutObjectTagging", StatusCode::OK),
+    };
+    if call.operation == Operation::PutObjectTagging {
+        let text = call.document(MAX_DOCUMENT).await?;
+        call.set_new_tags(documents::tags(text, MAX_TAGS)?);
+    }
+    let (bucket, Opened { object, .. }) = find(call, action, None).await?;
+    let mut response = if call.operation == Operation::GetObjectTagging {
+        tags_document(&object.attributes.tags)
+    } else {
+        let tags = Attribute::Tags(sorted(call.new_tags()?));
+        let name = call.object_name()?;
+        call.store()
+            .set_object(&name, &object, tags, bucket.changed_at)
+            .await?;
+        empty(status)
+    };
+    describe_version(&mut response, &bucket, object.version);
+    Ok(response)
+}
+
+/// Returns the object whose lock a request is about.
+async fn find_lockable(call: &Call<'_>, action: &'static str) -> Result<(Arc<Bucket>, Object)> {
+    let (bucket, Opened { object, .. }) = find(call, action, None).await?;
+    if bucket.lock.is_none() {
+        return Err(S3Error::new(
+            Code::InvalidRequest,
+            "The bucket has no object lock.",
+        ));
+    }
+    Ok((bucket, object))
+}
+
+pub(super) async fn retention(call: &Call<'_>) -> Result<Response> {
+    if call.operation == Operation::GetObjectRetention {
+        let (_, object) = find_lockable(call, "s3:GetObjectRetention").await?;
+        let retention = object.attributes.lock.retention;
+        let retention = retention.ok_or(Code::NoSuchObjectLockConfiguration)?;
+        let text = XmlWriter::document("Retention", NAMESPACE, |xml| {
+            xml.text("Mode", retention.mode.name());
+            xml.text(
+                "RetainUntilDate",
+                domain::timestamp::rfc3339(retention.until_ms),
+            );
+        });
+        return Ok(document(text));
+    }
+    let (bucket, object) = find_lockable(call, "s3:PutObjectRetention").await?;
+    let retention = Retention::parse(call.document(MAX_DOCUMENT).await?)?;
+    let now_ms = call.front.clock.wall_ms();
+    let attribute = Attribute::Retention {
+        retention: retention.map(|it| it.must_last(now_ms)).transpose()?,
+        bypass: call.bypasses_retention(&bucket, call.target()?),
+    };
+    call.store()
+        .set_object(&call.object_name()?, &object, attribute, bucket.changed_at)
+        .await?;
+    Ok(empty(StatusCode::OK))
+}
+
+pub(super) async fn legal_hold(call: &Call<'_>) -> Result<Response> {
+    if call.operation == Operation::GetObjectLegalHold {
+        let (_, object) = find_lockable(call, "s3:GetObjectLegalHold").await?;
+        let is_held = object.attributes.lock.legal_hold;
+        let is_held = is_held.ok_or(Code::NoSuchObjectLockConfiguration)?;
+        let text = XmlWriter::document("LegalHold", NAMESPACE, |xml| {
+            xml.text("Status", if is_held { "ON" } else { "OFF" });
+        });
+        return Ok(document(text));
+    }
+    let (bucket, object) = find_lockable(call, "s3:PutObjectLegalHold").await?;
+    let text = call.document(MAX_DOCUMENT).await?;
+    let is_held = match Element::parse(text, "LegalHold")?.required("Status")? {
+        "ON" => true,
+        "OFF" => false,
+        other => {
+            return Err(malformed(format!(
+                "invalid status {other}; expected ON or OFF"
+            )));
+        }
+    };
+    let attribute = Attribute::LegalHold(is_held);
+    call.store()
+        .set_object(&call.object_name()?, &object, attribute, bucket.changed_at)
+        .await?;
+    Ok(empty(StatusCode::OK))
+}

@@ -159,7 +159,7 @@ impl Acl {
             .child("Owner")?
             .map(|owner| owner.text_of("ID"))
             .transpose()?;
-        if named.flatten().is_some_and(|named| named != owner) {
+        if named.flatten().is_some_and(|named| named.trim() != owner) {
             return Err(S3Error::new(
                 Code::AccessDenied,
                 "The owner cannot be changed.",
@@ -279,7 +279,7 @@ fn grantee_in_header(text: &str, is_user: &dyn Fn(&str) -> bool) -> Result<Grant
 
 fn grantee_in_document(grantee: &Element<'_>, is_user: &dyn Fn(&str) -> bool) -> Result<Grantee> {
     if let Some(name) = grantee.text_of("ID")? {
-        user(name, is_user)
+        user(name.trim(), is_user)
     } else if let Some(uri) = grantee.text_of("URI")? {
         group(uri)
     } else if let Some(email) = grantee.text_of("EmailAddress")? {

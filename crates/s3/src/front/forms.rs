@@ -10,7 +10,7 @@ use futures_util::StreamExt;
 use super::attributes::attributes;
 use super::body::CheckedBody;
 use super::call::Call;
-use super::headers::{MAX_TAGS, STORED};
+use super::headers::{MAX_TAGS, STORED, admit};
 use super::objects::{receive, stored_response};
 use super::{document, set};
 use crate::access::Caller;
@@ -23,6 +23,14 @@ use crate::wire::form_policy::{self, Lengths};
 use crate::wire::query::encode;
 use crate::wire::sigv4::Payload;
 use crate::wire::xml::XmlWriter;
+
+/// Beginnings of fields that have no effect in a form. As headers, they would satisfy the
+/// conditions that a bucket's policy has for copies and signed bodies.
+const WITHOUT_EFFECT: [&str; 3] = [
+    "x-amz-content-sha256",
+    "x-amz-copy-source",
+    "x-amz-metadata-directive",
+];
 
 pub(super) async fn post(call: &Call<'_>) -> Result<Response> {
     let mut decoder = FormDecoder::new(call.header("content-type").unwrap_or_default())?;
@@ -46,6 +54,7 @@ pub(super) async fn post(call: &Call<'_>) -> Result<Response> {
     let key = key.ok_or(Code::UserKeyMustBeSpecified)?;
     let key = ObjectKey::parse(key.as_bytes()).map_err(|_| Code::KeyTooLongError)?;
     let headers = headers(call.headers, &fields);
+    admit(&headers, "")?;
     let tags = match fields.get("tagging") {
         Some(tagging) => Some(documents::tags(tagging.as_bytes(), MAX_TAGS)?),
         None => None,
@@ -90,6 +99,7 @@ fn headers(sent: &HeaderMap, fields: &Fields) -> HeaderMap {
     for (name, value) in &fields.values {
         let name = match name.as_str() {
             "acl" => "x-amz-acl",
+            name if WITHOUT_EFFECT.iter().any(|start| name.starts_with(start)) => continue,
             name if STORED.contains(&name) || name.starts_with("x-amz-") => name,
             _ => continue,
         };

@@ -1,8 +1,9 @@
-//! Headers that describe an object.
+//! The headers of a request and their limits, and the headers that describe an object.
 
 use std::borrow::Cow;
 use std::time::{Duration, UNIX_EPOCH};
 
+use axum::http::header::COOKIE;
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use axum::response::Response;
 
@@ -12,6 +13,13 @@ use crate::wire::checksum::Algorithm;
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::lifecycle::{self, DAY_MS, Seen};
 use crate::wire::query;
+
+/// The most bytes of the headers and the query of a request. AWS allows 8 KiB of headers. Twice
+/// that has room for the longest metadata, 10 tags and the longest source of a copy together.
+const MAX_REQUEST: usize = 16 << 10;
+
+/// The header or parameter with the token of temporary credentials.
+const SESSION_TOKEN: &str = "x-amz-security-token";
 
 /// The most bytes of headers that begin with `x-amz-meta-`.
 const MAX_METADATA: usize = 2 << 10;
@@ -47,7 +55,7 @@ const OF_SIGNATURE: [&str; 8] = [
     "x-amz-credential",
     "x-amz-date",
     "x-amz-expires",
-    "x-amz-security-token",
+    SESSION_TOKEN,
     "x-amz-signature",
     "x-amz-signedheaders",
 ];
@@ -58,6 +66,7 @@ const LAST_DATE: u64 = 253_402_300_799_999;
 /// Returns the headers of a request, together with those in its query. The author of a URL
 /// can put headers such as `x-amz-acl` there, so that its user does not have to send them.
 pub(super) fn with_query<'h>(headers: &'h HeaderMap, query: &str) -> Result<Cow<'h, HeaderMap>> {
+    admit(headers, query)?;
     let mut headers = Cow::Borrowed(headers);
     for (name, value) in query::pairs(query) {
         let name = name.to_ascii_lowercase();
@@ -81,17 +90,39 @@ pub(super) fn with_query<'h>(headers: &'h HeaderMap, query: &str) -> Result<Cow<
     Ok(headers)
 }
 
+/// Refuses a request that is too long, or has temporary credentials. It runs before the signature
+/// is checked, so it limits what signatures, conditions of policies and stored attributes get.
+pub(super) fn admit(headers: &HeaderMap, query: &str) -> Result<()> {
+    // Browsers add the cookies of other programs on the same host. Nothing here reads them.
+    let counted = headers.iter().filter(|(name, _)| *name != COOKIE);
+    let lengths = counted.map(|(name, value)| name.as_str().len() + value.len());
+    if lengths.sum::<usize>() + query.len() > MAX_REQUEST {
+        return Err(Code::RequestHeaderSectionTooLarge.into());
+    }
+
+    // Some clients send an empty token if they have none.
+    let in_header = headers.get(SESSION_TOKEN).is_some_and(|it| !it.is_empty());
+    let in_query = query::raw_pairs(query)
+        .any(|(name, value)| name.eq_ignore_ascii_case(SESSION_TOKEN) && !value.is_empty());
+    if in_header || in_query {
+        let message = "This store does not support temporary credentials. Sign the request \
+                       without a session token: unset AWS_SESSION_TOKEN.";
+        return Err(S3Error::new(Code::AccessDenied, message));
+    }
+    Ok(())
+}
+
 /// Converts the bytes of a header to text, one character for each byte. Clients use different
 /// encodings, and get back what they have sent.
 pub(super) fn text(bytes: &[u8]) -> String {
     bytes.iter().copied().map(char::from).collect()
 }
 
-/// The reverse of [`text`].
+/// The reverse of [`text`]. Text with other characters, such as a file name in
+/// `response-content-disposition`, becomes UTF-8.
 pub(super) fn bytes(text: &str) -> Vec<u8> {
-    text.chars()
-        .map(|character| u8::try_from(character).unwrap_or(b'?'))
-        .collect()
+    let bytes: Option<Vec<u8>> = text.chars().map(|it| u8::try_from(it).ok()).collect();
+    bytes.unwrap_or_else(|| text.as_bytes().to_vec())
 }
 
 /// Tags have no order of their own. Clients compare lists.

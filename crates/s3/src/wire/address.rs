@@ -49,7 +49,7 @@ impl Address {
 }
 
 /// Returns the first part of a host that ends with the domain.
-fn bucket_in<'a>(host: &'a str, domain: &str) -> Option<&'a str> {
+pub fn bucket_in<'a>(host: &'a str, domain: &str) -> Option<&'a str> {
     let host = host.rsplit_once(':').map_or(host, |(host, _)| host);
     let at = host.len().checked_sub(domain.len())?;
     let (front, end) = (host.get(..at)?, host.get(at..)?);

@@ -98,6 +98,7 @@ codes! {
     OperationAborted CONFLICT "Another change of the same resource is in progress. Try again.",
     OwnershipControlsNotFoundError NOT_FOUND "The bucket has no ownership controls.",
     PreconditionFailed PRECONDITION_FAILED "A condition of the request does not hold.",
+    RequestHeaderSectionTooLarge BAD_REQUEST "The headers and the query are longer than 16 KiB.",
     RequestTimeTooSkewed FORBIDDEN "The time of the request differs too much from the server's \
     clock.",
     RequestTimeout BAD_REQUEST "The body arrived too slowly.",

@@ -7,7 +7,9 @@
 //!
 //! Source: RFC 7578.
 
-use bytes::{Buf, Bytes, BytesMut};
+use std::collections::HashSet;
+
+use bytes::{Bytes, BytesMut};
 use domain::ObjectKey;
 use memchr::memmem;
 
@@ -61,6 +63,13 @@ pub struct FormDecoder {
     buffer: BytesMut,
     /// Length of the fields that were decoded, with everything around them.
     decoded: usize,
+    /// The names of these fields.
+    seen: HashSet<String>,
+    /// The name of the field whose value has not ended yet.
+    open: Option<String>,
+    /// Length of the start of the buffer that was searched without success. Otherwise, a client
+    /// that sends single bytes would cause quadratic work before its signature is known.
+    searched: usize,
     state: FormState,
 }
 
@@ -86,6 +95,9 @@ impl FormDecoder {
             // The first boundary has no line break in front of it.
             buffer: BytesMut::from(&b"\r\n"[..]),
             decoded: 0,
+            seen: HashSet::new(),
+            open: None,
+            searched: 0,
             state: FormState::Fields(Fields::default()),
         })
     }
@@ -103,31 +115,41 @@ impl FormDecoder {
         let FormState::Fields(fields) = &mut self.state else {
             return Ok(None);
         };
-        while let Some(end) = head_end(&self.buffer, &self.delimiter)? {
-            let head =
-                String::from_utf8_lossy(&self.buffer[self.delimiter.len()..end]).into_owned();
-            let (name, file_name) = names(&head)?;
-            if self.decoded + end > MAX_FIELDS {
+        loop {
+            // A head ends with an empty line, and a value with the next boundary.
+            let end = match &self.open {
+                None => head_end(&self.buffer, &self.delimiter, self.searched)?,
+                Some(_) => find_after(&self.buffer, &self.delimiter, self.searched),
+            };
+            let Some(end) = end else {
+                self.searched = self.buffer.len();
+                break;
+            };
+            let part = self.buffer.split_to(end);
+            self.searched = 0;
+            self.decoded += end;
+            if self.decoded > MAX_FIELDS {
                 return Err(Code::MaxMessageLengthExceeded.into());
             }
+            if let Some(name) = self.open.take() {
+                let value = String::from_utf8_lossy(&part).into_owned();
+                fields.values.push((name, value));
+                continue;
+            }
+
+            let head = String::from_utf8_lossy(&part[self.delimiter.len()..]);
+            let (name, file_name) = names(&head)?;
             if name == "file" {
-                self.buffer.advance(end);
                 fields.file_name = file_name;
                 let fields = std::mem::take(fields);
                 self.state = FormState::File;
                 return Ok(Some(fields));
             }
-            let Some(length) = memmem::find(&self.buffer[end..], &self.delimiter) else {
-                break;
-            };
-            let value = String::from_utf8_lossy(&self.buffer[end..end + length]).into_owned();
             // The policy of a form could be checked with one value, and another be used.
-            if fields.get(&name).is_some() {
+            if !self.seen.insert(name.clone()) {
                 return Err(malformed(&format!("the field {name} appears twice")));
             }
-            fields.values.push((name, value));
-            self.buffer.advance(end + length);
-            self.decoded += end + length;
+            self.open = Some(name);
         }
         if self.decoded + self.buffer.len() > MAX_FIELDS {
             return Err(Code::MaxMessageLengthExceeded.into());
@@ -161,7 +183,7 @@ impl FormDecoder {
 }
 
 /// Returns where the content of the next part begins. Returns `None` if its head is not complete.
-fn head_end(buffer: &[u8], delimiter: &[u8]) -> Result<Option<usize>> {
+fn head_end(buffer: &[u8], delimiter: &[u8], searched: usize) -> Result<Option<usize>> {
     if buffer.len() < delimiter.len() + 2 {
         return Ok(None);
     }
@@ -171,8 +193,14 @@ fn head_end(buffer: &[u8], delimiter: &[u8]) -> Result<Option<usize>> {
     if head.starts_with(b"--") {
         return Err(malformed("it has no file"));
     }
-    let end = memmem::find(head, b"\r\n\r\n");
+    let end = find_after(head, b"\r\n\r\n", searched.saturating_sub(delimiter.len()));
     Ok(end.map(|end| delimiter.len() + end + 4))
+}
+
+/// Returns the position of `wanted`, which is known not to be within the first `searched` bytes.
+fn find_after(bytes: &[u8], wanted: &[u8], searched: usize) -> Option<usize> {
+    let start = searched.saturating_sub(wanted.len());
+    memmem::find(&bytes[start..], wanted).map(|at| start + at)
 }
 
 /// Returns the name of a field in lower case, and the name of its file.

@@ -5,6 +5,8 @@
 //! condition. Otherwise, visitors could add fields, for example an ACL that makes their file
 //! public.
 
+use std::collections::HashSet;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use domain::id::hex;
@@ -107,11 +109,11 @@ pub fn check(fields: &Fields, bucket: &str, now: i64) -> Result<Lengths> {
     }
 
     let mut lengths = 0..=u64::MAX;
-    let mut covered = Vec::new();
+    let mut covered = HashSet::new();
     for condition in conditions {
         let (operator, name, expected) = match parse(condition)? {
             Condition::Length(found) => {
-                lengths = found;
+                lengths = *found.start().max(lengths.start())..=*found.end().min(lengths.end());
                 continue;
             }
             Condition::Field(operator, name, expected) => (operator, name, expected),
@@ -122,13 +124,17 @@ pub fn check(fields: &Fields, bucket: &str, now: i64) -> Result<Lengths> {
         };
         let holds = match operator {
             Operator::Equals => found == expected,
+            // Browsers use the last type of a list, so `image/png,text/html` is a page.
+            Operator::StartsWith if name == "content-type" => found
+                .split(',')
+                .all(|media| media.trim_start().starts_with(&expected)),
             Operator::StartsWith => found.starts_with(&expected),
         };
         if !holds {
             let message = format!("The field {name} does not satisfy the policy of the form.");
             return Err(S3Error::new(Code::AccessDenied, message));
         }
-        covered.push(name);
+        covered.insert(name);
     }
     covered.extend(FREE.map(str::to_string));
     let names = fields
@@ -139,7 +145,7 @@ pub fn check(fields: &Fields, bucket: &str, now: i64) -> Result<Lengths> {
     let is_free = |name: &str| {
         name.starts_with("x-ignore-")
             || name.starts_with("x-amz-checksum-")
-            || covered.iter().any(|it| it == name)
+            || covered.contains(name)
     };
     match names.into_iter().find(|name| !is_free(name)) {
         None => Ok(lengths),
@@ -254,6 +260,21 @@ mod tests {
         for (policy, more, expected) in table {
             let found = check(&form(&policy, more), "b", NOW).map_err(|error| error.code);
             assert_eq!(found, expected, "{policy} {more:?}");
+        }
+    }
+
+    #[test]
+    fn all_types_and_all_lengths_count() {
+        let policy = r#"{"expiration":"2013-05-24T00:00:10Z","conditions":[{"bucket":"b"},
+            {"key":"user/a.txt"},["starts-with","$Content-Type","image/"],
+            ["content-length-range",1,9],["content-length-range",3,99]]}"#;
+        for (media, expected) in [
+            ("image/png", Ok(3..=9)),
+            ("image/png, image/gif", Ok(3..=9)),
+            ("image/png,text/html", Err(Code::AccessDenied)),
+        ] {
+            let found = check(&form(policy, &[("content-type", media)]), "b", NOW);
+            assert_eq!(found.map_err(|error| error.code), expected, "{media}");
         }
     }
 

@@ -140,6 +140,12 @@ fn rule(element: &Element<'_>) -> Result<Rule> {
 
     let old = element.child("NoncurrentVersionExpiration")?;
     let uploads = element.child("AbortIncompleteMultipartUpload")?;
+    if let Some(old) = old {
+        old.only(&["NoncurrentDays", "NewerNoncurrentVersions"])?;
+    }
+    if let Some(uploads) = uploads {
+        uploads.only(&["DaysAfterInitiation"])?;
+    }
     let rule = Rule {
         id,
         is_enabled,
@@ -179,7 +185,11 @@ fn filter(rule: &Element<'_>) -> Result<Filter> {
             "a rule has more than one condition; put them into And",
         ));
     }
-    let all = filter.child("And")?.unwrap_or(filter);
+    let and = filter.child("And")?;
+    if and.is_some() {
+        filter.only(&["And"])?;
+    }
+    let all = and.unwrap_or(filter);
     all.only(&[
         "Prefix",
         "Tag",
@@ -187,6 +197,7 @@ fn filter(rule: &Element<'_>) -> Result<Filter> {
         "ObjectSizeLessThan",
     ])?;
     let tag = |tag: &Element<'_>| -> Result<(String, String)> {
+        tag.only(&["Key", "Value"])?;
         Ok((tag.required("Key")?.into(), tag.required("Value")?.into()))
     };
     let size = |name: &str| -> Result<Option<u64>> {
@@ -461,6 +472,28 @@ mod tests {
             assert_eq!(parsed, Err(Code::InvalidArgument));
         }
         assert!(parse(document("").as_bytes()).is_err());
+    }
+
+    #[test]
+    fn unknown_elements_and_misplaced_text_are_refused() {
+        let actions = "<NoncurrentVersionExpiration><NoncurrentDays>3</NoncurrentDays>\
+            </NoncurrentVersionExpiration><AbortIncompleteMultipartUpload>\
+            <DaysAfterInitiation>7</DaysAfterInitiation></AbortIncompleteMultipartUpload></Rule>";
+        let good = document(&RULE.replace("</Rule>", actions));
+        assert!(parse(good.as_bytes()).is_ok());
+        // After each tag, also in elements that contain text.
+        for (at, _) in good
+            .match_indices('>')
+            .filter(|(at, _)| at + 1 < good.len())
+        {
+            let wrong = format!("{}<Other>1</Other>{}", &good[..=at], &good[at + 1..]);
+            let parsed = parse(wrong.as_bytes()).map_err(|error| error.code);
+            assert_eq!(parsed, Err(Code::MalformedXML), "{wrong}");
+        }
+        for element in ["<Filter>", "<And>"] {
+            let wrong = good.replace(element, &format!("{element}tmp/"));
+            assert!(parse(wrong.as_bytes()).is_err(), "{wrong}");
+        }
     }
 
     /// Times are in days of 10 ms. An `m` is a delete marker.

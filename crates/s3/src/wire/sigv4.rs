@@ -9,11 +9,15 @@
 //! holder can use until it expires. The host and all headers that begin with `x-amz-` must be
 //! signed. Otherwise, the user of a URL could add `x-amz-acl: public-read` to it.
 //!
+//! Everybody who has seen a presigned URL knows the id of a key, and can make the server compute a
+//! canonical form. So each byte of a request appears in that form at most once.
+//!
 //! Long bodies are signed in parts: see [`super::chunked`].
 //!
 //! Source: "Authenticating Requests (AWS Signature Version 4)" in the reference of the S3 API.
 
 use std::borrow::Cow;
+use std::collections::HashSet;
 
 use domain::id::{hex, unhex};
 use domain::sigv4::{hmac, signing_key};
@@ -275,7 +279,22 @@ impl<'a> Signature<'a> {
     }
 
     fn check_headers(&self, headers: &HeaderMap) -> Result<()> {
-        let is_signed = |name: &str| self.signed_headers.split(';').any(|signed| signed == name);
+        // Each repetition of a name would copy the value of the header into the canonical form.
+        // Headers are looked up without regard to case.
+        let mut seen = HashSet::new();
+        let lower = self.signed_headers.to_ascii_lowercase();
+        if let Some(name) = lower.split(';').find(|name| !seen.insert(*name)) {
+            let code = if self.is_presigned() {
+                Code::AuthorizationQueryParametersError
+            } else {
+                Code::AuthorizationHeaderMalformed
+            };
+            let message = format!("The list of signed headers contains {name} twice.");
+            return Err(S3Error::new(code, message));
+        }
+
+        let signed: HashSet<&str> = self.signed_headers.split(';').collect();
+        let is_signed = |name: &str| signed.contains(name);
         let must_be_signed = |name: &&str| *name == "host" || name.starts_with("x-amz-");
         let mut names = headers.keys().map(|name| name.as_str());
         match names.find(|name| must_be_signed(name) && !is_signed(name)) {
@@ -442,317 +461,4 @@ fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
-    use super::*;
-
-    /// The examples in the reference of S3 use this key.
-    pub(crate) const KEY: &str = "AKIAIOSFODNN7EXAMPLE";
-    pub(crate) const SECRET: &[u8] = b"wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY";
-    /// 2013-05-24, midnight.
-    pub(crate) const NOW: i64 = 1_369_353_600;
-    const EMPTY: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
-    const HOST: &str = "examplebucket.s3.amazonaws.com";
-
-    pub(crate) fn headers(pairs: &[(&'static str, &str)]) -> HeaderMap {
-        let pairs = pairs.iter().map(|(name, value)| {
-            let name = http::HeaderName::from_static(name);
-            (name, value.parse().unwrap())
-        });
-        pairs.collect()
-    }
-
-    /// Writes the header `Authorization`.
-    pub(crate) fn authorization(signed_headers: &str, signature: &str) -> String {
-        format!(
-            "AWS4-HMAC-SHA256 Credential={KEY}/20130524/us-east-1/s3/aws4_request,\
-             SignedHeaders={signed_headers},Signature={signature}"
-        )
-    }
-
-    /// Signs a request as a client would. `key` is the id of the access key and its secret.
-    pub(crate) fn sign(
-        method: &str,
-        target: (&str, &str),
-        headers: &mut HeaderMap,
-        key: (&str, &[u8]),
-        now_ms: u64,
-    ) {
-        sign_as(Spelling::Uniform, method, target, headers, key, now_ms);
-    }
-
-    fn sign_as(
-        spelling: Spelling,
-        method: &str,
-        (path, query): (&str, &str),
-        headers: &mut HeaderMap,
-        (id, secret): (&str, &[u8]),
-        now_ms: u64,
-    ) {
-        let stamp = domain::timestamp::stamp(now_ms);
-        headers.insert("x-amz-date", stamp.parse().unwrap());
-        headers.insert("x-amz-content-sha256", "UNSIGNED-PAYLOAD".parse().unwrap());
-        let mut names: Vec<&str> = headers.keys().map(|name| name.as_str()).collect();
-        names.sort();
-        let signature = "0".repeat(64);
-        let authorization = format!(
-            "AWS4-HMAC-SHA256 \
-            Credential={id}/{}/us-east-1/s3/aws4_request,SignedHeaders={},Signature={signature}",
-            &stamp[..8],
-            names.join(";")
-        );
-        headers.insert("authorization", authorization.parse().unwrap());
-        let request = Request {
-            method,
-            path,
-            query,
-            headers,
-        };
-        let unsigned = Signature::find(&request).unwrap().unwrap();
-        let hash = hex(&Sha256::digest(unsigned.canonical(&request, spelling)));
-        let lines = [ALGORITHM, &unsigned.stamp, &unsigned.scope, &hash].join("\n");
-        let found = hex(&hmac(
-            &signing_key(secret, &unsigned.scope),
-            lines.as_bytes(),
-        ));
-        let signed = authorization.replace(&signature, &found);
-        headers.insert("authorization", signed.parse().unwrap());
-    }
-
-    fn check(request: &Request<'_>, now: i64) -> std::result::Result<(), Code> {
-        let found = Signature::find(request).map_err(|error| error.code)?;
-        let found = found.ok_or(Code::AccessDenied)?;
-        assert_eq!(found.access_key(), KEY);
-        let verified = found.verify(request, SECRET, Some("us-east-1"), now);
-        verified.map(drop).map_err(|error| error.code)
-    }
-
-    /// The four examples of the reference, and their signatures.
-    #[test]
-    fn accepts_the_examples_of_the_reference() {
-        const BODY: &str = "44ce7dd67c959e0d3524ffac1771dfbba87d2b6b4b4e99e42034a8b803f8b072";
-        #[rustfmt::skip]
- let table = [
-            ("GET", "/test.txt", "", &[
-                ("range", "bytes=0-9"), ("x-amz-content-sha256", EMPTY), ("x-amz-date", "20130524T000000Z"),
-            ] as &[(&'static str, &str)], "f0e8bdb87c964420e857bd35b5d6ed310bd44f0170aba48dd91039c6036bdb41"),
-            ("PUT", "/test%24file.text", "", &[
-                ("date", "Fri, 24 May 2013 00:00:00 GMT"), ("x-amz-content-sha256", BODY),
-                ("x-amz-date", "20130524T000000Z"), ("x-amz-storage-class", "REDUCED_REDUNDANCY"),
-            ], "98ad721746da40c64f1a55b78f14c238d841ea1380cd77a1b5971af0ece108bd"),
-            ("GET", "/", "lifecycle", &[
-                ("x-amz-content-sha256", EMPTY), ("x-amz-date", "20130524T000000Z"),
-            ], "fea454ca298b7da1c68078a5d1bdbfbbe0d65c699e0f91ac7a200a0136783543"),
-            ("GET", "/", "max-keys=2&prefix=J", &[
-                ("x-amz-content-sha256", EMPTY), ("x-amz-date", "20130524T000000Z"),
-            ], "34b48302e7b5fa45bde8084f4b7868a86f0a534bc59db6670ed5711ef69dc6f7"),
-        ];
-        for (method, path, query, signed, signature) in table {
-            let mut names = vec!["host"];
-            names.extend(signed.iter().map(|(name, _)| *name));
-            names.sort();
-            let authorization = authorization(&names.join(";"), signature);
-            let mut headers = headers(signed);
-            headers.insert("host", HOST.parse().unwrap());
-            headers.insert("authorization", authorization.parse().unwrap());
-            let request = Request {
-                method,
-                path,
-                query,
-                headers: &headers,
-            };
-            assert_eq!(check(&request, NOW), Ok(()), "{method} {path}?{query}");
-
-            let skewed = Err(Code::RequestTimeTooSkewed);
-            assert_eq!(check(&request, NOW + 901), skewed);
-            assert_eq!(check(&request, NOW - 901), skewed);
-            let other = Request {
-                method: "DELETE",
-                ..request
-            };
-            assert_eq!(check(&other, NOW), Err(Code::SignatureDoesNotMatch));
-            let other = Request {
-                path: "/other",
-                ..request
-            };
-            assert_eq!(check(&other, NOW), Err(Code::SignatureDoesNotMatch));
-            let other = Request {
-                query: "acl",
-                ..request
-            };
-            assert_eq!(check(&other, NOW), Err(Code::SignatureDoesNotMatch));
-
-            let mut more = headers.clone();
-            more.insert("x-amz-acl", "public-read".parse().unwrap());
-            let other = Request {
-                headers: &more,
-                ..request
-            };
-            assert_eq!(check(&other, NOW), Err(Code::AccessDenied), "not signed");
-        }
-    }
-
-    #[test]
-    fn accepts_the_presigned_example_until_it_expires() {
-        let query = "X-Amz-Algorithm=AWS4-HMAC-SHA256\
-            &X-Amz-Credential=AKIAIOSFODNN7EXAMPLE%2F20130524%2Fus-east-1%2Fs3%2Faws4_request\
-            &X-Amz-Date=20130524T000000Z&X-Amz-Expires=86400&X-Amz-SignedHeaders=host\
-            &X-Amz-Signature=aeeed9bbccd4d02ee5c0109b86d86835f995330da4c265957d157751f604d404";
-        let headers = headers(&[("host", HOST)]);
-        let request = Request {
-            method: "GET",
-            path: "/test.txt",
-            query,
-            headers: &headers,
-        };
-        for (now, expected) in [
-            (NOW - 901, Err(Code::RequestTimeTooSkewed)),
-            (NOW - 900, Ok(())),
-            (NOW + 86_400, Ok(())),
-            (NOW + 86_401, Err(Code::AccessDenied)),
-        ] {
-            assert_eq!(check(&request, now), expected, "{}", now - NOW);
-        }
-
-        for (old, new, expected) in [
-            ("Expires=86400", "Expires=0", Code::AccessDenied),
-            ("Expires=86400", "Expires=-7", Code::AccessDenied),
-            ("Expires=86400", "Expires=609901", Code::AccessDenied),
-            (
-                "Expires=86400",
-                "Expires=86401",
-                Code::SignatureDoesNotMatch,
-            ),
-            ("us-east-1", "eu-west-1", Code::AuthorizationHeaderMalformed),
-            ("%2Fs3%2F", "%2Fsqs%2F", Code::AuthorizationHeaderMalformed),
-            (
-                "&X-Amz-Date=20130524T000000Z",
-                "",
-                Code::AuthorizationQueryParametersError,
-            ),
-            (
-                "SignedHeaders=host",
-                "SignedHeaders=date",
-                Code::AccessDenied,
-            ),
-        ] {
-            let query = query.replace(old, new);
-            let request = Request {
-                query: &query,
-                ..request
-            };
-            assert_eq!(check(&request, NOW), Err(expected), "{new}");
-        }
-    }
-
-    /// Signs a request for an object as a client with this spelling would.
-    fn signed(path: &str, query: &str, spelling: Spelling) -> HeaderMap {
-        let mut headers = headers(&[("host", HOST)]);
-        let now_ms = NOW as u64 * 1000;
-        sign_as(
-            spelling,
-            "GET",
-            (path, query),
-            &mut headers,
-            (KEY, SECRET),
-            now_ms,
-        );
-        headers
-    }
-
-    #[test]
-    fn spelling_of_paths_and_queries_does_not_matter() {
-        let headers = signed(
-            "/b/a~b%20%C3%BC",
-            "prefix=x%20y%2Fz&marker=",
-            Spelling::Uniform,
-        );
-        for (path, query) in [
-            ("/b/a~b%20%C3%BC", "prefix=x%20y%2Fz&marker="),
-            ("/b/a%7eb%20%c3%bc", "marker&prefix=x+y/z"),
-            ("/%62/a~b%20%C3%BC", "&marker=&&prefix=x%20y%2fz"),
-        ] {
-            let request = Request {
-                method: "GET",
-                path,
-                query,
-                headers: &headers,
-            };
-            assert_eq!(check(&request, NOW), Ok(()), "{path}?{query}");
-        }
-
-        let (path, query) = ("/b/a*b=(c)", "prefix=a*b");
-        let headers = signed(path, query, Spelling::AsSent);
-        let request = Request {
-            method: "GET",
-            path,
-            query,
-            headers: &headers,
-        };
-        assert_eq!(check(&request, NOW), Ok(()), "as sent");
-    }
-
-    #[test]
-    fn a_wrong_region_is_corrected() {
-        let refused = check_scope(
-            "20130524/eu/s3/aws4_request",
-            "20130524T000000Z",
-            Some("us"),
-        );
-        assert_eq!(
-            refused.unwrap_err().header,
-            Some((REGION, "us".to_string()))
-        );
-    }
-
-    #[test]
-    fn requests_without_a_complete_signature_are_refused() {
-        let right = signed("/b/k", "", Spelling::Uniform);
-        fn request(headers: &HeaderMap) -> Request<'_> {
-            Request {
-                method: "GET",
-                path: "/b/k",
-                query: "",
-                headers,
-            }
-        }
-        assert_eq!(check(&request(&right), NOW), Ok(()));
-        assert_eq!(Signature::find(&request(&HeaderMap::new())), Ok(None));
-
-        let good = right["authorization"].to_str().unwrap().to_string();
-        let signed_by_two = format!("AWS {KEY}:c2lnbmF0dXJl");
-        #[rustfmt::skip]
-        let table = [
-            ("authorization", "".to_string(), Code::AccessDenied),
-            ("authorization", "\t".to_string(), Code::AccessDenied),
-            ("authorization", signed_by_two, Code::AccessDenied),
-            ("authorization", good.replace("Credential", "C"), Code::AuthorizationHeaderMalformed),
-            ("authorization", good.replace("/s3/", "/"), Code::AuthorizationHeaderMalformed),
-            ("authorization", good.replace("/20130524/", "/20130525/"), Code::AuthorizationHeaderMalformed),
-            ("authorization", good.replace("Signature=", "Signature=x"), Code::SignatureDoesNotMatch),
-            ("x-amz-date", "yesterday".to_string(), Code::AccessDenied),
-            ("x-amz-content-sha256", "x".to_string(), Code::InvalidArgument),
-            ("x-amz-content-sha256", "STREAMING-AWS4-ECDSA-P256-SHA256-PAYLOAD".to_string(), Code::NotImplemented),
-            ("x-amz-content-sha256", EMPTY.to_string(), Code::SignatureDoesNotMatch),
-            ("host", "other".to_string(), Code::SignatureDoesNotMatch),
-        ];
-        for (name, value, expected) in table {
-            let mut headers = right.clone();
-            headers.insert(name, value.parse().unwrap());
-            assert_eq!(
-                check(&request(&headers), NOW),
-                Err(expected),
-                "{name}: {value}"
-            );
-        }
-        for name in ["x-amz-date", "x-amz-content-sha256"] {
-            let mut headers = right.clone();
-            headers.remove(name);
-            assert!(check(&request(&headers), NOW).is_err(), "without {name}");
-        }
-        let in_both = Request {
-            query: "X%2DAmz-Signature=1",
-            ..request(&right)
-        };
-        assert_eq!(check(&in_both, NOW), Err(Code::InvalidArgument));
-    }
-}
+pub(crate) mod tests;

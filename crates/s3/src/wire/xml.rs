@@ -6,7 +6,6 @@
 
 use std::borrow::Cow;
 use std::fmt::{self, Display, Write};
-use std::ops::Range;
 
 use quick_xml::Reader;
 use quick_xml::escape::resolve_xml_entity;
@@ -23,12 +22,24 @@ const MAX_DEPTH: usize = 8;
 /// The completion of an upload with 10,000 parts has up to 9 elements for each.
 const MAX_ELEMENTS: usize = 100_000;
 
+/// S3 documents have up to three attributes in an element. The reader compares each attribute with
+/// all others.
+const MAX_ATTRIBUTES: usize = 16;
+
+/// Elements with a keyword, a number, a date or an id, which people may put on a line of its own.
+/// The text of all others is exact: a key or a prefix can begin or end with any character.
+#[rustfmt::skip]
+const WORDS: [&str; 14] = [
+    "Days", "ETag", "EmailAddress", "LocationConstraint", "MfaDelete", "Mode", "ObjectLockEnabled",
+    "ObjectOwnership", "Permission", "RetainUntilDate", "Status", "URI", "VersionId", "Years",
+];
+
 /// An element of a request document.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Element<'a> {
     /// Its name, without a namespace prefix.
     pub name: String,
-    /// Its text, without the line breaks and tabs with which people indent documents.
+    /// Its text. White space around it is only removed from keywords, numbers, dates and ids.
     pub text: Cow<'a, str>,
     /// The attribute `xsi:type`, which only grantees of an ACL have.
     pub kind: Option<String>,
@@ -66,7 +77,16 @@ impl<'a> Element<'a> {
 
     /// Returns the text of the only child with this name, or `None` if there is none.
     pub fn text_of(&self, name: &str) -> Result<Option<&str>> {
-        Ok(self.child(name)?.map(|child| &*child.text))
+        let Some(child) = self.child(name)? else {
+            return Ok(None);
+        };
+        match child.children.first() {
+            None => Ok(Some(&child.text)),
+            Some(inner) => Err(malformed(format!(
+                "{name} contains {}; expected text",
+                inner.name
+            ))),
+        }
     }
 
     /// Returns the text of the only child with this name. It must exist.
@@ -92,9 +112,13 @@ impl<'a> Element<'a> {
         }
     }
 
-    /// Refuses children with other names. Otherwise, a setting that is not supported would be
-    /// ignored, and the client would believe that it is in effect.
+    /// Refuses text, and children with other names. Otherwise, a setting that is not supported
+    /// would be ignored, and the client would believe that it is in effect.
     pub fn only(&self, names: &[&str]) -> Result<()> {
+        if !self.text.trim().is_empty() {
+            let (name, names) = (&self.name, names.join(", "));
+            return Err(malformed(format!("{name} contains text; expected {names}")));
+        }
         match self
             .children
             .iter()
@@ -119,47 +143,24 @@ pub fn malformed(what: impl Display) -> S3Error {
     )
 }
 
-/// An element whose end was not read yet.
-#[derive(Default)]
-struct Open<'a> {
-    element: Element<'a>,
-    /// Where its text contains references such as `&#10;`. They are never indentation.
-    exact: Option<Range<usize>>,
-}
-
-impl<'a> Open<'a> {
+impl<'a> Element<'a> {
     fn add(&mut self, more: Cow<'a, str>) {
-        let text = &mut self.element.text;
-        if text.is_empty() {
-            *text = more;
+        if self.text.is_empty() {
+            self.text = more;
         } else {
-            text.to_mut().push_str(&more);
+            self.text.to_mut().push_str(&more);
         }
     }
 
-    fn add_exact(&mut self, more: Cow<'a, str>) {
-        let start = self.element.text.len();
-        let start = self.exact.as_ref().map_or(start, |exact| exact.start);
-        self.add(more);
-        self.exact = Some(start..self.element.text.len());
-    }
-
-    /// Removes the indentation. Spaces remain, because a key or a delimiter can be a space.
-    fn end(mut self) -> Element<'a> {
-        let indentation = ['\n', '\r', '\t'];
-        let text = &self.element.text;
-        let mut start = text.len() - text.trim_start_matches(indentation).len();
-        let mut end = text.trim_end_matches(indentation).len();
-        if let Some(exact) = self.exact {
-            (start, end) = (start.min(exact.start), end.max(exact.end));
+    /// Removes the indentation around a word, after the whole text was read.
+    fn end(mut self) -> Self {
+        if WORDS.contains(&self.name.as_str()) || self.name.starts_with("Checksum") {
+            self.text = match self.text {
+                Cow::Borrowed(text) => Cow::Borrowed(text.trim_ascii()),
+                Cow::Owned(text) => Cow::Owned(text.trim_ascii().to_string()),
+            };
         }
-        // A text that is nothing but indentation has no end behind its start.
-        let end = end.max(start);
-        self.element.text = match self.element.text {
-            Cow::Borrowed(text) => Cow::Borrowed(&text[start..end]),
-            Cow::Owned(text) => Cow::Owned(text[start..end].to_string()),
-        };
-        self.element
+        self
     }
 }
 
@@ -167,7 +168,7 @@ fn parse(text: &str) -> Result<Element<'_>> {
     let mut reader = Reader::from_str(text);
     reader.config_mut().expand_empty_elements = true;
     // The elements that are open, from the root. The first one collects what is outside.
-    let mut open = vec![Open::default()];
+    let mut open = vec![Element::default()];
     let mut elements = 0;
     loop {
         let event = reader.read_event().map_err(malformed)?;
@@ -181,31 +182,27 @@ fn parse(text: &str) -> Result<Element<'_>> {
                 if depth > MAX_DEPTH || elements > MAX_ELEMENTS {
                     return Err(malformed("it has too many elements"));
                 }
-                open.push(Open {
-                    element: begin(&start)?,
-                    exact: None,
-                });
+                open.push(begin(&start)?);
             }
             Event::End(_) => {
                 let ended = open.pop().unwrap_or_default().end();
                 let Some(parent) = open.last_mut() else {
                     return Err(malformed("an element ends twice"));
                 };
-                parent.element.children.push(ended);
+                parent.children.push(ended);
             }
             Event::Text(part) => current.add(part.xml10_content().map_err(malformed)?),
-            Event::CData(part) => current.add_exact(part.xml10_content().map_err(malformed)?),
-            Event::GeneralRef(reference) => current.add_exact(resolve(&reference)?),
+            Event::CData(part) => current.add(part.xml10_content().map_err(malformed)?),
+            Event::GeneralRef(reference) => current.add(resolve(&reference)?),
             Event::DocType(_) => return Err(malformed("it contains a document type")),
             Event::Eof => break,
             Event::Decl(_) | Event::Comment(_) | Event::PI(_) | Event::Empty(_) => {}
         }
     }
 
-    let (Some(outside), true) = (open.pop(), open.is_empty()) else {
+    let (Some(mut outside), true) = (open.pop(), open.is_empty()) else {
         return Err(malformed("it ends too early"));
     };
-    let mut outside = outside.element;
     match (outside.children.pop(), outside.children.is_empty()) {
         (Some(root), true) if outside.text.trim().is_empty() => Ok(root),
         _ => Err(malformed("expected exactly one element")),
@@ -217,7 +214,10 @@ fn begin<'a>(start: &BytesStart<'_>) -> Result<Element<'a>> {
         name: String::from_utf8_lossy(start.local_name().as_ref()).into_owned(),
         ..Element::default()
     };
-    for attribute in start.attributes() {
+    for (at, attribute) in start.attributes().enumerate() {
+        if at == MAX_ATTRIBUTES {
+            return Err(malformed("an element has too many attributes"));
+        }
         let attribute = attribute.map_err(malformed)?;
         if attribute.key.local_name().as_ref() == b"type" {
             element.kind = Some(String::from_utf8_lossy(&attribute.value).into_owned());
@@ -328,18 +328,19 @@ mod tests {
     }
 
     #[test]
-    fn spaces_remain_if_they_are_the_text() {
-        for (text, expected) in [
-            (" ", " "),
-            ("\n x\n", " x"),
-            ("\n\t\n", ""),
-            ("\n&#10;x\n", "\nx"),
-            ("\nx&#9;\n", "x\t"),
-            ("<![CDATA[\n]]>\n", "\n"),
+    fn only_words_lose_their_white_space() {
+        for (name, text, expected) in [
+            ("Key", " ", " "),
+            ("Key", "report\t", "report\t"),
+            ("Key", "\n&#10;x\n", "\n\nx\n"),
+            ("Prefix", "\t", "\t"),
+            ("Value", "<![CDATA[\n]]>\n", "\n\n"),
+            ("Status", "\n  Enabled\n", "Enabled"),
+            ("ChecksumCRC32", "\n\tAAAA&#61;\n", "AAAA="),
         ] {
-            let document = format!("<a><b>{text}</b></a>");
+            let document = format!("<a><{name}>{text}</{name}></a>");
             let root = Element::parse(document.as_bytes(), "a").unwrap();
-            assert_eq!(root.required("b").unwrap(), expected, "{document}");
+            assert_eq!(root.required(name).unwrap(), expected, "{document}");
         }
     }
 
@@ -348,7 +349,10 @@ mod tests {
         let deep = "<a>".repeat(9) + &"</a>".repeat(9);
         let wide = format!("<a>{}</a>", "<b/>".repeat(MAX_ELEMENTS));
         let entity = "<!DOCTYPE a [<!ENTITY x \"xxx\">]><a>&x;</a>";
+        let attributes = (0..=MAX_ATTRIBUTES).map(|at| format!("b{at}=''"));
+        let attributes = format!("<a {}/>", attributes.collect::<Vec<_>>().join(" "));
         let documents = [
+            &attributes,
             "",
             "x",
             "<a>",

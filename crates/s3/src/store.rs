@@ -47,6 +47,8 @@ pub struct Bucket {
     pub public_access: Option<PublicAccess>,
     /// Who owns new objects.
     pub ownership: Option<Ownership>,
+    /// Whether new objects belong to its owner while `ownership` is `None`.
+    pub owns_objects: bool,
     /// Its tags.
     pub tags: Tags,
     /// The region that its creator has named.

@@ -33,7 +33,7 @@ const create = () => ask({
       Keep old versions, so that deleted files can be restored</label>`,
   action: 'Create',
   run: async ({ name, versions }) => {
-    await s3('PUT', path(name));
+    await s3('PUT', path(name), { headers: { 'x-amz-kvfs-owns-objects': 'true' } });
     if (versions) await setVersions(name, true);
     await reload();
   },

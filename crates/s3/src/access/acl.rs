@@ -45,7 +45,8 @@ impl Permission {
         Self::WriteAcp,
     ];
 
-    fn name(self) -> &'static str {
+    /// Returns the name in documents.
+    pub fn name(self) -> &'static str {
         match self {
             Self::FullControl => "FULL_CONTROL",
             Self::Read => "READ",
@@ -221,6 +222,12 @@ impl Acl {
             Grantee::User(name) => !users.contains(&name.as_str()),
             Grantee::Everybody | Grantee::SignedIn => true,
         })
+    }
+
+    /// Returns whether this user is the owner, or gets a right by name.
+    pub fn names(&self, user: &str) -> bool {
+        let is_user = |grantee: &Grantee| matches!(grantee, Grantee::User(name) if name == user);
+        self.owner == user || self.grants.iter().any(|(grantee, _)| is_user(grantee))
     }
 
     /// Returns whether the list gives a right to a group.

@@ -4,6 +4,8 @@
 //! supported is refused when the policy is set. A policy that ignored a condition would allow more
 //! than its author wanted.
 
+mod denials;
+
 use std::fmt;
 use std::marker::PhantomData;
 use std::net::IpAddr;
@@ -18,6 +20,9 @@ use crate::wire::pattern::matches;
 
 /// The longest policy, in bytes.
 pub const MAX_BYTES: usize = 20 << 10;
+
+/// Beginning of the `Sid` of the statements that `kvfs bucket access` and the console write.
+pub const MANAGED_SID: &str = "kvfs-";
 
 /// The actions that a policy can allow or deny.
 #[rustfmt::skip]
@@ -90,7 +95,7 @@ struct Document {
 #[serde(deny_unknown_fields, rename_all = "PascalCase")]
 struct RawStatement {
     #[serde(rename = "Sid", default)]
-    _sid: Option<String>,
+    sid: Option<String>,
     effect: Effect,
     principal: Principal,
     action: OneOrMore<String>,
@@ -174,6 +179,10 @@ struct Statement {
     /// Names of users, or `*`.
     principals: Vec<String>,
     actions: Vec<&'static str>,
+    /// The actions as their author has written them.
+    patterns: Vec<String>,
+    /// Whether its `Sid` begins with [`MANAGED_SID`].
+    is_managed: bool,
     /// Patterns.
     resources: Vec<String>,
     conditions: Vec<Condition>,
@@ -218,10 +227,35 @@ fn parse(text: &str) -> Result<Vec<Statement>> {
     if text.len() > MAX_BYTES {
         return Err(malformed(format!("it is longer than {MAX_BYTES} bytes")));
     }
-    let document: Document =
-        serde_json::from_str(text).map_err(|error| malformed(error.to_string()))?;
+    let document: Document = serde_json::from_str(text).map_err(|error| {
+        malformed(problem_in_statements(text).unwrap_or_else(|| error.to_string()))
+    })?;
     let statements = document.statement.into_vec()?;
     statements.into_iter().map(Statement::check).collect()
+}
+
+/// Returns why a statement cannot be read. The error of the whole document only says that
+/// `Statement` is neither one statement nor a list.
+fn problem_in_statements(text: &str) -> Option<String> {
+    let document: Value = serde_json::from_str(text).ok()?;
+    let statements = match document.get("Statement")? {
+        Value::Array(statements) => &statements[..],
+        one => std::slice::from_ref(one),
+    };
+    statements.iter().find_map(|statement| {
+        let mut negations = ["NotAction", "NotPrincipal", "NotResource"].into_iter();
+        match negations.find(|name| statement.get(name).is_some()) {
+            Some(name) => Some(format!("{name} is not supported; use {}", &name[3..])),
+            None => Some(RawStatement::deserialize(statement).err()?.to_string()),
+        }
+    })
+}
+
+/// Returns the actions that a pattern such as `s3:Get*` stands for.
+fn actions_of(pattern: &str) -> impl Iterator<Item = &'static str> {
+    let lower = pattern.to_ascii_lowercase();
+    let all = ACTIONS.iter().copied();
+    all.filter(move |action| matches(&lower, &action.to_ascii_lowercase()))
 }
 
 impl Policy {
@@ -266,6 +300,17 @@ impl Policy {
         }
     }
 
+    /// Returns whether `kvfs bucket access` or the console has written one of the statements.
+    pub fn is_managed(&self) -> bool {
+        self.statements().iter().any(|it| it.is_managed)
+    }
+
+    /// Returns whether a statement is about this user by name.
+    pub fn names(&self, user: &str) -> bool {
+        let mut principals = self.statements().iter().flat_map(|it| &it.principals);
+        principals.any(|name| name == user)
+    }
+
     /// Returns whether the policy gives a right to the public.
     pub fn is_public(&self) -> bool {
         self.statements().iter().any(|it| {
@@ -279,13 +324,10 @@ impl Policy {
 impl Statement {
     fn check(raw: RawStatement) -> Result<Self> {
         let mut actions: Vec<&'static str> = Vec::new();
-        for pattern in raw.action.into_vec()? {
-            let lower = pattern.to_ascii_lowercase();
-            let known = ACTIONS
-                .iter()
-                .filter(|action| matches(&lower, &action.to_ascii_lowercase()));
+        let patterns = raw.action.into_vec()?;
+        for pattern in &patterns {
             let before = actions.len();
-            actions.extend(known);
+            actions.extend(actions_of(pattern));
             if actions.len() == before {
                 return Err(malformed(format!("there is no action {pattern}")));
             }
@@ -317,6 +359,8 @@ impl Statement {
             effect: raw.effect,
             principals: principals(raw.principal)?,
             actions,
+            patterns,
+            is_managed: raw.sid.is_some_and(|sid| sid.starts_with(MANAGED_SID)),
             resources,
             conditions,
         })
@@ -581,173 +625,4 @@ fn malformed(what: String) -> S3Error {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Returns the verdict about `GetObject` of `arn:aws:s3:::b/public/k` by `caller`.
-    fn judge(statement: &str, caller: &str) -> Result<Decision> {
-        let policy = Policy::parse(format!(
-            "{{\"Version\":\"2012-10-17\",\"Statement\":{statement}}}"
-        ))?;
-        let caller = match caller {
-            "" => Caller::Anonymous,
-            name => Caller::User(name.into()),
-        };
-        let values = |key: &str| match key {
-            "aws:sourceip" => Some(vec!["10.1.2.3".to_string()]),
-            "s3:prefix" => Some(vec!["public/x".to_string()]),
-            "s3:existingobjecttag/Level" => Some(vec!["Low".to_string()]),
-            _ => None,
-        };
-        Ok(policy.judge(&AccessRequest {
-            caller: &caller,
-            action: "s3:GetObject",
-            resource: "arn:aws:s3:::b/public/k",
-            grant: None,
-            values: &values,
-        }))
-    }
-
-    #[test]
-    fn statements_are_judged() {
-        let statement = |effect: &str, who: &str, action: &str, resource: &str, condition: &str| {
-            format!(
-                r#"{{"Effect":"{effect}","Principal":{who},"Action":"{action}",
-                "Resource":"arn:aws:s3:::{resource}","Condition":{{{condition}}}}}"#
-            )
-        };
-        let all = r#"{"AWS":"*"}"#;
-        let alice = r#"{"AWS":["arn:aws:iam:::user/alice"]}"#;
-        use Decision::*;
-        #[rustfmt::skip]
-        let table = [
-            (statement("Allow", all, "s3:GetObject", "b/*", ""), "", Allow),
-            (statement("Allow", r#""*""#, "s3:Get*", "b/public/*", ""), "", Allow),
-            (statement("Allow", all, "S3:getobject", "b/*k", ""), "", Allow),
-            (statement("Allow", all, "s3:PutObject", "b/*", ""), "", Silent),
-            (statement("Allow", all, "s3:GetObject", "b", ""), "", Silent),
-            (statement("Allow", alice, "s3:*", "b/*", ""), "alice", Allow),
-            (statement("Allow", &alice.replace(":user/alice", "alice:root"), "s3:*", "b/*", ""), "alice", Allow),
-            (statement("Allow", alice, "s3:*", "b/*", ""), "bob", Silent),
-            (statement("Allow", alice, "s3:*", "b/*", ""), "", Silent),
-            (statement("Deny", all, "*", "*", ""), "alice", Deny),
-            (format!("[{},{}]", statement("Allow", all, "*", "*", ""), statement("Deny", alice, "*", "*", "")), "alice", Deny),
-            (statement("Allow", all, "*", "*", r#""IpAddress":{"aws:SourceIp":"10.0.0.0/8"}"#), "", Allow),
-            (statement("Allow", all, "*", "*", r#""IpAddress":{"aws:SourceIp":["11.0.0.0/8","::/0"]}"#), "", Silent),
-            (statement("Allow", all, "*", "*", r#""NotIpAddress":{"aws:SourceIp":"10.1.2.3"}"#), "", Silent),
-            (statement("Allow", all, "*", "*", r#""StringLike":{"s3:prefix":"public/*"}"#), "", Allow),
-            (statement("Allow", all, "*", "*", r#""StringEquals":{"s3:delimiter":"/"}"#), "", Silent),
-            (statement("Allow", all, "*", "*", r#""StringEqualsIfExists":{"s3:delimiter":"/"}"#), "", Allow),
-            (statement("Allow", all, "*", "*", r#""StringNotEquals":{"s3:delimiter":"/"}"#), "", Allow),
-            (statement("Allow", all, "*", "*", r#""Null":{"s3:delimiter":"true"}"#), "", Allow),
-            (statement("Allow", all, "*", "*", r#""Null":{"s3:prefix":true}"#), "", Silent),
-            (statement("Allow", all, "*", "*", r#""StringEquals":{"s3:ExistingObjectTag/Level":"Low"}"#), "", Allow),
-            (statement("Allow", all, "*", "*", r#""StringEquals":{"s3:ExistingObjectTag/level":"Low"}"#), "", Silent),
-        ];
-        for (statement, caller, expected) in table {
-            assert_eq!(
-                judge(&statement, caller),
-                Ok(expected),
-                "{statement} for {caller:?}"
-            );
-        }
-    }
-
-    #[test]
-    fn unsupported_policies_are_refused() {
-        let good = r#"{"Effect":"Allow","Principal":"*","Action":"s3:GetObject",
-            "Resource":"arn:aws:s3:::b/*"}"#;
-        assert_eq!(judge(good, ""), Ok(Decision::Allow));
-        for (old, new) in [
-            ("Allow", "Maybe"),
-            ("Effect", "effect"),
-            ("\"Principal\"", "\"NotPrincipal\""),
-            ("\"*\"", "{\"Service\":\"x\"}"),
-            ("\"*\"", "{\"AWS\":\"arn:aws:iam:::user/*\"}"),
-            ("\"*\"", "{\"AWS\":\"arn:aws:iam::1:role/x\"}"),
-            ("s3:GetObject", "ec2:Run"),
-            ("s3:GetObject", "s3:GetObjects"),
-            ("arn:aws:s3:::b/*", "b/*"),
-            ("arn:aws:s3:::b/*", "arn:aws:s3:::b/${aws:username}/*"),
-            ("arn:aws:s3:::b/*", "arn:aws:s3:::b/?"),
-            (
-                "\"Effect\"",
-                "\"Condition\":{\"DateLess\":{\"aws:SourceIp\":\"1\"}},\"Effect\"",
-            ),
-            ("\"s3:GetObject\"", "[]"),
-            ("\"*\"", "{\"AWS\":[]}"),
-            (
-                "\"Effect\"",
-                "\"Condition\":{\"IpAddress\":{\"aws:SourceIp\":\"10.0.0.0/33\"}},\"Effect\"",
-            ),
-        ] {
-            let refused = judge(&good.replace(old, new), "").map_err(|error| error.code);
-            assert_eq!(refused, Err(Code::MalformedPolicy), "{new}");
-        }
-        for condition in [
-            r#""StringLike":{"aws:Moon":"1"}"#,
-            r#""StringLike":{"aws:username":[]}"#,
-            r#""StringLike":{"aws:username":"a"},"StringLike":{"aws:referer":"b"}"#,
-            r#""StringLike":{"aws:username":"a","aws:username":"b"}"#,
-            r#""StringEquals":{"s3:prefix":"a"}"#,
-            r#""Null":{"aws:username":"yes"}"#,
-        ] {
-            let statement = good.replace('{', &format!("{{\"Condition\":{{{condition}}},"));
-            let refused = judge(&statement, "").map_err(|error| error.code);
-            assert_eq!(refused, Err(Code::MalformedPolicy), "{condition}");
-        }
-        let policy = Policy::parse(format!("{{\"Statement\":[{good}]}}")).unwrap();
-        assert!(policy.check_resources("b").is_ok());
-        let other = good.replace("b/*", "other/k");
-        let policy = Policy::parse(format!("{{\"Statement\":[{other}]}}")).unwrap();
-        assert!(policy.check_resources("b").is_err());
-    }
-
-    #[test]
-    fn conditions_can_limit_who_is_meant() {
-        for (condition, expected) in [
-            ("", true),
-            (r#""IpAddress":{"aws:SourceIp":"10.0.0.0/8"}"#, false),
-            (
-                r#""IpAddress":{"aws:SourceIp":["10.0.0.0/8","0.0.0.0/0"]}"#,
-                true,
-            ),
-            (r#""NotIpAddress":{"aws:SourceIp":"10.0.0.0/8"}"#, true),
-            (r#""StringLike":{"aws:username":"*"}"#, true),
-            (r#""StringEquals":{"aws:username":"alice"}"#, false),
-            (r#""StringEquals":{"s3:prefix":"alice"}"#, true),
-        ] {
-            let text = format!(
-                r#"{{"Statement":{{"Effect":"Allow","Principal":"*","Action":"*","Resource":"*",
-                "Condition":{{{condition}}}}}}}"#
-            );
-            let policy = Policy::parse(text).unwrap();
-            assert_eq!(policy.is_public(), expected, "{condition}");
-        }
-    }
-
-    #[test]
-    fn an_unknown_address_opens_nothing() {
-        for (effect, expected) in [("Allow", Decision::Silent), ("Deny", Decision::Deny)] {
-            for operator in ["IpAddress", "NotIpAddress", "IpAddressIfExists", "Null"] {
-                let value = if operator == "Null" {
-                    "true"
-                } else {
-                    "10.0.0.0/8"
-                };
-                let text = format!(
-                    r#"{{"Statement":{{"Effect":"{effect}","Principal":"*","Action":"*",
-                    "Resource":"*","Condition":{{"{operator}":{{"aws:SourceIp":"{value}"}}}}}}}}"#
-                );
-                let verdict = Policy::parse(text).unwrap().judge(&AccessRequest {
-                    caller: &Caller::Anonymous,
-                    action: "s3:GetObject",
-                    resource: "arn:aws:s3:::b/k",
-                    grant: None,
-                    values: &|_| None,
-                });
-                assert_eq!(verdict, expected, "{effect} {operator}");
-            }
-        }
-    }
-}
+mod tests;

@@ -88,6 +88,7 @@ pub(super) fn bucket(found: &FoundBucket) -> Result<Bucket> {
     let stored = if attributes.is_empty() {
         Bucket {
             acl: Acl::private(ADMIN),
+            owns_objects: true,
             ..Bucket::default()
         }
     } else {

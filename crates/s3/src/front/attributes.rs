@@ -74,6 +74,7 @@ fn new_acl(call: &Call<'_>, bucket: &Bucket) -> Result<Acl> {
     let is_user = |name: &str| call.store().is_user(name);
     let writer = match call.caller.name() {
         "" => owner,
+        _ if super::rights::owns_new_objects(bucket) => owner,
         name => name,
     };
     let acl = Acl::in_headers(call.headers, writer, owner, &is_user)?;

@@ -91,6 +91,7 @@ pub(super) async fn create(call: &Call<'_>) -> Result<Response> {
     let bucket = Bucket {
         acl: acl.unwrap_or_else(|| Acl::private(&user)),
         ownership,
+        owns_objects: call.header("x-amz-kvfs-owns-objects") == Some("true"),
         location: location.clone(),
         lock: has_lock.then(BucketLock::default),
         // A lock protects versions, so there must be some.
@@ -261,7 +262,10 @@ pub(super) async fn policy(call: &Call<'_>) -> Result<Response> {
             let text = call.document(policy::MAX_BYTES).await?;
             let text = String::from_utf8(text.to_vec()).map_err(|_| Code::MalformedPolicy)?;
             let policy = Policy::parse(text)?;
-            policy.check_resources(call.bucket_name()?.as_str())?;
+            let name = call.bucket_name()?.as_str();
+            policy.check_resources(name)?;
+            let is_user = |user: &str| call.store().is_user(user);
+            policy.check_denials(name, bucket.policy.as_ref(), &is_user)?;
             let is_blocked = bucket.public_access.is_some_and(|block| block.block_policy);
             if is_blocked && policy.is_public() {
                 return Err(S3Error::new(

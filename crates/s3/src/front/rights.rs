@@ -34,6 +34,15 @@ pub(super) fn allows(bucket: &Bucket, access: &AccessRequest<'_>) -> bool {
     }
 }
 
+/// Returns whether the objects that other users write belong to the owner of the bucket, although
+/// ACLs work. That holds for the buckets that `kvfs` commands or the console have created or
+/// shared. Otherwise, the owner could not read such an object, and its writer would keep it after
+/// losing the right to the bucket.
+pub(super) fn owns_new_objects(bucket: &Bucket) -> bool {
+    let is_shared = || bucket.policy.as_ref().is_some_and(|it| it.is_managed());
+    bucket.ownership.is_none() && (bucket.owns_objects || is_shared())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -210,6 +210,11 @@ impl Server {
         let SignIn { login, wants_link } = read(request, "{\"token\": \"…\"}").await?;
         let now_s = self.console.clock.wall_ms() / 1000;
         let (subject, sent, wrong) = match login {
+            // Otherwise, each link could be renewed before it expires.
+            Login::Link { .. } if wants_link => {
+                let why = "a link can only be exchanged for a session: run `kvfs ui` for a new one";
+                return Err(Refusal::new(ErrorCode::Forbidden, why));
+            }
             Login::Link { link } => {
                 let subject = session::verify(&link, Kind::Link, now_s, |it| self.secret_of(it));
                 let secret = subject.as_ref().and_then(|subject| self.secret_of(subject));
@@ -532,6 +537,10 @@ mod tests {
             assert!(!seen.contains("X-Amz-"), "{seen}");
 
             let link = link.strip_prefix("Bearer ").unwrap();
+            let renewal = json!({ "link": link, "wants_link": true }).to_string();
+            let (response, _) = ask(&console, "POST /v1/session", &[], &renewal).await;
+            assert_eq!(response.status(), StatusCode::FORBIDDEN);
+
             let session = sign_in(&console, &json!({ "link": link }).to_string()).await;
             let headers = [("authorization", &*session)];
             let (response, seen) = ask(&console, "GET /b", &headers, "").await;

@@ -148,6 +148,16 @@ groups:
           description: Another coordinator leads, if there is one.
           runbook_url: docs/operations/coordinators.md
 
+      - alert: KvfsBackupIsOld
+        expr: min(kvfs_node_backup_age_seconds >= 0) > 7200
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: The newest backup of the metadata on the data nodes is more than two hours old
+          description: A restore would lose all later changes, and garbage is not deleted.
+          runbook_url: docs/operations/backup-and-restore.md#on-the-data-nodes
+
       - alert: KvfsCoordinatorRolledBack
         expr: max(kvfs_coord_rolled_back) > 0
         labels:

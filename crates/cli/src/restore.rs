@@ -129,11 +129,18 @@ impl Restore {
             for skipped in &found.skipped {
                 writeln!(out, "not used: {skipped}")?;
             }
-            let age = durations::show(Duration::from_secs(age.as_secs()));
+            let age = if info.written_ms > now_ms {
+                "of unknown age, because its time is ahead of this clock".to_string()
+            } else {
+                format!(
+                    "{} old",
+                    durations::show(Duration::from_secs(age.as_secs()))
+                )
+            };
             let (nodes, size) = (found.nodes, human(info.bytes));
             writeln!(
                 out,
-                "the newest backup on the nodes is {age} old; {nodes} nodes know it, and it has \
+                "the newest backup on the nodes is {age}; {nodes} nodes know it, and it has \
                 {size}"
             )?;
             self.show(out, &done)?;

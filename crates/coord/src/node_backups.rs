@@ -118,9 +118,12 @@ fn until_due(last: Option<&BackupInfo>, now_ms: u64, every: Duration) -> Duratio
         return Duration::ZERO;
     };
     let interval = every.max(Duration::from_millis(last.took_ms) * SHARE);
-    // If the clock was set back, this waits for a whole interval.
-    let since = Duration::from_millis(now_ms.saturating_sub(last.written_ms));
-    interval.saturating_sub(since)
+    // If the clock was set back, the age of the backup is unknown. Waiting for its time would stop
+    // backups and deletes for as long as the clock was ahead.
+    let Some(age_ms) = now_ms.checked_sub(last.written_ms) else {
+        return Duration::ZERO;
+    };
+    interval.saturating_sub(Duration::from_millis(age_ms))
 }
 
 /// Returns the number of copies of each piece. `None` if too few nodes accept chunks at present.
@@ -257,7 +260,7 @@ mod tests {
             ("due",                        Some(last(PROGRAM, 1000, 1)), 1300, 0),
             ("it took a minute",           Some(last(PROGRAM, 1000, 60)), 1300, 300),
             ("by another version",         Some(last("0.0.1", 1000, 1)), 1001, 0),
-            ("the clock was set back",     Some(last(PROGRAM, 1000, 1)), 10,   300),
+            ("the clock was set back",     Some(last(PROGRAM, 1000, 1)), 10,   0),
         ];
         for (case, last, now_s, wait_s) in table {
             let wait = until_due(last.as_ref(), now_s * 1000, 300 * second);

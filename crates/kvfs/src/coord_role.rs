@@ -144,6 +144,12 @@ async fn start_serving(
         coordinator.group().clone(),
     );
     measure::log(metrics, coordinator.group().clone());
+    measure::backups(
+        metrics,
+        coordinator.group().clone(),
+        &settings.coord,
+        platform.clock.clone(),
+    );
     let front = PathRouter::coordinator(
         coordinator.clone(),
         admin_auth(common),

@@ -283,6 +283,12 @@ impl ControlPlane {
         };
 
         measure::log(metrics, coordinator.group().clone());
+        measure::backups(
+            metrics,
+            coordinator.group().clone(),
+            &settings.coord,
+            platform.clock.clone(),
+        );
         let group = coordinator.group().clone();
         measure::coordinator(metrics, Arc::new(coordinator), group);
         Ok(())

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use api::repair::{DataReport, DataState};
-use api::{Admin, ChunkStore};
+use api::{Admin, ChunkStore, Clock};
 use bootstrap::metrics::{Gauge, Gauges, Metrics};
 use consensus::Group;
 use domain::view::Health;
@@ -282,6 +282,23 @@ pub fn log(metrics: &Metrics, group: Group) {
             Some(seq) => audited.set(seq),
             None => audited.unknown(),
         }
+        std::future::ready(())
+    });
+}
+
+/// Adds the age of the newest backup on the data nodes. It is unknown if these backups are switched
+/// off, if there is none yet, or if its time is ahead of the clock.
+pub fn backups(metrics: &Metrics, group: Group, settings: &coord::Settings, clock: Arc<dyn Clock>) {
+    let age = [metrics.gauge(
+        "kvfs_node_backup_age_seconds",
+        "Time since the newest backup of the metadata on the data nodes",
+    )];
+    let is_on = !settings.node_backups.is_zero();
+    metrics.before_each_scrape(move || {
+        let tables = is_on.then(|| group.stale_read().ok()).flatten();
+        let newest = tables.and_then(|tables| meta::backups::newest_confirmed(&tables).ok()?);
+        let age_ms = newest.and_then(|it| clock.wall_ms().checked_sub(it.info.written_ms));
+        set(&age, age_ms.map(|age_ms| [age_ms / 1000]));
         std::future::ready(())
     });
 }

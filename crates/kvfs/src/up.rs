@@ -185,6 +185,12 @@ impl Store {
             self.coordinator.group().clone(),
         );
         measure::log(&metrics, self.coordinator.group().clone());
+        measure::backups(
+            &metrics,
+            self.coordinator.group().clone(),
+            &settings.coord,
+            platform.clock.clone(),
+        );
         let (auth, clock) = (Auth::UrlKey(self.keys.clone()), platform.clock.clone());
         let counts = Counts::register(&metrics);
         let edge = edge::router(Edge {

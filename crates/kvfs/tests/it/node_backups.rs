@@ -153,6 +153,11 @@ fn lost_coordinator_is_restored_from_the_nodes() {
         written.remove(key);
     }
     cluster.until_backed_up();
+    let metrics = support::exchange(cluster.address(), "GET", "/metrics", &[], b"").body;
+    let metrics = String::from_utf8(metrics).unwrap();
+    let mut lines = metrics.lines();
+    let age = lines.find_map(|line| line.strip_prefix("kvfs_node_backup_age_seconds "));
+    assert!(age.is_some_and(|age| age != "-1"), "{metrics}");
     std::fs::write(cluster.dir().join("file"), "perhaps too late").unwrap();
     assert!(run(&["put", "file", "b/late"]).status.success());
 

@@ -9,6 +9,9 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 
+/// The region of the S3 API, unless the file names another one.
+pub const DEFAULT_REGION: &str = "us-east-1";
+
 /// Content of the file.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -29,6 +32,16 @@ pub struct ClientFile {
     /// Secret access key for S3. The access key id is derived from it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub access_secret: Option<String>,
+    /// Region of the S3 API. It is left out if it is [`DEFAULT_REGION`], because earlier versions
+    /// refuse a file with this field.
+    #[serde(default, skip_serializing_if = "is_default_region")]
+    pub region: Option<String>,
+}
+
+fn is_default_region(region: &Option<String>) -> bool {
+    region
+        .as_ref()
+        .is_none_or(|region| region == DEFAULT_REGION)
 }
 
 impl ClientFile {
@@ -123,6 +136,7 @@ mod tests {
                 secret: secret_text(secret),
                 admin_token: None,
                 access_secret: None,
+                region: None,
             };
             let path = home.path().join("client.toml");
             file.write(&path)?;

@@ -31,6 +31,7 @@ use crate::output::{Output, human};
 use crate::progress::Progress;
 use crate::session::Session;
 use crate::target::Target;
+use crate::terminal::OneLine;
 
 /// Maximum number of problems to list. Further ones are only counted.
 const MAX_PROBLEMS: usize = 20;
@@ -174,7 +175,7 @@ impl CopyReport {
     fn show(&self, out: &mut dyn Write) -> std::io::Result<()> {
         self.problems
             .iter()
-            .try_for_each(|problem| writeln!(out, "not copied: {problem}"))?;
+            .try_for_each(|problem| writeln!(out, "not copied: {}", OneLine(problem)))?;
         let rate = human((self.bytes as f64 / self.seconds.max(0.001)) as u64);
         write!(
             out,

@@ -16,6 +16,7 @@ use crate::errors::Incomplete;
 use crate::node_backups::{Backups, DataNode, Receiver};
 use crate::output::human;
 use crate::session::Session;
+use crate::terminal::OneLine;
 
 /// A store that does not run.
 #[derive(Args)]
@@ -165,7 +166,7 @@ fn show(out: &mut dyn Write, report: &Report) -> std::io::Result<()> {
         writeln!(out, "{problem}")?;
     }
     for object in &report.unreadable {
-        writeln!(out, "cannot be read: {object}")?;
+        writeln!(out, "cannot be read: {}", OneLine(object))?;
     }
     if !report.nodes_not_given.is_empty() {
         let nodes = report.nodes_not_given.join(", ");
@@ -198,7 +199,7 @@ impl Recover {
         let recovered = fsck::recover(&store.records, &store.nodes, &self.to)?;
         session.show(&recovered, |out, recovered| {
             for object in &recovered.lost {
-                writeln!(out, "lost: {object}")?;
+                writeln!(out, "lost: {}", OneLine(object))?;
             }
             let (objects, bytes) = (recovered.objects, human(recovered.bytes));
             writeln!(

@@ -10,6 +10,7 @@ use domain::{BucketName, ObjectKey};
 use crate::output::human;
 use crate::session::Session;
 use crate::target::Target;
+use crate::terminal::OneLine;
 
 /// Shows the results of the leader's probes of each node.
 pub async fn heartbeat(session: &mut Session<'_>) -> Result<()> {
@@ -87,7 +88,13 @@ impl Events {
                 writeln!(out, "Nothing has happened.")?;
             }
             for event in &found.events {
-                writeln!(out, "{:>6}  {}  {}", event.id, event.time, event.text)?;
+                writeln!(
+                    out,
+                    "{:>6}  {}  {}",
+                    event.id,
+                    event.time,
+                    OneLine(&event.text)
+                )?;
             }
             Ok(())
         })
@@ -116,14 +123,14 @@ impl Inspect {
         };
         let record = session.admin()?.inspect(&name).await?;
         session.show(&record, |out, record: &ObjectRecord| {
-            writeln!(out, "{}/{}", record.bucket, record.key)?;
+            writeln!(out, "{}/{}", record.bucket, OneLine(&record.key))?;
             writeln!(
                 out,
                 "size      {} ({} bytes)",
                 human(record.size),
                 record.size
             )?;
-            writeln!(out, "type      {}", record.content_type)?;
+            writeln!(out, "type      {}", OneLine(&record.content_type))?;
             writeln!(out, "etag      {}", record.etag)?;
             writeln!(out, "version   {} of {}", record.version, record.created_at)?;
 

@@ -10,8 +10,9 @@ use bootstrap::{Secret, SystemEntropy};
 use clap::Subcommand;
 use serde_json::json;
 
-use crate::client_file::ClientFile;
+use crate::client_file::{ClientFile, DEFAULT_REGION};
 use crate::session::Session;
+use crate::users;
 
 /// Access keys for S3: create, rotate, list, disable, enable, remove, env.
 #[derive(Subcommand)]
@@ -45,7 +46,8 @@ Examples:
         /// The access key id.
         id: String,
     },
-    /// Remove a key for good. The buckets and objects of its user remain.
+    /// Remove a key for good. The buckets, objects and rights of its user remain, and a later key
+    /// with the same user name gets them.
     Remove {
         /// The access key id.
         id: String,
@@ -75,12 +77,7 @@ impl Keys {
             }
             Self::Disable { id } => set_enabled(session, &id, false).await,
             Self::Enable { id } => set_enabled(session, &id, true).await,
-            Self::Remove { id } => {
-                let keys = session.admin()?.remove_access_key(&id).await?;
-                session.show(&json!({ "removed": id, "keys": keys }), |out, _| {
-                    writeln!(out, "removed {id}")
-                })
-            }
+            Self::Remove { id } => remove(session, &id).await,
             Self::Env => env(session),
         }
     }
@@ -93,11 +90,32 @@ async fn create(session: &mut Session<'_>, user: String) -> Result<()> {
         secret,
         user,
     };
-    session.admin()?.put_access_key(&key).await?;
+    let keys = session.admin()?.put_access_key(&key).await?;
+    let is_new_user = keys.iter().filter(|it| it.user == key.user).count() == 1;
+    if is_new_user {
+        users::warn_about_earlier_rights(session, &key.user).await;
+    }
     session.show(&key, |out, key| {
         writeln!(out, "access key id:      {}", key.id)?;
         writeln!(out, "secret access key:  {}", key.secret)?;
         writeln!(out, "Keep the secret. It is not shown again.")
+    })
+}
+
+async fn remove(session: &mut Session<'_>, id: &str) -> Result<()> {
+    let admin = session.admin()?;
+    let before = admin.access_keys().await?;
+    let keys = admin.remove_access_key(id).await?;
+    if let Some(AccessKeyInfo { user, .. }) = before.iter().find(|key| key.id == id)
+        && keys.iter().all(|key| key.user != *user)
+    {
+        eprintln!(
+            "warning: this was the last key of {user}. A later key with this name gets the same \
+             buckets and rights"
+        );
+    }
+    session.show(&json!({ "removed": id, "keys": keys }), |out, _| {
+        writeln!(out, "removed {id}")
     })
 }
 
@@ -136,17 +154,38 @@ fn env(session: &mut Session<'_>) -> Result<()> {
     } else {
         "http"
     };
+    let region = file.region.unwrap_or_else(|| DEFAULT_REGION.into());
     let variables = [
         ("AWS_ACCESS_KEY_ID", access_key_id(&secret)),
         ("AWS_SECRET_ACCESS_KEY", secret),
-        ("AWS_REGION", "us-east-1".into()),
-        ("AWS_DEFAULT_REGION", "us-east-1".into()),
+        ("AWS_REGION", region.clone()),
+        ("AWS_DEFAULT_REGION", region),
         ("AWS_ENDPOINT_URL", format!("{scheme}://{}", file.endpoint)),
     ];
     let json: BTreeMap<&str, &String> = variables.iter().map(|(name, it)| (*name, it)).collect();
     session.show(&json, |out, _| {
-        variables
-            .iter()
-            .try_for_each(|(name, value)| writeln!(out, "export {name}={value}"))
+        for (name, value) in &variables {
+            writeln!(out, "export {name}={}", quoted(value))?;
+        }
+        // The token belongs to another key, and the store would refuse it.
+        if std::env::var_os("AWS_SESSION_TOKEN").is_some() {
+            writeln!(out, "unset AWS_SESSION_TOKEN")?;
+        }
+        Ok(())
     })
+}
+
+/// Returns a value as one word of a shell. The client file can come from anybody who has written
+/// to the current directory.
+fn quoted(value: &str) -> String {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"+,-./:_".contains(&byte);
+    if value.bytes().all(is_plain) {
+        return value.to_string();
+    }
+    // In fish, a backslash has a meaning between single quotes too.
+    let escaped = value.chars().map(|character| match character {
+        '\'' | '\\' => format!("'\\{character}'"),
+        _ => character.to_string(),
+    });
+    format!("'{}'", escaped.collect::<String>())
 }

@@ -36,8 +36,10 @@ mod sign;
 mod stat;
 mod status;
 pub mod target;
+pub mod terminal;
 mod ui;
 mod urlkey;
+mod users;
 
 use std::path::PathBuf;
 

@@ -10,6 +10,7 @@ use client::native::ListedObject;
 use crate::output::{Output, human};
 use crate::session::Session;
 use crate::target::Target;
+use crate::terminal::OneLine;
 
 /// List buckets, or a bucket's objects.
 #[derive(Args)]
@@ -103,13 +104,13 @@ async fn objects(
 
 fn line(object: &ListedObject, layout: Layout, out: &mut dyn Write) -> Result<()> {
     match layout {
-        Layout::Keys => writeln!(out, "{}", object.key)?,
+        Layout::Keys => writeln!(out, "{}", OneLine(&object.key))?,
         Layout::Table => writeln!(
             out,
             "{:>10}  {}  {}",
             human(object.size),
             object.created_at,
-            object.key
+            OneLine(&object.key)
         )?,
     }
     Ok(())

@@ -15,6 +15,7 @@ use crate::output::human;
 use crate::restore::Restore;
 use crate::session::Session;
 use crate::stat::bytes;
+use crate::terminal::OneLine;
 
 /// Metadata: back up, verify, restore, count.
 #[derive(Subcommand)]
@@ -258,7 +259,9 @@ fn show_audit(out: &mut dyn Write, audit: &HoldAudit) -> io::Result<()> {
         let line = |hurt: &api::meta_admin::DamagedObject| {
             format!(
                 "{}  {} missing, {}",
-                hurt.name, hurt.chunks_missing, hurt.chunk
+                OneLine(&hurt.name),
+                hurt.chunks_missing,
+                hurt.chunk
             )
         };
         audit

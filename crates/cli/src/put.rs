@@ -12,6 +12,7 @@ use crate::output::human;
 use crate::progress::Progress;
 use crate::session::Session;
 use crate::target::Target;
+use crate::terminal::OneLine;
 
 /// Store a file, or standard input, as an object.
 #[derive(Args)]
@@ -79,6 +80,7 @@ impl Put {
                 ..
             } = answer;
             let size = human(*size);
+            let key = OneLine(key);
             writeln!(out, "stored {bucket}/{key}: {size} as version {version}")
         })
     }

@@ -6,6 +6,7 @@ use serde_json::json;
 
 use crate::session::Session;
 use crate::target::Target;
+use crate::terminal::OneLine;
 
 /// Remove an object.
 #[derive(Args)]
@@ -22,7 +23,7 @@ impl Rm {
         native.delete(&target.bucket, &target.key).await?;
         let name = self.object;
         session.show(&json!({ "removed": name }), |out, _| {
-            writeln!(out, "removed {name}")
+            writeln!(out, "removed {}", OneLine(&name))
         })
     }
 }

@@ -16,16 +16,13 @@ use client::{
 use domain::sigv4::AccessKey;
 use serde::Serialize;
 
-use crate::client_file::ClientFile;
+use crate::client_file::{ClientFile, DEFAULT_REGION};
 use crate::errors::{NoAccessKey, NoKey, NoStore};
 use crate::link::{self, Link};
 use crate::output::Output;
 
 /// Name of a new cluster's first URL key.
 pub const FIRST_KID: &str = "v1";
-
-/// The region of the S3 API, unless `EDGE_S3_REGION` names another one.
-const REGION: &str = "us-east-1";
 
 /// The address of the store and the output format.
 #[derive(Args, Clone, Debug, Default)]
@@ -122,13 +119,14 @@ impl Session<'_> {
     /// the client file.
     pub fn access_key(&self) -> Result<AccessKey> {
         let file = self.store.client_file()?;
+        let region = file.as_ref().and_then(|file| file.region.clone());
         let secret = variable("KVFS_SECRET_ACCESS_KEY");
         let secret = secret.or(file.and_then(|file| file.access_secret));
         let secret = secret.ok_or_else(|| anyhow!(NoAccessKey))?;
         Ok(AccessKey {
             id: access_key_id(&secret),
             secret: secret.into_bytes(),
-            region: REGION.into(),
+            region: region.unwrap_or_else(|| DEFAULT_REGION.into()),
         })
     }
 

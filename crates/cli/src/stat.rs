@@ -11,6 +11,7 @@ use serde::Serialize;
 use crate::output::human;
 use crate::session::Session;
 use crate::target::Target;
+use crate::terminal::OneLine;
 
 /// Show an object. Without a name, show the totals of all objects and the space that deduplication
 /// saves.
@@ -66,7 +67,7 @@ async fn one(session: &mut Session<'_>, target: &Target) -> Result<()> {
     };
 
     session.show(&stat, |out, stat| {
-        writeln!(out, "{}/{}", stat.bucket, stat.key)?;
+        writeln!(out, "{}/{}", stat.bucket, OneLine(&stat.key))?;
         writeln!(
             out,
             "  size      {} ({} bytes)",
@@ -75,7 +76,7 @@ async fn one(session: &mut Session<'_>, target: &Target) -> Result<()> {
         )?;
         writeln!(out, "  version   {}", stat.version)?;
         writeln!(out, "  modified  {}", stat.last_modified)?;
-        writeln!(out, "  type      {}", stat.content_type)?;
+        writeln!(out, "  type      {}", OneLine(&stat.content_type))?;
         writeln!(out, "  etag      {}", stat.etag)?;
         writeln!(out, "  chunks    {}", stat.chunks)
     })

@@ -12,6 +12,7 @@ use domain::record::Paused;
 use crate::errors::NotSafe;
 use crate::output::{human, span};
 use crate::session::Session;
+use crate::terminal::OneLine;
 
 /// Show whether the data is safe, and the state of the cluster.
 #[derive(Args)]
@@ -119,7 +120,7 @@ fn unreadable_objects(out: &mut dyn Write, report: &DataReport) -> io::Result<()
     let shown = report.unreadable_names.iter().take(10);
     shown
         .clone()
-        .try_for_each(|name| writeln!(out, "            {name}"))?;
+        .try_for_each(|name| writeln!(out, "            {}", OneLine(name)))?;
     let more = objects.saturating_sub(shown.count() as u64);
     if more > 0 {
         writeln!(out, "            and {more} more, see --output json")?;

@@ -19,6 +19,9 @@ use crate::core::Core;
 use crate::seal::{Purpose, SealError};
 use crate::service::Coordinator;
 
+/// The name that stands for all clients in `kvfs bucket access`.
+const PUBLIC: &str = "public";
+
 #[async_trait]
 impl KeyAdmin for Coordinator {
     async fn list_url_keys(&self) -> Result<Vec<UrlKeyInfo>, AdminError> {
@@ -88,6 +91,12 @@ impl KeyAdmin for Coordinator {
     async fn put_access_key(&self, key: &NewAccessKey) -> Result<Vec<AccessKeyInfo>, AdminError> {
         if let Some(problem) = key.problem() {
             return Err(AdminError::Invalid(problem));
+        }
+        // A user who has this name already can still rotate keys.
+        if key.user == PUBLIC && !self.access_keys().await?.iter().any(|it| it.user == PUBLIC) {
+            return Err(AdminError::Invalid(format!(
+                "{PUBLIC:?} means everybody in `kvfs bucket access`; choose another user name"
+            )));
         }
         let sealer = &self.core.settings.sealer;
         let secret = key.secret.as_bytes();

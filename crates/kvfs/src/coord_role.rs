@@ -15,6 +15,7 @@ use coord::http::AskHealth;
 use crate::coordinator_mode::CoordinatorMode;
 use crate::deferred_router::DeferredRouter;
 use crate::measure;
+use crate::metrics_route;
 use crate::path_router::{PathRouter, admin_auth};
 use crate::settings::{self, Coord};
 use crate::tls::Tls;
@@ -69,7 +70,7 @@ pub async fn run(sources: Sources) -> Result<ExitCode> {
         platform.clock.clone(),
         platform.entropy.clone(),
     );
-    let router = metrics.serve(router, common.metrics);
+    let router = metrics_route::serve(&metrics, router, &common.metrics, None);
     let address = server.address();
     tracing::info!(%address, "coordinator listens");
     let serve = async {

@@ -3,10 +3,16 @@
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
-use api::Entropy;
-use bootstrap::{Secret, secrets};
+use api::{Disk, Entropy};
+use bootstrap::{RealDisk, Secret, secrets};
 use cli::client_file::secret_text;
 use cli::{ClientFile, FIRST_KID};
+
+/// The file in `secrets` with the first access key.
+const ACCESS_KEY: &str = "access-key";
+
+/// An empty file in `secrets` that exists until the first access key is registered.
+const UNREGISTERED: &str = "access-key-unregistered";
 
 /// A data directory.
 pub struct DataDir(pub PathBuf);
@@ -55,8 +61,15 @@ impl DataDir {
     /// Creates the directory and missing secrets.
     pub fn prepare(&self, entropy: &dyn Entropy) -> Result<Secrets> {
         cli::migrate::refuse_first_format(&self.0)?;
-        let dir = self.0.join("secrets");
+        let dir = self.secrets();
         std::fs::create_dir_all(&dir).with_context(|| format!("making {}", dir.display()))?;
+        // The mark comes first, so that a start that is interrupted still registers the key later.
+        if !dir.join(ACCESS_KEY).exists() || !self.meta().exists() {
+            let mark = dir.join(UNREGISTERED);
+            api::disk::replace(&RealDisk, &mark, b"")
+                .with_context(|| format!("writing {}", mark.display()))?;
+        }
+
         let secret = |name: &str| {
             let path = dir.join(name);
             secrets::read_or_draw(&path, entropy)
@@ -66,8 +79,26 @@ impl DataDir {
             url_key: secret("urlkey")?,
             admin: secret("admin-token")?,
             cluster: secret("cluster")?,
-            access: secret("access-key")?,
+            access: secret(ACCESS_KEY)?,
         })
+    }
+
+    /// Returns whether the metadata has never had the access key of this directory.
+    pub fn is_access_key_new(&self) -> bool {
+        self.secrets().join(UNREGISTERED).exists()
+    }
+
+    /// Records durably that the access key must not be registered again.
+    pub fn mark_access_key_used(&self) -> Result<()> {
+        let mark = self.secrets().join(UNREGISTERED);
+        RealDisk
+            .remove(&mark)
+            .and_then(|()| RealDisk.sync_dir(&self.secrets()))
+            .with_context(|| format!("removing {}", mark.display()))
+    }
+
+    fn secrets(&self) -> PathBuf {
+        self.0.join("secrets")
     }
 
     /// Returns the number of data nodes in the directory.

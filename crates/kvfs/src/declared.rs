@@ -52,6 +52,8 @@ const READY_FILE: Setting = setting(
     "File to create with the address when the process is ready",
 );
 
+const METRICS: Setting = setting("METRICS", "", "true", "Whether /metrics is served");
+
 #[rustfmt::skip]
 const OBJECTS: &[Setting] = &[
     setting("REPLICAS", "replicas", "3", "Copies of each chunk, 1 to 16"),
@@ -162,6 +164,7 @@ pub const UP: Role = Role {
         READY_FILE,
         RESERVE,
         SEGMENTS,
+        METRICS,
         setting("GC_DELAY", "", "5s",
             "Time for which garbage is kept; 1h if backups are scheduled"),
         setting("REPAIR_AFTER", "", "1m", REPAIR_AFTER),
@@ -182,7 +185,7 @@ pub const DN: Role = Role {
             "Memory for puts between their arrival and the disk, in bytes; at least 16 MiB"),
         RESERVE,
         SEGMENTS,
-        setting("METRICS", "", "true", "Whether /metrics is served"),
+        METRICS,
     ]],
 };
 
@@ -202,7 +205,7 @@ pub const COORD: Role = Role {
         setting("SELF_URL", "self-url", "",
             "Address at which the other coordinators reach this one, as in the list"),
         READY_FILE,
-        setting("METRICS", "", "true", "Whether /metrics is served"),
+        METRICS,
         setting("GC_DELAY", "", "1h", GC_DELAY),
         setting("REPAIR_AFTER", "", "15m", REPAIR_AFTER),
         setting("NODE_BACKUPS", "", "5m", NODE_BACKUPS),
@@ -227,7 +230,7 @@ pub const EDGE: Role = Role {
         setting("SKIP_AUTH", "skip-auth", "false",
             "Accept requests without a signature, on loopback only"),
         READY_FILE,
-        setting("METRICS", "", "true", "Whether /metrics is served"),
+        METRICS,
     ], OBJECTS, S3, HOSTED, COORDINATOR, ELECTION],
 };
 

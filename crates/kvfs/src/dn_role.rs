@@ -9,6 +9,7 @@ use bootstrap::server::{Server, ServerOptions};
 use bootstrap::settings::Sources;
 use bootstrap::{access_log, shutdown};
 
+use crate::metrics_route;
 use crate::tls::Tls;
 use crate::wiring::{Platform, write_ready_file};
 use crate::{measure, settings};
@@ -52,14 +53,16 @@ pub async fn run(sources: Sources) -> Result<ExitCode> {
     );
     let metrics = Metrics::new();
     measure::node(&metrics, &node);
-    let router = metrics.serve(
+    let router = metrics_route::serve(
+        &metrics,
         access_log::log(
             router,
             metrics.clone(),
             platform.clock.clone(),
             platform.entropy.clone(),
         ),
-        settings.common.metrics,
+        &settings.common.metrics,
+        None,
     );
     let address = server.address();
     tracing::info!(id = settings.id, %address, "data node serves");

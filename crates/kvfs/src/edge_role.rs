@@ -20,10 +20,12 @@ use objects::Objects;
 use crate::coordinator_mode::CoordinatorMode;
 use crate::deferred_router::DeferredRouter;
 use crate::measure;
+use crate::metrics_route;
 use crate::path_router::{PathRouter, admin_auth, coordinator_admin};
 use crate::s3_front;
 use crate::settings::{self, Edge};
 use crate::tls::Tls;
+use crate::user_rights;
 use crate::wiring::{
     HttpNodes, Platform, exit_code, first_key, gateway_options, sealer, start_coordinator,
     write_ready_file,
@@ -85,13 +87,15 @@ pub async fn run(sources: Sources) -> Result<ExitCode> {
 
     // The health endpoints work from the start.
     let deferred_s3 = deferred.twin();
-    let front = PathRouter::new(deferred_s3.router())
+    let domain = settings.s3.front.domain.as_deref();
+    let admin_token = settings.common.admin_token.as_ref();
+    let front = PathRouter::gateway(deferred_s3.router(), domain);
+    let front = user_rights::add(front, buckets.clone(), admin_token)
         .with("/healthz", edge.clone())
         .with("/readyz", edge.clone());
     let front = plane
         .with_routes(front, &settings, &platform)
         .with("/v1/", deferred.router());
-    let admin_token = settings.common.admin_token.as_ref();
     let router = s3_front::with_console(
         front.router(),
         &buckets,
@@ -105,7 +109,7 @@ pub async fn run(sources: Sources) -> Result<ExitCode> {
         platform.clock.clone(),
         platform.entropy.clone(),
     );
-    let router = metrics.serve(router, settings.common.metrics);
+    let router = metrics_route::serve(&metrics, router, &settings.common.metrics, domain);
     let address = server.address();
     tracing::info!(%address, "gateway listens");
     let serve = async {

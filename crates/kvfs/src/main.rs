@@ -2,6 +2,7 @@
 
 mod args;
 mod audit_log;
+mod bearer;
 mod certs;
 mod coord_role;
 mod coordinator_mode;
@@ -18,6 +19,7 @@ mod interface;
 mod lab;
 mod manual;
 mod measure;
+mod metrics_route;
 mod path_router;
 mod processes;
 mod role_reader;
@@ -25,6 +27,7 @@ mod s3_front;
 mod settings;
 mod tls;
 mod up;
+mod user_rights;
 mod variables;
 mod wiring;
 
@@ -32,6 +35,7 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use clap::Parser;
+use cli::terminal::Filter;
 
 use crate::args::{CertsVerb, Cli, ConfigVerb, LogFormat, Verb};
 
@@ -99,7 +103,7 @@ async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
 
 /// Runs a command that is not a server.
 async fn command(cli: Cli) -> anyhow::Result<ExitCode> {
-    let mut out = std::io::BufWriter::new(std::io::stdout());
+    let mut out = Filter(std::io::BufWriter::new(std::io::stdout()));
     let session = &mut cli::Session {
         store: &cli.client,
         output: cli.client.output(),
@@ -160,13 +164,15 @@ fn log_filter<'a>(chosen: Option<&'a str>, role: &str) -> Option<&'a str> {
 
 /// Prints an error with its causes and with advice.
 fn report(error: &anyhow::Error) -> ExitCode {
-    eprintln!("error: {error}");
+    let mut text = format!("error: {error}\n");
     for cause in error.chain().skip(1) {
-        eprintln!("cause: {cause}");
+        text += &format!("cause: {cause}\n");
     }
     if let Some(hint) = cli::hint(error) {
-        eprintln!("hint:  {hint}");
+        text += &format!("hint:  {hint}\n");
     }
+    // If this fails, the exit code still reports the error.
+    Filter(std::io::stderr()).write_all(text.as_bytes()).ok();
     if processes::is_poisoned(error) {
         return ExitCode::from(api::poison::EXIT_POISONED);
     }

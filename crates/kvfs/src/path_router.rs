@@ -5,14 +5,17 @@ use std::sync::Arc;
 use api::{Metadata, routes};
 use axum::Router;
 use axum::extract::{Request, State};
+use axum::http::header;
 use axum::response::Response;
 use bootstrap::{Secret, peer_layer};
 use coord::Coordinator;
 use coord::http::{
     AdminAuth, AskHealth, admin_router, health_router, member_admin_router, rpc_router,
 };
+use s3::wire::{address, query};
 use tower::ServiceExt;
 
+use crate::bearer;
 use crate::coordinator_mode::CoordinatorMode;
 use crate::settings::Common;
 use crate::wiring::Platform;
@@ -43,6 +46,8 @@ pub struct PathRouter {
     by_prefix: Vec<(&'static str, Router)>,
     /// Service for all other paths.
     rest: Router,
+    /// The domain whose subdomains are buckets. All their paths go to `rest`.
+    domain: Option<String>,
 }
 
 impl PathRouter {
@@ -51,12 +56,17 @@ impl PathRouter {
         Self {
             by_prefix: Vec::new(),
             rest,
+            domain: None,
         }
     }
 
-    /// Creates the listener of a gateway with its administration.
-    pub fn gateway(edge: Router, admin: Router) -> Self {
-        Self::new(edge).with_admin(admin)
+    /// Creates the listener of a gateway. `s3` gets all paths without another service, and all
+    /// requests to the subdomains of `domain`.
+    pub fn gateway(s3: Router, domain: Option<&str>) -> Self {
+        Self {
+            domain: domain.map(str::to_string),
+            ..Self::new(s3)
+        }
     }
 
     /// Adds the administration, with our paths and those of the Go version.
@@ -132,7 +142,35 @@ impl PathRouter {
     }
 }
 
+/// Returns whether a request is for the subdomain of a bucket, where every path is a key.
+///
+/// A gateway can have a name below `domain` too. So requests with a token, the cluster's signature
+/// or that of a URL key are not: S3 would refuse them anyway.
+pub fn is_for_bucket(request: &Request, domain: Option<&str>) -> bool {
+    let Some(domain) = domain else {
+        return false;
+    };
+    let headers = request.headers();
+    let host = headers.get(header::HOST).and_then(|it| it.to_str().ok());
+    let mut parameters = query::raw_pairs(request.uri().query().unwrap_or_default());
+    address::bucket_in(host.unwrap_or_default(), domain).is_some()
+        && bearer::token(headers).is_none()
+        && !headers.contains_key(routes::HEADER_AUTH)
+        && !parameters.any(|(name, _)| name == "sig")
+}
+
+/// Lets `router` respond to a request.
+pub async fn forward(router: &Router, request: Request) -> Response {
+    match router.clone().oneshot(request).await {
+        Ok(response) => response,
+        Err(never) => match never {},
+    }
+}
+
 async fn dispatch(State(front): State<Arc<PathRouter>>, request: Request) -> Response {
+    if is_for_bucket(&request, front.domain.as_deref()) {
+        return forward(&front.rest, request).await;
+    }
     let path = request.uri().path();
     // A prefix without a slash is a whole path: `/readyzone/key` is an object of S3.
     let matches = |prefix: &str| {
@@ -147,9 +185,5 @@ async fn dispatch(State(front): State<Arc<PathRouter>>, request: Request) -> Res
         .iter()
         .find(|(prefix, _)| matches(prefix))
         .map(|(_, router)| router);
-    let surface = surface.unwrap_or(&front.rest).clone();
-    match surface.oneshot(request).await {
-        Ok(response) => response,
-        Err(never) => match never {},
-    }
+    forward(surface.unwrap_or(&front.rest), request).await
 }

@@ -101,7 +101,8 @@ async fn serve(
         kid,
         secret,
         admin_token: Some(text(&secrets.admin)),
-        access_secret: Some(s3_front::add_first_key(&admin, &secrets.access).await?),
+        access_secret: s3_front::add_first_key(&admin, home, &secrets.access).await?,
+        region: Some(settings.s3.front.region.clone()),
     };
 
     client.write(&home.client_file())?;
@@ -272,7 +273,10 @@ impl Plan<'_> {
             "PATH",
         ];
         let inherited = inherited.map(|name| Some((name, std::env::var(name).ok()?)));
-        let further = secrets.into_iter().chain(inherited.into_iter().flatten());
+        let metrics = self.settings.metrics.token.iter();
+        let metrics = metrics.map(|token| ("KVFS_METRICS_TOKEN", text(token)));
+        let secrets = secrets.into_iter().chain(metrics);
+        let further = secrets.chain(inherited.into_iter().flatten());
         variables.extend(further.map(|(name, value)| (name.to_string(), value)));
         Launch {
             name: name.to_string(),

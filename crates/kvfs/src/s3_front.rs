@@ -17,6 +17,7 @@ use s3::front::Front;
 use web::Console;
 
 use crate::audit_log;
+use crate::data_dir::DataDir;
 use crate::settings::S3;
 use crate::wiring::Platform;
 
@@ -89,24 +90,30 @@ async fn refuse_writes(
     (StatusCode::SERVICE_UNAVAILABLE, primary, xml, text).into_response()
 }
 
-/// Registers the access key of the data directory, unless there is any key. So a key that an
-/// operator has removed does not come back.
-pub async fn add_first_key(admin: &dyn Admin, secret: &Secret) -> Result<String> {
+/// Registers the access key of the data directory if it is new and there is no other key. So a key
+/// that an operator has removed does not come back. Returns its secret, if the store has the key.
+pub async fn add_first_key(
+    admin: &dyn Admin,
+    home: &DataDir,
+    secret: &Secret,
+) -> Result<Option<String>> {
     let secret = String::from_utf8(secret.expose().to_vec()).context("the access key")?;
-    let keys = admin
+    let id = access_key_id(&secret);
+    let mut keys = admin
         .access_keys()
         .await
         .context("reading the access keys")?;
-    if keys.is_empty() {
-        let key = NewAccessKey {
-            id: access_key_id(&secret),
-            secret: secret.clone(),
-            user: ADMIN.into(),
-        };
-        admin
-            .put_access_key(&key)
-            .await
-            .context("registering the first access key")?;
+    if home.is_access_key_new() {
+        if keys.is_empty() {
+            let key = NewAccessKey {
+                id: id.clone(),
+                secret: secret.clone(),
+                user: ADMIN.into(),
+            };
+            let registered = admin.put_access_key(&key).await;
+            keys = registered.context("registering the first access key")?;
+        }
+        home.mark_access_key_used()?;
     }
-    Ok(secret)
+    Ok(keys.iter().any(|key| key.id == id).then_some(secret))
 }

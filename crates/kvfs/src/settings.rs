@@ -25,10 +25,19 @@ pub struct Common {
     pub admin_token: Option<Secret>,
     /// `true` if administration needs no token.
     pub insecure_admin: bool,
-    /// `true` if `/metrics` is served.
-    pub metrics: bool,
+    /// Who may read `/metrics`.
+    pub metrics: MetricsAccess,
     /// TLS files for the listener and for connections to other processes.
     pub tls: TlsFiles,
+}
+
+/// Who may read `/metrics`.
+#[derive(Clone, Debug)]
+pub struct MetricsAccess {
+    /// `false` if nobody may.
+    pub is_served: bool,
+    /// The token that readers must send; `None` if everybody may.
+    pub token: Option<Secret>,
 }
 
 /// Settings of the S3 API and the console.
@@ -69,6 +78,8 @@ pub struct Up {
     pub reserve_bytes: Option<u64>,
     /// Sizes of the files that small chunks share, if they do.
     pub segments: Option<dn::SegmentSizes>,
+    /// Who may read `/metrics`.
+    pub metrics: MetricsAccess,
 }
 
 /// Settings of a data node.
@@ -176,6 +187,7 @@ pub fn up(sources: Sources) -> Read<Up> {
     let segments = reader.switch("SEGMENTS").then(dn::SegmentSizes::default);
     let objects = objects(&mut reader);
     let s3 = s3_api(&mut reader, false);
+    let metrics = metrics_access(&mut reader);
     let mut coord = coord_loops(&mut reader);
     let log = group_log(&mut reader);
     coord.nodes = (1..=nodes).map(node_name).collect();
@@ -204,6 +216,7 @@ pub fn up(sources: Sources) -> Read<Up> {
         log,
         reserve_bytes,
         segments,
+        metrics,
     };
 
     finish(reader, settings)
@@ -424,7 +437,7 @@ fn common(reader: &mut RoleReader, addr: &str) -> Common {
         );
     }
 
-    let metrics = reader.switch("METRICS");
+    let metrics = metrics_access(reader);
     let tls = TlsFiles {
         server: tls::server_files(&mut reader.reader, reader.role.prefix),
         ..TlsFiles::default()
@@ -436,6 +449,13 @@ fn common(reader: &mut RoleReader, addr: &str) -> Common {
         insecure_admin,
         metrics,
         tls,
+    }
+}
+
+fn metrics_access(reader: &mut RoleReader) -> MetricsAccess {
+    MetricsAccess {
+        is_served: reader.switch("METRICS"),
+        token: reader.reader.secret("KVFS_METRICS_TOKEN"),
     }
 }
 

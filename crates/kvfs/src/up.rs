@@ -34,9 +34,11 @@ use crate::coordinator_mode::CoordinatorMode;
 use crate::data_dir::{DataDir, Secrets};
 use crate::deferred_router::DeferredRouter;
 use crate::measure;
+use crate::metrics_route;
 use crate::path_router::{PathRouter, coordinator_admin};
 use crate::s3_front;
 use crate::settings::{self, S3, Up};
+use crate::user_rights;
 use crate::wiring::{
     HttpNodes, LocalNodes, Platform, exit_code, first_key, gateway_options, open_group, sealer,
     start_coordinator, write_ready_file,
@@ -214,19 +216,19 @@ impl Store {
         let deferred_s3 = deferred.twin();
         let token =
             coord::http::AdminAuth::Token(String::from_utf8_lossy(secrets.admin.expose()).into());
-        let front = PathRouter::gateway(
-            deferred_s3.router(),
-            coordinator_admin(self.coordinator.clone(), token),
-        )
-        .with("/healthz", edge.clone())
-        .with("/readyz", edge.clone())
-        .with(
-            "/v1/coord/healthz",
-            health_router(CoordinatorMode::Alone(self.coordinator.group().clone()).health()),
-        )
-        .with_coordinator(meta, Some(secrets.cluster.clone()), platform)
-        .with("/v1/", deferred.router());
+        let domain = settings.s3.front.domain.as_deref();
         let admin_token = Some(&secrets.admin);
+        let front = PathRouter::gateway(deferred_s3.router(), domain);
+        let front = user_rights::add(front, buckets.clone(), admin_token)
+            .with_admin(coordinator_admin(self.coordinator.clone(), token))
+            .with("/healthz", edge.clone())
+            .with("/readyz", edge.clone())
+            .with(
+                "/v1/coord/healthz",
+                health_router(CoordinatorMode::Alone(self.coordinator.group().clone()).health()),
+            )
+            .with_coordinator(meta, Some(secrets.cluster.clone()), platform)
+            .with("/v1/", deferred.router());
         let router = s3_front::with_console(
             front.router(),
             &buckets,
@@ -240,7 +242,7 @@ impl Store {
             platform.clock.clone(),
             platform.entropy.clone(),
         );
-        let router = metrics.serve(router, true);
+        let router = metrics_route::serve(&metrics, router, &settings.metrics, domain);
         let failed = self.coordinator.group().failed();
         let serving =
             tokio::spawn(server.run(router, gateway_options(&self.objects), stop.clone()));
@@ -249,7 +251,7 @@ impl Store {
             self.until_keyed(home).await;
             // The disk may be too slow at the moment.
             let client = loop {
-                match self.client_file(address, secrets).await {
+                match self.client_file(address, home, secrets, settings).await {
                     Ok(client) => break client,
                     Err(error) => {
                         let error = format!("{error:#}");
@@ -323,16 +325,24 @@ impl Store {
     }
 
     /// Returns what `kvfs` commands need to use this store. Registers the first access key.
-    async fn client_file(&self, address: SocketAddr, secrets: &Secrets) -> Result<ClientFile> {
+    async fn client_file(
+        &self,
+        address: SocketAddr,
+        home: &DataDir,
+        secrets: &Secrets,
+        settings: &Up,
+    ) -> Result<ClientFile> {
         let key = self.primary_key().await?;
-        let access_secret = s3_front::add_first_key(&self.coordinator, &secrets.access).await?;
+        let access_secret =
+            s3_front::add_first_key(&self.coordinator, home, &secrets.access).await?;
         Ok(ClientFile {
             endpoint: address.to_string(),
             admin: None,
             secret: secret_text(&key.secret),
             kid: key.kid,
             admin_token: Some(String::from_utf8_lossy(secrets.admin.expose()).into()),
-            access_secret: Some(access_secret),
+            access_secret,
+            region: Some(settings.s3.front.region.clone()),
         })
     }
 

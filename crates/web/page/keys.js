@@ -68,7 +68,9 @@ async function enable({ id, is_enabled }) {
 
 const remove = ({ id, user }) => ask({
   title: `Remove the key ${id}?`,
-  body: html`<p>Programs that use it are refused from now on. The buckets of ${user} remain.</p>`,
+  body: html`<p>Programs that use it are refused from now on. The buckets of ${user} remain.</p>
+    ${keys.some(key => key.user === user && key.id !== id) ? '' : html`<p>This is the last key of ${user}. A later key
+      with this name gets the same buckets and rights.</p>`}`,
   action: 'Remove the key',
   run: async () => { keys = await admin('DELETE', `keys?id=${id}`); },
 });

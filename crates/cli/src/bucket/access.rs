@@ -1,26 +1,28 @@
 //! `kvfs bucket access`: who may read and write the objects of a bucket.
 //!
 //! The rights are statements in the bucket's S3 policy. So every S3 client sees them, and there is
-//! only one place that decides. Statements from other sources are kept.
+//! only one place that decides. Statements from other sources are kept. While the policy has
+//! one of our statements, new objects belong to the owner of the bucket.
 
 use std::io::Write;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use client::S3;
+use client::{NativeError, S3};
 use domain::secret::is_key_name;
-use http::Method;
+use http::{Method, StatusCode};
+use s3::access::acl::{Acl, Grantee};
+use s3::access::policy::MANAGED_SID as SID;
+use s3::wire::xml::Element;
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::settings;
 use crate::session::Session;
+use crate::users;
 
 /// Name of the callers without a key.
 const PUBLIC: &str = "public";
-
-/// Beginning of the names of our statements.
-const SID: &str = "kvfs-";
 
 /// What readers can do. The public can only read objects whose names it knows.
 const READ: &[&str] = &[
@@ -84,6 +86,9 @@ struct Rights {
     users: Vec<Right>,
     /// Statements of the policy that this command has not written.
     other_statements: usize,
+    /// What the ACL of the bucket grants to others than the owner, such as `READ to everybody`.
+    /// `None` if the caller may not read it.
+    acl_grants: Option<Vec<String>>,
 }
 
 impl Access {
@@ -119,8 +124,75 @@ impl Access {
             };
             settings::change(&s3, method, &self.bucket, "policy", policy).await?;
         }
-        session.show(&Rights::of(self.bucket, &statements), Rights::show)
+        self.warn_about_names(session).await;
+        if !self.write.is_empty() {
+            warn_about_ownership(&s3, &self.bucket).await;
+        }
+
+        let acl_grants = acl_grants(&s3, &self.bucket).await?;
+        let rights = Rights::of(self.bucket, &statements, acl_grants);
+        session.show(&rights, Rights::show)
     }
+
+    /// Warns if a new right is not for the user whom the caller probably means.
+    async fn warn_about_names(&self, session: &Session<'_>) {
+        if self.read.is_empty() && self.write.is_empty() {
+            return;
+        }
+        let Some(known) = users::all(session).await else {
+            return;
+        };
+        for user in self.read.iter().chain(&self.write) {
+            let exists = known.contains(user);
+            if user == PUBLIC && exists {
+                eprintln!("warning: {PUBLIC} means everybody here, not the user with this name");
+            } else if user != PUBLIC && !exists {
+                eprintln!(
+                    "warning: there is no user {user}. Whoever gets a key with this name gets \
+                     this right"
+                );
+            }
+        }
+    }
+}
+
+/// Warns if the ownership controls of a bucket give objects to their writers.
+async fn warn_about_ownership(s3: &S3, bucket: &str) {
+    // Most buckets have none, which is an error in S3.
+    let Ok(controls) = settings::get(s3, bucket, "ownershipControls").await else {
+        return;
+    };
+    if !String::from_utf8_lossy(&controls).contains("BucketOwnerEnforced") {
+        eprintln!(
+            "warning: the ownership controls of {bucket} let writers own their objects, also \
+             after --remove. `aws s3api delete-bucket-ownership-controls` changes that"
+        );
+    }
+}
+
+/// Returns what the ACL of a bucket grants to others than its owner, or `None` if the caller may
+/// not read it.
+async fn acl_grants(s3: &S3, bucket: &str) -> Result<Option<Vec<String>>> {
+    let document = match settings::get(s3, bucket, "acl").await {
+        Err(NativeError::Refused {
+            status: StatusCode::FORBIDDEN,
+            ..
+        }) => return Ok(None),
+        document => document?,
+    };
+    let root = Element::parse(&document, "AccessControlPolicy")?;
+    let owner = root.child("Owner")?.context("the ACL has no owner")?;
+    let acl = Acl::parse(&document, owner.required("ID")?, &|_| true)?;
+    let grants = acl.grants.iter().filter_map(|(grantee, permission)| {
+        let name = match grantee {
+            Grantee::User(name) if *name == acl.owner => return None,
+            Grantee::User(name) => name,
+            Grantee::Everybody => "everybody",
+            Grantee::SignedIn => "all users",
+        };
+        Some(format!("{} to {name}", permission.name()))
+    });
+    Ok(Some(grants.collect()))
 }
 
 /// Returns the statements of a bucket's policy.
@@ -159,7 +231,7 @@ fn statement(bucket: &str, user: &str, can_write: bool) -> Value {
 }
 
 impl Rights {
-    fn of(bucket: String, statements: &[Value]) -> Self {
+    fn of(bucket: String, statements: &[Value], acl_grants: Option<Vec<String>>) -> Self {
         let right = |statement: &Value| {
             let user = statement["Sid"].as_str()?.strip_prefix(SID)?;
             let actions = statement["Action"].as_array()?;
@@ -174,15 +246,27 @@ impl Rights {
             bucket,
             other_statements: statements.len() - users.len(),
             users,
+            acl_grants,
         }
     }
 
     fn show(out: &mut dyn Write, rights: &Self) -> std::io::Result<()> {
-        if rights.users.is_empty() {
+        let is_acl_private = rights.acl_grants.as_ref().is_some_and(Vec::is_empty);
+        if rights.users.is_empty() && rights.other_statements == 0 && is_acl_private {
             writeln!(out, "{}: only its owner", rights.bucket)?;
         }
         for Right { user, right } in &rights.users {
             writeln!(out, "{}: {user} can {right}", rights.bucket)?;
+        }
+        match &rights.acl_grants {
+            None => writeln!(out, "{}: this key may not read its ACL", rights.bucket)?,
+            Some(grants) if grants.is_empty() => {}
+            Some(grants) => writeln!(
+                out,
+                "{}: its ACL grants {}; `aws s3api put-bucket-acl --acl private` ends that",
+                rights.bucket,
+                grants.join(", ")
+            )?,
         }
         if rights.other_statements > 0 {
             writeln!(
@@ -217,7 +301,7 @@ mod tests {
         assert!(policy.is_public());
         policy.check_resources("b").unwrap();
 
-        let rights = Rights::of("b".into(), &statements);
+        let rights = Rights::of("b".into(), &statements, None);
         let users = rights.users.iter();
         let users: Vec<_> = users.map(|it| (&*it.user, &*it.right)).collect();
         assert_eq!(

@@ -11,6 +11,7 @@ use serde::Serialize;
 
 use super::settings;
 use crate::session::Session;
+use crate::terminal::OneLine;
 
 /// Show the rules that delete objects of a bucket. With options, add or replace a rule.
 #[derive(Args)]
@@ -145,7 +146,11 @@ fn show(out: &mut dyn Write, bucket: &str, rules: &[Shown]) -> std::io::Result<(
             parts.join(", ")
         };
         let state = if rule.is_enabled { "" } else { " (disabled)" };
-        writeln!(out, "{bucket}/{}: deletes {parts}{state}", rule.prefix)?;
+        writeln!(
+            out,
+            "{bucket}/{}: deletes {parts}{state}",
+            OneLine(&rule.prefix)
+        )?;
     }
     Ok(())
 }

@@ -15,6 +15,7 @@ mod operators;
 mod processes;
 mod repair;
 mod roles;
+mod s3_guards;
 mod settings;
 mod stripes;
 mod support;

@@ -1,0 +1,53 @@
+//! The path `/metrics` of a listener, and who may read it.
+//!
+//! Metrics contain no names, but they are not harmless: a user who stores a guess can see in the
+//! totals of deduplication whether another user has the same content.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::http::{StatusCode, header};
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::{IntoResponse, Response};
+use bootstrap::metrics::Metrics;
+
+use crate::bearer;
+use crate::path_router::{forward, is_for_bucket};
+use crate::settings::MetricsAccess;
+
+/// Adds `/metrics` to `inner`. On the subdomains of `domain`, that path is the key of an object.
+pub fn serve(
+    metrics: &Metrics,
+    inner: Router,
+    access: &MetricsAccess,
+    domain: Option<&str>,
+) -> Router {
+    let guard = Guard {
+        access: access.clone(),
+        domain: domain.map(str::to_string),
+        inner: inner.clone(),
+    };
+    let router = metrics.serve(inner, access.is_served);
+    router.route_layer(from_fn_with_state(Arc::new(guard), check))
+}
+
+struct Guard {
+    access: MetricsAccess,
+    domain: Option<String>,
+    inner: Router,
+}
+
+async fn check(State(guard): State<Arc<Guard>>, request: Request, next: Next) -> Response {
+    if is_for_bucket(&request, guard.domain.as_deref()) {
+        return forward(&guard.inner, request).await;
+    }
+    match &guard.access.token {
+        Some(token) if !bearer::has_token(request.headers(), token) => {
+            let challenge = [(header::WWW_AUTHENTICATE, "Bearer")];
+            let text = "send KVFS_METRICS_TOKEN as `Authorization: Bearer TOKEN`\n";
+            (StatusCode::UNAUTHORIZED, challenge, text).into_response()
+        }
+        _ => next.run(request).await,
+    }
+}

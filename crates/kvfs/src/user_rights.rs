@@ -1,0 +1,69 @@
+//! `GET /v1/admin/rights?user=NAME`: the buckets that belong to a name, or name it in their policy
+//! or ACL. `kvfs keys create` warns with it, because a new user gets the rights of an earlier one
+//! with the same name. The ACLs of single objects are not searched.
+//!
+//! The gateway serves this path, because coordinators do not decode the settings of buckets.
+
+use std::sync::Arc;
+
+use axum::extract::{Request, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use axum::{Json, Router};
+use bootstrap::Secret;
+use s3::cluster::Cluster;
+use s3::store::{Bucket, Store};
+use s3::wire::query;
+use serde_json::json;
+
+use crate::bearer;
+use crate::path_router::PathRouter;
+
+const PATH: &str = "/v1/admin/rights";
+
+/// All paths of the administration give this response, so it does not show which of them exist.
+const NO_TOKEN: &str = "the admin token is missing or wrong: send `Authorization: Bearer TOKEN`";
+
+/// Adds the path to a gateway that has an admin token. Call it before the other paths of the
+/// administration are added.
+pub fn add(front: PathRouter, store: Arc<Cluster>, token: Option<&Secret>) -> PathRouter {
+    let Some(token) = token.cloned() else {
+        return front;
+    };
+    let router = Router::new().route(PATH, get(list));
+    front.with(PATH, router.with_state(Service { store, token }))
+}
+
+#[derive(Clone)]
+struct Service {
+    store: Arc<Cluster>,
+    token: Secret,
+}
+
+async fn list(State(service): State<Service>, request: Request) -> Response {
+    if !bearer::has_token(request.headers(), &service.token) {
+        return refusal(StatusCode::UNAUTHORIZED, NO_TOKEN);
+    }
+    let user = query::raw_pairs(request.uri().query().unwrap_or_default())
+        .find_map(|(name, value)| (name == "user").then(|| query::decode(value)));
+    let Some(user) = user.and_then(|user| String::from_utf8(user).ok()) else {
+        return refusal(StatusCode::BAD_REQUEST, "expected ?user=NAME");
+    };
+
+    let buckets = match service.store.buckets().await {
+        Ok(buckets) => buckets,
+        Err(error) => return refusal(error.code.status(), &error.message),
+    };
+    let found = buckets.iter().filter(|(_, bucket)| names(bucket, &user));
+    let found: Vec<_> = found.map(|(name, _)| name.as_str()).collect();
+    Json(json!({ "buckets": found })).into_response()
+}
+
+fn names(bucket: &Bucket, user: &str) -> bool {
+    bucket.acl.names(user) || bucket.policy.as_ref().is_some_and(|it| it.names(user))
+}
+
+fn refusal(status: StatusCode, message: &str) -> Response {
+    (status, Json(json!({ "error": message }))).into_response()
+}

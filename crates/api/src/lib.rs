@@ -9,6 +9,7 @@ pub mod bucket_policy;
 pub mod bulk;
 pub mod chunk_store;
 pub mod clock;
+pub mod conditions;
 pub mod disk;
 pub mod entropy;
 pub mod error;

@@ -11,7 +11,7 @@ use domain::view::ClusterView;
 use domain::{BucketName, ClassId, LogPosition, NodeId};
 use serde::{Deserialize, Serialize};
 
-use crate::reads::{Read, ReadResponse};
+use crate::reads::{NO_SETTINGS, Read, ReadResponse};
 
 /// A new lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -168,8 +168,17 @@ pub trait Metadata: Send + Sync + 'static {
     async fn close_lease(&self, lease: LogPosition) -> Result<(), MetaError>;
     /// Makes a change. A request number is carried out once at most.
     async fn change(&self, session: Session, change: Change) -> Result<Changed, MetaError>;
-    /// Returns the current version of an object.
-    async fn lookup(&self, name: &ObjectName) -> Result<LookupResult, MetaError>;
+    /// Returns the current version of an object, without the settings of its bucket.
+    async fn lookup(&self, name: &ObjectName) -> Result<LookupResult, MetaError> {
+        let read = Read::Version {
+            name: name.clone(),
+            id: None,
+            known: Some(NO_SETTINGS),
+        };
+        let found = self.read(&read).await?.into_object()?.version;
+        let found = found.filter(|found| !found.row.info.is_marker);
+        Ok(found.ok_or(MetaError::NotFound)?.into())
+    }
     /// Returns extent `extent` of a body.
     async fn extent(&self, body: LogPosition, extent: u32) -> Result<FoundExtent, MetaError>;
     /// Returns a page of a bucket's objects.

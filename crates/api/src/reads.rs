@@ -1,5 +1,6 @@
 //! Reads of versions, settings, lists and uploads, for S3.
 
+use domain::clock_history::ClockHistory;
 use domain::located::LocatedExtent;
 use domain::record::{BucketRow, ObjectName};
 use domain::version::{
@@ -7,6 +8,9 @@ use domain::version::{
 };
 use domain::{BucketName, ClassId, LogPosition};
 use serde::{Deserialize, Serialize};
+
+use crate::MetaError;
+use crate::metadata::LookupResult;
 
 /// A request for metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,7 +31,7 @@ pub enum Read {
         /// The id of the version, or `None` for the newest one.
         id: Option<VersionId>,
         /// The settings of the bucket that the reader knows: their `changed_at`. They are not sent
-        /// again.
+        /// again. With [`NO_SETTINGS`], none are sent.
         known: Option<LogPosition>,
     },
     /// A page of a list, with at most [`MAX_LIST`](crate::metadata::MAX_LIST) entries.
@@ -43,6 +47,9 @@ pub enum Read {
     /// The level and the time of the metadata. Coordinators before level 4 do not know this read.
     Cluster,
 }
+
+/// Stands for the known settings of a reader who needs none.
+pub const NO_SETTINGS: LogPosition = LogPosition(u64::MAX);
 
 /// The most buckets in the answer to [`Read::Buckets`]. Each can have 256 KiB of settings.
 pub const MAX_BUCKETS: usize = 100;
@@ -62,13 +69,27 @@ pub enum ReadResponse {
     Cluster(ClusterFacts),
 }
 
+impl ReadResponse {
+    /// Returns the answer to [`Read::Version`].
+    pub fn into_object(self) -> Result<FoundObject, MetaError> {
+        match self {
+            Self::Version(found) => Ok(*found),
+            other => Err(MetaError::Failed {
+                reason: format!("a version was answered with {other:?}"),
+            }),
+        }
+    }
+}
+
 /// The answer to [`Read::Cluster`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterFacts {
     /// The level that all voters know.
     pub level: u32,
-    /// Wall clock of the coordinator that answers, in milliseconds. 0 if it is too old to tell.
-    pub now_ms: u64,
+    /// The level that all gateways with a lease know.
+    pub gateway_level: u32,
+    /// The cluster ticks, and what the wall clock has done meanwhile.
+    pub clock: ClockHistory,
 }
 
 /// A bucket and its settings.
@@ -109,6 +130,19 @@ pub struct FoundVersion {
     pub class: ClassId,
     /// The first extent. It is empty if the body consists of other bodies.
     pub first: LocatedExtent,
+}
+
+impl From<FoundVersion> for LookupResult {
+    fn from(found: FoundVersion) -> Self {
+        Self {
+            index: found.index,
+            version: found.at,
+            row: found.row.object,
+            extents: found.extents,
+            class: found.class,
+            first: found.first,
+        }
+    }
 }
 
 /// An access key with its secret.

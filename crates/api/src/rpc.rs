@@ -27,7 +27,7 @@ pub enum MetaRequest {
     CloseLease(LogPosition),
     /// [`Metadata::change`].
     Change(Session, Box<Change>),
-    /// [`Metadata::lookup`].
+    /// [`Metadata::lookup`]. Only gateways before level 4 send it.
     Lookup(ObjectName),
     /// [`Metadata::extent`].
     Extent(LogPosition, u32),
@@ -162,10 +162,6 @@ impl<C: Carry> Metadata for Remote<C> {
     async fn change(&self, session: Session, change: Change) -> Result<Changed, MetaError> {
         let request = MetaRequest::Change(session, Box::new(change));
         ask!(self, request, MetaReply::Changed(changed) => changed)
-    }
-
-    async fn lookup(&self, name: &ObjectName) -> Result<LookupResult, MetaError> {
-        ask!(self, MetaRequest::Lookup(name.clone()), MetaReply::Found(found) => *found)
     }
 
     async fn extent(&self, body: LogPosition, extent: u32) -> Result<FoundExtent, MetaError> {

@@ -8,6 +8,7 @@
 //! to finish. Coordinators encrypt secrets with [`seal`], and backups with [`backup_key`].
 
 pub mod access_log;
+pub mod audit;
 pub mod backup_key;
 pub mod checked_body;
 pub mod durations;

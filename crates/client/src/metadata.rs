@@ -184,9 +184,12 @@ impl Coordinators {
                 reason: reply.text(),
             }),
             StatusCode::BAD_REQUEST if matches!(request, MetaRequest::Read(Read::Cluster)) => {
-                let (level, now_ms) = (domain::level::LOWEST_LEVEL, 0);
                 // A coordinator before level 4 cannot decode this request.
-                let facts = ClusterFacts { level, now_ms };
+                let facts = ClusterFacts {
+                    level: domain::level::LOWEST_LEVEL,
+                    gateway_level: domain::level::LOWEST_LEVEL,
+                    clock: Default::default(),
+                };
                 Ok(MetaReply::Answer(ReadResponse::Cluster(facts)))
             }
             StatusCode::SERVICE_UNAVAILABLE if let Some(leader) = leader_named(&reply) => {

@@ -3,15 +3,15 @@
 use std::sync::atomic::Ordering;
 
 use api::metadata::{
-    Changed, FoundExtent, Grant, ListPage, ListQuery, LookupResult, MAX_BUCKETS, MAX_LIST,
-    MetaError, Metadata, Seen, VIEW_POLL,
+    Changed, FoundExtent, Grant, ListPage, ListQuery, MAX_BUCKETS, MAX_LIST, MetaError, Metadata,
+    Seen, VIEW_POLL,
 };
 use api::reads::{self, FoundBucket, FoundObject, FoundVersion, Read, ReadResponse};
 use async_trait::async_trait;
 use consensus::Snapshot;
 use domain::change::{Change, Renewal, Session};
 use domain::level::MAX_HOLDER_CHARS;
-use domain::record::{BucketRow, ObjectName};
+use domain::record::BucketRow;
 use domain::urlkey::UrlKey;
 use domain::version::Browse;
 use domain::view::ClusterView;
@@ -81,26 +81,6 @@ impl Metadata for Coordinator {
             (_, Reply::Refused(reason)) => Err(MetaError::Outdated { reason }),
             (_, other) => Err(unexpected(&other)),
         }
-    }
-
-    async fn lookup(&self, name: &ObjectName) -> Result<LookupResult, MetaError> {
-        let tables = self.core.read().await?;
-        let (version, row) = query::object(&tables, name)?.ok_or(MetaError::NotFound)?;
-        let body = query::body(&tables, row.body)?;
-        let body = body.ok_or_else(|| MetaError::Failed {
-            reason: format!("{name} points at no body"),
-        })?;
-        let layout = self.core.layout(&tables)?;
-        let first = query::extent(&tables, &layout, row.body, 0)?.unwrap_or_default();
-        let (extents, class) = (body.extents, body.class);
-        Ok(LookupResult {
-            index: tables.index(),
-            version,
-            row,
-            extents,
-            class,
-            first,
-        })
     }
 
     async fn extent(&self, body: LogPosition, extent: u32) -> Result<FoundExtent, MetaError> {
@@ -214,7 +194,8 @@ impl Metadata for Coordinator {
             }
             Read::Cluster => ReadResponse::Cluster(reads::ClusterFacts {
                 level: query::level(&tables)?,
-                now_ms: self.core.clock.wall_ms(),
+                gateway_level: query::level_of_leases(&tables)?,
+                clock: query::clock_history(&tables)?,
             }),
             Read::Credentials => ReadResponse::Credentials(self.core.open_credentials(&tables)?),
         })
@@ -240,7 +221,7 @@ fn with_settings(
     let info = query::bucket_info(tables, &name)?;
     Ok(FoundBucket {
         info,
-        attributes: if known == Some(info.changed_at) {
+        attributes: if known == Some(info.changed_at) || known == Some(reads::NO_SETTINGS) {
             None
         } else {
             Some(query::bucket_attributes(tables, &name)?)
@@ -256,7 +237,10 @@ impl Core {
         let body = if found.row.info.is_marker {
             None
         } else {
-            query::body(tables, found.row.object.body)?
+            let body = query::body(tables, found.row.object.body)?;
+            Some(body.ok_or_else(|| MetaError::Failed {
+                reason: format!("the version at {} points at no body", found.at),
+            })?)
         };
         let first = match &body {
             None => None,

@@ -9,6 +9,7 @@ pub mod backup;
 pub mod cdc;
 pub mod change;
 pub mod chunking;
+pub mod clock_history;
 pub mod codec;
 pub mod condition;
 pub mod etag;

@@ -1,13 +1,12 @@
 //! Fuzz tests for input from clients: signatures, paths, ranges and conditions.
 
+use api::conditions::{self, ConditionResult, ReadPart};
 use axum::http::{HeaderMap, HeaderValue, header};
 use bolero::check;
 use domain::urlkey::{self, Presented, UrlKey, UrlKeyError};
-use objects::ReadPart;
 use testkit::fuzz::{EXECUTIONS, spell};
 
 use crate::auth::query_pairs;
-use crate::conditional::{self, ReadVerdict};
 use crate::path::{self, Target};
 
 const NOW: i64 = 1_700_000_000;
@@ -170,7 +169,7 @@ fn ranges_are_within_the_object() {
                 }
             }
             let created = NOW as u64 * 1000;
-            let part = conditional::part(&headers, "tag", created);
+            let part = ReadPart::wanted(&headers, "tag", created);
             for size in [0, 1, 5, 100, u64::MAX] {
                 let range = part.of(size);
                 assert!(
@@ -181,19 +180,19 @@ fn ranges_are_within_the_object() {
             if !headers.contains_key(header::RANGE) {
                 assert_eq!(part, ReadPart::Whole, "{headers:?}");
             }
-            let verdict = conditional::evaluate(&headers, "tag", created);
-            let write = conditional::precondition(&headers);
+            let verdict = conditions::evaluate(&headers, conditions::OBJECT, "tag", created);
+            let write = crate::request::precondition(&headers);
             if headers
                 .get(header::IF_MATCH)
                 .is_some_and(|tags| tags == "*")
                 && headers.get_all(header::IF_MATCH).iter().count() == 1
             {
-                assert_ne!(verdict, Ok(ReadVerdict::Failed), "{headers:?}");
+                assert_ne!(verdict, ConditionResult::Failed, "{headers:?}");
             }
             if !headers.contains_key(header::IF_MATCH)
                 && !headers.contains_key(header::IF_NONE_MATCH)
             {
-                assert!(verdict.is_ok() && write.is_ok(), "{headers:?}");
+                assert!(write.is_ok(), "{headers:?}");
             }
         });
 }

@@ -1,5 +1,6 @@
 //! Handler for GET and HEAD of an object.
 
+use api::conditions::{self, ConditionResult, ReadPart};
 use api::{ErrorCode, routes};
 use axum::body::Body;
 use axum::http::request::Parts;
@@ -7,9 +8,8 @@ use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use domain::quorum;
 use domain::record::ObjectName;
-use objects::{GetRequest, ReadPart};
+use objects::GetRequest;
 
-use crate::conditional::{self, ReadVerdict};
 use crate::reply::{Failure, describe};
 use crate::request::{bad_argument, text};
 use crate::state::Edge;
@@ -37,16 +37,16 @@ pub(crate) async fn get(edge: &Edge, name: ObjectName, parts: &Parts) -> Result<
         )));
     }
 
-    match conditional::evaluate(&parts.headers, &head.row.etag, head.row.created_ms)
-        .map_err(bad_argument)?
-    {
-        ReadVerdict::Send => {}
-        ReadVerdict::NotModified => {
+    conditions::check_tags(&parts.headers).map_err(bad_argument)?;
+    let (etag, modified_ms) = (&head.row.etag, head.row.created_ms);
+    match conditions::evaluate(&parts.headers, conditions::OBJECT, etag, modified_ms) {
+        ConditionResult::Holds => {}
+        ConditionResult::NotModified => {
             let mut response = StatusCode::NOT_MODIFIED.into_response();
             describe(&mut response, &head);
             return Ok(response);
         }
-        ReadVerdict::Failed => {
+        ConditionResult::Failed => {
             return Err(Failure::new(
                 ErrorCode::PreconditionFailed,
                 "the object has another entity tag or date",
@@ -56,7 +56,7 @@ pub(crate) async fn get(edge: &Edge, name: ObjectName, parts: &Parts) -> Result<
 
     edge.counts.get(head.scheme.is_some(), read_quorum);
     let size = head.row.size;
-    let part = conditional::part(&parts.headers, &head.row.etag, head.row.created_ms);
+    let part = ReadPart::wanted(&parts.headers, etag, modified_ms);
     let Some(range) = part.of(size) else {
         return Ok(unsatisfiable(size));
     };

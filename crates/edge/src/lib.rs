@@ -5,9 +5,9 @@
 //! one percent-decoding. It is never normalized: `//` and `..` are ordinary bytes. The signature is
 //! checked before the path is looked up.
 
+mod audit;
 mod auth;
 mod buckets;
-mod conditional;
 #[cfg(test)]
 mod fuzz;
 mod get;

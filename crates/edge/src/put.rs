@@ -18,9 +18,8 @@ use objects::{BodyError, PutDone, PutRequest};
 use serde::Serialize;
 use serde_json::json;
 
-use crate::conditional;
 use crate::reply::Failure;
-use crate::request::{bad_argument, text};
+use crate::request::{bad_argument, precondition, text};
 use crate::state::Edge;
 
 /// A chunk or shard in the response to a put.
@@ -35,7 +34,7 @@ struct ChunkJson {
 pub(crate) async fn put(
     edge: &Edge,
     name: ObjectName,
-    parts: Parts,
+    parts: &Parts,
     body: Body,
 ) -> Result<Response, Failure> {
     let request = request(edge, &name, &parts.headers)?;
@@ -71,7 +70,7 @@ pub(crate) async fn delete(
     name: ObjectName,
     parts: &Parts,
 ) -> Result<Response, Failure> {
-    let when = conditional::precondition(&parts.headers).map_err(bad_argument)?;
+    let when = precondition(&parts.headers)?;
     edge.counts.delete();
     edge.objects.delete(&name, when).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
@@ -121,7 +120,7 @@ fn request(edge: &Edge, name: &ObjectName, headers: &HeaderMap) -> Result<PutReq
             .unwrap_or("application/octet-stream")
             .to_string(),
         user_metadata: Vec::new(),
-        when: conditional::precondition(headers).map_err(bad_argument)?,
+        when: precondition(headers)?,
         keep,
         write_quorum,
         chunk_mode: chunk_mode(headers)?,

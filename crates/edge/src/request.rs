@@ -1,7 +1,8 @@
 //! Reads the headers of requests.
 
-use api::ErrorCode;
+use api::{ErrorCode, conditions};
 use axum::http::HeaderMap;
+use domain::change::Precondition;
 
 use crate::reply::Failure;
 
@@ -12,6 +13,12 @@ pub(crate) fn text<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a 
         Some(Ok(value)) => Ok(Some(value)),
         Some(Err(_)) => Err(bad_argument(format!("{name}: not printable ASCII"))),
     }
+}
+
+/// Returns the condition for a write.
+pub(crate) fn precondition(headers: &HeaderMap) -> Result<Precondition, Failure> {
+    conditions::check_tags(headers).map_err(bad_argument)?;
+    Ok(conditions::precondition(headers))
 }
 
 pub(crate) fn bad_argument(message: impl Into<String>) -> Failure {

@@ -3,16 +3,18 @@
 use api::{ErrorCode, routes};
 use axum::body::Body;
 use axum::extract::{Request, State};
+use axum::http::request::Parts;
 use axum::http::{HeaderName, HeaderValue, Method, header};
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router};
+use bootstrap::audit::{Action, reserve, to_its_end};
 use bootstrap::rebinding;
 
 use crate::auth::Auth;
 use crate::path::{self, Target};
 use crate::reply::Failure;
 use crate::state::Edge;
-use crate::{buckets, get, list, put};
+use crate::{audit, buckets, get, list, put};
 
 /// Paths and methods of all routes. Only the two health checks need no signature.
 pub const ROUTES: &[(&str, &str)] = &[
@@ -26,23 +28,53 @@ pub const ROUTES: &[(&str, &str)] = &[
 
 /// Returns the router of the native API.
 pub fn router(edge: Edge) -> Router {
-    Router::new().fallback(handle).with_state(edge)
+    Router::new().fallback(accept).with_state(edge)
 }
 
-async fn handle(State(edge): State<Edge>, request: Request) -> Response {
-    let head = request.method() == Method::HEAD;
-    let response = dispatch(&edge, request)
-        .await
-        .unwrap_or_else(Failure::into_response);
-    if head && !response.status().is_success() {
-        response.map(|_| Body::empty())
-    } else {
-        response
+async fn accept(State(edge): State<Edge>, request: Request) -> Response {
+    if edge.audit.is_none() {
+        return handle(edge, request).await;
+    }
+    to_its_end(handle(edge, request)).await
+}
+
+async fn handle(edge: Edge, request: Request) -> Response {
+    let (parts, body) = request.into_parts();
+    let action = edge.audit.as_ref().and_then(|_| audit::action(&parts));
+    let log = edge.audit.as_ref().filter(|_| action.is_some());
+    let mut signature = "";
+    let (line, answer) = match reserve(log, &edge.clock) {
+        Ok(line) => (line, dispatch(&edge, &parts, body, &mut signature).await),
+        Err(why) => (
+            None,
+            Err(Failure::new(ErrorCode::Unavailable, why.to_string())),
+        ),
+    };
+
+    let mut response = answer.unwrap_or_else(Failure::into_response);
+    if parts.method == Method::HEAD && !response.status().is_success() {
+        response = response.map(|_| Body::empty());
+    }
+    match line.zip(action) {
+        Some((line, action)) => line.follow(
+            &parts,
+            Action {
+                signature,
+                ..action
+            },
+            response,
+        ),
+        None => response,
     }
 }
 
-async fn dispatch(edge: &Edge, request: Request) -> Result<Response, Failure> {
-    let (parts, body) = request.into_parts();
+/// Answers a request. Sets `signature` if it has a valid one.
+async fn dispatch(
+    edge: &Edge,
+    parts: &Parts,
+    body: Body,
+    signature: &mut &'static str,
+) -> Result<Response, Failure> {
     let target = path::parse(parts.uri.path());
     match (&target, parts.method.as_str()) {
         (Ok(Target::Health), "GET" | "HEAD") => return Ok(health(edge)),
@@ -55,8 +87,11 @@ async fn dispatch(edge: &Edge, request: Request) -> Result<Response, Failure> {
         return Err(Failure::new(ErrorCode::Forbidden, rebinding::REFUSAL));
     }
     edge.auth
-        .check(&parts, &*edge.clock)
+        .check(parts, &*edge.clock)
         .map_err(|error| Failure::new(ErrorCode::Unsigned, error.to_string()))?;
+    if !matches!(edge.auth, Auth::Skip) {
+        *signature = "native";
+    }
     let target = target?;
     let writes = matches!(parts.method.as_str(), "PUT" | "DELETE")
         && !matches!(target, Target::List(_) | Target::Buckets);
@@ -65,15 +100,15 @@ async fn dispatch(edge: &Edge, request: Request) -> Result<Response, Failure> {
     }
     match (target, parts.method.as_str()) {
         (Target::Object(name), "PUT") => put::put(edge, name, parts, body).await,
-        (Target::Object(name), "GET" | "HEAD") => get::get(edge, name, &parts).await,
-        (Target::Object(name), "DELETE") => put::delete(edge, name, &parts).await,
+        (Target::Object(name), "GET" | "HEAD") => get::get(edge, name, parts).await,
+        (Target::Object(name), "DELETE") => put::delete(edge, name, parts).await,
         (Target::Object(_), _) => Ok(not_allowed("DELETE, GET, HEAD, PUT")),
-        (Target::List(bucket), "GET") => list::list(edge, bucket, &parts).await,
+        (Target::List(bucket), "GET") => list::list(edge, bucket, parts).await,
         (Target::List(_), _) => Ok(not_allowed("GET")),
         (Target::Bucket(bucket), "PUT") => buckets::create(edge, bucket).await,
         (Target::Bucket(bucket), "DELETE") => buckets::remove(edge, bucket).await,
         (Target::Bucket(_), _) => Ok(not_allowed("DELETE, PUT")),
-        (Target::Buckets, "GET") => buckets::list(edge, &parts).await,
+        (Target::Buckets, "GET") => buckets::list(edge, parts).await,
         (Target::Buckets, _) => Ok(not_allowed("GET")),
         (Target::Health | Target::Ready, _) => Ok(not_allowed("GET, HEAD")),
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use api::Clock;
 use axum::http::HeaderValue;
+use bootstrap::audit::Audit;
 use bootstrap::metrics::{Counters, Metrics};
 use objects::Objects;
 
@@ -20,6 +21,8 @@ pub struct Edge {
     pub clock: Arc<dyn Clock>,
     /// Counters of this gateway.
     pub counts: Counts,
+    /// The audit log, if there is one.
+    pub audit: Option<Audit>,
     /// The gateway that takes the writes, if this one is to refuse them (`EDGE_ROLE=follower`).
     pub writes_go_to: Option<HeaderValue>,
 }

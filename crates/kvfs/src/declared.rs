@@ -145,9 +145,9 @@ const S3: &[Setting] = &[
         "Domain whose subdomains are buckets: with s3.example.org, the host photos.s3.example.org \
         names the bucket photos. Without it, the path names the bucket"),
     setting("S3_AUDIT_LOG", "", "",
-        "File for the audit log: each S3 request as a line of JSON. It can be renamed at any time"),
+        "File for the audit log: each S3 or native request as a line of JSON. It can be renamed at any time"),
     setting("S3_AUDIT_REQUIRED", "", "false",
-        "Whether S3 requests are refused while the audit log cannot be written"),
+        "Whether requests are refused while the audit log cannot be written"),
     setting("S3_DAY", "", "24h", "Length of a day in lifecycle rules. Shorter days are for tests"),
     setting("UI", "", "true", "Whether the console is served at /ui/"),
 ];

@@ -61,16 +61,24 @@ pub async fn run(sources: Sources) -> Result<ExitCode> {
     let metrics = Metrics::new();
     measure::gateway(&metrics, &objects);
     let counts = edge::Counts::register(&metrics);
+    let audit = s3_front::audit_log(&settings.s3);
     let edge = edge::router(edge::Edge {
         objects: objects.clone(),
         auth,
         clock: platform.clock.clone(),
         counts,
+        audit: audit.clone(),
         writes_go_to: settings.writes_go_to.clone(),
     });
 
-    let buckets = s3_front::store(&objects, plane.meta.clone(), &settings.s3, &platform);
-    let s3 = s3_front::router(buckets.clone(), &settings.s3, &platform);
+    let buckets = s3_front::store(
+        &objects,
+        plane.meta.clone(),
+        &settings.s3,
+        audit.clone(),
+        &platform,
+    );
+    let s3 = s3_front::router(buckets.clone(), &settings.s3, audit, &platform);
     let s3 = match &settings.writes_go_to {
         Some(primary) => s3_front::read_only(s3, primary.clone()),
         None => s3,

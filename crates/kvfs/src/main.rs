@@ -1,7 +1,6 @@
 //! The binary: servers and client commands. It only connects the other crates.
 
 mod args;
-mod audit_log;
 mod bearer;
 mod certs;
 mod coord_role;

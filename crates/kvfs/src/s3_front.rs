@@ -11,38 +11,52 @@ use axum::http::{HeaderName, HeaderValue, Method, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use bootstrap::Secret;
+use bootstrap::audit::{self, Audit};
 use objects::Objects;
 use s3::cluster::{ADMIN, Cluster};
 use s3::front::Front;
 use web::Console;
 
-use crate::audit_log;
 use crate::data_dir::DataDir;
 use crate::settings::S3;
 use crate::wiring::Platform;
+
+/// Opens the audit log of a gateway, if it has one.
+pub fn audit_log(settings: &S3) -> Option<Audit> {
+    let path = settings.audit_log.clone()?;
+    Some(audit::open(path, settings.is_audit_required))
+}
 
 /// Returns the buckets and objects of a gateway, and starts to apply lifecycle rules.
 pub fn store(
     objects: &Objects,
     meta: Arc<dyn Metadata>,
     settings: &S3,
+    audit: Option<Audit>,
     platform: &Platform,
 ) -> Arc<Cluster> {
-    let store = Arc::new(Cluster::new(objects.clone(), meta, platform.clock.clone()));
-    tokio::spawn(Cluster::apply_rules(Arc::downgrade(&store), settings.day));
+    let (clock, entropy) = (platform.clock.clone(), platform.entropy.clone());
+    let store = Arc::new(Cluster::new(objects.clone(), meta, clock, entropy));
+    tokio::spawn(Cluster::apply_rules(
+        Arc::downgrade(&store),
+        settings.day,
+        audit,
+    ));
     store
 }
 
 /// Returns the S3 API of a gateway.
-pub fn router(store: Arc<Cluster>, settings: &S3, platform: &Platform) -> Router {
+pub fn router(
+    store: Arc<Cluster>,
+    settings: &S3,
+    audit: Option<Audit>,
+    platform: &Platform,
+) -> Router {
     s3::front::router(Front {
         store,
         settings: Arc::new(settings.front.clone()),
         clock: platform.clock.clone(),
-        audit: settings
-            .audit_log
-            .clone()
-            .map(|path| audit_log::open(path, settings.is_audit_required)),
+        audit,
     })
 }
 

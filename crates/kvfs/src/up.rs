@@ -195,11 +195,13 @@ impl Store {
         );
         let (auth, clock) = (Auth::UrlKey(self.keys.clone()), platform.clock.clone());
         let counts = Counts::register(&metrics);
+        let audit = s3_front::audit_log(&settings.s3);
         let edge = edge::router(Edge {
             objects: self.objects.clone(),
             auth,
             clock,
             counts,
+            audit: audit.clone(),
             writes_go_to: None,
         });
 
@@ -211,8 +213,14 @@ impl Store {
         });
 
         let meta = Arc::new(self.coordinator.clone());
-        let buckets = s3_front::store(&self.objects, meta.clone(), &settings.s3, platform);
-        let s3 = s3_front::router(buckets.clone(), &settings.s3, platform);
+        let buckets = s3_front::store(
+            &self.objects,
+            meta.clone(),
+            &settings.s3,
+            audit.clone(),
+            platform,
+        );
+        let s3 = s3_front::router(buckets.clone(), &settings.s3, audit, platform);
         let deferred_s3 = deferred.twin();
         let token =
             coord::http::AdminAuth::Token(String::from_utf8_lossy(secrets.admin.expose()).into());

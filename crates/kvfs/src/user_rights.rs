@@ -13,7 +13,6 @@ use axum::routing::get;
 use axum::{Json, Router};
 use bootstrap::Secret;
 use s3::cluster::Cluster;
-use s3::store::{Bucket, Store};
 use s3::wire::query;
 use serde_json::json;
 
@@ -51,17 +50,10 @@ async fn list(State(service): State<Service>, request: Request) -> Response {
         return refusal(StatusCode::BAD_REQUEST, "expected ?user=NAME");
     };
 
-    let buckets = match service.store.buckets().await {
-        Ok(buckets) => buckets,
-        Err(error) => return refusal(error.code.status(), &error.message),
-    };
-    let found = buckets.iter().filter(|(_, bucket)| names(bucket, &user));
-    let found: Vec<_> = found.map(|(name, _)| name.as_str()).collect();
-    Json(json!({ "buckets": found })).into_response()
-}
-
-fn names(bucket: &Bucket, user: &str) -> bool {
-    bucket.acl.names(user) || bucket.policy.as_ref().is_some_and(|it| it.names(user))
+    match service.store.buckets_naming(&user).await {
+        Ok(buckets) => Json(json!({ "buckets": buckets })).into_response(),
+        Err(error) => refusal(error.code.status(), &error.message),
+    }
 }
 
 fn refusal(status: StatusCode, message: &str) -> Response {

@@ -105,6 +105,7 @@ impl Simulated {
                         auth: Auth::UrlKey(keys),
                         clock: cluster.clock().clone(),
                         counts: Counts::register(&Metrics::new()),
+                        audit: None,
                         writes_go_to: None,
                     });
                     self.front.listen(gateway(nth), &cluster, machine, edge);

@@ -1,10 +1,10 @@
 //! Applies a log entry to the tables. The function is pure: the same tables and entry always give
 //! the same tables and replies.
 
-use domain::LogPosition;
 use domain::change::{Change, MAX_NAMED_BODIES, Outcome, Refusal, Renewal, Session};
 use domain::event::{Event, EventKind};
 use domain::record::{ClusterRow, LeaseRow, RepairSettings, TotalsRow};
+use domain::{LogPosition, clock_history};
 
 use crate::command::{Batch, Command, Reply};
 use crate::keys;
@@ -59,6 +59,8 @@ pub fn apply(
         machine.put_cluster().map_err(CommandError::fatal)?;
     }
 
+    machine.note_clock().map_err(CommandError::fatal)?;
+
     let mut replies = Vec::with_capacity(batch.commands.len());
     for (slot, command) in batch.commands.iter().enumerate() {
         let Ok(slot) = u16::try_from(slot) else {
@@ -102,6 +104,22 @@ fn empty_cluster() -> ClusterRow {
 }
 
 impl Machine<'_> {
+    /// Records a jump of the leader's wall clock, before any command stores its time.
+    fn note_clock(&mut self) -> Result<(), CommandError> {
+        let offset = clock_history::offset(self.now_ms, self.ticks_ms);
+        let is_new = match self.get(Table::Cluster, keys::CLOCK_OFFSET)? {
+            Some(last) => clock_history::is_jump(last, offset),
+            None => self.is_enforcing()?,
+        };
+        if is_new {
+            let mut history = crate::query::clock_history(&*self.tables)?;
+            history.record(self.at, offset);
+            self.put(Table::Cluster, keys::CLOCK_OFFSETS, &history.offsets)?;
+            self.put(Table::Cluster, keys::CLOCK_OFFSET, &offset)?;
+        }
+        Ok(())
+    }
+
     /// Carries a command out. If it finds rows that contradict each other, none of its changes
     /// remain, deletes are put on hold until an operator has looked, and the command is refused.
     /// All coordinators do the same, because they have the same rows.

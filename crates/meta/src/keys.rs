@@ -29,6 +29,12 @@ pub const LEVEL: &[u8] = b"level";
 /// The key of the level that gateways need for a lease.
 pub const GATEWAY_LEVEL: &[u8] = b"gateway-level";
 
+/// The key of the offsets of the wall clock (see [`domain::clock_history`]).
+pub const CLOCK_OFFSETS: &[u8] = b"clock-offsets";
+
+/// The key of the last of these offsets. Each log entry is compared with it.
+pub const CLOCK_OFFSET: &[u8] = b"clock-offset";
+
 /// The key of the list of backups in the same table.
 pub const BACKUPS: &[u8] = b"backups";
 

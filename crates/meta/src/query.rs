@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use domain::change::ShardAt;
+use domain::clock_history::ClockHistory;
 use domain::layout::Layout;
 use domain::level::LOWEST_LEVEL;
 use domain::located::{LocatedChunk, LocatedExtent, LocatedShard, LocatedStripe};
@@ -84,6 +85,23 @@ pub fn level(tables: &dyn Tables) -> Result<u32, StorageError> {
 /// Returns the level that a gateway needs for a lease.
 pub fn gateway_level(tables: &dyn Tables) -> Result<u32, StorageError> {
     Ok(get(tables, Table::Cluster, keys::GATEWAY_LEVEL)?.unwrap_or(LOWEST_LEVEL))
+}
+
+/// Returns the lowest level of the gateways that have a lease.
+pub fn level_of_leases(tables: &dyn Tables) -> Result<u32, StorageError> {
+    let leases = crate::machine::leases(tables)?;
+    let levels = leases
+        .iter()
+        .map(|(_, it)| domain::level::split_holder(&it.holder).1);
+    Ok(levels.min().unwrap_or(LOWEST_LEVEL))
+}
+
+/// Returns the cluster ticks and the offsets of the wall clock.
+pub fn clock_history(tables: &dyn Tables) -> Result<ClockHistory, StorageError> {
+    Ok(ClockHistory {
+        ticks_ms: cluster(tables)?.map_or(0, |cluster| cluster.ticks_ms),
+        offsets: get(tables, Table::Cluster, keys::CLOCK_OFFSETS)?.unwrap_or_default(),
+    })
 }
 
 /// Returns the record of a chunk.

@@ -126,13 +126,7 @@ impl Objects {
                 id,
                 known,
             };
-            let FoundObject { bucket, version } = match self.read_metadata(&read).await? {
-                ReadResponse::Version(found) => *found,
-                other => {
-                    let why = format!("a version was answered with {other:?}");
-                    return Err(ObjectError::NotReady(why));
-                }
-            };
+            let FoundObject { bucket, version } = self.read_metadata(&read).await?.into_object()?;
             let Some(found) = version else {
                 return Ok(Opened {
                     bucket,
@@ -143,28 +137,18 @@ impl Objects {
             if !found.row.info.is_marker {
                 guard.reads(found.row.object.body);
             }
+            let (at, row) = (found.at, found.row.clone());
             let policy = self.policy(&name.bucket);
             let reader = ObjectReader {
                 objects: self.clone(),
-                found: LookupResult {
-                    index: found.index,
-                    version: found.at,
-                    row: found.row.object.clone(),
-                    extents: found.extents,
-                    class: found.class,
-                    first: found.first,
-                },
+                found: found.into(),
                 guard: Arc::new(guard),
                 request: GetRequest {
                     name: name.clone(),
                     read_quorum: policy.read_quorum.unwrap_or(1),
                 },
             };
-            let version = Some(OpenedVersion {
-                at: found.at,
-                row: found.row,
-                reader,
-            });
+            let version = Some(OpenedVersion { at, row, reader });
             Ok(Opened { bucket, version })
         })
     }

@@ -7,7 +7,7 @@
 //! is read. A lease protects everything that running requests need from deletion (see
 //! [`mod@lease`]).
 //!
-//! The native API uses this crate. It does not use HTTP itself.
+//! S3 and the native API use this crate. It does not use HTTP itself.
 
 mod error;
 #[cfg(test)]
@@ -33,6 +33,5 @@ pub use datapath::{Connect, ReadError, WriteError};
 pub use error::{BodyError, ObjectError};
 pub use get::{GetRequest, ObjectBody, ObjectHead, ObjectReader, Opened, OpenedVersion};
 pub use keys::follow_keys;
-pub use parts::ReadPart;
 pub use put::{BodyRequest, PutDone, PutRequest, StoredBody};
 pub use service::{Objects, Settings};

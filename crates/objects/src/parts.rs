@@ -11,31 +11,6 @@ use domain::located::{LocatedChunk, LocatedExtent, LocatedStripe};
 use domain::version::PartRef;
 use domain::{ClassId, LogPosition};
 
-/// A requested range of an object.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReadPart {
-    /// The whole object.
-    Whole,
-    /// From this offset to the end, or to this last byte.
-    From(u64, Option<u64>),
-    /// The last bytes of the object.
-    Last(u64),
-}
-
-impl ReadPart {
-    /// Returns the range for an object of `size` bytes; `None` if it is empty.
-    pub fn of(self, size: u64) -> Option<Range<u64>> {
-        let range = match self {
-            ReadPart::Whole => return Some(0..size),
-            ReadPart::From(first, last) => {
-                first..last.map_or(size, |last| last.saturating_add(1)).min(size)
-            }
-            ReadPart::Last(bytes) => size - bytes.min(size)..size,
-        };
-        (range.start < range.end).then_some(range)
-    }
-}
-
 /// A body that contains a part of the object. Objects that were uploaded in parts have several.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BodySpan {
@@ -289,28 +264,6 @@ mod tests {
             "0..1[50..100]=50 1..3[0..100]=200 3..4[0..20]=20"
         );
         assert_eq!(show(340..350), "3..4[40..100]=10");
-    }
-
-    #[test]
-    fn parts_of_an_object() {
-        let table = [
-            (ReadPart::Whole, 0, Some(0..0)),
-            (ReadPart::Whole, 5, Some(0..5)),
-            (ReadPart::From(0, Some(0)), 5, Some(0..1)),
-            (ReadPart::From(2, None), 5, Some(2..5)),
-            (ReadPart::From(2, Some(99)), 5, Some(2..5)),
-            (ReadPart::From(2, Some(u64::MAX)), 5, Some(2..5)),
-            (ReadPart::From(5, None), 5, None),
-            (ReadPart::From(u64::MAX, None), 5, None),
-            (ReadPart::From(3, Some(2)), 5, None),
-            (ReadPart::Last(2), 5, Some(3..5)),
-            (ReadPart::Last(9), 5, Some(0..5)),
-            (ReadPart::Last(0), 5, None),
-            (ReadPart::Last(1), 0, None),
-        ];
-        for (part, size, range) in table {
-            assert_eq!(part.of(size), range, "{part:?} of {size}");
-        }
     }
 
     /// For every range of stripes of every length, the parts contain exactly the range, in order,

@@ -89,6 +89,7 @@ pub struct AccessRequest<'a> {
     /// The ACL that can give the right, and its name there. `None` if only the owner of the bucket
     /// and its policy can give it.
     pub grant: Option<(&'a Acl, Permission)>,
-    /// The values for the conditions of the policy. `None` if the request has no such value.
-    pub values: &'a dyn Fn(&str) -> Option<Vec<String>>,
+    /// The values for the conditions of the policy. `None` if the request has no such value. With
+    /// `true`, the name of a tag can have any case.
+    pub values: &'a dyn Fn(&str, bool) -> Option<Vec<String>>,
 }

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use ::objects::{ObjectError, ObjectReader, Objects};
 use api::reads::{ClusterFacts, Credential, FoundBucket, Read, ReadResponse};
-use api::{Clock, ErrorCode, Metadata};
+use api::{Clock, Entropy, ErrorCode, Metadata};
 use async_trait::async_trait;
 use domain::change::{Change, Outcome, Precondition, Refusal};
 use domain::guarded::BucketChange;
@@ -52,7 +52,10 @@ pub struct Cluster {
     buckets: RecentBuckets,
     /// Whether the metadata is known to have [`ENFORCING_LEVEL`].
     is_enforced: AtomicBool,
+    /// Whether all gateways were seen to have that level.
+    are_gateways_new: AtomicBool,
     clock: Arc<dyn Clock>,
+    entropy: Arc<dyn Entropy>,
 }
 
 /// The most buckets that a gateway remembers. Most have less than 1 KiB of settings.
@@ -83,7 +86,12 @@ impl RecentBuckets {
 
 impl Cluster {
     /// Creates the store. Access keys are kept up to date in the background.
-    pub fn new(objects: Objects, meta: Arc<dyn Metadata>, clock: Arc<dyn Clock>) -> Self {
+    pub fn new(
+        objects: Objects,
+        meta: Arc<dyn Metadata>,
+        clock: Arc<dyn Clock>,
+        entropy: Arc<dyn Entropy>,
+    ) -> Self {
         let keys = ::objects::follow_keys(objects.views(), false, move || {
             let meta = meta.clone();
             async move {
@@ -100,7 +108,9 @@ impl Cluster {
             keys,
             buckets: RecentBuckets::default(),
             is_enforced: AtomicBool::new(false),
+            are_gateways_new: AtomicBool::new(false),
             clock,
+            entropy,
         }
     }
 
@@ -147,6 +157,15 @@ impl Cluster {
         Ok(self.is_enforced.load(Ordering::Relaxed))
     }
 
+    /// Returns whether all gateways know upload ids with a secret.
+    async fn are_gateways_new(&self) -> Result<bool> {
+        if !self.are_gateways_new.load(Ordering::Relaxed) {
+            let are_new = self.facts().await?.gateway_level >= ENFORCING_LEVEL;
+            self.are_gateways_new.fetch_or(are_new, Ordering::Relaxed);
+        }
+        Ok(self.are_gateways_new.load(Ordering::Relaxed))
+    }
+
     /// Returns the guard for a change. Without guards in the state machine, the gateway compares the
     /// settings itself, which leaves only a moment in which they can change.
     async fn guard(&self, bucket: &BucketName, decided_at: DecidedAt) -> Result<DecidedAt> {
@@ -163,6 +182,22 @@ impl Cluster {
         let settings = self.guard(change.bucket(), decided_at).await?;
         let change = change.guarded_by(settings);
         self.objects.commit(change).await.map_err(refused)
+    }
+
+    /// Returns the buckets that belong to `user`, or name this user in their policy or ACL.
+    pub async fn buckets_naming(&self, user: &str) -> Result<Vec<String>> {
+        let mut names = Vec::new();
+        let mut page = self.buckets_after(None).await?;
+        while !page.is_empty() {
+            for found in &page {
+                let bucket = attributes::bucket(found)?;
+                if bucket.acl.names(user) || bucket.policy.is_some_and(|it| it.names(user)) {
+                    names.push(found.name.to_string());
+                }
+            }
+            page = self.buckets_after(page.last()).await?;
+        }
+        Ok(names)
     }
 
     /// Returns the next buckets with their encoded settings. Empty after the last one.

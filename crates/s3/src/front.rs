@@ -35,8 +35,8 @@ use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::Response;
+use bootstrap::audit::{Audit, Unwritable, reserve, to_its_end};
 use parking_lot::Mutex;
-use tracing::Instrument;
 
 use crate::store::Store;
 use crate::wire::address::Address;
@@ -47,8 +47,6 @@ use audit::Seen;
 use budget::DocumentBudget;
 use call::Call;
 use refusal::{drain, refusal};
-
-pub use audit::Audit;
 
 /// The settings of an S3 listener.
 #[derive(Clone, Debug)]
@@ -72,6 +70,12 @@ pub struct Front {
     pub clock: Arc<dyn Clock>,
     /// The audit log, if there is one.
     pub audit: Option<Audit>,
+}
+
+impl From<Unwritable> for S3Error {
+    fn from(error: Unwritable) -> Self {
+        Self::new(Code::ServiceUnavailable, error.to_string())
+    }
 }
 
 /// Attempts of a request while others change the same bucket. Each time, one of them succeeds.
@@ -100,11 +104,7 @@ async fn accept(State(listener): State<Arc<Listener>>, request: Request) -> Resp
     if listener.front.audit.is_none() {
         return handle(listener, request).await;
     }
-    // A client that hangs up drops this future, but its change is still committed. In a task of its
-    // own, the request always reaches its line in the audit log.
-    let handled = request_id::carry(handle(listener, request)).in_current_span();
-    let handled = tokio::spawn(handled).await;
-    handled.unwrap_or_else(|_| empty(StatusCode::INTERNAL_SERVER_ERROR))
+    to_its_end(handle(listener, request)).await
 }
 
 async fn handle(listener: Arc<Listener>, request: Request) -> Response {
@@ -114,12 +114,12 @@ async fn handle(listener: Arc<Listener>, request: Request) -> Response {
     let body = Mutex::new(Some(body));
     let sites = allowed_sites(front, &parts).await;
     let seen = Seen::default();
-    let (line, answer) = match audit::reserve(front) {
+    let (line, answer) = match reserve(front.audit.as_ref(), &front.clock) {
         Ok(line) => (
             line,
             answer(&listener, &parts, &body, &seen, sites.is_some()).await,
         ),
-        Err(error) => (None, Err(error)),
+        Err(error) => (None, Err(error.into())),
     };
     let refused = answer.as_ref().err().map(|error| error.code);
     let mut response = answer.unwrap_or_else(|error| refusal(&parts, &id, error));
@@ -140,7 +140,7 @@ async fn handle(listener: Arc<Listener>, request: Request) -> Response {
         drain(&parts, body).await;
     }
     match line {
-        Some(line) => line.follow(front, &parts, &id, &seen, refused, response),
+        Some(line) => line.follow(&parts, seen.into_action(front, &parts, refused), response),
         None => response,
     }
 }

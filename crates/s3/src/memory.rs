@@ -337,7 +337,7 @@ impl Contents {
         let rules = self.bucket.lifecycle.clone();
         for (key, versions) in std::mem::take(&mut self.keys) {
             let seen: Vec<Seen<'_>> = versions.iter().map(Held::seen).collect();
-            let mut due = lifecycle::due(&rules, &key, &seen, now_ms, day_ms);
+            let mut due = lifecycle::due(&rules, &key, &seen, 0, now_ms, day_ms);
             self.keys.insert(key.clone(), versions);
             // From the oldest version, so that the indexes stay right.
             while let Some(due) = due.pop() {

@@ -108,7 +108,8 @@ pub struct Attributes {
     pub acl: Acl,
     /// Its protection against deletion.
     pub lock: ObjectLock,
-    /// Identifies the request that wrote it. SDKs send the same id with each attempt.
+    /// Identifies the request that wrote it. SDKs send the same id with each attempt. For an upload
+    /// in parts, a cluster keeps the secret of its id here.
     pub request: Option<String>,
     /// The settings that have allowed the write.
     pub decided_at: DecidedAt,
@@ -328,13 +329,13 @@ impl Entry {
         match self {
             Self::Object { object, .. } => Some(LogPosition(object.number)),
             Self::Marker { number, .. } => Some(LogPosition(*number)),
-            Self::Upload { upload, .. } => parse_place(&upload.id),
+            Self::Upload { upload, .. } => upload_place(&upload.id),
             Self::Group(_) => None,
         }
     }
 }
 
-/// Returns the text for a place in a list. It is also the id of an upload.
+/// Returns the text for a place in a list. The id of an upload begins with it.
 pub fn place_text(place: LogPosition) -> String {
     VersionId::Number(place.0).to_string()
 }
@@ -345,6 +346,11 @@ pub fn parse_place(text: &str) -> Option<LogPosition> {
         Ok(VersionId::Number(place)) => Some(LogPosition(place)),
         _ => None,
     }
+}
+
+/// Returns the place of an upload in a list. A dash and a secret can follow it in the id.
+pub fn upload_place(id: &str) -> Option<LogPosition> {
+    parse_place(id.split_once('-').map_or(id, |(place, _)| place))
 }
 
 /// A page of a list.

@@ -3,7 +3,6 @@
 pub mod address;
 pub mod checksum;
 pub mod chunked;
-pub mod conditions;
 pub mod cors;
 pub mod digests;
 pub mod documents;

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use api::conditions::ReadPart;
 use bytes::Bytes;
 use domain::change::{Precondition, Refusal};
 use domain::record::ObjectName;
 use domain::{BucketName, ObjectKey};
 use futures_util::{Stream, TryStreamExt, stream};
-use objects::{GetRequest, ObjectError, Objects, PutRequest, ReadPart};
+use objects::{GetRequest, ObjectError, Objects, PutRequest};
 
 use crate::contents::Contents;
 use crate::model::{Answered, Asked, Key, Model, Version, etag_of, short, show};

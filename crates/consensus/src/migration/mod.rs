@@ -14,7 +14,7 @@
 //! tables at equal positions. Commands of format 1 are not converted. The version that wrote them
 //! must have applied all of them.
 //!
-//! The check of the counters needs memory for each object and chunk, about 400 bytes.
+//! The check of the counters needs memory for each object and chunk.
 
 mod format1;
 mod rows;

@@ -7,7 +7,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use domain::sigv4::{AccessKey, Unsigned};
 use serde_json::{Value, json};
 
-use crate::support::{HttpResponse, Store, kvfs, send};
+use crate::support::{HttpResponse, Store, kvfs, send, stop};
 
 type Headers<'a> = &'a [(&'a str, &'a str)];
 
@@ -415,4 +415,33 @@ fn a_download_can_have_any_file_name() {
     let line = "GET /docs/k?response-content-disposition=%ED%95%9C%EA%B8%80.txt";
     let response = admin.ask(line, &[], "");
     assert_eq!(response.header("content-disposition"), "한글.txt");
+}
+
+#[test]
+fn both_apis_write_to_one_audit_log() {
+    let store = start_with(&[("UP_S3_AUDIT_LOG", "requests.jsonl")]);
+    let status = |method, path| store.ask(method, path, &[], b"").status;
+    assert_eq!(status("PUT", "/v1/o/docs/a%20b"), 201);
+    assert_eq!(User::admin(&store).status("GET /docs/a%20b"), 200);
+    assert_eq!(
+        store.raw("DELETE", "/v1/o/docs/a%20b", &[], b"").status,
+        401
+    );
+    assert_eq!(status("DELETE", "/v1/o/docs/a%20b"), 204);
+    stop(store.up);
+
+    let log = std::fs::read_to_string(store.dir.path().join("requests.jsonl")).unwrap();
+    let lines = log
+        .lines()
+        .map(|it| serde_json::from_str::<Value>(it).unwrap());
+    let lines = lines.filter(|line| line["bucket"] == "docs" && line["key"] == "a b");
+    let found = lines.map(|line| json!([line["operation"], line["signature"], line["status"]]));
+    let expected = json!([
+        ["native.PutObject", "native", 201],
+        ["s3.GetObject", "url", 200],
+        ["native.DeleteObject", "", 401],
+        ["native.DeleteObject", "native", 204],
+    ]);
+    assert_eq!(found.collect::<Value>(), expected);
+    assert!(!log.contains(r#""operation":"""#), "{log}");
 }

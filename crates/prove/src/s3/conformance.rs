@@ -35,9 +35,21 @@ const EXCLUDED: [&str; 15] = [
     "sse_s3",
 ];
 
-/// The share of the tests that must pass. Three cannot: two need tenants, which only Ceph has, and
-/// one expects 404 for a feature that does not exist.
-const REQUIRED: f64 = 0.97;
+/// The core tests at commit 8f0ae7b.
+const CORE_TESTS: u32 = 485;
+
+/// The tests that cannot pass, and why. Any other failure fails the section.
+const EXPECTED_FAILURES: [(&str, &str); 3] = [
+    (
+        "test_bucket_policy_different_tenant",
+        "needs tenants, which only Ceph has",
+    ),
+    (
+        "test_bucket_policy_tenanted_bucket",
+        "needs tenants, which only Ceph has",
+    ),
+    ("test_get_object_torrent", "expects 404 for a feature that does not exist"),
+];
 
 /// A day of lifecycle rules. The tests expect ten seconds.
 const DAY: &str = "10s";
@@ -151,11 +163,16 @@ fn configuration(address: &str) -> Result<String> {
 
 fn judge(output: &Output) -> Result<()> {
     let text = String::from_utf8_lossy(&output.stdout);
-    for line in text
-        .lines()
-        .filter(|line| line.starts_with("FAILED") || line.starts_with("ERROR"))
-    {
-        println!("   {line}");
+    let mut unexpected = Vec::new();
+    // For example `FAILED s3tests/functional/test_s3.py::test_name - the reason`.
+    for line in text.lines() {
+        if line.starts_with("FAILED") || line.starts_with("ERROR") {
+            let name = line.split([' ', ':']).find(|it| it.starts_with("test_"));
+            match EXPECTED_FAILURES.iter().find(|(it, _)| Some(*it) == name) {
+                Some((name, why)) => number(name, format!("fails as expected: {why}")),
+                None => unexpected.push(line),
+            }
+        }
     }
     // For example `4 failed, 481 passed, 398 deselected in 250.1s`.
     let summary = text.lines().last().unwrap_or_default();
@@ -172,16 +189,11 @@ fn judge(output: &Output) -> Result<()> {
     };
     let (passed, failed) = (count("passed"), count("failed") + count("error"));
     number("tests passed, failed", format!("{passed}, {failed}"));
-    let all = f64::from(passed + failed);
     ensure!(
-        all > 0.0,
-        "no test ran: {summary}\n{}",
+        passed + failed >= CORE_TESTS,
+        "fewer than {CORE_TESTS} tests ran: {summary}\n{}",
         String::from_utf8_lossy(&output.stderr)
     );
-    ensure!(
-        f64::from(passed) >= REQUIRED * all,
-        "fewer than {:.0} % passed",
-        REQUIRED * 100.0
-    );
+    ensure!(unexpected.is_empty(), "{}", unexpected.join("\n"));
     Ok(())
 }

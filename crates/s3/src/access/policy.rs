@@ -497,7 +497,11 @@ impl Condition {
     }
 
     fn holds(&self, access: &AccessRequest<'_>, effect: Effect) -> bool {
-        let found = (access.values)(&self.key);
+        // A Deny for the tag `Secret` also applies to `secret`. Where ignoring the case would allow
+        // more, names are compared exactly.
+        let denies_matches = effect == Effect::Deny
+            && !(self.is_negative || self.if_exists || self.operator == Operator::Null);
+        let found = (access.values)(&self.key, denies_matches);
         // Each request has an address. If it is unknown, it must not open anything.
         if found.is_none() && self.key == "aws:sourceip" {
             return effect == Effect::Deny;

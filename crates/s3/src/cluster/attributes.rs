@@ -16,7 +16,6 @@ use crate::access::acl::Acl;
 use crate::access::lock::{Mode, ObjectLock, Retention};
 use crate::store::{
     Attributes, Bucket, Entry, Object, ObjectPart, Page, Part, StoredChecksum, Tags, Upload,
-    place_text,
 };
 use crate::wire::checksum::Algorithm;
 use crate::wire::error::{Code, Result, S3Error};
@@ -227,7 +226,7 @@ pub(super) struct StoredUpload {
 pub(super) fn upload(id: LogPosition, row: &domain::version::UploadRow) -> Result<Upload> {
     let stored: StoredUpload = decode(&row.attributes)?;
     Ok(Upload {
-        id: place_text(id),
+        id: super::uploads::id_of(id, &stored.attributes),
         begun_ms: row.created_ms,
         initiator: stored.initiator,
         checksum: stored.checksum,

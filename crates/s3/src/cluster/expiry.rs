@@ -4,16 +4,18 @@
 //! so each delete names the version that was seen, and changes nothing if there is a newer one. It
 //! also names the settings, so a pass ends when the rules are changed.
 //!
-//! The age of an object is the difference between two clocks: that of the leader at its commit, and
-//! that of this gateway. So a gateway whose clock differs from a coordinator's deletes nothing.
+//! Rules only count time that the cluster ticks confirm (see [`domain::clock_history`]). So no wall
+//! clock can make them delete early, be it that of a gateway or that of the leader.
 
 use std::collections::VecDeque;
 use std::sync::Weak;
 use std::time::Duration;
 
 use api::reads::FoundBucket;
+use axum::http::StatusCode;
+use bootstrap::audit::{Action, Audit, NamedKey, reserve};
+use domain::clock_history::ClockHistory;
 use domain::record::ObjectName;
-use domain::timestamp::rfc3339;
 use domain::version::{Browse, Deletion, Listed, MAX_DELETIONS, VersionId};
 use domain::{BucketName, LogPosition, ObjectKey};
 use tokio::time::Instant;
@@ -22,7 +24,7 @@ use super::Cluster;
 use super::attributes::{self, Outline};
 use crate::store::{Bucket, Entry, Store, Tags};
 use crate::wire::error::{Code, Result, S3Error};
-use crate::wire::lifecycle::{self, Due, Seen};
+use crate::wire::lifecycle::{self, Due, Expire, Seen};
 
 /// Passes in a day. Rules count whole days, so an object can stay for an hour more.
 const PASSES: u32 = 24;
@@ -33,15 +35,22 @@ const PAGE: usize = 1000;
 /// Time before the first pass. A gateway that restarts each hour must apply the rules, too.
 const FIRST_PASS_AFTER: Duration = Duration::from_secs(60);
 
-/// Clocks that differ by more than five minutes are not synchronized.
-const MAX_SKEW_MS: u64 = 5 * 60 * 1000;
-
 /// A pass over one bucket: its time, and the numbers of what it has deleted.
 struct Pass {
     now_ms: u64,
+    clock: ClockHistory,
     day_ms: u64,
+    audit: Option<Audit>,
     versions: usize,
     uploads: usize,
+}
+
+impl Pass {
+    /// Returns the time of the commit at `at`, moved ahead by the part of its age that is not
+    /// confirmed.
+    fn confirmed(&self, at: LogPosition, wall_ms: u64) -> u64 {
+        wall_ms.saturating_add(self.clock.unconfirmed_ms(at, self.now_ms))
+    }
 }
 
 /// A version or delete marker, as rules see it.
@@ -56,7 +65,7 @@ struct Listing {
 
 impl Cluster {
     /// Applies the rules of all buckets until the store is dropped. `day` is the length of a day.
-    pub async fn apply_rules(store: Weak<Self>, day: Duration) {
+    pub async fn apply_rules(store: Weak<Self>, day: Duration, audit: Option<Audit>) {
         let mut pause = FIRST_PASS_AFTER.min(day / PASSES);
         loop {
             tokio::time::sleep(pause).await;
@@ -64,14 +73,14 @@ impl Cluster {
             let Some(store) = store.upgrade() else {
                 return;
             };
-            if let Err(error) = store.apply_rules_once(day.as_millis() as u64).await {
+            if let Err(error) = store.apply_rules_once(day, &audit).await {
                 tracing::warn!(%error, "lifecycle rules were not applied, will retry");
             }
         }
     }
 
     /// Applies the rules of each bucket. An error in one does not affect the others.
-    async fn apply_rules_once(&self, day_ms: u64) -> Result<()> {
+    async fn apply_rules_once(&self, day: Duration, audit: &Option<Audit>) -> Result<()> {
         let mut page = self.buckets_after(None).await?;
         while !page.is_empty() {
             for found in page
@@ -79,8 +88,10 @@ impl Cluster {
                 .filter(|it| !Outline::of(it).lifecycle.is_empty())
             {
                 let mut pass = Pass {
-                    now_ms: self.agreed_time().await?,
-                    day_ms,
+                    clock: self.clock_history().await?,
+                    now_ms: self.clock.wall_ms(),
+                    day_ms: day.as_millis() as u64,
+                    audit: audit.clone(),
                     versions: 0,
                     uploads: 0,
                 };
@@ -99,28 +110,42 @@ impl Cluster {
         Ok(())
     }
 
-    /// Returns the earlier one of this gateway's and a coordinator's wall clock. Fails if they
-    /// differ by more than [`MAX_SKEW_MS`].
-    async fn agreed_time(&self) -> Result<u64> {
-        let (theirs, own) = (self.facts().await?.now_ms, self.clock.wall_ms());
-        if own.abs_diff(theirs) <= MAX_SKEW_MS {
-            return Ok(own.min(theirs));
+    async fn clock_history(&self) -> Result<ClockHistory> {
+        let clock = self.facts().await?.clock;
+        if clock.offsets.is_empty() {
+            let message = "The coordinators are not upgraded yet.";
+            return Err(S3Error::new(Code::ServiceUnavailable, message));
         }
-        let message = match theirs {
-            0 => "The coordinators are not upgraded yet.".to_string(),
-            _ => format!(
-                "The clock of this gateway says {}, and that of the coordinator {}.",
-                rfc3339(own),
-                rfc3339(theirs)
-            ),
-        };
-        Err(S3Error::new(Code::RequestTimeTooSkewed, message))
+        Ok(clock)
     }
 
     async fn apply_rules_of(&self, found: &FoundBucket, pass: &mut Pass) -> Result<()> {
-        let bucket = attributes::bucket(found)?;
+        let mut bucket = attributes::bucket(found)?;
+        // The clock that has to reach a date is the one that ran since the rule was stored.
+        for rule in &mut bucket.lifecycle {
+            if let Some(Expire::Date(date)) = &mut rule.expire {
+                *date = pass.confirmed(found.info.changed_at, *date);
+            }
+        }
         self.expire_versions(&found.name, &bucket, pass).await?;
         self.expire_uploads(&found.name, &bucket, pass).await
+    }
+
+    /// Makes a change of lifecycle rules, with a line in the audit log.
+    async fn audited<T>(
+        &self,
+        pass: &Pass,
+        mut action: Action,
+        change: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        let line = reserve(pass.audit.as_ref(), &self.clock)?;
+        let outcome = change.await;
+        if let Some(line) = line {
+            let error = outcome.as_ref().err().map(|error| error.code);
+            action.error = error.map(Code::name);
+            line.write(action, error.map_or(StatusCode::OK, Code::status));
+        }
+        outcome
     }
 
     async fn expire_versions(
@@ -131,14 +156,18 @@ impl Cluster {
     ) -> Result<()> {
         let mut key = Vec::new();
         let mut versions = Vec::new();
+        let mut newer = 0;
         let mut deletions = Vec::new();
         let mut pages = Pages::new(Listed::Versions);
         while let Some(entry) = pages.next(self, name).await? {
             if entry.name() != key {
-                let found = Self::expired(bucket, &key, &versions, pass);
-                deletions.extend(found);
+                deletions.extend(Self::expired(bucket, &key, &versions, newer, pass));
                 versions.clear();
-                key = entry.name().to_vec();
+                (key, newer) = (entry.name().to_vec(), 0);
+            } else if versions.len() >= PAGE {
+                // The last one stays: its time is when the next one stopped being current.
+                deletions.extend(Self::expired(bucket, &key, &versions, newer, pass));
+                newer += versions.drain(..versions.len() - 1).count();
             }
             versions.extend(listing(entry));
             if deletions.len() >= PAGE {
@@ -146,24 +175,37 @@ impl Cluster {
                     .await?;
             }
         }
-        deletions.extend(Self::expired(bucket, &key, &versions, pass));
+        deletions.extend(Self::expired(bucket, &key, &versions, newer, pass));
         self.delete_expired(name, bucket, &mut deletions, pass)
             .await
     }
 
-    /// Returns what the rules delete now of the versions of a key.
-    fn expired(bucket: &Bucket, key: &[u8], versions: &[Listing], pass: &Pass) -> Vec<Deletion> {
+    /// Returns what the rules delete now of some versions of a key, which follow `newer` others.
+    fn expired(
+        bucket: &Bucket,
+        key: &[u8],
+        versions: &[Listing],
+        newer: usize,
+        pass: &Pass,
+    ) -> Vec<Deletion> {
         let Ok(key) = ObjectKey::parse(key) else {
             return Vec::new();
         };
         let seen = versions.iter().map(|version| Seen {
-            modified_ms: version.modified_ms,
+            modified_ms: pass.confirmed(version.at, version.modified_ms),
             size: version.size,
             tags: &version.tags,
         });
         let seen: Vec<Seen<'_>> = seen.collect();
         let (now_ms, day_ms) = (pass.now_ms, pass.day_ms);
-        let due = lifecycle::due(&bucket.lifecycle, key.as_bytes(), &seen, now_ms, day_ms);
+        let due = lifecycle::due(
+            &bucket.lifecycle,
+            key.as_bytes(),
+            &seen,
+            newer,
+            now_ms,
+            day_ms,
+        );
         let deletion = |due| {
             let (at, version) = match due {
                 Due::Object => (0, None),
@@ -188,9 +230,20 @@ impl Cluster {
         pass: &mut Pass,
     ) -> Result<()> {
         while !found.is_empty() {
-            let first = found.drain(..found.len().min(MAX_DELETIONS)).collect();
+            let first: Vec<Deletion> = found.drain(..found.len().min(MAX_DELETIONS)).collect();
+            let keys = first.iter().map(|deletion| NamedKey {
+                key: deletion.key.to_string(),
+                version: deletion.version.map(|id| id.to_string()),
+            });
+            let action = Action {
+                operation: "lifecycle.DeleteObjects",
+                bucket: Some(name.to_string()),
+                keys: keys.collect(),
+                ..Action::default()
+            };
             // A locked version stays until its lock ends, and a new one until the next pass.
-            let results = self.delete(name, "", first, bucket.changed_at).await?;
+            let delete = self.delete(name, "", first, bucket.changed_at);
+            let results = self.audited(pass, action, delete).await?;
             pass.versions += results.iter().flatten().count();
         }
         Ok(())
@@ -207,7 +260,8 @@ impl Cluster {
             let Entry::Upload { key, upload } = entry else {
                 continue;
             };
-            let (begun_ms, now_ms) = (upload.begun_ms, pass.now_ms);
+            let at = super::uploads::position(&upload.id)?;
+            let (begun_ms, now_ms) = (pass.confirmed(at, upload.begun_ms), pass.now_ms);
             if !lifecycle::aborts(&bucket.lifecycle, &key, begun_ms, now_ms, pass.day_ms) {
                 continue;
             }
@@ -216,7 +270,14 @@ impl Cluster {
                 bucket: name.clone(),
                 key,
             };
-            match self.abort(&name, &upload.id, bucket.changed_at).await {
+            let action = Action {
+                operation: "lifecycle.AbortMultipartUpload",
+                bucket: Some(name.bucket.to_string()),
+                key: Some(name.key.to_string()),
+                ..Action::default()
+            };
+            let abort = self.abort(&name, &upload.id, bucket.changed_at);
+            match self.audited(pass, action, abort).await {
                 Ok(()) => pass.uploads += 1,
                 Err(error) if error.code == Code::NoSuchUpload => {}
                 Err(error) => return Err(error),

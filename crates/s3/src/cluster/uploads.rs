@@ -1,4 +1,9 @@
 //! Uploads in parts in a cluster.
+//!
+//! Whoever may put an object and knows the id of an upload can complete it. So the id is its log
+//! position and a secret. The secret is stored as the id of the request, which an upload does not
+//! need otherwise. Gateways before level 4 only know the position, so uploads get no secret while
+//! one of them runs.
 
 use api::reads::{Read, ReadResponse};
 use domain::change::{NewBody, Outcome, PutPart};
@@ -6,13 +11,14 @@ use domain::guarded::BucketChange;
 use domain::record::ObjectName;
 use domain::version::PartRow;
 use domain::{BucketName, LogPosition, codec};
+use subtle::ConstantTimeEq;
 
 use super::attributes::{self, StoredAttributes, StoredUpload, encode_checksum};
 use super::objects::{new_version, stored};
 use super::{Cluster, refused, refused_condition, unexpected};
 use crate::store::{
     Attributes, Browse, Completion, Content, DecidedAt, Entry, Listed, Part, Store, Stored,
-    Summary, Upload, parse_place,
+    Summary, Upload, place_text, upload_place,
 };
 use crate::wire::checksum::Algorithm;
 use crate::wire::error::{Code, Result};
@@ -20,9 +26,21 @@ use crate::wire::error::{Code, Result};
 /// The number of uploads that are aborted at a time, before their bucket is deleted.
 const PAGE: usize = 100;
 
+/// The beginning of the secret of an upload. It tells a secret from the request id of an SDK.
+const SECRET: &str = "-upload";
+
 /// Returns the position that an id stands for.
 pub(super) fn position(id: &str) -> Result<LogPosition> {
-    parse_place(id).ok_or_else(|| Code::NoSuchUpload.into())
+    upload_place(id).ok_or_else(|| Code::NoSuchUpload.into())
+}
+
+/// Returns the id of the upload at this position, or that it had before it was completed.
+pub(super) fn id_of(at: LogPosition, attributes: &Attributes) -> String {
+    let secret = attributes.request.as_deref();
+    place_text(at)
+        + secret
+            .filter(|it| it.starts_with(SECRET))
+            .unwrap_or_default()
 }
 
 impl Cluster {
@@ -31,8 +49,10 @@ impl Cluster {
         name: &ObjectName,
         initiator: &str,
         checksum: Option<(Algorithm, bool)>,
-        attributes: Attributes,
+        mut attributes: Attributes,
     ) -> Result<String> {
+        let secret = || format!("{SECRET}{:032x}", self.entropy.u128());
+        attributes.request = self.are_gateways_new().await?.then(secret);
         let decided_at = attributes.decided_at;
         let stored = StoredUpload {
             initiator: initiator.to_string(),
@@ -44,18 +64,20 @@ impl Cluster {
             attributes: codec::encode(&stored),
         };
         match self.commit(change, decided_at).await? {
-            Outcome::Upload(id) => Ok(crate::store::place_text(id)),
+            Outcome::Upload(at) => Ok(id_of(at, &stored.attributes)),
             other => Err(unexpected(&other)),
         }
     }
 
     pub(super) async fn find_upload(&self, name: &ObjectName, id: &str) -> Result<Upload> {
-        let id = position(id)?;
-        match self.read(Read::Upload(name.clone(), id)).await? {
-            ReadResponse::Upload(Some(row)) => attributes::upload(id, &row),
-            ReadResponse::Upload(None) => Err(Code::NoSuchUpload.into()),
-            other => Err(unexpected(&other)),
-        }
+        let at = position(id)?;
+        let found = match self.read(Read::Upload(name.clone(), at)).await? {
+            ReadResponse::Upload(row) => row.map(|row| attributes::upload(at, &row)),
+            other => return Err(unexpected(&other)),
+        };
+        let found = found.transpose()?;
+        let found = found.filter(|upload| upload.id.as_bytes().ct_eq(id.as_bytes()).into());
+        found.ok_or_else(|| Code::NoSuchUpload.into())
     }
 
     pub(super) async fn found_parts(&self, id: &str) -> Result<Vec<(u16, PartRow)>> {
@@ -159,10 +181,11 @@ impl Cluster {
         let Some(opened) = opened.map_err(refused)?.version else {
             return Ok(None);
         };
-        if StoredAttributes::of(&opened.row)?.upload != Some(position(id)?) {
+        let object = attributes::object(opened.at, &opened.row)?;
+        let upload = StoredAttributes::of(&opened.row)?.upload;
+        if upload.is_none_or(|at| id_of(at, &object.attributes) != id) {
             return Ok(None);
         }
-        let object = attributes::object(opened.at, &opened.row)?;
         Ok(Some(Stored {
             version: object.version,
             size: object.size,

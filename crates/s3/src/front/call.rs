@@ -23,7 +23,6 @@ use crate::access::policy::{Decision, Policy, with_version};
 use crate::access::{AccessRequest, Caller};
 use crate::store::{Bucket, ObjectLookup, Store, Tags, VersionId};
 use crate::wire::address::{Address, parse_source};
-use crate::wire::conditions;
 use crate::wire::digests::Digests;
 use crate::wire::documents;
 use crate::wire::error::{Code, Result, S3Error};
@@ -319,7 +318,7 @@ impl<'a> Call<'a> {
                 return Err(Code::AccessDenied.into());
             }
         }
-        Ok(conditions::precondition(self.headers))
+        Ok(api::conditions::precondition(self.headers))
     }
 
     /// Returns the bucket, if the caller has this right. The permission is that in the ACL of the
@@ -405,17 +404,25 @@ impl<'a> Call<'a> {
             action,
             resource: &resource,
             grant,
-            values: &|name| self.value(name, action, target),
+            values: &|name, any_case| self.value(name, any_case, action, target),
         };
         verdict(&access)
     }
 
     /// Returns the value for a condition of a policy.
-    fn value(&self, name: &str, action: &str, target: Target<'_>) -> Option<Vec<String>> {
+    fn value(
+        &self,
+        name: &str,
+        any_case: bool,
+        action: &str,
+        target: Target<'_>,
+    ) -> Option<Vec<String>> {
         let one = |value: Option<&str>| value.map(|value| vec![value.to_string()]);
         let tag = |tags: &[(String, String)], key: &str| {
-            let found = tags.iter().find(|(found, _)| found == key);
-            one(found.map(|(_, value)| value.as_str()))
+            let fits = |found: &str| found == key || any_case && found.eq_ignore_ascii_case(key);
+            let found = tags.iter().filter(|(found, _)| fits(found));
+            let values: Vec<String> = found.map(|(_, value)| value.clone()).collect();
+            (!values.is_empty()).then_some(values)
         };
         if let Some((group, key)) = name.split_once('/') {
             return match group {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use api::conditions::{self, ConditionResult, ReadPart};
 use axum::response::Response;
 use domain::record::ObjectName;
 
@@ -13,7 +14,6 @@ use super::uploads::part_number;
 use crate::access::acl::{Acl, Permission};
 use crate::store::{Bucket, Content, ObjectLookup, Opened, StoredChecksum, Tags, VersionId};
 use crate::wire::address::parse_source;
-use crate::wire::conditions::{self, ConditionResult};
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::xml::{NAMESPACE, XmlWriter};
 
@@ -155,13 +155,10 @@ pub(super) async fn part(call: &Call<'_>) -> Result<Response> {
     let range = match call.header("x-amz-copy-source-range") {
         None => None,
         Some(text) => {
-            let range = conditions::range(text, source.opened.object.size)?;
-            let range = range.ok_or(Code::InvalidArgument)?;
+            let part = ReadPart::parse(text).ok_or(Code::InvalidArgument)?;
+            let range = super::objects::within(part, source.opened.object.size)?;
             // A shorter part than requested would be a silent error.
-            let last = text
-                .rsplit_once('-')
-                .and_then(|(_, last)| last.parse().ok());
-            if last != Some(range.end - 1) {
+            if part != ReadPart::From(range.start, Some(range.end - 1)) {
                 return Err(Code::InvalidRange.into());
             }
             Some(range)
@@ -173,9 +170,11 @@ pub(super) async fn part(call: &Call<'_>) -> Result<Response> {
     };
     let id = call.parameter("uploadId").unwrap_or_default();
     let number = part_number(call)?;
+    let name = call.object_name()?;
+    call.store().upload(&name, id).await?;
     let part = call
         .store()
-        .put_part(&call.object_name()?, id, number, content, bucket.changed_at)
+        .put_part(&name, id, number, content, bucket.changed_at)
         .await?;
     Ok(result(
         "CopyPartResult",

@@ -2,10 +2,10 @@
 
 use axum::http::StatusCode;
 use axum::response::Response;
+use bootstrap::audit::NamedKey;
 use domain::change::Precondition;
 use domain::{BucketName, ObjectKey};
 
-use super::audit::NamedKey;
 use super::call::{Call, Target};
 use super::{document, empty, set};
 use crate::access::acl::Permission;

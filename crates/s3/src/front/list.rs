@@ -13,7 +13,7 @@ use percent_encoding::percent_encode;
 use super::call::Call;
 use super::document;
 use crate::access::acl::{Permission, write_user};
-use crate::store::{Browse, Entry, Listed, Object, Page, parse_place, place_text};
+use crate::store::{Browse, Entry, Listed, Object, Page, parse_place, place_text, upload_place};
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::operation::Operation;
 use crate::wire::query::ENCODED_PATH;
@@ -94,7 +94,11 @@ fn query(call: &Call<'_>, what: Listed) -> Result<Browse> {
     let after_place = after_place.filter(|place| !place.is_empty());
     let place = after_place.map(|text| {
         let message = format!("{text} is no marker of this list.");
-        parse_place(text).ok_or_else(|| S3Error::new(Code::InvalidArgument, message))
+        let place = match what {
+            Listed::Uploads => upload_place(text),
+            Listed::Current | Listed::Versions => parse_place(text),
+        };
+        place.ok_or_else(|| S3Error::new(Code::InvalidArgument, message))
     });
     Ok(Browse {
         what,
@@ -223,8 +227,12 @@ fn write_markers(encoding: Encoding, query: &Browse, page: &Page, id: &str, xml:
     );
     if let Some(last) = page.entries.last().filter(|_| page.more) {
         xml.text("NextKeyMarker", encoding.name(last.name()));
-        if let Some(last) = last.place() {
-            xml.text(&format!("Next{id}Marker"), place_text(last));
+        let marker = match last {
+            Entry::Upload { upload, .. } => Some(upload.id.clone()),
+            _ => last.place().map(place_text),
+        };
+        if let Some(marker) = marker {
+            xml.text(&format!("Next{id}Marker"), marker);
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use api::conditions::{self, ConditionResult, ReadPart};
 use axum::body::Body;
 use axum::http::StatusCode;
 use axum::response::Response;
@@ -21,7 +22,6 @@ use crate::store::{
     Attributes, Bucket, Content, Object, ObjectLookup, ObjectPart, Opened, Stored, StoredChecksum,
     VersionId, Versioning,
 };
-use crate::wire::conditions::{self, ConditionResult};
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::lifecycle::Seen;
 use crate::wire::operation::Operation;
@@ -269,6 +269,13 @@ fn hide_attributes(call: &Call<'_>, bucket: &Bucket, attributes: &mut Attributes
     Ok(())
 }
 
+/// Returns the bytes of a part of an object. Fails if it has none of them.
+pub(super) fn within(part: ReadPart, size: u64) -> Result<Range<u64>> {
+    part.of(size).ok_or_else(|| {
+        S3Error::from(Code::InvalidRange).with("content-range", format!("bytes */{size}"))
+    })
+}
+
 /// Returns the bytes that the request wants, or `None` for all, and the part that they are.
 fn wanted<'p>(
     call: &Call<'_>,
@@ -276,11 +283,9 @@ fn wanted<'p>(
     parts: &'p [ObjectPart],
 ) -> Result<(Option<Range<u64>>, Option<&'p ObjectPart>)> {
     let Some(number) = call.number("partNumber")? else {
-        let range = call
-            .header("range")
-            .filter(|_| conditions::range_applies(call.headers, &object.etag, object.modified_ms));
-        let range = range.unwrap_or_default();
-        return Ok((conditions::range(range, object.size)?, None));
+        let part = ReadPart::wanted(call.headers, &object.etag, object.modified_ms);
+        let range = within(part, object.size)?;
+        return Ok(((part != ReadPart::Whole).then_some(range), None));
     };
     if parts.is_empty() && number == 1 {
         return Ok((None, None));

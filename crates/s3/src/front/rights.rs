@@ -91,7 +91,7 @@ mod tests {
                     action: "s3:GetObject",
                     resource: "arn:aws:s3:::b/k",
                     grant: Some((&acl, Permission::Read)),
-                    values: &|_| None,
+                    values: &|_, _| None,
                 };
                 allows(&bucket, &access)
             };

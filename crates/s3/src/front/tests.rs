@@ -27,10 +27,11 @@ use api::{Clock, KeyAdmin};
 use axum::Router;
 use axum::body::{Body, Bytes, to_bytes};
 use axum::http::{HeaderName, HeaderValue, Request, Response};
+use bootstrap::audit::Audit;
 use serde_json::json;
 use tower::ServiceExt;
 
-use super::{Audit, Front, Settings, router};
+use super::{Front, Settings, router};
 use crate::cluster::Cluster;
 use crate::memory::Memory;
 use crate::store::{AccessKey, Store};
@@ -72,6 +73,19 @@ async fn add_users(cluster: &sim::cluster::Cluster) {
         };
         admin.put_access_key(&key).await.unwrap();
     }
+}
+
+/// Returns the store of a gateway, once it knows the access keys.
+async fn store_of(
+    cluster: &sim::cluster::Cluster,
+    nth: usize,
+    clock: Arc<dyn Clock>,
+) -> Arc<Cluster> {
+    let entropy = Arc::new(testkit::entropy::SeededEntropy::new(clock.wall_ms()));
+    let objects = cluster.gateway(nth).unwrap();
+    let store = Cluster::new(objects, cluster.metadata(nth), clock, entropy);
+    store.until_keyed().await;
+    Arc::new(store)
 }
 
 /// A store, and the values that a script has stored.
@@ -119,11 +133,13 @@ impl Run {
     /// Creates a gateway of a cluster.
     async fn over(cluster: sim::cluster::Cluster) -> Self {
         add_users(&cluster).await;
-        let (objects, clock) = (cluster.objects().unwrap(), cluster.clock().clone());
-        let store = Cluster::new(objects, cluster.metadata(0), clock.clone());
-        store.until_keyed().await;
-        let store = Arc::new(store);
-        tokio::spawn(Cluster::apply_rules(Arc::downgrade(&store), SHORT_DAY));
+        let clock = cluster.clock().clone();
+        let store = store_of(&cluster, 0, clock.clone()).await;
+        tokio::spawn(Cluster::apply_rules(
+            Arc::downgrade(&store),
+            SHORT_DAY,
+            None,
+        ));
         Self::new(store, clock, Arc::default(), None, Some(Box::new(cluster)))
     }
 

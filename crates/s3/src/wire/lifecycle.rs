@@ -348,17 +348,19 @@ pub fn expiration<'r>(
     dates.min_by_key(|(date, _)| *date)
 }
 
-/// Returns what the rules do now with the versions of a key, newest first.
+/// Returns what the rules do now with the versions of a key, newest first. They follow `skipped`
+/// newer ones. If there are any, the first version only tells when the second one was replaced.
 pub fn due(
     rules: &[Rule],
     key: &[u8],
     versions: &[Seen<'_>],
+    skipped: usize,
     now_ms: u64,
     day_ms: u64,
 ) -> Vec<Due> {
     let mut due = Vec::new();
     let enabled = || rules.iter().filter(|rule| rule.is_enabled);
-    if let [newest, older @ ..] = versions {
+    if let (0, [newest, older @ ..]) = (skipped, versions) {
         let is_marker = newest.size.is_none();
         let is_expired =
             expiration(rules, key, newest, day_ms).is_some_and(|(date, _)| date <= now_ms);
@@ -378,7 +380,7 @@ pub fn due(
         let is_due = enabled().any(|rule| {
             let days = rule.old_versions.filter(|_| rule.filter.holds(key, old));
             let is_old = days.is_some_and(|days| after(newer.modified_ms, days, day_ms) <= now_ms);
-            is_old && at >= rule.keep_versions as usize
+            is_old && skipped + at >= rule.keep_versions as usize
         });
         if is_due {
             due.push(Due::Version(at + 1));
@@ -537,7 +539,7 @@ mod tests {
             });
             let seen: Vec<_> = seen.collect();
             assert_eq!(
-                due(&[rule], b"k", &seen, now, 10),
+                due(&[rule], b"k", &seen, 0, now, 10),
                 expected,
                 "{versions} at {now}"
             );

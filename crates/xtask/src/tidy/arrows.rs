@@ -29,7 +29,7 @@ const TABLE: &[(&str, &[&str])] = &[
     ("dn", &["api", "bootstrap"]),
     ("coord", &["consensus", "plan", "datapath", "client", "bootstrap"]),
     ("edge", &["objects", "client", "bootstrap"]),
-    ("s3", &["objects"]),
+    ("s3", &["objects", "bootstrap"]),
     ("web", &["api"]),
     // Simulation.
     ("testkit", &["api", "meta"]),

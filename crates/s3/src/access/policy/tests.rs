@@ -11,7 +11,7 @@ fn judge(statement: &str, caller: &str) -> Result<Decision> {
         "" => Caller::Anonymous,
         name => Caller::User(name.into()),
     };
-    let values = |key: &str| match key {
+    let values = |key: &str, _| match key {
         "aws:sourceip" => Some(vec!["10.1.2.3".to_string()]),
         "s3:prefix" => Some(vec!["public/x".to_string()]),
         "s3:existingobjecttag/Level" => Some(vec!["Low".to_string()]),
@@ -162,7 +162,7 @@ fn an_unknown_address_opens_nothing() {
                 action: "s3:GetObject",
                 resource: "arn:aws:s3:::b/k",
                 grant: None,
-                values: &|_| None,
+                values: &|_, _| None,
             });
             assert_eq!(verdict, expected, "{effect} {operator}");
         }

@@ -8,8 +8,8 @@ use testkit::clock::SimClock;
 
 use super::*;
 
-/// Returns a gateway of a new cluster, whose clock is ahead by `skew_ms`.
-async fn gateway(skew_ms: u64, audit: Option<Audit>) -> (Run, Arc<Cluster>) {
+/// Returns a gateway of a new cluster that applies lifecycle rules with its `own` clock.
+async fn gateway(own: Option<Arc<SimClock>>, audit: Option<Audit>) -> (Run, Arc<Cluster>) {
     let options = Options {
         message_time: Duration::from_millis(1),
         ..Options::new(7)
@@ -17,17 +17,24 @@ async fn gateway(skew_ms: u64, audit: Option<Audit>) -> (Run, Arc<Cluster>) {
     let cluster = sim::cluster::Cluster::start(options).await.unwrap();
     add_users(&cluster).await;
     let clock = cluster.clock().clone();
-    let own = Arc::new(SimClock::new(clock.wall_ms() + skew_ms));
-    let store = Arc::new(Cluster::new(
-        cluster.objects().unwrap(),
-        cluster.metadata(0),
-        own,
-    ));
-    store.until_keyed().await;
+    let own = own.map_or(clock.clone(), |own| {
+        own.set_skew_ms(clock.wall_ms().cast_signed() - own.wall_ms().cast_signed());
+        own
+    });
+    let store = store_of(&cluster, 0, own).await;
+    let rules = Cluster::apply_rules(Arc::downgrade(&store), SHORT_DAY, audit.clone());
+    tokio::spawn(rules);
     let kept = Some(Box::new(cluster) as Box<dyn Any>);
     (
         Run::new(store.clone(), clock, Arc::default(), audit, kept),
         store,
+    )
+}
+
+fn rules(action: &str) -> String {
+    let rule = format!("<Rule><Prefix/><Status>Enabled</Status>{action}</Rule>");
+    format!(
+        "alice PUT /docs?lifecycle | <LifecycleConfiguration>{rule}</LifecycleConfiguration> -> 200"
     )
 }
 
@@ -40,7 +47,7 @@ fn each_change_has_a_line_with_its_keys() {
             is_failing: Arc::default(),
             is_required: true,
         };
-        let (mut run, _) = gateway(0, Some(audit)).await;
+        let (mut run, _) = gateway(None, Some(audit)).await;
         let mut next = async || {
             let line = tokio::time::timeout(Duration::from_secs(60), written.recv()).await;
             serde_json::from_str::<Value>(&line.expect("a line is missing").unwrap()).unwrap()
@@ -62,7 +69,20 @@ fn each_change_has_a_line_with_its_keys() {
             next().await["keys"],
             json!([{ "key": "a" }, { "key": "b" }])
         );
-        run.line("alice GET /docs/a -> 404").await;
+        let expire = rules("<Expiration><Days>1</Days></Expiration>");
+        for line in [
+            "alice GET /docs/a -> 404",
+            "alice PUT /docs/c | x -> 200",
+            &expire,
+        ] {
+            run.line(line).await;
+            next().await;
+        }
+
+        run.line("wait 2").await;
+        let line = next().await;
+        assert_eq!(line["operation"], "lifecycle.DeleteObjects");
+        assert_eq!(line["keys"], json!([{ "key": "c" }]));
     });
 }
 
@@ -94,7 +114,7 @@ async fn long_documents_without_a_key_do_not_take_the_room_of_users() {
 #[test]
 fn a_long_request_id_is_not_stored() {
     on_one_thread(async {
-        let (mut run, store) = gateway(0, None).await;
+        let (mut run, store) = gateway(None, None).await;
         run.line("alice PUT /docs -> 200").await;
         for (length, is_stored) in [(36, true), (1000, false)] {
             let id = "x".repeat(length);
@@ -117,20 +137,98 @@ fn a_long_request_id_is_not_stored() {
 }
 
 #[test]
-fn a_gateway_with_a_wrong_clock_expires_nothing() {
-    for (skew_ms, status) in [(0, 404), (365 * DAY_MS, 200)] {
+fn a_wrong_clock_expires_nothing_early() {
+    const YEAR_MS: i64 = 365 * DAY_MS as i64;
+    // The skew of all clocks during the put and afterwards, or that of the gateway alone.
+    for (before, after, own) in [(0, YEAR_MS, 0), (-YEAR_MS, 0, 0), (0, 0, YEAR_MS)] {
         on_one_thread(async {
-            let (mut run, store) = gateway(skew_ms, None).await;
-            tokio::spawn(Cluster::apply_rules(Arc::downgrade(&store), SHORT_DAY));
-            let rule = "<Rule><Prefix/><Status>Enabled</Status><Expiration><Days>1</Days>\
-                </Expiration></Rule>";
-            let rules = format!("<LifecycleConfiguration>{rule}</LifecycleConfiguration>");
-            run.line("alice PUT /docs -> 200").await;
-            run.line(&format!("alice PUT /docs?lifecycle | {rules} -> 200"))
-                .await;
-            run.line("alice PUT /docs/a | x -> 200").await;
-            run.line("wait 3").await;
-            run.line(&format!("alice GET /docs/a -> {status}")).await;
+            let clock = Arc::new(SimClock::new(0));
+            let (mut run, _) = gateway((own > 0).then(|| clock.clone()), None).await;
+            let cluster = run._cluster.as_ref().unwrap();
+            let cluster = cluster
+                .downcast_ref::<sim::cluster::Cluster>()
+                .unwrap()
+                .clone();
+            cluster.set_skew_ms(before);
+            for line in [
+                "alice PUT /docs -> 200",
+                &rules(
+                    "<Expiration><Days>20</Days></Expiration><AbortIncompleteMultipartUpload>\
+                    <DaysAfterInitiation>20</DaysAfterInitiation></AbortIncompleteMultipartUpload>",
+                ),
+                "alice PUT /docs/a | x -> 200",
+                "alice POST /docs/b?uploads -> 200",
+            ] {
+                run.line(line).await;
+            }
+
+            cluster.set_skew_ms(after);
+            clock.set_skew_ms(0);
+            clock.set_skew_ms((run.clock.wall_ms() - clock.wall_ms()).cast_signed() + own);
+            for line in [
+                "wait 19",
+                "alice GET /docs/a -> 200",
+                "alice GET /docs?uploads -> 200 <Upload>",
+                "wait 3",
+                "alice GET /docs/a -> 404",
+                "alice GET /docs?uploads -> 200 !<Upload>",
+            ] {
+                run.line(line).await;
+            }
         });
     }
+}
+
+#[test]
+fn rules_apply_to_more_versions_than_a_page_has() {
+    on_one_thread(async {
+        let (mut run, _) = gateway(None, None).await;
+        run.line("alice PUT /docs x-amz-bucket-object-lock-enabled:true -> 200")
+            .await;
+        for nth in 0..1010 {
+            run.line(&format!(
+                "alice PUT /docs/a -> 200 v{nth}.=x-amz-version-id"
+            ))
+            .await;
+        }
+        run.line(&rules(
+            "<NoncurrentVersionExpiration><NoncurrentDays>1</NoncurrentDays>\
+            <NewerNoncurrentVersions>2</NewerNoncurrentVersions></NoncurrentVersionExpiration>",
+        ))
+        .await;
+        run.line("wait 3").await;
+        run.line(
+            "alice GET /docs?versions&max-keys=3 -> 200 >$v1009.< >$v1007.< <IsTruncated>false",
+        )
+        .await;
+    });
+}
+
+#[test]
+fn the_id_of_an_upload_cannot_be_guessed() {
+    on_one_thread(async {
+        let (mut run, _) = gateway(None, None).await;
+        run.line("alice PUT /docs x-amz-acl:public-read-write -> 200")
+            .await;
+        run.line("alice PUT /docs/source x-amz-acl:public-read | x -> 200")
+            .await;
+        run.line("alice POST /docs/a?uploads -> 200 id=<UploadId>")
+            .await;
+        let place = crate::store::upload_place(&run.values["id"]).unwrap();
+        run.values
+            .insert("guess".into(), crate::store::place_text(place));
+        let parts = "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber>\
+            <ETag>9dd4e461268c8034f5c8564e155c67a6</ETag></Part></CompleteMultipartUpload>";
+        for line in [
+            "alice PUT /docs/a?uploadId=$id&partNumber=1 | x -> 200",
+            "bob PUT /docs/a?uploadId=$guess&partNumber=1 | y -> 404 NoSuchUpload",
+            "bob PUT /docs/a?uploadId=$guess&partNumber=1 x-amz-copy-source:docs/source -> 404",
+            &format!("bob POST /docs/a?uploadId=$guess | {parts} -> 404 NoSuchUpload"),
+            "bob DELETE /docs/a?uploadId=$guess -> 404 NoSuchUpload",
+            &format!("alice POST /docs/a?uploadId=$id | {parts} -> 200"),
+            &format!("bob POST /docs/a?uploadId=$guess | {parts} -> 404 NoSuchUpload"),
+        ] {
+            run.line(line).await;
+        }
+    });
 }

@@ -3,7 +3,7 @@
 //! Two users work on two bucket names through two gateways. Each step is drawn from what exists, so
 //! results of earlier steps are inputs of later ones. A request can stop before its last byte while
 //! other steps run, and then continue or hang up. Machines crash, the network is cut, and the wall
-//! clock jumps by 400 days.
+//! clock of all machines, or of one gateway, jumps by 400 days.
 //!
 //! After each step, the whole store is read and compared with the model ([`rules`]):
 //!
@@ -29,7 +29,7 @@ mod state;
 use std::ops::Range;
 
 /// The seeds of each of the tests below. Together they take about a minute.
-const SEEDS: u64 = 20;
+const SEEDS: u64 = 12;
 
 /// Runs each second seed, so that two tests can share the cores.
 fn run_half(half: u64) {

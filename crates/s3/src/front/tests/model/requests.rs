@@ -1,10 +1,10 @@
 //! The S3 request of each step.
 
-use domain::LogPosition;
 use domain::timestamp::rfc3339;
 
 use super::rules::{Action, Step};
-use crate::store::{VersionId, Versioning, place_text};
+use super::state::State;
+use crate::store::{VersionId, Versioning};
 
 /// A request in the notation of the scripts: the method, the target and the headers.
 pub struct Message {
@@ -16,8 +16,8 @@ const BYPASS: &str = " x-amz-bypass-governance-retention:true";
 
 impl Step {
     /// Returns the request, or `None` if the step uses the native API.
-    pub fn message(&self) -> Option<Message> {
-        let (head, body) = self.on_bucket().or_else(|| self.on_object())?;
+    pub fn message(&self, state: &State) -> Option<Message> {
+        let (head, body) = self.on_bucket().or_else(|| self.on_object(state))?;
         let body = match &self.action {
             Action::Put(noise, _) | Action::Part(_, _, noise) => noise.bytes(),
             _ => body.into_bytes(),
@@ -65,11 +65,11 @@ impl Step {
         })
     }
 
-    fn on_object(&self) -> Option<(String, String)> {
+    fn on_object(&self, state: &State) -> Option<(String, String)> {
         let path = format!("/{}/{}", self.bucket, self.key);
         let bypassing = |bypass: &bool| if *bypass { BYPASS } else { "" };
         let of = |version: &VersionId, what: &str| format!("PUT {path}?{what}&versionId={version}");
-        let upload = |id: &u64| format!("{path}?uploadId={}", place_text(LogPosition(*id)));
+        let upload = |id: &u64| format!("{path}?uploadId={}", state[self.bucket].uploads[id].id);
         let head = match &self.action {
             Action::Put(_, None) => format!("PUT {path}"),
             Action::Put(_, Some(retention)) => format!(

@@ -231,8 +231,8 @@ impl Step {
                 self.change_version(version, has_lock)?;
             }
             Action::Begin => {
-                let parts = Default::default();
-                bucket.uploads.insert(NEW, Upload { key, parts });
+                let (id, parts) = Default::default();
+                bucket.uploads.insert(NEW, Upload { id, key, parts });
             }
             Action::Part(id, number, _) | Action::CopyPart(id, number, ..) => {
                 let (at, etag) = (NEW, String::new());

@@ -1,8 +1,10 @@
 //! Runs a program: sends its requests, causes the faults, and compares the store with the model.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use api::Clock;
 use axum::body::{Body, Bytes, to_bytes};
 use axum::http::Request;
 use domain::change::Precondition;
@@ -22,7 +24,7 @@ use super::requests::Message;
 use super::rules::{Action, Step};
 use super::state::{self, Contents, Name, Owner, State, Version, object_name};
 use crate::cluster::Cluster;
-use crate::front::tests::{Run, add_users};
+use crate::front::tests::{Run, add_users, store_of};
 use crate::wire::lifecycle::DAY_MS;
 
 /// Draws in a program.
@@ -59,6 +61,23 @@ struct Paused {
 struct Gateway {
     store: Arc<Cluster>,
     front: Run,
+    clock: Arc<GatewayClock>,
+}
+
+/// The clock of a gateway, which can be ahead of that of the coordinators.
+struct GatewayClock {
+    cluster: Arc<dyn Clock>,
+    ahead_ms: AtomicU64,
+}
+
+impl Clock for GatewayClock {
+    fn wall_ms(&self) -> u64 {
+        self.cluster.wall_ms() + self.ahead_ms.load(Ordering::Relaxed)
+    }
+
+    fn monotonic(&self) -> Duration {
+        self.cluster.monotonic()
+    }
 }
 
 struct World {
@@ -107,11 +126,17 @@ pub async fn program(seed: u64) -> Result<(), Violation> {
 
 impl Gateway {
     async fn start(cluster: &sim::cluster::Cluster, nth: usize) -> Self {
-        let (objects, clock) = (cluster.gateway(nth).unwrap(), cluster.clock().clone());
-        let store = Arc::new(Cluster::new(objects, cluster.metadata(nth), clock.clone()));
-        store.until_keyed().await;
-        let front = Run::new(store.clone(), clock, Arc::default(), None, None);
-        Self { store, front }
+        let clock = Arc::new(GatewayClock {
+            cluster: cluster.clock().clone(),
+            ahead_ms: AtomicU64::new(0),
+        });
+        let store = store_of(cluster, nth, clock.clone()).await;
+        let front = Run::new(store.clone(), clock.clone(), Arc::default(), None, None);
+        Self {
+            store,
+            front,
+            clock,
+        }
     }
 
     /// Returns a signed request whose last byte waits for `last_byte`, if there is one.
@@ -137,10 +162,21 @@ impl World {
                 self.steps
                     .push(format!("the clock is ahead: {}", self.is_skewed));
             }
+            if self.random.chance(20) {
+                let ahead_ms = self.gateways[1]
+                    .clock
+                    .ahead_ms
+                    .fetch_xor(SKEW_MS as u64, Ordering::Relaxed);
+                self.steps.push(format!(
+                    "the clock of gateway 1 is ahead: {}",
+                    ahead_ms == 0
+                ));
+            }
             if !self.paused.is_empty() && self.random.chance(80) {
                 self.continue_paused().await?;
             }
-            let now_ms = self.cluster.clock().wall_ms();
+            // A new retention must be in the future for both gateways.
+            let now_ms = self.gateways[1].clock.wall_ms();
             for step in draw::steps(&mut self.random, &self.state, now_ms) {
                 self.take(step).await?;
             }
@@ -155,7 +191,9 @@ impl World {
     async fn take(&mut self, step: Step) -> Checked {
         // A date that is still ahead when a request begins may be past after a jump of the clock.
         let has_date = matches!(step.action, Action::Put(_, Some(_)) | Action::Retain { .. });
-        let has_body = step.message().is_some_and(|it| !it.body.is_empty());
+        let has_body = step
+            .message(&self.state)
+            .is_some_and(|it| !it.body.is_empty());
         if has_body && !has_date && self.paused.len() < MAX_PAUSED && self.random.chance(250) {
             self.steps.push(format!("pauses: {step:?}"));
             let (last_byte, waiting) = oneshot::channel();
@@ -200,7 +238,7 @@ impl World {
     }
 
     fn send(&self, step: &Step, last_byte: Option<oneshot::Receiver<()>>) -> JoinHandle<Response> {
-        let Some(message) = step.message() else {
+        let Some(message) = step.message(&self.state) else {
             let objects = self.cluster.gateway(step.gateway).unwrap();
             return tokio::spawn(send_native(objects, step.clone()));
         };

@@ -46,6 +46,8 @@ pub struct Version {
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Upload {
+    /// Empty for a new one.
+    pub id: String,
     pub key: Name,
     pub parts: BTreeMap<u16, Part>,
 }
@@ -135,7 +137,14 @@ async fn observe_bucket(store: &dyn Store, name: Name, found: &store::Bucket) ->
             if let Entry::Upload { upload, .. } = entry {
                 let parts = store.parts(&object_name(name, key), &upload.id).await?;
                 let parts = parts.into_iter().map(part).collect();
-                bucket.uploads.insert(at, Upload { key, parts });
+                bucket.uploads.insert(
+                    at,
+                    Upload {
+                        id: upload.id,
+                        key,
+                        parts,
+                    },
+                );
             } else {
                 bucket.keys.entry(key).or_default().push(version(at, entry));
             }
@@ -193,6 +202,7 @@ pub fn mask_new(
 
         for (id, mut upload) in std::mem::take(&mut bucket.uploads) {
             let Some(old) = old.uploads.get(&id) else {
+                upload.id.clear();
                 bucket.uploads.insert(NEW, upload);
                 continue;
             };

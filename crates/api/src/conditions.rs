@@ -1,4 +1,4 @@
-//! Conditional requests and ranges (RFC 9110, sections 13 and 14).
+//! Conditional requests and ranges (RFC 9110, sections 13 and 14), for S3 and the native API.
 //!
 //! A copy has the same conditions for its source, in headers with another name.
 
@@ -7,8 +7,6 @@ use std::time::UNIX_EPOCH;
 
 use domain::change::Precondition;
 use http::HeaderMap;
-
-use super::error::{Code, Result, S3Error};
 
 /// The names of the headers with conditions.
 #[derive(Clone, Copy)]
@@ -82,42 +80,75 @@ pub fn evaluate(
     }
 }
 
-/// Returns whether a range is still about the object that the client knows (`If-Range`). Otherwise,
-/// the client wants all of the new one.
-pub fn range_applies(headers: &HeaderMap, etag: &str, modified_ms: u64) -> bool {
-    let Some(value) = headers.get("if-range") else {
-        return true;
-    };
-    match value.to_str().unwrap_or_default().strip_prefix('"') {
-        Some(tag) => tag.strip_suffix('"') == Some(etag),
-        None => seconds(headers, "if-range") == Some(modified_ms / 1000),
+/// Fails if a header with entity tags has none that could match. The native API refuses such a
+/// request. For S3, the tags just do not match.
+pub fn check_tags(headers: &HeaderMap) -> Result<(), String> {
+    for name in [OBJECT.if_match, OBJECT.if_none_match] {
+        let texts = headers.get_all(name).iter().map(|value| value.to_str());
+        let texts: Result<Vec<&str>, _> = texts.collect();
+        let texts = texts.map_err(|_| format!("{name}: not a list of entity tags"))?;
+        let mut tags = texts.iter().flat_map(|text| text.split(',')).map(str::trim);
+        // kvfs only creates strong tags.
+        if !texts.is_empty() && tags.all(|tag| tag.is_empty() || tag.starts_with("W/")) {
+            return Err(format!(
+                "{name}: expected `*` or a list of quoted entity tags"
+            ));
+        }
     }
+    Ok(())
 }
 
-/// Returns the bytes that a range such as `bytes=0-9` selects from an object. Returns `None` if the
-/// whole object is meant. As the RFC demands, malformed ranges are ignored.
-pub fn range(text: &str, size: u64) -> Result<Option<Range<u64>>> {
-    let number = |text: &str| {
-        let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-        is_number.then(|| text.parse().unwrap_or(u64::MAX))
-    };
-    let Some((first, last)) = text
-        .strip_prefix("bytes=")
-        .and_then(|text| text.split_once('-'))
-    else {
-        return Ok(None);
-    };
-    let found = match (number(first), number(last)) {
-        (Some(first), Some(last)) if first <= last => first..size.min(last.saturating_add(1)),
-        (Some(first), None) if last.is_empty() => first..size,
-        (None, Some(last)) if first.is_empty() => size.saturating_sub(last)..size,
-        _ => return Ok(None),
-    };
-    if found.is_empty() {
-        let error = S3Error::from(Code::InvalidRange);
-        return Err(error.with("content-range", format!("bytes */{size}")));
+/// A requested range of an object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReadPart {
+    /// The whole object.
+    Whole,
+    /// From this offset to the end, or to this last byte.
+    From(u64, Option<u64>),
+    /// The last bytes of the object.
+    Last(u64),
+}
+
+impl ReadPart {
+    /// Returns the part that a read wants. If the client knows another object (`If-Range`), it
+    /// wants all of this one.
+    pub fn wanted(headers: &HeaderMap, etag: &str, modified_ms: u64) -> Self {
+        let text = |name| Some(headers.get(name)?.to_str().unwrap_or_default());
+        let is_known = text("if-range").is_none_or(|known| match known.strip_prefix('"') {
+            Some(tag) => tag.strip_suffix('"') == Some(etag),
+            None => seconds(headers, "if-range") == Some(modified_ms / 1000),
+        });
+        let range = text("range").filter(|_| is_known);
+        range.and_then(Self::parse).unwrap_or(Self::Whole)
     }
-    Ok(Some(found))
+
+    /// Parses a range such as `bytes=0-9`. Returns `None` for other units, several ranges and
+    /// malformed ones. As the RFC allows, a read ignores them.
+    pub fn parse(text: &str) -> Option<Self> {
+        let number = |text: &str| {
+            let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+            is_number.then(|| text.parse().unwrap_or(u64::MAX))
+        };
+        let (first, last) = text.strip_prefix("bytes=")?.trim().split_once('-')?;
+        match (number(first), number(last)) {
+            (Some(first), Some(last)) if first <= last => Some(Self::From(first, Some(last))),
+            (Some(first), None) if last.is_empty() => Some(Self::From(first, None)),
+            (None, Some(last)) if first.is_empty() => Some(Self::Last(last)),
+            _ => None,
+        }
+    }
+
+    /// Returns the range for an object of `size` bytes; `None` if it is outside of the object.
+    pub fn of(self, size: u64) -> Option<Range<u64>> {
+        let range = match self {
+            Self::Whole => return Some(0..size),
+            Self::From(first, last) => {
+                first..last.map_or(size, |last| last.saturating_add(1)).min(size)
+            }
+            Self::Last(bytes) => size - bytes.min(size)..size,
+        };
+        (range.start < range.end).then_some(range)
+    }
 }
 
 /// Returns the entity tags of a header, without quotes. An empty list stands for `*`, and `None`
@@ -151,7 +182,11 @@ fn seconds(headers: &HeaderMap, name: &str) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::sigv4::tests::headers;
+
+    fn headers(pairs: &[(&'static str, &str)]) -> HeaderMap {
+        let pair = |(name, value): &(&str, &str)| (name.parse().unwrap(), value.parse().unwrap());
+        pairs.iter().map(pair).collect()
+    }
 
     #[test]
     fn conditions_are_evaluated() {
@@ -161,7 +196,7 @@ mod tests {
         );
         use ConditionResult::*;
         #[rustfmt::skip]
-        let table: [(&[(&'static str, &str)], ConditionResult); 13] = [
+        let table: [(&[(&'static str, &str)], ConditionResult); 15] = [
             (&[], Holds),
             (&[("if-match", "*")], Holds),
             (&[("if-match", "\"x\", \"tag\"")], Holds),
@@ -169,6 +204,8 @@ mod tests {
             (&[("if-none-match", "*")], NotModified),
             (&[("if-none-match", "tag")], NotModified),
             (&[("if-none-match", "\"x\"")], Holds),
+            (&[("if-none-match", "W/\"tag\"")], Holds),
+            (&[("if-modified-since", "nonsense")], Holds),
             (&[("if-modified-since", old)], Holds),
             (&[("if-modified-since", same)], NotModified),
             (&[("if-unmodified-since", old)], Failed),
@@ -194,31 +231,48 @@ mod tests {
             ("Thu, 01 Jan 1970 00:00:10 GMT", true),
             ("Thu, 01 Jan 1970 00:00:11 GMT", false),
         ] {
-            let found = range_applies(&headers(&[("if-range", value)]), "tag", 10_999);
-            assert_eq!(found, expected, "{value}");
+            let headers = headers(&[("range", "bytes=1-2"), ("if-range", value)]);
+            let found = ReadPart::wanted(&headers, "tag", 10_999);
+            assert_eq!(found != ReadPart::Whole, expected, "{value}");
         }
-        assert!(range_applies(&HeaderMap::new(), "tag", 0));
     }
 
     #[test]
     fn ranges_are_resolved() {
         for (text, expected) in [
-            ("bytes=0-0", Ok(Some(0..1))),
-            ("bytes=4-7", Ok(Some(4..8))),
-            ("bytes=4-99", Ok(Some(4..10))),
-            ("bytes=4-", Ok(Some(4..10))),
-            ("bytes=-4", Ok(Some(6..10))),
-            ("bytes=-99", Ok(Some(0..10))),
-            ("bytes=10-", Err(Code::InvalidRange)),
-            ("bytes=-0", Err(Code::InvalidRange)),
-            ("bytes=7-4", Ok(None)),
-            ("bytes=-", Ok(None)),
-            ("bytes=0-1,3-4", Ok(None)),
-            ("lines=0-1", Ok(None)),
+            ("bytes=0-0", Some(0..1)),
+            ("bytes=4-7", Some(4..8)),
+            ("bytes=4-99", Some(4..10)),
+            ("bytes=4-99999999999999999999", Some(4..10)),
+            ("bytes=4-", Some(4..10)),
+            ("bytes=-4", Some(6..10)),
+            ("bytes=-99", Some(0..10)),
+            ("bytes=10-", None),
+            ("bytes=99999999999999999999-", None),
+            ("bytes=-0", None),
+            ("bytes=7-4", Some(0..10)),
+            ("bytes=-", Some(0..10)),
+            ("bytes=+1-2", Some(0..10)),
+            ("bytes=0-1,3-4", Some(0..10)),
+            ("lines=0-1", Some(0..10)),
         ] {
-            let found = range(text, 10).map_err(|error| error.code);
-            assert_eq!(found, expected, "{text}");
+            let found = ReadPart::wanted(&headers(&[("range", text)]), "tag", 0);
+            assert_eq!(found.of(10), expected, "{text}");
         }
-        assert!(range("bytes=0-", 0).is_err(), "an empty object");
+        let parts = [ReadPart::Whole, ReadPart::From(0, None), ReadPart::Last(1)];
+        assert_eq!(parts.map(|part| part.of(0)), [Some(0..0), None, None]);
+    }
+
+    #[test]
+    fn tags_that_cannot_match_are_noticed() {
+        for (value, is_valid) in [
+            ("*", true),
+            ("W/\"a\", \"b\"", true),
+            ("W/\"a\"", false),
+            ("", false),
+        ] {
+            let found = check_tags(&headers(&[("if-match", value)]));
+            assert_eq!(found.is_ok(), is_valid, "{value}");
+        }
     }
 }

@@ -8,8 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use s3::front::Audit;
 use tokio::sync::mpsc;
+
+use super::Audit;
 
 /// Lines that wait for the disk. At 400 bytes each, they take 4 MB.
 const MAX_WAITING: usize = 10_000;

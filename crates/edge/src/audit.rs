@@ -1,0 +1,42 @@
+//! Describes a native request for the audit log (see [`bootstrap::audit`]).
+
+use axum::http::request::Parts;
+use bootstrap::audit::Action;
+
+use crate::path::{self, Target};
+
+/// Returns what the log says about a request, as long as its signature is not checked. Health
+/// checks get no line.
+pub(crate) fn action(request: &Parts) -> Option<Action> {
+    let method = request.method.as_str();
+    let (operation, bucket, key) = match path::parse(request.uri.path()) {
+        Ok(Target::Health | Target::Ready) => return None,
+        Ok(Target::Object(name)) => {
+            let operation = match method {
+                "PUT" => "native.PutObject",
+                "GET" => "native.GetObject",
+                "HEAD" => "native.HeadObject",
+                "DELETE" => "native.DeleteObject",
+                _ => "",
+            };
+            (operation, Some(name.bucket), Some(name.key))
+        }
+        Ok(Target::Bucket(bucket)) => {
+            let operation = match method {
+                "PUT" => "native.CreateBucket",
+                "DELETE" => "native.DeleteBucket",
+                _ => "",
+            };
+            (operation, Some(bucket), None)
+        }
+        Ok(Target::List(bucket)) => ("native.ListObjects", Some(bucket), None),
+        Ok(Target::Buckets) => ("native.ListBuckets", None, None),
+        Err(_) => ("", None, None),
+    };
+    Some(Action {
+        operation,
+        bucket: bucket.map(|bucket| bucket.to_string()),
+        key: key.map(|key| key.to_string()),
+        ..Action::default()
+    })
+}

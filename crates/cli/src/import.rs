@@ -29,6 +29,7 @@ use crate::link::Link;
 use crate::output::{Output, human};
 use crate::progress::Progress;
 use crate::session::{Session, aws_key};
+use crate::terminal::OneLine;
 use copy::Copier;
 use listing::Listing;
 use plan::{Plan, Version, plan};
@@ -350,10 +351,10 @@ impl ImportReport {
     fn show(&self, out: &mut dyn Write) -> std::io::Result<()> {
         self.problems
             .iter()
-            .try_for_each(|problem| writeln!(out, "not copied: {problem}"))?;
+            .try_for_each(|problem| writeln!(out, "not copied: {}", OneLine(problem)))?;
         self.differences
             .iter()
-            .try_for_each(|difference| writeln!(out, "check this: {difference}"))?;
+            .try_for_each(|difference| writeln!(out, "check this: {}", OneLine(difference)))?;
         write!(
             out,
             "{}: copied {} versions ({}), {} keys are equal",

@@ -1,5 +1,6 @@
 //! Hostile and broken clients: wrong requests, damaged records, and slow or silent connections.
 
+mod flood;
 pub(crate) mod fuzz;
 mod hostile;
 mod idle;
@@ -21,6 +22,11 @@ pub fn sections() -> Vec<Section> {
             "hostile",
             "wrong requests, each with its exact answer",
             |quick| run(hostile::run(quick)),
+        ),
+        Section::test(
+            "flood",
+            "a thousand S3 clients without a secret, in bounded memory",
+            |_| run(flood::run()),
         ),
         Section::long("fuzz", "every parser, with a million inputs", |_| {
             fuzz::run()

@@ -43,7 +43,7 @@ macro_rules! client {
     };
 }
 
-const CLIENTS: [Client; 9] = [
+const CLIENTS: [Client; 11] = [
     client!("aws", "aws.sh", false, true),
     client!("boto3", "boto3_cycle.py", true, true),
     client!("rclone", "rclone.sh", false, true),
@@ -51,17 +51,20 @@ const CLIENTS: [Client; 9] = [
     client!("s3cmd", "s3cmd.sh", false, false),
     client!("s5cmd", "s5cmd.sh", false, false),
     client!("minio-py", "minio_cycle.py", true, false),
+    client!("minio-py, composing", "minio_compose.py", true, false),
+    client!("s3fs", "s3fs_append.py", true, false),
     client!("pyarrow", "pyarrow_cycle.py", true, false),
     client!("deltalake", "deltalake_cycle.py", true, false),
 ];
 
 /// The packages of Python with the other clients.
-const PACKAGES: [&str; 7] = [
+const PACKAGES: [&str; 8] = [
     "awscli",
     "boto3",
     "s3cmd",
     "s5cmd",
     "minio",
+    "s3fs",
     "pyarrow",
     "deltalake",
 ];

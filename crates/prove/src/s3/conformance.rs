@@ -48,7 +48,10 @@ const EXPECTED_FAILURES: [(&str, &str); 3] = [
         "test_bucket_policy_tenanted_bucket",
         "needs tenants, which only Ceph has",
     ),
-    ("test_get_object_torrent", "expects 404 for a feature that does not exist"),
+    (
+        "test_get_object_torrent",
+        "expects 404 for a feature that does not exist",
+    ),
 ];
 
 /// A day of lifecycle rules. The tests expect ten seconds.

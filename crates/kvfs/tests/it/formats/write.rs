@@ -215,7 +215,8 @@ fn write_s3(store: &Store) -> Vec<Request> {
     let locked = version(owner.send("PUT locked/k", &lock, "kept"));
 
     let policy = r#"{"Version":"2012-10-17","Statement":[{"Effect":"Allow","Principal":"*",
-        "Action":"s3:GetObject","Resource":"arn:aws:s3:::versions/k"}]}"#;
+        "Action":["s3:GetObject","s3:GetObjectTagging"],
+        "Resource":"arn:aws:s3:::versions/k"}]}"#;
     owner.send("PUT versions?policy", &[], policy);
 
     vec![

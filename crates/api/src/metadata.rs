@@ -11,7 +11,7 @@ use domain::view::ClusterView;
 use domain::{BucketName, ClassId, LogPosition, NodeId};
 use serde::{Deserialize, Serialize};
 
-use crate::reads::{NO_SETTINGS, Read, ReadResponse};
+use crate::reads::{FoundObject, FoundVersion, NO_SETTINGS, Read, ReadResponse};
 
 /// A new lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,6 +55,31 @@ pub struct LookupResult {
     pub class: ClassId,
     /// The first extent.
     pub first: LocatedExtent,
+}
+
+impl From<FoundVersion> for LookupResult {
+    fn from(found: FoundVersion) -> Self {
+        Self {
+            index: found.index,
+            version: found.at,
+            row: found.row.object,
+            extents: found.extents,
+            class: found.class,
+            first: found.first,
+        }
+    }
+}
+
+impl ReadResponse {
+    /// Returns the answer to [`Read::Version`].
+    pub fn into_object(self) -> Result<FoundObject, MetaError> {
+        match self {
+            Self::Version(found) => Ok(*found),
+            other => Err(MetaError::Failed {
+                reason: format!("a version was answered with {other:?}"),
+            }),
+        }
+    }
 }
 
 /// A request for a list of objects.

@@ -9,9 +9,6 @@ use domain::version::{
 use domain::{BucketName, ClassId, LogPosition};
 use serde::{Deserialize, Serialize};
 
-use crate::MetaError;
-use crate::metadata::LookupResult;
-
 /// A request for metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Read {
@@ -69,18 +66,6 @@ pub enum ReadResponse {
     Cluster(ClusterFacts),
 }
 
-impl ReadResponse {
-    /// Returns the answer to [`Read::Version`].
-    pub fn into_object(self) -> Result<FoundObject, MetaError> {
-        match self {
-            Self::Version(found) => Ok(*found),
-            other => Err(MetaError::Failed {
-                reason: format!("a version was answered with {other:?}"),
-            }),
-        }
-    }
-}
-
 /// The answer to [`Read::Cluster`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterFacts {
@@ -130,19 +115,6 @@ pub struct FoundVersion {
     pub class: ClassId,
     /// The first extent. It is empty if the body consists of other bodies.
     pub first: LocatedExtent,
-}
-
-impl From<FoundVersion> for LookupResult {
-    fn from(found: FoundVersion) -> Self {
-        Self {
-            index: found.index,
-            version: found.at,
-            row: found.row.object,
-            extents: found.extents,
-            class: found.class,
-            first: found.first,
-        }
-    }
 }
 
 /// An access key with its secret.

@@ -3,11 +3,13 @@
 //! The same values are sent in requests and stored in the log, so they are never translated. Each
 //! change has a lease and a request number, and is carried out only once, even if it is sent twice.
 
+pub mod guarded;
+
 use serde::{Deserialize, Serialize};
 
+use self::guarded::BucketChange;
 use crate::backup::BackupInfo;
 pub use crate::condition::Precondition;
-use crate::guarded::BucketChange;
 use crate::level::{ENFORCING_LEVEL, LOWEST_LEVEL};
 use crate::record::{BodyKind, ChunkRef, ObjectName, RepairCause};
 use crate::stripe::{StripeRef, Unit, rows_of};
@@ -391,7 +393,8 @@ pub enum Change {
         /// The id of the upload.
         upload: LogPosition,
     },
-    /// A change that is refused if its bucket has other settings by now (see [`crate::guarded`]).
+    /// A change that is refused if its bucket has other settings by now (see
+    /// [`crate::change::guarded`]).
     Guarded {
         /// The position of the settings with which the gateway has allowed it.
         settings: LogPosition,

@@ -5,8 +5,8 @@
 //! the same. It grows when the store was stopped or the clock jumps ahead, and nothing can tell
 //! these two apart. So lifecycle rules do not count such time (ADR 131).
 //!
-//! Example: a version is written at offset 100. After a start with a clock that is a year ahead, the
-//! offset is 100 plus a year. That year is taken from the age of the version.
+//! Example: a version is written at offset 100. After a start with a clock that is a year ahead,
+//! the offset is 100 plus a year. That year is taken from the age of the version.
 
 use serde::{Deserialize, Serialize};
 

@@ -16,7 +16,7 @@ pub const LEVEL: u32 = 4;
 pub const LOWEST_LEVEL: u32 = 1;
 
 /// From this level on, the state machine enforces locks, default retentions, the size of objects
-/// and the shape of bodies itself, and knows [guarded changes](crate::guarded).
+/// and the shape of bodies itself, and knows [guarded changes](crate::change::guarded).
 pub const ENFORCING_LEVEL: u32 = 4;
 
 /// The longest name of a lease's holder, in characters, including its level.

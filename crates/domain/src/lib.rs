@@ -14,7 +14,6 @@ pub mod codec;
 pub mod condition;
 pub mod etag;
 pub mod event;
-pub mod guarded;
 pub mod id;
 mod joined_crc;
 pub mod layout;

@@ -87,7 +87,8 @@ impl Machine<'_> {
         }
     }
 
-    /// Returns the lock in the new settings of a bucket. Refuses them if they endanger its versions.
+    /// Returns the lock in the new settings of a bucket. Refuses them if they endanger its
+    /// versions.
     pub(crate) fn check_bucket_lock(
         &self,
         bucket: &BucketName,

@@ -17,7 +17,6 @@ use domain::{BucketName, ClassId, LogPosition};
 use crate::keys;
 use crate::machine::{self, CommandError, Machine, contradiction};
 use crate::tables::Table;
-use crate::versions::bucket_info;
 
 /// The most bodies that a lease may have under construction. Removing the lease must clear them in
 /// one command.
@@ -65,9 +64,7 @@ impl Machine<'_> {
             Change::PutPart(put) => return self.put_part(lease, put),
             Change::AbortUpload { name, upload } => self.abort_upload(name, *upload)?,
             Change::Guarded { settings, change } => {
-                if bucket_info(&*self.tables, change.bucket())?.changed_at != *settings {
-                    return Err(Refusal::Changed.into());
-                }
+                self.check_settings(change.bucket(), Some(*settings))?;
                 return self.change(lease, &change.unguarded());
             }
             Change::Confirm { late } => {
@@ -217,8 +214,8 @@ impl Machine<'_> {
         Ok((revision, id))
     }
 
-    /// Refuses an object or a part that is too long. Copies and parts need no upload, so a gateway's
-    /// count of the bytes that it receives is not enough.
+    /// Refuses an object or a part that is too long. Copies and parts need no upload, so a
+    /// gateway's count of the bytes that it receives is not enough.
     pub(crate) fn check_size(&self, size: u64) -> Result<(), CommandError> {
         if size <= MAX_OBJECT_BYTES || !self.is_enforcing()? {
             return Ok(());

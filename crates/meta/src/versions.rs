@@ -152,6 +152,19 @@ impl Machine<'_> {
         self.put(Table::Settings, &key, attributes)
     }
 
+    /// Refuses a change if the settings of its bucket are not those that its gateway has `seen`.
+    pub(crate) fn check_settings(
+        &self,
+        bucket: &BucketName,
+        seen: Option<LogPosition>,
+    ) -> Result<(), CommandError> {
+        let changed_at = bucket_info(&*self.tables, bucket)?.changed_at;
+        if seen.is_some_and(|seen| seen != changed_at) {
+            return Err(Refusal::Changed.into());
+        }
+        Ok(())
+    }
+
     /// Writes a new version of an object, with everything that S3 stores with it.
     pub fn put_version_of(
         &mut self,
@@ -159,10 +172,7 @@ impl Machine<'_> {
         put: &PutVersion,
     ) -> Result<Outcome, CommandError> {
         within("bytes of attributes", put.attributes.len(), MAX_ATTRIBUTES)?;
-        let settings = bucket_info(&*self.tables, &put.put.name.bucket)?;
-        if put.settings.is_some_and(|seen| seen != settings.changed_at) {
-            return Err(Refusal::Changed.into());
-        }
+        self.check_settings(&put.put.name.bucket, put.settings)?;
         let info = VersionInfo {
             lock: self.timed(put.lock),
             attributes: put.attributes.clone(),

@@ -3,7 +3,7 @@
 //! The coordinators decide about everything that two gateways could do at the same time:
 //! conditions, versions, locks, and whether an upload is complete. Each change names the settings
 //! of the bucket with which it was allowed, and fails if they have changed (see
-//! [`domain::guarded`]). The front then repeats the request from the check of its rights.
+//! [`domain::change::guarded`]). The front then repeats the request from the check of its rights.
 //!
 //! Buckets that were created through the native API belong to the user [`ADMIN`].
 
@@ -22,8 +22,8 @@ use ::objects::{ObjectError, ObjectReader, Objects};
 use api::reads::{ClusterFacts, Credential, FoundBucket, Read, ReadResponse};
 use api::{Clock, Entropy, ErrorCode, Metadata};
 use async_trait::async_trait;
+use domain::change::guarded::BucketChange;
 use domain::change::{Change, Outcome, Precondition, Refusal};
-use domain::guarded::BucketChange;
 use domain::level::ENFORCING_LEVEL;
 use domain::record::ObjectName;
 use domain::{BucketName, LogPosition};
@@ -166,8 +166,8 @@ impl Cluster {
         Ok(self.are_gateways_new.load(Ordering::Relaxed))
     }
 
-    /// Returns the guard for a change. Without guards in the state machine, the gateway compares the
-    /// settings itself, which leaves only a moment in which they can change.
+    /// Returns the guard for a change. Without guards in the state machine, the gateway compares
+    /// the settings itself, which leaves only a moment in which they can change.
     async fn guard(&self, bucket: &BucketName, decided_at: DecidedAt) -> Result<DecidedAt> {
         if decided_at.is_none() || self.is_enforced().await? {
             return Ok(decided_at);

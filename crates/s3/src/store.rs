@@ -25,7 +25,8 @@ use crate::wire::error::Result;
 use crate::wire::{cors, lifecycle};
 
 /// The [`Bucket::changed_at`] of the settings with which a change was allowed. If the bucket has
-/// other settings at the commit, the change fails with `OperationAborted`, and must be decided again.
+/// other settings at the commit, the change fails with `OperationAborted`, and must be decided
+/// again.
 pub type DecidedAt = Option<LogPosition>;
 
 /// Names and values of tags.
@@ -434,7 +435,8 @@ pub trait Store: Send + Sync + 'static {
     /// Returns whether there is such a user. Only users can get permissions.
     fn is_user(&self, name: &str) -> bool;
 
-    /// Returns the buckets of a user with their [`Bucket::created_ms`], in the order of their names.
+    /// Returns the buckets of a user with their [`Bucket::created_ms`], in the order of their
+    /// names.
     async fn buckets_of(&self, owner: &str) -> Result<Vec<(BucketName, u64)>>;
     /// Returns a bucket as it was some time ago, without a request. A put that is based on it is
     /// refused if the settings have changed since then.

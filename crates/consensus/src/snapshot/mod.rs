@@ -8,11 +8,10 @@
 //! "kvfsmeta" | version u32 | frame: header | frame: rows | frame: rows | … | frame: trailer |
 //! SHA-256
 //!
-//! frame    kind u8 | length u32 | crc32c u32 | payload (`length` bytes)                    numbers little-endian
-//! header   cluster id, generation, wall clock, log position and membership
-//! rows     the table's name, then (key length u32, value length u32, key, value)… in key order
-//! trailer  number of rows in each table, and the log position again
-//! ```
+//! frame    kind u8 | length u32 | crc32c u32 | payload (`length` bytes)                    numbers
+//! little-endian header   cluster id, generation, wall clock, log position and membership rows
+//! the table's name, then (key length u32, value length u32, key, value)… in key order trailer
+//! number of rows in each table, and the log position again ```
 //!
 //! # How damage is found
 //!

@@ -1,8 +1,8 @@
 //! What the state machine enforces from level 4 on, whatever a gateway sends. Before that level,
 //! the same entries must give the results that they always gave.
 
+use domain::change::guarded::BucketChange;
 use domain::change::{Change, NewBody, Outcome, PutPart, Refusal, SetVersion};
-use domain::guarded::BucketChange;
 use domain::level::ENFORCING_LEVEL;
 use domain::record::TotalsRow;
 use domain::version::{Browse, Listed, Lock, MAX_OBJECT_BYTES, Versioning};

@@ -16,6 +16,7 @@ use crate::access::acl::Acl;
 use crate::access::lock::{Mode, ObjectLock, Retention};
 use crate::store::{
     Attributes, Bucket, Entry, Object, ObjectPart, Page, Part, StoredChecksum, Tags, Upload,
+    place_text,
 };
 use crate::wire::checksum::Algorithm;
 use crate::wire::error::{Code, Result, S3Error};
@@ -222,11 +223,23 @@ pub(super) struct StoredUpload {
     pub attributes: Attributes,
 }
 
+/// The beginning of the secret of an upload. It tells a secret from the request id of an SDK.
+pub(super) const SECRET: &str = "-upload";
+
+/// Returns the id of the upload at this position, or that it had before it was completed.
+pub(super) fn id_of(at: LogPosition, attributes: &Attributes) -> String {
+    let secret = attributes.request.as_deref();
+    place_text(at)
+        + secret
+            .filter(|it| it.starts_with(SECRET))
+            .unwrap_or_default()
+}
+
 /// Returns an upload.
 pub(super) fn upload(id: LogPosition, row: &domain::version::UploadRow) -> Result<Upload> {
     let stored: StoredUpload = decode(&row.attributes)?;
     Ok(Upload {
-        id: super::uploads::id_of(id, &stored.attributes),
+        id: id_of(id, &stored.attributes),
         begun_ms: row.created_ms,
         initiator: stored.initiator,
         checksum: stored.checksum,

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use ::objects::{ObjectError, StoredBody};
 use domain::BucketName;
+use domain::change::guarded::BucketChange;
 use domain::change::{
     Change, NewBody, Outcome, Precondition, PutObject, PutVersion, Refusal, SetVersion,
 };
-use domain::guarded::BucketChange;
 use domain::id::hex;
 use domain::record::ObjectName;
 use futures_util::StreamExt;

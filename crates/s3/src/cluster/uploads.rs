@@ -6,19 +6,19 @@
 //! one of them runs.
 
 use api::reads::{Read, ReadResponse};
+use domain::change::guarded::BucketChange;
 use domain::change::{NewBody, Outcome, PutPart};
-use domain::guarded::BucketChange;
 use domain::record::ObjectName;
 use domain::version::PartRow;
 use domain::{BucketName, LogPosition, codec};
 use subtle::ConstantTimeEq;
 
-use super::attributes::{self, StoredAttributes, StoredUpload, encode_checksum};
+use super::attributes::{self, SECRET, StoredAttributes, StoredUpload, encode_checksum, id_of};
 use super::objects::{new_version, stored};
 use super::{Cluster, refused, refused_condition, unexpected};
 use crate::store::{
     Attributes, Browse, Completion, Content, DecidedAt, Entry, Listed, Part, Store, Stored,
-    Summary, Upload, place_text, upload_place,
+    Summary, Upload, upload_place,
 };
 use crate::wire::checksum::Algorithm;
 use crate::wire::error::{Code, Result};
@@ -26,21 +26,9 @@ use crate::wire::error::{Code, Result};
 /// The number of uploads that are aborted at a time, before their bucket is deleted.
 const PAGE: usize = 100;
 
-/// The beginning of the secret of an upload. It tells a secret from the request id of an SDK.
-const SECRET: &str = "-upload";
-
 /// Returns the position that an id stands for.
 pub(super) fn position(id: &str) -> Result<LogPosition> {
     upload_place(id).ok_or_else(|| Code::NoSuchUpload.into())
-}
-
-/// Returns the id of the upload at this position, or that it had before it was completed.
-pub(super) fn id_of(at: LogPosition, attributes: &Attributes) -> String {
-    let secret = attributes.request.as_deref();
-    place_text(at)
-        + secret
-            .filter(|it| it.starts_with(SECRET))
-            .unwrap_or_default()
 }
 
 impl Cluster {

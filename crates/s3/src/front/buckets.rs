@@ -278,7 +278,8 @@ pub(super) async fn policy(call: &Call<'_>) -> Result<Response> {
     }
 }
 
-/// Keeps clients without a key from taking a bucket over, even if its policy allows them everything.
+/// Keeps clients without a key from taking a bucket over, even if its policy allows them
+/// everything.
 fn refuse_anonymous(call: &Call<'_>) -> Result<()> {
     if call.caller == Caller::Anonymous {
         let message = "Only a signed request can change the policy.";

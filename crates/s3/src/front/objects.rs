@@ -250,7 +250,8 @@ pub(super) async fn get(call: &Call<'_>) -> Result<Response> {
     Ok(response)
 }
 
-/// Removes the tags, the retention and the legal hold, unless the caller has the right to read each.
+/// Removes the tags, the retention and the legal hold, unless the caller has the right to read
+/// each.
 fn hide_attributes(call: &Call<'_>, bucket: &Bucket, attributes: &mut Attributes) -> Result<()> {
     let target = Target {
         tags: &attributes.tags,

@@ -30,7 +30,8 @@ const MIN_PART: u64 = 5 << 20;
 #[cfg(test)]
 thread_local! {
     /// Replaces [`MIN_PART`] in a simulation, whose chunks are 4,096 times shorter than real ones.
-    pub(super) static SHORTEST_PART: std::cell::Cell<u64> = const { std::cell::Cell::new(MIN_PART) };
+    pub(super) static SHORTEST_PART: std::cell::Cell<u64> =
+        const { std::cell::Cell::new(MIN_PART) };
 }
 
 pub(super) async fn begin(call: &Call<'_>) -> Result<Response> {

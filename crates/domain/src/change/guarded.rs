@@ -10,7 +10,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::change::{Change, PutPart, SetVersion};
+use super::{Change, PutPart, SetVersion};
 use crate::record::ObjectName;
 use crate::version::Deletion;
 use crate::{BucketName, LogPosition};

@@ -60,7 +60,7 @@ pub struct Action {
     /// The key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
-    /// The version that the request names.
+    /// The version that the request names, or else the one that it has read or written.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
     /// The keys that a batch has tried to delete, without those that the caller may not.
@@ -85,6 +85,9 @@ pub struct NamedKey {
     /// The version that the request names.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
+    /// The S3 code of the reason why it was not deleted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<&'static str>,
 }
 
 /// A line of the log.

@@ -140,7 +140,10 @@ async fn handle(listener: Arc<Listener>, request: Request) -> Response {
         drain(&parts, body).await;
     }
     match line {
-        Some(line) => line.follow(&parts, seen.into_action(front, &parts, refused), response),
+        Some(line) => {
+            let action = seen.into_action(front, &parts, refused, &response);
+            line.follow(&parts, action, response)
+        }
         None => response,
     }
 }

@@ -335,9 +335,14 @@ impl Contents {
     /// Does what the lifecycle rules say.
     fn expire(&mut self, number: u64, now_ms: u64, day_ms: u64) {
         let rules = self.bucket.lifecycle.clone();
+        let now = lifecycle::Now {
+            ms: now_ms,
+            date_ms: now_ms,
+            day_ms,
+        };
         for (key, versions) in std::mem::take(&mut self.keys) {
             let seen: Vec<Seen<'_>> = versions.iter().map(Held::seen).collect();
-            let mut due = lifecycle::due(&rules, &key, &seen, 0, now_ms, day_ms);
+            let mut due = lifecycle::due(&rules, &key, &seen, 0, now);
             self.keys.insert(key.clone(), versions);
             // From the oldest version, so that the indexes stay right.
             while let Some(due) = due.pop() {

@@ -60,6 +60,8 @@ pub struct Bucket {
     pub cors: Vec<cors::Rule>,
     /// When its objects are deleted.
     pub lifecycle: Vec<lifecycle::Rule>,
+    /// The position at which these rules were stored, if that is not `changed_at`.
+    pub lifecycle_at: Option<LogPosition>,
     /// The position of its last change. `None` if the store does not compare it.
     #[serde(skip)]
     pub changed_at: Option<LogPosition>,
@@ -83,6 +85,7 @@ pub enum Setting {
 impl Bucket {
     /// Changes a setting.
     pub fn set(&mut self, setting: Setting) {
+        self.lifecycle_at = self.lifecycle_at.or(self.changed_at);
         match setting {
             Setting::Acl(acl) => self.acl = acl,
             Setting::Versioning(versioning) => self.versioning = versioning,
@@ -92,7 +95,7 @@ impl Bucket {
             Setting::Tags(tags) => self.tags = tags,
             Setting::Lock(lock) => self.lock = Some(lock),
             Setting::Cors(rules) => self.cors = rules,
-            Setting::Lifecycle(rules) => self.lifecycle = rules,
+            Setting::Lifecycle(rules) => (self.lifecycle, self.lifecycle_at) = (rules, None),
         }
     }
 }

@@ -58,16 +58,19 @@ const CLIENTS: [Client; 11] = [
 ];
 
 /// The packages of Python with the other clients.
-const PACKAGES: [&str; 8] = [
+const PACKAGES: [&str; 7] = [
     "awscli",
     "boto3",
     "s3cmd",
     "s5cmd",
     "minio",
-    "s3fs",
     "pyarrow",
     "deltalake",
 ];
+
+/// The client with a Python environment of its own. It needs an older botocore than `awscli` does,
+/// so next to that, pip chooses a release of it from 2020.
+const APART: &str = "s3fs";
 
 /// The bucket that clients list.
 const LISTED: &str = "listed";
@@ -96,9 +99,18 @@ pub async fn run(quick: bool) -> Result<()> {
         .map(|client| (client, None))
         .collect();
     let python = home.path().join("python/bin");
+    let apart = home.path().join("apart/bin");
     if !quick {
+        install(&apart, &[APART]).await?;
         install(&python, &PACKAGES).await?;
-        runs.extend(CLIENTS.iter().map(|client| (client, Some(&*python))));
+        let tools = |client: &Client| {
+            if client.name == APART {
+                &*apart
+            } else {
+                &*python
+            }
+        };
+        runs.extend(CLIENTS.iter().map(|client| (client, Some(tools(client)))));
     }
     for (nth, (client, tools)) in runs.into_iter().enumerate() {
         let begun = Instant::now();

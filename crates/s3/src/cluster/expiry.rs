@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use api::reads::FoundBucket;
 use axum::http::StatusCode;
-use bootstrap::audit::{Action, Audit, NamedKey, reserve};
+use bootstrap::audit::{Action, Audit, LogSlot, NamedKey, reserve};
 use domain::clock_history::ClockHistory;
 use domain::record::ObjectName;
 use domain::version::{Browse, Deletion, Listed, MAX_DELETIONS, VersionId};
@@ -24,7 +24,7 @@ use super::Cluster;
 use super::attributes::{self, Outline};
 use crate::store::{Bucket, Entry, Store, Tags};
 use crate::wire::error::{Code, Result, S3Error};
-use crate::wire::lifecycle::{self, Due, Expire, Seen};
+use crate::wire::lifecycle::{self, Due, Now, Seen};
 
 /// Passes in a day. Rules count whole days, so an object can stay for an hour more.
 const PASSES: u32 = 24;
@@ -120,32 +120,9 @@ impl Cluster {
     }
 
     async fn apply_rules_of(&self, found: &FoundBucket, pass: &mut Pass) -> Result<()> {
-        let mut bucket = attributes::bucket(found)?;
-        // The clock that has to reach a date is the one that ran since the rule was stored.
-        for rule in &mut bucket.lifecycle {
-            if let Some(Expire::Date(date)) = &mut rule.expire {
-                *date = pass.confirmed(found.info.changed_at, *date);
-            }
-        }
+        let bucket = attributes::bucket(found)?;
         self.expire_versions(&found.name, &bucket, pass).await?;
         self.expire_uploads(&found.name, &bucket, pass).await
-    }
-
-    /// Makes a change of lifecycle rules, with a line in the audit log.
-    async fn audited<T>(
-        &self,
-        pass: &Pass,
-        mut action: Action,
-        change: impl Future<Output = Result<T>>,
-    ) -> Result<T> {
-        let line = reserve(pass.audit.as_ref(), &self.clock)?;
-        let outcome = change.await;
-        if let Some(line) = line {
-            let error = outcome.as_ref().err().map(|error| error.code);
-            action.error = error.map(Code::name);
-            line.write(action, error.map_or(StatusCode::OK, Code::status));
-        }
-        outcome
     }
 
     async fn expire_versions(
@@ -197,15 +174,22 @@ impl Cluster {
             tags: &version.tags,
         });
         let seen: Vec<Seen<'_>> = seen.collect();
-        let (now_ms, day_ms) = (pass.now_ms, pass.day_ms);
-        let due = lifecycle::due(
-            &bucket.lifecycle,
-            key.as_bytes(),
-            &seen,
-            newer,
-            now_ms,
-            day_ms,
-        );
+        // A date has come if the ticks confirm it both since the rule and since the version were
+        // stored. Either one may have been stored under a wrong clock.
+        let stored_at = [
+            bucket.lifecycle_at.or(bucket.changed_at),
+            versions.first().map(|it| it.at),
+        ];
+        let unconfirmed = stored_at
+            .into_iter()
+            .flatten()
+            .map(|at| pass.clock.unconfirmed_ms(at, pass.now_ms));
+        let now = Now {
+            ms: pass.now_ms,
+            date_ms: pass.now_ms.saturating_sub(unconfirmed.max().unwrap_or(0)),
+            day_ms: pass.day_ms,
+        };
+        let due = lifecycle::due(&bucket.lifecycle, key.as_bytes(), &seen, newer, now);
         let deletion = |due| {
             let (at, version) = match due {
                 Due::Object => (0, None),
@@ -234,17 +218,24 @@ impl Cluster {
             let keys = first.iter().map(|deletion| NamedKey {
                 key: deletion.key.to_string(),
                 version: deletion.version.map(|id| id.to_string()),
+                error: None,
             });
+            let mut keys: Vec<NamedKey> = keys.collect();
+            let line = reserve(pass.audit.as_ref(), &self.clock)?;
+            let outcome = self.delete(name, "", first, bucket.changed_at).await;
+            if let Ok(results) = &outcome {
+                // A locked version stays until its lock ends, and a new one until the next pass.
+                let mut results = results.iter();
+                keys.retain(|_| results.next().is_some_and(Result::is_ok));
+                pass.versions += keys.len();
+            }
             let action = Action {
                 operation: "lifecycle.DeleteObjects",
                 bucket: Some(name.to_string()),
-                keys: keys.collect(),
+                keys,
                 ..Action::default()
             };
-            // A locked version stays until its lock ends, and a new one until the next pass.
-            let delete = self.delete(name, "", first, bucket.changed_at);
-            let results = self.audited(pass, action, delete).await?;
-            pass.versions += results.iter().flatten().count();
+            record(line.filter(|_| !action.keys.is_empty()), action, outcome)?;
         }
         Ok(())
     }
@@ -276,8 +267,9 @@ impl Cluster {
                 key: Some(name.key.to_string()),
                 ..Action::default()
             };
-            let abort = self.abort(&name, &upload.id, bucket.changed_at);
-            match self.audited(pass, action, abort).await {
+            let line = reserve(pass.audit.as_ref(), &self.clock)?;
+            let outcome = self.abort(&name, &upload.id, bucket.changed_at).await;
+            match record(line, action, outcome) {
                 Ok(()) => pass.uploads += 1,
                 Err(error) if error.code == Code::NoSuchUpload => {}
                 Err(error) => return Err(error),
@@ -285,6 +277,16 @@ impl Cluster {
         }
         Ok(())
     }
+}
+
+/// Writes the outcome of a change to its line in the audit log, and returns it.
+fn record<T>(line: Option<LogSlot>, mut action: Action, outcome: Result<T>) -> Result<T> {
+    if let Some(line) = line {
+        let error = outcome.as_ref().err().map(|error| error.code);
+        action.error = error.map(Code::name);
+        line.write(action, error.map_or(StatusCode::OK, Code::status));
+    }
+    outcome
 }
 
 fn listing(entry: Entry) -> Option<Listing> {

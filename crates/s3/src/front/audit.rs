@@ -3,6 +3,7 @@
 use std::sync::OnceLock;
 
 use axum::http::request::Parts;
+use axum::response::Response;
 use bootstrap::audit::{Action, NamedKey};
 use parking_lot::Mutex;
 
@@ -26,7 +27,13 @@ pub(super) struct Seen {
 
 impl Seen {
     /// Returns what the log says about the request.
-    pub fn into_action(self, front: &Front, parts: &Parts, error: Option<Code>) -> Action {
+    pub fn into_action(
+        self,
+        front: &Front,
+        parts: &Parts,
+        error: Option<Code>,
+        response: &Response,
+    ) -> Action {
         let text = |name: &str| {
             let value = parts.headers.get(name).map(|value| value.as_bytes());
             String::from_utf8_lossy(value.unwrap_or_default()).into_owned()
@@ -40,6 +47,10 @@ impl Seen {
         };
         let mut pairs = query::pairs(parts.uri.query().unwrap_or_default());
         let version = pairs.find(|(name, _)| name == b"versionId");
+        let answered = response.headers().get("x-amz-version-id");
+        let version = version
+            .map(|(_, id)| id)
+            .or(answered.map(|id| id.as_bytes().to_vec()));
         let source = text("x-amz-copy-source");
         let source = parse_source(&source).ok();
         let (user, signature) = self.caller.into_inner().unwrap_or_default();
@@ -49,7 +60,7 @@ impl Seen {
             operation: self.operation.get().map_or("", |it| it.name()),
             bucket: bucket.map(|bucket| bucket.to_string()),
             key: self.form_key.into_inner().or(key.map(|it| it.to_string())),
-            version: version.map(|(_, id)| String::from_utf8_lossy(&id).into_owned()),
+            version: version.map(|id| String::from_utf8_lossy(&id).into_owned()),
             keys: self.keys.into_inner(),
             source: source.as_ref().map(|(name, _)| name.to_string()),
             source_version: source.and_then(|(_, version)| version.map(String::from)),

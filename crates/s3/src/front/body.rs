@@ -10,7 +10,7 @@ use futures_util::StreamExt;
 use futures_util::stream::try_unfold;
 use parking_lot::Mutex;
 
-use crate::store::{Incoming, StoredChecksum, Summary};
+use crate::store::{Incoming, Store, StoredChecksum, Summary};
 use crate::wire::chunked::Decoder;
 use crate::wire::digests::{Digested, Digests};
 use crate::wire::error::{Code, Result, S3Error};
@@ -30,6 +30,16 @@ pub(super) struct CheckedBody {
     received: u64,
     /// The lengths that the policy of a form allows.
     allowed: Lengths,
+    signer: Option<Signer>,
+}
+
+/// The access key that has signed a request. A client can hold its body back for a long time, so
+/// the key must still exist at the end of the body.
+#[derive(Clone)]
+pub(super) struct Signer {
+    pub store: Arc<dyn Store>,
+    pub id: String,
+    pub user: String,
 }
 
 /// The framing of a body.
@@ -60,6 +70,7 @@ impl CheckedBody {
         digests: Digests,
         payload: Payload,
         seed: Option<Seed>,
+        signer: Option<Signer>,
     ) -> Result<Self> {
         let number = |name: &str| {
             let value = headers.get(name)?.to_str().ok()?;
@@ -85,6 +96,7 @@ impl CheckedBody {
             length,
             received: 0,
             allowed: 0..=u64::MAX,
+            signer,
         })
     }
 
@@ -94,6 +106,7 @@ impl CheckedBody {
         decoder: FormDecoder,
         digests: Digests,
         allowed: Lengths,
+        signer: Option<Signer>,
     ) -> Self {
         Self {
             frames,
@@ -103,6 +116,7 @@ impl CheckedBody {
             length: None,
             received: 0,
             allowed,
+            signer,
         }
     }
 
@@ -191,6 +205,11 @@ impl CheckedBody {
     }
 
     fn finish(&mut self, outcome: &Outcome) -> Result<()> {
+        if let Some(Signer { store, id, user }) = &self.signer
+            && store.access_key(id).is_none_or(|key| key.user != *user)
+        {
+            return Err(Code::InvalidAccessKeyId.into());
+        }
         let trailers = match std::mem::replace(&mut self.framing, Framing::Plain) {
             Framing::Plain => Vec::new(),
             Framing::Chunked(decoder) => decoder.finish()?,

@@ -13,7 +13,7 @@ use domain::{BucketName, ObjectKey};
 use parking_lot::Mutex;
 
 use super::audit::Seen;
-use super::body::CheckedBody;
+use super::body::{CheckedBody, Signer};
 use super::budget::{DocumentBudget, Room};
 use super::headers::{self, MAX_TAGS};
 use super::rights::allows;
@@ -21,7 +21,7 @@ use super::{Front, Listener};
 use crate::access::acl::{Acl, Permission};
 use crate::access::policy::{Decision, Policy, with_version};
 use crate::access::{AccessRequest, Caller};
-use crate::store::{Bucket, ObjectLookup, Store, Tags, VersionId};
+use crate::store::{Bucket, ObjectLookup, Store, Tags, VersionId, Versioning};
 use crate::wire::address::{Address, parse_source};
 use crate::wire::digests::Digests;
 use crate::wire::documents;
@@ -63,6 +63,7 @@ pub(super) struct Call<'a> {
     peer: Option<IpAddr>,
     payload: Payload,
     seed: Option<Seed>,
+    signer: Option<Signer>,
     /// Taken when it is read.
     body: &'a Mutex<Option<Body>>,
     /// For the audit log.
@@ -106,6 +107,7 @@ impl<'a> Call<'a> {
             peer: peer.map(|peer| peer.0.ip()),
             payload: Payload::Unsigned,
             seed: None,
+            signer: None,
             body,
             seen,
             new_tags: OnceLock::new(),
@@ -151,7 +153,7 @@ impl<'a> Call<'a> {
         } else {
             "header"
         };
-        self.set_caller(key.user, kind);
+        self.set_caller(signature.access_key(), key.user, kind);
         Ok(())
     }
 
@@ -165,14 +167,24 @@ impl<'a> Call<'a> {
         let now = (self.front.clock.wall_ms() / 1000) as i64;
         let (method, headers) = (request.method, request.headers);
         signature.verify(method, &self.address, headers, &key.secret, now)?;
-        self.set_caller(key.user, "old url");
+        self.set_caller(signature.access_key(), key.user, "old url");
         Ok(())
     }
 
-    fn set_caller(&mut self, user: String, signature: &'static str) {
+    fn set_caller(&mut self, id: &str, user: String, signature: &'static str) {
         // A request has only one signature.
         self.seen.caller.set((user.clone(), signature)).ok();
+        self.signer = Some(self.signer(id, &user));
         self.caller = Caller::User(user);
+    }
+
+    /// Returns the key with this id, for the check at the end of a body.
+    pub fn signer(&self, id: &str, user: &str) -> Signer {
+        Signer {
+            store: self.front.store.clone(),
+            id: id.to_string(),
+            user: user.to_string(),
+        }
     }
 
     /// Returns the request that a form stands for. `headers` and `tags` are made from its fields.
@@ -199,6 +211,7 @@ impl<'a> Call<'a> {
             peer: self.peer,
             payload: Payload::Unsigned,
             seed: None,
+            signer: None,
             body: self.body,
             seen: self.seen,
             new_tags: tags.map_or_else(OnceLock::new, OnceLock::from),
@@ -296,29 +309,41 @@ impl<'a> Call<'a> {
         is_allowed.then_some(bucket)
     }
 
-    /// Returns the condition of a change. One that names an entity tag tells whether the object has
-    /// it, so the caller must be allowed to read the object.
+    /// Returns the condition of a change.
     pub async fn precondition(&self) -> Result<Precondition> {
         let names_a_tag = |name| self.header(name).is_some_and(|tags| tags.trim() != "*");
-        if (names_a_tag("if-match") || names_a_tag("if-none-match"))
-            && let (bucket, ObjectLookup::Object(opened)) = self
-                .store()
-                .find(&self.object_name()?, self.version()?)
-                .await?
-        {
-            let attributes = &opened.object.attributes;
-            let target = Target {
-                tags: &attributes.tags,
-                ..self.target()?
-            };
-            let read = Some((&attributes.acl, Permission::Read));
-            // The owner of the bucket sees all entity tags in its list.
-            let may = |grant| self.may(&bucket, "s3:GetObject", grant, target);
-            if !may(read) && !may(None) {
-                return Err(Code::AccessDenied.into());
-            }
+        if names_a_tag("if-match") || names_a_tag("if-none-match") {
+            self.allow_tag_condition(&self.object_name()?, self.version()?)
+                .await?;
         }
         Ok(api::conditions::precondition(self.headers))
+    }
+
+    /// A condition with an entity tag tells whether the object has it. So this fails unless the
+    /// caller can read the object.
+    pub async fn allow_tag_condition(
+        &self,
+        name: &ObjectName,
+        version: Option<VersionId>,
+    ) -> Result<()> {
+        let (bucket, ObjectLookup::Object(opened)) = self.store().find(name, version).await? else {
+            return Ok(());
+        };
+        let attributes = &opened.object.attributes;
+        let target = Target {
+            bucket: &name.bucket,
+            key: Some(&name.key),
+            version,
+            tags: &attributes.tags,
+        };
+        let read = Some((&attributes.acl, Permission::Read));
+        // The owner of the bucket sees all entity tags in its list.
+        let may = |grant| self.may(&bucket, "s3:GetObject", grant, target);
+        if may(read) || may(None) {
+            Ok(())
+        } else {
+            Err(Code::AccessDenied.into())
+        }
     }
 
     /// Returns the bucket, if the caller has this right. The permission is that in the ACL of the
@@ -374,6 +399,11 @@ impl<'a> Call<'a> {
         grant: Option<(&Acl, Permission)>,
         target: Target<'_>,
     ) -> bool {
+        // Without versioning, `versionId=null` is only another name for the object.
+        let is_alias = target.version.is_some() && bucket.versioning == Versioning::Never;
+        if is_alias && self.is_denied(bucket, action, target) {
+            return false;
+        }
         let action = target.version.map_or(action, |_| with_version(action));
         self.judge(action, grant, target, |access| allows(bucket, access))
     }
@@ -481,7 +511,8 @@ impl<'a> Call<'a> {
             Digests::expect(self.headers, self.payload)?
         };
         let body = self.body.lock().take().unwrap_or_default();
-        CheckedBody::new(body, self.headers, digests, self.payload, self.seed.clone())
+        let (seed, signer) = (self.seed.clone(), self.signer.clone());
+        CheckedBody::new(body, self.headers, digests, self.payload, seed, signer)
     }
 
     /// Reads a document of at most `most` bytes. A request that is repeated gets the same one.

@@ -4,12 +4,13 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use bootstrap::audit::NamedKey;
 use domain::change::Precondition;
+use domain::record::ObjectName;
 use domain::{BucketName, ObjectKey};
 
 use super::call::{Call, Target};
 use super::{document, empty, set};
 use crate::access::acl::Permission;
-use crate::store::{Bucket, Deleted, Deletion, Versioning};
+use crate::store::{Bucket, Deleted, Deletion, VersionId, Versioning};
 use crate::wire::documents;
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::xml::{NAMESPACE, XmlWriter};
@@ -57,7 +58,7 @@ pub(super) async fn delete_many(call: &Call<'_>) -> Result<Response> {
     let mut results: Vec<Option<S3Error>> = Vec::with_capacity(wanted.len());
     let mut deletions = Vec::new();
     for deletion in &wanted {
-        match allowed_deletion(call, &bucket, &name, deletion) {
+        match allowed_deletion(call, &bucket, &name, deletion).await {
             Ok(deletion) => {
                 deletions.push(deletion);
                 results.push(None);
@@ -68,12 +69,16 @@ pub(super) async fn delete_many(call: &Call<'_>) -> Result<Response> {
     let named = deletions.iter().map(|deletion| NamedKey {
         key: deletion.key.to_string(),
         version: deletion.version.map(|id| id.to_string()),
+        error: None,
     });
     *call.seen.keys.lock() = named.collect();
     let done = call
         .store()
         .delete(&name, call.caller.name(), deletions, bucket.changed_at)
         .await?;
+    for (named, result) in call.seen.keys.lock().iter_mut().zip(&done) {
+        named.error = result.as_ref().err().map(|error| error.code.name());
+    }
     let mut done = done.into_iter();
     let text = XmlWriter::document("DeleteResult", NAMESPACE, |xml| {
         for (deletion, refused) in wanted.iter().zip(results) {
@@ -98,8 +103,10 @@ pub(super) async fn delete_many(call: &Call<'_>) -> Result<Response> {
 fn check_deletion(call: &Call<'_>, bucket: &Bucket, target: Target<'_>) -> Result<()> {
     let write = (&bucket.acl, Permission::Write);
     let grant = target.version.is_none().then_some(write);
-    // Without versioning, both actions destroy the object. So a Deny of either one stops both.
-    let is_denied = bucket.versioning == Versioning::Never
+    // Unless versioning is enabled, both actions destroy the version `null`. So a Deny of either
+    // one stops both.
+    let is_denied = bucket.versioning != Versioning::Enabled
+        && target.version.is_none_or(|id| id == VersionId::Null)
         && ["s3:DeleteObject", "s3:DeleteObjectVersion"]
             .into_iter()
             .any(|action| call.is_denied(bucket, action, target));
@@ -110,7 +117,7 @@ fn check_deletion(call: &Call<'_>, bucket: &Bucket, target: Target<'_>) -> Resul
     }
 }
 
-fn allowed_deletion(
+async fn allowed_deletion(
     call: &Call<'_>,
     bucket: &Bucket,
     name: &BucketName,
@@ -128,6 +135,11 @@ fn allowed_deletion(
         tags: &[],
     };
     check_deletion(call, bucket, target)?;
+    if wanted.etag.is_some() {
+        let (bucket, key) = (name.clone(), key.clone());
+        call.allow_tag_condition(&ObjectName { bucket, key }, version)
+            .await?;
+    }
     let bypass = call.bypasses_retention(bucket, target);
     Ok(Deletion {
         key,

@@ -8,7 +8,7 @@ use domain::record::ObjectName;
 use futures_util::StreamExt;
 
 use super::attributes::attributes;
-use super::body::CheckedBody;
+use super::body::{CheckedBody, Signer};
 use super::call::Call;
 use super::headers::{MAX_TAGS, STORED, admit};
 use super::objects::{receive, stored_response};
@@ -49,7 +49,10 @@ pub(super) async fn post(call: &Call<'_>) -> Result<Response> {
     };
 
     fields.fill_in_file_name()?;
-    let (caller, lengths) = check(call, &fields)?;
+    let (signer, lengths) = check(call, &fields)?;
+    let caller = signer
+        .as_ref()
+        .map_or(Caller::Anonymous, |it| Caller::User(it.user.clone()));
     let key = fields.get("key").filter(|key| !key.is_empty());
     let key = key.ok_or(Code::UserKeyMustBeSpecified)?;
     let key = ObjectKey::parse(key.as_bytes()).map_err(|_| Code::KeyTooLongError)?;
@@ -64,7 +67,7 @@ pub(super) async fn post(call: &Call<'_>) -> Result<Response> {
     let attributes = attributes(&put, &bucket)?;
 
     let digests = Digests::expect(&headers, Payload::Unsigned)?;
-    let body = CheckedBody::in_form(frames, decoder, digests, lengths);
+    let body = CheckedBody::in_form(frames, decoder, digests, lengths, signer);
     let name = put.object_name()?;
     let when = put.precondition().await?;
     let store = call.store();
@@ -75,9 +78,9 @@ pub(super) async fn post(call: &Call<'_>) -> Result<Response> {
 }
 
 /// Returns who has signed the form, and the lengths that the file can have.
-fn check(call: &Call<'_>, fields: &Fields) -> Result<(Caller, Lengths)> {
+fn check(call: &Call<'_>, fields: &Fields) -> Result<(Option<Signer>, Lengths)> {
     let Some(id) = form_policy::access_key(fields)? else {
-        return Ok((Caller::Anonymous, 0..=u64::MAX));
+        return Ok((None, 0..=u64::MAX));
     };
     let key = call
         .store()
@@ -86,7 +89,7 @@ fn check(call: &Call<'_>, fields: &Fields) -> Result<(Caller, Lengths)> {
     let now = (call.front.clock.wall_ms() / 1000) as i64;
     form_policy::verify(fields, &key.secret, &call.front.settings.region, now)?;
     let lengths = form_policy::check(fields, call.bucket_name()?.as_str(), now)?;
-    Ok((Caller::User(key.user), lengths))
+    Ok((Some(call.signer(&id, &key.user)), lengths))
 }
 
 /// Returns the headers that a put with the same effect would have. `sent` are those of the browser.

@@ -348,6 +348,17 @@ pub fn expiration<'r>(
     dates.min_by_key(|(date, _)| *date)
 }
 
+/// The time at which rules are applied.
+#[derive(Clone, Copy)]
+pub struct Now {
+    /// The end of all ages.
+    pub ms: u64,
+    /// What rules with a date compare it with.
+    pub date_ms: u64,
+    /// The length of a day.
+    pub day_ms: u64,
+}
+
 /// Returns what the rules do now with the versions of a key, newest first. They follow `skipped`
 /// newer ones. If there are any, the first version only tells when the second one was replaced.
 pub fn due(
@@ -355,15 +366,19 @@ pub fn due(
     key: &[u8],
     versions: &[Seen<'_>],
     skipped: usize,
-    now_ms: u64,
-    day_ms: u64,
+    now: Now,
 ) -> Vec<Due> {
+    let has_passed = |days, since_ms| after(since_ms, days, now.day_ms) <= now.ms;
     let mut due = Vec::new();
     let enabled = || rules.iter().filter(|rule| rule.is_enabled);
     if let (0, [newest, older @ ..]) = (skipped, versions) {
         let is_marker = newest.size.is_none();
-        let is_expired =
-            expiration(rules, key, newest, day_ms).is_some_and(|(date, _)| date <= now_ms);
+        let mut fitting = enabled().filter(|rule| rule.filter.holds(key, newest));
+        let is_expired = fitting.any(|rule| match rule.expire {
+            Some(Expire::Days(days)) => has_passed(days, newest.modified_ms),
+            Some(Expire::Date(date)) => date <= now.date_ms,
+            Some(Expire::OnlyMarkers) | None => false,
+        });
         let removes_markers = || {
             enabled().any(|rule| {
                 rule.expire == Some(Expire::OnlyMarkers) && rule.filter.holds(key, newest)
@@ -379,7 +394,7 @@ pub fn due(
         let [newer, old] = pair else { continue };
         let is_due = enabled().any(|rule| {
             let days = rule.old_versions.filter(|_| rule.filter.holds(key, old));
-            let is_old = days.is_some_and(|days| after(newer.modified_ms, days, day_ms) <= now_ms);
+            let is_old = days.is_some_and(|days| has_passed(days, newer.modified_ms));
             is_old && skipped + at >= rule.keep_versions as usize
         });
         if is_due {
@@ -539,7 +554,17 @@ mod tests {
             });
             let seen: Vec<_> = seen.collect();
             assert_eq!(
-                due(&[rule], b"k", &seen, 0, now, 10),
+                due(
+                    &[rule],
+                    b"k",
+                    &seen,
+                    0,
+                    Now {
+                        ms: now,
+                        date_ms: now,
+                        day_ms: 10
+                    }
+                ),
                 expected,
                 "{versions} at {now}"
             );

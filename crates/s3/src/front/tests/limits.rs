@@ -31,6 +31,14 @@ async fn gateway(own: Option<Arc<SimClock>>, audit: Option<Audit>) -> (Run, Arc<
     )
 }
 
+fn cluster_of(run: &Run) -> sim::cluster::Cluster {
+    let cluster = run._cluster.as_ref().unwrap();
+    cluster
+        .downcast_ref::<sim::cluster::Cluster>()
+        .unwrap()
+        .clone()
+}
+
 fn rules(action: &str) -> String {
     let rule = format!("<Rule><Prefix/><Status>Enabled</Status>{action}</Rule>");
     format!(
@@ -144,11 +152,7 @@ fn a_wrong_clock_expires_nothing_early() {
         on_one_thread(async {
             let clock = Arc::new(SimClock::new(0));
             let (mut run, _) = gateway((own > 0).then(|| clock.clone()), None).await;
-            let cluster = run._cluster.as_ref().unwrap();
-            let cluster = cluster
-                .downcast_ref::<sim::cluster::Cluster>()
-                .unwrap()
-                .clone();
+            let cluster = cluster_of(&run);
             cluster.set_skew_ms(before);
             for line in [
                 "alice PUT /docs -> 200",
@@ -231,4 +235,93 @@ fn the_id_of_an_upload_cannot_be_guessed() {
             run.line(line).await;
         }
     });
+}
+
+#[test]
+fn a_wrong_clock_does_not_bring_a_date() {
+    // What is stored before the clock jumps, and what afterwards. The empty line is the rule.
+    let (put, tags) = (
+        "alice PUT /docs/a | x -> 200",
+        "alice DELETE /docs?tagging -> 204",
+    );
+    for (before, after) in [("", [tags, put]), (put, ["", tags])] {
+        on_one_thread(async {
+            let (mut run, _) = gateway(None, None).await;
+            let date = (run.clock.wall_ms() / DAY_MS + 100) * DAY_MS;
+            let date = domain::timestamp::rfc3339(date);
+            let rule = rules(&format!("<Expiration><Date>{date}</Date></Expiration>"));
+            let or_rule = |line: &'static str| if line.is_empty() { &*rule } else { line };
+            run.line("alice PUT /docs -> 200").await;
+            run.line(or_rule(before)).await;
+
+            cluster_of(&run).set_skew_ms(365 * DAY_MS.cast_signed());
+            for line in after.map(or_rule) {
+                run.line(line).await;
+            }
+            run.line("wait 3").await;
+            run.line("alice GET /docs/a -> 200").await;
+        });
+    }
+}
+
+#[test]
+fn the_audit_log_tells_which_keys_were_not_deleted() {
+    on_one_thread(async {
+        let (lines, mut written) = tokio::sync::mpsc::channel(100);
+        let audit = Audit {
+            lines,
+            is_failing: Arc::default(),
+            is_required: true,
+        };
+        let (mut run, _) = gateway(None, Some(audit)).await;
+        for line in [
+            "alice PUT /docs x-amz-bucket-object-lock-enabled:true -> 200",
+            "alice PUT /docs/a x-amz-object-lock-legal-hold:ON -> 200 held=x-amz-version-id",
+            "alice PUT /docs/a -> 200",
+            &rules(
+                "<NoncurrentVersionExpiration><NoncurrentDays>1</NoncurrentDays>\
+                </NoncurrentVersionExpiration>",
+            ),
+            "wait 3",
+            "alice POST /docs?delete | <Delete><Object><Key>a</Key><VersionId>$held</VersionId>\
+                </Object></Delete> -> 200",
+        ] {
+            run.line(line).await;
+        }
+
+        let lines = std::iter::from_fn(|| written.try_recv().ok());
+        let lines: Vec<Value> = lines.map(|it| serde_json::from_str(&it).unwrap()).collect();
+        let held = &run.values["held"];
+        assert_eq!(lines.len(), 5, "a rule that deletes nothing has no line");
+        assert_eq!(lines[1]["version"], *held);
+        let refused = json!([{ "key": "a", "version": held, "error": "AccessDenied" }]);
+        assert_eq!(lines[4]["keys"], refused);
+    });
+}
+
+#[test]
+fn a_request_that_outlasts_its_key_is_refused() {
+    let keys = "<Delete><Object><Key>a</Key></Object></Delete>";
+    for (head, body) in [("bob PUT /docs/a", "new"), ("bob POST /docs?delete", keys)] {
+        on_one_thread(async {
+            let (mut run, store) = gateway(None, None).await;
+            run.line("alice PUT /docs x-amz-acl:public-read-write -> 200")
+                .await;
+            run.line("alice PUT /docs/a | old -> 200").await;
+
+            // The key is removed when the gateway asks for the body.
+            let admin = cluster_of(&run).coordinator_at(0).unwrap();
+            let late = stream::once(async move {
+                admin.remove_access_key("bob").await.unwrap();
+                let mut keys = store.access_keys();
+                keys.wait_for(|keys| keys.len() == 1)
+                    .await
+                    .map(|_| Bytes::from(body))
+            });
+            let request = run.request(head, body).map(|_| Body::from_stream(late));
+            let response = run.router.clone().oneshot(request).await.unwrap();
+            run.check(head, response, "403 InvalidAccessKeyId").await;
+            run.line("alice GET /docs/a -> 200 old").await;
+        });
+    }
 }

@@ -147,7 +147,15 @@ impl Step {
             (_, Some(bucket)) => {
                 // The native API has no users: its keys are those of the operator.
                 let is_native = matches!(self.action, Action::NativePut(_) | Action::NativeDelete);
-                require(is_native || bucket.admits(self.user))?;
+                // As in AWS, the user who began an upload can always abort it.
+                let is_own = |id| {
+                    bucket
+                        .uploads
+                        .get(id)
+                        .is_some_and(|it| it.initiator == self.user)
+                };
+                let aborts_own = matches!(&self.action, Action::Abort(id) if is_own(id));
+                require(is_native || aborts_own || bucket.admits(self.user))?;
                 effect.is_optional = self.is_optional(bucket);
                 self.change_objects(bucket, effect.bytes.len() as u64)?;
             }
@@ -232,7 +240,15 @@ impl Step {
             }
             Action::Begin => {
                 let (id, parts) = Default::default();
-                bucket.uploads.insert(NEW, Upload { id, key, parts });
+                bucket.uploads.insert(
+                    NEW,
+                    Upload {
+                        id,
+                        initiator: self.user.into(),
+                        key,
+                        parts,
+                    },
+                );
             }
             Action::Part(id, number, _) | Action::CopyPart(id, number, ..) => {
                 let (at, etag) = (NEW, String::new());

@@ -48,6 +48,7 @@ pub struct Version {
 pub struct Upload {
     /// Empty for a new one.
     pub id: String,
+    pub initiator: String,
     pub key: Name,
     pub parts: BTreeMap<u16, Part>,
 }
@@ -141,6 +142,7 @@ async fn observe_bucket(store: &dyn Store, name: Name, found: &store::Bucket) ->
                     at,
                     Upload {
                         id: upload.id,
+                        initiator: upload.initiator,
                         key,
                         parts,
                     },

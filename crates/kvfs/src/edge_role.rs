@@ -122,7 +122,7 @@ pub async fn run(sources: Sources) -> Result<ExitCode> {
     tracing::info!(%address, "gateway listens");
     let serve = async {
         plane.start_serving(&settings, &platform, &metrics).await?;
-        objects.until_ready(false).await;
+        objects.until_ready(true).await;
         if !settings.skip_auth {
             keys.until_ready().await;
         }

@@ -167,23 +167,13 @@ impl Objects {
         self.inner.keeper.problem()
     }
 
-    /// Waits until writes are possible. With `all`, also waits until there are enough nodes for
-    /// all copies, unless nodes are down.
+    /// Waits until writes are possible. With `all`, also waits until each new node is stamped or
+    /// down, so that the first chunks get all their copies, on the nodes where they belong.
     pub fn until_ready(&self, all: bool) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let (mut view, mut lease) = (self.inner.view.clone(), self.inner.keeper.ready());
-            let (copies, quorum) = (self.inner.settings.copies, self.inner.settings.write_quorum);
-            let enough = |view: &Arc<ClusterView>| {
-                let stamped = view
-                    .nodes
-                    .iter()
-                    .filter(|node| node.incarnation.is_some())
-                    .count();
-                let coming =
-                    |node: &NodeView| node.incarnation.is_none() && node.health != Health::Down;
-                let complete = stamped >= usize::from(copies) || !view.nodes.iter().any(coming);
-                stamped >= usize::from(quorum) && (complete || !all)
-            };
+            let quorum = self.inner.settings.write_quorum;
+            let enough = |view: &Arc<ClusterView>| can_begin(&view.nodes, quorum, all);
 
             // `self` owns the senders, so this only ends when the condition is met.
             view.wait_for(enough).await.ok();
@@ -439,10 +429,50 @@ impl Objects {
     }
 }
 
+/// Returns whether `quorum` nodes are stamped and, with `all`, no other is about to be.
+fn can_begin(nodes: &[NodeView], quorum: u8, all: bool) -> bool {
+    let stamped = nodes.iter().filter(|node| node.incarnation.is_some());
+    let coming = |node: &NodeView| node.incarnation.is_none() && node.health != Health::Down;
+    stamped.count() >= usize::from(quorum) && !(all && nodes.iter().any(coming))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::fake_metadata::{FakeMetadata, Fault, NoNodes};
+
+    #[test]
+    fn a_start_waits_for_new_nodes_unless_they_are_down() {
+        // `s` is stamped, `n` is new, and `d` is new and down.
+        let node = |kind| NodeView {
+            id: domain::NodeId(1),
+            name: String::new(),
+            addr: String::new(),
+            incarnation: (kind == 's').then_some(domain::Incarnation(1)),
+            boot: 0,
+            state: domain::registry::NodeState::In,
+            health: if kind == 'd' {
+                Health::Down
+            } else {
+                Health::Suspect
+            },
+            generation: 0,
+            domain: String::new(),
+            class: domain::ClassId::default(),
+            weight: 1,
+        };
+        let cases = [
+            ("sss", true),
+            ("ssn", false),
+            ("sssn", false),
+            ("ssd", true),
+            ("sdd", false),
+        ];
+        for (kinds, expected) in cases {
+            let nodes: Vec<_> = kinds.chars().map(node).collect();
+            assert_eq!(can_begin(&nodes, 2, true), expected, "{kinds}");
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn not_ready_while_the_metadata_do_not_respond() {

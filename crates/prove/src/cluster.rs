@@ -7,11 +7,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use api::Admin;
 use api::admin::{ClusterStatus, NodeInfo};
+use api::keys::access_key_id;
 pub use bootstrap::ports::free_port;
 use bootstrap::{Launch, Process, RealDisk, SystemClock};
 use cli::ClientFile;
-use client::{Http, HttpAdmin, Native, TcpConnector};
+use client::{Http, HttpAdmin, Native, S3, TcpConnector};
 use domain::ChunkId;
+use domain::sigv4::AccessKey;
 
 /// The secret that the processes of a cluster under test share.
 pub const CLUSTER_SECRET: &str = "the secret of a cluster under test";
@@ -96,6 +98,24 @@ pub fn native(address: &str, kid: &str, secret: &str) -> Native {
         kid,
         secret.as_bytes(),
     )
+}
+
+/// Returns a client for the S3 API at `address`.
+pub fn s3(address: &str, key: &AccessKey) -> S3 {
+    let clock = Arc::new(SystemClock::new());
+    S3::new(Arc::new(TcpConnector), clock, address, key.clone())
+}
+
+/// Returns a client for the S3 API of the `kvfs up` in a directory, and its key.
+pub fn s3_of(directory: &Path) -> Result<(S3, AccessKey)> {
+    let file = ClientFile::read(&directory.join("kvfs-data/client.toml"))?;
+    let secret = file.access_secret.context("there is an access key")?;
+    let key = AccessKey {
+        id: access_key_id(&secret),
+        secret: secret.into_bytes(),
+        region: "us-east-1".into(),
+    };
+    Ok((s3(&file.endpoint, &key), key))
 }
 
 /// A `kvfs up` in a directory.

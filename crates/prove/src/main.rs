@@ -18,6 +18,7 @@ mod needs;
 mod planted;
 mod report;
 mod s3;
+mod s3_load;
 mod section;
 mod speed;
 mod web;

@@ -1,4 +1,4 @@
-//! The leader killed every few seconds, under clients that notice nothing.
+//! The leader killed every few seconds, under native and S3 clients that notice nothing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,8 +15,10 @@ use tokio::task::JoinSet;
 use super::group::{Group, Setup, USUAL};
 use crate::content::Content;
 use crate::report::{number, within};
+use crate::s3_load::S3Load;
 
 const CLIENTS: u64 = 32;
+const S3_WRITERS: u64 = 4;
 const KEYS: u64 = 40;
 const BUCKET: &str = "failover";
 
@@ -80,6 +82,7 @@ async fn quiet(group: &Group, length: Duration) -> Result<()> {
 }
 
 async fn kill_after_kill(group: &mut Group, kills: u64) -> Result<()> {
+    let s3 = S3Load::start(group.s3_clients().await?, S3_WRITERS).await?;
     let (load, clients) = begin(group, 1);
     let mut random = 4;
     let mut moments = Vec::new();
@@ -102,6 +105,11 @@ async fn kill_after_kill(group: &mut Group, kills: u64) -> Result<()> {
     }
 
     end(&load, clients, group).await?;
+    let failed = s3.check().await?;
+    ensure!(
+        failed == 0,
+        "{failed} S3 operations failed in spite of retries"
+    );
     let slow = load.slow.lock().clone();
     let mut gaps: Vec<_> = moments
         .iter()

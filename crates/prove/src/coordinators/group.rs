@@ -493,10 +493,14 @@ impl Group {
 
     /// Returns a client for the S3 API of the first gateway.
     pub async fn s3(&self) -> Result<S3> {
+        Ok(self.s3_clients().await?.swap_remove(0))
+    }
+
+    /// Returns a client for the S3 API of each gateway.
+    pub async fn s3_clients(&self) -> Result<Vec<S3>> {
         let key = self.access_key().await?;
-        let clock = Arc::new(SystemClock::new());
-        let address = self.edges[0].address.clone();
-        Ok(S3::new(Arc::new(TcpConnector), clock, address, key))
+        let client = |edge: &Process| cluster::s3(&edge.address, &key);
+        Ok(self.edges.iter().map(client).collect())
     }
 
     /// The admin API of the coordinators.

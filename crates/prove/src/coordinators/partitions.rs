@@ -1,4 +1,5 @@
-//! Partitions, a stopped leader, wrong clocks and bad lines: what clients saw is linearizable.
+//! Partitions, a stopped leader, wrong clocks and bad lines: what clients saw is linearizable,
+//! and no acknowledged S3 version is lost.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -20,8 +21,10 @@ use super::group::{Group, Setup, USUAL};
 use super::linear::{self, Answered, Asked, Operation};
 use super::proxy::{LinkFaults, Proxy};
 use crate::report::number;
+use crate::s3_load::S3Load;
 
 const CLIENTS: u64 = 240;
+const S3_WRITERS: u64 = 16;
 const KEYS: u64 = 20;
 const BUCKET: &str = "registers";
 
@@ -127,6 +130,7 @@ async fn one(home: &Path, fault: Fault, bounds: &Bounds, seed: u64) -> Result<us
     std::fs::write(&clock, "+0\n")?;
     let (setup, proxies) = set_up(fault, &clock).await?;
     let group = Group::start_as(home, USUAL, setup).await?;
+    let s3 = S3Load::start(group.s3_clients().await?, S3_WRITERS).await?;
     let load = Arc::new(Load {
         begun: Instant::now(),
         ..Load::default()
@@ -150,6 +154,7 @@ async fn one(home: &Path, fault: Fault, bounds: &Bounds, seed: u64) -> Result<us
     while let Some(client) = clients.join_next().await {
         client?;
     }
+    s3.check().await?;
     let history = std::mem::take(&mut *load.history.lock());
     verdict(&history, fault, in_flight, bounds)
 }

@@ -1,4 +1,4 @@
-//! `kill -9` of the whole store at random moments under writers, again and again.
+//! `kill -9` of the whole store at random moments under native and S3 writers, again and again.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -14,12 +14,16 @@ use testkit::entropy::split_mix;
 use tokio::task::JoinSet;
 
 use super::history::{History, KeyContents, resolve};
-use crate::cluster::Up;
+use crate::cluster::{Up, s3_of};
 use crate::content::Content;
 use crate::report::{number, within};
+use crate::s3_load::S3Load;
 
 /// Writers at once.
 const WRITERS: u64 = 16;
+
+/// Writers that use S3 beside them.
+const S3_WRITERS: u64 = 4;
 
 /// Reads at once while verifying.
 const READERS: usize = 16;
@@ -53,6 +57,7 @@ pub async fn run(quick: bool) -> Result<()> {
     let mut random = 0xC0FF_EE11_u64;
     let mut starts = Vec::new();
     let mut up = Up::start(home.path(), &[]).await?;
+    let s3 = S3Load::start(vec![s3_of(home.path())?.0], S3_WRITERS).await?;
     let mut round = 0;
     while round < kills || acknowledged.load(Ordering::Relaxed) < acknowledged_at_least {
         round += 1;
@@ -64,16 +69,18 @@ pub async fn run(quick: bool) -> Result<()> {
         } else {
             300 + split_mix(&mut random) % 1200
         });
-        writers = write_until_killed(&mut up, writers, alive, &acknowledged).await?;
+        writers = write_until_killed(&mut up, &s3, writers, alive, &acknowledged).await?;
         up = Up::start(home.path(), &[])
             .await
             .with_context(|| format!("start after kill {round}"))?;
+        s3.gateways().replace(vec![s3_of(home.path())?.0]);
         starts.push(up.daemon.started_in);
         verify(&up.native, &mut writers, OLDER, &mut random)
             .await
             .with_context(|| format!("after kill {round}"))?;
     }
 
+    s3.check().await?;
     let total = acknowledged.load(Ordering::Relaxed);
     number("kills, writes acknowledged", format!("{round}, {total}"));
     verify(&up.native, &mut writers, usize::MAX, &mut random).await?;
@@ -163,6 +170,7 @@ impl Writer {
 
 async fn write_until_killed(
     up: &mut Up,
+    s3: &S3Load,
     writers: Vec<Writer>,
     alive: Duration,
     acknowledged: &Arc<AtomicU64>,
@@ -185,6 +193,8 @@ async fn write_until_killed(
     // The moment is the point of this wait: nothing is waited for.
     tokio::time::sleep(alive).await;
     killed.store(true, Ordering::SeqCst);
+    // Retries wait for the next address, because another process can get this port.
+    s3.gateways().replace(Vec::new());
     up.daemon.kill().await?;
     let finished = running.join_all().await;
     ensure!(

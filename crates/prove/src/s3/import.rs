@@ -3,23 +3,20 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use api::keys::access_key_id;
-use bootstrap::{Process, SystemClock};
+use bootstrap::Process;
 use bytes::Bytes;
-use cli::ClientFile;
+use client::S3;
 use client::s3::Target;
-use client::{S3, TcpConnector};
 use domain::sigv4::AccessKey;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::{HeaderMap, HeaderValue, Method};
 use serde_json::Value;
 use tokio::process::{Child, Command};
 
-use crate::cluster::{binary, free_port, start_up};
+use crate::cluster::{binary, free_port, s3, s3_of, start_up};
 use crate::content::Content;
 use crate::report::number;
 
@@ -320,23 +317,6 @@ async fn import(here: &Path, source: &Source, arguments: &[&str]) -> Result<Valu
     let errors = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "{}: {text}{errors}", output.status);
     Ok(serde_json::from_str(&text)?)
-}
-
-fn s3(address: &str, key: &AccessKey) -> S3 {
-    let clock = Arc::new(SystemClock::new());
-    S3::new(Arc::new(TcpConnector), clock, address, key.clone())
-}
-
-/// Returns a client for the `kvfs up` in a directory.
-fn s3_of(directory: &Path) -> Result<(S3, AccessKey)> {
-    let file = ClientFile::read(&directory.join("kvfs-data/client.toml"))?;
-    let secret = file.access_secret.context("there is an access key")?;
-    let key = AccessKey {
-        id: access_key_id(&secret),
-        secret: secret.into_bytes(),
-        region: "us-east-1".into(),
-    };
-    Ok((s3(&file.endpoint, &key), key))
 }
 
 async fn start_kvfs(directory: &Path) -> Result<Source> {

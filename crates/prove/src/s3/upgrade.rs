@@ -3,27 +3,27 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use api::MetaAdmin;
-use client::{HttpAdmin, Native, NativeError};
+use bytes::Bytes;
+use client::HttpAdmin;
+use client::s3::Target;
 use consensus::snapshot::{Reader, StateHash};
 use domain::id::hex;
-use http::{HeaderMap, StatusCode};
+use http::{HeaderMap, Method};
 use tokio::sync::RwLock;
 use tokio::task::JoinSet;
 
 use crate::content::Content;
 use crate::coordinators::group::{ADMIN_TOKEN, Group, Setup, Shape};
 use crate::report::number;
+use crate::s3_load::retry::Gateways;
 
 const BUCKET: &str = "upgraded";
 const WRITERS: u64 = 8;
-
-/// Attempts of a client for a request. This is the default of the AWS SDKs.
-const ATTEMPTS: usize = 3;
 
 /// Time in which the cluster must reach a state that is expected.
 const WAIT_FOR: Duration = Duration::from_secs(30);
@@ -41,17 +41,13 @@ pub async fn run(old: &Path) -> Result<()> {
         ..Setup::default()
     };
     let mut group = Group::start_as(home.path(), shape, setup).await?;
-    let key = group.access_key().await?;
-    let gateways = group.natives.iter().map(|it| it.over_s3(key.clone()));
+    let gateways = Gateways::connect(group.s3_clients().await?).await?;
     let clients = Arc::new(Clients {
-        natives: gateways.collect(),
+        gateways,
         running: RwLock::new(()),
         is_over: AtomicBool::new(false),
-        requests: AtomicUsize::new(0),
-        retries: AtomicU64::new(0),
     });
-    clients.until_the_key_works().await?;
-    clients.natives[0].create_bucket(BUCKET).await?;
+    clients.send(Method::PUT, "", Bytes::new()).await?;
     let mut writers = JoinSet::new();
     for writer in 0..WRITERS {
         writers.spawn(clients.clone().work(writer));
@@ -94,10 +90,7 @@ pub async fn run(old: &Path) -> Result<()> {
     );
     number("duration", format!("{:.1} s", took.as_secs_f64()));
     number("objects written meanwhile", written);
-    number(
-        "attempts that were repeated",
-        clients.retries.load(Ordering::Relaxed),
-    );
+    number("attempts that were repeated", clients.gateways.retries());
 
     let state = common_state(&group).await?;
     number("hash of all coordinators", hex(&state.hash));
@@ -166,42 +159,20 @@ async fn until(what: &str, mut check: impl AsyncFnMut() -> Result<bool>) -> Resu
 }
 
 struct Clients {
-    natives: Vec<Native>,
+    gateways: Gateways,
     /// Held by each writer during its requests, so that the writers can be paused.
     running: RwLock<()>,
     is_over: AtomicBool,
-    requests: AtomicUsize,
-    retries: AtomicU64,
 }
 
 impl Clients {
-    /// Waits until all gateways know the new access key.
-    async fn until_the_key_works(&self) -> Result<()> {
-        for native in &self.natives {
-            let is_known = async || {
-                let found = native.get(BUCKET, b"none", HeaderMap::new()).await;
-                let absent = StatusCode::NOT_FOUND;
-                Ok(matches!(found, Err(NativeError::Refused { status, .. }) if status == absent))
-            };
-            until("the gateways know the key", is_known).await?;
-        }
-        Ok(())
-    }
-
     /// Writes and reads objects until the upgrade is over. Returns the writer and their number.
     async fn work(self: Arc<Self>, writer: u64) -> Result<(u64, u64)> {
         let mut nth = 0;
         while !self.is_over.load(Ordering::Relaxed) {
             let _running = self.running.read().await;
-            self.retry(|native| async move {
-                let (content, key) = (content(writer, nth), key(writer, nth));
-                let length = Some(content.size);
-                let put = native.upload(BUCKET, &key, length, HeaderMap::new(), content.body());
-                put.await?;
-                Ok(())
-            })
-            .await
-            .with_context(|| format!("writing object {nth} of writer {writer}"))?;
+            let body = content(writer, nth).bytes().into();
+            self.send(Method::PUT, &key(writer, nth), body).await?;
             self.read(writer, nth / 2).await?;
             nth += 1;
         }
@@ -209,50 +180,33 @@ impl Clients {
     }
 
     async fn read(&self, writer: u64, nth: u64) -> Result<()> {
-        let read = self.retry(|native| async move {
-            let mut found = Vec::new();
-            let mut download = native
-                .get(BUCKET, &key(writer, nth), HeaderMap::new())
-                .await?;
-            while let Some(piece) = download.next().await? {
-                found.extend_from_slice(&piece);
-            }
-            ensure!(found == content(writer, nth).bytes(), "it has other bytes");
-            Ok(())
-        });
-        read.await
-            .with_context(|| format!("reading object {nth} of writer {writer}"))
+        let key = key(writer, nth);
+        let found = self.send(Method::GET, &key, Bytes::new()).await?;
+        ensure!(
+            found == content(writer, nth).bytes(),
+            "{key} has other bytes"
+        );
+        Ok(())
     }
 
-    /// Repeats a request as SDKs do: after a broken connection or a status of 500 or more, and at
-    /// most [`ATTEMPTS`] times, with exponential backoff. Each attempt goes to the next gateway.
-    async fn retry<F: Future<Output = Result<()>>>(
-        &self,
-        request: impl Fn(Native) -> F,
-    ) -> Result<()> {
-        let first = self.requests.fetch_add(1, Ordering::Relaxed);
-        let mut attempt = 0;
-        loop {
-            let native = &self.natives[(first + attempt) % self.natives.len()];
-            let Err(error) = request(native.clone()).await else {
-                return Ok(());
-            };
-            let is_transient = match error.downcast_ref() {
-                Some(NativeError::Refused { status, .. }) => status.is_server_error(),
-                other => other.is_some(),
-            };
-            attempt += 1;
-            if !is_transient || attempt == ATTEMPTS {
-                return Err(error);
-            }
-            self.retries.fetch_add(1, Ordering::Relaxed);
-            tokio::time::sleep(Duration::from_millis(100 << attempt)).await;
-        }
+    /// Sends a request with retries, and returns the body of the response.
+    async fn send(&self, method: Method, key: &str, body: Bytes) -> Result<Bytes> {
+        let target = Target {
+            bucket: BUCKET,
+            key: key.as_bytes(),
+            query: &[],
+        };
+        let sent = self.gateways.retry(|s3| {
+            let (method, body) = (method.clone(), body.clone());
+            async move { Ok(s3.ask(method, target, HeaderMap::new(), body).await?.1) }
+        });
+        sent.await
+            .with_context(|| format!("{method} {BUCKET}/{key}"))
     }
 }
 
-fn key(writer: u64, nth: u64) -> Vec<u8> {
-    format!("{writer}/{nth}").into_bytes()
+fn key(writer: u64, nth: u64) -> String {
+    format!("{writer}/{nth}")
 }
 
 fn content(writer: u64, nth: u64) -> Content {

@@ -4,12 +4,12 @@
 //! with what was acknowledged, and prints its measurements. [`section`] explains the three tiers.
 //! The last line contains the numbers of passed, failed and skipped sections.
 
-mod cluster;
 mod content;
 mod coordinators;
 mod durability;
 mod erasure_coding;
 mod faults;
+mod files;
 mod first_steps;
 mod healing;
 mod hostile_input;

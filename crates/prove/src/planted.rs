@@ -5,7 +5,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::cluster::copy_dir;
+use crate::files::copy_dir;
 use crate::report::number;
 
 /// A defect that a developer could make.

@@ -5,16 +5,17 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::Output;
 use std::time::{Duration, Instant};
 
+use harness::Cluster;
 use serde_json::Value;
 
-use super::support::{Store, chunks, exchange, nodes, stop};
+use super::support::{self, Requests, chunks, exchange, nodes, stop};
 
 fn json(output: &Output) -> Value {
     assert!(output.status.success(), "{output:?}");
     serde_json::from_slice(&output.stdout).unwrap()
 }
 
-fn put(store: &Store, key: &str, bytes: &[u8]) {
+fn put(store: &Cluster, key: &str, bytes: &[u8]) {
     assert_eq!(
         store
             .ask("PUT", &format!("/v1/o/b/{key}"), &[], bytes)
@@ -25,9 +26,9 @@ fn put(store: &Store, key: &str, bytes: &[u8]) {
 
 #[test]
 fn a_backup_is_taken_and_verified_while_the_store_runs() {
-    let store = Store::start();
+    let store = support::up();
     (0..20).for_each(|n| put(&store, &format!("k{n}"), &[n; 1000]));
-    let taken = json(&store.kvfs(&["meta", "backup", "--out", "one.kvfs", "--output", "json"]));
+    let taken = json(&store.run(&["meta", "backup", "--out", "one.kvfs", "--output", "json"]));
     assert_eq!(
         (
             taken["rows"]["objects"].as_u64(),
@@ -35,24 +36,24 @@ fn a_backup_is_taken_and_verified_while_the_store_runs() {
         ),
         (Some(20), Some(1))
     );
-    let verified = json(&store.kvfs(&["meta", "verify", "one.kvfs", "--output", "json"]));
+    let verified = json(&store.run(&["meta", "verify", "one.kvfs", "--output", "json"]));
     assert_eq!(taken, verified);
-    let path = store.dir.path().join("one.kvfs");
+    let path = store.dir.join("one.kvfs");
     assert_eq!(
         std::fs::metadata(&path).unwrap().permissions().mode() & 0o777,
         0o600,
         "it holds secrets"
     );
-    assert!(!store.dir.path().join("one.kvfs.tmp").exists());
+    assert!(!store.dir.join("one.kvfs.tmp").exists());
 
     // Leases are renewed now and then, and each renewal is another state: so until two answers
     // agree.
     let deadline = Instant::now() + Duration::from_secs(30);
     loop {
-        let running = json(&store.kvfs(&["meta", "hash", "--output", "json"]));
+        let running = json(&store.run(&["meta", "hash", "--output", "json"]));
         let taken =
-            json(&store.kvfs(&["meta", "snapshot", "--out", "two.kvfs", "--output", "json"]));
-        let file = json(&store.kvfs(&["meta", "hash", "two.kvfs", "--output", "json"]));
+            json(&store.run(&["meta", "snapshot", "--out", "two.kvfs", "--output", "json"]));
+        let file = json(&store.run(&["meta", "hash", "two.kvfs", "--output", "json"]));
         assert_eq!(
             (&file["hash"], &file["index"]),
             (&taken["state_hash"], &taken["index"])
@@ -72,8 +73,8 @@ fn a_backup_is_taken_and_verified_while_the_store_runs() {
         ("cut", &whole[..whole.len() - 40], "the rest is missing"),
         ("another file", b"PK not a backup", "does not begin with"),
     ] {
-        std::fs::write(store.dir.path().join("bad.kvfs"), bytes).unwrap();
-        let refused = store.kvfs(&["meta", "verify", "bad.kvfs"]);
+        std::fs::write(store.dir.join("bad.kvfs"), bytes).unwrap();
+        let refused = store.run(&["meta", "verify", "bad.kvfs"]);
         let text = String::from_utf8_lossy(&refused.stderr).into_owned();
         assert!(
             refused.status.code() == Some(1) && text.contains(says),
@@ -87,14 +88,16 @@ fn a_backup_is_taken_and_verified_while_the_store_runs() {
         "/v1/admin/snapshot/history",
     ] {
         assert_eq!(
-            exchange(&store.up.address, "GET", path, &[], b"").status,
+            exchange(&store.edge().address, "GET", path, &[], b"").status,
             401,
             "{path}"
         );
     }
 
     assert_eq!(
-        store.admin("GET", "/v1/admin/snapshot/history", b"").json(),
+        store
+            .ask_admin("GET", "/v1/admin/snapshot/history", b"")
+            .json(),
         serde_json::json!({ "enabled": false })
     );
 }
@@ -120,17 +123,17 @@ fn scheduled_backups_are_created_and_pruned() {
         ("UP_SNAPSHOT_INTERVAL", "200ms"),
         ("UP_SNAPSHOT_KEEP", "2"),
     ];
-    let store = Store::start_with(dir, &[], &variables);
+    let store = support::up_in(dir, &[], &variables);
     put(&store, "k", b"bytes");
     let deadline = Instant::now() + Duration::from_secs(30);
     let history = loop {
-        let history = json(&store.kvfs(&["meta", "history", "--output", "json"]));
+        let history = json(&store.run(&["meta", "history", "--output", "json"]));
         assert_eq!(history["total_errors"], 0, "{history}");
         let newest = history["history"][0]["path"]
             .as_str()
             .unwrap_or_default()
             .to_string();
-        let verified = store.kvfs(&["meta", "verify", &newest, "--output", "json"]);
+        let verified = store.run(&["meta", "verify", &newest, "--output", "json"]);
         // Two backups within a second can have the same name, and then count as one.
         let old = backups.join("kvfs-meta-snap-20200101T000000Z-7.kvfs");
         if !old.exists() && verified.status.success() && json(&verified)["rows"]["objects"] == 1 {
@@ -161,8 +164,8 @@ fn scheduled_backups_are_created_and_pruned() {
 }
 
 /// Returns the number of chunks on all nodes.
-fn copies(store: &Store) -> usize {
-    chunks(&nodes(store.dir.path(), 3)).len()
+fn copies(store: &Cluster) -> usize {
+    chunks(&nodes(&store.dir, 3)).len()
 }
 
 fn until(what: &str, mut holds: impl FnMut() -> bool) {
@@ -184,17 +187,17 @@ fn a_restored_store_deletes_nothing_until_released() {
         ("UP_SWEEP_DELAY", "0s"),
         ("UP_SNAPSHOT_DIR", ""),
     ];
-    let store = Store::start_with(tempfile::tempdir().unwrap(), &[], &eager);
+    let store = support::up_in(tempfile::tempdir().unwrap(), &[], &eager);
     put(&store, "kept", b"there before and after");
     put(&store, "deleted", b"there when the backup was taken");
-    json(&store.kvfs(&["meta", "backup", "--out", "b.kvfs", "--output", "json"]));
+    json(&store.run(&["meta", "backup", "--out", "b.kvfs", "--output", "json"]));
     put(&store, "later", b"written after the backup");
     assert_eq!(store.ask("DELETE", "/v1/o/b/deleted", &[], b"").status, 204);
     until("the deleted object's chunks are gone", || {
         copies(&store) == 6
     });
 
-    let running = store.kvfs(&[
+    let running = store.run(&[
         "meta",
         "restore",
         "--from",
@@ -204,7 +207,7 @@ fn a_restored_store_deletes_nothing_until_released() {
         "--force",
     ]);
     assert!(!running.status.success(), "the store runs: {running:?}");
-    let Store { dir, up, .. } = store;
+    let (dir, up) = support::take_apart(store);
     stop(up);
     let kvfs = |arguments: &[&str]| {
         super::support::kvfs(dir.path())
@@ -248,7 +251,7 @@ fn a_restored_store_deletes_nothing_until_released() {
     ];
     assert!(json(&kvfs(&how))["generation"].as_u64() > Some(1));
 
-    let store = Store::start_with(dir, &[], &eager);
+    let store = support::up_in(dir, &[], &eager);
     assert_eq!(
         store.ask("GET", "/v1/o/b/kept", &[], b"").body,
         b"there before and after"
@@ -264,13 +267,13 @@ fn a_restored_store_deletes_nothing_until_released() {
         lost.status >= 500 && lost.error().contains(&chunk),
         "{lost:?}"
     );
-    let status = String::from_utf8(store.kvfs(&["status"]).stdout).unwrap();
+    let status = String::from_utf8(store.run(&["status"]).stdout).unwrap();
     assert!(
         status.contains("ON HOLD") && status.contains("release-hold"),
         "{status}"
     );
 
-    let refused = store.kvfs(&["meta", "release-hold"]);
+    let refused = store.run(&["meta", "release-hold"]);
     let text = String::from_utf8_lossy(&refused.stdout).into_owned();
     assert_eq!(refused.status.code(), Some(4), "{refused:?}");
     assert!(
@@ -282,7 +285,7 @@ fn a_restored_store_deletes_nothing_until_released() {
     // The fourth is what `up` put and removed at its start, to try itself.
     assert_eq!(copies(&store), 12, "nothing was deleted");
 
-    let released = json(&store.kvfs(&["meta", "release-hold", "--force", "--output", "json"]));
+    let released = json(&store.run(&["meta", "release-hold", "--force", "--output", "json"]));
     assert_eq!(
         (&released["hold"], released["objects_hurt"].as_u64()),
         (&Value::Null, Some(1))
@@ -302,7 +305,7 @@ fn a_restored_store_deletes_nothing_until_released() {
         200,
         "putting it again heals it"
     );
-    let nothing = store.kvfs(&["meta", "release-hold"]);
+    let nothing = store.run(&["meta", "release-hold"]);
     assert!(
         nothing.status.success()
             && String::from_utf8_lossy(&nothing.stdout).contains("not on hold"),
@@ -314,17 +317,21 @@ fn a_restored_store_deletes_nothing_until_released() {
 #[test]
 fn an_audit_log_is_replayed_to_the_same_state() {
     let variables = [("UP_WAL_PATH", "audit.jsonl")];
-    let store = Store::start_with(tempfile::tempdir().unwrap(), &[], &variables);
+    let store = support::up_in(tempfile::tempdir().unwrap(), &[], &variables);
     put(&store, "one", b"before the end");
-    let Store { dir, up, .. } = store;
+    let (dir, up) = support::take_apart(store);
     drop(up);
-    let store = Store::start_with(dir, &[], &variables);
+    let store = support::up_in(dir, &[], &variables);
     put(&store, "two", b"after it");
-    let text = std::fs::read_to_string(store.dir.path().join("audit.jsonl")).unwrap();
-    let numbers: Vec<_> = store.secret.bytes().map(|byte| byte.to_string()).collect();
+    let text = std::fs::read_to_string(store.dir.join("audit.jsonl")).unwrap();
+    let numbers: Vec<_> = store
+        .url_secret
+        .bytes()
+        .map(|byte| byte.to_string())
+        .collect();
     assert!(
         text.contains("SeedUrlKey")
-            && !text.contains(&store.secret)
+            && !text.contains(&store.url_secret)
             && !text.contains(&numbers.join(","))
     );
     let metrics = String::from_utf8(store.raw("GET", "/metrics", &[], b"").body).unwrap();
@@ -342,8 +349,8 @@ fn an_audit_log_is_replayed_to_the_same_state() {
 
     let deadline = Instant::now() + Duration::from_secs(30);
     loop {
-        let running = json(&store.kvfs(&["meta", "hash", "--output", "json"]));
-        let replayed = json(&store.kvfs(&["meta", "replay", "audit.jsonl", "--output", "json"]));
+        let running = json(&store.run(&["meta", "hash", "--output", "json"]));
+        let replayed = json(&store.run(&["meta", "replay", "audit.jsonl", "--output", "json"]));
         if running["index"] == replayed["index"] {
             assert_eq!(running["hash"], replayed["hash"]);
             break;

@@ -2,7 +2,7 @@
 
 use std::process::Output;
 
-use super::support::{Store, kvfs};
+use super::support::{self, Requests, kvfs};
 
 fn out(output: &Output) -> String {
     assert!(output.status.success(), "{output:?}");
@@ -19,31 +19,31 @@ fn failed(output: &Output) -> (i32, String) {
 
 #[test]
 fn a_file_there_and_back() {
-    let store = Store::start();
-    let dir = store.dir.path();
+    let store = support::up();
+    let dir = &store.dir;
     std::fs::write(dir.join("cat.jpg"), b"a cat").unwrap();
     assert_eq!(
-        out(&store.kvfs(&["put", "cat.jpg", "photos/2026/cat.jpg"])),
+        out(&store.run(&["put", "cat.jpg", "photos/2026/cat.jpg"])),
         "stored photos/2026/cat.jpg: 5 B as version 1\n"
     );
-    assert_eq!(out(&store.kvfs(&["get", "photos/2026/cat.jpg"])), "a cat");
-    out(&store.kvfs(&["get", "photos/2026/cat.jpg", "copy.jpg"]));
+    assert_eq!(out(&store.run(&["get", "photos/2026/cat.jpg"])), "a cat");
+    out(&store.run(&["get", "photos/2026/cat.jpg", "copy.jpg"]));
     assert_eq!(std::fs::read(dir.join("copy.jpg")).unwrap(), b"a cat");
     std::fs::create_dir(dir.join("into")).unwrap();
-    out(&store.kvfs(&["get", "photos/2026/cat.jpg", "into"]));
+    out(&store.run(&["get", "photos/2026/cat.jpg", "into"]));
     assert_eq!(std::fs::read(dir.join("into/cat.jpg")).unwrap(), b"a cat");
     assert_eq!(
-        out(&store.kvfs(&["get", "photos/2026/cat.jpg", "--range", "2-4"])),
+        out(&store.run(&["get", "photos/2026/cat.jpg", "--range", "2-4"])),
         "cat"
     );
-    assert_eq!(out(&store.kvfs(&["ls"])), "photos\n");
-    assert_eq!(out(&store.kvfs(&["ls", "photos"])), "2026/cat.jpg\n");
-    assert_eq!(out(&store.kvfs(&["ls", "photos/2027"])), "");
-    assert!(out(&store.kvfs(&["stat", "photos/2026/cat.jpg"])).contains("5 bytes"));
-    out(&store.kvfs(&["rm", "photos/2026/cat.jpg"]));
-    out(&store.kvfs(&["rb", "photos"]));
-    out(&store.kvfs(&["mb", "other"]));
-    assert_eq!(out(&store.kvfs(&["ls"])), "other\n");
+    assert_eq!(out(&store.run(&["ls"])), "photos\n");
+    assert_eq!(out(&store.run(&["ls", "photos"])), "2026/cat.jpg\n");
+    assert_eq!(out(&store.run(&["ls", "photos/2027"])), "");
+    assert!(out(&store.run(&["stat", "photos/2026/cat.jpg"])).contains("5 bytes"));
+    out(&store.run(&["rm", "photos/2026/cat.jpg"]));
+    out(&store.run(&["rb", "photos"]));
+    out(&store.run(&["mb", "other"]));
+    assert_eq!(out(&store.run(&["ls"])), "other\n");
     let parts = std::fs::read_dir(dir)
         .unwrap()
         .flatten()
@@ -53,8 +53,8 @@ fn a_file_there_and_back() {
 
 #[test]
 fn json_stands_alone_on_stdout() {
-    let store = Store::start();
-    std::fs::write(store.dir.path().join("f"), b"x").unwrap();
+    let store = support::up();
+    std::fs::write(store.dir.join("f"), b"x").unwrap();
     let verbs: [&[&str]; 11] = [
         &["put", "f", "b/k"],
         &["ls"],
@@ -69,7 +69,7 @@ fn json_stands_alone_on_stdout() {
         &["rm", "b/k"],
     ];
     for verb in verbs {
-        let output = store.kvfs(&[verb, &["--output", "json"]].concat());
+        let output = store.run(&[verb, &["--output", "json"]].concat());
         let json: Result<serde_json::Value, _> = serde_json::from_str(&out(&output));
         assert!(json.is_ok(), "{verb:?}: {output:?}");
     }
@@ -77,17 +77,17 @@ fn json_stands_alone_on_stdout() {
 
 #[test]
 fn signed_url_works_without_a_key() {
-    let store = Store::start();
-    let put = out(&store.kvfs(&["sign", "put", "b/a key", "--ttl", "1m"]));
+    let store = support::up();
+    let put = out(&store.run(&["sign", "put", "b/a key", "--ttl", "1m"]));
     assert_eq!(store.raw("PUT", put.trim(), &[], b"by url").status, 201);
-    let get = out(&store.kvfs(&["sign", "GET", "/v1/o/b/a%20key"]));
+    let get = out(&store.run(&["sign", "GET", "/v1/o/b/a%20key"]));
     assert_eq!(store.raw("GET", get.trim(), &[], b"").body, b"by url");
     assert_eq!(store.raw("DELETE", get.trim(), &[], b"").status, 401);
 }
 
 #[test]
 fn errors_explain_mistakes() {
-    let store = Store::start();
+    let store = support::up();
     let table: [(&[&str], i32, &str); 9] = [
         (&["get", "b/nothing"], 3, "object not found"),
         (&["stat", "b/nothing"], 3, "object not found"),
@@ -100,7 +100,7 @@ fn errors_explain_mistakes() {
         (&["sign", "GET", "b/k", "--ttl", "soon"], 1, "soon"),
     ];
     for (arguments, code, message) in table {
-        let (found, text) = failed(&store.kvfs(arguments));
+        let (found, text) = failed(&store.run(arguments));
         assert!(
             text.starts_with("error: ") && text.contains(message),
             "{arguments:?}: {text}"
@@ -156,8 +156,8 @@ fn settings_that_cannot_be_used_are_listed_together() {
 
 #[test]
 fn a_second_store_in_the_same_directory_is_refused() {
-    let store = Store::start();
-    let output = kvfs(store.dir.path())
+    let store = support::up();
+    let output = kvfs(&store.dir)
         .args(["up", "--addr", "127.0.0.1:0"])
         .output()
         .unwrap();
@@ -171,8 +171,8 @@ fn a_second_store_in_the_same_directory_is_refused() {
 
 #[test]
 fn directories_round_trip_and_equal_files_are_skipped() {
-    let store = Store::start();
-    let home = store.dir.path();
+    let store = support::up();
+    let home = &store.dir;
     #[rustfmt::skip]
     let files: [(&str, Vec<u8>); 5] = [
         ("a", b"one".to_vec()),
@@ -189,7 +189,7 @@ fn directories_round_trip_and_equal_files_are_skipped() {
 
     std::os::unix::fs::symlink("a", home.join("from/link")).unwrap();
     let cp = |arguments: &[&str]| {
-        let output = store.kvfs(&[&["cp", "--output", "json"], arguments].concat());
+        let output = store.run(&[&["cp", "--output", "json"], arguments].concat());
         let json: serde_json::Value =
             serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"));
         let count = |name: &str| json[name].as_u64().unwrap();
@@ -254,7 +254,7 @@ fn directories_round_trip_and_equal_files_are_skipped() {
             .unwrap()
             .success()
     );
-    let output = store.kvfs(&["cp", "pipe", "b/pipe"]);
+    let output = store.run(&["cp", "pipe", "b/pipe"]);
     assert!(
         !output.status.success()
             && String::from_utf8_lossy(&output.stderr).contains("is not a file"),
@@ -270,7 +270,7 @@ fn directories_round_trip_and_equal_files_are_skipped() {
         (["./nothing", "b/x"], "./nothing does not exist"),
         (["b/none", "x"], "object not found"),
     ] {
-        let output = store.kvfs(&["cp", arguments[0], arguments[1]]);
+        let output = store.run(&["cp", arguments[0], arguments[1]]);
         let text = String::from_utf8_lossy(&output.stderr).into_owned();
         assert!(
             !output.status.success() && text.contains(says),
@@ -308,7 +308,7 @@ fn completions_and_manual_pages() {
 #[test]
 fn files_of_a_store_are_private() {
     use std::os::unix::fs::PermissionsExt;
-    let store = Store::start();
+    let store = support::up();
     for file in [
         "meta/tables.redb",
         "meta",
@@ -316,7 +316,7 @@ fn files_of_a_store_are_private() {
         "secrets/urlkey",
         "client.toml",
     ] {
-        let mode = std::fs::metadata(store.dir.path().join("kvfs-data").join(file))
+        let mode = std::fs::metadata(store.dir.join("kvfs-data").join(file))
             .unwrap()
             .permissions()
             .mode();
@@ -326,8 +326,8 @@ fn files_of_a_store_are_private() {
 
 #[test]
 fn a_wrong_admin_token_is_a_refusal() {
-    let store = Store::start();
-    let output = kvfs(store.dir.path())
+    let store = support::up();
+    let output = kvfs(&store.dir)
         .arg("status")
         .env("KVFS_ADMIN_TOKEN", "not the token of this store")
         .output()

@@ -4,11 +4,12 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use harness::Cluster;
 use serde_json::Value;
 
-use super::support::{Store, noise};
+use super::support::{self, Requests, noise};
 
-fn put(store: &Store, key: &str, headers: &[(&str, &str)], body: &[u8]) -> Vec<(String, u64)> {
+fn put(store: &Cluster, key: &str, headers: &[(&str, &str)], body: &[u8]) -> Vec<(String, u64)> {
     let answer = store.ask("PUT", &format!("/v1/o/b/{key}"), headers, body);
     assert_eq!(answer.status, 201, "{}", answer.error());
     let answer = answer.json();
@@ -27,8 +28,8 @@ fn put(store: &Store, key: &str, headers: &[(&str, &str)], body: &[u8]) -> Vec<(
         .collect()
 }
 
-fn totals(store: &Store) -> [u64; 3] {
-    let output = store.kvfs(&["stat", "--output", "json"]);
+fn totals(store: &Cluster) -> [u64; 3] {
+    let output = store.run(&["stat", "--output", "json"]);
     assert!(output.status.success(), "{output:?}");
     let totals: Value = serde_json::from_slice(&output.stdout).unwrap();
     ["logical_bytes", "unique_bytes", "stored_bytes"].map(|name| totals[name].as_u64().unwrap())
@@ -36,7 +37,7 @@ fn totals(store: &Store) -> [u64; 3] {
 
 #[test]
 fn one_byte_in_front_is_stored_again_only_where_cuts_are_fixed() {
-    let store = Store::start_with(
+    let store = support::up_in(
         tempfile::tempdir().unwrap(),
         &[],
         &[("UP_CHUNK_MODE", "cdc")],
@@ -115,8 +116,8 @@ fn one_byte_in_front_is_stored_again_only_where_cuts_are_fixed() {
     );
 
     // Existing files are not copied again, with any chunking.
-    std::fs::write(store.dir.path().join("copy"), &new).unwrap();
-    let by_hand = store.kvfs(&[
+    std::fs::write(store.dir.join("copy"), &new).unwrap();
+    let by_hand = store.run(&[
         "put",
         "--chunk-mode",
         "fixed",
@@ -131,18 +132,16 @@ fn one_byte_in_front_is_stored_again_only_where_cuts_are_fixed() {
         5,
         "cut every 4 MiB, and not where the content says: {stored}"
     );
-    let checked = store.kvfs(&["get", "-R", "3", "b/by-hand", "back"]);
-    assert!(
-        checked.status.success() && std::fs::read(store.dir.path().join("back")).unwrap() == new
-    );
+    let checked = store.run(&["get", "-R", "3", "b/by-hand", "back"]);
+    assert!(checked.status.success() && std::fs::read(store.dir.join("back")).unwrap() == new);
     assert!(
         !store
-            .kvfs(&["get", "-R", "4", "b/by-hand", "back"])
+            .run(&["get", "-R", "4", "b/by-hand", "back"])
             .status
             .success(),
         "there are three copies"
     );
-    let copied = store.kvfs(&["cp", "copy", "b/new", "--output", "json"]);
+    let copied = store.run(&["cp", "copy", "b/new", "--output", "json"]);
     let report: Value = serde_json::from_slice(&copied.stdout).unwrap();
     assert!(
         copied.status.success() && report.to_string().contains("\"copied\":0"),
@@ -153,11 +152,11 @@ fn one_byte_in_front_is_stored_again_only_where_cuts_are_fixed() {
 #[test]
 fn copies_follow_racks_and_the_preferred_class() {
     let settings = [("UP_PLACEMENT_PREFER", "ssd")];
-    let store = Store::start_with(tempfile::tempdir().unwrap(), &["--nodes", "6"], &settings);
+    let store = support::up_in(tempfile::tempdir().unwrap(), &["--nodes", "6"], &settings);
     for (node, rack) in [(1, "a"), (2, "a"), (3, "a"), (4, "a"), (5, "b"), (6, "c")] {
         assert!(
             store
-                .kvfs(&["node", "relabel", &format!("node-{node}"), "--domain", rack])
+                .run(&["node", "relabel", &format!("node-{node}"), "--domain", rack])
                 .status
                 .success()
         );
@@ -201,7 +200,7 @@ fn copies_follow_racks_and_the_preferred_class() {
     for node in [2, 3, 4] {
         assert!(
             store
-                .kvfs(&["node", "relabel", &format!("node-{node}"), "--class", "ssd"])
+                .run(&["node", "relabel", &format!("node-{node}"), "--class", "ssd"])
                 .status
                 .success()
         );
@@ -212,11 +211,11 @@ fn copies_follow_racks_and_the_preferred_class() {
         "the class",
         Box::new(|| (0..20).all(|n| holders(&format!("class-{n}")) == fast)),
     );
-    let inspected = store.kvfs(&["inspect", "b/class-0", "--output", "json"]);
+    let inspected = store.run(&["inspect", "b/class-0", "--output", "json"]);
     let record: Value = serde_json::from_slice(&inspected.stdout).unwrap();
     assert_eq!(record["class"], "ssd");
     let status: Value =
-        serde_json::from_slice(&store.kvfs(&["status", "--output", "json"]).stdout).unwrap();
+        serde_json::from_slice(&store.run(&["status", "--output", "json"]).stdout).unwrap();
     assert_eq!(
         status["degraded"], 0,
         "what gateways place is where the coordinator wants it: {status}"

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use domain::{ChunkId, Crc32c};
 use serde_json::Value;
 
-use super::support::{Store, chunks, kvfs, nodes, noise, stop};
+use super::support::{self, Requests, chunks, kvfs, nodes, noise, stop};
 
 /// Garbage collection without delays, so that only the test's objects have files.
 #[rustfmt::skip]
@@ -44,7 +44,7 @@ fn fsck(dir: &Path) -> (Option<i32>, Value) {
 #[test]
 fn each_kind_of_damage_is_found() {
     let arguments = ["--nodes", "6"];
-    let store = Store::start_with(tempfile::tempdir().unwrap(), &arguments, &EAGER);
+    let store = support::up_in(tempfile::tempdir().unwrap(), &arguments, &EAGER);
     let (small, large) = (noise(10_000, 1), noise(300_000, 2));
     let put = |path: &str, headers: &[(&str, &str)], body: &[u8]| {
         assert_eq!(store.ask("PUT", path, headers, body).status, 201, "{path}");
@@ -56,19 +56,19 @@ fn each_kind_of_damage_is_found() {
     // Wait until the chunk of the self-test is deleted. That can take 20 s.
     let deadline = Instant::now() + Duration::from_secs(120);
     let intact = loop {
-        let found = chunks(&nodes(store.dir.path(), NODES));
+        let found = chunks(&nodes(&store.dir, NODES));
         if found.len() == 9 {
             break found;
         }
         assert!(Instant::now() < deadline, "{found:?}");
     };
-    let backup = store.kvfs(&["meta", "backup", "--out", "backup"]);
+    let backup = store.run(&["meta", "backup", "--out", "backup"]);
     assert!(backup.status.success(), "{backup:?}");
-    let running = run(store.dir.path(), "fsck", &[]);
+    let running = run(&store.dir, "fsck", &[]);
     let text = String::from_utf8_lossy(&running.stderr).into_owned();
     assert!(text.contains("stop its node first"), "{text}");
 
-    let Store { dir, up, .. } = store;
+    let (dir, up) = support::take_apart(store);
     stop(up);
     let dir = dir.path();
     let nodes = nodes(dir, NODES);
@@ -144,12 +144,12 @@ fn each_kind_of_damage_is_found() {
 /// write.
 #[test]
 fn damage_to_the_newest_chunk_is_found() {
-    let store = Store::start_with(tempfile::tempdir().unwrap(), &["--nodes", "6"], &RARELY);
+    let store = support::up_in(tempfile::tempdir().unwrap(), &["--nodes", "6"], &RARELY);
     let body = noise(10_000, 1);
     assert_eq!(store.ask("PUT", "/v1/o/b/newest", &[], &body).status, 201);
-    let backup = store.kvfs(&["meta", "backup", "--out", "backup"]);
+    let backup = store.run(&["meta", "backup", "--out", "backup"]);
     assert!(backup.status.success(), "{backup:?}");
-    let Store { dir, up, .. } = store;
+    let (dir, up) = support::take_apart(store);
     stop(up);
 
     let nodes = nodes(dir.path(), NODES);
@@ -168,16 +168,16 @@ fn damage_to_the_newest_chunk_is_found() {
 /// were reported as missing.
 #[test]
 fn chunks_of_removed_objects_are_not_missing() {
-    let store = Store::start_with(tempfile::tempdir().unwrap(), &["--nodes", "6"], &RARELY);
+    let store = support::up_in(tempfile::tempdir().unwrap(), &["--nodes", "6"], &RARELY);
     let bodies = [noise(10_000, 1), noise(10_000, 2)];
     for (path, body) in ["/v1/o/b/kept", "/v1/o/b/removed"].iter().zip(&bodies) {
         assert_eq!(store.ask("PUT", path, &[], body).status, 201, "{path}");
     }
     assert_eq!(store.ask("DELETE", "/v1/o/b/removed", &[], b"").status, 204);
-    let backup = store.kvfs(&["meta", "backup", "--out", "backup"]);
+    let backup = store.run(&["meta", "backup", "--out", "backup"]);
     assert!(backup.status.success(), "{backup:?}");
 
-    let Store { dir, up, .. } = store;
+    let (dir, up) = support::take_apart(store);
     stop(up);
     let nodes = nodes(dir.path(), NODES);
     let (kept, removed) = (ChunkId::of(&bodies[0]), ChunkId::of(&bodies[1]));

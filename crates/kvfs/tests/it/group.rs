@@ -3,13 +3,9 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use bootstrap::Process;
+use harness::{Cluster, Role, Shape, USUAL};
 
-use super::support::{self, Group, SECRETS, kvfs};
-
-fn start(dir: &Path, name: &str, role: &str, more: &[(&str, &str)]) -> Process {
-    support::start(dir, name, &[role], &[&SECRETS[..], more].concat())
-}
+use super::support::{self, SECRETS, kvfs};
 
 /// Runs an operator's verb until it succeeds: a new leader takes a moment.
 fn until_done(dir: &Path, arguments: &[&str]) -> String {
@@ -25,22 +21,11 @@ fn until_done(dir: &Path, arguments: &[&str]) -> String {
 
 #[test]
 fn keys_and_labels_outlive_the_leader() {
-    let home = tempfile::tempdir().unwrap();
-    let dir = home.path();
-    let Group {
-        nodes,
-        mut coords,
-        addresses,
-    } = Group::start("http", |name, role, more| start(dir, name, role, more));
-    let edge = start(
-        dir,
-        "edge",
-        "edge",
-        &[
-            ("EDGE_ADDR", "127.0.0.1:0"),
-            ("EDGE_COORD_URL", &addresses.join(",")),
-        ],
-    );
+    let builder = Cluster::of(Shape { edges: 1, ..USUAL }).variables(Role::Edge, &SECRETS);
+    let mut cluster = support::cluster(builder, tempfile::tempdir().unwrap());
+    let dir = cluster.dir.as_path();
+    let edge = &cluster.edges[0];
+    let addresses = &cluster.coord_addrs;
     std::fs::write(dir.join("file"), b"kept").unwrap();
     until_done(dir, &["put", "file", "b/k", "--endpoint", &edge.address]);
 
@@ -63,7 +48,7 @@ fn keys_and_labels_outlive_the_leader() {
         &[
             "node",
             "relabel",
-            &nodes[0].address,
+            &cluster.node_addrs[0],
             "--domain",
             "rack-1",
             "--coord",
@@ -78,7 +63,7 @@ fn keys_and_labels_outlive_the_leader() {
         role(&addresses[(leader + 1) % 3]).contains(&addresses[leader]),
         "the others say who"
     );
-    for address in &addresses {
+    for address in addresses {
         let listed = until_done(
             dir,
             &[
@@ -98,7 +83,7 @@ fn keys_and_labels_outlive_the_leader() {
         );
     }
 
-    drop(coords.remove(leader));
+    drop(cluster.coords[leader].take());
 
     let other = &addresses[(leader + 1) % 3];
     assert!(until_done(dir, &["node", "list", "--coord", other]).contains("rack-1"));

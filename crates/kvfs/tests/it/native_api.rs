@@ -1,12 +1,14 @@
 //! The native API, by its exact answers.
 
-use super::support::Store;
+use harness::Cluster;
+
+use super::support::{self, Requests};
 
 const KEY: &str = "/v1/o/b/key";
 
 #[test]
 fn an_object_from_put_to_delete() {
-    let store = Store::start();
+    let store = support::up();
     let put = store.ask("PUT", KEY, &[("Content-Type", "text/x-test")], b"hello");
     assert_eq!(put.status, 201, "{put:?}");
     let chunk = "2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824";
@@ -58,7 +60,7 @@ fn an_object_from_put_to_delete() {
 
 #[test]
 fn wrong_requests_get_specific_errors() {
-    let store = Store::start();
+    let store = support::up();
     store.ask("PUT", KEY, &[], b"hello");
     let long = format!("/v1/o/b/{}", "k".repeat(1025));
     // (method, path, headers, status, part of the message)
@@ -175,7 +177,7 @@ fn wrong_requests_get_specific_errors() {
 
 #[test]
 fn bad_signature_reveals_nothing() {
-    let store = Store::start();
+    let store = support::up();
     store.ask("PUT", KEY, &[], b"hello");
     let good = store.signed("GET", KEY);
     let (path, query) = good.split_once('?').unwrap();
@@ -228,12 +230,12 @@ fn bad_signature_reveals_nothing() {
     }
 
     assert_eq!(store.raw("POST", "/v1/coord/rpc", &[], b"x").status, 401);
-    assert_eq!(store.admin("GET", "/v1/admin/status", b"").status, 200);
+    assert_eq!(store.ask_admin("GET", "/v1/admin/status", b"").status, 200);
 }
 
 #[test]
 fn ranges_and_conditions() {
-    let store = Store::start();
+    let store = support::up();
     let body: Vec<u8> = (0..9 << 20).map(|i: u32| (i ^ (i >> 8)) as u8).collect();
     let put = store.ask("PUT", KEY, &[], &body);
     assert_eq!(
@@ -306,7 +308,7 @@ fn ranges_and_conditions() {
 
 #[test]
 fn keys_are_bytes_and_lists_have_pages() {
-    let store = Store::start();
+    let store = support::up();
     let keys: [(&str, &[u8]); 8] = [
         ("a", b"a"),
         ("a//b", b"a//b"),
@@ -381,7 +383,7 @@ fn keys_are_bytes_and_lists_have_pages() {
 
 #[test]
 fn bodies_cut_short_commit_nothing() {
-    let store = Store::start();
+    let store = support::up();
     store.ask("PUT", KEY, &[], b"before");
     let target = store.signed("PUT", KEY);
     let head = format!("PUT {target} HTTP/1.1\r\nHost: kvfs\r\n");
@@ -415,9 +417,9 @@ fn bodies_cut_short_commit_nothing() {
 }
 
 /// Sends a request, closes the sending half, and gives the status of what comes back (0: nothing).
-fn half_closed(store: &Store, request: &[u8]) -> u16 {
+fn half_closed(store: &Cluster, request: &[u8]) -> u16 {
     use std::io::{Read, Write};
-    let mut stream = std::net::TcpStream::connect(&store.up.address).unwrap();
+    let mut stream = std::net::TcpStream::connect(&store.edge().address).unwrap();
     stream.write_all(request).unwrap();
     stream.shutdown(std::net::Shutdown::Write).unwrap();
     let mut answer = String::new();
@@ -431,7 +433,7 @@ fn half_closed(store: &Store, request: &[u8]) -> u16 {
 
 #[test]
 fn delete_keeps_chunks_that_other_objects_share() {
-    let store = Store::start();
+    let store = support::up();
     for name in ["one", "two"] {
         assert_eq!(
             store
@@ -463,12 +465,12 @@ fn delete_keeps_chunks_that_other_objects_share() {
             .header("content-length"),
         "0"
     );
-    let store = store.restart(true);
+    let store = support::restart(store, true);
     assert_eq!(
         store.ask("GET", "/v1/o/b/three", &[], b"").body,
         b"the same bytes"
     );
-    let store = store.restart(false);
+    let store = support::restart(store, false);
     assert_eq!(
         store.ask("GET", "/v1/o/b/three", &[], b"").body,
         b"the same bytes"

@@ -4,12 +4,13 @@
 use std::time::{Duration, Instant};
 
 use coord::http::{Access, ROUTES};
+use harness::Cluster;
 use serde_json::{Value, json};
 
-use super::support::{HttpResponse, Store, exchange};
+use super::support::{self, HttpResponse, Requests, exchange};
 
-fn json_of(store: &Store, arguments: &[&str]) -> Value {
-    let output = store.kvfs(&[arguments, &["--output", "json"]].concat());
+fn json_of(store: &Cluster, arguments: &[&str]) -> Value {
+    let output = store.run(&[arguments, &["--output", "json"]].concat());
     assert!(output.status.success(), "{arguments:?}: {output:?}");
     serde_json::from_slice(&output.stdout)
         .unwrap_or_else(|error| panic!("{arguments:?}: {error}: {output:?}"))
@@ -25,14 +26,14 @@ fn until(what: &str, limit: Duration, mut holds: impl FnMut() -> bool) {
 
 #[test]
 fn keys_rotate_without_breaking_what_was_signed() {
-    let store = Store::start();
-    std::fs::write(store.dir.path().join("file"), b"signed twice").unwrap();
-    assert!(store.kvfs(&["put", "file", "b/k"]).status.success());
+    let store = support::up();
+    std::fs::write(store.dir.join("file"), b"signed twice").unwrap();
+    assert!(store.run(&["put", "file", "b/k"]).status.success());
     let old = store.signed("GET", "/v1/o/b/k");
 
-    let rotated = store.kvfs(&["urlkey", "rotate", "--kid", "v2"]);
+    let rotated = store.run(&["urlkey", "rotate", "--kid", "v2"]);
     assert!(rotated.status.success(), "{rotated:?}");
-    let client = std::fs::read_to_string(store.dir.path().join("kvfs-data/client.toml")).unwrap();
+    let client = std::fs::read_to_string(store.dir.join("kvfs-data/client.toml")).unwrap();
     let secret = client
         .lines()
         .find_map(|line| line.strip_prefix("secret = \""))
@@ -53,7 +54,7 @@ fn keys_rotate_without_breaking_what_was_signed() {
     );
     let everywhere = format!(
         "{listed}{rotated:?}{}",
-        String::from_utf8_lossy(&std::fs::read(store.dir.path().join("up.log")).unwrap())
+        String::from_utf8_lossy(&std::fs::read(store.dir.join("up.log")).unwrap())
     );
     assert!(
         !everywhere.contains(secret) && !everywhere.contains(&domain::id::hex(secret.as_bytes()))
@@ -63,21 +64,21 @@ fn keys_rotate_without_breaking_what_was_signed() {
     until(
         "the gateway knows the new key",
         Duration::from_secs(1),
-        || store.kvfs(&["get", "b/k"]).status.success(),
+        || store.run(&["get", "b/k"]).status.success(),
     );
     assert_eq!(get(&old), 200, "what the old key signed stays good");
     assert_eq!(
-        store.kvfs(&["urlkey", "remove", "v2"]).status.code(),
+        store.run(&["urlkey", "remove", "v2"]).status.code(),
         Some(4),
         "the primary stays"
     );
     assert_eq!(
-        store.kvfs(&["urlkey", "remove", "v9"]).status.code(),
+        store.run(&["urlkey", "remove", "v9"]).status.code(),
         Some(3)
     );
     assert!(
         store
-            .kvfs(&["urlkey", "remove", "--kid", "v1"])
+            .run(&["urlkey", "remove", "--kid", "v1"])
             .status
             .success()
     );
@@ -85,17 +86,17 @@ fn keys_rotate_without_breaking_what_was_signed() {
         get(&old) == 401
     });
     assert_eq!(
-        store.kvfs(&["urlkey", "remove", "v2"]).status.code(),
+        store.run(&["urlkey", "remove", "v2"]).status.code(),
         Some(4),
         "the last one stays"
     );
 
-    let store = store.restart(true);
+    let store = support::restart(store, true);
     assert!(
-        store.kvfs(&["get", "b/k"]).status.success(),
+        store.run(&["get", "b/k"]).status.success(),
         "it starts and serves with the new key alone"
     );
-    let tables = std::fs::read(store.dir.path().join("kvfs-data/meta/tables.redb")).unwrap();
+    let tables = std::fs::read(store.dir.join("kvfs-data/meta/tables.redb")).unwrap();
     assert!(
         !tables
             .windows(secret.len())
@@ -106,13 +107,13 @@ fn keys_rotate_without_breaking_what_was_signed() {
 
 #[test]
 fn secret_is_saved_in_the_chosen_file() {
-    let store = Store::start();
-    let endpoint = store.up.address.clone();
+    let store = support::up();
+    let endpoint = store.edge().address.clone();
     let elsewhere = ["--endpoint", &endpoint];
-    let nowhere = store.kvfs(&[&["urlkey", "rotate", "--kid", "v2"], &elsewhere[..]].concat());
+    let nowhere = store.run(&[&["urlkey", "rotate", "--kid", "v2"], &elsewhere[..]].concat());
     assert_eq!(nowhere.status.code(), Some(2), "{nowhere:?}");
     assert!(String::from_utf8_lossy(&nowhere.stderr).contains("--secret-file"));
-    let kept = store.kvfs(
+    let kept = store.run(
         &[
             &["urlkey", "rotate", "--kid", "v2", "--secret-file", "v2.key"],
             &elsewhere[..],
@@ -120,20 +121,15 @@ fn secret_is_saved_in_the_chosen_file() {
         .concat(),
     );
     assert!(kept.status.success(), "{kept:?}");
-    assert_eq!(
-        std::fs::read(store.dir.path().join("v2.key"))
-            .unwrap()
-            .len(),
-        64
-    );
+    assert_eq!(std::fs::read(store.dir.join("v2.key")).unwrap().len(), 64);
     let second = ["urlkey", "--primary", "false", "rotate"];
     assert_eq!(
-        store.kvfs(&second).status.code(),
+        store.run(&second).status.code(),
         Some(2),
         "flags of a verb come after it"
     );
     let hex = "ab".repeat(16);
-    let third = store.kvfs(&[
+    let third = store.run(&[
         "urlkey",
         "rotate",
         "--kid",
@@ -146,7 +142,7 @@ fn secret_is_saved_in_the_chosen_file() {
     assert!(third.status.success(), "{third:?}");
     assert_eq!(
         store
-            .kvfs(&["urlkey", "rotate", "--kid", "v4", "--secret-hex", "abc"])
+            .run(&["urlkey", "rotate", "--kid", "v4", "--secret-hex", "abc"])
             .status
             .code(),
         Some(2)
@@ -164,9 +160,9 @@ fn secret_is_saved_in_the_chosen_file() {
 
 #[test]
 fn nodes_and_objects_can_be_inspected() {
-    let store = Store::start();
-    std::fs::write(store.dir.path().join("file"), b"somewhere").unwrap();
-    assert!(store.kvfs(&["put", "file", "b/a key"]).status.success());
+    let store = support::up();
+    std::fs::write(store.dir.join("file"), b"somewhere").unwrap();
+    assert!(store.run(&["put", "file", "b/a key"]).status.success());
     let labelled = json_of(
         &store,
         &[
@@ -180,29 +176,29 @@ fn nodes_and_objects_can_be_inspected() {
     json_of(&store, &["dns", "domain", "node-2", "rack-2"]);
     assert_eq!(
         store
-            .kvfs(&["node", "relabel", "node-9", "--weight", "2"])
+            .run(&["node", "relabel", "node-9", "--weight", "2"])
             .status
             .code(),
         Some(3)
     );
     assert_eq!(
         store
-            .kvfs(&["node", "relabel", "node-1", "--weight", "0"])
+            .run(&["node", "relabel", "node-1", "--weight", "0"])
             .status
             .code(),
         Some(2)
     );
     assert_eq!(
-        store.kvfs(&["node", "remove", "node-3"]).status.code(),
+        store.run(&["node", "remove", "node-3"]).status.code(),
         Some(4),
         "three copies need three nodes"
     );
     assert_eq!(
-        store.kvfs(&["node", "replace", "node-3"]).status.code(),
+        store.run(&["node", "replace", "node-3"]).status.code(),
         Some(4),
         "nothing is wrong with it"
     );
-    let text = String::from_utf8(store.kvfs(&["node", "list"]).stdout).unwrap();
+    let text = String::from_utf8(store.run(&["node", "list"]).stdout).unwrap();
     assert!(text.contains("rack-1") && text.contains("ssd"), "{text}");
     assert_eq!(
         json_of(&store, &["dns", "list"]),
@@ -229,26 +225,26 @@ fn nodes_and_objects_can_be_inspected() {
         "{record}"
     );
     assert_eq!(json_of(&store, &["inspect", "--object", "b/a key"]), record);
-    assert_eq!(store.kvfs(&["inspect", "b/none"]).status.code(), Some(3));
+    assert_eq!(store.run(&["inspect", "b/none"]).status.code(), Some(3));
     assert!(
-        String::from_utf8(store.kvfs(&["heartbeat"]).stdout)
+        String::from_utf8(store.run(&["heartbeat"]).stdout)
             .unwrap()
             .contains("node-3")
     );
 }
 
-fn ask(store: &Store, method: &str, path: &str, body: &Value) -> HttpResponse {
+fn ask(store: &Cluster, method: &str, path: &str, body: &Value) -> HttpResponse {
     let body = if body.is_null() {
         String::new()
     } else {
         body.to_string()
     };
-    store.admin(method, path, body.as_bytes())
+    store.ask_admin(method, path, body.as_bytes())
 }
 
 #[test]
 fn paths_of_the_go_version_work() {
-    let store = Store::start();
+    let store = support::up();
     let none = Value::Null;
     let hex = "cd".repeat(32);
     let get = |path: &str| ask(&store, "GET", path, &none).json();
@@ -374,16 +370,16 @@ fn paths_of_the_go_version_work() {
 
 #[test]
 fn admin_paths_reveal_nothing_without_a_token() {
-    let store = Store::start();
+    let store = support::up();
     let admin: Vec<_> = ROUTES
         .iter()
         .filter(|(_, _, access)| *access == Access::Admin)
         .collect();
     assert!(admin.len() > 20);
     for (method, path, _) in admin {
-        let without = exchange(&store.up.address, method, path, &[], b"{}");
+        let without = exchange(&store.edge().address, method, path, &[], b"{}");
         let wrong = exchange(
-            &store.up.address,
+            &store.edge().address,
             method,
             path,
             &[("Authorization", "Bearer wrong")],
@@ -391,15 +387,15 @@ fn admin_paths_reveal_nothing_without_a_token() {
         );
         let foreign = [
             ("Origin", "http://evil.example"),
-            ("Authorization", &*format!("Bearer {}", store.admin)),
+            ("Authorization", &*format!("Bearer {}", store.admin_token)),
         ];
-        let page = exchange(&store.up.address, method, path, &foreign, b"{}");
+        let page = exchange(&store.edge().address, method, path, &foreign, b"{}");
         assert_eq!(
             (without.status, wrong.status, page.status),
             (401, 401, 403),
             "{method} {path}"
         );
-        let right = store.admin(method, path, b"{}");
+        let right = store.ask_admin(method, path, b"{}");
         assert!(
             ![401, 403, 404, 405].contains(&right.status)
                 || right.error().starts_with("no data node"),

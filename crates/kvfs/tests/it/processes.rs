@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use super::support::{Store, kvfs, stop};
+use super::support::{self, Requests, kvfs, stop};
 
 /// Returns name and pid of the processes that `up` has printed so far.
 fn children(dir: &Path) -> Vec<(String, u32)> {
@@ -42,8 +42,8 @@ fn kill(pid: u32, signal: &str) {
 
 #[test]
 fn children_are_restarted_and_end_with_their_parent() {
-    let store = Store::start_in(tempfile::tempdir().unwrap(), &["--processes"]);
-    let dir = store.dir.path().to_path_buf();
+    let store = support::up_in(tempfile::tempdir().unwrap(), &["--processes"], &[]);
+    let dir = store.dir.clone();
     let first = children(&dir);
     let names: Vec<_> = first.iter().map(|(name, _)| name.as_str()).collect();
     assert_eq!(
@@ -97,20 +97,20 @@ fn children_are_restarted_and_end_with_their_parent() {
         .map(|(_, pid)| pid)
         .collect();
     assert!(running.iter().all(|pid| alive(*pid)));
-    let Store { dir: home, up, .. } = store;
+    let (home, up) = support::take_apart(store);
     stop(up);
     assert!(
         !running.iter().any(|pid| alive(*pid)),
         "a stop takes all along"
     );
 
-    let store = Store::start_in(home, &["--processes"]);
+    let store = support::up_in(home, &["--processes"], &[]);
     assert_eq!(
         store.ask("GET", "/v1/o/b/k", &[], b"").body,
         b"through five processes"
     );
     let running: Vec<u32> = children(&dir).into_iter().map(|(_, pid)| pid).collect();
-    let Store { up, .. } = store;
+    let (_home, up) = support::take_apart(store);
     drop(up);
     wait_until("the orphans are gone", || {
         !running.iter().any(|pid| alive(*pid))

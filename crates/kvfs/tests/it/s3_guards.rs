@@ -5,21 +5,22 @@ use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use domain::sigv4::{AccessKey, Unsigned};
+use harness::Cluster;
 use serde_json::{Value, json};
 
-use crate::support::{HttpResponse, Store, kvfs, send, stop};
+use crate::support::{self, HttpResponse, Requests, kvfs, send};
 
 type Headers<'a> = &'a [(&'a str, &'a str)];
 
 /// A user with an access key.
 struct User<'a> {
-    store: &'a Store,
+    store: &'a Cluster,
     key: AccessKey,
     host: &'a str,
 }
 
 impl<'a> User<'a> {
-    fn with_secret(store: &'a Store, secret: &str) -> Self {
+    fn with_secret(store: &'a Cluster, secret: &str) -> Self {
         let key = AccessKey {
             id: api::keys::access_key_id(secret),
             secret: secret.into(),
@@ -29,12 +30,12 @@ impl<'a> User<'a> {
         Self { store, key, host }
     }
 
-    fn admin(store: &'a Store) -> Self {
-        let path = store.dir.path().join("kvfs-data/secrets/access-key");
+    fn admin(store: &'a Cluster) -> Self {
+        let path = store.dir.join("kvfs-data/secrets/access-key");
         Self::with_secret(store, &std::fs::read_to_string(path).unwrap())
     }
 
-    fn create(store: &'a Store, name: &str) -> Self {
+    fn create(store: &'a Cluster, name: &str) -> Self {
         let key = json_of(store, &format!("keys create {name}"));
         Self::with_secret(store, key["secret"].as_str().unwrap())
     }
@@ -75,18 +76,18 @@ impl<'a> User<'a> {
     }
 }
 
-fn start_with(variables: Headers<'_>) -> Store {
-    Store::start_with(tempfile::tempdir().unwrap(), &[], variables)
+fn start_with(variables: Headers<'_>) -> Cluster {
+    support::up_in(tempfile::tempdir().unwrap(), &[], variables)
 }
 
 /// Runs a command that must succeed. Returns its stdout and its stderr.
-fn run(store: &Store, line: &str) -> (String, String) {
-    let output = store.kvfs(&line.split(' ').collect::<Vec<_>>());
+fn run(store: &Cluster, line: &str) -> (String, String) {
+    let output = store.run(&line.split(' ').collect::<Vec<_>>());
     assert!(output.status.success(), "{line}: {output:?}");
     (text(&output.stdout), text(&output.stderr))
 }
 
-fn json_of(store: &Store, line: &str) -> Value {
+fn json_of(store: &Cluster, line: &str) -> Value {
     serde_json::from_str(&run(store, &format!("{line} --output json")).0).unwrap()
 }
 
@@ -102,8 +103,8 @@ fn expect(response: &HttpResponse, status: u16, word: &str) {
 }
 
 /// Starts a store with the bucket `docs`.
-fn with_bucket() -> Store {
-    let store = Store::start();
+fn with_bucket() -> Cluster {
+    let store = support::up();
     run(&store, "mb docs");
     store
 }
@@ -172,13 +173,13 @@ fn a_removed_first_key_stays_removed() {
     let store = with_bucket();
     let id = User::admin(&store).key.id;
     run(&store, &format!("keys remove {id}"));
-    let store = store.restart(false);
+    let store = support::restart(store, false);
     assert_eq!(json_of(&store, "keys list"), json!([]));
-    assert!(!store.kvfs(&["keys", "env"]).status.success());
+    assert!(!store.run(&["keys", "env"]).status.success());
 
     // Without its file, a new key is drawn.
-    std::fs::remove_file(store.dir.path().join("kvfs-data/secrets/access-key")).unwrap();
-    let store = store.restart(false);
+    std::fs::remove_file(store.dir.join("kvfs-data/secrets/access-key")).unwrap();
+    let store = support::restart(store, false);
     assert_ne!(User::admin(&store).key.id, id);
     assert_eq!(User::admin(&store).status("GET /docs"), 200);
 }
@@ -289,7 +290,7 @@ fn a_name_that_is_used_again_gets_a_warning() {
 
 #[test]
 fn no_user_is_named_public() {
-    let output = Store::start().kvfs(&["keys", "create", "public"]);
+    let output = support::up().run(&["keys", "create", "public"]);
     let error = text(&output.stderr);
     assert!(error.contains("means everybody"), "{output:?}");
 }
@@ -307,7 +308,7 @@ fn keys_stay_text_in_the_output_of_commands() {
         let (shown, _) = run(&store, &format!("{command} docs/{key}"));
         assert!(shown.contains(escaped), "{command}: {shown:?}");
     }
-    let error = text(&store.kvfs(&["put", key, "docs/k"]).stderr);
+    let error = text(&store.run(&["put", key, "docs/k"]).stderr);
     assert!(error.contains("b\\u001b[2J"), "{error:?}");
 }
 
@@ -346,7 +347,7 @@ fn metrics_can_need_a_token() {
     let token = "the token for the metrics";
     for arguments in [&[][..], &["--processes"]] {
         let variables = [("KVFS_METRICS_TOKEN", token)];
-        let store = Store::start_with(tempfile::tempdir().unwrap(), arguments, &variables);
+        let store = support::up_in(tempfile::tempdir().unwrap(), arguments, &variables);
         let get = |token: &str| {
             let bearer = format!("Bearer {token}");
             store.raw("GET", "/metrics", &[("authorization", &bearer)], b"")
@@ -355,7 +356,7 @@ fn metrics_can_need_a_token() {
         expect(&get(&token[1..]), 401, "TOKEN");
         expect(&get(token), 200, "kvfs_ready");
         assert_eq!(store.raw("GET", "/readyz", &[], b"").status, 200);
-        crate::support::stop(store.up);
+        support::wait(store.stop());
     }
     let store = start_with(&[("UP_METRICS", "false")]);
     assert_eq!(store.raw("GET", "/metrics", &[], b"").status, 503);
@@ -377,13 +378,13 @@ fn every_path_of_a_subdomain_is_a_key() {
     expect(&store.raw("GET", "/metrics", &[], b""), 200, "kvfs_ready");
 
     // A gateway with a name in the domain still serves requests with its own credentials.
-    let bearer = format!("authorization: Bearer {}\r\n", store.admin);
+    let bearer = format!("authorization: Bearer {}\r\n", store.admin_token);
     let signed = store.signed("GET", "/v1/b");
     for (target, header, word) in [("/v1/admin/keys", &*bearer, "admin"), (&signed, "", "docs")] {
         let request = format!(
             "GET {target} HTTP/1.1\r\nhost: gateway.s3.test\r\n{header}connection: close\r\n\r\n"
         );
-        expect(&send(&store.up.address, request.as_bytes()), 200, word);
+        expect(&send(&store.edge().address, request.as_bytes()), 200, word);
     }
 }
 
@@ -419,7 +420,7 @@ fn a_download_can_have_any_file_name() {
 
 #[test]
 fn both_apis_write_to_one_audit_log() {
-    let store = start_with(&[("UP_S3_AUDIT_LOG", "requests.jsonl")]);
+    let mut store = start_with(&[("UP_S3_AUDIT_LOG", "requests.jsonl")]);
     let status = |method, path| store.ask(method, path, &[], b"").status;
     assert_eq!(status("PUT", "/v1/o/docs/a%20b"), 201);
     assert_eq!(User::admin(&store).status("GET /docs/a%20b"), 200);
@@ -428,9 +429,9 @@ fn both_apis_write_to_one_audit_log() {
         401
     );
     assert_eq!(status("DELETE", "/v1/o/docs/a%20b"), 204);
-    stop(store.up);
+    support::wait(store.stop_everything());
 
-    let log = std::fs::read_to_string(store.dir.path().join("requests.jsonl")).unwrap();
+    let log = std::fs::read_to_string(store.dir.join("requests.jsonl")).unwrap();
     let lines = log
         .lines()
         .map(|it| serde_json::from_str::<Value>(it).unwrap());

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::support::{SECRETS, Store, kvfs};
+use crate::support::{self, SECRETS, kvfs};
 
 type Variables<'a> = &'a [(&'a str, &'a str)];
 
@@ -220,8 +220,8 @@ fn variables_of_other_roles_commands_and_kubernetes_get_no_warning() {
 #[test]
 fn up_shows_the_warning_and_its_processes_add_none() {
     let variables = [("UP_REPAIR_AFTR", "1m")];
-    let store = Store::start_with(tempfile::tempdir().unwrap(), &["--processes"], &variables);
-    let log = |path: &str| std::fs::read_to_string(store.dir.path().join(path)).unwrap();
+    let store = support::up_in(tempfile::tempdir().unwrap(), &["--processes"], &variables);
+    let log = |path: &str| std::fs::read_to_string(store.dir.join(path)).unwrap();
 
     assert!(
         log("up.log").contains("UP_REPAIR_AFTER"),

@@ -3,25 +3,26 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use harness::Cluster;
 use serde_json::Value;
 
-use super::support::{HttpResponse, Store, noise};
+use super::support::{self, HttpResponse, Requests, noise};
 
 const EC: (&str, &str) = ("X-KVFS-EC", "4+2");
 
 /// Starts a store in which each chunk has a file, so that tests can take single shards away.
-fn start(variables: &[(&str, &str)]) -> Store {
+fn start(variables: &[(&str, &str)]) -> Cluster {
     let variables = [&[("UP_SEGMENTS", "false")], variables].concat();
-    Store::start_with(tempfile::tempdir().unwrap(), &["--nodes", "6"], &variables)
+    support::up_in(tempfile::tempdir().unwrap(), &["--nodes", "6"], &variables)
 }
 
-fn put(store: &Store, key: &str, headers: &[(&str, &str)], body: &[u8]) -> Value {
+fn put(store: &Cluster, key: &str, headers: &[(&str, &str)], body: &[u8]) -> Value {
     let answer = store.ask("PUT", &format!("/v1/o/b/{key}"), headers, body);
     assert_eq!(answer.status, 201, "{}", answer.error());
     answer.json()
 }
 
-fn get(store: &Store, key: &str) -> HttpResponse {
+fn get(store: &Cluster, key: &str) -> HttpResponse {
     store.ask("GET", &format!("/v1/o/b/{key}"), &[], &[])
 }
 
@@ -35,8 +36,8 @@ fn shards(put: &Value, index: usize) -> Vec<String> {
 }
 
 /// The files of a chunk, on all nodes.
-fn files(store: &Store, id: &str) -> Vec<PathBuf> {
-    let nodes = std::fs::read_dir(store.dir.path().join("kvfs-data/nodes")).unwrap();
+fn files(store: &Cluster, id: &str) -> Vec<PathBuf> {
+    let nodes = std::fs::read_dir(store.dir.join("kvfs-data/nodes")).unwrap();
     let file = |node: &Path| node.join("chunks").join(&id[..2]).join(&id[2..]);
     nodes
         .map(|node| file(&node.unwrap().path()))
@@ -48,7 +49,7 @@ fn files(store: &Store, id: &str) -> Vec<PathBuf> {
 struct Away(Vec<PathBuf>);
 
 impl Away {
-    fn take(store: &Store, ids: &[&String]) -> Self {
+    fn take(store: &Cluster, ids: &[&String]) -> Self {
         let found: Vec<_> = ids.iter().flat_map(|id| files(store, id)).collect();
         assert_eq!(found.len(), ids.len(), "each shard has one copy");
         found
@@ -66,7 +67,7 @@ impl Drop for Away {
     }
 }
 
-fn counter(store: &Store, name: &str) -> u64 {
+fn counter(store: &Cluster, name: &str) -> u64 {
     let text = String::from_utf8(store.raw("GET", "/metrics", &[], &[]).body).unwrap();
     let line = text
         .lines()
@@ -162,7 +163,7 @@ fn an_object_in_stripes_from_put_to_delete() {
     }
 
     let inspected: Value =
-        serde_json::from_slice(&store.kvfs(&["inspect", "b/key", "--output", "json"]).stdout)
+        serde_json::from_slice(&store.run(&["inspect", "b/key", "--output", "json"]).stdout)
             .unwrap();
     assert_eq!(
         (
@@ -184,7 +185,7 @@ fn an_object_in_stripes_from_put_to_delete() {
         std::thread::yield_now();
     }
 
-    let output = store.kvfs(&["stat", "--output", "json"]);
+    let output = store.run(&["stat", "--output", "json"]);
     let totals: Value = serde_json::from_slice(&output.stdout).unwrap();
     for name in ["logical_bytes", "unique_bytes", "stored_bytes"] {
         assert_eq!(totals[name], 0, "{totals}");
@@ -247,7 +248,7 @@ fn two_lost_shards_are_tolerated_and_three_are_reported() {
     let _away = Away::take(&store, &[&first[2]]);
     assert_eq!(get(&store, "key").body, body);
     let status: Value =
-        serde_json::from_slice(&store.kvfs(&["status", "--output", "json"]).stdout).unwrap();
+        serde_json::from_slice(&store.run(&["status", "--output", "json"]).stdout).unwrap();
     assert!(
         status["degraded"].as_u64() >= Some(1),
         "what readers found missing is to be repaired: {status}"
@@ -360,7 +361,7 @@ fn impossible_redundancy_is_refused_before_the_upload() {
 fn bucket_policy_provides_defaults_for_requests() {
     let store = start(&[]);
     let policy = |flags: &[&str]| {
-        let output = store.kvfs(&[&["bucket", "policy", "b", "--output", "json"], flags].concat());
+        let output = store.run(&[&["bucket", "policy", "b", "--output", "json"], flags].concat());
         assert!(
             output.status.success(),
             "{}",
@@ -369,12 +370,12 @@ fn bucket_policy_provides_defaults_for_requests() {
         serde_json::from_slice::<Value>(&output.stdout).unwrap()
     };
 
-    let missing = store.kvfs(&["bucket", "policy", "b", "--ec", "4+2"]);
+    let missing = store.run(&["bucket", "policy", "b", "--ec", "4+2"]);
     assert!(
         !missing.status.success()
             && String::from_utf8_lossy(&missing.stderr).contains("make it first")
     );
-    assert!(store.kvfs(&["mb", "b"]).status.success());
+    assert!(store.run(&["mb", "b"]).status.success());
     assert_eq!(policy(&[]), serde_json::json!({}));
     let body = noise(100_000, 5);
     let until = |what: &str, mut holds: Box<dyn FnMut() -> bool + '_>| {

@@ -4,22 +4,17 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use api::NodeDirectory;
-use bootstrap::{Launch, Process, RealDisk};
+use bootstrap::{Process, RealDisk};
 use domain::ChunkId;
+pub use harness::SECRETS;
+use harness::{Builder, Cluster, Role};
 use rustix::process::Signal;
 use tempfile::TempDir;
-
-/// Variables of every process, unless a test sets them. Most tests count files, and backups on the
-/// nodes would add some.
-const DEFAULTS: [(&str, &str); 3] = [
-    ("KVFS_LOG", "warn"),
-    ("COORD_NODE_BACKUPS", "0s"),
-    ("EDGE_NODE_BACKUPS", "0s"),
-];
+use tokio::runtime::Runtime;
 
 /// Returns the `kvfs` under test: this version, or the one in `KVFS_GOLDEN_BIN`, which lets a
 /// release write its golden store.
@@ -30,18 +25,7 @@ fn binary() -> PathBuf {
 
 /// Starts `kvfs` and waits until it is ready.
 pub fn start(dir: &Path, name: &str, arguments: &[&str], variables: &[(&str, &str)]) -> Process {
-    let variables = DEFAULTS.iter().chain(variables);
-    let launch = Launch {
-        name: name.into(),
-        binary: binary(),
-        wrapper: Vec::new(),
-        arguments: arguments.iter().map(ToString::to_string).collect(),
-        variables: variables
-            .map(|(name, value)| (name.to_string(), value.to_string()))
-            .collect(),
-        dir: dir.into(),
-        logs: dir.into(),
-    };
+    let launch = harness::launch_of(binary(), dir, name, arguments, variables);
     // Tests only read what this process logs.
     std::fs::remove_file(dir.join(format!("{name}.log"))).ok();
     let mut process = launch.spawn().unwrap();
@@ -83,117 +67,58 @@ pub fn chunks(nodes: &[Box<dyn NodeDirectory>]) -> Vec<(usize, ChunkId)> {
     found
 }
 
-#[rustfmt::skip]
-pub const SECRETS: [(&str, &str); 3] = [
-    ("KVFS_CLUSTER_SECRET", "the secret of a cluster under test"),
-    ("KVFS_ADMIN_TOKEN", "the admin token of a cluster under test"),
-    ("EDGE_URLKEY_SECRET", "the first url key of a cluster under test"),
-];
-
-/// Three data nodes and three coordinators.
-pub struct Group {
-    pub nodes: [Process; 3],
-    pub coords: Vec<Process>,
-    /// Addresses of the coordinators, as `host:port`.
-    pub addresses: [String; 3],
+/// Runs a function of the harness to its end.
+pub fn wait<T>(future: impl Future<Output = anyhow::Result<T>>) -> T {
+    static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| Runtime::new().unwrap());
+    RUNTIME.block_on(future).unwrap()
 }
 
-impl Group {
-    /// Starts the processes with `launch`, which gets the name, the role and its variables.
-    /// `scheme` is `http` or `https`.
-    pub fn start(
-        scheme: &str,
-        launch: impl Fn(&str, &str, &[(&str, &str)]) -> Process + Sync,
-    ) -> Self {
-        let nodes = ["dn1", "dn2", "dn3"].map(|name| {
-            let address = ("DN_ADDR", "127.0.0.1:0");
-            launch(
-                name,
-                "dn",
-                &[("DN_ID", name), address, ("DN_DATA_DIR", name)],
-            )
-        });
-        let url = |address: &str| format!("{scheme}://{address}");
-        let list = nodes.each_ref().map(|node| url(&node.address)).join(",");
-        let addresses =
-            [(); 3].map(|()| format!("127.0.0.1:{}", bootstrap::ports::free_port().unwrap()));
-        let urls = addresses.each_ref().map(|address| url(address));
-        let peers = urls.join(",");
+/// Starts a cluster of the `kvfs` under test in `home`.
+pub fn cluster(builder: Builder, home: TempDir) -> Cluster {
+    wait(builder.binary(binary()).start_in(home))
+}
 
-        // They wait for each other, so they are started side by side.
-        let launch = &launch;
-        let coords = std::thread::scope(|scope| {
-            let starting = [0, 1, 2].map(|nth| {
-                let (url, address, peers, list) = (&urls[nth], &addresses[nth], &peers, &list);
-                scope.spawn(move || {
-                    let (name, data) = (format!("coord{nth}"), format!("data{nth}"));
-                    #[rustfmt::skip]
-                    let more = [
-                        ("COORD_ADDR", address.as_str()),
-                        ("COORD_SELF_URL", url),
-                        ("COORD_PEERS", peers),
-                        ("COORD_DNS", list),
-                        ("COORD_DATA_DIR", &data),
-                    ];
-                    launch(&name, "coord", &more)
-                })
-            });
-            starting.map(|coord| coord.join().unwrap()).into()
-        });
-        Self {
-            nodes,
-            coords,
-            addresses,
-        }
+/// Starts a `kvfs up` in a new directory.
+pub fn up() -> Cluster {
+    up_in(tempfile::tempdir().unwrap(), &[], &[])
+}
+
+/// Starts a `kvfs up` in `home`, which may have its data already.
+pub fn up_in(home: TempDir, arguments: &[&str], variables: &[(&str, &str)]) -> Cluster {
+    // Tests only read what this process logs.
+    std::fs::remove_file(home.path().join("up.log")).ok();
+    let builder = Cluster::up().arguments(arguments);
+    cluster(builder.variables(Role::Up, variables), home)
+}
+
+/// Returns the directory and the process of a `kvfs up`.
+pub fn take_apart(mut store: Cluster) -> (TempDir, Process) {
+    (store.home.take().unwrap(), store.edges.remove(0))
+}
+
+/// Stops or kills a `kvfs up`, and starts it again without arguments and variables.
+pub fn restart(store: Cluster, gracefully: bool) -> Cluster {
+    let (home, process) = take_apart(store);
+    if gracefully {
+        stop(process);
+    } else {
+        drop(process);
+    }
+    up_in(home, &[], &[])
+}
+
+impl Requests for Cluster {
+    fn cluster(&self) -> &Cluster {
+        self
     }
 }
 
-/// A `kvfs up` in a directory of its own.
-pub struct Store {
-    pub dir: TempDir,
-    pub up: Process,
-    pub secret: String,
-    pub admin: String,
-}
-
-impl Store {
-    pub fn start() -> Self {
-        Self::start_in(tempfile::tempdir().unwrap(), &[])
-    }
-
-    pub fn start_in(dir: TempDir, arguments: &[&str]) -> Self {
-        Self::start_with(dir, arguments, &[])
-    }
-
-    pub fn start_with(dir: TempDir, arguments: &[&str], variables: &[(&str, &str)]) -> Self {
-        let mut all = vec!["up", "--addr", "127.0.0.1:0"];
-        all.extend(arguments);
-        let up = start(dir.path(), "up", &all, variables);
-        let secret = |name: &str| {
-            std::fs::read_to_string(dir.path().join("kvfs-data/secrets").join(name)).unwrap()
-        };
-        let (url, admin) = (secret("urlkey"), secret("admin-token"));
-        Self {
-            dir,
-            up,
-            secret: url,
-            admin,
-        }
-    }
-
-    /// Restarts it, gracefully or not.
-    pub fn restart(self, gracefully: bool) -> Self {
-        let Self { dir, up, .. } = self;
-        if gracefully {
-            stop(up);
-        } else {
-            drop(up);
-        }
-        Self::start_in(dir, &[])
-    }
+/// Requests as bytes to the first gateway of a cluster, and commands in its directory.
+pub trait Requests {
+    fn cluster(&self) -> &Cluster;
 
     /// `path` (as on the wire) signed for `method`, good for a minute.
-    pub fn signed(&self, method: &str, path: &str) -> String {
+    fn signed(&self, method: &str, path: &str) -> String {
         let now = std::time::SystemTime::now()
             .duration_since(std::time::UNIX_EPOCH)
             .unwrap()
@@ -201,48 +126,49 @@ impl Store {
         self.signed_until(method, path, now + 60)
     }
 
-    pub fn signed_until(&self, method: &str, path: &str, exp: i64) -> String {
+    /// Signs `path` until the time `exp`.
+    fn signed_until(&self, method: &str, path: &str, exp: i64) -> String {
         let decoded: Vec<u8> = percent_encoding::percent_decode_str(path).collect();
-        let sig = domain::urlkey::sign(self.secret.as_bytes(), method, &decoded, exp);
+        let sig = domain::urlkey::sign(self.cluster().url_secret.as_bytes(), method, &decoded, exp);
         format!("{path}?kid=v1&sig={sig}&exp={exp}")
     }
 
     /// A signed request.
-    pub fn ask(
-        &self,
-        method: &str,
-        path: &str,
-        headers: &[(&str, &str)],
-        body: &[u8],
-    ) -> HttpResponse {
+    fn ask(&self, method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) -> HttpResponse {
         self.raw(method, &self.signed(method, path), headers, body)
     }
 
     /// An admin request.
-    pub fn admin(&self, method: &str, path: &str, body: &[u8]) -> HttpResponse {
-        let bearer = format!("Bearer {}", self.admin);
+    fn ask_admin(&self, method: &str, path: &str, body: &[u8]) -> HttpResponse {
+        let bearer = format!("Bearer {}", self.cluster().admin_token);
         self.raw(method, path, &[("Authorization", &bearer)], body)
     }
 
     /// A request as it is given.
-    pub fn raw(
+    fn raw(
         &self,
         method: &str,
         target: &str,
         headers: &[(&str, &str)],
         body: &[u8],
     ) -> HttpResponse {
-        exchange(&self.up.address, method, target, headers, body)
+        exchange(
+            &self.cluster().edge().address,
+            method,
+            target,
+            headers,
+            body,
+        )
     }
 
     /// Sends bytes and reads to the end.
-    pub fn bytes(&self, request: &[u8]) -> HttpResponse {
-        send(&self.up.address, request)
+    fn bytes(&self, request: &[u8]) -> HttpResponse {
+        send(&self.cluster().edge().address, request)
     }
 
     /// Runs `kvfs` in the store's directory.
-    pub fn kvfs(&self, arguments: &[&str]) -> Output {
-        kvfs(self.dir.path()).args(arguments).output().unwrap()
+    fn run(&self, arguments: &[&str]) -> Output {
+        kvfs(&self.cluster().dir).args(arguments).output().unwrap()
     }
 }
 

@@ -3,12 +3,16 @@
 
 use std::path::Path;
 use std::process::{Command, Output};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bootstrap::Process;
+use bootstrap::tls::{ClientFiles, ClientTls, Pair};
+use client::TlsConnector;
+use harness::{Cluster, Role, Shape, USUAL};
 use rustix::process::Signal;
 
-use super::support::{self, Group, SECRETS, exchange, kvfs};
+use super::support::{self, SECRETS, exchange, kvfs};
 
 /// Every outgoing link: the CA, and a certificate to show.
 const LINKS: [(&str, &str); 3] = [
@@ -32,16 +36,40 @@ fn make_certificates(dir: &Path, name: &str) {
     assert!(made.status.success(), "{made:?}");
 }
 
+/// Returns the variables of a process with TLS on all its links. `role` is their prefix.
+fn variables(role: &str) -> Vec<(String, &'static str)> {
+    let common = SECRETS.into_iter().chain(LINKS);
+    let common = common.map(|(name, value)| (name.to_string(), value));
+    common.chain(listener(role)).collect()
+}
+
 fn start(dir: &Path, name: &str, role: &str, more: &[(&str, &str)]) -> Process {
-    let server = listener(&role.to_uppercase());
-    let server = server.iter().map(|(name, value)| (name.as_str(), *value));
-    let variables: Vec<_> = SECRETS
-        .into_iter()
-        .chain(LINKS)
-        .chain(server)
-        .chain(more.iter().copied())
-        .collect();
+    let own = variables(&role.to_uppercase());
+    let own = own.iter().map(|(name, value)| (name.as_str(), *value));
+    let variables: Vec<_> = own.chain(more.iter().copied()).collect();
     support::start(dir, name, &[role], &variables)
+}
+
+/// Starts three data nodes, three coordinators and a gateway.
+fn start_group() -> Cluster {
+    let home = tempfile::tempdir().unwrap();
+    make_certificates(home.path(), "certs");
+    let [ca, cert, key] = LINKS.map(|(_, path)| home.path().join(path));
+    let pair = Some(Pair { cert, key });
+    let tls = ClientTls::open(ClientFiles { ca, pair }).unwrap();
+    let connector = Arc::new(TlsConnector::new(move || tls.current()));
+
+    let mut builder = Cluster::of(Shape { edges: 1, ..USUAL }).tls(connector);
+    for (role, prefix) in [
+        (Role::Node, "DN"),
+        (Role::Coord, "COORD"),
+        (Role::Edge, "EDGE"),
+    ] {
+        for (name, value) in variables(prefix) {
+            builder = builder.variables(role, &[(&name, value)]);
+        }
+    }
+    support::cluster(builder, home)
 }
 
 fn run(dir: &Path, arguments: &[&str], variables: &[(&str, &str)]) -> Output {
@@ -83,24 +111,10 @@ fn until(what: &str, mut holds: impl FnMut() -> bool) {
 
 #[test]
 fn every_link_of_a_group_is_mutual_tls() {
-    let home = tempfile::tempdir().unwrap();
-    let dir = home.path();
-    make_certificates(dir, "certs");
-    let Group {
-        nodes,
-        mut coords,
-        addresses,
-    } = Group::start("https", |name, role, more| start(dir, name, role, more));
-    let peers = addresses
-        .each_ref()
-        .map(|address| format!("https://{address}"))
-        .join(",");
-    let edge = start(
-        dir,
-        "edge",
-        "edge",
-        &[("EDGE_ADDR", "127.0.0.1:0"), ("EDGE_COORD_URL", &peers)],
-    );
+    let mut cluster = start_group();
+    let dir = cluster.dir.as_path();
+    let edge = &cluster.edges[0];
+    let addresses = &cluster.coord_addrs;
 
     std::fs::write(dir.join("file"), b"kept").unwrap();
     let at = format!("https://{}", edge.address);
@@ -113,9 +127,10 @@ fn every_link_of_a_group_is_mutual_tls() {
         "{got:?}"
     );
     let role = |address: &str| run(dir, &["role", "--coord", address], &LINKS);
-    let roles = addresses
-        .each_ref()
-        .map(|address| String::from_utf8(role(address).stdout).unwrap());
+    let roles: Vec<_> = addresses
+        .iter()
+        .map(|address| String::from_utf8(role(address).stdout).unwrap())
+        .collect();
     assert_eq!(
         roles.iter().filter(|role| role.trim() == "primary").count(),
         1,
@@ -123,7 +138,7 @@ fn every_link_of_a_group_is_mutual_tls() {
     );
     for (name, address) in [
         ("coord", &addresses[0]),
-        ("dn", &nodes[0].address),
+        ("dn", &cluster.node_addrs[0]),
         ("edge", &edge.address),
     ] {
         // The server may close the connection before the client has read the reason.
@@ -147,7 +162,7 @@ fn every_link_of_a_group_is_mutual_tls() {
         .iter()
         .position(|role| role.trim() == "primary")
         .unwrap();
-    drop(coords.remove(leader));
+    drop(cluster.coords[leader].take());
     until("another leader", || {
         run(dir, &["rm", "b/k", "--endpoint", &at], &LINKS)
             .status

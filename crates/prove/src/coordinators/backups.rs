@@ -10,13 +10,13 @@ use api::Admin;
 use bootstrap::RealDisk;
 use client::Native;
 use domain::ChunkId;
+use harness::{Cluster, Shape, binary};
 use http::HeaderMap;
 use testkit::entropy::split_mix;
 
-use super::group::{Group, Shape};
 use super::objects::{BUCKET, is_there, put, put_all};
-use crate::cluster::{binary, chunks};
 use crate::content::Content;
+use crate::files::chunks;
 use crate::report::number;
 
 /// The object `large`, which loses its chunk. Its copies are files, which can be removed.
@@ -29,14 +29,12 @@ const LARGE: Content = Content {
 pub async fn run(quick: bool) -> Result<()> {
     let (objects, flips) = if quick { (100, 30) } else { (3_000, 1_000) };
     let home = tempfile::tempdir()?;
-    let mut group = Group::start(
-        home.path(),
-        Shape {
-            coords: 3,
-            edges: 1,
-            nodes: 3,
-        },
-    )
+    let mut group = Cluster::of(Shape {
+        coords: 3,
+        edges: 1,
+        nodes: 3,
+    })
+    .start(home.path())
     .await?;
     put_all(&group, 0..objects).await?;
     let (size, headers) = (Some(LARGE.size), HeaderMap::new());
@@ -49,7 +47,7 @@ pub async fn run(quick: bool) -> Result<()> {
 
 /// Makes a backup while a writer adds objects. Returns how many were acknowledged before it began,
 /// and how many were begun before it ended.
-async fn under_load(group: &Group, first: u64) -> Result<(u64, u64)> {
+async fn under_load(group: &Cluster, first: u64) -> Result<(u64, u64)> {
     let (acknowledged, stop) = (
         Arc::new(AtomicU64::new(first)),
         Arc::new(AtomicBool::new(false)),
@@ -105,7 +103,7 @@ async fn until(holds: impl Fn() -> bool) -> Result<()> {
 }
 
 /// One byte flipped at each of many places: `kvfs meta verify` finds every one.
-async fn flipped(group: &Group, flips: u64) -> Result<()> {
+async fn flipped(group: &Cluster, flips: u64) -> Result<()> {
     let (backup, spoilt) = (group.dir.join("backup.kvfs"), group.dir.join("spoilt.kvfs"));
     let mut bytes = std::fs::read(&backup)?;
     ensure!(
@@ -144,7 +142,7 @@ async fn verifies(file: &Path) -> Result<bool> {
 
 /// A restore against nodes that have gone on: the state of one log position, nothing deleted before
 /// the hold is released, and what is missing is named.
-async fn restored(group: &mut Group, objects: u64, before: u64, after: u64) -> Result<()> {
+async fn restored(group: &mut Cluster, objects: u64, before: u64, after: u64) -> Result<()> {
     put_all(group, after + 1_000..after + 1_020).await?;
     for nth in 0..3 {
         group.stop_coord(nth).await?;
@@ -215,7 +213,7 @@ async fn restored(group: &mut Group, objects: u64, before: u64, after: u64) -> R
 
 /// The last object there is: all before it are, none after it is, and that is between what was
 /// acknowledged before and begun after.
-async fn prefix(group: &Group, objects: u64, before: u64, after: u64) -> Result<u64> {
+async fn prefix(group: &Cluster, objects: u64, before: u64, after: u64) -> Result<u64> {
     let native = &group.natives[0];
     let mut last = None;
     for nth in objects..after + 1_020 {
@@ -252,13 +250,13 @@ async fn told(native: &Native, nth: u64) -> Result<bool> {
 }
 
 /// Returns the ids of the chunks on each node.
-fn copies(group: &Group) -> Result<Vec<Vec<ChunkId>>> {
+fn copies(group: &Cluster) -> Result<Vec<Vec<ChunkId>>> {
     let nodes = 0..group.node_addrs.len();
     nodes.map(|nth| chunks(&group.node_dir(nth))).collect()
 }
 
 /// Removes every copy of [`LARGE`].
-fn lose_large(group: &Group) -> Result<()> {
+fn lose_large(group: &Cluster) -> Result<()> {
     let id = ChunkId::of(&LARGE.bytes());
     let mut lost = 0;
     for (node, held) in copies(group)?.iter().enumerate() {

@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
+use harness::{Cluster, Shape};
 use serde::Deserialize;
 
-use super::group::{Group, Setup, Shape};
 use crate::report::{goal, number};
 
 const AT_ONCE: [usize; 3] = [1, 16, 256];
@@ -41,14 +41,12 @@ pub async fn run(_quick: bool) -> Result<()> {
 /// Measures the duration of a commit, alone and with others.
 async fn latency(coords: usize) -> Result<()> {
     let home = tempfile::tempdir()?;
-    let group = Group::start(
-        home.path(),
-        Shape {
-            coords,
-            edges: 1,
-            nodes: 3,
-        },
-    )
+    let group = Cluster::of(Shape {
+        coords,
+        edges: 1,
+        nodes: 3,
+    })
+    .start(home.path())
     .await?;
     let few = [1, 16].repeat(TURNS);
     // Last, since it grows the tables tenfold.
@@ -96,21 +94,12 @@ fn median(mut values: Vec<f64>) -> f64 {
 /// Measures how many commits share a sync of the leader's log.
 async fn syncs(coords: usize) -> Result<()> {
     let home = tempfile::tempdir()?;
-    let setup = Setup {
-        syncs_traced: true,
-        ..Setup::default()
+    let shape = Shape {
+        coords,
+        edges: 1,
+        nodes: 3,
     };
-
-    let group = Group::start_as(
-        home.path(),
-        Shape {
-            coords,
-            edges: 1,
-            nodes: 3,
-        },
-        setup,
-    )
-    .await?;
+    let group = Cluster::of(shape).trace_syncs().start(home.path()).await?;
     for one in bench(&group, "5s", &AT_ONCE).await.context("measuring")? {
         let leader = group.until_led().await?;
         let syncs = log_syncs(&group.trace_of(leader), one.began, one.began + one.seconds)?;
@@ -144,7 +133,7 @@ async fn syncs(coords: usize) -> Result<()> {
 }
 
 /// Runs `kvfs bench meta` against the group.
-async fn bench(group: &Group, length: &str, at_once: &[usize]) -> Result<Vec<Measured>> {
+async fn bench(group: &Cluster, length: &str, at_once: &[usize]) -> Result<Vec<Measured>> {
     let at_once: Vec<_> = at_once.iter().map(usize::to_string).collect();
     let (at_once, coords) = (at_once.join(","), group.coord_addrs.join(","));
     let wanted = [

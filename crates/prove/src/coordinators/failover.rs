@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use client::{Native, NativeError};
+use harness::{Cluster, Role, USUAL};
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use parking_lot::Mutex;
 use testkit::entropy::split_mix;
 use tokio::task::JoinSet;
 
-use super::group::{Group, Setup, USUAL};
 use crate::content::Content;
 use crate::report::{number, within};
 use crate::s3_load::S3Load;
@@ -45,15 +45,8 @@ pub async fn run(quick: bool) -> Result<()> {
     let home = tempfile::tempdir()?;
     // Garbage is collected meanwhile: under kills it must delete nothing that is named, and two
     // million files left behind would take longer to remove than the section takes.
-    let coord_extra = (0..USUAL.coords)
-        .map(|nth| (nth, "COORD_GC_DELAY", "5s".to_string()))
-        .collect();
-    let setup = Setup {
-        coord_extra,
-        ..Setup::default()
-    };
-
-    let mut group = Group::start_as(home.path(), USUAL, setup).await?;
+    let builder = Cluster::of(USUAL).variables(Role::Coord, &[("COORD_GC_DELAY", "5s")]);
+    let mut group = builder.start(home.path()).await?;
     quiet(&group, calm).await.context("without kills")?;
     kill_after_kill(&mut group, kills)
         .await
@@ -61,7 +54,7 @@ pub async fn run(quick: bool) -> Result<()> {
 }
 
 /// A time without kills: the same leader from beginning to end.
-async fn quiet(group: &Group, length: Duration) -> Result<()> {
+async fn quiet(group: &Cluster, length: Duration) -> Result<()> {
     group.until_led().await?;
     let before = group.term().await?;
     let (load, clients) = begin(group, 0);
@@ -81,7 +74,7 @@ async fn quiet(group: &Group, length: Duration) -> Result<()> {
     Ok(())
 }
 
-async fn kill_after_kill(group: &mut Group, kills: u64) -> Result<()> {
+async fn kill_after_kill(group: &mut Cluster, kills: u64) -> Result<()> {
     let s3 = S3Load::start(group.s3_clients().await?, S3_WRITERS).await?;
     let (load, clients) = begin(group, 1);
     let mut random = 4;
@@ -148,7 +141,7 @@ fn longest_around(slow: &[(Instant, Duration)], kill: Instant) -> Duration {
 
 type Clients = JoinSet<Result<(Native, BTreeMap<String, Option<Content>>)>>;
 
-fn begin(group: &Group, era: u64) -> (Arc<Load>, Clients) {
+fn begin(group: &Cluster, era: u64) -> (Arc<Load>, Clients) {
     let load = Arc::new(Load::default());
     let mut clients = JoinSet::new();
     for nth in 0..CLIENTS {
@@ -159,7 +152,7 @@ fn begin(group: &Group, era: u64) -> (Arc<Load>, Clients) {
 }
 
 /// Ends the load, and reads every key back through another gateway than it was written through.
-async fn end(load: &Load, mut clients: Clients, group: &Group) -> Result<()> {
+async fn end(load: &Load, mut clients: Clients, group: &Cluster) -> Result<()> {
     load.stop.store(true, Ordering::Relaxed);
     let mut keys = 0;
     while let Some(client) = clients.join_next().await {

@@ -4,22 +4,20 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use api::Admin;
+use harness::{Cluster, Shape};
 
-use super::group::{Group, Shape};
 use super::objects::{get_all, put_all};
 use crate::report::number;
 
 /// The section.
 pub async fn run(quick: bool) -> Result<()> {
     let home = tempfile::tempdir()?;
-    let mut group = Group::start(
-        home.path(),
-        Shape {
-            coords: 5,
-            edges: 2,
-            nodes: 3,
-        },
-    )
+    let mut group = Cluster::of(Shape {
+        coords: 5,
+        edges: 2,
+        nodes: 3,
+    })
+    .start(home.path())
     .await?;
     let each = if quick { 20 } else { 500 };
     let voters = group
@@ -65,7 +63,7 @@ pub async fn run(quick: bool) -> Result<()> {
 }
 
 /// Waits until all five hold the same log.
-async fn level(group: &Group) -> Result<()> {
+async fn level(group: &Cluster) -> Result<()> {
     let begun = Instant::now();
     loop {
         let members = group.admin().coordinators().await?;

@@ -6,13 +6,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use client::{Native, NativeError};
+use harness::{Cluster, URL_SECRET, USUAL, native};
 use http::StatusCode;
 use parking_lot::RwLock;
 use tokio::task::JoinSet;
 
-use super::group::{Group, URL_SECRET, USUAL};
 use super::objects::{is_there, put, put_all};
-use crate::cluster::native;
 use crate::report::{number, within};
 
 const CLIENTS: u64 = 16;
@@ -24,7 +23,7 @@ type Keys = Arc<RwLock<Vec<(String, String)>>>;
 pub async fn run(quick: bool) -> Result<()> {
     let rotations = if quick { 4 } else { 40 };
     let home = tempfile::tempdir()?;
-    let group = Group::start(home.path(), USUAL).await?;
+    let group = Cluster::of(USUAL).start(home.path()).await?;
     put_all(&group, 0..CLIENTS).await?;
     let keys: Keys = Arc::new(RwLock::new(vec![("v1".into(), URL_SECRET.into())]));
     let (stop, requests) = (
@@ -74,7 +73,7 @@ pub async fn run(quick: bool) -> Result<()> {
 
 /// Adds a primary key and waits until both gateways accept it. Then removes the oldest key, which
 /// is no longer used.
-async fn rotate(group: &Group, keys: &Keys, nth: u64) -> Result<Duration> {
+async fn rotate(group: &Cluster, keys: &Keys, nth: u64) -> Result<Duration> {
     let (kid, file) = (format!("key-{nth}"), format!("key-{nth}.secret"));
     let coords = group.coords_list();
     group

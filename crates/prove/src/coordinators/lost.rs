@@ -7,9 +7,9 @@ use anyhow::{Context, Result, bail, ensure};
 use api::Admin;
 use api::admin::CoordChange;
 use bytes::Bytes;
+use harness::{Cluster, Role, USUAL};
 use http::HeaderMap;
 
-use super::group::{Group, Setup, USUAL};
 use crate::report::number;
 
 const BUCKET: &str = "lost";
@@ -18,7 +18,7 @@ const BUCKET: &str = "lost";
 const LONG: Duration = Duration::from_secs(1_200);
 
 /// One of three coordinators loses its disk. It is replaced with a new id while writes continue.
-pub async fn one(group: &mut Group, begin: u64) -> Result<()> {
+pub async fn one(group: &mut Cluster, begin: u64) -> Result<()> {
     let leader = group.until_led().await?;
     let lost = (leader + 1) % group.coords.len();
     let address = group.coord_addrs[lost].clone();
@@ -119,7 +119,7 @@ pub async fn one(group: &mut Group, begin: u64) -> Result<()> {
 
 /// Two of three lose their disks and are started pristine: no second group, a clear message, and
 /// the third keeps what it has.
-pub async fn two(group: &mut Group) -> Result<()> {
+pub async fn two(group: &mut Cluster) -> Result<()> {
     put(group, 1_000_000).await?;
     // Changes that only the lost two have are lost. This section checks all others.
     let begun = Instant::now();
@@ -176,7 +176,7 @@ pub async fn two(group: &mut Group) -> Result<()> {
 }
 
 /// The way that `kvfs coord members recover --help` describes.
-async fn recover(group: &mut Group) -> Result<()> {
+async fn recover(group: &mut Cluster) -> Result<()> {
     let survivor = 2;
     let address = group.coord_addrs[survivor].clone();
     group.kill_coord(survivor).await?;
@@ -274,23 +274,12 @@ async fn recover(group: &mut Group) -> Result<()> {
 pub async fn run(quick: bool) -> Result<()> {
     let home = tempfile::tempdir()?;
     // The log is kept for such a short time that a new member needs a snapshot.
-    let short = |nth| {
-        [
-            (nth, "COORD_LOG_KEEP", "5s".to_string()),
-            (nth, "KVFS_LOG", "warn,consensus=info".to_string()),
-        ]
-    };
-
-    let coord_extra = (0..3).flat_map(short).collect();
-    let mut group = Group::start_as(
-        home.path(),
-        USUAL,
-        Setup {
-            coord_extra,
-            ..Setup::default()
-        },
-    )
-    .await?;
+    let short = [
+        ("COORD_LOG_KEEP", "5s"),
+        ("KVFS_LOG", "warn,consensus=info"),
+    ];
+    let builder = Cluster::of(USUAL).variables(Role::Coord, &short);
+    let mut group = builder.start(home.path()).await?;
     fill(&group, quick).await.context("filling")?;
     one(&mut group, if quick { 50 } else { 2_000 })
         .await
@@ -299,7 +288,7 @@ pub async fn run(quick: bool) -> Result<()> {
 }
 
 /// As many objects as make a snapshot large, and a log that no longer reaches back to the first.
-async fn fill(group: &Group, quick: bool) -> Result<()> {
+async fn fill(group: &Cluster, quick: bool) -> Result<()> {
     let (objects, chunks, at_once) = if quick {
         ("2000", "50", "32")
     } else {
@@ -358,7 +347,7 @@ fn mib(bytes: u64) -> String {
     format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
 }
 
-async fn number_of(group: &Group, address: &str) -> Result<u64> {
+async fn number_of(group: &Cluster, address: &str) -> Result<u64> {
     let members = group.admin().coordinators().await?;
     let member = members.iter().find(|member| member.addr == address);
     Ok(member
@@ -366,7 +355,7 @@ async fn number_of(group: &Group, address: &str) -> Result<u64> {
         .node)
 }
 
-async fn put(group: &Group, nth: u64) -> Result<()> {
+async fn put(group: &Cluster, nth: u64) -> Result<()> {
     let bytes = Bytes::from(format!("object {nth}"));
     let body = futures_util::stream::iter([Ok::<_, std::io::Error>(bytes.clone())]);
     let native = &group.natives[nth as usize % group.natives.len()];
@@ -383,7 +372,7 @@ async fn put(group: &Group, nth: u64) -> Result<()> {
         .with_context(|| format!("putting object {nth}"))
 }
 
-async fn get(group: &Group, nth: u64) -> Result<()> {
+async fn get(group: &Cluster, nth: u64) -> Result<()> {
     let native = &group.natives[nth as usize % group.natives.len()];
     let mut download = native
         .get(BUCKET, format!("{nth:07}").as_bytes(), HeaderMap::new())

@@ -4,7 +4,6 @@ mod backups;
 mod commits;
 mod failover;
 mod five;
-pub(crate) mod group;
 mod keys;
 mod linear;
 mod lost;

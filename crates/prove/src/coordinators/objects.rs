@@ -4,9 +4,8 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use client::{Native, NativeError};
 use futures_util::{StreamExt, TryStreamExt, stream};
+use harness::Cluster;
 use http::{HeaderMap, StatusCode};
-
-use super::group::Group;
 
 /// The bucket they are in.
 pub const BUCKET: &str = "objects";
@@ -62,7 +61,7 @@ pub async fn is_there(native: &Native, nth: u64) -> Result<bool> {
 }
 
 /// Puts all of these, through the gateways in turn.
-pub async fn put_all(group: &Group, which: std::ops::Range<u64>) -> Result<()> {
+pub async fn put_all(group: &Cluster, which: std::ops::Range<u64>) -> Result<()> {
     let put = |nth: u64| put(&group.natives[nth as usize % group.natives.len()], nth);
     stream::iter(which.map(put).collect::<Vec<_>>())
         .buffer_unordered(AT_ONCE)
@@ -71,7 +70,7 @@ pub async fn put_all(group: &Group, which: std::ops::Range<u64>) -> Result<()> {
 }
 
 /// Gets all of these, through the gateways in turn; each must be there.
-pub async fn get_all(group: &Group, which: std::ops::Range<u64>) -> Result<()> {
+pub async fn get_all(group: &Cluster, which: std::ops::Range<u64>) -> Result<()> {
     let get = |nth: u64| async move {
         ensure!(
             is_there(&group.natives[nth as usize % group.natives.len()], nth).await?,

@@ -11,13 +11,13 @@ use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use client::{Native, NativeError};
 use demos::net;
+use harness::{Builder, Cluster, Role, USUAL};
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use parking_lot::Mutex;
 use rustix::process::Signal;
 use testkit::entropy::split_mix;
 use tokio::task::JoinSet;
 
-use super::group::{Group, Setup, USUAL};
 use super::linear::{self, Answered, Asked, Operation};
 use super::proxy::{LinkFaults, Proxy};
 use crate::report::number;
@@ -128,8 +128,8 @@ pub async fn inside(quick: bool) -> Result<()> {
 async fn one(home: &Path, fault: Fault, bounds: &Bounds, seed: u64) -> Result<usize> {
     let clock = home.join("clock");
     std::fs::write(&clock, "+0\n")?;
-    let (setup, proxies) = set_up(fault, &clock).await?;
-    let group = Group::start_as(home, USUAL, setup).await?;
+    let (builder, proxies) = set_up(fault, &clock).await?;
+    let group = builder.start(home).await?;
     let s3 = S3Load::start(group.s3_clients().await?, S3_WRITERS).await?;
     let load = Arc::new(Load {
         begun: Instant::now(),
@@ -159,20 +159,17 @@ async fn one(home: &Path, fault: Fault, bounds: &Bounds, seed: u64) -> Result<us
     verdict(&history, fault, in_flight, bounds)
 }
 
-async fn set_up(fault: Fault, clock: &Path) -> Result<(Setup, Vec<Proxy>)> {
-    let mut setup = Setup {
-        namespaces: true,
-        ..Setup::default()
-    };
-
+async fn set_up(fault: Fault, clock: &Path) -> Result<(Builder, Vec<Proxy>)> {
+    let mut builder = Cluster::of(USUAL).namespaces();
     let mut proxies = Vec::new();
     match fault {
         Fault::SlowLines | Fault::RequestsLostToLeader | Fault::AnswersLostFromLeader => {
             for nth in 0..USUAL.coords {
-                proxies
-                    .push(Proxy::start(&net::hub(), format!("{}:9000", net::address(nth))).await?);
+                let address = format!("{}:9000", net::address(nth));
+                let proxy = Proxy::start(&net::hub(), address).await?;
+                builder = builder.proxy(Role::Coord, nth, &proxy.address);
+                proxies.push(proxy);
             }
-            setup.coord_urls = Some(proxies.iter().map(|proxy| proxy.address.clone()).collect());
         }
         Fault::LeaderClockAhead | Fault::FollowerClockBehind => {
             let library = "/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1";
@@ -180,22 +177,23 @@ async fn set_up(fault: Fault, clock: &Path) -> Result<(Setup, Vec<Proxy>)> {
                 Path::new(library).exists(),
                 "{library} is missing: install Debian's package faketime"
             );
-            setup.coord_extra = vec![
-                (0, "LD_PRELOAD", library.into()),
-                (0, "FAKETIME_TIMESTAMP_FILE", clock.display().to_string()),
-                (0, "FAKETIME_NO_CACHE", "1".into()),
-                (0, "FAKETIME_DONT_FAKE_MONOTONIC", "1".into()),
+            let variables = [
+                ("LD_PRELOAD", library),
+                ("FAKETIME_TIMESTAMP_FILE", &clock.display().to_string()),
+                ("FAKETIME_NO_CACHE", "1"),
+                ("FAKETIME_DONT_FAKE_MONOTONIC", "1"),
             ];
+            builder = builder.variables_of(Role::Coord, 0, &variables);
         }
         _ => {}
     }
 
-    Ok((setup, proxies))
+    Ok((builder, proxies))
 }
 
 /// Does it, or undoes it.
 fn plant(
-    group: &Group,
+    group: &Cluster,
     fault: Fault,
     leader: usize,
     on: bool,

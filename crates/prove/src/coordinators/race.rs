@@ -6,12 +6,12 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use client::{Native, NativeError};
+use harness::{Cluster, Shape, USUAL};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use testkit::entropy::split_mix;
 use tokio::sync::Barrier;
 use tokio::task::JoinSet;
 
-use super::group::{Group, Shape, USUAL};
 use crate::report::number;
 
 const WRITERS: usize = 50;
@@ -20,7 +20,7 @@ const BUCKET: &str = "race";
 /// The section.
 pub async fn run(quick: bool) -> Result<()> {
     let home = tempfile::tempdir()?;
-    let group = Group::start(home.path(), USUAL).await?;
+    let group = Cluster::of(USUAL).start(home.path()).await?;
     compete(group, quick).await
 }
 
@@ -28,7 +28,9 @@ pub async fn run(quick: bool) -> Result<()> {
 /// of fifty others.
 pub async fn over_s3(quick: bool) -> Result<()> {
     let home = tempfile::tempdir()?;
-    let mut group = Group::start(home.path(), Shape { edges: 3, ..USUAL }).await?;
+    let mut group = Cluster::of(Shape { edges: 3, ..USUAL })
+        .start(home.path())
+        .await?;
     let key = group.access_key().await?;
     let natives = group.natives.iter();
     group.natives = natives.map(|native| native.over_s3(key.clone())).collect();
@@ -36,7 +38,7 @@ pub async fn over_s3(quick: bool) -> Result<()> {
     compete(group, quick).await
 }
 
-async fn compete(mut group: Group, quick: bool) -> Result<()> {
+async fn compete(mut group: Cluster, quick: bool) -> Result<()> {
     let rounds = if quick { 20 } else { 200 };
     let mut random = 11;
     let mut kills = 0;
@@ -149,7 +151,7 @@ async fn write(native: &Native, key: &str, writer: usize, when: Condition) -> Re
 }
 
 /// Checks at each gateway that the winner's contents are there.
-async fn check(group: &Group, key: &str, winner: usize) -> Result<()> {
+async fn check(group: &Cluster, key: &str, winner: usize) -> Result<()> {
     for native in &group.natives {
         let mut download = native.get(BUCKET, key.as_bytes(), HeaderMap::new()).await?;
         let mut bytes = Vec::new();

@@ -6,24 +6,22 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use api::Admin;
 use api::admin::{ClusterStatus, NodeInfo};
+use harness::{Cluster, Shape};
 
-use super::group::{Group, Shape};
 use super::objects::{get_all, put_all};
-use crate::cluster::copy_dir;
+use crate::files::copy_dir;
 use crate::report::number;
 
 /// The section.
 pub async fn run(quick: bool) -> Result<()> {
     let objects = if quick { 60 } else { 1_000 };
     let home = tempfile::tempdir()?;
-    let mut group = Group::start(
-        home.path(),
-        Shape {
-            coords: 3,
-            edges: 2,
-            nodes: 4,
-        },
-    )
+    let mut group = Cluster::of(Shape {
+        coords: 3,
+        edges: 2,
+        nodes: 4,
+    })
+    .start(home.path())
     .await?;
     put_all(&group, 0..objects).await?;
     let before = group.admin().status().await?;
@@ -49,7 +47,7 @@ pub async fn run(quick: bool) -> Result<()> {
     Ok(())
 }
 
-async fn rolling(group: &mut Group, objects: u64) -> Result<()> {
+async fn rolling(group: &mut Cluster, objects: u64) -> Result<()> {
     for nth in 0..group.coords.len() {
         group.stop_coord(nth).await?;
         group.restart_coord(nth).await?;
@@ -69,7 +67,7 @@ async fn rolling(group: &mut Group, objects: u64) -> Result<()> {
     get_all(group, 0..objects).await
 }
 
-async fn all_at_once(group: &mut Group, objects: u64) -> Result<()> {
+async fn all_at_once(group: &mut Cluster, objects: u64) -> Result<()> {
     group.stop_everything().await?;
     group.start_everything().await?;
     group.until_led().await?;
@@ -111,14 +109,12 @@ enum Damage {
 /// A group for each, whose chunks are all well before.
 async fn directory(damage: Damage, objects: u64) -> Result<()> {
     let home = tempfile::tempdir()?;
-    let mut group = Group::start(
-        home.path(),
-        Shape {
-            coords: 3,
-            edges: 1,
-            nodes: 4,
-        },
-    )
+    let mut group = Cluster::of(Shape {
+        coords: 3,
+        edges: 1,
+        nodes: 4,
+    })
+    .start(home.path())
     .await?;
     let (dir, old) = (home.path().join("dn0"), home.path().join("dn0.old"));
     put_all(&group, 0..objects).await?;
@@ -172,7 +168,7 @@ async fn directory(damage: Damage, objects: u64) -> Result<()> {
 
 /// Node 0, started as it is now, is refused with a reason that has `why` in it, and its copies
 /// count as missing.
-async fn refused(group: &mut Group, why: &str) -> Result<()> {
+async fn refused(group: &mut Cluster, why: &str) -> Result<()> {
     group.restart_node(0).await?;
     let begun = Instant::now();
     let (mut problem, mut missing) = (String::new(), 0);
@@ -198,7 +194,7 @@ async fn refused(group: &mut Group, why: &str) -> Result<()> {
 }
 
 /// Chunks that node 0 said it holds when it was last probed.
-async fn chunks(group: &Group) -> Result<u64> {
+async fn chunks(group: &Cluster) -> Result<u64> {
     Ok(find(&group.admin().status().await?, &group.node_addrs[0])?
         .chunks
         .unwrap_or(0))

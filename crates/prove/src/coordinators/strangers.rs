@@ -19,11 +19,11 @@ use coord::http::ROUTES;
 use domain::peer_auth::Signed;
 use domain::{ChunkId, Crc32c, codec};
 use futures_util::{StreamExt, TryStreamExt, stream};
+use harness::{ADMIN_TOKEN, CLUSTER_SECRET, Cluster, USUAL, free_port};
 use http::{HeaderMap, Method};
 use serde::Serialize;
 
-use super::group::{ADMIN_TOKEN, Group, USUAL};
-use crate::cluster::{self, CLUSTER_SECRET, chunks, free_port};
+use crate::files::chunks;
 use crate::hostile_input::wire::{Then, exchange, request};
 use crate::report::number;
 
@@ -96,7 +96,7 @@ const ALL: [Credentials; 6] = [
 /// The section.
 pub async fn run(quick: bool) -> Result<()> {
     let home = tempfile::tempdir()?;
-    let group = Group::start(home.path(), USUAL).await?;
+    let group = Cluster::of(USUAL).start(home.path()).await?;
     let headers = HeaderMap::new();
     let body = stream::iter([Ok::<_, std::io::Error>(Bytes::from_static(
         b"what strangers must not touch",
@@ -172,15 +172,15 @@ async fn hosting_edge(dir: &Path) -> Result<(Process, Process)> {
         ("DN_DATA_DIR", "dn-own"),
         ("DN_RESERVE_BYTES", "0"),
     ];
-    let node = cluster::start(dir, "dn-own", &["dn"], &[&secrets[..], &node].concat()).await?;
+    let node = harness::start(dir, "dn-own", &["dn"], &[&secrets[..], &node].concat()).await?;
     let edge = [
         ("EDGE_ADDR", "127.0.0.1:0"),
         ("EDGE_DNS", &*addr),
         ("EDGE_REPLICAS", "1"),
         ("EDGE_DATA_DIR", "hosted"),
-        ("EDGE_URLKEY_SECRET", super::group::URL_SECRET),
+        ("EDGE_URLKEY_SECRET", harness::URL_SECRET),
     ];
-    let edge = cluster::start(dir, "hosting", &["edge"], &[&secrets[..], &edge].concat()).await?;
+    let edge = harness::start(dir, "hosting", &["edge"], &[&secrets[..], &edge].concat()).await?;
     Ok((edge, node))
 }
 
@@ -364,7 +364,7 @@ enum Question {
 
 /// Forged messages under the right signature: wrong cluster, generation or addressee, another seat,
 /// garbage.
-async fn messages(group: &Group) -> Result<()> {
+async fn messages(group: &Cluster) -> Result<()> {
     let secret: Arc<[u8]> = CLUSTER_SECRET.as_bytes().into();
     let http = Http::new(
         Arc::new(TcpConnector),

@@ -1,7 +1,6 @@
 //! `kill -9` of the whole store at random moments under native and S3 writers, again and again.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -9,12 +8,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use client::Native;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use harness::Cluster;
 use http::HeaderMap;
 use testkit::entropy::split_mix;
 use tokio::task::JoinSet;
 
 use super::history::{History, KeyContents, resolve};
-use crate::cluster::{Up, s3_of};
 use crate::content::Content;
 use crate::report::{number, within};
 use crate::s3_load::S3Load;
@@ -56,8 +55,8 @@ pub async fn run(quick: bool) -> Result<()> {
     let acknowledged = Arc::new(AtomicU64::new(0));
     let mut random = 0xC0FF_EE11_u64;
     let mut starts = Vec::new();
-    let mut up = Up::start(home.path(), &[]).await?;
-    let s3 = S3Load::start(vec![s3_of(home.path())?.0], S3_WRITERS).await?;
+    let mut up = Cluster::up().start(home.path()).await?;
+    let s3 = S3Load::start(up.s3_clients().await?, S3_WRITERS).await?;
     let mut round = 0;
     while round < kills || acknowledged.load(Ordering::Relaxed) < acknowledged_at_least {
         round += 1;
@@ -70,12 +69,12 @@ pub async fn run(quick: bool) -> Result<()> {
             300 + split_mix(&mut random) % 1200
         });
         writers = write_until_killed(&mut up, &s3, writers, alive, &acknowledged).await?;
-        up = Up::start(home.path(), &[])
+        up.start_edge(0)
             .await
             .with_context(|| format!("start after kill {round}"))?;
-        s3.gateways().replace(vec![s3_of(home.path())?.0]);
-        starts.push(up.daemon.started_in);
-        verify(&up.native, &mut writers, OLDER, &mut random)
+        s3.gateways().replace(up.s3_clients().await?);
+        starts.push(up.edge().started_in);
+        verify(up.native(), &mut writers, OLDER, &mut random)
             .await
             .with_context(|| format!("after kill {round}"))?;
     }
@@ -83,8 +82,8 @@ pub async fn run(quick: bool) -> Result<()> {
     s3.check().await?;
     let total = acknowledged.load(Ordering::Relaxed);
     number("kills, writes acknowledged", format!("{round}, {total}"));
-    verify(&up.native, &mut writers, usize::MAX, &mut random).await?;
-    let live = nothing_else(&up.native, &writers).await?;
+    verify(up.native(), &mut writers, usize::MAX, &mut random).await?;
+    let live = nothing_else(up.native(), &writers).await?;
     number("objects alive at the end, all read back identical", live);
     starts.sort();
     number(
@@ -95,7 +94,7 @@ pub async fn run(quick: bool) -> Result<()> {
             starts[starts.len() - 1]
         ),
     );
-    restart_with_many(home.path(), up, live, restart_at).await
+    restart_with_many(up, live, restart_at).await
 }
 
 impl Writer {
@@ -169,7 +168,7 @@ impl Writer {
 }
 
 async fn write_until_killed(
-    up: &mut Up,
+    up: &mut Cluster,
     s3: &S3Load,
     writers: Vec<Writer>,
     alive: Duration,
@@ -179,7 +178,7 @@ async fn write_until_killed(
     let mut running = JoinSet::new();
     for mut writer in writers {
         let (native, killed, acknowledged) =
-            (up.native.clone(), killed.clone(), acknowledged.clone());
+            (up.native().clone(), killed.clone(), acknowledged.clone());
         running.spawn(async move {
             let failed_early = loop {
                 if !writer.write(&native, &acknowledged).await {
@@ -195,7 +194,7 @@ async fn write_until_killed(
     killed.store(true, Ordering::SeqCst);
     // Retries wait for the next address, because another process can get this port.
     s3.gateways().replace(Vec::new());
-    up.daemon.kill().await?;
+    up.kill_edge(0).await?;
     let finished = running.join_all().await;
     ensure!(
         !finished.iter().any(|(_, early)| *early),
@@ -283,13 +282,13 @@ async fn nothing_else(native: &Native, writers: &[Writer]) -> Result<u64> {
 }
 
 /// Adds objects up to a number, kills the process, and measures its restart.
-async fn restart_with_many(dir: &Path, mut up: Up, live: u64, wanted: u64) -> Result<()> {
+async fn restart_with_many(mut up: Cluster, live: u64, wanted: u64) -> Result<()> {
     let begun = Instant::now();
     let fill = live..wanted.max(live);
     let more = fill.end - fill.start;
     let put = |seed| {
         let (native, content) = (
-            up.native.clone(),
+            up.native().clone(),
             Content {
                 seed: seed << 20,
                 size: 100,
@@ -322,12 +321,12 @@ async fn restart_with_many(dir: &Path, mut up: Up, live: u64, wanted: u64) -> Re
         );
     }
 
-    up.daemon.kill().await?;
-    let up = Up::start(dir, &[]).await?;
+    up.kill_edge(0).await?;
+    up.start_edge(0).await?;
     within(
         &format!("start with {wanted} objects after a kill"),
-        up.daemon.started_in,
+        up.edge().started_in,
         Duration::from_secs(2),
     );
-    Ok(up.daemon.stop().await?)
+    up.stop().await
 }

@@ -7,13 +7,14 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use client::Native;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use harness::Cluster;
 use http::HeaderMap;
 use rustix::process::Signal;
 use testkit::entropy::split_mix;
 use tokio::task::JoinSet;
 
-use crate::cluster::{Fleet, damage};
 use crate::content::Content;
+use crate::files::damage;
 use crate::report::{number, within};
 
 const NODES: usize = 5;
@@ -32,15 +33,15 @@ struct Measured {
 pub async fn run(quick: bool) -> Result<()> {
     let (objects, seconds) = if quick { (60, 2) } else { (1_500, 15) };
     let home = tempfile::tempdir()?;
-    let mut fleet = Fleet::start(home.path(), NODES).await?;
-    fill(&fleet.native, objects).await?;
+    let mut fleet = Cluster::hosted(NODES).start(home.path()).await?;
+    fill(fleet.native(), objects).await?;
     let phase = Duration::from_secs(seconds);
     let healthy = under_load(&fleet, objects, phase).await?;
     show("healthy", healthy);
 
     fleet.kill_node(0).await?;
     show("a node killed", under_load(&fleet, objects, phase).await?);
-    read_all(&fleet.native, objects)
+    read_all(fleet.native(), objects)
         .await
         .context("with a node killed")?;
     fleet.restart_node(0).await?;
@@ -59,7 +60,7 @@ pub async fn run(quick: bool) -> Result<()> {
         writes,
         Duration::from_secs(2),
     );
-    read_all(&fleet.native, objects)
+    read_all(fleet.native(), objects)
         .await
         .context("with a node stopped")?;
     fleet.node(1)?.signal(Signal::CONT)?;
@@ -74,7 +75,7 @@ pub async fn run(quick: bool) -> Result<()> {
         "a node's chunks damaged",
         under_load(&fleet, objects, phase).await?,
     );
-    read_all(&fleet.native, objects)
+    read_all(fleet.native(), objects)
         .await
         .context("with a node damaged")?;
 
@@ -83,7 +84,7 @@ pub async fn run(quick: bool) -> Result<()> {
         "that node damaged and another killed",
         under_load(&fleet, objects, phase).await?,
     );
-    read_all(&fleet.native, objects)
+    read_all(fleet.native(), objects)
         .await
         .context("with a node damaged and another killed")?;
     number("objects read back identical after each fault", objects);
@@ -151,12 +152,12 @@ async fn read_all(native: &Native, objects: u64) -> Result<()> {
 }
 
 /// Runs readers and writers for `phase`; no request may fail.
-async fn under_load(fleet: &Fleet, objects: u64, phase: Duration) -> Result<Measured> {
+async fn under_load(fleet: &Cluster, objects: u64, phase: Duration) -> Result<Measured> {
     static WRITTEN: AtomicU64 = AtomicU64::new(0);
     let stop = Arc::new(AtomicBool::new(false));
     let mut load = JoinSet::new();
     for worker in 0..READERS + WRITERS {
-        let (native, stop) = (fleet.native.clone(), stop.clone());
+        let (native, stop) = (fleet.native().clone(), stop.clone());
         let mut random = worker * 7919 + WRITTEN.load(Ordering::Relaxed) + 1;
         load.spawn(async move {
             let mut took = Vec::new();
@@ -193,7 +194,7 @@ async fn under_load(fleet: &Fleet, objects: u64, phase: Duration) -> Result<Meas
 }
 
 /// Waits until requests run as if nothing had been: the stopped or killed node is used again.
-async fn settle(fleet: &Fleet, objects: u64) -> Result<()> {
+async fn settle(fleet: &Cluster, objects: u64) -> Result<()> {
     let deadline = Instant::now() + Duration::from_secs(20);
     loop {
         let measured = under_load(fleet, objects, Duration::from_millis(500)).await?;

@@ -15,10 +15,10 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use domain::ChunkId;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use harness::Cluster;
 use http::HeaderMap;
 use tokio::process::Command;
 
-use crate::cluster::Up;
 use crate::content::Content;
 use crate::report::number;
 
@@ -33,7 +33,7 @@ pub async fn run(quick: bool) -> Result<()> {
     let requests = if quick { 100 } else { 1_000 };
     let home = tempfile::tempdir()?;
     let trace = home.path().join("trace");
-    let up = Up::start(home.path(), &[]).await?;
+    let up = Cluster::up().start(home.path()).await?;
     let mut strace = Command::new("strace")
         .args([
             "-f",
@@ -46,7 +46,7 @@ pub async fn run(quick: bool) -> Result<()> {
         ])
         .arg("-o")
         .arg(&trace)
-        .args(["-p", &up.daemon.id().to_string()])
+        .args(["-p", &up.edge().id().to_string()])
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(Stdio::null())
@@ -57,7 +57,7 @@ pub async fn run(quick: bool) -> Result<()> {
     // Every content is put twice, at nearly the same time: half of the puts find their chunk
     // present, or being written.
     let put = |request: u64| {
-        let (native, content) = (up.native.clone(), content(request));
+        let (native, content) = (up.native().clone(), content(request));
         async move {
             let key = format!("k{request:05}");
             native
@@ -78,7 +78,7 @@ pub async fn run(quick: bool) -> Result<()> {
         .buffer_unordered(AT_ONCE)
         .try_collect::<()>()
         .await?;
-    up.daemon.stop().await?;
+    up.stop().await?;
     let ended = tokio::time::timeout(Duration::from_secs(20), strace.wait()).await;
     ended.context("strace did not end with its process")??;
     let verdict = judge(&std::fs::read_to_string(&trace)?, requests)?;
@@ -110,14 +110,14 @@ fn content(request: u64) -> Content {
 }
 
 /// Sends small puts until one of them shows on the trace.
-async fn until_attached(up: &Up, trace: &Path) -> Result<()> {
+async fn until_attached(up: &Cluster, trace: &Path) -> Result<()> {
     for attempt in 0..2_000_u64 {
         let content = Content {
             seed: attempt << 32,
             size: 10,
         };
         let key = format!("attach-{attempt}");
-        up.native
+        up.native()
             .put(
                 "warmup",
                 key.as_bytes(),

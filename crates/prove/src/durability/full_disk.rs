@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use client::NativeError;
+use harness::Cluster;
 use http::{HeaderMap, StatusCode};
 
-use crate::cluster::Up;
 use crate::content::Content;
 use crate::mount::Mount;
 use crate::report::number;
@@ -45,7 +45,10 @@ pub async fn run(quick: bool) -> Result<()> {
         format!("[up]\nreserve_bytes = {}\n", disk_bytes / 12),
     )?;
     let config = config.to_str().context("a path that is text")?.to_string();
-    let up = Up::start(&disk.at, &["--config", &config]).await?;
+    let up = Cluster::up()
+        .arguments(&["--config", &config])
+        .start(&disk.at)
+        .await?;
 
     let first = fill(&up, 0, object).await?;
     number("objects of 8 MiB stored until the disk was full", first);
@@ -60,7 +63,7 @@ pub async fn run(quick: bool) -> Result<()> {
 
     let begun = Instant::now();
     for index in 0..first / 2 {
-        up.native
+        up.native()
             .delete(BUCKET, key(index).as_bytes())
             .await
             .context("deleting on a full disk")?;
@@ -85,7 +88,7 @@ pub async fn run(quick: bool) -> Result<()> {
         "objects alive at the end, all read back identical",
         second - first / 2,
     );
-    Ok(up.daemon.stop().await?)
+    up.stop().await
 }
 
 fn key(index: u64) -> String {
@@ -101,11 +104,11 @@ fn content(index: u64, size: u64) -> Content {
 
 /// Stores objects until the store says that it is full; any other refusal is a failure. Returns the
 /// next index.
-async fn fill(up: &Up, from: u64, size: u64) -> Result<u64> {
+async fn fill(up: &Cluster, from: u64, size: u64) -> Result<u64> {
     for index in from..from + 10_000 {
         let content = content(index, size);
         let put = up
-            .native
+            .native()
             .put(
                 BUCKET,
                 key(index).as_bytes(),
@@ -134,11 +137,11 @@ async fn fill(up: &Up, from: u64, size: u64) -> Result<u64> {
 }
 
 /// Offers one object until it is taken.
-async fn until_taken(up: &Up, index: u64, size: u64, begun: Instant) -> Result<()> {
+async fn until_taken(up: &Cluster, index: u64, size: u64, begun: Instant) -> Result<()> {
     while begun.elapsed() < BACK_WITHIN {
         let content = content(index, size);
         match up
-            .native
+            .native()
             .put(
                 BUCKET,
                 key(index).as_bytes(),
@@ -161,10 +164,10 @@ async fn until_taken(up: &Up, index: u64, size: u64, begun: Instant) -> Result<(
     bail!("nothing could be stored {BACK_WITHIN:?} after the delete")
 }
 
-async fn all_there(up: &Up, indexes: std::ops::Range<u64>, size: u64) -> Result<()> {
+async fn all_there(up: &Cluster, indexes: std::ops::Range<u64>, size: u64) -> Result<()> {
     for index in indexes {
         let found = up
-            .native
+            .native()
             .get(BUCKET, key(index).as_bytes(), HeaderMap::new())
             .await;
         let found = found.with_context(|| format!("object {index}"))?;

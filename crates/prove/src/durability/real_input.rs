@@ -7,10 +7,10 @@ use std::time::Instant;
 use anyhow::{Context, Result, ensure};
 use client::Native;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use harness::Cluster;
 use http::HeaderMap;
 use sha2::{Digest, Sha256};
 
-use crate::cluster::Up;
 use crate::content::{Content, digest};
 use crate::report::number;
 
@@ -31,17 +31,17 @@ pub async fn run(quick: bool) -> Result<()> {
 
 async fn one_large_stream(size: u64) -> Result<()> {
     let home = tempfile::tempdir()?;
-    let up = Up::start(home.path(), &[]).await?;
+    let up = Cluster::up().start(home.path()).await?;
     let content = Content { seed: 77, size };
     let begun = Instant::now();
-    up.native
+    up.native()
         .put("big", b"one", Some(size), HeaderMap::new(), content.body())
         .await?;
     let put = begun.elapsed();
     let begun = Instant::now();
     ensure!(
         content
-            .same(up.native.get("big", b"one", HeaderMap::new()).await?)
+            .same(up.native().get("big", b"one", HeaderMap::new()).await?)
             .await?,
         "the large file differs"
     );
@@ -54,15 +54,15 @@ async fn one_large_stream(size: u64) -> Result<()> {
         format!("{}, {}", rate(put), rate(get)),
     );
     bounded(&up, "one stream in and out", 160).await?;
-    Ok(up.daemon.stop().await?)
+    up.stop().await
 }
 
 async fn many_streams(size: u64) -> Result<()> {
     let home = tempfile::tempdir()?;
-    let up = Up::start(home.path(), &[]).await?;
+    let up = Cluster::up().start(home.path()).await?;
     let begun = Instant::now();
     let put = |seed| {
-        let (native, content) = (up.native.clone(), Content { seed, size });
+        let (native, content) = (up.native().clone(), Content { seed, size });
         async move {
             let key = format!("stream-{seed}");
             native
@@ -90,7 +90,7 @@ async fn many_streams(size: u64) -> Result<()> {
     );
     let begun = Instant::now();
     let get = |seed| {
-        let (native, content) = (up.native.clone(), Content { seed, size });
+        let (native, content) = (up.native().clone(), Content { seed, size });
         async move {
             let found = native
                 .get("big", format!("stream-{seed}").as_bytes(), HeaderMap::new())
@@ -110,11 +110,11 @@ async fn many_streams(size: u64) -> Result<()> {
         format!("{:.0} MiB/s", all / begun.elapsed().as_secs_f64()),
     );
     bounded(&up, "16 streams in and out", 256 + 128).await?;
-    Ok(up.daemon.stop().await?)
+    up.stop().await
 }
 
-async fn bounded(up: &Up, what: &str, limit_mib: u64) -> Result<()> {
-    let peak = up.daemon.memory_kib("VmHWM")? / 1024;
+async fn bounded(up: &Cluster, what: &str, limit_mib: u64) -> Result<()> {
+    let peak = up.edge().memory_kib("VmHWM")? / 1024;
     number(
         &format!("peak resident memory, {what}"),
         format!("{peak} MiB (limit {limit_mib})"),
@@ -130,10 +130,10 @@ async fn a_tree(wanted: usize) -> Result<()> {
     let files = files_below(Path::new("/usr"), wanted)?;
     ensure!(files.len() == wanted, "/usr has only {} files", files.len());
     let home = tempfile::tempdir()?;
-    let up = Up::start(home.path(), &[]).await?;
+    let up = Cluster::up().start(home.path()).await?;
     let begun = Instant::now();
     let hashes: BTreeMap<String, [u8; 32]> = stream::iter(files)
-        .map(|file| store_file(up.native.clone(), file))
+        .map(|file| store_file(up.native().clone(), file))
         .buffer_unordered(AT_ONCE)
         .try_collect()
         .await?;
@@ -148,7 +148,7 @@ async fn a_tree(wanted: usize) -> Result<()> {
     let mut listed = Vec::new();
     let mut after = None;
     loop {
-        let page = up.native.list("usr", b"", after.as_deref()).await?;
+        let page = up.native().list("usr", b"", after.as_deref()).await?;
         listed.extend(page.objects.into_iter().map(|object| object.key));
         match page.next {
             Some(next) => after = Some(next),
@@ -163,7 +163,7 @@ async fn a_tree(wanted: usize) -> Result<()> {
 
     let begun = Instant::now();
     let compare = |(key, hash): (String, [u8; 32])| {
-        let native = up.native.clone();
+        let native = up.native().clone();
         async move {
             let found = digest(native.get("usr", key.as_bytes(), HeaderMap::new()).await?).await?;
             ensure!(found == hash, "{key} differs");
@@ -183,7 +183,7 @@ async fn a_tree(wanted: usize) -> Result<()> {
             wanted as f64 / begun.elapsed().as_secs_f64()
         ),
     );
-    Ok(up.daemon.stop().await?)
+    up.stop().await
 }
 
 async fn store_file(native: Native, file: PathBuf) -> Result<(String, [u8; 32])> {

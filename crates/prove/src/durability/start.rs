@@ -4,10 +4,10 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use harness::{Cluster, binary, free_port};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::Command;
 
-use crate::cluster::{self, Up, binary, free_port};
 use crate::content::Content;
 use crate::report::{number, within};
 
@@ -18,7 +18,7 @@ pub async fn run() -> Result<()> {
     let address = format!("127.0.0.1:{}", free_port()?);
     let begun = Instant::now();
     let arguments = ["up", "--addr", &address];
-    let starting = cluster::start(dir, "up", &arguments, &[]);
+    let starting = harness::start(dir, "up", &arguments, &[]);
     let (daemon, first_answer) = tokio::join!(starting, first_answer(&address, begun));
     let (daemon, first_answer) = (daemon?, first_answer?);
     number(
@@ -59,9 +59,9 @@ pub async fn run() -> Result<()> {
     );
     daemon.stop().await?;
 
-    let again = Up::start(dir, &[]).await?;
+    let again = Cluster::up().start(dir).await?;
     let found = again
-        .native
+        .native()
         .get("demo", b"notes.txt", http::HeaderMap::new())
         .await?;
     ensure!(
@@ -75,9 +75,9 @@ pub async fn run() -> Result<()> {
     );
     number(
         "second start, ready after",
-        format!("{} ms", again.daemon.started_in.as_millis()),
+        format!("{} ms", again.edge().started_in.as_millis()),
     );
-    Ok(again.daemon.stop().await?)
+    again.stop().await
 }
 
 /// Returns the time until `/readyz` reports that the store is ready.

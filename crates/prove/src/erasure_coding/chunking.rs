@@ -6,9 +6,9 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use domain::ChunkId;
 use domain::cdc::{Profile, cuts};
+use harness::binary;
 use serde_json::Value;
 
-use crate::cluster::binary;
 use crate::content::Content;
 use crate::report::{goal, number};
 

@@ -8,10 +8,10 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
+use harness::binary;
 use serde_json::Value;
 
 use super::crates::{self, Task};
-use crate::cluster::binary;
 use crate::report::{goal, number};
 
 /// Speeds in MiB of data a second, one for each round, by task and by who.

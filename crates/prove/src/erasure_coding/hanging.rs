@@ -6,10 +6,11 @@ use std::time::Instant;
 use anyhow::{Context, Result, ensure};
 use client::NativeError;
 use domain::Scheme;
+use harness::Cluster;
 use http::StatusCode;
 use rustix::process::Signal;
 
-use super::striped::{BUCKET, Striped, durable};
+use super::striped::{self, BUCKET, durable};
 use crate::content::Content;
 use crate::report::number;
 
@@ -46,15 +47,15 @@ async fn one(
     quick: bool,
 ) -> Result<()> {
     let home = tempfile::tempdir()?;
-    let mut striped = Striped::start(home.path(), nodes, scheme).await?;
+    let mut cluster = striped::start(home.path(), nodes, scheme).await?;
     let content = Content {
         seed: 70,
         size: if quick { 20 << 20 } else { 100 << 20 },
     };
 
-    signal(&striped, 0..hanging, Signal::STOP)?;
+    signal(&cluster, 0..hanging, Signal::STOP)?;
     let begun = Instant::now();
-    let put = striped.put("object", scheme, content).await;
+    let put = striped::put(&cluster, "object", scheme, content).await;
     let took = begun.elapsed();
     let Some(expected) = expected else {
         let error = put
@@ -65,7 +66,7 @@ async fn one(
             _ => return Err(error),
         };
         ensure!(status.is_server_error(), "{error:#}");
-        let head = striped.native().head(BUCKET, b"object").await;
+        let head = cluster.native().head(BUCKET, b"object").await;
         let gone = matches!(
             &head,
             Err(NativeError::Refused {
@@ -82,10 +83,10 @@ async fn one(
                 took.as_secs_f64()
             ),
         );
-        return signal(&striped, 0..hanging, Signal::CONT);
+        return signal(&cluster, 0..hanging, Signal::CONT);
     };
 
-    let (shards, degraded) = (durable(&put?), striped.degraded().await?);
+    let (shards, degraded) = (durable(&put?), striped::degraded(&cluster).await?);
     let scheme: Scheme = scheme.parse()?;
     let fewest = shards
         .iter()
@@ -118,24 +119,23 @@ async fn one(
     // K.
     let spare = fewest - scheme.data();
     for node in nodes - spare..nodes {
-        striped.group.nodes[node]
+        cluster.nodes[node]
             .take()
             .context("that node is down")?
             .kill()
             .await?;
     }
 
-    striped
-        .read("object", content)
+    striped::read(&cluster, "object", content)
         .await
         .with_context(|| format!("with {spare} more nodes gone"))?;
     number("  with more nodes killed, the object is equal", spare);
-    signal(&striped, 0..hanging, Signal::CONT)
+    signal(&cluster, 0..hanging, Signal::CONT)
 }
 
-fn signal(striped: &Striped, nodes: std::ops::Range<usize>, signal: Signal) -> Result<()> {
+fn signal(cluster: &Cluster, nodes: std::ops::Range<usize>, signal: Signal) -> Result<()> {
     for node in nodes {
-        striped.group.nodes[node]
+        cluster.nodes[node]
             .as_ref()
             .context("that node is down")?
             .signal(signal)?;

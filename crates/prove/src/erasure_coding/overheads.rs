@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 
-use super::striped::Striped;
+use super::striped;
 use crate::content::Content;
 use crate::report::number;
 
@@ -15,11 +15,11 @@ pub async fn run(quick: bool) -> Result<()> {
 
     for (scheme, ideal) in [("", 3.0), ("4+2", 1.5), ("10+4", 1.4)] {
         let home = tempfile::tempdir()?;
-        let striped = Striped::start(home.path(), 14, "10+4").await?;
-        let before = striped.bytes_on_disk()?;
-        striped.put("object", scheme, content).await?;
-        striped.until_nothing_is_degraded().await?;
-        let bytes = striped.bytes_on_disk()? - before;
+        let cluster = striped::start(home.path(), 14, "10+4").await?;
+        let before = striped::bytes_on_disk(&cluster)?;
+        striped::put(&cluster, "object", scheme, content).await?;
+        striped::until_nothing_is_degraded(&cluster).await?;
+        let bytes = striped::bytes_on_disk(&cluster)? - before;
         let ratio = bytes as f64 / content.size as f64;
         let name = if scheme.is_empty() { "R=3" } else { scheme };
         number(

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+use harness::{Cluster, binary};
 use http::{HeaderMap, HeaderValue};
 use serde_json::Value;
 use tokio_util::io::ReaderStream;
 
-use crate::cluster::{Up, binary};
 use crate::report::number;
 
 /// A crate that this workspace is built with, the release it is built with, and the one before.
@@ -23,7 +23,7 @@ pub async fn run(_quick: bool) -> Result<()> {
     for release in RELEASES {
         archives.push(archive(home.path(), release)?);
     }
-    let up = Up::start(home.path(), &[]).await?;
+    let up = Cluster::up().start(home.path()).await?;
     let bytes = archives
         .iter()
         .map(|archive| Ok(archive.metadata()?.len()))
@@ -48,7 +48,7 @@ pub async fn run(_quick: bool) -> Result<()> {
         "the objects' sizes are not the archives'"
     );
     ensure!(cdc.1 < fixed.1, "cuts by content save nothing");
-    Ok(up.daemon.stop().await?)
+    up.stop().await
 }
 
 /// Fetches a release as a build would, and makes one archive of it, the same on every machine.
@@ -104,7 +104,7 @@ fn archive(home: &Path, release: &str) -> Result<PathBuf> {
 
 /// Stores the archives, cut in this way: the bytes of all objects, and of each chunk once.
 async fn stored(
-    up: &Up,
+    up: &Cluster,
     home: &Path,
     mode: &'static str,
     archives: &[PathBuf],
@@ -119,7 +119,7 @@ async fn stored(
             .as_encoded_bytes();
         let headers =
             HeaderMap::from_iter([("x-kvfs-chunk-mode".parse()?, HeaderValue::from_static(mode))]);
-        up.native
+        up.native()
             .put(mode, key, Some(length), headers, ReaderStream::new(file))
             .await?;
     }

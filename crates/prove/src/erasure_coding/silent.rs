@@ -4,9 +4,10 @@ use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use harness::Cluster;
 use rustix::process::Signal;
 
-use super::striped::Striped;
+use super::striped;
 use crate::content::Content;
 use crate::report::{goal, number};
 
@@ -26,14 +27,14 @@ const LATER: f64 = 1.5;
 pub async fn run(quick: bool) -> Result<()> {
     let faults = if quick { 2 } else { READS };
     let home = tempfile::tempdir()?;
-    let mut striped = Striped::start(home.path(), 6, "4+2").await?;
+    let mut cluster = striped::start(home.path(), 6, "4+2").await?;
     for (key, scheme) in [("stripes", "4+2"), ("copies", "")] {
-        striped.put(key, scheme, OBJECT).await?;
+        striped::put(&cluster, key, scheme, OBJECT).await?;
     }
-    striped.until_nothing_is_degraded().await?;
+    striped::until_nothing_is_degraded(&cluster).await?;
     for key in ["stripes", "copies"] {
         let limits = Limits {
-            of: healthy(&striped, key).await?,
+            of: healthy(&cluster, key).await?,
         };
         number(
             &format!("{key}: a healthy read of 64 MiB"),
@@ -41,42 +42,40 @@ pub async fn run(quick: bool) -> Result<()> {
         );
         let mut first = Vec::new();
         for _ in 0..faults {
-            let node = striped.group.nodes[0]
-                .as_ref()
-                .context("that node is down")?;
+            let node = cluster.nodes[0].as_ref().context("that node is down")?;
             node.signal(Signal::STOP)?;
-            first.push(read(&striped, key).await?);
+            first.push(read(&cluster, key).await?);
             if first.len() < faults {
-                striped.group.nodes[0]
+                cluster.nodes[0]
                     .as_ref()
                     .context("that node is down")?
                     .signal(Signal::CONT)?;
-                until_all_answer(&striped).await?;
+                until_all_answer(&cluster).await?;
             }
         }
-        let later = several(&striped, key).await?;
-        striped.group.nodes[0]
+        let later = several(&cluster, key).await?;
+        cluster.nodes[0]
             .as_ref()
             .context("that node is down")?
             .signal(Signal::CONT)?;
-        until_all_answer(&striped).await?;
+        until_all_answer(&cluster).await?;
         limits.judge(&format!("{key}, a node stopped"), median(&mut first), later);
 
         let mut first = Vec::new();
         let mut later = Duration::ZERO;
         for _ in 0..faults {
-            striped.group.nodes[0]
+            cluster.nodes[0]
                 .take()
                 .context("that node is down")?
                 .kill()
                 .await?;
-            first.push(read(&striped, key).await?);
+            first.push(read(&cluster, key).await?);
             if first.len() == faults {
-                later = several(&striped, key).await?;
+                later = several(&cluster, key).await?;
             }
-            striped.group.restart_node(0).await?;
-            striped.group.until_up(0).await?;
-            until_all_answer(&striped).await?;
+            cluster.restart_node(0).await?;
+            cluster.until_up(0).await?;
+            until_all_answer(&cluster).await?;
         }
         limits.judge(&format!("{key}, a node killed"), median(&mut first), later);
     }
@@ -109,24 +108,24 @@ impl Limits {
 }
 
 /// The usual time of a read, once connections are open and nothing is new.
-async fn healthy(striped: &Striped, key: &str) -> Result<Duration> {
-    read(striped, key).await?;
-    several(striped, key).await
+async fn healthy(cluster: &Cluster, key: &str) -> Result<Duration> {
+    read(cluster, key).await?;
+    several(cluster, key).await
 }
 
-async fn several(striped: &Striped, key: &str) -> Result<Duration> {
+async fn several(cluster: &Cluster, key: &str) -> Result<Duration> {
     let mut took = Vec::new();
     for _ in 0..READS {
-        took.push(read(striped, key).await?);
+        took.push(read(cluster, key).await?);
     }
     Ok(median(&mut took))
 }
 
 /// One read: the time until its last byte. That the bytes are right is seen afterwards, so that no
 /// comparison is measured.
-async fn read(striped: &Striped, key: &str) -> Result<Duration> {
+async fn read(cluster: &Cluster, key: &str) -> Result<Duration> {
     let begun = Instant::now();
-    let mut download = striped.get(key, None).await?;
+    let mut download = striped::get(cluster, key, None).await?;
     let mut pieces = Vec::new();
     while let Some(piece) = download.next().await? {
         pieces.push(piece);
@@ -140,10 +139,10 @@ async fn read(striped: &Striped, key: &str) -> Result<Duration> {
 }
 
 /// Waits until the gateway's metrics report no silent node.
-async fn until_all_answer(striped: &Striped) -> Result<()> {
+async fn until_all_answer(cluster: &Cluster) -> Result<()> {
     let deadline = Instant::now() + Duration::from_secs(30);
     loop {
-        let metrics = striped.metrics().await?;
+        let metrics = striped::metrics(cluster).await?;
         if metrics.lines().any(|line| line == "kvfs_dns_silent 0") {
             return Ok(());
         }

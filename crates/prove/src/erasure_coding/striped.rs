@@ -7,199 +7,174 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use api::insight::StripeRecord;
 use api::{Admin, Insight};
+use client::Ask;
 use client::native::{Download, PutAnswer};
-use client::{Ask, Native};
 use domain::record::ObjectName;
 use domain::{BucketName, ObjectKey};
+use harness::{Cluster, Role, Shape};
 use http::{HeaderMap, HeaderValue, Method, header};
 
 use crate::content::Content;
-use crate::coordinators::group::{Group, Setup, Shape};
-use bootstrap::Process;
 
 /// The bucket that objects are in.
 pub const BUCKET: &str = "striped";
 
-/// A group with one of each but data nodes.
-pub struct Striped {
-    /// Its processes.
-    pub group: Group,
+/// Starts a cluster with one file for each chunk, so that single ones can be taken away. Checks
+/// that the gateway writes whole stripes of `scheme`.
+pub async fn start(dir: &Path, nodes: usize, scheme: &str) -> Result<Cluster> {
+    let shape = Shape {
+        coords: 1,
+        edges: 1,
+        nodes,
+    };
+    let builder = Cluster::of(shape).variables(Role::Node, &[("DN_SEGMENTS", "0")]);
+    let cluster = builder.start(dir).await?;
+    let first = Content {
+        seed: 0,
+        size: 65_537,
+    };
+    let deadline = Instant::now() + Duration::from_secs(30);
+    loop {
+        let put = put(&cluster, "first", scheme, first).await;
+        if put
+            .as_ref()
+            .is_ok_and(|put| durable(put) == vec![put.stripes[0].shards.len()])
+        {
+            return Ok(cluster);
+        }
+        if Instant::now() > deadline {
+            bail!("the gateway does not write whole stripes: {put:?}");
+        }
+    }
 }
 
-impl Striped {
-    /// Starts it, and waits until the gateway writes whole stripes of `scheme`.
-    pub async fn start(dir: &Path, nodes: usize, scheme: &str) -> Result<Self> {
-        let shape = Shape {
-            coords: 1,
-            edges: 1,
-            nodes,
-        };
-        let setup = Setup {
-            has_files: true,
-            ..Setup::default()
-        };
-        let group = Group::start_as(dir, shape, setup).await?;
-        for nth in 0..nodes {
-            group.until_up(nth).await?;
+/// Puts an object in stripes of `scheme`; with none in whole copies, all of them durable.
+pub async fn put(
+    cluster: &Cluster,
+    key: &str,
+    scheme: &str,
+    content: Content,
+) -> Result<PutAnswer> {
+    let mut headers = HeaderMap::new();
+    match scheme {
+        "" => headers.insert(api::routes::HEADER_W, HeaderValue::from_static("3")),
+        scheme => headers.insert(api::routes::HEADER_EC, HeaderValue::from_str(scheme)?),
+    };
+
+    Ok(cluster
+        .native()
+        .put(
+            BUCKET,
+            key.as_bytes(),
+            Some(content.size),
+            headers,
+            content.body(),
+        )
+        .await?)
+}
+
+/// Asks for an object, or for these bytes of it.
+pub async fn get(
+    cluster: &Cluster,
+    key: &str,
+    range: Option<std::ops::Range<u64>>,
+) -> Result<Download> {
+    let mut headers = HeaderMap::new();
+    if let Some(range) = range {
+        let value = format!("bytes={}-{}", range.start, range.end - 1);
+        headers.insert(header::RANGE, HeaderValue::from_str(&value)?);
+    }
+    Ok(cluster
+        .native()
+        .get(BUCKET, key.as_bytes(), headers)
+        .await?)
+}
+
+/// Reads an object and compares it.
+pub async fn read(cluster: &Cluster, key: &str, content: Content) -> Result<()> {
+    ensure!(
+        content.same(get(cluster, key, None).await?).await?,
+        "{key}: other bytes came than were put"
+    );
+    Ok(())
+}
+
+/// The gateway's metrics.
+pub async fn metrics(cluster: &Cluster) -> Result<String> {
+    let ask = Ask::new(Method::GET, "/metrics");
+    let reply = cluster.http().send(&cluster.edge().address, &ask).await?;
+    Ok(String::from_utf8_lossy(&reply.body).into_owned())
+}
+
+/// Returns the records of an object's stripes.
+pub async fn stripes(cluster: &Cluster, key: &str) -> Result<Vec<StripeRecord>> {
+    let name = ObjectName {
+        bucket: BucketName::parse(BUCKET)?,
+        key: ObjectKey::parse(key.as_bytes())?,
+    };
+    let record = cluster.admin().inspect(&name).await?;
+    ensure!(!record.more, "{key} has more stripes than the record shows");
+    Ok(record.stripes)
+}
+
+/// Stripes and chunks that metadata call degraded.
+pub async fn degraded(cluster: &Cluster) -> Result<u64> {
+    let status = cluster.admin().status().await?;
+    Ok(status.degraded - status.unreachable)
+}
+
+/// Waits until all chunks have enough good copies.
+pub async fn until_nothing_is_degraded(cluster: &Cluster) -> Result<()> {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    loop {
+        let degraded = degraded(cluster).await?;
+        if degraded == 0 {
+            return Ok(());
         }
-        let striped = Self { group };
-        let deadline = Instant::now() + Duration::from_secs(30);
-        loop {
-            let put = striped
-                .put(
-                    "first",
-                    scheme,
-                    Content {
-                        seed: 0,
-                        size: 65_537,
-                    },
-                )
-                .await;
-            if put
-                .as_ref()
-                .is_ok_and(|put| durable(put) == vec![put.stripes[0].shards.len()])
-            {
-                return Ok(striped);
-            }
-            if Instant::now() > deadline {
-                bail!("the gateway does not write whole stripes: {put:?}");
-            }
-        }
-    }
-
-    /// A client of the gateway.
-    pub fn native(&self) -> &Native {
-        &self.group.natives[0]
-    }
-
-    /// The gateway.
-    pub fn edge(&self) -> &Process {
-        &self.group.edges[0]
-    }
-
-    /// Puts an object in stripes of `scheme`; with none in whole copies, all of them durable.
-    pub async fn put(&self, key: &str, scheme: &str, content: Content) -> Result<PutAnswer> {
-        let mut headers = HeaderMap::new();
-        match scheme {
-            "" => headers.insert(api::routes::HEADER_W, HeaderValue::from_static("3")),
-            scheme => headers.insert(api::routes::HEADER_EC, HeaderValue::from_str(scheme)?),
-        };
-
-        Ok(self
-            .native()
-            .put(
-                BUCKET,
-                key.as_bytes(),
-                Some(content.size),
-                headers,
-                content.body(),
-            )
-            .await?)
-    }
-
-    /// Asks for an object, or for these bytes of it.
-    pub async fn get(&self, key: &str, range: Option<std::ops::Range<u64>>) -> Result<Download> {
-        let mut headers = HeaderMap::new();
-        if let Some(range) = range {
-            let value = format!("bytes={}-{}", range.start, range.end - 1);
-            headers.insert(header::RANGE, HeaderValue::from_str(&value)?);
-        }
-        Ok(self.native().get(BUCKET, key.as_bytes(), headers).await?)
-    }
-
-    /// Reads an object and compares it.
-    pub async fn read(&self, key: &str, content: Content) -> Result<()> {
         ensure!(
-            content.same(self.get(key, None).await?).await?,
-            "{key}: other bytes came than were put"
+            Instant::now() < deadline,
+            "{degraded} stripes stay degraded"
         );
-        Ok(())
+        tokio::time::sleep(Duration::from_millis(50)).await;
     }
+}
 
-    /// The gateway's metrics.
-    pub async fn metrics(&self) -> Result<String> {
-        let ask = Ask::new(Method::GET, "/metrics");
-        let reply = self.group.http().send(&self.edge().address, &ask).await?;
-        Ok(String::from_utf8_lossy(&reply.body).into_owned())
-    }
+/// Number of the node at an address.
+pub fn node_at(cluster: &Cluster, address: &str) -> Result<usize> {
+    let found = cluster.node_addrs.iter().position(|known| known == address);
+    found.with_context(|| format!("no node listens at {address}"))
+}
 
-    /// Returns the records of an object's stripes.
-    pub async fn stripes(&self, key: &str) -> Result<Vec<StripeRecord>> {
-        let name = ObjectName {
-            bucket: BucketName::parse(BUCKET)?,
-            key: ObjectKey::parse(key.as_bytes())?,
-        };
-        let record = self.group.admin().inspect(&name).await?;
-        ensure!(!record.more, "{key} has more stripes than the record shows");
-        Ok(record.stripes)
-    }
-
-    /// Stripes and chunks that metadata call degraded.
-    pub async fn degraded(&self) -> Result<u64> {
-        let status = self.group.admin().status().await?;
-        Ok(status.degraded - status.unreachable)
-    }
-
-    /// Waits until all chunks have enough good copies.
-    pub async fn until_nothing_is_degraded(&self) -> Result<()> {
-        let deadline = Instant::now() + Duration::from_secs(60);
-        loop {
-            let degraded = self.degraded().await?;
-            if degraded == 0 {
-                return Ok(());
-            }
-            ensure!(
-                Instant::now() < deadline,
-                "{degraded} stripes stay degraded"
-            );
-            tokio::time::sleep(Duration::from_millis(50)).await;
+/// Takes the files of these shards of a stripe away until the answer is dropped.
+pub fn lose(cluster: &Cluster, stripe: &StripeRecord, shards: &[usize]) -> Result<Away> {
+    let mut away = Away(Vec::new());
+    for shard in shards.iter().map(|shard| &stripe.shards[*shard]) {
+        for address in &shard.replicas {
+            let node = node_at(cluster, address)?;
+            let (bucket, rest) = shard.chunk_id.split_at(2);
+            let home = cluster.node_dir(node);
+            let home = home.join("chunks").join(bucket).join(rest);
+            let place = cluster.dir.join(format!("away-{node}-{}", shard.chunk_id));
+            std::fs::rename(&home, &place)
+                .with_context(|| format!("taking {} away", home.display()))?;
+            away.0.push((home, place));
         }
     }
 
-    /// Number of the node at an address.
-    pub fn node_at(&self, address: &str) -> Result<usize> {
-        let found = self
-            .group
-            .node_addrs
-            .iter()
-            .position(|known| known == address);
-        found.with_context(|| format!("no node listens at {address}"))
-    }
+    Ok(away)
+}
 
-    /// Takes the files of these shards of a stripe away until the answer is dropped.
-    pub fn lose(&self, stripe: &StripeRecord, shards: &[usize]) -> Result<Away> {
-        let mut away = Away(Vec::new());
-        for shard in shards.iter().map(|shard| &stripe.shards[*shard]) {
-            for address in &shard.replicas {
-                let node = self.node_at(address)?;
-                let (bucket, rest) = shard.chunk_id.split_at(2);
-                let home = self.group.node_dir(node);
-                let home = home.join("chunks").join(bucket).join(rest);
-                let place = self
-                    .group
-                    .dir
-                    .join(format!("away-{node}-{}", shard.chunk_id));
-                std::fs::rename(&home, &place)
-                    .with_context(|| format!("taking {} away", home.display()))?;
-                away.0.push((home, place));
+/// Returns the lengths of all chunk files on all nodes together.
+pub fn bytes_on_disk(cluster: &Cluster) -> Result<u64> {
+    let mut bytes = 0;
+    for nth in 0..cluster.node_addrs.len() {
+        for bucket in std::fs::read_dir(cluster.node_dir(nth).join("chunks"))? {
+            for file in std::fs::read_dir(bucket?.path())? {
+                bytes += file?.metadata()?.len();
             }
         }
-
-        Ok(away)
     }
-
-    /// Returns the lengths of all chunk files on all nodes together.
-    pub fn bytes_on_disk(&self) -> Result<u64> {
-        let mut bytes = 0;
-        for nth in 0..self.group.node_addrs.len() {
-            for bucket in std::fs::read_dir(self.group.node_dir(nth).join("chunks"))? {
-                for file in std::fs::read_dir(bucket?.path())? {
-                    bytes += file?.metadata()?.len();
-                }
-            }
-        }
-        Ok(bytes)
-    }
+    Ok(bytes)
 }
 
 /// Files that are away; they come back when this is dropped.

@@ -2,9 +2,10 @@
 
 use anyhow::{Context, Result, ensure};
 use client::NativeError;
+use harness::Cluster;
 use http::StatusCode;
 
-use super::striped::{Sampler, Striped, choices};
+use super::striped::{self, Sampler, choices};
 use crate::content::Content;
 use crate::report::number;
 
@@ -23,15 +24,15 @@ pub async fn run(quick: bool) -> Result<()> {
 
 async fn one(scheme: &str, k: usize, m: usize, quick: bool) -> Result<()> {
     let home = tempfile::tempdir()?;
-    let striped = Striped::start(home.path(), k + m, scheme).await?;
+    let cluster = striped::start(home.path(), k + m, scheme).await?;
     let content = Content {
         seed: 50 + k as u64,
         size: if quick { 64 << 20 } else { 1 << 30 },
     };
 
-    striped.put("large", scheme, content).await?;
-    striped.read("large", content).await?;
-    let stripes = striped.stripes("large").await?;
+    striped::put(&cluster, "large", scheme, content).await?;
+    striped::read(&cluster, "large", content).await?;
+    let stripes = striped::stripes(&cluster, "large").await?;
     number(
         &format!("{scheme}: bytes, stripes"),
         format!("{}, {}", content.size, stripes.len()),
@@ -50,8 +51,8 @@ async fn one(scheme: &str, k: usize, m: usize, quick: bool) -> Result<()> {
     }
 
     for lost in &all {
-        let _away = striped.lose(&stripes[0], lost)?;
-        let mut download = striped.get("large", Some(0..stripes[0].data_len)).await?;
+        let _away = striped::lose(&cluster, &stripes[0], lost)?;
+        let mut download = striped::get(&cluster, "large", Some(0..stripes[0].data_len)).await?;
         let mut found = Vec::with_capacity(first.len());
         while let Some(piece) = download.next().await? {
             found.extend_from_slice(&piece);
@@ -67,10 +68,9 @@ async fn one(scheme: &str, k: usize, m: usize, quick: bool) -> Result<()> {
     let mut lots = Sampler(0xEC);
     let lost = stripes
         .iter()
-        .map(|stripe| striped.lose(stripe, &lots.draw(k + m, m)))
+        .map(|stripe| striped::lose(&cluster, stripe, &lots.draw(k + m, m)))
         .collect::<Result<Vec<_>>>()?;
-    striped
-        .read("large", content)
+    striped::read(&cluster, "large", content)
         .await
         .with_context(|| format!("without {m} shards of each stripe"))?;
     drop(lost);
@@ -79,8 +79,8 @@ async fn one(scheme: &str, k: usize, m: usize, quick: bool) -> Result<()> {
         "the object is equal",
     );
 
-    one_too_many(&striped, scheme, k, m).await?;
-    let memory = striped.edge().memory_kib("VmHWM")?;
+    one_too_many(&cluster, scheme, k, m).await?;
+    let memory = cluster.edge().memory_kib("VmHWM")?;
     number(
         &format!("{scheme}: the most that the gateway had resident"),
         format!("{:.1} MiB", memory as f64 / 1024.0),
@@ -98,18 +98,17 @@ async fn one(scheme: &str, k: usize, m: usize, quick: bool) -> Result<()> {
 ///
 /// Has an object of its own: the other one is still being repaired, and a repair could put a shard
 /// back that is taken away here.
-async fn one_too_many(striped: &Striped, scheme: &str, k: usize, m: usize) -> Result<()> {
+async fn one_too_many(cluster: &Cluster, scheme: &str, k: usize, m: usize) -> Result<()> {
     let content = Content {
         seed: 70 + k as u64,
         size: 64 << 20,
     };
-    striped.put("too many", scheme, content).await?;
-    let stripes = striped.stripes("too many").await?;
+    striped::put(cluster, "too many", scheme, content).await?;
+    let stripes = striped::stripes(cluster, "too many").await?;
     let lost: Vec<usize> = Sampler(7).draw(k + m, m + 1);
     {
-        let _away = striped.lose(&stripes[0], &lost)?;
-        let error = striped
-            .get("too many", None)
+        let _away = striped::lose(cluster, &stripes[0], &lost)?;
+        let error = striped::get(cluster, "too many", None)
             .await
             .err()
             .context("an object without its first stripe was sent")?;
@@ -129,8 +128,10 @@ async fn one_too_many(striped: &Striped, scheme: &str, k: usize, m: usize) -> Re
     }
 
     let middle = stripes.len() / 2;
-    let _away = striped.lose(&stripes[middle], &lost)?;
-    let outcome = content.same(striped.get("too many", None).await?).await;
+    let _away = striped::lose(cluster, &stripes[middle], &lost)?;
+    let outcome = content
+        .same(striped::get(cluster, "too many", None).await?)
+        .await;
     ensure!(
         outcome.is_err(),
         "an object without a stripe in the middle ended well: {outcome:?}"

@@ -7,20 +7,24 @@ use anyhow::{Result, ensure};
 use api::NodeAdmin;
 use domain::ChunkId;
 use domain::view::Health;
+use harness::{Cluster, Role};
 
 use super::restored_metadata::EAGER;
-use crate::cluster::{Fleet, chunks};
 use crate::coordinators::objects::{is_there, put};
+use crate::files::chunks;
 use crate::report::number;
 
 /// Runs the section.
 pub async fn run(quick: bool) -> Result<()> {
     let home = tempfile::tempdir()?;
     let (dir, objects) = (home.path(), if quick { 30 } else { 300 });
-    let mut fleet = Fleet::start_with(dir, 3, &EAGER).await?;
+    let mut fleet = Cluster::hosted(3)
+        .variables(Role::Edge, &EAGER)
+        .start(dir)
+        .await?;
     let operator = fleet.operator();
     for nth in 0..objects {
-        put(&fleet.native, nth).await?;
+        put(fleet.native(), nth).await?;
     }
 
     // The chunks of another store: their names mean nothing to this one.
@@ -35,7 +39,7 @@ pub async fn run(quick: bool) -> Result<()> {
 
     let files = chunks(&foreign)?.len();
     let added = fleet.start_another().await?;
-    let node = operator.admin.add_node(&fleet.node_addr(added)).await?;
+    let node = operator.admin.add_node(&fleet.node_addrs[added]).await?;
     operator.until_collected(5).await?;
     let left = chunks(&foreign)?.len();
     ensure!(
@@ -54,7 +58,7 @@ pub async fn run(quick: bool) -> Result<()> {
     );
 
     // The node's own stamp is lost.
-    let addr = fleet.node_addr(0);
+    let addr = fleet.node_addrs[0].clone();
     fleet.kill_node(0).await?;
     std::fs::remove_file(dir.join("dn0/stamp"))?;
     fleet.restart_node(0).await?;
@@ -71,7 +75,7 @@ pub async fn run(quick: bool) -> Result<()> {
     fleet.kill_node(2).await?;
     for nth in 0..objects {
         ensure!(
-            is_there(&fleet.native, nth).await?,
+            is_there(fleet.native(), nth).await?,
             "object {nth} cannot be read from the replaced node"
         );
     }

@@ -8,12 +8,11 @@ use bootstrap::SystemClock;
 use bytes::Bytes;
 use client::{Http, HttpAdmin, TcpConnector};
 use futures_util::{StreamExt, stream};
+use harness::{ADMIN_TOKEN, CLUSTER_SECRET, URL_SECRET, free_port, native};
 use http::HeaderMap;
 use rustix::process::Signal;
 use std::sync::Arc;
 
-use crate::cluster::{self, CLUSTER_SECRET, free_port, native};
-use crate::coordinators::group::{ADMIN_TOKEN, URL_SECRET};
 use crate::report::number;
 
 /// Number of interrupted uploads.
@@ -46,7 +45,7 @@ pub async fn run(quick: bool) -> Result<()> {
         ("EDGE_URLKEY_SECRET", URL_SECRET),
     ];
     let start = async |role: &str, variables: &[(&str, &str)]| {
-        cluster::start(home.path(), role, &[role], &[&secrets, variables].concat()).await
+        harness::start(home.path(), role, &[role], &[&secrets, variables].concat()).await
     };
     let _node = start(
         "dn",

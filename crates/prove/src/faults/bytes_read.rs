@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;
+use harness::Cluster;
 use http::{HeaderMap, HeaderValue};
 use rustix::process::Signal;
 
-use crate::cluster::Fleet;
 use crate::content::Content;
 use crate::report::{number, within};
 
@@ -33,12 +33,12 @@ const HANGING: Duration = Duration::from_millis(500);
 /// Runs the section.
 pub async fn run(quick: bool) -> Result<()> {
     let home = tempfile::tempdir()?;
-    let mut fleet = Fleet::start(home.path(), 3).await?;
+    let fleet = Cluster::hosted(3).start(home.path()).await?;
     let put = async |key: &str, content: Content| {
         let mut headers = HeaderMap::new();
         headers.insert(api::routes::HEADER_W, HeaderValue::from_static("3"));
         fleet
-            .native
+            .native()
             .put(
                 "b",
                 key.as_bytes(),
@@ -62,11 +62,11 @@ pub async fn run(quick: bool) -> Result<()> {
     }
 
     let rounds = if quick { 1 } else { 8 };
-    let before = bytes_read(&mut fleet)?;
+    let before = bytes_read(&fleet)?;
     let readers = (0..READERS).map(|_| async {
         let mut got = 0;
         for _ in 0..rounds {
-            let mut download = fleet.native.get("b", b"large", HeaderMap::new()).await?;
+            let mut download = fleet.native().get("b", b"large", HeaderMap::new()).await?;
             while let Some(piece) = download.next().await? {
                 got += piece.len() as u64;
             }
@@ -79,7 +79,7 @@ pub async fn run(quick: bool) -> Result<()> {
         got == LARGE.size * (READERS * rounds) as u64,
         "{got} bytes came"
     );
-    let times = (bytes_read(&mut fleet)? - before) as f64 / got as f64;
+    let times = (bytes_read(&fleet)? - before) as f64 / got as f64;
     number(
         &format!("{READERS} downloads at once: bytes read by nodes"),
         format!("{times:.3} times those delivered"),
@@ -94,7 +94,7 @@ pub async fn run(quick: bool) -> Result<()> {
     for seed in 0..SMALLER {
         let begun = Instant::now();
         let download = fleet
-            .native
+            .native()
             .get("b", format!("small-{seed}").as_bytes(), HeaderMap::new())
             .await?;
         ensure!(
@@ -120,7 +120,7 @@ pub async fn run(quick: bool) -> Result<()> {
 
 /// Returns how many bytes all nodes have read from files so far. Sockets do not count, since they
 /// are not read with `read`.
-fn bytes_read(fleet: &mut Fleet) -> Result<u64> {
+fn bytes_read(fleet: &Cluster) -> Result<u64> {
     let mut sum = 0;
     for nth in 0..fleet.nodes.len() {
         let text = std::fs::read_to_string(format!("/proc/{}/io", fleet.node(nth)?.id()))?;

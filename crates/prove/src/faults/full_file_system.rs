@@ -11,9 +11,9 @@ use bootstrap::{Process, Secret, SystemClock};
 use bytes::Bytes;
 use client::{Http, HttpChunkStore, TcpConnector};
 use domain::{ChunkId, Crc32c, NodeId};
+use harness::{CLUSTER_SECRET, free_port};
 use std::sync::Arc;
 
-use crate::cluster::{self, CLUSTER_SECRET, free_port};
 use crate::mount::Mount;
 use crate::report::number;
 
@@ -81,7 +81,7 @@ async fn start(home: &Path, name: &str, address: &str) -> Result<Process> {
         ("DN_DATA_DIR", &directory),
         ("DN_RESERVE_BYTES", "0"),
     ];
-    cluster::start(home, name, &["dn"], &variables).await
+    harness::start(home, name, &["dn"], &variables).await
 }
 
 /// A client of the data node at `address`.

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use api::NodeAdmin;
 use domain::view::Health;
+use harness::Cluster;
 
-use crate::cluster::Fleet;
 use crate::coordinators::objects::put;
 use crate::mount::Mount;
 use crate::report::{number, within};
@@ -21,10 +21,10 @@ const DOWN_WITHIN: Duration = Duration::from_secs(10);
 pub async fn run(_quick: bool) -> Result<()> {
     let home = tempfile::tempdir()?;
     let disk = Mount::create(home.path(), "dn3", DISK_BYTES, &[]).await?;
-    let mut fleet = Fleet::start(home.path(), 3).await?;
+    let mut fleet = Cluster::hosted(3).start(home.path()).await?;
     let operator = fleet.operator();
     let added = fleet.start_another().await?;
-    let (new, killed) = (fleet.node_addr(added), fleet.node_addr(0));
+    let (new, killed) = (fleet.node_addrs[added].clone(), fleet.node_addrs[0].clone());
 
     disk.freeze().await?;
     fleet.kill_node(0).await?;
@@ -56,7 +56,7 @@ pub async fn run(_quick: bool) -> Result<()> {
     disk.freeze().await?;
     let begun = Instant::now();
     for nth in 0..5 {
-        put(&fleet.native, nth)
+        put(fleet.native(), nth)
             .await
             .context("a put while one of four disks hangs")?;
     }

@@ -4,8 +4,8 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use harness::{Cluster, Shape};
 
-use crate::coordinators::group::{Group, Shape};
 use crate::coordinators::objects;
 use crate::mount::Mount;
 use crate::report::{number, within};
@@ -28,14 +28,12 @@ async fn section(frozen_for: Duration) -> Result<()> {
         disks.push(Mount::create(home.path(), &format!("coord{nth}"), 512 << 20, &[]).await?);
     }
     // Declared after the disks, so that its processes are killed before the file systems go.
-    let group = Group::start(
-        home.path(),
-        Shape {
-            coords: 3,
-            edges: 1,
-            nodes: 3,
-        },
-    )
+    let group = Cluster::of(Shape {
+        coords: 3,
+        edges: 1,
+        nodes: 3,
+    })
+    .start(home.path())
     .await?;
     objects::put(&group.natives[0], 0).await?;
 
@@ -66,7 +64,7 @@ async fn section(frozen_for: Duration) -> Result<()> {
 
 /// Puts and gets without a pause while the disk of `leader` hangs. Returns how many objects were
 /// put.
-async fn load(group: &Group, leader: usize, length: Duration) -> Result<u64> {
+async fn load(group: &Cluster, leader: usize, length: Duration) -> Result<u64> {
     let native = &group.natives[0];
     let begun = Instant::now();
     let (mut last_put, mut last_get) = (begun, begun);

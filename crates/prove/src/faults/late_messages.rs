@@ -13,15 +13,15 @@ use domain::record::ObjectName;
 use domain::{BucketName, LogPosition, ObjectKey};
 use futures_util::future::join_all;
 use futures_util::stream;
+use harness::CLUSTER_SECRET;
 use http::HeaderMap;
 use rustix::process::Signal;
 use tokio::sync::mpsc;
 
-use super::slow_node::Store;
-use crate::cluster::{CLUSTER_SECRET, chunks};
+use super::slow_node;
 use crate::content::Content;
-use crate::coordinators::group::ADMIN_TOKEN;
 use crate::coordinators::proxy::LinkFaults;
+use crate::files::chunks;
 use crate::report::number;
 
 /// Runs the section.
@@ -53,21 +53,14 @@ async fn confirmations() -> Result<()> {
 /// Returns `false` if all answers arrived before the lease ended, so that nothing could be checked.
 async fn end_lease_before_answers() -> Result<bool> {
     let home = tempfile::tempdir()?;
-    let Store {
-        edge,
-        native,
-        proxy,
-        nodes: _nodes,
-    } = Store::start(home.path()).await?;
+    let (cluster, proxy) = slow_node::start(home.path()).await?;
+    let native = cluster.native();
     let opened = Instant::now();
     let clock = Arc::new(SystemClock::new());
     let secret = Secret::new(CLUSTER_SECRET).context("a secret")?;
-    let http = |secret| Http::new(Arc::new(TcpConnector), clock.clone(), secret);
-    let meta = http_metadata(
-        http(Some(secret.expose().into())),
-        vec![edge.address.clone()],
-    );
-    let admin = HttpAdmin::new(http(None), vec![edge.address.clone()], ADMIN_TOKEN);
+    let http = Http::new(Arc::new(TcpConnector), clock, Some(secret.expose().into()));
+    let meta = http_metadata(http, vec![cluster.edge().address.clone()]);
+    let admin = cluster.admin();
 
     // waits: until shortly before the lease is renewed.
     tokio::time::sleep(Duration::from_millis(3600).saturating_sub(opened.elapsed())).await;
@@ -150,7 +143,7 @@ async fn end_lease_before_answers() -> Result<bool> {
         wrong == 0,
         "{wrong} late copies were recorded under another lease than that of their put"
     );
-    edge.stop().await?;
+    cluster.stop().await?;
     Ok(true)
 }
 
@@ -162,19 +155,13 @@ const BEFORE_COMMIT: Duration = Duration::from_millis(1500);
 /// object is committed.
 async fn copy_before_commit() -> Result<()> {
     let home = tempfile::tempdir()?;
-    let Store {
-        edge,
-        native,
-        nodes,
-        proxy: _proxy,
-    } = Store::start(home.path()).await?;
-    let clock = Arc::new(SystemClock::new());
-    let http = Http::new(Arc::new(TcpConnector), clock, None);
-    let admin = HttpAdmin::new(http, vec![edge.address.clone()], ADMIN_TOKEN);
+    let (cluster, _proxy) = slow_node::start(home.path()).await?;
+    let native = cluster.native();
+    let admin = cluster.admin();
     let deadline = Instant::now() + Duration::from_secs(20);
     let until_stored = async |nodes: Range<usize>| {
         for nth in nodes {
-            while chunks(&home.path().join(format!("dn{nth}")))?.is_empty() {
+            while chunks(&cluster.node_dir(nth))?.is_empty() {
                 ensure!(Instant::now() < deadline, "node {nth} stores no chunk");
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
@@ -196,14 +183,14 @@ async fn copy_before_commit() -> Result<()> {
 
     let put = native.put("b", b"long", Some(content.size), HeaderMap::new(), body);
     let send = async {
-        nodes[2].signal(Signal::STOP)?;
+        cluster.node(2)?.signal(Signal::STOP)?;
         for piece in pieces.by_ref().take(64) {
             sender.send(piece).await?;
         }
         until_stored(0..2).await?;
         // waits: a written chunk waits 50 ms for its last copy.
         tokio::time::sleep(Duration::from_millis(150)).await;
-        nodes[2].signal(Signal::CONT)?;
+        cluster.node(2)?.signal(Signal::CONT)?;
         until_stored(2..3).await?;
         // waits: until the gateway has handled the late answer.
         tokio::time::sleep(BEFORE_COMMIT).await;
@@ -221,7 +208,7 @@ async fn copy_before_commit() -> Result<()> {
     let copies = copies(&admin, "long").await?;
     number("copies of a chunk that one node stored late", copies);
     ensure!(copies == 3, "only {copies} of 3 copies are recorded");
-    Ok(edge.stop().await?)
+    cluster.stop().await
 }
 
 /// Returns how many copies of the object's first chunk are recorded.

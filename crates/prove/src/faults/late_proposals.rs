@@ -7,10 +7,9 @@ use bytes::Bytes;
 use client::Native;
 use futures_util::future::try_join_all;
 use futures_util::stream;
+use harness::{ADMIN_TOKEN, CLUSTER_SECRET, Cluster, Shape, URL_SECRET, native};
 use http::HeaderMap;
 
-use crate::cluster::{self, CLUSTER_SECRET, native};
-use crate::coordinators::group::{ADMIN_TOKEN, Group, Shape, URL_SECRET};
 use crate::coordinators::proxy::{LinkFaults, Proxy};
 use crate::report::number;
 
@@ -30,14 +29,12 @@ pub fn prove(_quick: bool) -> Result<()> {
 
 async fn section() -> Result<()> {
     let home = tempfile::tempdir()?;
-    let group = Group::start(
-        home.path(),
-        Shape {
-            coords: 1,
-            edges: 1,
-            nodes: 3,
-        },
-    )
+    let group = Cluster::of(Shape {
+        coords: 1,
+        edges: 1,
+        nodes: 3,
+    })
+    .start(home.path())
     .await?;
     let line = Proxy::start("127.0.0.1", group.coord_addrs[0].clone()).await?;
     let variables = [
@@ -46,7 +43,7 @@ async fn section() -> Result<()> {
         ("EDGE_ADDR", "127.0.0.1:0"),
         ("EDGE_COORD_URL", line.address.as_str()),
     ];
-    let edge = cluster::start(home.path(), "late-edge", &["edge"], &variables).await?;
+    let edge = harness::start(home.path(), "late-edge", &["edge"], &variables).await?;
     let late = native(&edge.address, "v1", URL_SECRET);
     let prompt = &group.natives[0];
     put_all(&late, "first").await.context("over a good line")?;

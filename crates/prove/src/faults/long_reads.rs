@@ -7,11 +7,12 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use client::native::Download;
 use futures_util::stream;
+use harness::{Cluster, Role};
 use http::HeaderMap;
 use tokio::sync::watch;
 
-use crate::cluster::{chunks, start_up};
 use crate::content::Content;
+use crate::files::chunks;
 use crate::report::number;
 
 const CHUNK_BYTES: usize = 16 << 10;
@@ -45,7 +46,11 @@ pub async fn run(quick: bool) -> Result<()> {
         ("UP_GC_INTERVAL", "200ms"),
         ("UP_GC_DELAY", "0s"),
     ];
-    let (daemon, native) = start_up(home.path(), &variables).await?;
+    let up = Cluster::up()
+        .variables(Role::Up, &variables)
+        .start(home.path())
+        .await?;
+    let native = up.native().clone();
     let put = async |key: &[u8], bytes: Vec<u8>| {
         let length = bytes.len() as u64;
         let body = stream::iter([Ok::<_, std::io::Error>(Bytes::from(bytes))]);
@@ -107,7 +112,7 @@ pub async fn run(quick: bool) -> Result<()> {
         );
     }
 
-    Ok(daemon.stop().await?)
+    up.stop().await
 }
 
 /// Returns an object of many chunks, of which few are different, in an order that tells them apart.

@@ -9,10 +9,10 @@ use cli::ClientFile;
 use client::Native;
 use domain::NodeId;
 use futures_util::future::join_all;
+use harness::{CLUSTER_SECRET, free_port, native};
 use tokio::net::TcpStream;
 
 use super::full_file_system::{chunk, connect};
-use crate::cluster::{self, CLUSTER_SECRET, free_port, native};
 use crate::coordinators::objects;
 use crate::report::number;
 
@@ -44,9 +44,9 @@ async fn section(quick: bool) -> Result<()> {
     node_alone(home.path()).await.context("a data node alone")?;
 
     let arguments = ["up", "--addr", "127.0.0.1:0"];
-    let daemon = cluster::start_by(
+    let daemon = harness::start_by(
         &LIMITED,
-        cluster::launch(home.path(), "up", &arguments, &[])?,
+        harness::launch(home.path(), "up", &arguments, &[])?,
         |_| Ok(()),
     )
     .await?;
@@ -121,9 +121,9 @@ async fn node_alone(home: &Path) -> Result<()> {
         ("DN_ADDR", &address),
         ("DN_DATA_DIR", "dn"),
     ];
-    let node = cluster::start_by(
+    let node = harness::start_by(
         &LIMITED,
-        cluster::launch(home, "dn", &["dn"], &variables)?,
+        harness::launch(home, "dn", &["dn"], &variables)?,
         |_| Ok(()),
     )
     .await?;

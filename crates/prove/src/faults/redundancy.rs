@@ -3,24 +3,28 @@
 use anyhow::{Result, ensure};
 use api::Admin;
 use domain::view::Health;
+use harness::Cluster;
 
-use crate::cluster::{Fleet, chunks};
 use crate::coordinators::objects::put;
+use crate::files::chunks;
 use crate::report::number;
 
 /// Runs the section.
 pub async fn run(quick: bool) -> Result<()> {
     let home = tempfile::tempdir()?;
-    let mut fleet = Fleet::start(home.path(), 4).await?;
+    let mut fleet = Cluster::hosted(4).start(home.path()).await?;
     let operator = fleet.operator();
     for nth in 0..if quick { 12 } else { 200 } {
-        put(&fleet.native, nth).await?;
+        put(fleet.native(), nth).await?;
     }
     operator
         .until("all replicas are confirmed", |status| status.degraded == 0)
         .await?;
 
-    let (addr, held) = (fleet.node_addr(0), chunks(&fleet.node_dir(0))?.len() as u64);
+    let (addr, held) = (
+        fleet.node_addrs[0].clone(),
+        chunks(&fleet.node_dir(0))?.len() as u64,
+    );
     ensure!(
         held > 0,
         "the node holds nothing, so its loss shows nothing"

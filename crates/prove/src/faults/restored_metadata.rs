@@ -12,13 +12,11 @@ use anyhow::{Context, Result, ensure};
 use api::{Admin, ChunkStore};
 use bootstrap::SystemClock;
 use client::{Http, HttpChunkStore, TcpConnector};
+use harness::{ADMIN_TOKEN, CLUSTER_SECRET, Cluster, Operator, Role, Shape, binary};
 use tokio::process::Command;
 
-use crate::cluster::{
-    self, ADMIN_TOKEN, CLUSTER_SECRET, Fleet, Operator, binary, chunks, copy_dir,
-};
-use crate::coordinators::group::{Group, Shape};
 use crate::coordinators::objects::{is_there, put, put_all};
+use crate::files::{chunks, copy_dir};
 use crate::report::number;
 
 /// Garbage is collected and unrecorded files are swept in each pass, several times a second.
@@ -45,12 +43,15 @@ pub async fn run(quick: bool) -> Result<()> {
         dir.join("edge.image"),
         dir.join("edge.newest"),
     );
-    let mut fleet = Fleet::start_with(dir, 3, &EAGER).await?;
+    let mut fleet = Cluster::hosted(3)
+        .variables(Role::Edge, &EAGER)
+        .start(dir)
+        .await?;
 
     put_range(&fleet, 0..each).await?;
-    fleet.edge.end().await?;
+    fleet.stop_edge(0).await?;
     copy_dir(&metadata, &image)?;
-    fleet.start_edge().await?;
+    fleet.start_edge(0).await?;
     put_range(&fleet, each..2 * each).await?;
     let before = copies(&fleet)?;
 
@@ -62,10 +63,10 @@ pub async fn run(quick: bool) -> Result<()> {
         "the copy of the coordinator deleted acknowledged chunks"
     );
 
-    fleet.edge.end().await?;
+    fleet.stop_edge(0).await?;
     std::fs::rename(&metadata, &newest)?;
     copy_dir(&image, &metadata)?;
-    fleet.start_edge().await?;
+    fleet.start_edge(0).await?;
     fleet.operator().until_collected(PASSES).await?;
     let left = copies(&fleet)?;
     ensure!(
@@ -77,13 +78,13 @@ pub async fn run(quick: bool) -> Result<()> {
         "copies deleted by a coordinator of an old image",
         format!("{} of {before}", before - left),
     );
-    let status = fleet.operator().admin.status().await?;
+    let status = fleet.admin().status().await?;
     let reason = status
         .outdated
         .context("the status does not say that the metadata are outdated")?;
     ensure!(status.hold_deletes.is_some(), "deletes are not on hold");
     number("it says", reason.split(':').next().unwrap_or_default());
-    let refused = put(&fleet.native, 2 * each)
+    let refused = put(fleet.native(), 2 * each)
         .await
         .err()
         .context("a change was accepted by outdated metadata")?;
@@ -91,28 +92,31 @@ pub async fn run(quick: bool) -> Result<()> {
         format!("{refused:#}").contains("accept no changes"),
         "the refusal says {refused:#}"
     );
-    ensure!(is_there(&fleet.native, 0).await?, "old objects can be read");
+    ensure!(
+        is_there(fleet.native(), 0).await?,
+        "old objects can be read"
+    );
 
     // The newest metadata return, and know everything.
-    fleet.edge.end().await?;
+    fleet.stop_edge(0).await?;
     std::fs::remove_dir_all(&metadata)?;
     std::fs::rename(&newest, &metadata)?;
-    fleet.start_edge().await?;
+    fleet.start_edge(0).await?;
     for nth in 0..2 * each {
-        ensure!(is_there(&fleet.native, nth).await?, "object {nth} is gone");
+        ensure!(is_there(fleet.native(), nth).await?, "object {nth} is gone");
     }
-    put(&fleet.native, 2 * each)
+    put(fleet.native(), 2 * each)
         .await
         .context("the newest metadata accept changes")?;
 
     // The newest metadata is lost, and the operator accepts the image.
-    fleet.edge.end().await?;
+    fleet.stop_edge(0).await?;
     std::fs::remove_dir_all(&metadata)?;
     std::fs::rename(&image, &metadata)?;
     recover(dir).await?;
-    fleet.start_edge().await?;
+    fleet.start_edge(0).await?;
     fleet.operator().until_collected(PASSES).await?;
-    put(&fleet.native, 2 * each)
+    put(fleet.native(), 2 * each)
         .await
         .context("recovered metadata accept changes")?;
     ensure!(
@@ -129,10 +133,12 @@ pub async fn run(quick: bool) -> Result<()> {
 }
 
 /// Runs a second coordinator on an older copy of the first one's directory, over the same nodes.
-async fn twin(fleet: &Fleet, dir: &Path, image: &Path) -> Result<()> {
+async fn twin(fleet: &Cluster, dir: &Path, image: &Path) -> Result<()> {
     let copy = dir.join("twin");
     copy_dir(image, &copy)?;
-    let nodes: Vec<_> = (0..3).map(|index| fleet.node_addr(index)).collect();
+    let nodes: Vec<_> = (0..3)
+        .map(|index| fleet.node_addrs[index].clone())
+        .collect();
     let mut variables = vec![
         (
             "KVFS_CLUSTER_SECRET".to_string(),
@@ -148,7 +154,7 @@ async fn twin(fleet: &Fleet, dir: &Path, image: &Path) -> Result<()> {
         .iter()
         .map(|(name, value)| (name.as_str(), value.as_str()))
         .collect();
-    let twin = cluster::start(dir, "twin", &["coord"], &variables).await?;
+    let twin = harness::start(dir, "twin", &["coord"], &variables).await?;
     Operator::new(&twin.address, ADMIN_TOKEN)
         .until_collected(PASSES)
         .await?;
@@ -159,14 +165,12 @@ async fn twin(fleet: &Fleet, dir: &Path, image: &Path) -> Result<()> {
 /// image, and coordinator 0 is down. So the remaining two lack acknowledged changes.
 async fn restored_member() -> Result<()> {
     let home = tempfile::tempdir()?;
-    let mut group = Group::start(
-        home.path(),
-        Shape {
-            coords: 3,
-            edges: 1,
-            nodes: 3,
-        },
-    )
+    let mut group = Cluster::of(Shape {
+        coords: 3,
+        edges: 1,
+        nodes: 3,
+    })
+    .start(home.path())
     .await?;
     let (member, image) = (home.path().join("coord1"), home.path().join("coord1.image"));
     put_all(&group, 0..50).await?;
@@ -211,7 +215,7 @@ async fn restored_member() -> Result<()> {
 }
 
 /// Returns the witness of each node.
-async fn witnesses(group: &Group) -> Result<Vec<u64>> {
+async fn witnesses(group: &Cluster) -> Result<Vec<u64>> {
     let secret = Some(Arc::from(CLUSTER_SECRET.as_bytes()));
     let http = Http::new(Arc::new(TcpConnector), Arc::new(SystemClock::new()), secret);
     let mut witnesses = Vec::new();
@@ -245,15 +249,15 @@ async fn recover(dir: &Path) -> Result<()> {
     Ok(())
 }
 
-async fn put_range(fleet: &Fleet, which: std::ops::Range<u64>) -> Result<()> {
+async fn put_range(fleet: &Cluster, which: std::ops::Range<u64>) -> Result<()> {
     for nth in which {
-        put(&fleet.native, nth).await?;
+        put(fleet.native(), nth).await?;
     }
     Ok(())
 }
 
 /// Returns the number of chunks on all nodes.
-fn copies(fleet: &Fleet) -> Result<usize> {
+fn copies(fleet: &Cluster) -> Result<usize> {
     let mut copies = 0;
     for index in 0..3 {
         copies += chunks(&fleet.node_dir(index))?.len();

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use api::Admin;
+use harness::{Cluster, Shape};
 
-use crate::coordinators::group::{Group, Shape};
 use crate::coordinators::objects;
 use crate::report::number;
 
@@ -18,14 +18,12 @@ pub fn prove(quick: bool) -> Result<()> {
 
 async fn section(quick: bool) -> Result<()> {
     let home = tempfile::tempdir()?;
-    let mut group = Group::start(
-        home.path(),
-        Shape {
-            coords: 3,
-            edges: 1,
-            nodes: 3,
-        },
-    )
+    let mut group = Cluster::of(Shape {
+        coords: 3,
+        edges: 1,
+        nodes: 3,
+    })
+    .start(home.path())
     .await?;
     objects::put_all(&group, 0..20).await?;
     let leader = group.until_led().await?;
@@ -75,7 +73,7 @@ async fn section(quick: bool) -> Result<()> {
 }
 
 /// Empties the directory of coordinator `nth` and takes it in as a new member in its own place.
-async fn replace(group: &mut Group, nth: usize, coords: &str) -> Result<()> {
+async fn replace(group: &mut Cluster, nth: usize, coords: &str) -> Result<()> {
     let address = group.coord_addrs[nth].clone();
     let old = group
         .admin()
@@ -105,7 +103,7 @@ async fn replace(group: &mut Group, nth: usize, coords: &str) -> Result<()> {
 }
 
 /// Waits until no coordinator lacks more than a few entries.
-async fn until_followed(group: &Group) -> Result<()> {
+async fn until_followed(group: &Cluster) -> Result<()> {
     let begun = Instant::now();
     loop {
         let members = group.admin().coordinators().await?;

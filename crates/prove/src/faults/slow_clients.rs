@@ -6,13 +6,13 @@ use anyhow::{Context, Result};
 use bytes::Bytes;
 use client::Native;
 use futures_util::{StreamExt, stream};
+use harness::{Cluster, Role};
 use http::HeaderMap;
 use tokio::io::AsyncReadExt;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::JoinSet;
 
-use crate::cluster::start_up;
 use crate::content::Content;
 use crate::report::within;
 
@@ -63,7 +63,11 @@ pub async fn run(quick: bool) -> Result<()> {
     for budget_mib in budgets {
         let home = tempfile::tempdir()?;
         let budget_bytes = (budget_mib << 20).to_string();
-        let (daemon, native) = start_up(home.path(), &[("UP_BODY_BUDGET", &budget_bytes)]).await?;
+        let up = Cluster::up()
+            .variables(Role::Up, &[("UP_BODY_BUDGET", &budget_bytes)])
+            .start(home.path())
+            .await?;
+        let native = up.native().clone();
         for (key, content) in [(&b"large"[..], LARGE), (b"medium", MEDIUM)] {
             let length = Some(content.size);
             native
@@ -75,7 +79,7 @@ pub async fn run(quick: bool) -> Result<()> {
         let mut readers = JoinSet::new();
         for _ in 0..CLIENTS {
             readers.spawn(read_slowly(
-                daemon.address.clone(),
+                up.edge().address.clone(),
                 native.sign("GET", "/v1/o/b/large", 600),
                 "",
             ));
@@ -97,7 +101,7 @@ pub async fn run(quick: bool) -> Result<()> {
         let mut readers = JoinSet::new();
         for _ in 0..CLIENTS {
             readers.spawn(read_slowly(
-                daemon.address.clone(),
+                up.edge().address.clone(),
                 native.sign("GET", "/v1/o/b/large", 600),
                 "X-KVFS-R: 2\r\n",
             ));
@@ -127,7 +131,7 @@ pub async fn run(quick: bool) -> Result<()> {
             );
             ensure_none_ended(&mut uploads, "upload")?;
         }
-        daemon.stop().await?;
+        up.stop().await?;
     }
 
     Ok(())

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use api::admin::ClusterStatus;
 use domain::view::Health;
+use harness::Cluster;
 
-use crate::cluster::{Fleet, Up};
 use crate::coordinators::objects::{is_there, put};
 use crate::report::{number, within};
 
@@ -25,15 +25,15 @@ pub async fn run(_quick: bool) -> Result<()> {
 
 async fn swapped() -> Result<()> {
     let home = tempfile::tempdir()?;
-    let mut fleet = Fleet::start(home.path(), 3).await?;
+    let mut fleet = Cluster::hosted(3).start(home.path()).await?;
     let operator = fleet.operator();
     for nth in 0..OBJECTS {
-        put(&fleet.native, nth).await?;
+        put(fleet.native(), nth).await?;
     }
 
     swap(&mut fleet, [1, 0]).await?;
     for index in [0, 1] {
-        let addr = fleet.node_addr(index);
+        let addr = fleet.node_addrs[index].clone();
         let node = operator
             .until_node("it is down", &addr, |node| node.health == Health::Down)
             .await?;
@@ -43,7 +43,7 @@ async fn swapped() -> Result<()> {
     swap(&mut fleet, [0, 1]).await?;
     let begun = Instant::now();
     for index in [0, 1] {
-        let addr = fleet.node_addr(index);
+        let addr = fleet.node_addrs[index].clone();
         operator
             .until_node("it is up again", &addr, |node| node.health == Health::Up)
             .await?;
@@ -54,13 +54,13 @@ async fn swapped() -> Result<()> {
         format!("{:.1} s", begun.elapsed().as_secs_f64()),
     );
     for nth in 0..OBJECTS {
-        ensure!(is_there(&fleet.native, nth).await?, "object {nth} is gone");
+        ensure!(is_there(fleet.native(), nth).await?, "object {nth} is gone");
     }
-    put(&fleet.native, OBJECTS).await
+    put(fleet.native(), OBJECTS).await
 }
 
 /// Restarts nodes 0 and 1 on these directories.
-async fn swap(fleet: &mut Fleet, directories: [usize; 2]) -> Result<()> {
+async fn swap(fleet: &mut Cluster, directories: [usize; 2]) -> Result<()> {
     fleet.kill_node(0).await?;
     fleet.kill_node(1).await?;
     fleet.start_node_on(0, directories[0]).await?;
@@ -73,9 +73,9 @@ async fn missing_directory() -> Result<()> {
         home.path().join("kvfs-data/nodes/node-2"),
         home.path().join("dn2"),
     );
-    let up = Up::start(home.path(), &[]).await?;
-    put(&up.native, 0).await?;
-    up.daemon.stop().await?;
+    let up = Cluster::up().start(home.path()).await?;
+    put(up.native(), 0).await?;
+    up.stop().await?;
 
     ensure!(
         node.exists(),
@@ -83,28 +83,30 @@ async fn missing_directory() -> Result<()> {
         node.display()
     );
     std::fs::rename(&node, &aside)?;
-    let up = Up::start(home.path(), &[])
+    let up = Cluster::up()
+        .start(home.path())
         .await
         .context("starting without the directory")?;
     within(
         "start without the directory of a node",
-        up.daemon.started_in,
+        up.edge().started_in,
         Duration::from_secs(10),
     );
-    ensure!(is_there(&up.native, 0).await?, "the object is gone");
-    put(&up.native, 1).await?;
-    up.daemon.stop().await?;
+    ensure!(is_there(up.native(), 0).await?, "the object is gone");
+    put(up.native(), 1).await?;
+    up.stop().await?;
 
     std::fs::remove_dir_all(&node)?;
     std::fs::rename(&aside, &node)?;
-    let up = Up::start(home.path(), &[])
+    let up = Cluster::up()
+        .start(home.path())
         .await
         .context("starting with the directory again")?;
     let all_up = |status: &ClusterStatus| status.nodes.iter().all(|node| node.health == Health::Up);
-    up.operator.until("all nodes are up", all_up).await?;
+    up.operator().until("all nodes are up", all_up).await?;
     number(
         "`kvfs up` without one of three directories",
         "starts, and accepts the directory when it is back",
     );
-    Ok(up.daemon.stop().await?)
+    up.stop().await
 }

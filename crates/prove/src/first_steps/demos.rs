@@ -5,10 +5,10 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use harness::binary;
 use serde_json::Value;
 use tokio::process::Command;
 
-use crate::cluster::binary;
 use crate::report::{number, within};
 
 /// Time limit of a demo.

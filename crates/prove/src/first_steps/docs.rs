@@ -35,7 +35,7 @@ pub async fn run() -> Result<()> {
             }
             std::fs::create_dir_all(home.path().join("target/release"))?;
             std::os::unix::fs::symlink(
-                crate::cluster::binary()?.canonicalize()?,
+                harness::binary()?.canonicalize()?,
                 home.path().join("target/release/kvfs"),
             )?;
             commands += script

@@ -11,9 +11,8 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use harness::binary;
 use tokio::process::Command;
-
-use crate::cluster::binary;
 
 /// Time limit of a script.
 const WITHIN: Duration = Duration::from_secs(300);

@@ -5,9 +5,9 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use harness::binary;
 use tokio::process::Command;
 
-use crate::cluster::binary;
 use crate::report::number;
 
 /// Arguments, variables, `kvfs.toml`, and what must be said.

@@ -12,13 +12,13 @@ use api::{Admin, NodeAdmin};
 use bytes::Bytes;
 use client::{Native, NativeError};
 use futures_util::{StreamExt, stream};
+use harness::{Cluster, Role, Shape};
 use http::{HeaderMap, StatusCode};
 use rustix::process::Signal;
 use testkit::entropy::split_mix;
 
 use super::fleet::{self, BUCKET};
 use crate::content::Content;
-use crate::coordinators::group::{Group, Setup, Shape};
 use crate::report::number;
 
 const SHAPE: Shape = Shape {
@@ -51,12 +51,8 @@ const PAST_LEASE: Duration = Duration::from_secs(65);
 pub async fn run(quick: bool) -> Result<()> {
     let (duration, least) = if quick { (12, 100) } else { (240, 50_000) };
     let home = tempfile::tempdir()?;
-    let extra = |nth| EAGER.map(|(name, value)| (nth, name, value.to_string()));
-    let setup = Setup {
-        coord_extra: (0..SHAPE.coords).flat_map(extra).collect(),
-        ..Setup::default()
-    };
-    let mut group = Group::start_as(home.path(), SHAPE, setup).await?;
+    let builder = Cluster::of(SHAPE).variables(Role::Coord, &EAGER);
+    let mut group = builder.start(home.path()).await?;
     let is_over = Arc::new(AtomicBool::new(false));
     let uploaders: Vec<_> = (0..UPLOADERS)
         .map(|nth| {
@@ -115,7 +111,7 @@ pub async fn run(quick: bool) -> Result<()> {
 }
 
 /// Kills the leader, stops a gateway past its lease, or drains a node and takes it back.
-async fn disturb(group: &mut Group, round: usize, quick: bool) -> Result<()> {
+async fn disturb(group: &mut Cluster, round: usize, quick: bool) -> Result<()> {
     let node = group.node_addrs[round % SHAPE.nodes].clone();
     match round % 4 {
         0 => {

@@ -12,10 +12,11 @@ use api::{Admin, RepairAdmin};
 use bootstrap::RealDisk;
 use client::{HttpAdmin, Native};
 use futures_util::{StreamExt, TryStreamExt, stream};
+use harness::{Cluster, Role};
 use http::HeaderMap;
 
-use crate::cluster::{Fleet, chunks};
 use crate::content::Content;
+use crate::files::chunks;
 
 /// The bucket of all objects.
 pub const BUCKET: &str = "healing";
@@ -37,8 +38,11 @@ const WRITERS: usize = 16;
 pub const SETTLED_WITHIN: Duration = Duration::from_secs(60);
 
 /// Starts `nodes` data nodes and a gateway with its own coordinator.
-pub async fn start(dir: &Path, nodes: usize, extra: &[(&str, &str)]) -> Result<Fleet> {
-    Fleet::start_with(dir, nodes, &[&EAGER[..], extra].concat()).await
+pub async fn start(dir: &Path, nodes: usize, extra: &[(&str, &str)]) -> Result<Cluster> {
+    Cluster::hosted(nodes)
+        .variables(Role::Edge, &[&EAGER[..], extra].concat())
+        .start(dir)
+        .await
 }
 
 /// Stores objects with these numbers, each of `size` bytes.

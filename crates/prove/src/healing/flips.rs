@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use http::HeaderMap;
 
 use super::fleet;
-use crate::cluster::damage;
+use crate::files::damage;
 use crate::report::number;
 
 const OBJECT_BYTES: u64 = 4096;
@@ -18,8 +18,8 @@ pub async fn run(quick: bool) -> Result<()> {
     let home = tempfile::tempdir()?;
     let objects = if quick { 300 } else { 20_000 };
     let store = fleet::start(home.path(), 4, &[]).await?;
-    fleet::put_all(&store.native, 0..objects, OBJECT_BYTES, &HeaderMap::new()).await?;
-    let admin = store.operator().admin;
+    fleet::put_all(store.native(), 0..objects, OBJECT_BYTES, &HeaderMap::new()).await?;
+    let admin = store.admin();
     fleet::until_safe(&admin, REPAIRED_WITHIN).await?;
 
     // Three quarters of the objects have a copy on the first node.
@@ -39,7 +39,7 @@ pub async fn run(quick: bool) -> Result<()> {
     );
     ensure!(intact >= held, "{intact} of {held} chunks are intact");
     for nth in (0..objects).step_by(11) {
-        fleet::get(&store.native, nth, OBJECT_BYTES).await?;
+        fleet::get(store.native(), nth, OBJECT_BYTES).await?;
     }
     Ok(())
 }

@@ -15,15 +15,15 @@ use api::{Admin, NodeAdmin};
 use bootstrap::RealDisk;
 use client::Native;
 use fsck::{Nodes, Records, Verdict};
+use harness::{Cluster, Role, Shape};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use rustix::process::Signal;
 use testkit::entropy::split_mix;
 use tokio::task::JoinHandle;
 
 use super::fleet::{self, BUCKET};
-use crate::cluster::{copy_dir, damage};
 use crate::content::Content;
-use crate::coordinators::group::{Group, Setup, Shape};
+use crate::files::{copy_dir, damage};
 use crate::report::number;
 
 /// Eight nodes, so that a stripe of 4+2 shards is complete without two of them.
@@ -117,13 +117,11 @@ pub async fn run(quick: bool) -> Result<()> {
     Ok(())
 }
 
-async fn start(home: &Path) -> Result<Group> {
-    let extra = |nth| EAGER.map(|(name, value)| (nth, name, value.to_string()));
-    let setup = Setup {
-        coord_extra: (0..SHAPE.coords).flat_map(extra).collect(),
-        ..Setup::default()
-    };
-    Group::start_as(home, SHAPE, setup).await
+async fn start(home: &Path) -> Result<Cluster> {
+    Cluster::of(SHAPE)
+        .variables(Role::Coord, &EAGER)
+        .start(home)
+        .await
 }
 
 /// Causes faults one after the other, without waiting for the repairs. Returns the time from the
@@ -292,7 +290,7 @@ async fn write(native: &Native, nth: u64) -> Result<(String, Content)> {
     Ok((key, content))
 }
 
-async fn cause(group: &mut Group, load: &Load, fault: Fault, node: usize) -> Result<()> {
+async fn cause(group: &mut Cluster, load: &Load, fault: Fault, node: usize) -> Result<()> {
     let directory = group.dir.join(format!("dn{node}"));
     match fault {
         Fault::Restart => {
@@ -353,13 +351,13 @@ async fn cause(group: &mut Group, load: &Load, fault: Fault, node: usize) -> Res
     Ok(())
 }
 
-async fn kill(group: &mut Group, node: usize) -> Result<()> {
+async fn kill(group: &mut Cluster, node: usize) -> Result<()> {
     let mut process = group.nodes[node].take().context("the node runs")?;
     Ok(process.kill().await?)
 }
 
 /// Does what the status asks an operator to do.
-async fn follow_instructions(group: &Group) {
+async fn follow_instructions(group: &Cluster) {
     let admin = group.admin();
     let Ok(status) = admin.status().await else {
         return;
@@ -373,7 +371,7 @@ async fn follow_instructions(group: &Group) {
 }
 
 /// Waits until a complete check says that the data is safe.
-async fn until_safe(group: &Group) -> Result<()> {
+async fn until_safe(group: &Cluster) -> Result<()> {
     let begun = Instant::now();
     loop {
         follow_instructions(group).await;
@@ -387,7 +385,7 @@ async fn until_safe(group: &Group) -> Result<()> {
 }
 
 /// Takes a backup, stops everything, and compares all records with all files.
-async fn check_files(group: &mut Group) -> Result<fsck::Report> {
+async fn check_files(group: &mut Cluster) -> Result<fsck::Report> {
     let coordinators = group.coords_list();
     let backup = [
         "meta",

@@ -11,8 +11,8 @@ use api::meta_admin::NodeBackup;
 use api::{Admin, MetaAdmin};
 use client::Native;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use harness::{Cluster, Role, Shape};
 
-use crate::coordinators::group::{Group, Setup, Shape};
 use crate::coordinators::objects::{BUCKET, is_there, key, put, put_all};
 use crate::report::number;
 
@@ -44,12 +44,8 @@ const WITHIN: Duration = Duration::from_secs(180);
 pub async fn run(quick: bool) -> Result<()> {
     let objects = if quick { 300 } else { 20_000 };
     let home = tempfile::tempdir()?;
-    let settings = SETTINGS.map(|(name, value)| (0, name, value.to_string()));
-    let setup = Setup {
-        coord_extra: settings.to_vec(),
-        ..Setup::default()
-    };
-    let mut group = Group::start_as(home.path(), SHAPE, setup).await?;
+    let builder = Cluster::of(SHAPE).variables(Role::Coord, &SETTINGS);
+    let mut group = builder.start(home.path()).await?;
     put_all(&group, 0..objects).await?;
     delete_some(&group, objects).await?;
     let backup = until_backed_up(&group).await?;
@@ -81,7 +77,7 @@ fn seconds(since: Instant) -> String {
     format!("{:.1} s", since.elapsed().as_secs_f64())
 }
 
-async fn delete_some(group: &Group, objects: u64) -> Result<()> {
+async fn delete_some(group: &Cluster, objects: u64) -> Result<()> {
     let delete = |nth: u64| {
         let native = &group.natives[0];
         async move { native.delete(BUCKET, key(nth).as_bytes()).await }
@@ -95,7 +91,7 @@ async fn delete_some(group: &Group, objects: u64) -> Result<()> {
 }
 
 /// Waits until nodes know a backup that contains everything up to now.
-async fn until_backed_up(group: &Group) -> Result<NodeBackup> {
+async fn until_backed_up(group: &Cluster) -> Result<NodeBackup> {
     let now = group.admin().state_hash().await?.index;
     let begun = Instant::now();
     loop {
@@ -114,7 +110,7 @@ async fn until_backed_up(group: &Group) -> Result<NodeBackup> {
 }
 
 /// Writes more objects, and kills the coordinator meanwhile. Returns how many were acknowledged.
-async fn die_under_load(group: &mut Group, objects: u64) -> Result<u64> {
+async fn die_under_load(group: &mut Cluster, objects: u64) -> Result<u64> {
     let acknowledged = Arc::new(AtomicU64::new(0));
     let writer = {
         let (native, acknowledged) = (group.natives[0].clone(), acknowledged.clone());
@@ -138,7 +134,7 @@ async fn die_under_load(group: &mut Group, objects: u64) -> Result<u64> {
     Ok(acknowledged.load(Ordering::Relaxed))
 }
 
-async fn restore(group: &Group) -> Result<()> {
+async fn restore(group: &Cluster) -> Result<()> {
     let own = &group.coord_addrs[0];
     let mut command = vec!["meta", "restore", "--data-dir", "coord0", "--self-url", own];
     command.push("--from-nodes");
@@ -148,7 +144,7 @@ async fn restore(group: &Group) -> Result<()> {
 
 /// Checks that all objects of the backup are there, and of the later ones exactly the first.
 /// Returns the number of the latter.
-async fn check(group: &Group, objects: u64, acknowledged: u64) -> Result<u64> {
+async fn check(group: &Cluster, objects: u64, acknowledged: u64) -> Result<u64> {
     let native = &group.natives[0];
     let told = |nth: u64| async move { Ok::<_, anyhow::Error>((nth, told(native, nth).await?)) };
     let all = 0..objects + acknowledged;
@@ -185,7 +181,7 @@ async fn told(native: &Native, nth: u64) -> Result<bool> {
 
 /// Allows deletes again, waits until nothing is missing, and compares the newest backup in the
 /// nodes' directories with their files.
-async fn complete(group: &mut Group, home: &Path) -> Result<()> {
+async fn complete(group: &mut Cluster, home: &Path) -> Result<()> {
     let own = group.coord_addrs[0].clone();
     let begun = Instant::now();
     while let Err(error) = group.kvfs(&["meta", "release-hold", "--coord", &own]).await {

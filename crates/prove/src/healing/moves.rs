@@ -37,30 +37,30 @@ pub async fn run(quick: bool) -> Result<()> {
     let extra = [("EDGE_CHUNK_SIZE", chunk_bytes.as_str())];
     let mut store = fleet::start(home.path(), 5, &extra).await?;
     let size = CHUNK_BYTES * CHUNKS;
-    fleet::put_all(&store.native, 0..objects, size, &HeaderMap::new()).await?;
-    let admin = store.operator().admin;
+    fleet::put_all(store.native(), 0..objects, size, &HeaderMap::new()).await?;
+    let admin = store.admin();
     fleet::until_safe(&admin, MOVED_WITHIN).await?;
-    let idle = Readers::start(&store.native, objects, size);
+    let idle = Readers::start(store.native(), objects, size);
     // waits: to measure reads while nothing moves.
     tokio::time::sleep(Duration::from_secs(if quick { 1 } else { 10 })).await;
     let idle = idle.stop().await?;
 
     let new = store.start_another().await?;
-    let address = store.node_addr(new);
+    let address = store.node_addrs[new].clone();
     admin.add_node(&address).await?;
     let labels = NodeLabels {
         weight: Some(2),
         ..NodeLabels::default()
     };
     admin.label_node(&address, &labels).await?;
-    let reads = Readers::start(&store.native, objects, size);
+    let reads = Readers::start(store.native(), objects, size);
     settle(&admin, "a node of weight 2 joins").await?;
-    admin.drain_node(&store.node_addr(0), true).await?;
+    admin.drain_node(&store.node_addrs[0], true).await?;
     settle(&admin, "a node is drained").await?;
     let busy = reads.stop().await?;
 
     let status = admin.status().await?;
-    let drained = store.node_addr(0);
+    let drained = store.node_addrs[0].clone();
     let node = status.nodes.iter().find(|node| node.addr == drained);
     let left = node.context("it is registered")?.copies;
     ensure!(left == 0, "{left} files are left on the drained node");
@@ -73,7 +73,7 @@ pub async fn run(quick: bool) -> Result<()> {
     );
     fleet::until_safe(&admin, MOVED_WITHIN).await?;
     for nth in (0..objects).step_by(7) {
-        fleet::get(&store.native, nth, size).await?;
+        fleet::get(store.native(), nth, size).await?;
     }
     Ok(())
 }

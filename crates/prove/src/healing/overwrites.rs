@@ -39,7 +39,7 @@ pub async fn run(quick: bool) -> Result<()> {
         seed: 1,
         size: LONG_BYTES,
     };
-    let put = store.native.put(
+    let put = store.native().put(
         BUCKET,
         b"long",
         Some(LONG_BYTES),
@@ -50,15 +50,15 @@ pub async fn run(quick: bool) -> Result<()> {
 
     let is_over = Arc::new(AtomicBool::new(false));
     let written = Arc::new(AtomicU64::new(0));
-    let reader = tokio::spawn(read_slowly(store.native.clone(), is_over.clone()));
+    let reader = tokio::spawn(read_slowly(store.native().clone(), is_over.clone()));
     let writers: Vec<_> = (0..WRITERS)
         .map(|nth| {
-            let (native, is_over) = (store.native.clone(), is_over.clone());
+            let (native, is_over) = (store.native().clone(), is_over.clone());
             tokio::spawn(overwrite(native, nth, written.clone(), is_over))
         })
         .collect();
 
-    let admin = store.operator().admin;
+    let admin = store.admin();
     let (begun, mut history, mut worst) = (Instant::now(), VecDeque::new(), 0.0_f64);
     while begun.elapsed() < duration {
         // waits: one measurement in a second.

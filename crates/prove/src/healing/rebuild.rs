@@ -14,10 +14,10 @@ use domain::{ChunkId, Crc32c};
 use erasure::Codec;
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use harness::{CLUSTER_SECRET, Cluster};
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 use super::fleet;
-use crate::cluster::{CLUSTER_SECRET, Fleet};
 use crate::content::Content;
 use crate::report::{at_most, goal};
 
@@ -48,9 +48,9 @@ pub async fn run(_quick: bool) -> Result<()> {
     let mut shards = HeaderMap::new();
     let scheme = HeaderValue::from_static("4+2");
     shards.insert(HeaderName::from_static(api::routes::HEADER_EC), scheme);
-    fleet::put_all(&store.native, 0..objects, OBJECT_BYTES, &HeaderMap::new()).await?;
-    fleet::put_all(&store.native, objects..2 * objects, OBJECT_BYTES, &shards).await?;
-    let admin = store.operator().admin;
+    fleet::put_all(store.native(), 0..objects, OBJECT_BYTES, &HeaderMap::new()).await?;
+    fleet::put_all(store.native(), objects..2 * objects, OBJECT_BYTES, &shards).await?;
+    let admin = store.admin();
     fleet::until_safe(&admin, REPAIRED_WITHIN).await?;
 
     let copies = plain_copies(&store, 128).await?;
@@ -81,15 +81,15 @@ pub async fn run(_quick: bool) -> Result<()> {
     at_most("the speed with a limit", share, 1.05, "times the limit")?;
     fleet::until_safe(&admin, REPAIRED_WITHIN).await?;
     for nth in 0..2 * objects {
-        fleet::get(&store.native, nth, OBJECT_BYTES).await?;
+        fleet::get(store.native(), nth, OBJECT_BYTES).await?;
     }
     Ok(())
 }
 
 /// Kills a node for good, and returns the bytes that are copied in a second until everything is
 /// complete.
-async fn lose(store: &mut Fleet, admin: &HttpAdmin, node: usize) -> Result<f64> {
-    let address = store.node_addr(node);
+async fn lose(store: &mut Cluster, admin: &HttpAdmin, node: usize) -> Result<f64> {
+    let address = store.node_addrs[node].clone();
     store.kill_node(node).await?;
     let is_down = |status: &api::admin::ClusterStatus| {
         let mut nodes = status.nodes.iter();
@@ -106,16 +106,16 @@ async fn lose(store: &mut Fleet, admin: &HttpAdmin, node: usize) -> Result<f64> 
 }
 
 /// Returns direct access to the data nodes.
-fn nodes(store: &Fleet) -> Vec<HttpChunkStore> {
+fn nodes(store: &Cluster) -> Vec<HttpChunkStore> {
     let secret = Some(Arc::from(CLUSTER_SECRET.as_bytes()));
     let http = Http::new(Arc::new(TcpConnector), Arc::new(SystemClock::new()), secret);
-    let node = |nth| HttpChunkStore::new(http.clone(), store.node_addr(nth));
+    let node = |nth: usize| HttpChunkStore::new(http.clone(), store.node_addrs[nth].clone());
     (0..NODES).map(node).collect()
 }
 
 /// Creates a shard from four others, four at a time, and returns the bytes of new shards in a
 /// second.
-async fn plain_shards(store: &Fleet, stripes: u64) -> Result<f64> {
+async fn plain_shards(store: &Cluster, stripes: u64) -> Result<f64> {
     let (nodes, codec) = (nodes(store), Codec::new(4, 2)?);
     let mut written = Vec::new();
     for nth in 0..stripes {
@@ -162,7 +162,7 @@ async fn plain_shards(store: &Fleet, stripes: u64) -> Result<f64> {
 }
 
 /// Copies chunks from one node to another, four at a time, and returns the bytes in a second.
-async fn plain_copies(store: &Fleet, chunks: u64) -> Result<f64> {
+async fn plain_copies(store: &Cluster, chunks: u64) -> Result<f64> {
     let nodes = nodes(store);
     let (from, to) = (&nodes[2], &nodes[3]);
     let size = 4 << 20;

@@ -13,12 +13,12 @@ use client::Native;
 use domain::sigv4::AccessKey;
 use domain::timestamp::rfc3339;
 use futures_util::future::try_join_all;
+use harness::Cluster;
 use http::HeaderMap;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
 use super::wire::{RawResponse, answer, request};
-use crate::cluster::Up;
 use crate::content::Content;
 use crate::report::{at_most, number};
 
@@ -32,23 +32,23 @@ const CONNECTIONS: usize = 1000;
 pub async fn run() -> Result<()> {
     bootstrap::system::raise_file_limit();
     let home = tempfile::tempdir()?;
-    let up = Up::start(home.path(), &[]).await?;
+    let up = Cluster::up().start(home.path()).await?;
     let client = ClientFile::read(&home.path().join("kvfs-data/client.toml"))?;
     let secret = client.access_secret.context("an access key")?;
     let id = access_key_id(&secret);
-    let user = up.native.over_s3(AccessKey {
+    let user = up.native().over_s3(AccessKey {
         id: id.clone(),
         secret: secret.into_bytes(),
         region: "us-east-1".into(),
     });
-    up.native.create_bucket("docs").await?;
+    up.native().create_bucket("docs").await?;
     put_and_get(&user).await?;
 
-    let idle_kib = up.daemon.memory_kib("VmRSS")?;
+    let idle_kib = up.edge().memory_kib("VmRSS")?;
     // The store accepts fewer connections if this system allows few open files.
     let count = CONNECTIONS.min(max_connections(2) * 9 / 10);
     for (what, bytes) in requests(&id) {
-        let address = &up.daemon.address;
+        let address = &up.edge().address;
         let (first, last) = bytes.split_at(bytes.len() - 1);
         let held = try_join_all((0..count).map(|_| begin(address, first))).await?;
         put_and_get(&user).await.context(what)?;
@@ -66,9 +66,9 @@ pub async fn run() -> Result<()> {
         ensure!(refusals.keys().all(is_clear), "{what}: {refusals:?}");
     }
 
-    let most_kib = up.daemon.memory_kib("VmHWM")?.saturating_sub(idle_kib);
+    let most_kib = up.edge().memory_kib("VmHWM")?.saturating_sub(idle_kib);
     at_most("memory above idle", most_kib >> 10, MOST_MIB, "MiB")?;
-    Ok(up.daemon.stop().await?)
+    up.stop().await
 }
 
 /// Returns the requests, with their descriptions. The id of a key is in every presigned URL.

@@ -6,12 +6,12 @@
 //! back.
 
 use anyhow::{Context, Result, ensure};
+use harness::Cluster;
 use http::HeaderMap;
 
 use super::requests::{self, Case, To};
 use super::wire::{Then, exchange};
 use super::{internal_requests, not_http};
-use crate::cluster::Fleet;
 use crate::report::number;
 
 /// Memory that may be more at the end than after a tenth of the requests: allocators keep some.
@@ -26,17 +26,17 @@ const AT_ONCE: usize = 16;
 /// Sends them.
 pub async fn run(quick: bool) -> Result<()> {
     let home = tempfile::tempdir()?;
-    let fleet = Fleet::start(home.path(), 3).await?;
+    let fleet = Cluster::hosted(3).start(home.path()).await?;
     for (bucket, key) in [("b", "key"), ("full", "object")] {
         let body = futures_util::stream::iter([Ok::<_, std::io::Error>("hello".into())]);
         fleet
-            .native
+            .native()
             .put(bucket, key.as_bytes(), Some(5), HeaderMap::new(), body)
             .await?;
     }
 
-    let mut cases = requests::cases(&fleet.native);
-    cases.extend(not_http::cases(&fleet.native));
+    let mut cases = requests::cases(fleet.native());
+    cases.extend(not_http::cases(fleet.native()));
     cases.extend(internal_requests::cases()?);
     let wrong = table(&fleet, &cases).await?;
     number("wrong requests in the table", cases.len());
@@ -47,7 +47,7 @@ pub async fn run(quick: bool) -> Result<()> {
         wrong.join("\n")
     );
     long_run(&fleet, &cases, if quick { 3_000 } else { 100_000 }).await?;
-    let mut found = fleet.native.get("b", b"key", HeaderMap::new()).await?;
+    let mut found = fleet.native().get("b", b"key", HeaderMap::new()).await?;
     ensure!(
         found.next().await?.is_some_and(|bytes| bytes == "hello"),
         "the object has changed"
@@ -56,7 +56,7 @@ pub async fn run(quick: bool) -> Result<()> {
 }
 
 /// Every case once, one after the other; what was wrong.
-async fn table(fleet: &Fleet, cases: &[Case]) -> Result<Vec<String>> {
+async fn table(fleet: &Cluster, cases: &[Case]) -> Result<Vec<String>> {
     let mut wrong = Vec::new();
     for case in cases {
         let answer = exchange(address(fleet, case.to)?, &case.bytes, case.then).await?;
@@ -68,7 +68,7 @@ async fn table(fleet: &Fleet, cases: &[Case]) -> Result<Vec<String>> {
             ));
         }
         fleet
-            .native
+            .native()
             .head("b", b"key")
             .await
             .with_context(|| format!("after {}: a good request", case.what))?;
@@ -77,16 +77,16 @@ async fn table(fleet: &Fleet, cases: &[Case]) -> Result<Vec<String>> {
     Ok(wrong)
 }
 
-fn address(fleet: &Fleet, to: To) -> Result<&str> {
+fn address(fleet: &Cluster, to: To) -> Result<&str> {
     match to {
-        To::Gateway => Ok(&fleet.edge.address),
+        To::Gateway => Ok(&fleet.edge().address),
         To::Node => Ok(&fleet.nodes[0].as_ref().context("the node is down")?.address),
     }
 }
 
 /// All cases but the large, over and over; memory and descriptors of gateway and node before and
 /// after.
-async fn long_run(fleet: &Fleet, cases: &[Case], count: usize) -> Result<()> {
+async fn long_run(fleet: &Cluster, cases: &[Case], count: usize) -> Result<()> {
     let small: Vec<&Case> = cases
         .iter()
         .filter(|case| case.bytes.len() < 1 << 20)
@@ -127,7 +127,7 @@ async fn long_run(fleet: &Fleet, cases: &[Case], count: usize) -> Result<()> {
     Ok(())
 }
 
-async fn send(fleet: &Fleet, cases: &[&Case], count: usize) -> Result<()> {
+async fn send(fleet: &Cluster, cases: &[&Case], count: usize) -> Result<()> {
     use futures_util::{StreamExt, TryStreamExt};
     let sending = (0..count).map(|nth| async move {
         let case = cases[nth % cases.len()];
@@ -163,7 +163,7 @@ struct Footprint([(&'static str, Process); 2]);
 impl Footprint {
     /// Once connections of before are gone, and no more files are open than at `before`; or at a
     /// deadline.
-    async fn settled(fleet: &Fleet, before: Option<&Self>) -> Result<Self> {
+    async fn settled(fleet: &Cluster, before: Option<&Self>) -> Result<Self> {
         let node = fleet.nodes[0].as_ref().context("the node is down")?;
         let look = |daemon: &bootstrap::Process| -> Result<Process> {
             Ok(Process {
@@ -174,7 +174,7 @@ impl Footprint {
 
         let deadline = std::time::Instant::now() + std::time::Duration::from_secs(20);
         loop {
-            let found = Self([("gateway", look(&fleet.edge)?), ("node", look(node)?)]);
+            let found = Self([("gateway", look(fleet.edge())?), ("node", look(node)?)]);
             // Connections of the cluster's own processes among each other are fewer than this.
             let most =
                 |nth: usize| before.map_or(120, |before| before.0[nth].1.files + SLACK_FILES);

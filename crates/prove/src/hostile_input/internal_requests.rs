@@ -1,10 +1,10 @@
 //! Wrong requests to administration and to data nodes, which only processes of the cluster may use.
 
 use anyhow::Result;
+use harness::CLUSTER_SECRET;
 
 use super::requests::{Case, Headers, To, gateway};
 use super::wire::{request, to_node};
-use crate::cluster::CLUSTER_SECRET;
 
 /// A chunk's path, and the CRC of its five bytes.
 const HELLO: &str = "/chunk/2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824";

@@ -4,13 +4,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use bootstrap::server::max_connections;
+use harness::Cluster;
 use http::HeaderMap;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::idle::Holder;
 use super::wire::{answer, request, signed};
-use crate::cluster::Up;
 use crate::content::Content;
 use crate::report::number;
 
@@ -32,8 +32,8 @@ const LARGE: Content = Content {
 /// Runs them all at once.
 pub async fn run(quick: bool) -> Result<()> {
     let home = tempfile::tempdir()?;
-    let up = Up::start(home.path(), &[]).await?;
-    let (address, native) = (up.daemon.address.as_str(), &up.native);
+    let up = Cluster::up().start(home.path()).await?;
+    let (address, native) = (up.edge().address.as_str(), up.native());
     native
         .put(
             "b",
@@ -94,7 +94,7 @@ pub async fn run(quick: bool) -> Result<()> {
             .await?,
         "the object has changed"
     );
-    Ok(up.daemon.stop().await?)
+    up.stop().await
 }
 
 /// Sends `begin`, then `drop` once a second, until the other side ends it: with `status`, after so
@@ -201,10 +201,10 @@ async fn stopped_reader(address: &str, get: &[u8]) -> Result<()> {
 }
 
 /// Many idle connections, together with normal requests.
-async fn crowd(up: &Up, count: usize) -> Result<()> {
-    let before = up.daemon.memory_kib("VmRSS")?;
-    let holder = Holder::start(&up.daemon.address, count).await?;
-    let with = up.daemon.memory_kib("VmRSS")?;
+async fn crowd(up: &Cluster, count: usize) -> Result<()> {
+    let before = up.edge().memory_kib("VmRSS")?;
+    let holder = Holder::start(&up.edge().address, count).await?;
+    let with = up.edge().memory_kib("VmRSS")?;
     let begun = Instant::now();
     for nth in 0..100 {
         let small = Content {
@@ -212,7 +212,7 @@ async fn crowd(up: &Up, count: usize) -> Result<()> {
             size: 1000,
         };
         let key = format!("small-{nth}");
-        up.native
+        up.native()
             .put(
                 "b",
                 key.as_bytes(),
@@ -221,7 +221,10 @@ async fn crowd(up: &Up, count: usize) -> Result<()> {
                 small.body(),
             )
             .await?;
-        let found = up.native.get("b", key.as_bytes(), HeaderMap::new()).await?;
+        let found = up
+            .native()
+            .get("b", key.as_bytes(), HeaderMap::new())
+            .await?;
         ensure!(small.same(found).await?, "another object came back");
     }
 

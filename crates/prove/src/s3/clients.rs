@@ -12,12 +12,12 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use client::Native;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use harness::{Cluster, Shape};
 use http::HeaderMap;
 use tokio::process::Command;
 
 use super::conformance::install;
 use crate::content::Content;
-use crate::coordinators::group::{Group, Shape};
 use crate::report::number;
 
 /// Time limit of a client.
@@ -79,14 +79,12 @@ const LISTED: &str = "listed";
 pub async fn run(quick: bool) -> Result<()> {
     let (big, keys): (u64, usize) = if quick { (16, 1_100) } else { (100, 3_000) };
     let home = tempfile::tempdir()?;
-    let group = Group::start(
-        home.path(),
-        Shape {
-            coords: 3,
-            edges: 3,
-            nodes: 3,
-        },
-    )
+    let group = Cluster::of(Shape {
+        coords: 3,
+        edges: 3,
+        nodes: 3,
+    })
+    .start(home.path())
     .await?;
     let key = group.access_key().await?;
     let files = home.path().join("files");

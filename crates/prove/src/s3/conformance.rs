@@ -10,10 +10,9 @@ use std::process::{Output, Stdio};
 use anyhow::{Context, Result, ensure};
 use api::KeyAdmin;
 use api::keys::NewAccessKey;
-use cli::ClientFile;
+use harness::{Cluster, Role};
 use tokio::process::Command;
 
-use crate::cluster::{Operator, start_up};
 use crate::report::number;
 
 /// Tests with these marks need something that does not belong to S3, or is not supported.
@@ -79,10 +78,11 @@ pub async fn run(tests: &Path) -> Result<()> {
     let tools = place.path().join("python/bin");
     install(&tools, &["-r", &requirements.display().to_string()]).await?;
 
-    let (daemon, _) = start_up(place.path(), &[("UP_S3_DAY", DAY)]).await?;
-    let client = ClientFile::read(&place.path().join("kvfs-data/client.toml"))?;
-    let token = client.admin_token.unwrap_or_default();
-    let admin = Operator::new(&daemon.address, &token).admin;
+    let up = Cluster::up()
+        .variables(Role::Up, &[("UP_S3_DAY", DAY)])
+        .start(place.path())
+        .await?;
+    let admin = up.admin();
     for (_, user) in USERS {
         let key = NewAccessKey {
             id: user.into(),
@@ -92,7 +92,7 @@ pub async fn run(tests: &Path) -> Result<()> {
         admin.put_access_key(&key).await?;
     }
     let settings = place.path().join("s3tests.conf");
-    std::fs::write(&settings, configuration(&daemon.address)?)?;
+    std::fs::write(&settings, configuration(&up.edge().address)?)?;
 
     let marks = EXCLUDED.map(|mark| format!("not {mark}")).join(" and ");
     let mut pytest = Command::new(tools.join("python"));
@@ -116,7 +116,7 @@ pub async fn run(tests: &Path) -> Result<()> {
         .output()
         .await
         .context("running pytest")?;
-    daemon.stop().await?;
+    up.stop().await?;
     judge(&output)
 }
 

@@ -6,17 +6,16 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use bootstrap::Process;
 use bytes::Bytes;
 use client::S3;
 use client::s3::Target;
 use domain::sigv4::AccessKey;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use harness::{Cluster, binary, free_port, s3};
 use http::{HeaderMap, HeaderValue, Method};
 use serde_json::Value;
 use tokio::process::{Child, Command};
 
-use crate::cluster::{binary, free_port, s3, s3_of, start_up};
 use crate::content::Content;
 use crate::report::number;
 
@@ -29,7 +28,7 @@ struct Source {
 }
 
 enum Running {
-    Kvfs(#[expect(dead_code, reason = "kept until the end")] Process),
+    Kvfs(#[expect(dead_code, reason = "kept until the end")] Box<Cluster>),
     Minio(#[expect(dead_code, reason = "kept until the end")] Child),
 }
 
@@ -45,8 +44,8 @@ pub async fn run(minio: Option<PathBuf>, quick: bool) -> Result<()> {
     };
     let here = home.path().join("here");
     std::fs::create_dir(&here)?;
-    let (_store, _) = start_up(&here, &[]).await?;
-    let target = s3_of(&here)?.0;
+    let store = Cluster::up().start(&here).await?;
+    let target = store.s3().await?;
 
     let samples = samples(if quick { 300 } else { 5_000 });
     fill(&source.s3, &samples).await?;
@@ -321,12 +320,11 @@ async fn import(here: &Path, source: &Source, arguments: &[&str]) -> Result<Valu
 
 async fn start_kvfs(directory: &Path) -> Result<Source> {
     std::fs::create_dir(directory)?;
-    let (process, _) = start_up(directory, &[]).await?;
-    let (s3, key) = s3_of(directory)?;
+    let cluster = Cluster::up().start(directory).await?;
     Ok(Source {
-        s3,
-        key,
-        _process: Running::Kvfs(process),
+        s3: cluster.s3().await?,
+        key: cluster.access_key().await?,
+        _process: Running::Kvfs(Box::new(cluster)),
     })
 }
 

@@ -7,9 +7,9 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use client::S3;
 use client::s3::Target;
+use harness::{Cluster, USUAL};
 use http::{HeaderMap, Method};
 
-use crate::coordinators::group::{Group, USUAL};
 use crate::report::{goal, number};
 
 /// The bucket of `kvfs bench meta`.
@@ -24,7 +24,7 @@ const FAST: f64 = 200_000.0;
 /// The section.
 pub async fn run() -> Result<()> {
     let home = tempfile::tempdir()?;
-    let group = Group::start(home.path(), USUAL).await?;
+    let group = Cluster::of(USUAL).start(home.path()).await?;
     let s3 = group.s3().await?;
 
     fill(&group, 10_000).await?;
@@ -81,7 +81,7 @@ pub async fn run() -> Result<()> {
     Ok(())
 }
 
-async fn fill(group: &Group, keys: u64) -> Result<()> {
+async fn fill(group: &Cluster, keys: u64) -> Result<()> {
     let coords = group.coords_list();
     let count = keys.to_string();
     let arguments = [

@@ -4,10 +4,10 @@ use std::path::Path;
 use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
+use harness::{Cluster, binary};
 use serde::Deserialize;
 use tokio::process::Command;
 
-use crate::cluster::{binary, start_up};
 use crate::report::goal;
 
 /// Both APIs take turns, so that other work on the machine affects both.
@@ -32,7 +32,7 @@ struct Measured {
 /// The section.
 pub async fn run() -> Result<()> {
     let home = tempfile::tempdir()?;
-    let (_daemon, _) = start_up(home.path(), &[]).await?;
+    let _up = Cluster::up().start(home.path()).await?;
     for size in ["4KiB", "64MiB"] {
         let (mut native, mut s3) = (Vec::new(), Vec::new());
         for _ in 0..TURNS {

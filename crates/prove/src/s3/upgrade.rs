@@ -13,12 +13,12 @@ use client::HttpAdmin;
 use client::s3::Target;
 use consensus::snapshot::{Reader, StateHash};
 use domain::id::hex;
+use harness::{ADMIN_TOKEN, Cluster, Shape};
 use http::{HeaderMap, Method};
 use tokio::sync::RwLock;
 use tokio::task::JoinSet;
 
 use crate::content::Content;
-use crate::coordinators::group::{ADMIN_TOKEN, Group, Setup, Shape};
 use crate::report::number;
 use crate::s3_load::retry::Gateways;
 
@@ -36,11 +36,8 @@ pub async fn run(old: &Path) -> Result<()> {
         edges: 2,
         nodes: 4,
     };
-    let setup = Setup {
-        binary: Some(old.canonicalize().context("KVFS_OLD_BIN")?),
-        ..Setup::default()
-    };
-    let mut group = Group::start_as(home.path(), shape, setup).await?;
+    let old = old.canonicalize().context("KVFS_OLD_BIN")?;
+    let mut group = Cluster::of(shape).binary(old).start(home.path()).await?;
     let gateways = Gateways::connect(group.s3_clients().await?).await?;
     let clients = Arc::new(Clients {
         gateways,
@@ -107,7 +104,7 @@ struct State {
 }
 
 /// Returns the state of all coordinators. Fails if two of them differ at the same log index.
-async fn common_state(group: &Group) -> Result<State> {
+async fn common_state(group: &Cluster) -> Result<State> {
     let mut states = Vec::new();
     let at_one_index = async || {
         states.clear();
@@ -125,7 +122,7 @@ async fn common_state(group: &Group) -> Result<State> {
 }
 
 /// Reads a backup, which each coordinator makes from its own tables.
-async fn state_of(group: &Group, address: &str) -> Result<State> {
+async fn state_of(group: &Cluster, address: &str) -> Result<State> {
     let admin = HttpAdmin::new(group.http().clone(), vec![address.into()], ADMIN_TOKEN);
     let mut backup = admin.backup().await?;
     let (mut reader, mut hash, mut level) = (Reader::new(), StateHash::new(), meta::LOWEST_LEVEL);

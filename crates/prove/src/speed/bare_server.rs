@@ -38,7 +38,7 @@ impl BareServer {
         let address = BufReader::new(output).lines().next_line().await?;
         let address = address.context("the bare server has ended")?;
         Ok(Self {
-            native: crate::cluster::native(&address, "v1", "no secret is needed here"),
+            native: harness::native(&address, "v1", "no secret is needed here"),
             _process: process,
         })
     }

@@ -6,11 +6,11 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use client::Native;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use harness::{Cluster, Role};
 use http::HeaderMap;
 use testkit::entropy::split_mix;
 
 use super::median;
-use crate::cluster::Fleet;
 use crate::report::{at_most, goal, number};
 
 /// Number of objects. The variable `KVFS_OBJECTS` replaces it: ten million take half an hour and 20
@@ -47,7 +47,10 @@ pub async fn run() -> Result<()> {
     ensure!(objects >= PARTS, "KVFS_OBJECTS is less than {PARTS}");
 
     let home = tempfile::tempdir()?;
-    let mut fleet = Fleet::start_with(home.path(), NODES, &[("EDGE_REPLICAS", "1")]).await?;
+    let mut fleet = Cluster::hosted(NODES)
+        .variables(Role::Edge, &[("EDGE_REPLICAS", "1")])
+        .start(home.path())
+        .await?;
     let empty_kib = fleet.node(0)?.memory_kib("VmRSS")?;
 
     let part = objects / PARTS;
@@ -57,10 +60,10 @@ pub async fn run() -> Result<()> {
     for nth in 0..PARTS {
         let stored = (nth + 1) * part;
         let begun = Instant::now();
-        put_all(&fleet.native, nth * part..stored).await?;
+        put_all(fleet.native(), nth * part..stored).await?;
         seconds_by_tenth[(nth * 10 / PARTS) as usize] += begun.elapsed().as_secs_f64();
         if first.is_none() && stored >= few {
-            first = Some((stored, Access::measure(&fleet.native, stored).await?));
+            first = Some((stored, Access::measure(fleet.native(), stored).await?));
         }
     }
 
@@ -79,7 +82,7 @@ pub async fn run() -> Result<()> {
     );
 
     let (few, first) = first.context("there is a first part")?;
-    let now = Access::measure(&fleet.native, part * PARTS).await?;
+    let now = Access::measure(fleet.native(), part * PARTS).await?;
     let show = |name: &str, before: f64, after: f64| {
         let value = format!("{after:.2} ms, {before:.2} ms with {few} objects");
         goal(name, value, "at most 1.3 times", after <= before * 1.3);

@@ -15,10 +15,9 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use cli::bench::native::{Measured, NativeBench};
 use client::Native;
+use harness::{Cluster, Shape};
 
 use self::bare_server::BareServer;
-use crate::cluster::Fleet;
-use crate::coordinators::group::{Group, Shape};
 use crate::needs::Need;
 use crate::report::{goal, number, run};
 use crate::section::Section;
@@ -133,9 +132,9 @@ async fn small() -> Result<()> {
         drop(bare);
 
         let home = tempfile::tempdir()?;
-        let fleet = Fleet::start(home.path(), 3).await?;
+        let fleet = Cluster::hosted(3).start(home.path()).await?;
         for (connections, at) in [(16, 0), (64, 2)] {
-            let found = measure(&fleet.native, (SMALL, connections), false).await?;
+            let found = measure(fleet.native(), (SMALL, connections), false).await?;
             ratios[at].add(found[0].per_second, limit_put.per_second);
             ratios[at + 1].add(found[2].per_second, limit_get.per_second);
         }
@@ -158,8 +157,8 @@ async fn large() -> Result<()> {
         let [_, limit_get, _] = measure(&bare.native, load, true).await?;
         drop(bare);
 
-        let fleet = Fleet::start(home.path(), 3).await?;
-        let found = measure(&fleet.native, load, false).await?;
+        let fleet = Cluster::hosted(3).start(home.path()).await?;
+        let found = measure(fleet.native(), load, false).await?;
         puts.add(found[0].mib_per_second, writers);
         gets.add(found[2].mib_per_second, limit_get.mib_per_second);
     }
@@ -181,7 +180,7 @@ async fn coordinators() -> Result<()> {
             edges: 1,
             nodes: 3,
         };
-        let group = Group::start(home.path(), shape).await?;
+        let group = Cluster::of(shape).start(home.path()).await?;
         let found = measure(&group.natives[0], (SMALL, 16), false).await?;
         puts.add(found[0].per_second, limit_put.per_second);
         gets.add(found[2].per_second, limit_get.per_second);

@@ -7,10 +7,10 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use bootstrap::Process;
 use futures_util::future::try_join_all;
+use harness::{Cluster, binary};
 use http::HeaderMap;
 
 use super::{SMALL, measure_for};
-use crate::cluster::{Fleet, binary, start_up};
 use crate::content::Content;
 use crate::report::at_most;
 
@@ -46,11 +46,11 @@ const LONG: Limits = Limits {
 pub async fn streams(quick: bool) -> Result<()> {
     let limits = if quick { SHORT } else { LONG };
     let home = tempfile::tempdir()?;
-    let mut fleet = Fleet::start(home.path(), 3).await?;
+    let fleet = Cluster::hosted(3).start(home.path()).await?;
     let load = (limits.large_bytes, CONNECTIONS);
-    measure_for(limits.length, &fleet.native, load, false).await?;
+    measure_for(limits.length, fleet.native(), load, false).await?;
 
-    let peak = peak_mib(&fleet.edge)?;
+    let peak = peak_mib(fleet.edge())?;
     at_most(
         "peak memory of the gateway",
         peak,
@@ -62,7 +62,7 @@ pub async fn streams(quick: bool) -> Result<()> {
         at_most("peak memory of a data node", peak, limits.node_mib, "MiB")?;
     }
 
-    let read = reads_of_gets(&mut fleet, limits.large_bytes, CONNECTIONS).await?;
+    let read = reads_of_gets(&fleet, limits.large_bytes, CONNECTIONS).await?;
     at_most("nodes read for each byte of a get", read, 1.06, "bytes")
 }
 
@@ -70,10 +70,11 @@ pub async fn streams(quick: bool) -> Result<()> {
 pub async fn small_writers(quick: bool) -> Result<()> {
     let limits = if quick { SHORT } else { LONG };
     let home = tempfile::tempdir()?;
-    let (daemon, native) = start_up(home.path(), &[]).await?;
+    let up = Cluster::up().start(home.path()).await?;
+    let native = up.native().clone();
     measure_for(limits.length, &native, (SMALL, CONNECTIONS), false).await?;
-    at_most("peak memory", peak_mib(&daemon)?, limits.up_mib, "MiB")?;
-    Ok(daemon.stop().await?)
+    at_most("peak memory", peak_mib(up.edge())?, limits.up_mib, "MiB")?;
+    up.stop().await
 }
 
 /// Checks the size of the binary's code. It grows by megabytes if a large future is compiled in
@@ -93,15 +94,15 @@ fn peak_mib(process: &Process) -> Result<u64> {
 
 /// Returns how many bytes the nodes read from their files for each byte that clients receive. All
 /// readers run at once, because a gateway asks a second node only if the first one is slow.
-async fn reads_of_gets(fleet: &mut Fleet, size: u64, readers: usize) -> Result<f64> {
+async fn reads_of_gets(fleet: &Cluster, size: u64, readers: usize) -> Result<f64> {
     let body = Content { seed: 1, size }.body();
     let headers = HeaderMap::new();
-    let put = fleet.native.put("b", b"read", Some(size), headers, body);
+    let put = fleet.native().put("b", b"read", Some(size), headers, body);
     put.await?;
 
     let before = bytes_read(fleet)?;
     let read = |_| async {
-        let mut download = fleet.native.get("b", b"read", HeaderMap::new()).await?;
+        let mut download = fleet.native().get("b", b"read", HeaderMap::new()).await?;
         let mut received = 0;
         while let Some(piece) = download.next().await? {
             received += piece.len() as u64;
@@ -115,7 +116,7 @@ async fn reads_of_gets(fleet: &mut Fleet, size: u64, readers: usize) -> Result<f
 
 /// Returns how many bytes all nodes have read from files since their start, also from the page
 /// cache. Linux does not count what is received from sockets.
-fn bytes_read(fleet: &mut Fleet) -> Result<u64> {
+fn bytes_read(fleet: &Cluster) -> Result<u64> {
     let mut all = 0;
     for nth in 0..3 {
         let path = format!("/proc/{}/io", fleet.node(nth)?.id());

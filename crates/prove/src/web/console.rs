@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+use harness::{Cluster, binary};
 use serde_json::Value;
 
 use super::browser::Browser;
 use super::page::{SCHEMES, SIZES, violations};
-use crate::cluster::{binary, start_up};
 use crate::report::number;
 
 /// Addresses of the pages, behind the `#`.
@@ -42,7 +42,7 @@ const PICTURE: &str = "<svg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 320 
 /// Signs in, uploads files, and checks what the pages say and what uploaded pages can read.
 pub async fn visit(browser: &Browser) -> Result<()> {
     let home = tempfile::tempdir()?;
-    let (_store, _) = start_up(home.path(), &[]).await?;
+    let _up = Cluster::up().start(home.path()).await?;
     let page = sign_in(browser, home.path()).await?;
     files(browser, &page).await?;
     honesty(browser, &page).await?;
@@ -53,7 +53,7 @@ pub async fn visit(browser: &Browser) -> Result<()> {
 /// is set.
 pub async fn run() -> Result<()> {
     let home = tempfile::tempdir()?;
-    let (_store, _) = start_up(home.path(), &[]).await?;
+    let _up = Cluster::up().start(home.path()).await?;
     let browser = Browser::start().await?;
     let page = sign_in(&browser, home.path()).await?;
     files(&browser, &page).await?;

@@ -5,10 +5,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use harness::binary;
 use serde_json::Value;
 
 use super::browser::{Browser, Running, start};
-use crate::cluster::binary;
 use crate::report::{at_most, goal, number};
 
 pub(super) const SIZES: [(u32, u32); 2] = [(1440, 900), (390, 844)];

@@ -3,8 +3,8 @@
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+use harness::binary;
 
-use crate::cluster::binary;
 use crate::report::number;
 
 /// Stories with elections, repairs and erasure coding. Many things happen at the same moment.

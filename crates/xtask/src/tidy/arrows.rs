@@ -38,7 +38,8 @@ const TABLE: &[(&str, &[&str])] = &[
     // Composition.
     ("kvfs", &["dn", "coord", "edge", "s3", "web", "cli", "demos", "lab"]),
     // Proof.
-    ("prove", &["kvfs", "testkit", "sim"]),
+    ("harness", &["demos", "s3"]),
+    ("prove", &["kvfs", "harness", "testkit", "sim"]),
     ("xtask", &[]),
 ];
 
@@ -225,7 +226,7 @@ mod tests {
         }
         let kvfs = allowed("kvfs").unwrap();
         assert!(TABLE.iter().all(|(row, _)| {
-            let proof = ["kvfs", "prove", "xtask"].contains(row);
+            let proof = ["kvfs", "harness", "prove", "xtask"].contains(row);
             proof != kvfs.contains(row)
         }));
     }

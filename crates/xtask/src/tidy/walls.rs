@@ -78,6 +78,7 @@ const REAL: &[&str] = &[
     "fsck",
     "testkit",
     "sim",
+    "harness",
     "prove",
     "xtask",
 ];

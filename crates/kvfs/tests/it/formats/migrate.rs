@@ -12,7 +12,7 @@ use domain::ChunkId;
 use serde_json::{Value, json};
 
 use super::{FIRST, copy, opens, run, start, unpack};
-use crate::support::{kvfs, stop};
+use crate::support::{kvfs, wait};
 
 /// Converts the store in `dir` and its backup.
 pub fn everything(dir: &Path) {
@@ -115,13 +115,13 @@ fn a_converted_backup_can_be_restored() {
 fn the_audit_log_continues() {
     let dir = unpack(FIRST);
     everything(dir.path());
-    let store = start(dir, &[("UP_WAL_PATH", "kvfs-data/audit.jsonl")]);
-    run(store.dir.path(), &["meta", "backup", "--out", "after"]);
-    run(store.dir.path(), &["mb", "new"]);
-    stop(store.up);
+    let mut store = start(dir, &[("UP_WAL_PATH", "kvfs-data/audit.jsonl")]);
+    run(&store.dir, &["meta", "backup", "--out", "after"]);
+    run(&store.dir, &["mb", "new"]);
+    wait(store.stop_everything());
 
     let line = "meta replay kvfs-data/audit.jsonl --from after --output json";
-    let output = run(store.dir.path(), &line.split(' ').collect::<Vec<_>>());
+    let output = run(&store.dir, &line.split(' ').collect::<Vec<_>>());
     let replayed: Value = serde_json::from_slice(&output.stdout).unwrap();
     assert!(replayed["entries"].as_u64() > Some(0), "{replayed}");
 }

@@ -13,9 +13,10 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Output;
 
+use harness::Cluster;
 use tempfile::TempDir;
 
-use super::support::{Store, kvfs, noise, stop};
+use super::support::{self, Requests, kvfs, noise};
 
 const STORES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/formats");
 
@@ -70,8 +71,8 @@ fn parts_of_parts_are_read_and_recovered() {
     assert!(fs::read(dir.path().join("saved").join(NESTED)).unwrap() == whole.as_bytes());
 
     let store = start(dir, &[]);
-    assert!(run(store.dir.path(), &["get", NESTED, "-"]).stdout == whole.as_bytes());
-    let target = run(store.dir.path(), &["sign", "GET", NESTED]).stdout;
+    assert!(run(&store.dir, &["get", NESTED, "-"]).stdout == whole.as_bytes());
+    let target = run(&store.dir, &["sign", "GET", NESTED]).stdout;
     let target = String::from_utf8(target).unwrap();
     let end = store.raw("GET", target.trim(), &[("Range", "bytes=-5")], b"");
     assert_eq!(end.body, b"xxend");
@@ -87,7 +88,7 @@ fn opens(dir: TempDir) {
     assert!(found.status.success(), "{found:?}");
 
     let store = start(dir, &[]);
-    let get = |name: &str| store.kvfs(&["get", name, "-"]);
+    let get = |name: &str| store.run(&["get", name, "-"]);
     for (nth, (name, size, _)) in OBJECTS.iter().enumerate() {
         let found = get(name);
         assert!(found.status.success(), "{found:?}");
@@ -96,16 +97,16 @@ fn opens(dir: TempDir) {
     assert!(!get("b/deleted").status.success());
     responses::check(&store);
 
-    fs::write(store.dir.path().join("file"), "new").unwrap();
-    run(store.dir.path(), &["put", "file", "b/chunks"]);
+    fs::write(store.dir.join("file"), "new").unwrap();
+    run(&store.dir, &["put", "file", "b/chunks"]);
     assert_eq!(get("b/chunks").stdout, b"new");
-    stop(store.up);
+    support::wait(store.stop());
 }
 
 /// Starts `kvfs up` with small chunks, so that small objects have several.
-fn start(dir: TempDir, variables: &[(&str, &str)]) -> Store {
+fn start(dir: TempDir, variables: &[(&str, &str)]) -> Cluster {
     let variables = [variables, &[("UP_CHUNK_SIZE", "4096")]].concat();
-    Store::start_with(dir, &[], &variables)
+    support::up_in(dir, &[], &variables)
 }
 
 /// Runs a command that must succeed.

@@ -11,11 +11,12 @@ use client::s3::Target;
 use client::{NativeError, S3, TcpConnector};
 use domain::ChunkId;
 use domain::sigv4::AccessKey;
+use harness::Cluster;
 use http::{HeaderMap, HeaderName};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::support::Store;
+use crate::support::Requests;
 
 /// The file with the requests and responses, in the directory of the store.
 pub const FILE: &str = "responses.jsonl";
@@ -62,7 +63,7 @@ struct Exchange {
 }
 
 /// Sends the requests in order, and returns the contents of [`FILE`].
-pub fn record(store: &Store, requests: Vec<Request>) -> String {
+pub fn record(store: &Cluster, requests: Vec<Request>) -> String {
     let line = |request: Request| {
         let response = send(store, &request);
         serde_json::to_string(&Exchange { request, response }).unwrap() + "\n"
@@ -71,8 +72,8 @@ pub fn record(store: &Store, requests: Vec<Request>) -> String {
 }
 
 /// Repeats the recorded requests, if the store has any.
-pub fn check(store: &Store) {
-    let Ok(file) = fs::File::open(store.dir.path().join("kvfs-data").join(FILE)) else {
+pub fn check(store: &Cluster) {
+    let Ok(file) = fs::File::open(store.dir.join("kvfs-data").join(FILE)) else {
         return;
     };
     for exchange in serde_json::Deserializer::from_reader(file).into_iter() {
@@ -99,12 +100,12 @@ fn contains(found: &Value, recorded: &Value) -> bool {
     }
 }
 
-fn send(store: &Store, request: &Request) -> Value {
+fn send(store: &Cluster, request: &Request) -> Value {
     let mut response = match request {
         Request::Command(arguments) => {
             let arguments = arguments.iter().map(String::as_str);
             let arguments: Vec<_> = arguments.chain(["--output", "json"]).collect();
-            let output = super::run(store.dir.path(), &arguments);
+            let output = super::run(&store.dir, &arguments);
             serde_json::from_slice(&output.stdout).unwrap()
         }
         Request::Url(target) => match store.raw("GET", target, &[], b"") {
@@ -121,14 +122,14 @@ fn send(store: &Store, request: &Request) -> Value {
 
 impl S3Request {
     /// Sends the request, and describes the response.
-    pub fn send(&self, store: &Store) -> Value {
+    pub fn send(&self, store: &Cluster) -> Value {
         let key = AccessKey {
             id: self.key.0.clone(),
             secret: self.key.1.clone().into_bytes(),
             region: "us-east-1".into(),
         };
         let (connector, clock) = (Arc::new(TcpConnector), Arc::new(SystemClock::new()));
-        let s3 = S3::new(connector, clock, &store.up.address, key);
+        let s3 = S3::new(connector, clock, &store.edge().address, key);
 
         let (method, target) = self.line.split_once(' ').unwrap();
         let (path, query) = target.split_once('?').unwrap_or((target, ""));

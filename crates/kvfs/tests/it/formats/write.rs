@@ -7,7 +7,9 @@ use serde_json::Value;
 
 use super::responses::{self, Request, S3Request};
 use super::{FIRST, NESTED, OBJECTS, copy, run, start};
-use crate::support::{Store, noise, stop};
+use harness::Cluster;
+
+use crate::support::{self, noise, stop};
 
 const AUDIT_LOG: &str = "kvfs-data/audit.jsonl";
 
@@ -26,17 +28,14 @@ pub fn store(to: &Path) {
         requests.push(command(&format!("meta replay {AUDIT_LOG}")));
         requests.push(command("meta hash kvfs-data/backup"));
     }
-    run(
-        store.dir.path(),
-        &["meta", "backup", "--out", "kvfs-data/backup"],
-    );
+    run(&store.dir, &["meta", "backup", "--out", "kvfs-data/backup"]);
 
-    let Store { dir, up, .. } = store;
+    let (dir, up) = support::take_apart(store);
     stop(up);
     copy(&dir.path().join("kvfs-data"), to);
 
     // Some requests change the store, so they go to the original.
-    let store = start(dir, &[]);
+    let mut store = start(dir, &[]);
     fs::write(
         to.join(responses::FILE),
         responses::record(&store, requests),
@@ -44,9 +43,9 @@ pub fn store(to: &Path) {
     .unwrap();
     if is_first {
         // The tables get this change with the next checkpoint, which the kill prevents.
-        run(store.dir.path(), &["mb", "only-in-the-log"]);
-        drop(store.up);
-        copy(&store.dir.path().join("kvfs-data/meta"), &to.join("killed"));
+        run(&store.dir, &["mb", "only-in-the-log"]);
+        support::wait(store.kill_edge(0));
+        copy(&store.dir.join("kvfs-data/meta"), &to.join("killed"));
     }
     remove_prepared_space(to);
 }
@@ -56,14 +55,14 @@ fn command(line: &str) -> Request {
 }
 
 /// Writes what the first release knows: objects, policies, labels of nodes and URL keys.
-fn write_native(store: &Store) -> Vec<Request> {
+fn write_native(store: &Cluster) -> Vec<Request> {
     let kvfs = |line: &str| {
-        let output = run(store.dir.path(), &line.split(' ').collect::<Vec<_>>());
+        let output = run(&store.dir, &line.split(' ').collect::<Vec<_>>());
         String::from_utf8(output.stdout).unwrap()
     };
     let put = |name: &str, content: Vec<u8>, more: &[&str]| {
-        fs::write(store.dir.path().join("file"), content).unwrap();
-        run(store.dir.path(), &[&["put", "file", name], more].concat());
+        fs::write(store.dir.join("file"), content).unwrap();
+        run(&store.dir, &[&["put", "file", name], more].concat());
     };
     let url = |name: &str| {
         let signed = kvfs(&format!("sign GET {name} --ttl {URL_TTL}"));
@@ -112,16 +111,13 @@ fn write_native(store: &Store) -> Vec<Request> {
 
 /// Sends S3 requests with one access key.
 struct User<'a> {
-    store: &'a Store,
+    store: &'a Cluster,
     key: (String, String),
 }
 
 impl<'a> User<'a> {
-    fn create(store: &'a Store, name: &str) -> Self {
-        let output = run(
-            store.dir.path(),
-            &["keys", "create", name, "--output", "json"],
-        );
+    fn create(store: &'a Cluster, name: &str) -> Self {
+        let output = run(&store.dir, &["keys", "create", name, "--output", "json"]);
         let key: Value = serde_json::from_slice(&output.stdout).unwrap();
         let field = |name: &str| key[name].as_str().unwrap().to_string();
         let user = Self {
@@ -171,9 +167,9 @@ impl<'a> User<'a> {
 }
 
 /// Writes versions, multipart uploads, a lock, a policy and access keys.
-fn write_s3(store: &Store) -> Vec<Request> {
+fn write_s3(store: &Cluster) -> Vec<Request> {
     let [owner, reader, disabled] = ["owner", "reader", "gone"].map(|it| User::create(store, it));
-    run(store.dir.path(), &["keys", "disable", &disabled.key.0]);
+    run(&store.dir, &["keys", "disable", &disabled.key.0]);
     let version = |response: Value| response["x-amz-version-id"].as_str().unwrap().to_string();
 
     owner.send("PUT versions", &[], "");

@@ -7,7 +7,7 @@ use bootstrap::Process;
 use domain::ChunkId;
 use tempfile::TempDir;
 
-use crate::support::{self, HttpResponse, SECRETS, Store, exchange, kvfs};
+use crate::support::{self, HttpResponse, SECRETS, exchange, kvfs};
 
 /// The admin token and the URL key. Without a cluster secret, data nodes accept plain requests.
 const CREDENTIALS: [(&str, &str); 2] = [SECRETS[1], SECRETS[2]];
@@ -22,7 +22,7 @@ pub struct Cluster {
     /// The text for each placeholder.
     values: BTreeMap<String, String>,
     /// A separate `kvfs up`, with the name `up`.
-    up: Option<Store>,
+    up: Option<harness::Cluster>,
 }
 
 impl Cluster {
@@ -74,7 +74,7 @@ impl Cluster {
     }
 
     pub fn start_up(&mut self) {
-        self.up = Some(Store::start());
+        self.up = Some(support::up());
     }
 
     pub fn stop(&mut self, name: &str) {
@@ -125,7 +125,7 @@ impl Cluster {
     /// token or the session that the path needs.
     pub fn request(&self, name: &str, method: &str, target: &str, body: &str) -> HttpResponse {
         let (address, token, url_key) = match &self.up {
-            Some(up) if name == "up" => (&up.up.address, &*up.admin, &*up.secret),
+            Some(up) if name == "up" => (&up.edge().address, &*up.admin_token, &*up.url_secret),
             _ => (&self.values[name], SECRETS[1].1, SECRETS[2].1),
         };
 

@@ -1,0 +1,35 @@
+//! Clusters of real `kvfs` processes, for the tests of `kvfs` and the sections of `prove`.
+//!
+//! A [`Builder`] describes a cluster: a `kvfs up`, or data nodes, coordinators and gateways. The
+//! [`Cluster`] that it starts can stop, kill and restart each process, and has clients for the
+//! native API, S3 and the admin API. Dropping it kills the processes.
+//!
+//! ```text
+//! let mut cluster = Cluster::of(USUAL)
+//!     .variables(Role::Coord, &[("COORD_GC_DELAY", "5s")])
+//!     .start(dir)
+//!     .await?;
+//! let leader = cluster.until_led().await?;
+//! cluster.kill_coord(leader).await?;
+//! ```
+//!
+//! A new cluster is returned when all its data nodes are up and all its coordinators vote. So the
+//! first put can ask for all copies.
+
+mod builder;
+mod clients;
+mod cluster;
+mod launch;
+mod observe;
+mod operator;
+mod plan;
+
+pub use bootstrap::ports::free_port;
+pub use builder::Builder;
+pub use clients::{native, s3};
+pub use cluster::Cluster;
+pub use launch::{
+    ADMIN_TOKEN, CLUSTER_SECRET, SECRETS, URL_SECRET, binary, launch, launch_of, start, start_by,
+};
+pub use operator::Operator;
+pub use plan::{Role, Shape, USUAL};

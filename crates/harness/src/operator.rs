@@ -1,0 +1,72 @@
+//! Waits for states of a cluster, as its admin API reports them.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail};
+use api::Admin;
+use api::admin::{ClusterStatus, NodeInfo};
+use bootstrap::SystemClock;
+use client::{Http, HttpAdmin, TcpConnector};
+
+/// An operator with the admin token.
+pub struct Operator {
+    /// The admin API.
+    pub admin: HttpAdmin,
+}
+
+impl Operator {
+    /// An operator of the coordinator at `address`.
+    pub fn new(address: &str, token: &str) -> Self {
+        let http = Http::new(Arc::new(TcpConnector), Arc::new(SystemClock::new()), None);
+        Self {
+            admin: HttpAdmin::new(http, vec![address.to_string()], token),
+        }
+    }
+
+    /// Waits until the status is as it should be, at most 30 s.
+    pub async fn until(
+        &self,
+        what: &str,
+        holds: impl Fn(&ClusterStatus) -> bool,
+    ) -> Result<ClusterStatus> {
+        let begun = Instant::now();
+        loop {
+            let status = self.admin.status().await;
+            match status {
+                Ok(status) if holds(&status) => return Ok(status),
+                _ if begun.elapsed() < Duration::from_secs(30) => {
+                    // waits: between two polls
+                    tokio::time::sleep(Duration::from_millis(20)).await
+                }
+                status => bail!("timed out after 30 s: {what}; the status is {status:?}"),
+            }
+        }
+    }
+
+    /// Waits until the node at `addr` is as it should be.
+    pub async fn until_node(
+        &self,
+        what: &str,
+        addr: &str,
+        holds: impl Fn(&NodeInfo) -> bool,
+    ) -> Result<NodeInfo> {
+        let find =
+            |status: &ClusterStatus| status.nodes.iter().find(|node| node.addr == addr).cloned();
+        let status = self
+            .until(what, |status| find(status).is_some_and(|node| holds(&node)))
+            .await?;
+        find(&status).context("the node is registered")
+    }
+
+    /// Waits until the garbage collector has made `passes` more passes. Each contains a sweep if
+    /// the settings say so.
+    pub async fn until_collected(&self, passes: u64) -> Result<()> {
+        let before = self.admin.status().await?.gc.passes;
+        self.until("garbage is collected", |status| {
+            status.gc.passes >= before + passes
+        })
+        .await
+        .map(drop)
+    }
+}

@@ -32,7 +32,7 @@ use domain::repair::Rank;
 use meta::{Tables, query, totals};
 
 use crate::core::Core;
-use crate::{audit, damaged_objects};
+use crate::repair::{audit, damaged_objects};
 
 /// Everything that the report is computed from.
 struct Facts {

@@ -13,11 +13,13 @@ use api::repair::CheckReport;
 use meta::{Command, Reply, query};
 use tokio::task::JoinSet;
 
-use crate::audits::Audits;
+use crate::backups::node_backups;
+use crate::core::audits::Audits;
 use crate::core::{Core, Repair};
-use crate::{
-    audit, damaged_objects, events, gc, heartbeat, leases, node_backups, reconcile, scan, scrub,
-};
+use crate::deletion::gc;
+use crate::nodes::heartbeat;
+use crate::repair::{audit, damaged_objects, reconcile, scan, scrub};
+use crate::{events, leases};
 
 /// Delay before a leader that could not begin tries again. A guess: much shorter than an election.
 const RETRY: Duration = Duration::from_millis(100);

@@ -5,47 +5,37 @@
 //! reads. Its loops are the heartbeat, lease expiry, garbage collection, repairs, audits and
 //! backups. This is a library: `kvfs coord` hosts it, and so does a gateway that is not connected
 //! to another coordinator.
+//!
+//! Each module uses only those above it:
+//!
+//! | Module | Contents |
+//! |---|---|
+//! | `core` | the shared state, and how the metadata are read and changed |
+//! | `nodes` | probes of the data nodes, and their stamps |
+//! | `backups` | backups of the metadata |
+//! | `deletion` | garbage collection, and the protocol of deletes |
+//! | `repair` | audits, scrubbing, repairs and moves |
+//! | `health` | the answer to "is my data safe?" |
+//! | `leader`, `service` | start and stop the loops |
+//! | `metadata`, `admin`, `http` | the interfaces for gateways and operators |
 
 mod admin;
-mod audit;
-mod audits;
-mod backup;
-mod backup_body;
-mod check;
-mod copy;
+mod backups;
 mod core;
-mod damaged_objects;
-mod delete_protocol;
+mod deletion;
 mod events;
-mod gateway_reports;
-mod gc;
 mod health;
-mod heartbeat;
-mod hold;
 pub mod http;
-mod identity;
-mod insight;
 mod keys;
 mod leader;
 mod lease;
 mod leases;
-mod members;
 mod metadata;
-mod node_backups;
-mod policies;
-mod probes;
-mod reconcile;
-mod references;
-mod registry;
-mod release;
-mod repair_admin;
-mod scan;
-mod scheduled_backups;
-mod scrub;
+mod nodes;
+mod repair;
 mod service;
 mod transport;
 mod verify;
-mod what_if;
 
 pub use crate::core::{BackupSchedule, Leader, Settings};
 pub use bootstrap::seal;

@@ -14,9 +14,12 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
+use crate::backups::scheduled_backups;
+use crate::core::gateway_reports::GatewayReports;
 use crate::core::{Backups, Core, Leader, Settings};
-use crate::gateway_reports::GatewayReports;
-use crate::{gc, leader, scheduled_backups};
+use crate::deletion::gc;
+use crate::leader;
+use crate::repair::audit;
 
 /// A running coordinator. Cheap to clone. Its loops end when the last clone is dropped.
 #[derive(Clone)]
@@ -97,7 +100,11 @@ impl Coordinator {
     /// Collects garbage now, and returns what was done.
     pub fn delete_garbage(&self) -> BoxFuture<'_, GcReport> {
         Box::pin(async move {
-            gc::pass(&self.core, true).await;
+            let outcome = match gc::all(&self.core).await {
+                Ok(()) => audit::all(&self.core).await,
+                failed => failed,
+            };
+            gc::note(&self.core, outcome);
             self.core.gc.lock().clone()
         })
     }

@@ -3,7 +3,7 @@
 //! After a restore, the tables are older than the nodes. Some chunks that they name were deleted
 //! since, and the nodes have others without a record. Both are harmless as long as nothing is
 //! deleted. A release cannot be undone, because the next audit deletes every file without a record.
-//! So it needs an audit of all nodes ([`crate::audit`]) whose result the operator has seen, with
+//! So it needs an audit of all nodes ([`crate::repair::audit`]) whose result the operator has seen, with
 //! the names of the objects that have lost chunks.
 //!
 //! The audit compares names and lengths and does not read files, so it finds absent files and no
@@ -19,7 +19,7 @@ use domain::repair;
 use meta::{Command, Reply, Table, Tables, query};
 
 use crate::core::Core;
-use crate::{audit, damaged_objects, scan};
+use crate::repair::{audit, damaged_objects, scan};
 
 /// Records that are read at once.
 const PAGE: usize = 1024;

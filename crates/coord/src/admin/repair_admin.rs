@@ -8,10 +8,11 @@ use domain::registry::LossCause;
 use domain::view::Health;
 use meta::{Command, Table, Tables, query};
 
-use crate::identity::{self, Known};
-use crate::reconcile::Reconciler;
+use crate::health;
+use crate::nodes::identity::{self, Known};
+use crate::repair::reconcile::Reconciler;
+use crate::repair::{check, scan, what_if};
 use crate::service::Coordinator;
-use crate::{check, health, scan, what_if};
 
 /// Units that one request repairs, unless it says otherwise. It must end within the client's
 /// timeout.

@@ -3,8 +3,8 @@
 //! The metadata keep a queue of all chunks and stripes that need work, most urgent first (see
 //! `domain::repair`). It does not matter why: a write that too few nodes confirmed, a damaged file,
 //! a lost, new or drained node. The reconciler takes them from the queue, creates the files that
-//! are missing on the wanted nodes ([`crate::copy`]), and then releases those that are not needed
-//! ([`crate::release`]). So a chunk always has all its replicas while it moves.
+//! are missing on the wanted nodes ([`crate::repair::copy`]), and then releases those that are not needed
+//! ([`crate::deletion::release`]). So a chunk always has all its replicas while it moves.
 //!
 //! All state is in the queue. A new leader continues, and an interruption leaves at most an
 //! additional copy or a file without a record.
@@ -27,9 +27,9 @@ use domain::view::Health;
 use meta::query::{self, QueuedRepair};
 use tokio::task::{JoinError, JoinSet};
 
-use crate::copy::{Done, Task, copy};
 use crate::core::Core;
-use crate::release::release;
+use crate::deletion::release::release;
+use crate::repair::copy::{Done, Task, copy};
 
 /// Entries of the queue that are read at once.
 const PAGE: usize = 256;

@@ -1,6 +1,10 @@
 //! The state that requests and loops of the coordinator share, and how they read and change the
 //! metadata.
 
+pub(crate) mod audits;
+pub(crate) mod gateway_reports;
+pub(crate) mod probes;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -25,9 +29,9 @@ use meta::{Command, Reply, StorageError, Tables, query};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
 
-use crate::audits::Audits;
-use crate::gateway_reports::GatewayReports;
-use crate::probes::Probe;
+use crate::core::audits::Audits;
+use crate::core::gateway_reports::GatewayReports;
+use crate::core::probes::Probe;
 use crate::seal::Sealer;
 
 /// Backups at a time. A guess: a scheduled one, and one by an operator.

@@ -10,7 +10,7 @@
 //! - A recorded file that is absent, or has another length, is reported and repaired.
 //! - A file without a record that a chunk or stripe lacks is verified and used. It may be the last
 //!   one.
-//! - Another file without a record is deleted by the steps of [`crate::delete_protocol`], which
+//! - Another file without a record is deleted by the steps of [`crate::deletion::delete_protocol`], which
 //!   keep the files of uploads in progress. It must have been without a record for
 //!   `Settings::sweep_delay`, unless a node is short of room.
 //!
@@ -36,11 +36,11 @@ use meta::objects::MAX_CONFIRM;
 use meta::query::{self, FileUse};
 use tokio::task::JoinSet;
 
-use crate::audits::{Attempt, NodeAudit, NodeStart, Unrecorded};
 use crate::core::Core;
-use crate::delete_protocol::{delete, pass_barrier};
+use crate::core::audits::{Attempt, NodeAudit, NodeStart, Unrecorded};
+use crate::deletion::delete_protocol::{delete, pass_barrier};
+use crate::deletion::release::with_good_replicas;
 use crate::lease::{change_and_close, change_under_lease, open_lease};
-use crate::release::with_good_replicas;
 
 /// Pause after an error, and between two looks at the nodes.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

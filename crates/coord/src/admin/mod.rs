@@ -1,5 +1,13 @@
 //! Implements the admin seam.
 
+pub(crate) mod backup;
+pub(crate) mod hold;
+pub(crate) mod insight;
+pub(crate) mod members;
+pub(crate) mod policies;
+pub(crate) mod registry;
+pub(crate) mod repair_admin;
+
 use api::AdminError;
 use api::admin::{Admin, ClusterStatus, ConsensusInfo, CoordChange, CoordInfo, MetaInfo};
 use api::insight::RoleInfo;
@@ -8,7 +16,7 @@ use meta::{Table, Tables, query, totals};
 
 use crate::core::Leader;
 use crate::service::Coordinator;
-use crate::{events, health, members};
+use crate::{events, health};
 
 #[async_trait]
 impl Admin for Coordinator {

@@ -2,8 +2,8 @@
 //!
 //! An object that is removed or overwritten leaves its body in the trash. Once no read needs the
 //! body, its references are given back. A chunk or stripe without references is garbage. After a
-//! delay and a last comparison with all references ([`crate::references`]), its files are deleted
-//! ([`crate::release`]).
+//! delay and a last comparison with all references ([`crate::deletion::references`]), its files are deleted
+//! ([`crate::deletion::release`]).
 //!
 //! Before that, every lease must have passed a barrier, which takes as long as the slowest request.
 //! So up to [`BATCHES`] batches wait at the same time, and the collector keeps up with any rate of
@@ -18,12 +18,11 @@ use meta::query::{self, TrashedBody};
 use meta::{Command, Reply, keys};
 use tokio::task::JoinSet;
 
-use crate::audit;
+use crate::backups::node_backups;
 use crate::core::Core;
-use crate::delete_protocol::pass_barrier;
-use crate::node_backups;
-use crate::references::References;
-use crate::release::release;
+use crate::deletion::delete_protocol::pass_barrier;
+use crate::deletion::references::References;
+use crate::deletion::release::release;
 
 /// The most chunks and stripes in one batch. They share one barrier.
 const BATCH_UNITS: usize = 4096;
@@ -57,26 +56,19 @@ pub(crate) async fn run(core: Arc<Core>) {
     }
 }
 
-/// Collects all garbage of any age, and returns when it is deleted. With `audit_too`, also removes
-/// files without a record.
-pub(crate) async fn pass(core: &Arc<Core>, audit_too: bool) {
-    let collected = async {
-        // Bodies that were removed before this call can be emptied once all floors have passed it.
-        pass_barrier(core).await?;
-        let mut collector = Collector::default();
-        while collector.step(core, u64::MAX >> 16, true).await? {
-            collector.finish().await?;
-        }
-        collector.finish().await
-    };
-    let mut outcome = collected.await;
-    if audit_too && outcome.is_ok() {
-        outcome = audit::all(core).await;
+/// Collects all garbage of any age, and returns when it is deleted.
+pub(crate) async fn all(core: &Arc<Core>) -> Result<(), MetaError> {
+    // Bodies that were removed before this call can be emptied once all floors have passed it.
+    pass_barrier(core).await?;
+    let mut collector = Collector::default();
+    while collector.step(core, u64::MAX >> 16, true).await? {
+        collector.finish().await?;
     }
-    note(core, outcome);
+    collector.finish().await
 }
 
-fn note(core: &Core, outcome: Result<(), MetaError>) {
+/// Counts a pass, and keeps its error for the status.
+pub(crate) fn note(core: &Core, outcome: Result<(), MetaError>) {
     if let Err(error) = &outcome {
         tracing::warn!(%error, "garbage collection failed, will retry");
     }

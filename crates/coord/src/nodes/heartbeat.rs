@@ -4,7 +4,7 @@
 //! unless a gateway reaches it: perhaps only the cable between it and this coordinator is broken.
 //! After 15 minutes (a setting) it is lost, and repair creates its replicas again elsewhere.
 //! If another directory answers, the node is down at once, and the status says why: see
-//! [`crate::identity`].
+//! [`crate::nodes::identity`].
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,8 +19,8 @@ use futures_util::future::join_all;
 use meta::{Command, query};
 
 use crate::core::Core;
-use crate::identity::{self, Known, ProbeError};
-use crate::probes::PROBE_TIMEOUT;
+use crate::core::probes::PROBE_TIMEOUT;
+use crate::nodes::identity::{self, Known, ProbeError};
 
 /// Probes all nodes until it is dropped.
 pub(crate) async fn run(core: Arc<Core>) {

@@ -24,7 +24,7 @@ use domain::{Incarnation, NodeId};
 use meta::{Command, Reply};
 
 use crate::core::Core;
-use crate::probes::PROBE_TIMEOUT;
+use crate::core::probes::PROBE_TIMEOUT;
 
 /// A node whose oldest disk job is older than this has a disk that hangs. A sync takes
 /// milliseconds, and far less than this even on a busy hard disk.

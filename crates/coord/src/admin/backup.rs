@@ -13,9 +13,10 @@ use consensus::snapshot::{self, state_hash};
 use domain::id::hex;
 use tokio::sync::OwnedSemaphorePermit;
 
+use crate::admin::hold;
+use crate::backups::{node_backups, scheduled_backups};
 use crate::core::BACKUPS_AT_A_TIME;
 use crate::service::Coordinator;
-use crate::{hold, node_backups, scheduled_backups};
 
 struct Running {
     stream: snapshot::Stream,

@@ -1,7 +1,7 @@
 //! Releases files that are not needed: those of garbage, and replicas that were moved.
 //!
 //! Garbage is a chunk or stripe that needs no files at all. So both cases are one command and
-//! follow the same steps, which [`crate::delete_protocol`] explains. The command plans each unit
+//! follow the same steps, which [`crate::deletion::delete_protocol`] explains. The command plans each unit
 //! again with the tables at that moment, and leaves those alone whose references or replicas have
 //! changed.
 //!
@@ -21,7 +21,7 @@ use futures_util::{StreamExt, stream};
 use meta::{Command, MAX_UNITS, Reply, query};
 
 use crate::core::Core;
-use crate::delete_protocol::{Tokens, ask_tokens, delete, pass_barrier};
+use crate::deletion::delete_protocol::{Tokens, ask_tokens, delete, pass_barrier};
 use crate::lease::change_under_lease;
 use crate::verify::verify;
 

@@ -3,7 +3,7 @@
 //!
 //! The leader writes a backup every five minutes, in three steps:
 //!
-//! 1. Its pieces become a body of the store ([`crate::backup_body`]). So replication, placement
+//! 1. Its pieces become a body of the store ([`crate::backups::backup_body`]). So replication, placement
 //!    over failure domains, repair and scrubbing apply to them as to the chunks of objects.
 //! 2. Every node gets a list of the two newest backups with the ids of their chunks
 //!    (`domain::backup`). `kvfs meta restore --from-nodes` needs nothing else.
@@ -38,7 +38,7 @@ use domain::{LogPosition, NodeId, quorum, timestamp};
 use futures_util::future::join_all;
 use meta::{Command, Reply, Tables, backups, query};
 
-use crate::backup_body::{self, PROGRAM};
+use crate::backups::backup_body::{self, PROGRAM};
 use crate::core::Core;
 
 /// The most copies of each piece.

@@ -14,9 +14,9 @@ use domain::view::{Health, NodeView};
 use meta::{Command, Reply, StorageError, Tables, query};
 
 use crate::core::Core;
-use crate::heartbeat;
-use crate::identity::{self, Known};
-use crate::probes::PROBE_TIMEOUT;
+use crate::core::probes::PROBE_TIMEOUT;
+use crate::nodes::heartbeat;
+use crate::nodes::identity::{self, Known};
 use crate::service::Coordinator;
 
 /// A new directory gets 256 directories, each synced. That takes up to some seconds on a busy hard

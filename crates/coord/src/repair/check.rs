@@ -12,7 +12,7 @@ use domain::repair::Rank;
 use meta::{query, totals};
 
 use crate::core::Core;
-use crate::{audit, scan, scrub};
+use crate::repair::{audit, scan, scrub};
 
 /// Interval between two looks at the repairs.
 const LOOK_EVERY: Duration = Duration::from_millis(200);

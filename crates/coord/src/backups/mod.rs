@@ -1,0 +1,5 @@
+//! Backups of the metadata, to files and to the data nodes.
+
+pub(crate) mod backup_body;
+pub(crate) mod node_backups;
+pub(crate) mod scheduled_backups;

@@ -1,0 +1,6 @@
+//! Deletes garbage and surplus replicas from the data nodes.
+
+pub(crate) mod delete_protocol;
+pub(crate) mod gc;
+pub(crate) mod references;
+pub(crate) mod release;

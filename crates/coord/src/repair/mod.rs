@@ -1,0 +1,10 @@
+//! Finds missing and damaged files, and creates them again.
+
+pub(crate) mod audit;
+pub(crate) mod check;
+pub(crate) mod copy;
+pub(crate) mod damaged_objects;
+pub(crate) mod reconcile;
+pub(crate) mod scan;
+pub(crate) mod scrub;
+pub(crate) mod what_if;

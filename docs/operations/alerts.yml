@@ -60,6 +60,16 @@ groups:
           description: Repairs are paused, or no node can take the copies.
           runbook_url: docs/operations/repair.md#repairs-do-not-progress
 
+      - alert: KvfsWorkWaits
+        expr: max(kvfs_warnings{code=~"drain-waits|repair-waits"}) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: A drain or a repair cannot go on
+          description: No node can take the copies, or moves are stopped. `kvfs status` shows why.
+          runbook_url: docs/operations/repair.md#warnings
+
       # Garbage is kept for an hour by default (COORD_GC_DELAY).
       - alert: KvfsDeletesStuck
         expr: >-
@@ -107,6 +117,16 @@ groups:
           description: Less than twice its reserve is free, in bytes or inodes.
           runbook_url: docs/operations/repair.md#a-disk-is-nearly-full
 
+      - alert: KvfsDiskDead
+        expr: kvfs_dn_disk_failed == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has failed"
+          description: Reads or writes of its device fail. The node counts as down.
+          runbook_url: docs/operations/repair.md#a-disk-or-a-node-died
+
       - alert: KvfsDiskFailed
         expr: kvfs_dn_poisoned == 1
         labels:
@@ -147,6 +167,46 @@ groups:
           summary: "The disk of coordinator {{ $labels.instance }} does not respond"
           description: Another coordinator leads, if there is one.
           runbook_url: docs/operations/coordinators.md
+
+      - alert: KvfsCoordinatorDown
+        expr: max(kvfs_warnings{code="coordinator-down"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A coordinator does not answer
+          description: With one more, the store may stop. `kvfs status` names it.
+          runbook_url: docs/operations/repair.md#warnings
+
+      - alert: KvfsCoordinatorFull
+        expr: max(kvfs_warnings{code="coordinator-full"}) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: The disk of a coordinator is nearly full
+          description: If it leads, puts are refused. `kvfs status` names it.
+          runbook_url: docs/operations/repair.md#warnings
+
+      - alert: KvfsCoordinatorsDiffer
+        expr: max(kvfs_warnings{code="coordinator-differs"}) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: Coordinators have different metadata
+          description: No majority agrees, so it is unknown which of them is right.
+          runbook_url: docs/operations/repair.md#warnings
+
+      - alert: KvfsBackupFails
+        expr: max(kvfs_warnings{code="backup-fails"}) > 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: Backups of the metadata fail
+          description: A restore would lose all changes since the last one. `kvfs status` shows the error.
+          runbook_url: docs/operations/repair.md#warnings
 
       - alert: KvfsBackupIsOld
         expr: min(kvfs_node_backup_age_seconds >= 0) > 7200

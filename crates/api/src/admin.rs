@@ -12,6 +12,7 @@ use crate::insight::{Insight, RoleInfo};
 use crate::keys::KeyAdmin;
 use crate::meta_admin::MetaAdmin;
 use crate::repair::{DataReport, GcReport, RepairAdmin};
+use crate::warning::Warning;
 
 /// A node, as an operator sees it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -108,6 +109,12 @@ pub struct ClusterStatus {
     pub repair: RepairReport,
     /// State of the consensus group.
     pub consensus: ConsensusInfo,
+    /// Problems that need an operator, although the data may be safe.
+    #[serde(default)]
+    pub warnings: Vec<Warning>,
+    /// Time since the newest backup of the metadata that the leader knows. `None` if there is none.
+    #[serde(default)]
+    pub backup_age_seconds: Option<u64>,
 }
 
 /// The state of the replicated log.

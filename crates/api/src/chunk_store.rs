@@ -133,6 +133,11 @@ impl NodeStatus {
         self.free_bytes < self.reserve_bytes.saturating_mul(2) || self.is_short_of_inodes()
     }
 
+    /// Returns `true` if no more than one of the reserves is free, so that puts are refused.
+    pub fn is_full(&self) -> bool {
+        self.free_bytes <= self.reserve_bytes || self.free_inodes <= self.reserve_inodes
+    }
+
     /// Returns `true` if less than twice the reserve of inodes is free.
     pub fn is_short_of_inodes(&self) -> bool {
         self.free_inodes < self.reserve_inodes.saturating_mul(2)

@@ -100,7 +100,7 @@ pub struct Space {
     pub free_inodes: u64,
     /// All inodes; 0 if the file system has no limit.
     pub total_inodes: u64,
-    /// Identifies the file system and its machine.
+    /// Identifies the device below the file system, and its machine.
     pub device: u64,
 }
 
@@ -151,21 +151,44 @@ pub fn replace(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> io::Result<()> {
 /// Creates the directory `path` and its parents, and makes their names durable.
 pub fn make_dir(disk: &dyn Disk, path: &Path) -> io::Result<()> {
     disk.create_dir_all(path)?;
-    for above in path.ancestors() {
-        let above = if above.as_os_str().is_empty() {
-            Path::new(".")
-        } else {
-            above
-        };
+    disk.sync_dir(path)?;
+    for above in ancestors(path) {
         match disk.sync_dir(above) {
-            // Without permission to open the directory, this process cannot have created a name in
-            // it.
-            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => return Ok(()),
+            Err(error) if is_beyond_reach(&error) => return Ok(()),
             synced => synced?,
         }
     }
 
     Ok(())
+}
+
+/// Returns the directories that contain `path`, from its parent upwards.
+pub fn ancestors(path: &Path) -> impl Iterator<Item = &Path> {
+    path.ancestors().skip(1).map(|above| {
+        let is_relative = above.as_os_str().is_empty();
+        if is_relative { Path::new(".") } else { above }
+    })
+}
+
+/// Returns whether the failed sync of an ancestor shows that this process cannot have created a
+/// name in it: it may not be opened, or is on a file system without syncs, above a mount point.
+pub fn is_beyond_reach(error: &io::Error) -> bool {
+    use io::ErrorKind::{InvalidInput, PermissionDenied};
+    matches!(error.kind(), PermissionDenied | InvalidInput)
+}
+
+/// Returns whether an error says nothing about the device: the disk is full, or too many files are
+/// open.
+pub fn is_shortage(error: &io::Error) -> bool {
+    /// `ENFILE` and `EMFILE`, which have no kind in the standard library.
+    const TOO_MANY_FILES: [Option<i32>; 2] = [Some(23), Some(24)];
+    is_full(error) || TOO_MANY_FILES.contains(&error.raw_os_error())
+}
+
+/// Returns whether an error means that there is no space.
+pub fn is_full(error: &io::Error) -> bool {
+    use io::ErrorKind::{QuotaExceeded, StorageFull};
+    matches!(error.kind(), StorageFull | QuotaExceeded)
 }
 
 /// Writes zeros to an empty file.

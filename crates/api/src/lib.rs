@@ -5,6 +5,7 @@
 //! simulated with faults. This crate does not use the network.
 
 pub mod admin;
+pub mod background;
 pub mod bucket_policy;
 pub mod bulk;
 pub mod chunk_store;
@@ -27,6 +28,7 @@ pub mod repair;
 pub mod request_id;
 pub mod routes;
 pub mod rpc;
+pub mod warning;
 
 pub use admin::{Admin, NodeAdmin};
 pub use bucket_policy::BucketAdmin;

@@ -107,7 +107,7 @@ pub struct StateHash {
 /// An object with lost chunks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DamagedObject {
-    /// `BUCKET/KEY`, for display.
+    /// `BUCKET/KEY`, for display. An old version or a part of an upload is named behind it.
     pub name: String,
     /// Number of its chunks that no node has.
     pub chunks_missing: u64,
@@ -176,7 +176,8 @@ pub trait MetaAdmin: Send + Sync + 'static {
     /// Begins an audit of all records against all nodes, unless one is running.
     async fn audit_hold(&self) -> Result<HoldAudit, AdminError>;
     /// Lifts the hold on deletes. Refused before an audit for this hold is over, and, without
-    /// `force`, if it found objects without their chunks or nodes that do not answer.
+    /// `force`, if it found objects without their chunks, copies without a record, or nodes that do
+    /// not answer.
     async fn release_hold(&self, force: bool) -> Result<HoldAudit, AdminError>;
     /// The state's hash, as of all changes that were answered before. Costs a read of everything.
     async fn state_hash(&self) -> Result<StateHash, AdminError>;

@@ -6,7 +6,7 @@ use domain::record::{BucketRow, ObjectName};
 use domain::version::{
     Browse, BucketInfo, Listing, PartRef, PartRow, UploadRow, VersionId, VersionRow,
 };
-use domain::{BucketName, ClassId, LogPosition};
+use domain::{BucketName, ClassId, LogPosition, Scheme};
 use serde::{Deserialize, Serialize};
 
 /// A request for metadata.
@@ -43,6 +43,8 @@ pub enum Read {
     Credentials,
     /// The level and the time of the metadata. Coordinators before level 4 do not know this read.
     Cluster,
+    /// How the content of a body is stored. Coordinators before level 4 do not know this read.
+    Redundancy(LogPosition),
 }
 
 /// Stands for the known settings of a reader who needs none.
@@ -64,6 +66,18 @@ pub enum ReadResponse {
     PartsOfBody(Vec<PartRef>),
     Credentials(Vec<Credential>),
     Cluster(ClusterFacts),
+    Redundancy(BodyRedundancy),
+}
+
+/// The answer to [`Read::Redundancy`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BodyRedundancy {
+    /// The schemes of its stripes, each once.
+    pub schemes: Vec<Scheme>,
+    /// The smallest number of copies that one of its chunks should have. `None` without chunks.
+    pub fewest_copies: Option<u8>,
+    /// Length of its longest chunk, in bytes.
+    pub longest_chunk: u32,
 }
 
 /// The answer to [`Read::Cluster`].

@@ -22,6 +22,41 @@ pub enum DataState {
     Unreadable,
 }
 
+/// A reason why the data is not `safe`, for programs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Reason {
+    /// Chunks cannot be read.
+    Unreadable,
+    /// All copies of a chunk can be on nodes that do not answer.
+    MayBeUnreadable,
+    /// The next disk failure can destroy chunks.
+    Critical,
+    /// Chunks have fewer replicas than wanted.
+    Reduced,
+    /// Chunks should have more replicas than there are nodes.
+    TooFewNodes,
+    /// Replicas are on nodes that do not answer.
+    Unreachable,
+    /// Half of the nodes do not answer, so their replicas are not created again.
+    HalfAway,
+    /// A data node has seen newer metadata.
+    Outdated,
+    /// Not all records were compared with the present nodes.
+    Unplanned,
+    /// A node was not compared with the metadata since its start.
+    Unaudited,
+    /// The last audit of a node has failed.
+    AuditFailed,
+    /// Deletes are on hold.
+    OnHold,
+    /// A registered node has the directory of another cluster.
+    OtherCluster,
+    /// A reason that only a later version knows.
+    #[serde(other)]
+    Unknown,
+}
+
 /// The answer to the question "is my data safe?".
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DataReport {
@@ -29,8 +64,15 @@ pub struct DataReport {
     pub state: DataState,
     /// The reasons why it is not `safe`, in full sentences.
     pub reasons: Vec<String>,
-    /// Number of disks that may fail at the same time without loss. `None` while it is unknown.
+    /// The same reasons as codes, in the same order. Empty if the coordinator is older.
+    #[serde(default)]
+    pub reason_codes: Vec<Reason>,
+    /// Number of disks of data nodes that may fail at the same time without loss. `None` while it
+    /// is unknown.
     pub disks_may_fail: Option<u32>,
+    /// Number of coordinators whose disks may fail at the same time without loss.
+    #[serde(default)]
+    pub coordinators_may_fail: Option<u32>,
     /// Number of chunks that objects refer to.
     pub chunks: u64,
     /// Number of stripes that objects refer to.
@@ -41,6 +83,10 @@ pub struct DataReport {
     pub critical: u64,
     /// Others that lack a replica or shard.
     pub reduced: u64,
+    /// Those that were written a moment ago, and whose last copy is still on its way. They are not
+    /// counted as `reduced`.
+    #[serde(default)]
+    pub arriving: u64,
     /// Those that lack one, and no node can take it.
     pub waiting: u64,
     /// Complete ones with a file on the wrong node.
@@ -223,6 +269,7 @@ pub trait RepairAdmin: Send + Sync + 'static {
     async fn check_data(&self) -> Result<DataReport, AdminError>;
     /// Deletes everything that nothing refers to, whatever its age, and files without a record.
     async fn collect_garbage(&self) -> Result<GcReport, AdminError>;
-    /// Gives up a node that does not answer: its replicas are created again elsewhere at once.
-    async fn lose_node(&self, addr: &str) -> Result<(), AdminError>;
+    /// Gives up a node that does not answer: its replicas are created again elsewhere at once. With
+    /// `force`, also one that answers. It then stays lost until it is replaced.
+    async fn lose_node(&self, addr: &str, force: bool) -> Result<(), AdminError>;
 }

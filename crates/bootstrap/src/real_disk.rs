@@ -16,22 +16,15 @@
 //! fills the cache. Segments use `O_DIRECT` for all writes, because each of them is synced at once.
 
 use std::fs::{self, File, OpenOptions};
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use api::disk::{Disk, DiskDir, DiskFile, Space};
-use rustix::fs::{Advice, FlockOperation};
+use rustix::fs::{Advice, FlockOperation, StatVfsMountFlags};
+use rustix::io::Errno;
 
-/// Returns a number that other machines do not have, as far as the system tells one. Clones of a
-/// disk image have the same file system id.
-fn machine_id() -> u64 {
-    let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
-    let mut hasher = DefaultHasher::new();
-    boot.hash(&mut hasher);
-    hasher.finish()
-}
+use crate::devices;
 
 /// The file system of this machine.
 #[derive(Clone, Copy, Debug, Default)]
@@ -45,7 +38,10 @@ impl Disk for RealDisk {
         match OpenOptions::new().read(true).write(true).open(path) {
             Ok(file) => Ok(Box::new(RealFile::new(file))),
             Err(error) if matches!(error.kind(), PermissionDenied | ReadOnlyFilesystem) => {
-                Ok(Box::new(RealFile::new(File::open(path)?)))
+                Ok(Box::new(RealFile {
+                    refusal: Some(error.kind()),
+                    ..RealFile::new(File::open(path)?)
+                }))
             }
             Err(error) => Err(error),
         }
@@ -63,7 +59,11 @@ impl Disk for RealDisk {
     fn open_for_blocks(&self, path: &Path) -> io::Result<Box<dyn DiskFile>> {
         let file = OpenOptions::new().read(true).write(true).open(path)?;
         let blocks = open_directly(&file, OpenOptions::new().write(true)).ok();
-        Ok(Box::new(RealFile { file, blocks }))
+        Ok(Box::new(RealFile {
+            file,
+            blocks,
+            refusal: None,
+        }))
     }
 
     fn create(&self, path: &Path) -> io::Result<Box<dyn DiskFile>> {
@@ -113,7 +113,7 @@ impl Disk for RealDisk {
                 found.f_favail
             },
             total_inodes: found.f_files,
-            device: found.f_fsid ^ machine_id(),
+            device: devices::id(path, found.f_fsid),
         })
     }
 
@@ -140,7 +140,7 @@ impl Disk for RealDisk {
 
         match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => Ok(Box::new(file)),
-            Err(rustix::io::Errno::WOULDBLOCK) => {
+            Err(Errno::WOULDBLOCK) => {
                 let message = format!(
                     "{} is in use by another process; stop that process first",
                     path.display()
@@ -164,7 +164,15 @@ struct RealDir(File);
 
 impl DiskDir for RealDir {
     fn sync(&self) -> io::Result<()> {
-        self.0.sync_all()
+        let is_read_only = || {
+            let found = rustix::fs::fstatvfs(&self.0);
+            found.is_ok_and(|found| found.f_flag.contains(StatVfsMountFlags::RDONLY))
+        };
+        match self.0.sync_all() {
+            // File systems that can never be written, such as squashfs, have no sync.
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput && is_read_only() => Ok(()),
+            synced => synced,
+        }
     }
 }
 
@@ -172,6 +180,8 @@ struct RealFile {
     file: File,
     /// The same file for direct writes, if all writes of whole blocks should use it.
     blocks: Option<File>,
+    /// The reason why it could only be opened for reading, if so.
+    refusal: Option<io::ErrorKind>,
 }
 
 /// Shorter writes from the page cache are faster, unless each of them is synced.
@@ -182,7 +192,11 @@ const BLOCK: usize = 4096;
 
 impl RealFile {
     fn new(file: File) -> Self {
-        Self { file, blocks: None }
+        Self {
+            file,
+            blocks: None,
+            refusal: None,
+        }
     }
 
     /// Fills `out` directly from the disk, by reading the whole blocks around it.
@@ -272,20 +286,27 @@ impl DiskFile for RealFile {
     }
 
     fn read_uncached_at(&self, out: &mut [u8], offset: u64) -> io::Result<()> {
-        // Some file systems refuse direct reads. Any other error happens again in the second read.
-        self.read_directly(out, offset).or_else(|_| {
-            rustix::fs::fadvise(&self.file, 0, None, Advice::DontNeed)?;
-            self.read_at(out, offset)
-        })
+        match self.read_directly(out, offset) {
+            // The page cache must not hide an error of the device.
+            Err(error) if Errno::from_io_error(&error) == Some(Errno::IO) => Err(error),
+            // Some file systems refuse direct reads. Other errors happen again in the second read.
+            Err(_) => {
+                rustix::fs::fadvise(&self.file, 0, None, Advice::DontNeed)?;
+                self.read_at(out, offset)
+            }
+            done => done,
+        }
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        self.refusal.map_or(Ok(()), Err)?;
         let written = self.write_directly(bytes, offset);
         self.file
             .write_all_at(&bytes[written..], offset + written as u64)
     }
 
     fn set_len(&self, bytes: u64) -> io::Result<()> {
+        self.refusal.map_or(Ok(()), Err)?;
         self.file.set_len(bytes)
     }
 

@@ -145,7 +145,9 @@ pub fn exit_code(error: &anyhow::Error) -> u8 {
     if let Some(not_safe) = error.downcast_ref::<NotSafe>() {
         return not_safe.exit_code();
     }
-    if let Some(ConsensusError::Poisoned { .. }) = error.downcast_ref() {
+    if let Some(ConsensusError::Poisoned { .. } | ConsensusError::Damaged { .. }) =
+        error.downcast_ref()
+    {
         return api::poison::EXIT_POISONED;
     }
     match error.downcast_ref::<RestoreError>() {

@@ -50,8 +50,9 @@ pub struct Fsck {
 
 /// Write all readable objects of a stopped store as files.
 ///
-/// Missing shards are computed. The directory gets BUCKET/KEY for each object, and `unnamed.txt`
-/// for keys that cannot be file names. `kvfs cp -r` puts the result into a new store.
+/// Missing shards are computed. The directory gets BUCKET/KEY for each object,
+/// _versions/ID/BUCKET/KEY for each old version, and `unnamed.txt` for keys that cannot be file
+/// names. `kvfs cp -r` puts the result into a new store.
 #[derive(Args)]
 #[command(after_help = "\
 Examples:
@@ -207,6 +208,13 @@ impl Recover {
                 "saved {objects} objects, {bytes}, in {}",
                 self.to.display()
             )?;
+            if recovered.old_versions > 0 {
+                let old = recovered.old_versions;
+                writeln!(
+                    out,
+                    "that size includes {old} old versions, which are in _versions"
+                )?;
+            }
             if recovered.unnamed > 0 {
                 let unnamed = recovered.unnamed;
                 writeln!(

@@ -58,7 +58,8 @@ pub enum Meta {
     /// If chunks are lost or nodes do not respond, they are listed and the hold stays. Once the
     /// hold ends, copies that no record refers to are deleted for good.
     ReleaseHold {
-        /// End the hold even if something is missing. The listed objects stay unreadable.
+        /// End the hold even if something is missing or unknown. The listed objects stay
+        /// unreadable, and copies without a record are deleted.
         #[arg(long)]
         force: bool,
     },

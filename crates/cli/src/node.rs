@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use api::warning::{Warning, WarningCode};
 use api::{Admin, NodeAdmin, RepairAdmin};
 use clap::Subcommand;
 use domain::registry::{NodeLabels, NodeState};
@@ -92,6 +93,9 @@ Examples:
     Lose {
         /// host:port.
         addr: String,
+        /// Give it up even if it answers. It stays lost until `kvfs node replace`.
+        #[arg(long)]
+        force: bool,
     },
     /// List data nodes.
     List,
@@ -150,7 +154,7 @@ impl Node {
             }
             Node::Move { addr, to } => node_move(session, &addr, &to).await,
             Node::Drain { addr, wait, undo } => node_drain(session, &addr, wait, !undo).await,
-            Node::Lose { addr } => node_lose(session, &addr).await,
+            Node::Lose { addr, force } => node_lose(session, &addr, force).await,
             Node::List => node_list(session).await,
         }
     }
@@ -281,9 +285,12 @@ async fn node_drain(session: &mut Session<'_>, addr: &str, wait: bool, drain: bo
                 (0, _) => "",
                 _ => "; there are fewer nodes than copies, add one",
             };
-            let text = format!(
-                "draining  {copies} of {all} files left, {bytes}{speed}{left}{begins}{reason}"
-            );
+            let waits = |it: &&Warning| it.code == WarningCode::DrainWaits && it.subject == addr;
+            let state = match status.warnings.iter().find(waits) {
+                Some(warning) => format!("; {}", warning.text),
+                None => format!("{speed}{left}{begins}{reason}"),
+            };
+            let text = format!("draining  {copies} of {all} files left, {bytes}{state}");
             progress_line(&text, false);
         }
         tokio::time::sleep(DRAIN_LOOK_EVERY).await;
@@ -306,8 +313,8 @@ async fn node_drain(session: &mut Session<'_>, addr: &str, wait: bool, drain: bo
 }
 
 /// Gives up a node that does not answer.
-async fn node_lose(session: &mut Session<'_>, addr: &str) -> Result<()> {
-    session.admin()?.lose_node(addr).await?;
+async fn node_lose(session: &mut Session<'_>, addr: &str, force: bool) -> Result<()> {
+    session.admin()?.lose_node(addr, force).await?;
     session.show(&json!({ "lost": addr }), |out, _| {
         writeln!(
             out,

@@ -125,6 +125,18 @@ impl<'a> Backups<'a> {
         self.found.iter().map(|(backup, _)| backup)
     }
 
+    /// Forgets all backups but the one of this log entry.
+    pub fn choose(&mut self, entry: u64) -> Result<()> {
+        let all: Vec<_> = self.list().map(describe).collect();
+        self.found.retain(|(backup, _)| backup.info.index == entry);
+        if self.found.is_empty() && !all.is_empty() {
+            let all = all.join(", ");
+            let text = format!("no backup of entry {entry} is on these nodes; they have {all}");
+            return Err(AdminError::NotFound(text).into());
+        }
+        Ok(())
+    }
+
     /// Reads the newest backup that is complete. `begin` creates the receiver of its bytes.
     pub async fn read<R: Receiver>(
         &self,
@@ -220,6 +232,12 @@ impl<'a> Backups<'a> {
         }
         AdminError::NotFound(text)
     }
+}
+
+/// Returns the log entry and the time of a backup, for people.
+pub fn describe(backup: &BackupRef) -> String {
+    let written = domain::timestamp::rfc3339(backup.info.written_ms);
+    format!("entry {} of {written}", backup.info.index)
 }
 
 /// Adds a backup of one node, or counts it.

@@ -14,12 +14,14 @@ use bootstrap::{BackupKey, RealDisk, Secret, SystemClock, durations, secrets};
 use clap::Args;
 use consensus::snapshot::{Reader, Summary};
 use consensus::{Restored, Settings};
+use domain::backup::BackupRef;
 use domain::secret::Sealed;
 use domain::timestamp;
+use futures_util::future::join_all;
 use meta::lost_secrets::{self, SecretKind};
 use serde_json::{Value, json};
 
-use crate::node_backups::{Backups, DataNode, LoadedBackup, Receiver};
+use crate::node_backups::{self, Backups, DataNode, LoadedBackup, Receiver};
 use crate::offline::{host_port, keep_private};
 use crate::output::human;
 use crate::session::Session;
@@ -55,6 +57,9 @@ pub struct Restore {
     /// left. The newest complete backup is used.
     #[arg(long, value_name = "HOST:PORT|DIR", num_args = 1.., value_delimiter = ',')]
     from_nodes: Vec<String>,
+    /// Use the backup of this log entry, instead of the newest one on the nodes.
+    #[arg(long, value_name = "NUMBER", conflicts_with = "from")]
+    entry: Option<u64>,
     /// The coordinator's directory. For `kvfs up` it is kvfs-data/meta.
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
@@ -67,11 +72,16 @@ pub struct Restore {
     force: bool,
 }
 
+/// Time in which the nodes must tell their backups after a restore from a file.
+const LOOK_WITHIN: Duration = Duration::from_secs(3);
+
 /// The result of a restore.
 struct Done {
     restored: Restored,
     /// Names of URL keys and credentials that could not be decrypted any more.
     lost_keys: Vec<String>,
+    /// Addresses of the nodes in the restored metadata.
+    nodes: Vec<String>,
 }
 
 impl Restore {
@@ -92,16 +102,56 @@ impl Restore {
             return self.restore_from_nodes(session, now_ms).await;
         };
         let done = self.restore(from, now_ms, None)?;
-        let value = self.describe(&done, json!({ "from": from }));
-        session.show(&value, |out, _| self.show(out, &done))
+        let others = self.later_backups(session, &done).await;
+        let value = json!({ "from": from, "other_backups": entries(&others) });
+        session.show(&self.describe(&done, value), |out, _| {
+            self.show(out, &done)?;
+            show_others(out, &others)
+        })
+    }
+
+    /// Returns the backups on the data nodes that are newer than the restored one. Nodes that do
+    /// not answer are left out: the hold on deletes protects their data anyway.
+    async fn later_backups(&self, session: &Session<'_>, done: &Done) -> Vec<BackupRef> {
+        // The nodes of `kvfs up` are beside its metadata.
+        let beside = std::fs::read_dir(self.data_dir.join("../nodes"));
+        let open = |path: PathBuf| dn::directory::open(Arc::new(RealDisk), &path).ok();
+        let beside = beside.into_iter().flatten().flatten();
+        let directories: Vec<_> = beside.filter_map(|entry| open(entry.path())).collect();
+        let stopped = directories
+            .iter()
+            .map(|it| DataNode::Directory(&**it, String::new()));
+        let running = done.nodes.iter().filter(|addr| addr.contains(':'));
+        let running = running.filter_map(|addr| session.data_node(addr).ok());
+
+        let asked = stopped.chain(running.map(DataNode::Running));
+        let asked = asked.map(|node| tokio::time::timeout(LOOK_WITHIN, Backups::find(vec![node])));
+        let found: Vec<_> = join_all(asked)
+            .await
+            .into_iter()
+            .flatten()
+            .flatten()
+            .collect();
+        let header = &done.restored.summary.header;
+        let is_later = |backup: &&BackupRef| {
+            backup.cluster_id == header.cluster_id
+                && backup.info.age() > (header.generation, header.index())
+        };
+        let all = found.iter().flat_map(Backups::list);
+        let mut later: Vec<_> = all.filter(is_later).cloned().collect();
+        later.sort_by_key(|backup| std::cmp::Reverse(backup.info.age()));
+        later.dedup();
+        later
     }
 
     async fn restore_from_nodes(&self, session: &mut Session<'_>, now_ms: u64) -> Result<()> {
         let secret = session.cluster_secret()?;
-        let temporary = beside(&self.data_dir)?;
+        let dir = &self.data_dir;
+        std::fs::create_dir_all(dir).with_context(|| format!("making {}", dir.display()))?;
+        let temporary = consensus::temporary_backup(dir);
         let directories = self.directories()?;
         let found = self.fetch(session, &directories, secret.as_ref(), &temporary);
-        let done = found.await.and_then(|found| {
+        let done = found.await.and_then(|(found, others)| {
             // Without encryption, the coordinator had no cluster secret. Then its URL keys were
             // encrypted with a file in its directory, which may be lost.
             let sealer = if found.backup.info.encrypted {
@@ -112,10 +162,10 @@ impl Restore {
                 Some(Sealer::new(secrets))
             };
             let done = self.restore(&temporary, now_ms, sealer.as_ref())?;
-            Ok((found, done))
+            Ok((found, others, done))
         });
         let removed = std::fs::remove_file(&temporary);
-        let (found, done) = done?;
+        let (found, others, done) = done?;
         removed.with_context(|| format!("removing {}", temporary.display()))?;
 
         let info = &found.backup.info;
@@ -123,6 +173,7 @@ impl Restore {
         let value = json!({
             "from_nodes": found.nodes, "age_seconds": age.as_secs(), "entry": info.index,
             "skipped": found.skipped, "lost_keys": done.lost_keys,
+            "other_backups": entries(&others),
         });
         let value = self.describe(&done, value);
         session.show(&value, |out, _| {
@@ -137,14 +188,16 @@ impl Restore {
                     durations::show(Duration::from_secs(age.as_secs()))
                 )
             };
+            let which = self.entry.map_or("newest", |_| "chosen");
             let (nodes, size) = (found.nodes, human(info.bytes));
             writeln!(
                 out,
-                "the newest backup on the nodes is {age}; {nodes} nodes know it, and it has \
+                "the {which} backup on the nodes is {age}; {nodes} nodes know it, and it has \
                 {size}"
             )?;
             self.show(out, &done)?;
-            show_lost_keys(out, &done.lost_keys)
+            show_lost_keys(out, &done.lost_keys)?;
+            show_others(out, &others)
         })
     }
 
@@ -160,14 +213,15 @@ impl Restore {
         paths.map(open).collect()
     }
 
-    /// Writes the newest backup of the nodes to `file`.
+    /// Writes the newest or chosen backup of the nodes to `file`. Also returns the backups that may
+    /// have changes which it lacks: later ones, and those of other generations.
     async fn fetch(
         &self,
         session: &Session<'_>,
         directories: &[(Box<dyn NodeDirectory>, String)],
         secret: Option<&Secret>,
         file: &Path,
-    ) -> Result<LoadedBackup<()>> {
+    ) -> Result<(LoadedBackup<()>, Vec<BackupRef>)> {
         let stopped = directories.iter();
         let stopped = stopped.map(|(open, path)| DataNode::Directory(&**open, path.clone()));
         let mut nodes: Vec<_> = stopped.collect();
@@ -177,8 +231,15 @@ impl Restore {
             }
         }
         let key = secret.map(BackupKey::derive);
-        let backups = Backups::find(nodes).await?;
-        backups.read(key.as_ref(), || ToFile::create(file)).await
+        let mut backups = Backups::find(nodes).await?;
+        let mut others: Vec<_> = backups.list().cloned().collect();
+        if let Some(entry) = self.entry {
+            backups.choose(entry)?;
+        }
+        let found = backups.read(key.as_ref(), || ToFile::create(file)).await?;
+        let (generation, index) = found.backup.info.age();
+        others.retain(|it| it.info.generation != generation || it.info.index > index);
+        Ok((found, others))
     }
 
     /// Returns the key in the coordinator's directory, if it has one.
@@ -213,10 +274,11 @@ impl Restore {
             now_ms,
             own: self.self_url.as_deref().map(host_port),
         };
-        let mut lost_keys = Vec::new();
+        let (mut lost_keys, mut nodes) = (Vec::new(), Vec::new());
         let restored =
             consensus::restore_with(&Settings::new(dir), &disk, &how, |summary, rows| {
                 lost_keys = lost_secrets::remove(rows, &can_open).map_err(io::Error::other)?;
+                nodes = meta::query::nodes(rows).map_err(io::Error::other)?;
                 Ok(why_held(summary, now_ms))
             })?;
 
@@ -228,6 +290,7 @@ impl Restore {
         Ok(Done {
             restored,
             lost_keys,
+            nodes: nodes.into_iter().map(|(_, row)| row.addr).collect(),
         })
     }
 
@@ -290,13 +353,22 @@ fn show_lost_keys(out: &mut dyn Write, lost: &[String]) -> io::Result<()> {
     )
 }
 
-/// Returns the path of a temporary file next to `dir`, so that it is on the same file system.
-fn beside(dir: &Path) -> Result<PathBuf> {
-    let dir = std::path::absolute(dir)?;
-    if let Some(parent) = dir.parent() {
-        std::fs::create_dir_all(parent).with_context(|| format!("making {}", parent.display()))?;
+/// Returns the log entries of these backups.
+fn entries(backups: &[BackupRef]) -> Vec<u64> {
+    backups.iter().map(|backup| backup.info.index).collect()
+}
+
+fn show_others(out: &mut dyn Write, others: &[BackupRef]) -> io::Result<()> {
+    if others.is_empty() {
+        return Ok(());
     }
-    Ok(format!("{}.from-nodes", dir.display()).into())
+    writeln!(
+        out,
+        "the data nodes have backups that may contain more; to use one, restore again with \
+        --from-nodes, --entry and --force:"
+    )?;
+    let mut lines = others.iter().map(node_backups::describe);
+    lines.try_for_each(|line| writeln!(out, "  {line}"))
 }
 
 fn why_held(summary: &Summary, now_ms: u64) -> String {

@@ -24,6 +24,7 @@ The first line answers the question \"is my data safe?\":
   checking    nothing is known to be missing, but not everything was compared yet
 
 With --check, the exit code says the same: 0 safe, 10 reduced, 11 unreadable, 12 checking.
+Lines with \"warning\" need attention, even if the data is safe.
 `kvfs repair check` compares and reads everything now.")]
 pub struct Status {
     /// Exit with a code that says whether the data is safe.
@@ -38,6 +39,9 @@ impl Status {
         session.show(&status, |out, status| {
             data(out, &status.data)?;
             metadata(out, status)?;
+            for warning in &status.warnings {
+                writeln!(out, "warning   {}", OneLine(&warning.text))?;
+            }
             writeln!(out)?;
             node_table(out, &status.nodes)
         })?;
@@ -65,14 +69,14 @@ pub(crate) fn data(out: &mut dyn Write, report: &DataReport) -> io::Result<()> {
             writeln!(
                 out,
                 "data      safe: {units} {are} complete{}",
-                disks(report.disks_may_fail)
+                disks(report)
             )?;
         }
         DataState::Checking => writeln!(out, "data      checking: {units}")?,
         DataState::Reduced => writeln!(
             out,
             "data      reduced: everything can be read{}",
-            disks(report.disks_may_fail)
+            disks(report)
         )?,
         DataState::Unreadable => {
             writeln!(out, "data      unreadable: some objects cannot be read")?
@@ -99,12 +103,16 @@ fn count_of(count: u64, one: &str, many: &str) -> String {
     format!("{count} {}", if count == 1 { one } else { many })
 }
 
-fn disks(may_fail: Option<u32>) -> String {
-    match may_fail {
-        None => String::new(),
-        Some(0) => ", but the failure of a single disk can destroy data".into(),
+fn disks(report: &DataReport) -> String {
+    let disks = match report.disks_may_fail {
+        None => return String::new(),
+        Some(0) => return ", but the failure of a single disk can destroy data".into(),
         Some(1) => "; any disk may fail".into(),
         Some(disks) => format!("; any {disks} disks may fail"),
+    };
+    match report.coordinators_may_fail {
+        Some(count) if Some(count) < report.disks_may_fail => disks + " among the data nodes",
+        _ => disks,
     }
 }
 
@@ -181,6 +189,21 @@ fn metadata(out: &mut dyn Write, status: &ClusterStatus) -> io::Result<()> {
         "metadata  term {}, {} entries, {} applied, {} saved",
         log.term, log.last_log, log.applied, log.checkpointed
     )?;
+    let backup = match status.backup_age_seconds {
+        Some(seconds) => format!("the last backup is {} old", span(seconds)),
+        None => "no backup is known".into(),
+    };
+    match status.data.coordinators_may_fail {
+        None => {}
+        Some(0) => writeln!(
+            out,
+            "          no coordinator or its disk may fail; {backup}"
+        )?,
+        Some(count) => {
+            let coordinators = count_of(count.into(), "coordinator", "coordinators");
+            writeln!(out, "          {coordinators} may fail; {backup}")?;
+        }
+    }
     if let Some(reason) = &status.outdated {
         writeln!(out, "          OUTDATED, changes are rejected: {reason}")?;
     }

@@ -290,8 +290,8 @@ impl RepairAdmin for HttpAdmin {
             .await
     }
 
-    async fn lose_node(&self, addr: &str) -> Result<(), AdminError> {
-        let body = serde_json::json!({ "addr": addr }).to_string();
+    async fn lose_node(&self, addr: &str, force: bool) -> Result<(), AdminError> {
+        let body = serde_json::json!({ "addr": addr, "force": force }).to_string();
         let ask = Ask::new(Method::POST, routes::ADMIN_NODE_LOSE).body(body);
         self.ask::<serde_json::Value>(ask).await.map(drop)
     }

@@ -37,6 +37,9 @@ use crate::http::Http;
 /// Time limit for a list of files, which a node reads from a disk that may be busy.
 const LIST_WITHIN: Duration = Duration::from_secs(60);
 
+/// Time for a request that needs two syncs of a slow disk.
+const SYNCS_WITHIN: Duration = Duration::from_secs(10);
+
 /// A data node.
 #[derive(Clone)]
 pub struct HttpChunkStore {
@@ -387,8 +390,8 @@ impl ChunkStore for HttpChunkStore {
     }
 
     async fn witness(&self, witness: u64) -> Result<NodeIdentity, ChunkError> {
-        self.record(Ask::new(Method::POST, "/node/witness").body(codec::encode(&witness)))
-            .await
+        let ask = Ask::new(Method::POST, "/node/witness").body(codec::encode(&witness));
+        self.record(ask.timeout(SYNCS_WITHIN)).await
     }
 
     async fn restamp(&self, stamp: Restamp) -> Result<NodeIdentity, ChunkError> {
@@ -400,9 +403,8 @@ impl ChunkStore for HttpChunkStore {
 
     async fn set_backups(&self, list: Bytes) -> Result<(), ChunkError> {
         check_backup_list(&list)?;
-        self.send(Ask::new(Method::POST, "/node/backups").body(list))
-            .await
-            .map(drop)
+        let ask = Ask::new(Method::POST, "/node/backups").body(list);
+        self.send(ask.timeout(SYNCS_WITHIN)).await.map(drop)
     }
 
     async fn backups(&self) -> Result<Option<Bytes>, ChunkError> {

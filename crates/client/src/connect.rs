@@ -13,6 +13,10 @@ use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper_util::client::legacy::connect::{Connected, Connection};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout_at};
+
+use crate::names::NAMES;
 
 /// A connection.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -36,18 +40,13 @@ pub struct TcpConnector;
 #[async_trait]
 impl Connector for TcpConnector {
     async fn connect(&self, address: &str) -> io::Result<Box<dyn Stream>> {
-        let stream =
-            match tokio::time::timeout(CONNECT_TIMEOUT, tokio::net::TcpStream::connect(address))
-                .await
-            {
-                Err(_) => {
-                    return Err(io::Error::new(
-                        io::ErrorKind::TimedOut,
-                        "no connection within 1 s",
-                    ));
-                }
-                Ok(connected) => connected?,
-            };
+        let late =
+            |what: &str| io::Error::new(io::ErrorKind::TimedOut, format!("{what} within 1 s"));
+        let deadline = Instant::now() + CONNECT_TIMEOUT;
+        let found = timeout_at(deadline, NAMES.resolve(address)).await;
+        let found = found.map_err(|_| late("the host name was not resolved"))??;
+        let connected = timeout_at(deadline, TcpStream::connect(&found[..])).await;
+        let stream = connected.map_err(|_| late("no connection"))??;
         stream.set_nodelay(true)?;
         Ok(Box::new(stream))
     }

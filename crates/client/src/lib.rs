@@ -14,6 +14,7 @@ mod frames;
 pub mod http;
 mod meta_admin;
 pub mod metadata;
+mod names;
 pub mod native;
 mod pieces;
 pub mod s3;

@@ -6,6 +6,10 @@
 //! the client tries the next one, each at most once. If all fail, the error is *unavailable*, and
 //! nothing was changed. If a change was sent and its response is lost, the client returns *outcome
 //! unknown* at once. Each change has a request number, so the caller can safely retry it.
+//!
+//! A slow disk makes a commit take seconds, and a retry would be one more commit. So after half a
+//! second, the client asks whether the coordinator still leads, and waits for as long as it does.
+//! One that is silent costs a second.
 
 use std::time::Duration;
 
@@ -18,12 +22,17 @@ use async_trait::async_trait;
 use domain::codec;
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::ask::{Ask, HttpError, Reply};
 use crate::http::Http;
 
-/// Timeout for one attempt.
+/// Timeout for one attempt, if the coordinator does not say that it leads.
 const TRY: Duration = Duration::from_secs(1);
+
+/// Timeout for one attempt at the leader. It covers four syncs of two seconds, and is within the
+/// deadline of a gateway.
+const TRY_AT_LEADER: Duration = Duration::from_secs(9);
 
 /// Maximum number of known addresses: those from the settings, and those of leaders that other
 /// coordinators named.
@@ -37,6 +46,8 @@ pub struct Coordinators {
     http: Http,
     known: Mutex<Vec<String>>,
     leader: watch::Sender<String>,
+    /// The coordinator that was last asked whether it leads, when, and its answer.
+    asked: tokio::sync::Mutex<Option<(String, Instant, bool)>>,
 }
 
 /// Returns the metadata of the coordinators at `addresses` (`host:port`, at least one).
@@ -46,6 +57,7 @@ pub fn http_metadata(http: Http, addresses: Vec<String>) -> HttpMetadata {
         http,
         known: Mutex::new(addresses),
         leader,
+        asked: tokio::sync::Mutex::default(),
     })
 }
 
@@ -56,7 +68,7 @@ impl Carry for Coordinators {
         let timeout = if request.is_watch() {
             VIEW_POLL + TRY
         } else {
-            TRY
+            TRY_AT_LEADER
         };
 
         let ask = Ask::new(Method::POST, routes::COORD_RPC)
@@ -72,7 +84,7 @@ impl Carry for Coordinators {
             let answer = if request.is_watch() {
                 self.ask_while_it_leads(&address, &ask, &request).await
             } else {
-                self.ask(&address, &ask, &request).await
+                self.ask_while_it_answers(&address, &ask, &request).await
             };
 
             asked.push(address.clone());
@@ -160,6 +172,55 @@ impl Coordinators {
         }
     }
 
+    /// Sends a request. Gives up after [`TRY`], unless the coordinator says that it leads.
+    async fn ask_while_it_answers(
+        &self,
+        address: &str,
+        ask: &Ask,
+        request: &MetaRequest,
+    ) -> Result<MetaReply, MetaError> {
+        let silent = async {
+            let earliest = Instant::now() + TRY;
+            loop {
+                tokio::time::sleep(TRY / 2).await;
+                if !self.says_it_leads(address).await {
+                    return tokio::time::sleep_until(earliest).await;
+                }
+            }
+        };
+
+        tokio::select! {
+            biased;
+            answer = self.ask(address, ask, request) => answer,
+            () = silent => {
+                let reason = format!("no response from {address}, and no sign that it leads");
+                Err(if request.changes() {
+                    MetaError::OutcomeUnknown { reason }
+                } else {
+                    MetaError::Unavailable { reason }
+                })
+            }
+        }
+    }
+
+    /// Asks a coordinator whether it leads. Requests that wait at the same time share the answer.
+    async fn says_it_leads(&self, address: &str) -> bool {
+        let mut asked = self.asked.lock().await;
+        if let Some((known, at, leads)) = &*asked
+            && known == address
+            && at.elapsed() < TRY / 2
+        {
+            return *leads;
+        }
+        let ask = Ask::new(Method::GET, "/v1/coord/healthz").timeout(TRY / 2);
+        let reply = tokio::time::timeout(TRY / 2, self.http.send(address, &ask)).await;
+        let role = |reply: Reply| serde_json::from_slice::<serde_json::Value>(&reply.body).ok();
+        let health = reply.ok().and_then(Result::ok).and_then(role);
+        let leads = health.is_some_and(|health| health["role"] == "leader");
+        *asked = Some((address.into(), Instant::now(), leads));
+        leads
+    }
+
     async fn ask(
         &self,
         address: &str,
@@ -183,8 +244,13 @@ impl Coordinators {
             StatusCode::UNAUTHORIZED => Err(MetaError::Refused {
                 reason: reply.text(),
             }),
-            StatusCode::BAD_REQUEST if matches!(request, MetaRequest::Read(Read::Cluster)) => {
-                // A coordinator before level 4 cannot decode this request.
+            StatusCode::BAD_REQUEST
+                if matches!(
+                    request,
+                    MetaRequest::Read(Read::Cluster | Read::Redundancy(_))
+                ) =>
+            {
+                // A coordinator before level 4 cannot decode these requests.
                 let facts = ClusterFacts {
                     level: domain::level::LOWEST_LEVEL,
                     gateway_level: domain::level::LOWEST_LEVEL,

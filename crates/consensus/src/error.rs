@@ -28,6 +28,20 @@ pub enum ConsensusError {
         /// The marker file.
         marker: PathBuf,
     },
+    /// The tables are damaged, or differ from those of the other members.
+    #[error(
+        "the metadata in {} is damaged: {reason}. Keep this directory until the store works again. \
+        If other coordinators work, start this one on a new directory, and run `kvfs coord members \
+        add` and `kvfs coord members replace`. Otherwise run `kvfs meta restore --force` with \
+        --from-nodes or with a backup file",
+        dir.display()
+    )]
+    Damaged {
+        /// What was found.
+        reason: String,
+        /// The directory of the group.
+        dir: PathBuf,
+    },
     /// Openraft stopped or refused a request.
     #[error("consensus stopped while {doing}: {why}")]
     Raft {

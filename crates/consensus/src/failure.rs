@@ -6,17 +6,23 @@
 //! write also leaves a marker, so that the next process does not trust the disk. There is no marker
 //! if the disk was full or if too many files were open: these errors say nothing about the disk's
 //! contents.
+//!
+//! Damaged tables stop the group as well. They leave a marker of their own, so that a restart does
+//! not serve them until the damage is read again.
 
 use std::io::{self, ErrorKind};
-use std::path::Path;
-use std::sync::Arc;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use api::disk::Disk;
 use api::poison::Marker;
 use tokio::sync::watch;
 
 use crate::error::ConsensusError;
+
+/// Name of the marker for damaged tables.
+const DAMAGED: &str = "damaged";
 
 /// The first storage failure of a group. Clones share their state.
 #[derive(Clone)]
@@ -26,6 +32,9 @@ struct Shared {
     first: watch::Sender<Option<String>>,
     marker: Marker,
     marked: AtomicBool,
+    /// The first damage that this process has found.
+    damage: OnceLock<String>,
+    directory: PathBuf,
     disk: Arc<dyn Disk>,
 }
 
@@ -37,6 +46,8 @@ impl Failure {
             first,
             marker: Marker::of(directory),
             marked,
+            damage: OnceLock::new(),
+            directory: directory.to_owned(),
             disk,
         }))
     }
@@ -52,9 +63,36 @@ impl Failure {
         }
     }
 
+    /// Fails if an earlier process has found damage.
+    pub(crate) fn check_damage_marker(&self) -> Result<(), ConsensusError> {
+        let reason = Marker::named(&self.0.directory, DAMAGED).read(self.0.disk.as_ref());
+        reason.map_or(Ok(()), |reason| Err(self.damage_error(reason)))
+    }
+
+    /// Records that the tables must not be used, and leaves the marker.
+    pub(crate) fn note_damage(&self, reason: &str) {
+        // After an earlier failure, writes were refused. So the file may differ for that reason.
+        if self.get().is_some() || self.0.damage.set(reason.into()).is_err() {
+            return;
+        }
+        let marker = Marker::named(&self.0.directory, DAMAGED);
+        if let Err(error) = marker.leave(self.0.disk.as_ref(), reason) {
+            tracing::error!(%error, "failed to mark the tables as damaged");
+        }
+        self.note(self.damage_error(reason.into()).to_string());
+    }
+
+    fn damage_error(&self, reason: String) -> ConsensusError {
+        let dir = self.0.directory.clone();
+        ConsensusError::Damaged { reason, dir }
+    }
+
     /// Fails if this process had a failure that an operator must check, even if its marker could
     /// not be written.
     pub(crate) fn check_poisoned(&self) -> Result<(), ConsensusError> {
+        if let Some(reason) = self.0.damage.get() {
+            return Err(self.damage_error(reason.clone()));
+        }
         match (self.is_poisoned(), self.get()) {
             (true, reason) => Err(ConsensusError::Poisoned {
                 reason: reason.unwrap_or_default(),
@@ -86,7 +124,7 @@ impl Failure {
     /// too many files were open, or the log was closed.
     pub(crate) fn noting_write<T>(&self, doing: &str, result: io::Result<T>) -> io::Result<T> {
         match &result {
-            Err(error) if !wrote_nothing(error) => self.noting_sync(doing, result),
+            Err(error) if !api::disk::is_shortage(error) => self.noting_sync(doing, result),
             _ => self.noting(doing, result),
         }
     }
@@ -117,7 +155,7 @@ impl Failure {
 
     /// Returns `true` if an operator must check the disk before the group can start again.
     pub(crate) fn is_poisoned(&self) -> bool {
-        self.0.marked.load(Ordering::Acquire)
+        self.0.marked.load(Ordering::Acquire) || self.0.damage.get().is_some()
     }
 
     /// Returns the first failure.
@@ -150,17 +188,6 @@ impl Failure {
             }
         }
     }
-}
-
-/// Returns `true` if the error says nothing about the disk's contents: the disk is full, or too
-/// many files are open.
-fn wrote_nothing(error: &io::Error) -> bool {
-    /// `ENFILE` and `EMFILE`, which have no kind in the standard library.
-    const TOO_MANY_FILES: [Option<i32>; 2] = [Some(23), Some(24)];
-    matches!(
-        error.kind(),
-        ErrorKind::StorageFull | ErrorKind::QuotaExceeded
-    ) || TOO_MANY_FILES.contains(&error.raw_os_error())
 }
 
 #[cfg(test)]

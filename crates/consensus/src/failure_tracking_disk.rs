@@ -8,6 +8,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use api::disk::{Disk, DiskDir, DiskFile, Space};
 
@@ -17,11 +18,21 @@ use crate::failure::Failure;
 pub(crate) struct FailureTrackingDisk {
     disk: Arc<dyn Disk>,
     failure: Failure,
+    syncs: Arc<AtomicU64>,
 }
 
 impl FailureTrackingDisk {
-    pub(crate) fn over(disk: Arc<dyn Disk>, failure: Failure) -> Arc<dyn Disk> {
-        Arc::new(Self { disk, failure })
+    /// Wraps `disk`. Each sync that ends is counted in `syncs`.
+    pub(crate) fn over(
+        disk: Arc<dyn Disk>,
+        failure: Failure,
+        syncs: Arc<AtomicU64>,
+    ) -> Arc<dyn Disk> {
+        Arc::new(Self {
+            disk,
+            failure,
+            syncs,
+        })
     }
 
     fn file(
@@ -33,6 +44,7 @@ impl FailureTrackingDisk {
             file: file?,
             path: path.to_owned(),
             failure: self.failure.clone(),
+            syncs: self.syncs.clone(),
         }))
     }
 }
@@ -76,6 +88,7 @@ impl Disk for FailureTrackingDisk {
             dir,
             path: path.to_owned(),
             failure: self.failure.clone(),
+            syncs: self.syncs.clone(),
         }))
     }
 
@@ -100,12 +113,15 @@ struct TrackedDir {
     dir: Box<dyn DiskDir>,
     path: PathBuf,
     failure: Failure,
+    syncs: Arc<AtomicU64>,
 }
 
 impl DiskDir for TrackedDir {
     fn sync(&self) -> io::Result<()> {
+        let synced = self.dir.sync();
+        self.syncs.fetch_add(1, Ordering::Relaxed);
         self.failure
-            .noting_sync(&format!("syncing {}", self.path.display()), self.dir.sync())
+            .noting_sync(&format!("syncing {}", self.path.display()), synced)
     }
 }
 
@@ -113,6 +129,7 @@ struct TrackedFile {
     file: Box<dyn DiskFile>,
     path: PathBuf,
     failure: Failure,
+    syncs: Arc<AtomicU64>,
 }
 
 impl TrackedFile {
@@ -145,7 +162,8 @@ impl DiskFile for TrackedFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.failure
-            .noting_sync(&self.doing("syncing"), self.file.sync_data())
+        let synced = self.file.sync_data();
+        self.syncs.fetch_add(1, Ordering::Relaxed);
+        self.failure.noting_sync(&self.doing("syncing"), synced)
     }
 }

@@ -177,7 +177,7 @@ impl Formation {
             return Err(io::Error::other(
                 "this directory holds the metadata of a coordinator without a group, or its file \
                 `identity` was lost: start it as it was \
-                 started before, or begin with an empty directory",
+                 started before, or keep this directory and name a new one",
             ));
         }
         Ok(known)

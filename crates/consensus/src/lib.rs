@@ -84,6 +84,7 @@ pub use log::Commits;
 pub use raft::{Alone, Leadership, Transport, Unreachable};
 pub use recovery::{
     Replayed, Restore, RestoreError, Restored, recover, replay, restore, restore_with,
+    temporary_backup,
 };
 pub use runtime::seed_elections;
 pub use settings::{Settings, Timers};

@@ -27,6 +27,8 @@ pub struct Settings {
     pub checkpoint_bytes: u64,
     /// A checkpoint is due this long after the first apply.
     pub checkpoint_after: Duration,
+    /// Interval in which the members compare their tables. It must be the same for all of them.
+    pub compare_every: Duration,
     /// If less space is free, the ballast is removed, and callers should refuse commands that add
     /// rows.
     pub reserve_bytes: u64,
@@ -80,6 +82,7 @@ impl Settings {
             table_cache_bytes: 32 * MIB,
             checkpoint_bytes: 32 << 20,
             checkpoint_after: Duration::from_secs(2),
+            compare_every: Duration::from_secs(3600),
             reserve_bytes: 256 << 20,
             ballast_bytes: 64 << 20,
             level: meta::LEVEL,

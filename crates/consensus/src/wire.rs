@@ -65,6 +65,34 @@ pub(crate) enum Ask {
         /// `true` for the last part, after which the snapshot is installed.
         last: bool,
     },
+    /// From the leader, since level 4: returns a [`MemberReport`].
+    Report {
+        /// The hash that a majority of the voters has.
+        agreed: Option<MarkHash>,
+    },
+}
+
+/// The hash of all rows after a log entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct MarkHash {
+    pub(crate) index: u64,
+    pub(crate) hash: [u8; 32],
+}
+
+impl MarkHash {
+    /// Returns whether both are of the same entry, and differ.
+    pub(crate) fn contradicts(&self, other: &Self) -> bool {
+        self.index == other.index && self.hash != other.hash
+    }
+}
+
+/// The state of a member's tables and disk.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct MemberReport {
+    /// Of the last mark that it has hashed.
+    pub(crate) hash: Option<MarkHash>,
+    /// 0 if its inodes are used up.
+    pub(crate) free_bytes: Option<u64>,
 }
 
 /// Raft's AppendEntries.
@@ -113,6 +141,8 @@ pub(crate) enum PeerResponse {
     RolledBack(String),
     /// The request was refused, with the reason.
     Refused(String),
+    /// To [`Ask::Report`].
+    Report(MemberReport),
 }
 
 /// The state of a coordinator.
@@ -145,6 +175,11 @@ impl Append {
             entries: request.entries.into_iter().map(entry).collect(),
             commit: request.leader_commit.as_ref().map(EntryId::of),
         }
+    }
+
+    /// Returns `true` if there are no entries, as in a heartbeat.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
     }
 
     /// Returns the last entry that a follower has after accepting this request.
@@ -238,6 +273,7 @@ pub fn name_of(request: &[u8]) -> &'static str {
             Ask::RolledBack(_) => "you lost entries",
             Ask::ReadIndex => "read",
             Ask::Snapshot { .. } => "snapshot",
+            Ask::Report { .. } => "compare",
         },
         Err(_) => "unknown",
     }

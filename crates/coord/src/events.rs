@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use api::MetaError;
 use api::admin::CoordInfo;
-use domain::event::{Event, EventKind, MAX_EVENTS};
+use domain::event::{Event, EventKind};
 use domain::repair::Rank;
 use domain::view::{Health, NodeView};
 use meta::{Command, Tables, events, totals};
@@ -36,7 +36,7 @@ struct Recorded {
 impl Recorded {
     fn read(tables: &dyn Tables) -> Result<Self, MetaError> {
         let mut recorded = Self::default();
-        for (_, row) in events::after(tables, 0, MAX_EVENTS as usize)? {
+        for (_, row) in events::after(tables, 0, usize::MAX)? {
             recorded.add(&row.event);
         }
         Ok(recorded)

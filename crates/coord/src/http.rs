@@ -206,6 +206,9 @@ async fn at_the_leader(
     let anywhere =
         request.method() == axum::http::Method::GET && (here || ANYWHERE.contains(&path));
     let over_tls = request.extensions().get::<OverTls>().is_some();
+    if let Some(reason) = coordinator.refusal() {
+        return failure(ErrorCode::Unavailable, &reason);
+    }
     match coordinator.leader() {
         Leader::Remote(leader) if !anywhere => not_leader(Some(&leader), over_tls),
         Leader::Unknown if !anywhere => not_leader(None, over_tls),

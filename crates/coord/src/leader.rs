@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::MetaError;
+use api::background::essential;
 use api::repair::CheckReport;
 use meta::{Command, Reply, query};
 use tokio::task::JoinSet;
 
 use crate::backups::node_backups;
-use crate::core::audits::Audits;
 use crate::core::{Core, Repair};
 use crate::deletion::gc;
 use crate::nodes::heartbeat;
@@ -23,6 +23,9 @@ use crate::{events, leases};
 
 /// Delay before a leader that could not begin tries again. A guess: much shorter than an election.
 const RETRY: Duration = Duration::from_millis(100);
+
+/// Time between two looks of a follower at its tables, and of a leader at foreign nodes.
+const FOLLOW_EVERY: Duration = Duration::from_secs(1);
 
 /// Time between two attempts to record the level. Upgrades take minutes.
 const LEVEL_RETRY: Duration = Duration::from_secs(1);
@@ -45,6 +48,7 @@ pub(crate) async fn run(core: Arc<Core>) {
         };
 
         core.leader_term.send_replace(None);
+        *core.refusal.lock() = None;
         tracing::info!(term, "no longer the leader");
         if shut_down {
             return;
@@ -52,25 +56,51 @@ pub(crate) async fn run(core: Arc<Core>) {
     }
 }
 
+/// Notes what a later term of this coordinator needs to know, while another one leads.
+pub(crate) async fn follow(core: Arc<Core>) {
+    loop {
+        if core.term().is_err() {
+            core.old_entry();
+            // A node that is removed later must not return when this coordinator is elected.
+            let tables = core.group.stale_read().ok();
+            let nodes = tables.and_then(|tables| query::nodes(&tables).ok());
+            for (_, row) in nodes.unwrap_or_default() {
+                core.unregistered.lock().retain(|addr| *addr != row.addr);
+            }
+        }
+        tokio::time::sleep(FOLLOW_EVERY).await;
+    }
+}
+
 /// Runs the leader's loops. Dropping the future stops them.
 async fn lead(core: &Arc<Core>, term: u64) {
     while let Err(error) = begin(core, term).await {
+        if core.refusal.lock().is_some() {
+            tokio::time::sleep(FOLLOW_EVERY).await;
+            continue;
+        }
         tracing::warn!(%error, term, "elected, but not ready to lead yet, will retry");
         tokio::time::sleep(RETRY).await;
     }
 
     let mut loops = JoinSet::new();
-    loops.spawn(heartbeat::run(core.clone()));
-    loops.spawn(leases::run(core.clone()));
-    loops.spawn(gc::run(core.clone()));
-    loops.spawn(scan::run(core.clone()));
-    loops.spawn(reconcile::run(core.clone()));
-    loops.spawn(audit::run(core.clone()));
-    loops.spawn(scrub::run(core.clone()));
-    loops.spawn(damaged_objects::run(core.clone()));
-    loops.spawn(node_backups::run(core.clone()));
-    loops.spawn(raise_level(core.clone()));
-    loops.spawn(events::run(core.clone()));
+    loops.spawn(essential("heartbeat", heartbeat::run(core.clone())));
+    loops.spawn(essential("leases", leases::run(core.clone())));
+    loops.spawn(essential("garbage collection", gc::run(core.clone())));
+    loops.spawn(essential("placement scan", scan::run(core.clone())));
+    loops.spawn(essential("repairs", reconcile::run(core.clone())));
+    loops.spawn(essential("audits", audit::run(core.clone())));
+    loops.spawn(essential("scrubbing", scrub::run(core.clone())));
+    loops.spawn(essential(
+        "damaged objects",
+        damaged_objects::run(core.clone()),
+    ));
+    loops.spawn(essential(
+        "backups on nodes",
+        node_backups::run(core.clone()),
+    ));
+    loops.spawn(essential("level", raise_level(core.clone())));
+    loops.spawn(essential("events", events::run(core.clone())));
     // They never end by themselves. Dropping the set stops them.
     std::future::pending().await
 }
@@ -86,7 +116,7 @@ async fn raise_level(core: Arc<Core>) {
 
 /// Records each level up to that of this version. Refused at the first that a voter does not know.
 async fn record_level(core: &Core) -> Result<(), MetaError> {
-    let recorded = query::level(&core.read().await?)?;
+    let recorded = query::level(&core.read_any().await?)?;
     for level in (recorded + 1).max(meta::EVENTS_LEVEL)..=meta::LEVEL {
         core.propose(Command::raise_level_to(level)).await?;
     }
@@ -99,6 +129,8 @@ pub(crate) async fn begin_alone(core: &Arc<Core>) -> Result<(), MetaError> {
     let begun = async {
         loop {
             match begin(core, core.group.leadership().term).await {
+                // The process must answer, to tell the reason.
+                Err(_) if core.refusal.lock().is_some() => return Ok(()),
                 Err(error @ (MetaError::Unavailable { .. } | MetaError::OutcomeUnknown { .. })) => {
                     tracing::debug!(%error, "not ready to lead yet, will retry");
                     tokio::time::sleep(RETRY).await;
@@ -117,6 +149,7 @@ pub(crate) async fn begin_alone(core: &Arc<Core>) -> Result<(), MetaError> {
 /// Initializes the cluster if it is new, registers the nodes of the settings, and probes all nodes
 /// once.
 async fn begin(core: &Arc<Core>, term: u64) -> Result<(), MetaError> {
+    refuse_foreign_nodes(core).await?;
     // A new cluster can record its first events then.
     record_level(core).await.ok();
     core.init_cluster().await?;
@@ -125,22 +158,39 @@ async fn begin(core: &Arc<Core>, term: u64) -> Result<(), MetaError> {
 
     // Probes of an earlier term say nothing about the nodes now.
     core.probes.lock().clear();
-    *core.audits.lock() = Audits::default();
+    core.audits.lock().begin_term();
     *core.repair.lock() = Repair::default();
     *core.check.lock() = CheckReport::default();
     *core.damaged.lock() = None;
     heartbeat::round(core).await?;
 
+    *core.leads_since.lock() = core.clock.monotonic();
     core.leader_term.send_replace(Some(term));
     tracing::info!(term, "leading");
     Ok(())
+}
+
+/// Fails if there is no cluster yet, and a node of the settings has chunks of another one. Then the
+/// metadata are probably lost or not mounted, and a new cluster would say that no object exists.
+async fn refuse_foreign_nodes(core: &Core) -> Result<(), MetaError> {
+    let cluster = query::cluster(&core.read_any().await?)?;
+    let reason = match cluster {
+        Some(row) if row.cluster_id != 0 => None,
+        _ => heartbeat::foreign_nodes(core).await,
+    };
+    let before = std::mem::replace(&mut *core.refusal.lock(), reason.clone());
+    let Some(reason) = reason else { return Ok(()) };
+    if before.as_ref() != Some(&reason) {
+        tracing::error!(reason, "not creating a new cluster");
+    }
+    Err(MetaError::Unavailable { reason })
 }
 
 impl Core {
     /// Gives a new cluster its id and first URL key, and registers the nodes of the settings.
     async fn init_cluster(&self) -> Result<(), MetaError> {
         let initialized =
-            query::cluster(&self.read().await?)?.is_some_and(|row| row.cluster_id != 0);
+            query::cluster(&self.read_any().await?)?.is_some_and(|row| row.cluster_id != 0);
         let mut commands = Vec::new();
         if !initialized {
             // A group of several drew the cluster's id when it was initialized.
@@ -151,12 +201,8 @@ impl Core {
         }
 
         commands.extend(self.first_url_key()?);
-        commands.extend(
-            self.settings
-                .nodes
-                .iter()
-                .map(|addr| Command::AddNode { addr: addr.clone() }),
-        );
+        let nodes = self.unregistered.lock().clone();
+        commands.extend(nodes.into_iter().map(|addr| Command::AddNode { addr }));
         if commands.is_empty() {
             return Ok(());
         }
@@ -165,6 +211,7 @@ impl Core {
             .propose(commands)
             .await
             .map_err(|error| self.to_meta_error(error))?;
+        self.unregistered.lock().clear();
         for reply in proposed.replies {
             if let Reply::Refused(reason) = reply {
                 tracing::warn!(reason, "a node of the settings was not registered");

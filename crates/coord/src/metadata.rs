@@ -197,9 +197,27 @@ impl Metadata for Coordinator {
                 gateway_level: query::level_of_leases(&tables)?,
                 clock: query::clock_history(&tables)?,
             }),
+            Read::Redundancy(body) => ReadResponse::Redundancy(redundancy(&tables, *body)?),
             Read::Credentials => ReadResponse::Credentials(self.core.open_credentials(&tables)?),
         })
     }
+}
+
+fn redundancy(tables: &dyn Tables, body: LogPosition) -> Result<reads::BodyRedundancy, MetaError> {
+    let mut found = reads::BodyRedundancy::default();
+    for at in query::units_of_body(tables, body)? {
+        let row = query::unit(tables, at)?.ok_or(MetaError::NotFound)?;
+        match row.scheme {
+            Some(scheme) if found.schemes.contains(&scheme) => {}
+            Some(scheme) => found.schemes.push(scheme),
+            None => {
+                let fewest = found.fewest_copies.get_or_insert(row.copies);
+                *fewest = row.copies.min(*fewest);
+                found.longest_chunk = row.file_bytes.max(found.longest_chunk);
+            }
+        }
+    }
+    Ok(found)
 }
 
 fn find_bucket(

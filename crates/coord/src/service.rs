@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use api::background::essential;
 use api::repair::GcReport;
 use api::{Clock, Entropy, MetaError};
 use consensus::Group;
@@ -50,10 +51,16 @@ impl Coordinator {
                 connect,
                 clock,
                 entropy,
+                unregistered: Mutex::new(settings.nodes.clone()),
                 settings,
+                leads_since: Mutex::default(),
+                is_initialized: AtomicBool::new(false),
+                refusal: Mutex::default(),
+                ages: Mutex::default(),
                 view: watch::Sender::new(first),
                 leader_term: watch::Sender::new(None),
                 probes: Mutex::default(),
+                renumbering: tokio::sync::Mutex::default(),
                 gc: Mutex::default(),
                 repair: Mutex::default(),
                 work: Notify::new(),
@@ -72,8 +79,12 @@ impl Coordinator {
                 leader::begin_alone(&core).await?;
             }
             let mut loops = JoinSet::new();
-            loops.spawn(leader::run(core.clone()));
-            loops.spawn(scheduled_backups::run(core.clone()));
+            loops.spawn(essential("following", leader::follow(core.clone())));
+            loops.spawn(essential("leadership", leader::run(core.clone())));
+            loops.spawn(essential(
+                "scheduled backups",
+                scheduled_backups::run(core.clone()),
+            ));
             Ok(Self {
                 core,
                 _loops: Arc::new(loops),
@@ -89,6 +100,12 @@ impl Coordinator {
     /// Returns which coordinator leads, as far as this one knows.
     pub fn leader(&self) -> Leader {
         self.core.leader()
+    }
+
+    /// Returns why this coordinator does not create a cluster, if so: its nodes belong to another
+    /// one.
+    pub fn refusal(&self) -> Option<String> {
+        self.core.refusal.lock().clone()
     }
 
     /// Returns why the metadata accept no changes, if so. Followers know it from their tables.

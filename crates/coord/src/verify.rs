@@ -13,19 +13,16 @@ use crate::core::Core;
 pub(crate) struct Verified {
     /// Replicas that are absent or damaged.
     pub bad: Vec<BadCopy>,
-    /// Number of replicas that are good.
-    pub good: u64,
     /// Number of replicas that could not be read, because their nodes did not answer.
     pub unread: u64,
 }
 
-/// Reads the replicas that count, among those for which `which` is true, by index and node. See
-/// `ChunkStore::verify` for `from_disk`.
+/// Reads the replicas that count, among those for which `which` is true, by index and node. The
+/// nodes read their devices, because the page cache can hide damage.
 pub(crate) async fn verify(
     core: &Core,
     row: &UnitRow,
     layout: &Layout,
-    from_disk: bool,
     which: impl Fn(u8, NodeId) -> bool,
 ) -> Verified {
     let mut verified = Verified::default();
@@ -37,8 +34,8 @@ pub(crate) async fn verify(
             verified.unread += 1;
             continue;
         };
-        match store.verify(id, from_disk).await {
-            Ok(()) => verified.good += 1,
+        match store.verify(id, true).await {
+            Ok(()) => {}
             Err(error) => match bad_copy(shard, replica, &error) {
                 Some(bad) => verified.bad.push(bad),
                 None => {

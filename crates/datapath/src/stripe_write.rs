@@ -7,9 +7,14 @@
 //! With 4+2, this permits one node that hangs, and the missing shard is recorded as degraded. Later
 //! stripes do not wait for a node that is known to hang.
 //!
+//! **K shards must be outside of any one failure domain**, if the nodes that are not down and have
+//! not failed allow that. Then no domain gets more than M shards, and the write waits for slow
+//! nodes.
+//!
 //! Each node is asked at most once for a stripe, so that all shards are on different nodes. Late
 //! answers go to the caller's channel.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,7 +23,7 @@ use api::{ChunkError, request_id};
 use domain::change::{LateReplica, ShardAt, WrittenShard, WrittenStripe};
 use domain::placement::topology::{self, PlacementRequest};
 use domain::stripe::Unit;
-use domain::view::NodeView;
+use domain::view::{Health, NodeView};
 use domain::{ClassId, Incarnation, NodeId, Scheme};
 use futures_util::future::BoxFuture;
 use tokio::sync::mpsc;
@@ -26,7 +31,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::nodes::{Nodes, Peer, doubt};
 use crate::stripe::{self, Stripe};
-use crate::write::{KeepAlive, LateAck, WriteError, failure, put, send_late};
+use crate::write::{KeepAlive, LateAck, Waiting, WriteError, domain_of, failure, put, send_late};
 
 /// If a shard is not durable after this time, it is also sent to another node.
 const ASK_MORE_AFTER: Duration = Duration::from_secs(1);
@@ -100,6 +105,9 @@ struct Writing<'a> {
     sender: mpsc::Sender<ShardAck>,
     answers: mpsc::Receiver<ShardAck>,
     bad: Vec<(NodeId, ChunkError)>,
+    /// The nodes that are not a last resort, if any node has a failure domain.
+    labelled: Vec<NodeId>,
+    waiting: Waiting,
 }
 
 /// A node that was not asked yet.
@@ -154,6 +162,9 @@ impl<'a> Writing<'a> {
         };
 
         let order = view.place_stripe(&request.stripe.stripe.id, placement);
+        let has_domains = order.iter().any(|(node, _)| !node.domain.is_empty());
+        let preferred = order.iter().filter(|(_, last)| has_domains && !last);
+        let labelled = preferred.map(|(node, _)| node.id).collect();
         let spare: Vec<_> = order.into_iter().map(spare).collect();
         let (sender, answers) = mpsc::channel(spare.len().max(1));
         let places = request
@@ -171,7 +182,34 @@ impl<'a> Writing<'a> {
             sender,
             answers,
             bad: vec![],
+            labelled,
+            waiting: Waiting::default(),
         }
+    }
+
+    /// Returns whether all shards can be placed with at most M in each domain.
+    fn can_spread(&self) -> bool {
+        let (view, scheme) = (self.nodes.view(), self.request.stripe.scheme);
+        let has_failed = |id: &NodeId| self.bad.iter().any(|(bad, _)| bad == id);
+        let usable = self.labelled.iter().filter(|id| !has_failed(id));
+        let usable = usable.filter_map(|id| view.node(*id));
+        let mut sizes = BTreeMap::<_, usize>::new();
+        for node in usable.filter(|node| node.health != Health::Down) {
+            *sizes.entry(domain_of(node)).or_default() += 1;
+        }
+        let places = sizes.values().map(|nodes| scheme.parity().min(*nodes));
+        places.sum::<usize>() >= scheme.shards()
+    }
+
+    /// Returns whether K durable shards remain if any one domain fails.
+    fn is_spread(&self) -> bool {
+        let outside = |domain: &String| {
+            let is_inside = |id| self.taken.iter().any(|it| it.0 == id && it.1 == *domain);
+            let survives = |place: &&ShardNodes| place.good.iter().any(|it| !is_inside(it.0));
+            self.places.iter().filter(survives).count()
+        };
+        let mut labels = self.taken.iter().filter(|(_, domain)| !domain.is_empty());
+        labels.all(|(_, domain)| outside(domain) >= self.request.stripe.scheme.data())
     }
 
     /// Returns the best node for shard `index`, of those that are `worth` it. Slow nodes do not
@@ -186,8 +224,17 @@ impl<'a> Writing<'a> {
 
         let taken = self.taken.iter().filter(|(id, _)| !silent(id));
         let taken: Vec<_> = taken.map(|(_, domain)| domain.as_str()).collect();
+        let most = self
+            .can_spread()
+            .then(|| self.request.stripe.scheme.parity());
+        let has_room = |spare: &Spare| {
+            let same = taken
+                .iter()
+                .filter(|it| !it.is_empty() && **it == spare.domain);
+            most.is_none_or(|most| same.count() < most)
+        };
         let worth: Vec<_> = (0..self.spare.len())
-            .filter(|spare| worth(&self.spare[*spare]))
+            .filter(|spare| worth(&self.spare[*spare]) && has_room(&self.spare[*spare]))
             .collect();
         let ranks = worth
             .iter()
@@ -209,9 +256,10 @@ impl<'a> Writing<'a> {
             self.sender.clone(),
             self.nodes.clone(),
         );
+        let is_over = self.waiting.0.clone();
         tokio::spawn(request_id::carry(async move {
             let shard = &request.stripe.shards[index];
-            let answer = put(&nodes, &peer, (shard.id, shard.crc), &shard.bytes).await;
+            let answer = put(&nodes, &peer, (shard.id, shard.crc), &shard.bytes, &is_over).await;
             // If the write has failed, the receiver is gone.
             sender.send((index as u8, id, answer)).await.ok();
         }));
@@ -247,7 +295,8 @@ impl<'a> Writing<'a> {
     async fn until_written(&mut self) -> Result<(), WriteError> {
         loop {
             let (open, now) = (self.open(), Instant::now());
-            let enough = self.durable() >= self.request.stripe.scheme.min_ack();
+            let enough = self.durable() >= self.request.stripe.scheme.min_ack()
+                && (!self.can_spread() || self.is_spread());
             for &index in open
                 .iter()
                 .filter(|index| self.places[**index].is_late(now))
@@ -282,13 +331,9 @@ impl<'a> Writing<'a> {
                 .map(|(_, _, since)| *since + ASK_MORE_AFTER)
                 .filter(|at| *at > now)
                 .min();
-            let answer = match wake {
-                Some(wake) => timeout_at(wake, self.answers.recv())
-                    .await
-                    .unwrap_or_default(),
-                None => self.answers.recv().await,
-            };
-            if let Some(answer) = answer {
+            // The view may say meanwhile that a node is down.
+            let wake = wake.unwrap_or(now + ASK_MORE_AFTER);
+            if let Ok(Some(answer)) = timeout_at(wake, self.answers.recv()).await {
                 self.note(answer);
             }
         }

@@ -7,18 +7,26 @@
 //! quorum is not reached. After W durable answers, the others get three times their usual time, but
 //! at most 50 ms, to be part of the same commit. The write does not wait for nodes that usually
 //! need longer. Late answers go to the caller's channel and are confirmed together.
+//!
+//! **The quorum counts failure domains.** Two disks of one machine must not acknowledge a write
+//! while another machine is only slow. So the answers must come from W domains, or from all that
+//! have a node which is not down, if these are fewer. Only the coordinator's view says what is
+//! down. So if a domain fails that a write needs, the write waits some seconds for that verdict.
 
 use std::any::Any;
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use api::chunk_store::CHUNK_TIMEOUT;
 use api::{ChunkError, Stored, request_id};
 use bytes::Bytes;
 use domain::change::{LateReplica, ShardAt, WrittenChunk};
 use domain::placement::topology::{self, PlacementRequest};
 use domain::record::ChunkRef;
 use domain::stripe::Unit;
-use domain::view::NodeView;
+use domain::view::{Health, NodeView};
 use domain::{ChunkId, ClassId, Crc32c, Incarnation, NodeId};
 use futures_util::future::BoxFuture;
 use tokio::sync::mpsc;
@@ -37,6 +45,14 @@ const ASK_MORE_AFTER: Duration = Duration::from_millis(500);
 
 /// A node that needs this long for a put is slow.
 const SILENT_AFTER: Duration = Duration::from_secs(1);
+
+/// Time for which a write that lacks its quorum asks nodes again whose put has timed out. A put can
+/// need four syncs, and a slow disk takes two seconds for each.
+const SLOW_PUT_WITHIN: Duration = Duration::from_secs(12);
+
+/// Time for which a write waits until a failed domain returns or is down. That takes the
+/// coordinator about six seconds.
+const DOWN_WITHIN: Duration = Duration::from_secs(10);
 
 /// A chunk to write.
 pub struct WriteRequest {
@@ -120,6 +136,16 @@ pub enum WriteError {
 const BUSY_FOR: Duration = Duration::from_secs(5);
 const BUSY_RETRY: Duration = Duration::from_millis(10);
 
+/// Tells the puts of a write whether it still waits for them. It does until this is dropped.
+#[derive(Default)]
+pub(crate) struct Waiting(pub Arc<AtomicBool>);
+
+impl Drop for Waiting {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
 type ReplicaAck = (NodeId, Result<Incarnation, ChunkError>);
 
 impl Nodes {
@@ -160,10 +186,12 @@ impl Nodes {
 }
 
 /// A node that was not asked yet.
+#[derive(Clone)]
 struct Candidate<'a> {
     node: &'a NodeView,
     peer: Arc<Peer>,
     tier: u8,
+    is_last_resort: bool,
 }
 
 /// The state of a write.
@@ -171,6 +199,9 @@ struct Writing<'a> {
     nodes: &'a Nodes,
     request: &'a Arc<WriteRequest>,
     candidates: Vec<Candidate<'a>>,
+    /// All nodes, if any of them has a failure domain.
+    labelled: Vec<Candidate<'a>>,
+    waiting: Waiting,
     sender: mpsc::Sender<ReplicaAck>,
     answers: mpsc::Receiver<ReplicaAck>,
     pending: Vec<(NodeId, Arc<Peer>)>,
@@ -191,15 +222,27 @@ impl<'a> Writing<'a> {
         let candidate = |(node, last_resort)| {
             let peer = nodes.peer(node);
             let tier = 2 * u8::from(doubt(&peer, node) >= 2) + u8::from(last_resort);
-            Candidate { node, peer, tier }
+            Candidate {
+                node,
+                peer,
+                tier,
+                is_last_resort: last_resort,
+            }
         };
 
         let candidates: Vec<_> = order.into_iter().map(candidate).collect();
         let (sender, answers) = mpsc::channel(candidates.len().max(1));
         let (pending, taken, good, bad) = (vec![], vec![], vec![], vec![]);
+        let has_domains = candidates.iter().any(|one| !one.node.domain.is_empty());
         Self {
             nodes,
             request,
+            labelled: if has_domains {
+                candidates.clone()
+            } else {
+                Vec::new()
+            },
+            waiting: Waiting::default(),
             candidates,
             sender,
             answers,
@@ -220,8 +263,13 @@ impl<'a> Writing<'a> {
         let Some(place) = topology::next(candidates, &taken) else {
             return false;
         };
-        let Candidate { node, peer, .. } = self.candidates.remove(place);
-        let id = node.id;
+        let next = self.candidates.remove(place);
+        self.start(next);
+        true
+    }
+
+    fn start(&mut self, Candidate { node, peer, .. }: Candidate<'a>) {
+        let (id, is_over) = (node.id, self.waiting.0.clone());
         self.pending.push((id, peer.clone()));
         self.taken.push((id, &node.domain));
         let (request, sender, nodes) = (
@@ -231,11 +279,58 @@ impl<'a> Writing<'a> {
         );
         tokio::spawn(request_id::carry(async move {
             let chunk = (request.chunk.id, request.chunk.crc);
-            let answer = put(&nodes, &peer, chunk, &request.bytes).await;
+            let answer = put(&nodes, &peer, chunk, &request.bytes, &is_over).await;
             // If the write has failed, the receiver is gone.
             sender.send((id, answer)).await.ok();
         }));
-        true
+    }
+
+    /// Returns the failure domains of these nodes.
+    fn domains(&self, of: impl Fn(&Candidate<'a>) -> bool) -> BTreeSet<Domain<'a>> {
+        let nodes = self.labelled.iter().filter(|one| of(one));
+        nodes.map(|one| domain_of(one.node)).collect()
+    }
+
+    /// Returns the number of domains that must answer, by the present view.
+    fn needed_domains(&self) -> usize {
+        if self.labelled.is_empty() {
+            return 0;
+        }
+        let view = self.nodes.view();
+        let is_down = |id| view.node(id).is_none_or(|it| it.health == Health::Down);
+        let up = self.domains(|one| !one.is_last_resort && !is_down(one.node.id));
+        up.len().min(self.request.quorum.into())
+    }
+
+    fn answered_domains(&self) -> BTreeSet<Domain<'a>> {
+        self.domains(|one| self.good.iter().any(|(id, _)| *id == one.node.id))
+    }
+
+    /// Asks nodes of further domains until enough domains were asked. With `again`, also asks nodes
+    /// that have failed, unless they are full.
+    fn start_missing_domains(&mut self, again: bool) {
+        loop {
+            let taken = self.domains(|one| self.taken.iter().any(|(id, _)| *id == one.node.id));
+            if taken.len() >= self.needed_domains() {
+                return;
+            }
+            let is_new = |one: &Candidate<'_>| !taken.contains(&domain_of(one.node));
+            let may_work = |(_, error): &(_, ChunkError)| !matches!(error, ChunkError::Full { .. });
+            let failed = |one: &Candidate<'_>| {
+                let mut bad = self.bad.iter().filter(|bad| again && may_work(bad));
+                bad.any(|(id, _)| *id == one.node.id)
+            };
+            if let Some(place) = self.candidates.iter().position(is_new) {
+                let next = self.candidates.remove(place);
+                self.start(next);
+            } else if let Some(next) = self.labelled.iter().find(|one| is_new(one) && failed(one)) {
+                let next = next.clone();
+                self.bad.retain(|(id, _)| *id != next.node.id);
+                self.start(next);
+            } else {
+                return;
+            }
+        }
     }
 
     fn note(&mut self, (id, answer): ReplicaAck) {
@@ -250,21 +345,32 @@ impl<'a> Writing<'a> {
         }
     }
 
-    fn written(&self) -> bool {
+    fn has_copies(&self) -> bool {
         self.good.len() >= usize::from(self.request.quorum)
     }
 
     async fn until_quorum(&mut self) -> Result<(), WriteError> {
-        let mut ask_more_at = Instant::now() + ASK_MORE_AFTER;
-        while !self.written() {
-            if self.pending.is_empty() && !self.start_next() {
-                return Err(self.failure());
+        let begun = Instant::now();
+        let mut ask_more_at = begun + ASK_MORE_AFTER;
+        while !self.has_copies() || self.answered_domains().len() < self.needed_domains() {
+            self.start_missing_domains(false);
+            if self.pending.is_empty() {
+                let is_full =
+                    |(_, error): &(_, ChunkError)| matches!(error, ChunkError::Full { .. });
+                let goes_on = if self.has_copies() {
+                    begun.elapsed() < DOWN_WITHIN && !self.bad.iter().all(is_full)
+                } else {
+                    self.start_next()
+                };
+                if !goes_on {
+                    return Err(self.failure());
+                }
             }
             match timeout_at(ask_more_at, self.answers.recv()).await {
                 Ok(Some(answer)) => {
                     let failed = answer.1.is_err();
                     self.note(answer);
-                    if failed {
+                    if failed && !self.has_copies() {
                         self.start_next();
                     }
                 }
@@ -273,6 +379,7 @@ impl<'a> Writing<'a> {
                     for _ in 0..self.pending.len() {
                         self.start_next();
                     }
+                    self.start_missing_domains(self.has_copies());
                     ask_more_at = Instant::now() + ASK_MORE_AFTER;
                 }
             }
@@ -326,8 +433,20 @@ impl<'a> Writing<'a> {
     }
 
     fn failure(&self) -> WriteError {
+        if self.has_copies() {
+            let (answered, needed) = (self.answered_domains().len(), self.needed_domains());
+            return failure(&self.bad, answered, needed as u8);
+        }
         failure(&self.bad, self.good.len(), self.request.quorum)
     }
+}
+
+/// A failure domain: its label, or the node that has none.
+pub(crate) type Domain<'a> = (&'a str, Option<NodeId>);
+
+/// Returns the failure domain of a node.
+pub(crate) fn domain_of(node: &NodeView) -> Domain<'_> {
+    (&node.domain, node.domain.is_empty().then_some(node.id))
 }
 
 /// Returns how long a successful write waits for this node.
@@ -367,15 +486,16 @@ pub(crate) fn failure(bad: &[(NodeId, ChunkError)], answered: usize, quorum: u8)
     }
 }
 
-/// Puts a chunk on one node and records the duration.
+/// Puts a chunk on one node and records the duration. `is_over` says whether the write has ended.
 pub(crate) async fn put(
     nodes: &Nodes,
     peer: &Arc<Peer>,
     chunk: (ChunkId, Crc32c),
     bytes: &Bytes,
+    is_over: &AtomicBool,
 ) -> Result<Incarnation, ChunkError> {
     let begun = Instant::now();
-    let mut put = std::pin::pin!(put_with_retries(peer, chunk, bytes, begun));
+    let mut put = std::pin::pin!(put_with_retries(peer, chunk, bytes, is_over, begun));
     let answer = match timeout_at(begun + SILENT_AFTER, put.as_mut()).await {
         Ok(answer) => answer,
         Err(_) => {
@@ -399,17 +519,26 @@ pub(crate) async fn put(
 }
 
 /// Puts a chunk. Repeats it for a while if the node is busy, so that short bursts cause no errors.
+///
+/// After a timeout, it is repeated only while its write waits. The node answers the second put when
+/// the first one is durable. Other puts end, so that a node that hangs holds no memory for long.
 async fn put_with_retries(
     peer: &Peer,
     (id, crc): (ChunkId, Crc32c),
     bytes: &Bytes,
+    is_over: &AtomicBool,
     begun: Instant,
 ) -> Result<Stored, ChunkError> {
     loop {
+        let sent = Instant::now();
         match peer.store.put(id, crc, bytes.clone()).await {
             Err(ChunkError::Busy) if begun.elapsed() < BUSY_FOR => {
                 tokio::time::sleep(BUSY_RETRY).await
             }
+            Err(ChunkError::Unreachable { .. })
+                if sent.elapsed() >= CHUNK_TIMEOUT
+                    && begun.elapsed() < SLOW_PUT_WITHIN
+                    && !is_over.load(Ordering::Relaxed) => {}
             answer => return answer,
         }
     }

@@ -127,12 +127,13 @@ impl Stage {
     }
 
     /// `release-hold`: compares the restored metadata with the nodes and allows deletions again.
-    pub(crate) async fn release_hold(&mut self) -> Result<String, DemoError> {
+    pub(crate) async fn release_hold(&mut self, words: &Words) -> Result<String, DemoError> {
         let coords = self.coordinators()?;
-        let ran = self
-            .cluster
-            .kvfs(&["meta", "release-hold", "--coord", &coords])
-            .await?;
+        let mut arguments = vec!["meta", "release-hold", "--coord", &coords];
+        if words.get("force") == Some("yes") {
+            arguments.push("--force");
+        }
+        let ran = self.cluster.kvfs(&arguments).await?;
         self.command_answer(ran, "is released")
     }
 

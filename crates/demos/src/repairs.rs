@@ -227,5 +227,5 @@ impl Stage {
 
 /// Returns whether all data is safe and on the right nodes.
 pub(crate) fn is_settled(status: &ClusterStatus) -> bool {
-    status.data.state == DataState::Safe && status.misplaced == 0
+    status.data.state == DataState::Safe && status.misplaced + status.data.arriving == 0
 }

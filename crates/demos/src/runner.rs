@@ -286,7 +286,7 @@ mod tests {
             Ok(GcReport::default())
         }
 
-        async fn lose_node(&self, _: &str) -> Result<(), AdminError> {
+        async fn lose_node(&self, _: &str, _: bool) -> Result<(), AdminError> {
             Err(AdminError::NotFound("not supported by the fake".into()))
         }
     }

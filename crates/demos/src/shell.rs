@@ -77,6 +77,9 @@ fn line(cluster: &Processes, words: &Words) -> Option<String> {
         "restore" => Some(format!(
             "kvfs meta restore --from {first}.kvfs --data-dir … --force"
         )),
+        "release-hold" if words.get("force") == Some("yes") => {
+            Some("kvfs meta release-hold --force".into())
+        }
         "release-hold" => Some("kvfs meta release-hold".into()),
         "replay" => Some("kvfs meta replay …; kvfs meta hash".into()),
         "hashes" => Some("kvfs meta hash --coord …   # of each".into()),

@@ -54,7 +54,7 @@ impl Stage {
             "verify" => self.verify(words).await?,
             "spoil" => self.spoil(words)?,
             "restore" => self.restore(words).await?,
-            "release-hold" => self.release_hold().await?,
+            "release-hold" => self.release_hold(words).await?,
             "replay" => self.replay(words).await?,
             "put" => self.put(words).await?,
             "cut-put" => self.cut_put(words).await?,

@@ -70,7 +70,7 @@ pub const VERBS: &[Verb] = verbs! {
     "verify" "NAME" &[], true;
     "spoil" "NAME" &[], true;
     "restore" "NAME PROCESS" &[], true;
-    "release-hold" "" &[], true;
+    "release-hold" "" &["force"], true;
     "replay" "PROCESS" &[], true;
     "backups" "PROCESS" &[], true;
     "runs" "PROCESS" &[], true;

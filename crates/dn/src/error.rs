@@ -27,8 +27,8 @@ pub enum OpenError {
     },
     /// The stamp file is invalid.
     #[error(
-        "{path}: {source}; if the disk is damaged, start a node with another address on an empty \
-        directory and add it with `kvfs node add`"
+        "{path}: {source}; if the disk is damaged, keep this directory until `kvfs status` says \
+        safe, and add a node with another address and a new directory with `kvfs node add`"
     )]
     Stamp {
         /// The stamp's file.

@@ -28,7 +28,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use api::{Disk, pages};
+use api::{Disk, DiskFile, disk, pages};
 use bytes::Bytes;
 use domain::ChunkId;
 use domain::chunking::MAX_CHUNK_BYTES;
@@ -112,16 +112,11 @@ impl Layout {
             }
         }
         self.settle()?;
-        for parent in self.root.ancestors().skip(1) {
-            let parent = if parent.as_os_str().is_empty() {
-                Path::new(".")
-            } else {
-                parent
-            };
+        for parent in disk::ancestors(&self.root) {
             match self.sync_dir(parent) {
-                // Without permission to open the directory, this process cannot have created a name
-                // in it.
-                Err(DiskError::Io(error)) if error.kind() == ErrorKind::PermissionDenied => {
+                Err(DiskError::Io(error) | DiskError::Sync(error))
+                    if disk::is_beyond_reach(&error) =>
+                {
                     return Ok(());
                 }
                 synced => synced?,
@@ -248,7 +243,7 @@ impl Layout {
 
     /// Returns the list of backups; `None` if there is none.
     pub fn read_backups(&self) -> io::Result<Option<Vec<u8>>> {
-        match api::disk::read(&*self.disk, &self.root.join(BACKUPS)) {
+        match disk::read(&*self.disk, &self.root.join(BACKUPS)) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             list => list.map(Some),
         }
@@ -266,6 +261,15 @@ impl Layout {
         if let Some(bytes) = self.segments.read(id)? {
             return Ok(ChunkRead::Bytes(bytes.into()));
         }
+        self.read_file(id, |file, bytes| file.read_at(bytes, 0))
+    }
+
+    /// Reads the chunk's own file with `read`.
+    fn read_file(
+        &self,
+        id: ChunkId,
+        read: impl FnOnce(&dyn DiskFile, &mut [u8]) -> io::Result<()>,
+    ) -> io::Result<ChunkRead> {
         let file = match self.disk.open(&self.path(id)) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(ChunkRead::Nothing),
             opened => opened?,
@@ -274,7 +278,7 @@ impl Layout {
         if length > u64::from(MAX_CHUNK_BYTES) {
             return Ok(ChunkRead::TooLong(length));
         }
-        let bytes = pages::filled(length as usize, |bytes| file.read_at(bytes, 0))?;
+        let bytes = pages::filled(length as usize, |bytes| read(&*file, bytes))?;
         Ok(ChunkRead::Bytes(bytes))
     }
 
@@ -283,9 +287,7 @@ impl Layout {
         if let Some(bytes) = self.segments.read_uncached(id)? {
             return Ok(ChunkRead::Bytes(bytes.into()));
         }
-        // If this fails, the read shows why.
-        let _ = self.disk.drop_cache(&self.path(id));
-        self.read(id)
+        self.read_file(id, |file, bytes| file.read_uncached_at(bytes, 0))
     }
 
     /// Returns the unverified bytes of a small chunk if they are in memory. Does not wait for the

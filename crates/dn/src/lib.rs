@@ -23,6 +23,7 @@ pub mod blocks;
 pub mod budget;
 mod bulk;
 mod connection;
+mod device;
 pub mod directory;
 pub mod error;
 mod framed;

@@ -220,6 +220,27 @@ impl Node {
         )
     }
 
+    /// Returns the error of the last check of the device, if it failed (see [`crate::device`]).
+    pub fn disk_failure(&self) -> Option<String> {
+        self.shared.store.device().failure()
+    }
+
+    /// Starts a check of the device if one is due. Does not wait for it, because the disk may be
+    /// slow.
+    fn check_device(&self) {
+        let (store, now) = (
+            self.shared.store.clone(),
+            self.shared.jobs.clock.monotonic(),
+        );
+        if store.device().begin_check(now) {
+            let timed = self.shared.jobs.begin(true);
+            self.shared.disk.spawn(Box::new(move || {
+                let _until_done = timed;
+                store.check_device(now);
+            }));
+        }
+    }
+
     /// A share of the write budget for a body of `bytes`, to be taken before the body is read.
     pub fn reserve(&self, bytes: u64) -> Result<Share, ChunkError> {
         self.shared.writes.take(bytes)
@@ -586,13 +607,24 @@ impl ChunkStore for Node {
 
     async fn verify(&self, id: ChunkId, from_disk: bool) -> Result<(), ChunkError> {
         self.check_directory()?;
-        self.job(move |store| store.verify(id, from_disk)).await
+        // Otherwise a put could replace the copy after the read, and the new one would be
+        // distrusted.
+        let turn = self.lock_chunk(&id).await;
+        self.job(move |store| {
+            let _until_done = turn;
+            store.verify(id, from_disk)
+        })
+        .await
     }
 
     async fn status(&self) -> Result<NodeStatus, ChunkError> {
         // Taken first: asking for the free space is a job, too.
         let disk_wait = self.shared.jobs.oldest();
         let disk_wait_ms = disk_wait.as_millis() as u64;
+        self.check_device();
+        if let Some(reason) = self.disk_failure() {
+            return Err(ChunkError::Disk { reason });
+        }
         let known = self.shared.last_status.lock().clone();
         let status = match known {
             // Each question to a disk that hangs would take one more thread. Who the node is must

@@ -2,7 +2,7 @@
 //! explains why).
 //!
 //! Reads are still served, because each is verified. A marker file keeps the state over restarts.
-//! The cluster does not copy the chunks to other nodes yet.
+//! The coordinator counts such a node as down, and later creates its replicas again elsewhere.
 
 use std::path::Path;
 
@@ -57,6 +57,12 @@ impl Poison {
         ChunkError::Poisoned {
             reason: self.reason().unwrap_or(reason),
         }
+    }
+
+    /// Lets the store serve reads only, until the next start.
+    pub fn set_for_now(&self, reason: String) {
+        tracing::error!(reason, "this store takes no writes");
+        self.reason.send_replace(Some(reason));
     }
 
     /// Waits until the store is poisoned and returns the reason.

@@ -1,18 +1,18 @@
 //! The stamp: a file that names the cluster and the node of a data directory.
 //!
-//! The file has two slots and a fixed size. Each write goes to the older slot. So a start needs no
-//! new file and no new block, and works on a full file system. If a power failure interrupts a
-//! write, the other slot is still valid.
+//! The file has two slots and a fixed size. So a start needs no new file and no new block, and
+//! works on a full file system. A write goes to one slot, and after a sync to the other. If a power
+//! failure interrupts it, or a sector fails later, one slot is still valid.
 //!
 //! ```text
-//! byte     0: crc32c, length, (counter, identity)   counters 1, 3, 5, …
-//! byte 4,096: crc32c, length, (counter, identity)   counters 2, 4, 6, …
+//! byte     0: crc32c, length, (counter, identity)   written first for counters 1, 3, 5, …
+//! byte 4,096: crc32c, length, (counter, identity)   written first for counters 2, 4, 6, …
 //! ```
 //!
 //! The valid slot with the larger counter counts. Copy-on-write file systems such as btrfs still
 //! need a free block.
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use api::Disk;
@@ -43,7 +43,7 @@ impl StampFile {
         let path = root.join(NAME);
         // Read what the disk has, not what a failed process left in memory. This is best effort.
         let _ = disk.drop_cache(&path);
-        let bytes = match api::disk::read(disk, &path) {
+        let bytes = match read_slots(disk, &path) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 return Ok((
@@ -75,19 +75,48 @@ impl StampFile {
     pub fn write(&self, layout: &Layout, identity: &NodeIdentity) -> Result<(), DiskError> {
         let mut counter = self.counter.lock();
         let next = *counter + 1;
-        let mut slot = encode(next, identity);
-
+        let slot = encode(next, identity);
         if *counter == 0 {
-            slot.resize(2 * SLOT_BYTES, 0);
-            layout.replace(layout.root(), NAME, &slot)?;
-        } else {
-            layout.overwrite(&layout.root().join(NAME), offset(next), &slot)?;
+            layout.replace(layout.root(), NAME, &slot.repeat(2))?;
+            *counter = next;
+            return Ok(());
         }
 
+        let path = layout.root().join(NAME);
+        layout.overwrite(&path, offset(next), &slot)?;
         // After an error the next write goes to the same slot again, because the other is durable.
         *counter = next;
-        Ok(())
+        // With an older witness in the other slot, damage to this one would look like a rollback.
+        match layout.overwrite(&path, offset(next + 1), &slot) {
+            Err(DiskError::Io(error)) => {
+                tracing::warn!(%error, "failed to write the second slot of the stamp");
+                Ok(())
+            }
+            written => written,
+        }
     }
+
+    /// Reads the file from the device, past the page cache.
+    pub fn probe(disk: &dyn Disk, root: &Path) -> io::Result<()> {
+        let mut bytes = vec![0; 2 * SLOT_BYTES];
+        disk.open(&root.join(NAME))?.read_uncached_at(&mut bytes, 0)
+    }
+}
+
+/// Returns the bytes of the file. One slot may be unreadable, and then counts as damaged.
+fn read_slots(disk: &dyn Disk, path: &Path) -> io::Result<Vec<u8>> {
+    api::disk::read(disk, path).or_else(|error| {
+        let file = disk.open(path)?;
+        let mut bytes = vec![0; 2 * SLOT_BYTES];
+        let mut readable = 0;
+        for (slot, at) in bytes.chunks_mut(SLOT_BYTES).zip([0, SLOT_BYTES as u64]) {
+            match file.read_at(slot, at) {
+                Ok(()) => readable += 1,
+                Err(_) => slot.fill(0xff),
+            }
+        }
+        if readable == 0 { Err(error) } else { Ok(bytes) }
+    })
 }
 
 /// Converts the stamp of a directory in format 1. Returns `None` if `bytes` are anything else.
@@ -225,8 +254,8 @@ mod tests {
         assert!(disk.corrupt(Path::new("/stamp"), SLOT_BYTES + 12));
         assert_eq!(
             read(&disk),
-            Some(identity(2)),
-            "the stamp of boot 1, raised by one"
+            Some(identity(3)),
+            "the stamp of boot 2, raised by one"
         );
         assert!(disk.corrupt(Path::new("/stamp"), 12));
         assert!(StampFile::open(&disk, Path::new("/")).is_err());

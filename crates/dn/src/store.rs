@@ -5,9 +5,10 @@
 //!
 //! - **Chunks in the inventory are durable.** A chunk is added after its last sync, or at a start
 //!   after its directory was synced.
-//! - **`present` means equal bytes.** If a put finds its chunk, the store compares the bytes. If
-//!   they differ, the id decides: a damaged copy is replaced, and wrong bytes in the request are
-//!   refused.
+//! - **`present` means equal bytes.** If a put finds its chunk, the store compares the bytes on
+//!   the device. If they differ, the id decides: a damaged copy is replaced, and wrong bytes in the
+//!   request are refused.
+//! - **A damaged copy stays damaged** until it is written again, whatever the page cache has.
 //! - **Each answer has a new token.** So a delete that was planned before a put or touch fails. A
 //!   chunk that was not used since the start has the token 0 of the present boot counter.
 //! - **A failed sync ends the store** (see [`crate::poison`]). Other errors only fail their
@@ -16,21 +17,24 @@
 //! A small chunk needs about 50 bytes of memory, in the index of the segments. Other chunks are
 //! listed here, which takes 40 bytes. Each token needs 50 more until the next start.
 
-use std::cmp::Ordering;
+mod identity;
+
 use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
-use api::chunk_store::{Held, MerkleSummary, NodeIdentity, Restamp, Stored};
+use api::chunk_store::{Held, MerkleSummary, NodeIdentity, Stored};
 use api::disk::Space;
 use api::{ChunkError, Clock, Disk, Entropy, NodeStatus};
 use bytes::Bytes;
 use domain::merkle::{self, Bucket};
 use domain::record::HoldingRow;
-use domain::{ChunkId, Crc32c, Incarnation, NodeId, Token};
+use domain::{ChunkId, Crc32c, Token};
 use parking_lot::Mutex;
 
+use crate::device::Device;
 use crate::error::{DiskError, OpenError};
 use crate::id_map::IdMap;
 use crate::layout::{ChunkRead, Layout};
@@ -53,6 +57,7 @@ pub struct FilesStore {
     clock: Arc<dyn Clock>,
     entropy: Arc<dyn Entropy>,
     poison: Poison,
+    device: Device,
     room: Room,
     formatting: Mutex<()>,
     state: Mutex<StoreState>,
@@ -114,12 +119,16 @@ impl FilesStore {
             clock,
             entropy,
             poison,
+            device: Device::default(),
             room: Room::new(reserve),
             formatting: Mutex::new(()),
             state: Mutex::default(),
             _lock: lock,
         };
 
+        let space = store.disk.space(&directory).map_err(failed)?;
+        let segments = store.layout.segments();
+        segments.set_reserve(store.room.reserve(space));
         match identity {
             Some(identity) => store.start(identity).map_err(failed)?,
             None => store.state.lock().unstamped = store.count_files().map_err(failed)?,
@@ -138,6 +147,35 @@ impl FilesStore {
     /// Returns the state of the store: usable or poisoned.
     pub fn poison(&self) -> &Poison {
         &self.poison
+    }
+
+    /// Returns what is known about the device.
+    pub(crate) fn device(&self) -> &Device {
+        &self.device
+    }
+
+    /// Checks the device (see [`crate::device`]), and lets the segments react to its free space.
+    pub(crate) fn check_device(&self, begun: Duration) {
+        let root = self.layout.root();
+        let is_writable = self.poison.check().is_ok();
+        let read = || match self.identity() {
+            Ok(_) => StampFile::probe(&*self.disk, root),
+            Err(_) => Ok(()),
+        };
+        let write = || {
+            let _one_at_a_time = self.formatting.lock();
+            match self.identity() {
+                Ok(identity) if is_writable => self
+                    .write_stamp(&identity)
+                    .or_else(|trouble| self.poison_or(trouble)),
+                _ => Ok(()),
+            }
+        };
+        self.device.check(begun, read, write);
+
+        if is_writable && self.identity().is_ok() {
+            self.layout.segments().watch_space();
+        }
     }
 
     /// Returns the identity of the node, or [`ChunkError::NotThisNode`] if the directory has no
@@ -165,169 +203,6 @@ impl FilesStore {
         self.state.lock().files.len() + in_segments
     }
 
-    /// Stamps the directory. Refuses a directory with chunk files and no stamp: it belongs to
-    /// another store, or to a node that has lost its stamp. If it were stamped for this cluster,
-    /// its chunks would soon be deleted, because no record refers to them.
-    pub fn format(
-        &self,
-        cluster_id: u128,
-        generation: u64,
-        node: NodeId,
-    ) -> Result<NodeIdentity, ChunkError> {
-        let _one_at_a_time = self.formatting.lock();
-        if let Ok(known) = self.identity() {
-            if (known.cluster_id, known.node) != (cluster_id, node) {
-                return Err(other_node(known, cluster_id, node));
-            }
-            return self.raise(known, generation);
-        }
-
-        let files = self.state.lock().unstamped;
-        if files > 0 {
-            let reason = format!(
-                "{} contains {files} chunk files and no stamp; start the node on an empty \
-                directory",
-                self.layout.root().display()
-            );
-            return Err(ChunkError::NotThisNode { reason });
-        }
-
-        let incarnation = Incarnation(self.entropy.u64());
-        self.stamp_anew(NodeIdentity {
-            cluster_id,
-            generation,
-            node,
-            incarnation,
-            boot: 1,
-            witness: 0,
-        })
-    }
-
-    /// Writes the first stamp of a directory. Syncs existing chunk files before.
-    fn stamp_anew(&self, identity: NodeIdentity) -> Result<NodeIdentity, ChunkError> {
-        self.poison.check()?;
-        self.layout
-            .prepare()
-            .and_then(|()| self.layout.clean())
-            .map_err(|trouble| self.poison_if_sync_failed(trouble))?;
-        let files = self
-            .list_files()
-            .map_err(|trouble| self.poison_if_sync_failed(trouble))?;
-        files
-            .ids_after(None)
-            .try_for_each(|id| self.layout.adopt(id))
-            .map_err(|trouble| self.poison_if_sync_failed(trouble))?;
-        self.write_stamp(&identity)
-            .map_err(|trouble| self.poison_if_sync_failed(trouble))?;
-        self.set_inventory(identity, files);
-        Ok(identity)
-    }
-
-    /// Stores a higher `generation` durably. The caller must wait for changes that have passed
-    /// [`obey`](Self::obey) already.
-    fn raise(&self, known: NodeIdentity, generation: u64) -> Result<NodeIdentity, ChunkError> {
-        match generation.cmp(&known.generation) {
-            Ordering::Less => Err(ChunkError::Superseded {
-                named: generation,
-                obeyed: known.generation,
-            }),
-            Ordering::Equal => Ok(known),
-            Ordering::Greater => {
-                self.poison.check()?;
-                let identity = NodeIdentity {
-                    generation,
-                    ..known
-                };
-                self.write_stamp(&identity)
-                    .map_err(|trouble| self.poison_if_sync_failed(trouble))?;
-                self.state.lock().identity = Some(identity);
-                Ok(identity)
-            }
-        }
-    }
-
-    /// Fails if `named` is lower than the generation of this node.
-    pub fn obey(&self, named: Option<u64>) -> Result<(), ChunkError> {
-        let obeyed = self.identity()?.generation;
-        match named.filter(|named| *named < obeyed) {
-            Some(named) => Err(ChunkError::Superseded { named, obeyed }),
-            None => Ok(()),
-        }
-    }
-
-    /// Stores a witness if it is larger than the one in the stamp.
-    pub fn witness(&self, witness: u64) -> Result<NodeIdentity, ChunkError> {
-        let _one_at_a_time = self.formatting.lock();
-        let known = self.identity()?;
-        self.poison.check()?;
-        if witness <= known.witness {
-            return Ok(known);
-        }
-        self.change_identity(NodeIdentity { witness, ..known })
-    }
-
-    /// Gives the directory a new incarnation. The chunks stay and get new tokens.
-    pub fn restamp(&self, stamp: Restamp) -> Result<NodeIdentity, ChunkError> {
-        let _one_at_a_time = self.formatting.lock();
-        if stamp.was.is_none() && self.identity().is_err() {
-            let Restamp {
-                cluster_id,
-                generation,
-                node,
-                boot,
-                ..
-            } = stamp;
-            let incarnation = Incarnation(self.entropy.u64());
-            let identity = NodeIdentity {
-                cluster_id,
-                generation,
-                node,
-                incarnation,
-                boot: boot + 1,
-                witness: 0,
-            };
-            return self.stamp_anew(identity);
-        }
-
-        let known = self.identity()?;
-        self.poison.check()?;
-        if known.cluster_id != stamp.cluster_id {
-            return Err(other_node(known, stamp.cluster_id, stamp.node));
-        }
-        if stamp.generation < known.generation {
-            return Err(ChunkError::Superseded {
-                named: stamp.generation,
-                obeyed: known.generation,
-            });
-        }
-
-        if Some(known.incarnation) != stamp.was {
-            // The request was repeated, or another process was faster. The latter is an error if it
-            // used another node id.
-            return if known.node == stamp.node {
-                Ok(known)
-            } else {
-                Err(other_node(known, stamp.cluster_id, stamp.node))
-            };
-        }
-
-        self.change_identity(NodeIdentity {
-            cluster_id: stamp.cluster_id,
-            generation: stamp.generation,
-            node: stamp.node,
-            incarnation: Incarnation(self.entropy.u64()),
-            boot: known.boot.max(stamp.boot) + 1,
-            witness: 0,
-        })
-    }
-
-    fn change_identity(&self, identity: NodeIdentity) -> Result<NodeIdentity, ChunkError> {
-        self.write_stamp(&identity)
-            .map_err(|trouble| self.poison_if_sync_failed(trouble))?;
-        self.state.lock().identity = Some(identity);
-        Ok(identity)
-    }
-
     /// Replaces the list of backups, if the caller's generation of the metadata is not outdated.
     pub fn set_backups(&self, generation: Option<u64>, list: &[u8]) -> Result<(), ChunkError> {
         // A new generation is stored under this lock, too. So no older list can follow.
@@ -342,7 +217,9 @@ impl FilesStore {
     /// Returns the list of backups.
     pub fn backups(&self) -> Result<Option<Vec<u8>>, ChunkError> {
         self.identity()?;
-        self.layout.read_backups().map_err(io_error)
+        self.layout
+            .read_backups()
+            .map_err(|error| self.failed(error))
     }
 
     /// Stores `bytes` durably under `id`. The caller has compared them with their CRC-32C.
@@ -360,6 +237,7 @@ impl FilesStore {
             self.layout
                 .write(id, bytes, is_listed)
                 .map_err(|trouble| self.poison_if_sync_failed(trouble))?;
+            self.device.forget(&id);
         }
 
         Ok(Stored {
@@ -386,6 +264,7 @@ impl FilesStore {
         let written = move |written: Result<(), DiskError>| {
             let written = written.map_err(|trouble| store.poison_if_sync_failed(trouble));
             done(written.and_then(|()| {
+                store.device.forget(&id);
                 let identity = store.identity()?;
                 Ok(Stored {
                     incarnation: identity.incarnation,
@@ -403,7 +282,16 @@ impl FilesStore {
     pub fn touch(&self, id: ChunkId) -> Result<Stored, ChunkError> {
         let identity = self.identity()?;
         self.poison.check()?;
-        if self.is_listed(&id) && self.layout.length(id).map_err(io_error)?.is_some() {
+        if self.device.is_damaged(&id) {
+            return Err(ChunkError::Damaged { id });
+        }
+        if self.is_listed(&id)
+            && self
+                .layout
+                .length(id)
+                .map_err(|error| self.failed(error))?
+                .is_some()
+        {
             Ok(Stored {
                 incarnation: identity.incarnation,
                 token: self.list_with_new_token(identity, id),
@@ -418,7 +306,11 @@ impl FilesStore {
     /// given.
     pub fn read(&self, id: ChunkId, crc: Option<Crc32c>) -> Result<Bytes, ChunkError> {
         self.identity()?;
-        Self::verified(id, crc, self.layout.read(id).map_err(io_error)?)
+        Self::verified(
+            id,
+            crc,
+            self.layout.read(id).map_err(|error| self.failed(error))?,
+        )
     }
 
     /// Returns the bytes of `found` if they match `crc`, or else `id` if there is no checksum.
@@ -463,7 +355,7 @@ impl FilesStore {
         self.identity()?;
         self.layout
             .length(id)
-            .map_err(io_error)?
+            .map_err(|error| self.failed(error))?
             .ok_or(ChunkError::Missing { id })
     }
 
@@ -521,6 +413,7 @@ impl FilesStore {
     /// Removes a chunk from the inventory if its bytes were removed.
     fn end_delete(&self, id: ChunkId, removed: Result<(), DiskError>) -> Result<(), ChunkError> {
         removed.map_err(|trouble| self.poison_if_sync_failed(trouble))?;
+        self.device.forget(&id);
         let mut state = self.state.lock();
         state.files.remove(&id);
         state.tokens.remove(&id);
@@ -532,7 +425,7 @@ impl FilesStore {
     pub fn page(&self, after: Option<ChunkId>, limit: usize) -> Result<Vec<ChunkId>, ChunkError> {
         self.identity()?;
         let in_segments = self.layout.segments().page(after, limit);
-        let mut ids = in_segments.map_err(io_error)?;
+        let mut ids = in_segments.map_err(|error| self.failed(error))?;
         ids.extend(self.state.lock().files.ids_after(after).take(limit));
         ids.sort_unstable();
         ids.truncate(limit);
@@ -562,7 +455,11 @@ impl FilesStore {
     }
 
     fn ids_of(&self, state: &StoreState, bucket: u8) -> Result<Vec<ChunkId>, ChunkError> {
-        let mut ids = self.layout.segments().ids(bucket).map_err(io_error)?;
+        let mut ids = self
+            .layout
+            .segments()
+            .ids(bucket)
+            .map_err(|error| self.failed(error))?;
         ids.extend(state.files.bucket(bucket).map(|(id, ())| *id));
         ids.sort_unstable();
         Ok(ids)
@@ -581,6 +478,12 @@ impl FilesStore {
     /// disk, until it has read [`TALLY_FILES`].
     pub fn tally(&self, first: u8) -> Result<Vec<HoldingRow>, ChunkError> {
         self.identity()?;
+        if first == 0 {
+            let lost = self.layout.segments().forget_cut_off();
+            if lost.map_err(|error| self.failed(error))? > 0 {
+                self.state.lock().buckets.fill(None);
+            }
+        }
         let (mut tallies, mut files) = (Vec::new(), 0);
         for bucket in first..=u8::MAX {
             let ids = self
@@ -589,7 +492,7 @@ impl FilesStore {
                 .map_err(|trouble| self.poison_if_sync_failed(trouble))?;
             let mut tally = HoldingRow::default();
             for id in ids {
-                if let Some(length) = self.layout.length(id).map_err(io_error)? {
+                if let Some(length) = self.layout.length(id).map_err(|error| self.failed(error))? {
                     tally.add(&id, length);
                 }
             }
@@ -606,17 +509,33 @@ impl FilesStore {
     /// memory.
     pub fn verify(&self, id: ChunkId, from_disk: bool) -> Result<(), ChunkError> {
         self.identity()?;
+        if self.device.is_damaged(&id) {
+            return Err(ChunkError::Damaged { id });
+        }
         let found = if from_disk {
             self.layout.read_uncached(id)
         } else {
             self.layout.read(id)
         };
-        Self::verified(id, None, found.map_err(io_error)?).map(drop)
+        // After a shortage of files, nothing is known about the copy.
+        let is_known = !found.as_ref().is_err_and(api::disk::is_shortage);
+        let found = found.map_err(|error| self.failed(error));
+        let verified = found.and_then(|found| Self::verified(id, None, found));
+        if is_known
+            && let Err(error @ (ChunkError::Damaged { .. } | ChunkError::Disk { .. })) = &verified
+        {
+            tracing::warn!(chunk = %id, %error, "a copy is damaged");
+            self.device.distrust(id);
+        }
+        verified.map(drop)
     }
 
     /// Returns identity and state of the node, even if it has no stamp.
     pub fn status(&self) -> Result<NodeStatus, ChunkError> {
-        let space = self.disk.space(self.layout.root()).map_err(io_error)?;
+        let space = self
+            .disk
+            .space(self.layout.root())
+            .map_err(|error| self.failed(error))?;
         let (identity, unstamped) = {
             let state = self.state.lock();
             (state.identity, state.unstamped)
@@ -651,13 +570,13 @@ impl FilesStore {
         if self.poison.reason().is_none()
             && let Err(trouble) = self.layout.prepare().and_then(|()| self.layout.clean())
         {
-            self.poison_or(trouble)?;
+            self.read_only_or(trouble)?;
         }
 
         if self.poison.reason().is_none() {
             identity.boot += 1;
             self.write_stamp(&identity)
-                .or_else(|trouble| self.poison_or(trouble))?;
+                .or_else(|trouble| self.read_only_or(trouble))?;
         }
 
         match self.list_files() {
@@ -668,12 +587,24 @@ impl FilesStore {
         self.merkle().map(drop).map_err(io::Error::other)
     }
 
+    /// Continues a start with reads only, if the disk is read-only or a sync has failed.
+    fn read_only_or(&self, trouble: DiskError) -> io::Result<()> {
+        match trouble {
+            DiskError::Io(error) if error.kind() == ErrorKind::ReadOnlyFilesystem => {
+                let reason = "its file system was read-only at the start";
+                self.poison.set_for_now(reason.into());
+                Ok(())
+            }
+            trouble => self.poison_or(trouble),
+        }
+    }
+
     fn poison_or(&self, trouble: DiskError) -> io::Result<()> {
         match trouble {
             DiskError::Io(error) => Err(error),
             DiskError::Sync(error) => {
                 self.poison
-                    .set(&*self.disk, format!("a sync failed at the start: {error}"));
+                    .set(&*self.disk, format!("a sync failed: {error}"));
                 Ok(())
             }
         }
@@ -721,9 +652,12 @@ impl FilesStore {
     /// Returns `true` if the stored copy equals `bytes`. If they differ, fails unless `bytes` match
     /// `id`.
     fn compare(&self, id: ChunkId, bytes: &[u8]) -> Result<bool, ChunkError> {
-        let same_length = self.layout.length(id).map_err(io_error)? == Some(bytes.len() as u64);
+        let same_length =
+            self.layout.length(id).map_err(|error| self.failed(error))? == Some(bytes.len() as u64);
         if same_length
-            && matches!(self.layout.read(id), Ok(ChunkRead::Bytes(stored)) if stored == bytes)
+            && !self.device.is_damaged(&id)
+            && let Ok(ChunkRead::Bytes(stored)) = self.layout.read_uncached(id)
+            && stored == bytes
         {
             return Ok(true);
         }
@@ -759,7 +693,7 @@ impl FilesStore {
         let identity = self.identity()?;
         let mut held = Vec::with_capacity(ids.len());
         for &id in ids {
-            if let Some(length) = self.layout.length(id).map_err(io_error)? {
+            if let Some(length) = self.layout.length(id).map_err(|error| self.failed(error))? {
                 held.push(Held {
                     id,
                     length,
@@ -770,17 +704,19 @@ impl FilesStore {
         Ok(held)
     }
 
+    fn failed(&self, error: io::Error) -> ChunkError {
+        self.device.note(&error, self.clock.monotonic());
+        ChunkError::Disk {
+            reason: error.to_string(),
+        }
+    }
+
     fn poison_if_sync_failed(&self, trouble: DiskError) -> ChunkError {
         match trouble {
             DiskError::Sync(error) => self
                 .poison
                 .set(&*self.disk, format!("a sync failed: {error}")),
-            DiskError::Io(error)
-                if matches!(
-                    error.kind(),
-                    ErrorKind::StorageFull | ErrorKind::QuotaExceeded
-                ) =>
-            {
+            DiskError::Io(error) if api::disk::is_full(&error) => {
                 let unknown = Space {
                     free: 0,
                     total: 0,
@@ -791,7 +727,7 @@ impl FilesStore {
                 self.room
                     .full(self.disk.space(self.layout.root()).unwrap_or(unknown))
             }
-            DiskError::Io(error) => io_error(error),
+            DiskError::Io(error) => self.failed(error),
         }
     }
 }
@@ -807,18 +743,4 @@ impl StoreState {
 
 fn bucket_of(id: &ChunkId) -> usize {
     id.as_bytes()[0].into()
-}
-
-fn io_error(error: io::Error) -> ChunkError {
-    ChunkError::Disk {
-        reason: error.to_string(),
-    }
-}
-
-fn other_node(known: NodeIdentity, cluster_id: u128, node: NodeId) -> ChunkError {
-    let (theirs, ours) = (known.node, known.cluster_id);
-    let reason = format!(
-        "the directory is {theirs} of cluster {ours:032x}, not {node} of {cluster_id:032x}"
-    );
-    ChunkError::NotThisNode { reason }
 }

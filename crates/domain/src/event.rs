@@ -5,6 +5,9 @@ use serde::{Deserialize, Serialize};
 /// Number of events that are kept.
 pub const MAX_EVENTS: u64 = 10_000;
 
+/// Number of events about the cluster itself that are kept in addition, if they are older.
+pub const KEPT_CLUSTER_EVENTS: usize = 1000;
+
 /// What has happened. New kinds are added at the end, because their order is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EventKind {
@@ -62,6 +65,17 @@ pub enum EventKind {
     KeyChanged,
     /// An access key or URL key was removed.
     KeyRemoved,
+}
+
+impl EventKind {
+    /// Returns `false` for events about buckets and keys.
+    pub fn is_about_cluster(self) -> bool {
+        use EventKind::{BucketChanged, BucketCreated, BucketRemoved, KeyChanged, KeyRemoved};
+        !matches!(
+            self,
+            BucketCreated | BucketRemoved | BucketChanged | KeyChanged | KeyRemoved
+        )
+    }
 }
 
 /// Something that has happened.

@@ -431,7 +431,8 @@ pub struct RepairRow {
 /// from there.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScanRow {
-    /// Number of the layout for which the pass counts.
+    /// Number of the layout for which the pass counts. The pass that verifies files has none, and
+    /// keeps the bytes of its last complete pass here (see [`Self::last_bytes`]).
     pub epoch: u64,
     /// Where the pass began. Empty for the first record.
     pub from: Vec<u8>,
@@ -456,6 +457,15 @@ impl ScanRow {
     /// Returns whether all records were read with this layout.
     pub fn is_complete(&self, epoch: u64) -> bool {
         self.complete && self.epoch == epoch
+    }
+
+    /// Returns the bytes that the pass of `done_ms` has verified.
+    pub fn last_bytes(&self) -> u64 {
+        if self.complete && self.unread == 0 {
+            self.bytes
+        } else {
+            self.epoch
+        }
     }
 
     /// Returns a pass for a new layout. It begins where the last one is now.

@@ -162,8 +162,8 @@ pub enum LossCause {
         /// The one in the row.
         known: u64,
     },
-    /// An operator has replaced it.
-    #[error("it was replaced by hand")]
+    /// An operator has given it up, although it answers.
+    #[error("an operator has given its directory up")]
     Replaced,
     /// It did not answer for too long, so its replicas are created again on other nodes.
     #[error("it did not answer for too long")]

@@ -75,6 +75,23 @@ impl NodeView {
         }
     }
 
+    /// Creates the view of a node of which only the address is known.
+    pub fn unregistered(addr: &str) -> Self {
+        Self {
+            id: NodeId(0),
+            name: addr.into(),
+            addr: addr.into(),
+            incarnation: None,
+            boot: 0,
+            state: NodeState::In,
+            health: Health::Suspect,
+            generation: 0,
+            domain: String::new(),
+            class: ClassId::default(),
+            weight: 1,
+        }
+    }
+
     /// The directory that requests to the node are meant for.
     pub fn directory(&self) -> Option<Directory> {
         let boot = self.boot;

@@ -303,11 +303,11 @@ impl<'a> Check<'a> {
             let mut units = body.units.iter();
             units.any(|(unit, _)| self.unreadable.contains(&(body.row.class, *unit)))
         };
-        let lost = self.records.objects.iter().filter(|(_, object)| {
-            let bodies = self.records.bodies_of(object.body);
+        let lost = self.records.versions().filter(|version| {
+            let bodies = self.records.bodies_of(version.body);
             bodies.is_none_or(|bodies| bodies.into_values().any(unreadable))
         });
-        let lost: Vec<_> = lost.map(|(name, _)| name.to_string()).collect();
+        let lost: Vec<_> = lost.map(|version| version.to_string()).collect();
         self.report.verdict = match (lost.is_empty(), self.report.missing) {
             (false, _) => Verdict::Unreadable,
             (true, 0) => Verdict::Complete,

@@ -11,8 +11,8 @@ use domain::record::{
 };
 use domain::registry::NodeRow;
 use domain::stripe::Unit;
-use domain::version::{PartExtent, PartRow, VersionRow};
-use domain::{BucketName, ChunkId, ClassId, LogPosition, NodeId, ObjectKey, StripeId};
+use domain::version::{PartExtent, PartRow, VersionId, VersionRow};
+use domain::{ChunkId, ClassId, LogPosition, NodeId, StripeId};
 use meta::{Table, keys};
 use serde::de::DeserializeOwned;
 
@@ -30,6 +30,8 @@ pub struct Records {
     pub nodes: BTreeMap<NodeId, NodeRow>,
     /// The newest version of each object.
     pub(crate) objects: BTreeMap<ObjectName, ObjectRow>,
+    /// All other versions with their bodies, except delete markers.
+    pub(crate) old_versions: Vec<(ObjectName, VersionId, LogPosition)>,
     /// The bodies of all versions of all objects, and of the parts of uploads.
     pub(crate) named_bodies: BTreeSet<LogPosition>,
     pub(crate) bodies: BTreeMap<LogPosition, Body>,
@@ -61,6 +63,23 @@ impl RecordsReader {
             cluster_id,
             ..self.records
         })
+    }
+}
+
+/// A version of an object.
+pub(crate) struct Version<'a> {
+    pub name: &'a ObjectName,
+    /// Its id, unless it is the newest one.
+    pub old: Option<VersionId>,
+    pub body: LogPosition,
+}
+
+impl std::fmt::Display for Version<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self.old {
+            Some(id) => f.write_str(&meta::holders::old_version(self.name, id)),
+            None => self.name.fmt(f),
+        }
     }
 }
 
@@ -118,6 +137,17 @@ impl Records {
         row.map_or_else(|| format!("node {node}"), |row| row.addr.clone())
     }
 
+    /// Returns all versions: the name, the id unless it is the newest one, and the body.
+    pub(crate) fn versions(&self) -> impl Iterator<Item = Version<'_>> {
+        let newest = self
+            .objects
+            .iter()
+            .map(|(name, row)| (name, None, row.body));
+        let old = self.old_versions.iter();
+        let all = newest.chain(old.map(|(name, id, body)| (name, Some(*id), *body)));
+        all.map(|(name, old, body)| Version { name, old, body })
+    }
+
     /// Returns the chunks and stripes that only removed objects contain. The store deletes them
     /// soon.
     pub(crate) fn removed_units(&self) -> BTreeSet<(ClassId, Unit)> {
@@ -169,7 +199,7 @@ impl Records {
             let taken = match table {
                 Table::Nodes => self.node(key, value),
                 Table::Objects => self.object(key, value),
-                Table::History => self.old_version(value),
+                Table::History => self.old_version(key, value),
                 Table::Parts => self.part(value),
                 Table::Bodies => self.body(key, value),
                 Table::Extents => self.extent(key, value),
@@ -191,21 +221,19 @@ impl Records {
     }
 
     fn object(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
-        let end = key.windows(2).position(|two| two == [0, 0])?;
-        let bucket = BucketName::parse(std::str::from_utf8(&key[..end]).ok()?).ok()?;
-        let (key, _) = keys::parse_object(&key[end + 2..])?;
-        let key = ObjectKey::parse(&key).ok()?;
         // The newest version comes first.
-        let name = ObjectName { bucket, key };
+        let (name, _) = keys::parse_name(key)?;
         let row = VersionRow::decode(value).ok()?.object;
         self.named_bodies.insert(row.body);
         self.objects.entry(name).or_insert(row);
         Some(())
     }
 
-    fn old_version(&mut self, value: &[u8]) -> Option<()> {
+    fn old_version(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
+        let (name, at) = keys::parse_name(key)?;
         let row = VersionRow::decode(value).ok()?;
         if !row.info.is_marker {
+            self.old_versions.push((name, row.id(at), row.object.body));
             self.named_bodies.insert(row.object.body);
         }
         Some(())

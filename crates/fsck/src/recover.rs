@@ -16,6 +16,9 @@ use crate::{FsckError, Nodes};
 /// Directory for objects whose keys cannot be file names.
 const UNNAMED: &str = "unnamed";
 
+/// Directory for old versions. No bucket can have this name.
+const OLD_VERSIONS: &str = "_versions";
+
 /// List of the files in [`UNNAMED`], with their keys.
 const NAMES: &str = "unnamed.txt";
 
@@ -24,7 +27,9 @@ const NAMES: &str = "unnamed.txt";
 pub struct Recovered {
     /// Number of objects that were written.
     pub objects: u64,
-    /// Their bytes.
+    /// Number of old versions that were written in addition.
+    pub old_versions: u64,
+    /// The bytes of both.
     pub bytes: u64,
     /// Number of files that are named by a number, because the key cannot be a file name.
     pub unnamed: u64,
@@ -32,7 +37,8 @@ pub struct Recovered {
     pub lost: Vec<String>,
 }
 
-/// Writes each readable object as the file `to/BUCKET/KEY`. `to` must be empty or absent.
+/// Writes each readable object as the file `to/BUCKET/KEY`, and each old version as
+/// `to/_versions/ID/BUCKET/KEY`. `to` must be empty or absent.
 pub fn recover(records: &Records, nodes: &Nodes, to: &Path) -> Result<Recovered, FsckError> {
     let doing = || format!("writing to {}", to.display());
     fs::create_dir_all(to).map_err(FsckError::io(doing()))?;
@@ -46,19 +52,23 @@ pub fn recover(records: &Records, nodes: &Nodes, to: &Path) -> Result<Recovered,
     }
 
     let (mut recovered, mut names) = (Recovered::default(), String::new());
-    for (name, object) in &records.objects {
-        let Some(bodies) = records.content(object.body) else {
+    for version in records.versions() {
+        let Some(bodies) = records.content(version.body) else {
             recovered
                 .lost
-                .push(format!("{name}: its body has no record"));
+                .push(format!("{version}: its body has no record"));
             continue;
         };
-        let (path, file) = match create(to, name) {
+        let root = match version.old {
+            Some(id) => to.join(OLD_VERSIONS).join(id.to_string()),
+            None => to.to_owned(),
+        };
+        let (path, file) = match create(&root, version.name) {
             Some(created) => created,
             None => {
                 recovered.unnamed += 1;
                 let relative = format!("{UNNAMED}/{:06}", recovered.unnamed);
-                names += &format!("{relative}  {:?}\n", name.to_string());
+                names += &format!("{relative}  {:?}\n", version.to_string());
                 let path = to.join(relative);
                 let made = fs::create_dir_all(to.join(UNNAMED)).and_then(|()| File::create(&path));
                 (path, made.map_err(FsckError::io(doing()))?)
@@ -66,14 +76,15 @@ pub fn recover(records: &Records, nodes: &Nodes, to: &Path) -> Result<Recovered,
         };
         match copy(records, nodes, bodies, file).map_err(FsckError::io(doing()))? {
             Ok(bytes) => {
-                recovered.objects += 1;
+                recovered.objects += u64::from(version.old.is_none());
+                recovered.old_versions += u64::from(version.old.is_some());
                 recovered.bytes += bytes;
             }
             Err(unit) => {
                 fs::remove_file(&path).map_err(FsckError::io(doing()))?;
                 recovered
                     .lost
-                    .push(format!("{name}: {unit} cannot be read"));
+                    .push(format!("{version}: {unit} cannot be read"));
             }
         }
     }

@@ -104,11 +104,12 @@ pub async fn run(sources: Sources) -> Result<ExitCode> {
     })
 }
 
-/// Adds to `health` that the metadata is outdated.
+/// Adds to `health` that the metadata is outdated, or is not that of the nodes.
 fn with_outdated(health: AskHealth, coordinator: Arc<OnceLock<Coordinator>>) -> AskHealth {
     Arc::new(move || {
         let mut now = health();
-        now.not_ready = now.not_ready.or_else(|| coordinator.get()?.outdated());
+        let problem = |it: &Coordinator| it.refusal().or_else(|| it.outdated());
+        now.not_ready = now.not_ready.or_else(|| problem(coordinator.get()?));
         now
     })
 }

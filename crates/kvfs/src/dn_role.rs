@@ -52,7 +52,7 @@ pub async fn run(sources: Sources) -> Result<ExitCode> {
         platform.clock.clone(),
     );
     let metrics = Metrics::new();
-    measure::node(&metrics, &node);
+    measure::nodes(&metrics, vec![node.clone()]);
     let router = metrics_route::serve(
         &metrics,
         access_log::log(

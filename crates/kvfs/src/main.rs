@@ -81,6 +81,13 @@ async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
     let filter = log_filter(cli.log.as_deref(), role);
     let logging = bootstrap::logging::start(filter, json, role).map_err(anyhow::Error::msg)?;
     variables::warn_about_unknown();
+    api::background::on_panic(|name| {
+        tracing::error!(
+            name,
+            "a background loop has panicked, which is a bug; stopping"
+        );
+        std::process::exit(api::poison::EXIT_TRY_AGAIN.into());
+    });
     let outcome = match cli.verb {
         Verb::Up {
             flags,

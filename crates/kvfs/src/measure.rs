@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use api::admin::ClusterStatus;
 use api::repair::{DataReport, DataState};
+use api::warning::WarningCode;
 use api::{Admin, ChunkStore, Clock};
 use bootstrap::metrics::{Gauge, Gauges, Metrics};
 use consensus::Group;
@@ -137,6 +139,7 @@ pub fn coordinator(metrics: &Metrics, admin: Arc<dyn Admin>, group: Group) {
             );
             let status = admin.status().await.ok();
             let report = status.as_ref().map(|status| &status.data);
+            health.set_warnings(status.as_ref());
             health.set(report, group.leads_a_majority());
             let numbers = status.map(|status| {
                 let (gc, log) = (status.gc, status.consensus);
@@ -174,6 +177,7 @@ struct HealthMetrics {
     copy_bytes: Gauge,
     speed: Gauge,
     units: Gauges,
+    warnings: Gauges,
 }
 
 impl HealthMetrics {
@@ -209,6 +213,19 @@ impl HealthMetrics {
                 "Chunks and stripes that need work, by urgency",
                 "rank",
             ),
+            warnings: metrics.gauges(
+                "kvfs_warnings",
+                "Warnings of the status, by their code; only the leader has any",
+                "code",
+            ),
+        }
+    }
+
+    fn set_warnings(&self, status: Option<&ClusterStatus>) {
+        for (code, name) in WarningCode::ALL {
+            let all = status.iter().flat_map(|status| &status.warnings);
+            let count = all.filter(|warning| warning.code == code).count();
+            self.warnings.set(name, count as u64);
         }
     }
 
@@ -303,8 +320,13 @@ pub fn backups(metrics: &Metrics, group: Group, settings: &coord::Settings, cloc
     });
 }
 
-/// Adds the metrics of a data node: its chunks and its free space.
-pub fn node(metrics: &Metrics, node: &dn::Node) {
+/// Adds the metrics of the data nodes in this process: chunks and free space. Of several nodes,
+/// these are the numbers of the one in the worst state.
+pub fn nodes(metrics: &Metrics, nodes: Vec<dn::Node>) {
+    let failed = metrics.gauge(
+        "kvfs_dn_disk_failed",
+        "1 while its disk fails the check of reads and writes",
+    );
     let gauges = [
         metrics.gauge("kvfs_dn_chunks", "Chunks on the node"),
         metrics.gauge("kvfs_dn_free_bytes", "Free bytes of its disk"),
@@ -326,11 +348,13 @@ pub fn node(metrics: &Metrics, node: &dn::Node) {
             "1 after a failed sync: it serves verified reads only",
         ),
     ];
-    let node = node.clone();
     metrics.before_each_scrape(move || {
-        let (node, gauges) = (node.clone(), gauges.clone());
+        let (nodes, gauges, failed) = (nodes.clone(), gauges.clone(), failed.clone());
         async move {
-            let status = node.status().await.ok();
+            let all = futures_util::future::join_all(nodes.iter().map(|it| it.status())).await;
+            let all = all.into_iter().flatten();
+            let status = all.min_by_key(|it| (it.poisoned.is_none(), it.free_bytes));
+            failed.set(nodes.iter().any(|it| it.disk_failure().is_some()).into());
             let numbers = status.map(|status| {
                 let poisoned = u64::from(status.poisoned.is_some());
                 [

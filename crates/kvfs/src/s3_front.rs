@@ -37,11 +37,8 @@ pub fn store(
 ) -> Arc<Cluster> {
     let (clock, entropy) = (platform.clock.clone(), platform.entropy.clone());
     let store = Arc::new(Cluster::new(objects.clone(), meta, clock, entropy));
-    tokio::spawn(Cluster::apply_rules(
-        Arc::downgrade(&store),
-        settings.day,
-        audit,
-    ));
+    let rules = Cluster::apply_rules(Arc::downgrade(&store), settings.day, audit);
+    tokio::spawn(api::background::essential("lifecycle rules", rules));
     store
 }
 

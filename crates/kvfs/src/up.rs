@@ -181,6 +181,7 @@ impl Store {
         let address = server.address();
         let metrics = Metrics::new();
         measure::gateway(&metrics, &self.objects);
+        measure::nodes(&metrics, self.nodes.values().cloned().collect());
         measure::coordinator(
             &metrics,
             Arc::new(self.coordinator.clone()),
@@ -268,6 +269,9 @@ impl Store {
                     }
                 }
             };
+            if let Some(reason) = self.coordinator.refusal() {
+                bail!(reason);
+            }
             client.write(&home.client_file())?;
 
             self.until_ready().await;

@@ -188,6 +188,7 @@ impl Machine<'_> {
                 Ok(Reply::Done)
             }
             Command::AddNode { addr } => self.add_node(addr),
+            Command::RenumberNode { node, to } => self.renumber_node(*node, *to),
             Command::StampNode { node, incarnation } => self.stamp_node(*node, *incarnation),
             Command::WitnessNode {
                 node,

@@ -304,6 +304,14 @@ pub enum Command {
         /// The level of the feature.
         level: u32,
     },
+    /// Gives a node that was never stamped the number that its directory has. After a restore, the
+    /// directory may have been added since the backup.
+    RenumberNode {
+        /// Its present number.
+        node: NodeId,
+        /// The number in the stamp. A node with this number that was never stamped gets the other.
+        to: NodeId,
+    },
 }
 
 impl Command {
@@ -326,6 +334,7 @@ impl Command {
             Self::RaiseLevelTo { level } | Self::RequireGateways { level } => {
                 NAMED_LEVEL.max(*level)
             }
+            Self::RenumberNode { .. } => NAMED_LEVEL,
             _ => LOWEST_LEVEL,
         }
     }

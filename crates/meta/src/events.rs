@@ -5,15 +5,16 @@
 //! see, such as a node that does not answer, it records with [`Command::Record`].
 //!
 //! Events have the numbers 1, 2, 3, and so on. Each new one replaces the oldest, once there are
-//! [`MAX_EVENTS`].
+//! [`MAX_EVENTS`]. Users can cause that many in a minute, by creating buckets. So the newest
+//! [`KEPT_CLUSTER_EVENTS`] about nodes, coordinators and the data stay, however old they are.
 
 use domain::change::Change;
-use domain::event::{Event, EventKind, EventRow, MAX_EVENTS};
+use domain::event::{Event, EventKind, EventRow, KEPT_CLUSTER_EVENTS, MAX_EVENTS};
 use domain::names::SELF_CHECK_BUCKET;
 use domain::record::{Paused, RepairSettings};
 use domain::{BucketName, LogPosition, NodeId};
 
-use crate::command::{Command, EVENTS_LEVEL, Reply};
+use crate::command::{Command, EVENTS_LEVEL, NAMED_LEVEL, Reply};
 use crate::keys;
 use crate::machine::{CommandError, Machine, decode, get};
 use crate::query;
@@ -144,7 +145,8 @@ impl Machine<'_> {
     /// Coordinators of earlier versions have no events. All must have the same rows, so this does
     /// nothing until all voters are known to have them.
     pub fn record(&mut self, event: Event) -> Result<(), CommandError> {
-        if query::level(&*self.tables)? < EVENTS_LEVEL {
+        let level = query::level(&*self.tables)?;
+        if level < EVENTS_LEVEL {
             return Ok(());
         }
         let number = newest(&*self.tables)? + 1;
@@ -154,7 +156,20 @@ impl Machine<'_> {
         };
         self.put(Table::Events, &keys::event(number), &row)?;
         self.put(Table::Cluster, keys::EVENTS, &number)?;
-        if let Some(oldest) = number.checked_sub(MAX_EVENTS).filter(|oldest| *oldest > 0) {
+
+        let oldest = number.saturating_sub(MAX_EVENTS);
+        let mut kept: Vec<u64> = self
+            .get(Table::Cluster, keys::CLUSTER_EVENTS)?
+            .unwrap_or_default();
+        if level >= NAMED_LEVEL && row.event.kind.is_about_cluster() {
+            kept.push(number);
+            let surplus = kept.len().saturating_sub(KEPT_CLUSTER_EVENTS);
+            for released in kept.drain(..surplus).filter(|it| *it <= oldest) {
+                self.delete(Table::Events, &keys::event(released))?;
+            }
+            self.put(Table::Cluster, keys::CLUSTER_EVENTS, &kept)?;
+        }
+        if oldest > 0 && !kept.contains(&oldest) {
             self.delete(Table::Events, &keys::event(oldest))?;
         }
         Ok(())

@@ -7,7 +7,7 @@
 use domain::record::ObjectName;
 use domain::repair::Rank;
 use domain::stripe::Unit;
-use domain::{BucketName, ChunkId, ClassId, Incarnation, LogPosition, NodeId, StripeId};
+use domain::{BucketName, ChunkId, ClassId, Incarnation, LogPosition, NodeId, ObjectKey, StripeId};
 
 use crate::command::Garbage;
 
@@ -40,6 +40,9 @@ pub const BACKUPS: &[u8] = b"backups";
 
 /// The key of the number of the newest event in the same table.
 pub const EVENTS: &[u8] = b"events";
+
+/// The key of the numbers of the newest events about the cluster itself.
+pub const CLUSTER_EVENTS: &[u8] = b"cluster-events";
 
 /// Stands for a node in the keys of shards that are on no node yet. Nodes have lower numbers.
 pub const NOWHERE: NodeId = NodeId(u32::MAX);
@@ -101,6 +104,15 @@ pub fn parse_object(rest: &[u8]) -> Option<(Vec<u8>, LogPosition)> {
             }
         }
     }
+}
+
+/// Returns the name and version in an [`object`] key.
+pub fn parse_name(key: &[u8]) -> Option<(ObjectName, LogPosition)> {
+    let end = key.windows(2).position(|two| two == [0, 0])?;
+    let bucket = BucketName::parse(std::str::from_utf8(&key[..end]).ok()?).ok()?;
+    let (key, version) = parse_object(&key[end + 2..])?;
+    let key = ObjectKey::parse(&key).ok()?;
+    Some((ObjectName { bucket, key }, version))
 }
 
 /// The settings of a bucket that the state machine interprets.

@@ -30,6 +30,7 @@ pub mod browse;
 pub mod command;
 pub mod events;
 pub mod gc;
+pub mod holders;
 pub mod keys;
 mod levels;
 mod locks;
@@ -52,7 +53,7 @@ mod versions;
 mod written;
 
 pub use apply::{MAX_COMMANDS, apply};
-pub use command::{Batch, Command, EVENTS_LEVEL, Garbage, Reply};
+pub use command::{Batch, Command, EVENTS_LEVEL, Garbage, NAMED_LEVEL, Reply};
 pub use domain::level::{LEVEL, LOWEST_LEVEL};
 pub use domain::stripe::ClassUnit;
 pub use levels::check_level;

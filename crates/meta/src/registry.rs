@@ -52,6 +52,27 @@ impl Machine<'_> {
         Ok(Reply::Node(id))
     }
 
+    /// Exchanges the numbers of two nodes that were never stamped. The second need not exist.
+    pub fn renumber_node(&mut self, id: NodeId, to: NodeId) -> Result<Reply, CommandError> {
+        let (Some(row), other) = (self.node(id)?, self.node(to)?) else {
+            return Ok(Reply::NoSuch(format!("there is no node {id}")));
+        };
+        let is_new = |row: &NodeRow| row.incarnation.is_none() && row.lost.is_none();
+        if !is_new(&row) || !other.as_ref().is_none_or(is_new) || to >= keys::NOWHERE {
+            return Ok(Reply::Refused(format!(
+                "{id} or {to} has a directory already"
+            )));
+        }
+
+        match other {
+            Some(other) => self.put(Table::Nodes, &keys::node(id), &other)?,
+            None => self.delete(Table::Nodes, &keys::node(id))?,
+        }
+        self.cluster.next_node = self.cluster.next_node.max(to.0 + 1);
+        self.lay_out(to, &row)?;
+        Ok(Reply::Node(to))
+    }
+
     /// Records the incarnation of a node that never had one.
     pub fn stamp_node(
         &mut self,

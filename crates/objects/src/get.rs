@@ -26,6 +26,7 @@ use bytes::Bytes;
 use datapath::{Part, ReadError, Reservation, StripePart};
 use domain::change::{BadCopy, Change};
 use domain::located::{LocatedChunk, LocatedExtent, LocatedStripe};
+use domain::policy::Redundancy;
 use domain::record::{ObjectName, ObjectRow};
 use domain::stripe::Unit;
 use domain::version::{PartRef, VersionId, VersionRow};
@@ -209,10 +210,21 @@ impl ObjectReader {
         head_of(&self.found)
     }
 
-    /// Returns the body, if objects in `bucket` are stored in the same way.
-    pub fn body_for(&self, bucket: &BucketName) -> Option<LogPosition> {
-        let own = self.objects.policy(&self.request.name.bucket);
-        (own == self.objects.policy(bucket)).then_some(self.found.row.body)
+    /// Returns the body, if it is stored as a new object in `bucket` would be. The policy of its
+    /// own bucket does not tell that, because it may have changed.
+    pub fn body_for<'a>(
+        &'a self,
+        bucket: &'a BucketName,
+    ) -> BoxFuture<'a, Result<Option<LogPosition>, ObjectError>> {
+        Box::pin(async move {
+            let (objects, body) = (&self.objects, self.found.row.body);
+            let wanted = objects.resolve_policy(bucket, Redundancy::AsConfigured, None)?;
+            match objects.read_metadata(&Read::Redundancy(body)).await? {
+                ReadResponse::Redundancy(found) => Ok(wanted.is_met_by(&found).then_some(body)),
+                // The coordinator is older, so the content is written again.
+                _ => Ok(None),
+            }
+        })
     }
 
     /// Returns the bodies that the object consists of, if it was uploaded in parts.

@@ -25,7 +25,7 @@ where
     A: Future<Output = Result<Vec<T>, MetaError>> + Send,
 {
     let (sender, receiver) = watch::channel(Arc::new(Vec::new()));
-    tokio::spawn(async move {
+    let follow = async move {
         while !sender.is_closed() {
             let asked_at = view.borrow().keys_revision;
             let wait = match fetch().await {
@@ -47,6 +47,7 @@ where
                 tokio::time::sleep(wait).await;
             }
         }
-    });
+    };
+    tokio::spawn(api::background::essential("keys", follow));
     receiver
 }

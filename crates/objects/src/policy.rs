@@ -1,8 +1,10 @@
 //! The redundancy of a new object. The request decides first, then the policy of the bucket, then
 //! the configuration of the service.
 
+use api::reads::BodyRedundancy;
 use domain::policy::{BucketPolicy, Redundancy};
 use domain::quorum::{self, QuorumError};
+use domain::stripe::SMALL_BODY_BYTES;
 use domain::{BucketName, Scheme};
 
 use crate::error::ObjectError;
@@ -17,6 +19,19 @@ pub struct ResolvedPolicy {
     pub copies: u8,
     /// Write quorum: the number of copies that must be durable.
     pub quorum: u8,
+}
+
+impl ResolvedPolicy {
+    /// Returns whether a body is stored with this redundancy, or with more copies.
+    pub fn is_met_by(&self, body: &BodyRedundancy) -> bool {
+        let is_small = u64::from(body.longest_chunk) <= SMALL_BODY_BYTES;
+        let has_chunks = |copies| body.fewest_copies.is_none_or(|fewest| fewest >= copies);
+        body.schemes.iter().all(|found| Some(*found) == self.scheme)
+            && match self.scheme {
+                None => has_chunks(self.copies),
+                Some(scheme) => is_small && has_chunks(scheme.small_copies()),
+            }
+    }
 }
 
 impl Objects {
@@ -73,5 +88,41 @@ impl Objects {
             copies,
             quorum,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_shares_only_a_body_with_enough_redundancy() {
+        let stripes: Scheme = "4+2".parse().unwrap();
+        let other: Scheme = "2+1".parse().unwrap();
+        #[rustfmt::skip]
+        let cases = [
+            // wanted scheme, found schemes, fewest copies, longest chunk, shared
+            (None,          vec![],        Some(3), 1 << 20, true),
+            (None,          vec![],        Some(1), 1 << 20, false),
+            (None,          vec![stripes], None,    0,       false),
+            (Some(stripes), vec![stripes], None,    0,       true),
+            (Some(stripes), vec![other],   None,    0,       false),
+            (Some(stripes), vec![],        Some(3), 1 << 20, false),
+            (Some(stripes), vec![],        Some(3), 100,     true),
+            (Some(stripes), vec![],        Some(2), 100,     false),
+        ];
+        for (scheme, schemes, fewest_copies, longest_chunk, expected) in cases {
+            let wanted = ResolvedPolicy {
+                scheme,
+                copies: 3,
+                quorum: 2,
+            };
+            let body = BodyRedundancy {
+                schemes,
+                fewest_copies,
+                longest_chunk,
+            };
+            assert_eq!(wanted.is_met_by(&body), expected, "{scheme:?}, {body:?}");
+        }
     }
 }

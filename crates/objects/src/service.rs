@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use api::background::essential;
 use api::metadata::{ListPage, ListQuery};
 use api::reads::{Read, ReadResponse};
 use api::{MetaError, Metadata, pace};
@@ -111,22 +112,31 @@ impl Objects {
         let (unfinished, bodies) = mpsc::channel(MAX_UNFINISHED);
         let keeper = LeaseKeeper::new();
         let mut background = JoinSet::new();
-        background.spawn(follow::watch_view(meta.clone(), view_sender));
-        background.spawn(follow::confirm_late(meta.clone(), late_answers));
-        background.spawn(follow::report_bad(
-            meta.clone(),
-            keeper.clone(),
-            bad_reports,
+        background.spawn(essential(
+            "view",
+            follow::watch_view(meta.clone(), view_sender),
         ));
-        background.spawn(abort_unfinished(meta.clone(), keeper.clone(), bodies));
+        background.spawn(essential(
+            "late answers",
+            follow::confirm_late(meta.clone(), late_answers),
+        ));
+        background.spawn(essential(
+            "bad copies",
+            follow::report_bad(meta.clone(), keeper.clone(), bad_reports),
+        ));
+        background.spawn(essential(
+            "unfinished uploads",
+            abort_unfinished(meta.clone(), keeper.clone(), bodies),
+        ));
         let (kept, keeping_meta) = (keeper.clone(), meta.clone());
         let holder = domain::level::holder(&settings.holder);
-        background.spawn(async move { kept.keep(keeping_meta, holder).await });
+        background.spawn(essential("lease", async move {
+            kept.keep(keeping_meta, holder).await
+        }));
         let nodes = Nodes::new(view.clone(), connect);
-        background.spawn(follow::report_nodes(
-            meta.clone(),
-            keeper.clone(),
-            nodes.clone(),
+        background.spawn(essential(
+            "reports on nodes",
+            follow::report_nodes(meta.clone(), keeper.clone(), nodes.clone()),
         ));
         let memory = Memory::new(settings.budget_bytes);
         let (lookups, degraded) = (Lookups::new(settings.lookup_ttl), AtomicU64::new(0));
@@ -445,21 +455,13 @@ mod tests {
     fn a_start_waits_for_new_nodes_unless_they_are_down() {
         // `s` is stamped, `n` is new, and `d` is new and down.
         let node = |kind| NodeView {
-            id: domain::NodeId(1),
-            name: String::new(),
-            addr: String::new(),
             incarnation: (kind == 's').then_some(domain::Incarnation(1)),
-            boot: 0,
-            state: domain::registry::NodeState::In,
             health: if kind == 'd' {
                 Health::Down
             } else {
                 Health::Suspect
             },
-            generation: 0,
-            domain: String::new(),
-            class: domain::ClassId::default(),
-            weight: 1,
+            ..NodeView::unregistered("dn1:8080")
         };
         let cases = [
             ("sss", true),

@@ -288,8 +288,8 @@ impl Readable for Reader {
         Ok(parts.into_iter().map(attributes::object_part).collect())
     }
 
-    fn body_for(&self, bucket: &BucketName) -> Option<LogPosition> {
-        self.0.body_for(bucket)
+    async fn body_for(&self, bucket: &BucketName) -> Result<Option<LogPosition>> {
+        self.0.body_for(bucket).await.map_err(refused)
     }
 }
 

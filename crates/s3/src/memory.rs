@@ -76,8 +76,8 @@ impl Readable for HeldBytes {
         Ok(self.parts.clone())
     }
 
-    fn body_for(&self, _: &BucketName) -> Option<LogPosition> {
-        None
+    async fn body_for(&self, _: &BucketName) -> Result<Option<LogPosition>> {
+        Ok(None)
     }
 }
 

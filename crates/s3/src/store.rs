@@ -202,7 +202,7 @@ pub trait Readable: Send + Sync {
     /// Returns its parts, if it was uploaded in parts.
     async fn parts(&self) -> Result<Vec<ObjectPart>>;
     /// Returns the body, if an object in `bucket` can have the same one.
-    fn body_for(&self, bucket: &BucketName) -> Option<LogPosition>;
+    async fn body_for(&self, bucket: &BucketName) -> Result<Option<LogPosition>>;
 }
 
 /// A version that was found.

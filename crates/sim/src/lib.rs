@@ -19,6 +19,7 @@
 //! | [`checks`] | Checks of the disks and tables |
 //! | [`run_seed`] | Runs one simulation, determined by its seed |
 //! | [`repair_run`] | Simulations of damage that needs repairs |
+//! | [`disk_run`] | Simulations of devices that fail behind the page cache |
 //! | [`recorder`] | Records events for people who want to watch |
 //! | [`injected_bug`] | Bugs that the simulation must find |
 //!
@@ -32,6 +33,7 @@ pub mod cluster;
 pub mod contents;
 mod coordinator_lines;
 pub mod directory;
+pub mod disk_run;
 pub mod faults;
 pub mod injected_bug;
 pub mod model;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use api::admin::ClusterStatus;
 use api::repair::DataState;
-use api::{Admin, MetaAdmin, NodeAdmin};
+use api::{Admin, MetaAdmin, NodeAdmin, NodeDirectory};
 use domain::ChunkId;
 use fsck::{FsckError, Nodes, Records, RecordsReader, Report, Verdict};
 
@@ -61,7 +61,8 @@ async fn run(seed: u64, damage: Damage, bug: Option<InjectedBug>) -> Result<(), 
     cluster.plant(bug);
     cause(&cluster, damage, random.below(NODES as u64) as usize).await?;
     until(&cluster, "everything is repaired", is_safe).await?;
-    compare_files(&cluster).await?;
+    let running = (0..NODES).filter(|nth| cluster.node(*nth).is_some());
+    compare_files(&cluster, running, |nth| Ok(cluster.node_directory(nth))).await?;
     for (key, bytes) in &written {
         let found = get_bytes(&objects, key.as_bytes()).await.map_err(text)?;
         if found != *bytes {
@@ -71,16 +72,16 @@ async fn run(seed: u64, damage: Damage, bug: Option<InjectedBug>) -> Result<(), 
     Ok(())
 }
 
-fn text(error: impl std::fmt::Display) -> String {
+pub(crate) fn text(error: impl std::fmt::Display) -> String {
     error.to_string()
 }
 
-fn is_safe(status: &ClusterStatus) -> bool {
-    status.data.state == DataState::Safe && status.misplaced == 0
+pub(crate) fn is_safe(status: &ClusterStatus) -> bool {
+    status.data.state == DataState::Safe && status.misplaced + status.data.arriving == 0
 }
 
 /// Waits until `holds` is true for the status.
-async fn until(
+pub(crate) async fn until(
     cluster: &Cluster,
     what: &str,
     holds: impl Fn(&ClusterStatus) -> bool,
@@ -169,8 +170,12 @@ pub fn compare(
     fsck::check(records, &nodes)
 }
 
-/// Compares the metadata with the files of all nodes that run.
-async fn compare_files(cluster: &Cluster) -> Result<(), String> {
+/// Compares the metadata with the directories that `open` returns for these nodes.
+pub(crate) async fn compare_files(
+    cluster: &Cluster,
+    numbers: impl Iterator<Item = usize>,
+    open: impl Fn(usize) -> Result<Box<dyn NodeDirectory>, String>,
+) -> Result<(), String> {
     let coordinator = cluster.coordinator().ok_or("no coordinator runs")?;
     let mut backup = coordinator.backup().await.map_err(text)?;
     let mut reader = RecordsReader::default();
@@ -179,8 +184,13 @@ async fn compare_files(cluster: &Cluster) -> Result<(), String> {
     }
     let records = reader.finish().map_err(text)?;
 
-    let running = (0..NODES).filter(|nth| cluster.node(*nth).is_some());
-    let report = compare(cluster, &records, running).map_err(text)?;
+    let mut nodes = Nodes::new();
+    for nth in numbers {
+        let directory = open(nth)?;
+        let owner = records.owner(&*directory, &Directory::name(nth));
+        nodes.insert(owner.map_err(text)?, directory);
+    }
+    let report = fsck::check(&records, &nodes).map_err(text)?;
     if report.verdict == Verdict::Complete {
         return Ok(());
     }

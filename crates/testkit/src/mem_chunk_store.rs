@@ -399,7 +399,7 @@ impl ChunkStore for MemChunkStore {
             chunks: state.chunks.len() as u64,
             poisoned: None,
             disk_wait_ms: if matches!(*self.fault.lock(), Fault::HungDisk) {
-                3000
+                60_000
             } else {
                 0
             },

@@ -12,9 +12,13 @@
 //! neither, and each may be empty, complete or have holes. With `sync_data` before the rename, each
 //! existing file is complete. With `sync_dir` after it, `b` exists.
 //!
+//! The first state is also the page cache. Faults of the device stay hidden behind it, as on Linux:
+//! a bit that flips only there ([`SimDisk::rot`]) shows when the cache is dropped, and a
+//! [`Device::Dead`] disk still lists its files, tells its free space and serves cached bytes.
+//!
 //! Other faults: the n-th sync fails (and its data never becomes durable, although reads return
-//! it), the disk is full, bits flip, the disk crashes before the n-th change, or syncs have no
-//! effect.
+//! it), the disk is full or read-only, a sector cannot be read, the disk crashes before the n-th
+//! change, or syncs have no effect.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -24,13 +28,26 @@ use api::disk::{Disk, DiskDir, DiskFile, Space};
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::entropy::split_mix;
-use state::{Change, Contents, Dir, DiskState, Entry, Renaming, Synced, broken, names, off};
+use state::{Change, Contents, Dir, DiskState, Entry, Renaming, Synced, broken, dead, names, off};
 
+mod device;
 mod state;
 
 /// A simulated disk. Clones access the same disk.
 #[derive(Clone)]
 pub struct SimDisk(Arc<Mutex<DiskState>>);
+
+/// The state of the device below the file system.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Device {
+    /// It works.
+    #[default]
+    Healthy,
+    /// All changes fail with `EROFS`.
+    ReadOnly,
+    /// Everything that needs the device fails with `EIO`.
+    Dead,
+}
 
 /// Numbers of operations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -139,29 +156,6 @@ impl SimDisk {
         self.0.lock().inodes = files;
     }
 
-    /// Flips a bit of the byte at `offset`. Returns false if it does not exist.
-    pub fn corrupt(&self, path: &Path, offset: usize) -> bool {
-        let mut state = self.0.lock();
-        let Ok(Entry::File(file)) = state.find(path) else {
-            return false;
-        };
-        let Contents { seen, durable, .. } = &mut state.files[file];
-        if let Some(byte) = durable.get_mut(offset) {
-            *byte ^= 1;
-        }
-        seen.get_mut(offset).map(|byte| *byte ^= 1).is_some()
-    }
-
-    /// Lets all reads of the byte at `offset` fail. Returns false if the file does not exist.
-    pub fn make_unreadable(&self, path: &Path, offset: u64) -> bool {
-        let mut state = self.0.lock();
-        let Ok(Entry::File(file)) = state.find(path) else {
-            return false;
-        };
-        state.files[file].bad_sector = Some(offset);
-        true
-    }
-
     /// Returns the numbers of operations.
     pub fn counters(&self) -> Counters {
         self.0.lock().counters
@@ -180,6 +174,11 @@ impl SimDisk {
     /// Returns the state for a change. Counts the change, and crashes if that was planned.
     fn change(&self) -> io::Result<MutexGuard<'_, DiskState>> {
         let mut state = self.up()?;
+        match state.condition {
+            Device::Healthy => {}
+            Device::ReadOnly => return Err(ErrorKind::ReadOnlyFilesystem.into()),
+            Device::Dead => return Err(dead()),
+        }
         if state.recorded.is_some() {
             let seed = split_mix(&mut state.random);
             let image = state.image(seed);
@@ -328,6 +327,7 @@ impl Disk for SimDisk {
             let contents = &mut state.files[file];
             if contents.pending.is_empty() {
                 contents.seen = contents.durable.clone();
+                contents.is_evicted = true;
             }
         }
         Ok(())
@@ -381,6 +381,9 @@ struct SimDir {
 
 impl DiskDir for SimDir {
     fn sync(&self) -> io::Result<()> {
+        if self.disk.up()?.condition == Device::ReadOnly {
+            return Ok(());
+        }
         let mut state = self.disk.change()?;
         if state.life != self.life {
             return Err(off());
@@ -439,14 +442,21 @@ fn copy_range(contents: &[u8], out: &mut [u8], offset: u64) -> io::Result<()> {
 
 impl DiskFile for SimFile {
     fn read_at(&self, out: &mut [u8], offset: u64) -> io::Result<()> {
-        let state = self.alive(self.disk.up()?)?;
-        let contents = &state.files[self.file];
+        let mut state = self.alive(self.disk.up()?)?;
+        if state.condition == Device::Dead && state.files[self.file].is_evicted {
+            return Err(dead());
+        }
+        let contents = &mut state.files[self.file];
         check_readable(contents, offset, out.len())?;
+        contents.is_evicted = false;
         copy_range(&contents.seen, out, offset)
     }
 
     fn read_uncached_at(&self, out: &mut [u8], offset: u64) -> io::Result<()> {
         let state = self.alive(self.disk.up()?)?;
+        if state.condition == Device::Dead {
+            return Err(dead());
+        }
         let contents = &state.files[self.file];
         check_readable(contents, offset, out.len())?;
         // Like a direct read on Linux, this sees writes that are not synced yet.
@@ -485,6 +495,11 @@ impl DiskFile for SimFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
+        let state = self.alive(self.disk.up()?)?;
+        if state.condition == Device::ReadOnly && state.files[self.file].pending.is_empty() {
+            return Ok(());
+        }
+        drop(state);
         let mut state = self.alive(self.disk.change()?)?;
         let synced = state.sync();
         let contents = &mut state.files[self.file];

@@ -86,7 +86,8 @@ function lossOf({ data }) {
       old disk can still be read, cancel, and start the node with it.</p>`;
   }
   // All other reasons mean that the store does not know yet whether something is missing.
-  const isKnown = data.reasons.every(reason => /replicas|next disk failure/.test(reason));
+  const counted = ['critical', 'reduced', 'too-few-nodes', 'unreachable', 'half-away'];
+  const isKnown = data.reasons.every((_, nth) => counted.includes(data.reason_codes[nth]));
   return isKnown
     ? html`<p><strong>No data is lost.</strong> The other nodes have a copy of everything that was on the old disk.</p>`
     : html`<p>The store has not checked yet whether the other nodes have a copy of everything.</p>`;

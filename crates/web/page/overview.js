@@ -12,7 +12,7 @@ import { count, moment, number, part, sentence, size, span } from './text.js';
 const MOST_NAMED = 24;
 
 /** Reasons in the report that the headline contains already. */
-const SAID = /(fewer replicas than wanted|cannot be read at present|on nodes that do not answer)$/;
+const SAID = ['reduced', 'unreadable', 'unreachable'];
 
 /** Facts that change rarely. */
 const known = { coordinators: [], backups: undefined };
@@ -38,7 +38,8 @@ export function answer({ data, nodes, unreachable }) {
           : 'But all copies are on one machine.'];
       }
       if (!disks) return ['Every chunk is complete.', 'But the failure of one disk can destroy data.'];
-      return ['Your data is safe.', `Any ${disks === 1 ? 'disk' : `${disks} disks`} may fail, and nothing is lost.`];
+      return ['Your data is safe.', `Any ${disks === 1 ? 'disk' : `${disks} disks`}${
+        data.coordinators_may_fail < disks ? ' of the data nodes' : ''} may fail, and nothing is lost.`];
     case 'reduced':
       return ['Everything can be read.', lacking
         ? `${count(lacking, 'chunk lacks', 'chunks lack')} a copy.`
@@ -60,7 +61,7 @@ export function mark(status) {
 }
 
 /** Returns paragraphs with the reasons for the answer. */
-function causes({ data, nodes }) {
+function causes({ data, nodes, warnings }) {
   const replaced = nodes.filter(hasNewDisk);
   const away = nodes.filter(node => (node.lost || node.health === 'Down') && !hasNewDisk(node));
   const isCopied = data.state === 'safe';
@@ -72,7 +73,8 @@ function causes({ data, nodes }) {
     ...away.map(node => html`${node.addr} ${hasOtherDisk(node) ? 'has another disk than before' : 'does not answer'}.
       ${link(node, 'Show what to do')}`),
     isCopied && !isWhole && 'All copies are on other nodes now.',
-    ...data.reasons.filter(reason => !SAID.test(reason)).map(sentence),
+    ...data.reasons.filter((_, nth) => !SAID.includes(data.reason_codes[nth])).map(sentence),
+    ...warnings.map(({ text }) => sentence(text)),
     // While something is wrong, this advice would distract from the repair.
     isCopied && isWhole && areOnOneDisk(nodes) && data.chunks + data.stripes > 0 && html`If this machine fails,
       everything can be lost. Add nodes on other machines, and the store spreads the copies by itself.`,

@@ -26,11 +26,18 @@ pub(crate) struct Checkpoints {
     pub(crate) applied: Arc<Notify>,
     /// Earlier checkpoints, oldest first: time and log index.
     pub(crate) past: VecDeque<(Instant, u64)>,
+    /// Duration of the last checkpoint.
+    pub(crate) took: Duration,
 }
 
 /// The smallest time between two remembered checkpoints. The age of an entry is then known to
 /// within a minute.
 const REMEMBER_EVERY: Duration = Duration::from_secs(30);
+
+/// Applies wait for a checkpoint. So on a slow disk, the pause between two is this many times as
+/// long as one of them, up to [`MAX_PAUSE`].
+const PAUSE_FACTOR: u32 = 5;
+const MAX_PAUSE: Duration = Duration::from_secs(30);
 
 impl Checkpoints {
     /// Makes a checkpoint whenever one is due. Ends after a failure, which stops the group.
@@ -53,7 +60,8 @@ impl Checkpoints {
                 return;
             }
             if unsaved.is_some() && deadline.is_none() {
-                deadline = Some(Instant::now() + self.settings.checkpoint_after);
+                let pause = (self.took * PAUSE_FACTOR).min(MAX_PAUSE);
+                deadline = Some(Instant::now() + self.settings.checkpoint_after.max(pause));
             }
             let wait = deadline.map_or(Duration::MAX, |at| {
                 at.saturating_duration_since(Instant::now())
@@ -67,7 +75,9 @@ impl Checkpoints {
     }
 
     async fn once(&mut self) -> Result<(), ConsensusError> {
+        let begun = Instant::now();
         let reached = checkpoint(&self.store, &self.disk).await;
+        self.took = begun.elapsed();
         let reached = reached.map_err(ConsensusError::storage("checkpointing the tables"))?;
         if self
             .past

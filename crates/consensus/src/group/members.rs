@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use meta::Command;
 use openraft::ChangeMembers;
-use openraft::async_runtime::WatchReceiver;
+use openraft::async_runtime::{Instant as _, WatchReceiver};
 use openraft::errors::{ClientWriteError, RaftError};
 
 use crate::error::ProposeError;
@@ -51,6 +51,12 @@ pub struct MemberStatus {
     pub matched: Option<u64>,
     /// The reason why it must be replaced, if it has lost entries that it acknowledged.
     pub rolled_back: Option<String>,
+    /// Time since its last response to this leader; `None` if there was none.
+    pub silent_for: Option<Duration>,
+    /// Free bytes on its disk, if the leader knows them.
+    pub free_bytes: Option<u64>,
+    /// `true` if its tables differ from those of another member.
+    pub differs: bool,
 }
 
 /// The reason why the members were not changed.
@@ -82,12 +88,20 @@ impl Group {
             None => None,
         };
 
+        let silent_for = |id: &u64| match now.heartbeat.as_ref() {
+            _ if *id == now.id => Some(Duration::ZERO),
+            heard => Some(heard?.get(id)?.as_ref()?.elapsed()),
+        };
+
         let status = |(id, node): (&u64, &Node)| MemberStatus {
             node: *id,
             address: node.addr.clone(),
             voter: voters.contains(id),
             leader: now.current_leader == Some(*id),
             matched: matched(id),
+            silent_for: silent_for(id),
+            free_bytes: self.inner.comparison.state_of(*id).0,
+            differs: self.inner.comparison.state_of(*id).1,
             rolled_back: if *id == now.id {
                 self.inner.rolled_back.why()
             } else {
@@ -129,9 +143,9 @@ impl Group {
                 }
                 MemberState::Member(key, _) => {
                     return Err(MembersError::Refused(format!(
-                        "{address} belongs to cluster {:032x} in generation {}, not to \
-                         this one; empty \
-                    its directory if it should not",
+                        "{address} belongs to cluster {:032x} in generation {}, not to this one. \
+                        Its directory may have the only copy of that metadata: keep it, and start \
+                        the coordinator on a new one",
                         key.cluster, key.generation
                     )));
                 }

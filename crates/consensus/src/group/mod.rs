@@ -1,6 +1,7 @@
 //! The handle to a group of coordinators that agree on a log of commands.
 
 mod checkpoints;
+mod comparison;
 mod entries;
 mod members;
 pub(crate) mod opening;
@@ -15,8 +16,10 @@ mod tests;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
+use api::background::essential;
 use api::clock::Clock;
 use api::disk::{self, Disk};
 use domain::codec;
@@ -34,6 +37,7 @@ use crate::error::{ConsensusError, ProposeError, ReadError};
 use crate::failure::Failure;
 use crate::failure_tracking_disk::FailureTrackingDisk;
 use crate::group::checkpoints::{Checkpoints, checkpoint};
+use crate::group::comparison::Comparison;
 use crate::group::entries::Entries;
 use crate::group::opening::open_files;
 use crate::group::proposals::Proposal;
@@ -45,6 +49,7 @@ use crate::log::{Commits, Log};
 use crate::raft::leadership::{Leadership, Ticks, follow, quorum_timeout};
 use crate::raft::machine::{Applying, Machine, Raft};
 use crate::raft::network::Network;
+use crate::raft::peer::Peer;
 use crate::raft::rollback::{Followers, RolledBack};
 use crate::raft::running::{stop, stop_on_failure};
 use crate::raft::stall::{HANGS, StallCheck, successor};
@@ -90,6 +95,7 @@ pub(crate) struct Inner {
     pub(crate) followers: Arc<Followers>,
     pub(crate) rolled_back: RolledBack,
     pub(crate) receiver: Receiver,
+    comparison: Arc<Comparison>,
     tasks: Mutex<Vec<JoinHandle<()>>>,
     /// Locks the directory until the group is shut down.
     lock: Mutex<Option<Box<dyn Send + Sync>>>,
@@ -174,12 +180,14 @@ impl Group {
     ) -> Result<Group, ConsensusError> {
         let failure = Failure::new(&settings.dir, disk.clone());
         failure.check_marker()?;
-        let files = open_files(
-            &settings,
-            &FailureTrackingDisk::over(disk.clone(), failure.clone()),
-            &failure,
-        )
-        .await;
+        failure.check_damage_marker()?;
+        let syncs = Arc::new(AtomicU64::new(0));
+        let tracked = FailureTrackingDisk::over(disk.clone(), failure.clone(), syncs.clone());
+        let files = open_files(&settings, &tracked, &failure).await;
+        let files = files.and_then(|files| match member.identity.key.cluster {
+            0 => opening::refuse_member(&files.2, ALONE).map(|()| files),
+            _ => Ok(files),
+        });
         let (lock, home, store) = match files {
             Ok(files) => files,
             Err(error) => {
@@ -192,6 +200,7 @@ impl Group {
             }
         };
 
+        store.marks.begin(settings.compare_every);
         let applied = Arc::new(Notify::new());
         let (applying, hangs) = (Applying::default(), Arc::new(watch::Sender::new(false)));
         let machine = Machine::new(
@@ -235,6 +244,7 @@ impl Group {
             settings: settings.clone(),
             applied,
             past: VecDeque::new(),
+            took: Duration::ZERO,
         };
 
         let entries = Entries {
@@ -250,15 +260,48 @@ impl Group {
             raft: raft.clone(),
             home: home.clone(),
             applying,
+            syncs,
             hangs: hangs.clone(),
         };
 
+        let comparison = Arc::new(Comparison {
+            store: store.clone(),
+            disk: disk.clone(),
+            dir: settings.dir.clone(),
+            failure: failure.clone(),
+            own: Mutex::default(),
+            reports: Mutex::default(),
+        });
+        let (transport, known) = (member.transport.clone(), followers.clone());
+        let peer = move |id, address| Peer {
+            transport: transport.clone(),
+            followers: known.clone(),
+            key,
+            me: node,
+            id,
+            address,
+        };
+
         let tasks = vec![
-            tokio::spawn(stalls.run()),
-            tokio::spawn(proposals::run(queue, Arc::new(entries))),
-            tokio::spawn(checkpoints.run()),
-            tokio::spawn(stop_on_failure(raft.clone(), failure.clone())),
-            tokio::spawn(follow(raft.clone(), seen, hangs.subscribe(), began)),
+            tokio::spawn(essential("hashes", comparison.clone().hash_at_marks())),
+            tokio::spawn(essential(
+                "reports",
+                comparison.clone().collect(raft.clone(), peer),
+            )),
+            tokio::spawn(essential("stall check", stalls.run())),
+            tokio::spawn(essential(
+                "proposals",
+                proposals::run(queue, Arc::new(entries)),
+            )),
+            tokio::spawn(essential("checkpoints", checkpoints.run())),
+            tokio::spawn(essential(
+                "failures",
+                stop_on_failure(raft.clone(), failure.clone()),
+            )),
+            tokio::spawn(essential(
+                "leadership",
+                follow(raft.clone(), seen, hangs.subscribe(), began),
+            )),
         ];
         let inner = Inner {
             receiver: Receiver::new(&settings.dir, disk.clone(), failure.clone(), key, log),
@@ -276,6 +319,7 @@ impl Group {
             proposals,
             taking_in: tokio::sync::Mutex::default(),
             sole_voter: SoleVoter::default(),
+            comparison,
             read_rounds: Arc::default(),
             raft,
             store,

@@ -58,7 +58,7 @@ pub(crate) fn refuse_unfinished_migration(dir: &Path, disk: &dyn Disk) -> io::Re
 /// version that wrote the tables could no longer use them.
 fn refuse_first_format(dir: &Path, disk: &dyn Disk, failure: &Failure) -> io::Result<()> {
     if log::old::is_in(&dir.join(log::DIRECTORY), disk) && disk.len(&dir.join(FILE)).is_ok() {
-        let (database, _) = tables::open(&dir.join(FILE), 1 << 20, disk, failure)?;
+        let database = tables::inspect(&dir.join(FILE), 1 << 20, disk, failure)?;
         tables::read_applied(&database)?;
     }
     Ok(())
@@ -97,7 +97,7 @@ pub(crate) fn open(
     let lock = files.lock(&settings.dir)?;
     refuse_unfinished(&settings.dir, files.as_ref())?;
     refuse_first_format(&settings.dir, files.as_ref(), failure)?;
-    let home = log::open(settings, files)?;
+    let home = log::open(settings, files).map_err(|error| with_way_back(error, &settings.dir))?;
     let (audit_log, cache) = (settings.audit_log.as_deref(), settings.table_cache_bytes);
     let store = Store::open(
         &settings.dir,
@@ -106,15 +106,41 @@ pub(crate) fn open(
         files.as_ref(),
         failure.clone(),
     )?;
-    if store.was_repaired() {
-        tracing::warn!(
-            "the tables carried no list of free pages, so all of them were read; the next start is \
-            quick again"
-        );
+    if store.was_verified() {
+        tracing::info!("verified all of the tables, because their checksums were not up to date");
     }
 
     whole(home.as_ref(), &store)?;
     Ok((lock, home, Arc::new(store)))
+}
+
+/// Adds to the error of a damaged log what an operator can do.
+fn with_way_back(error: io::Error, dir: &Path) -> io::Error {
+    if error.kind() != io::ErrorKind::InvalidData {
+        return error;
+    }
+    damaged(format!(
+        "{error}. If other coordinators work, replace this one with `kvfs coord members replace`. \
+        Otherwise `kvfs coord members recover --data-dir {} --accept-loss` continues with its \
+        tables and the readable part of the log",
+        dir.display()
+    ))
+}
+
+/// Fails if the directory belongs to a group with other voters. Alone, it would never have a
+/// leader.
+pub(crate) fn refuse_member(tables: &Store, me: u64) -> io::Result<()> {
+    let members = tables.applied().members.list().into_iter();
+    let others = members.filter(|(id, _, votes)| *votes && *id != me);
+    let others: Vec<_> = others.map(|(_, address, _)| address).collect();
+    if others.is_empty() {
+        return Ok(());
+    }
+    Err(io::Error::other(format!(
+        "it belongs to a group with {}: start it with COORD_SELF_URL and COORD_PEERS as before \
+        (EDGE_SELF_URL and EDGE_PEERS in a gateway)",
+        others.join(", ")
+    )))
 }
 
 /// Fails if the tables and the log do not match.

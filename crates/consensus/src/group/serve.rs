@@ -4,9 +4,10 @@ use openraft::raft::TransferLeaderRequest;
 
 use crate::group::Group;
 use crate::raft::peer::Peer;
+use crate::raft::slow_syncs::Follower;
 use crate::raft::stall::HANGS;
 use crate::record::EntryId;
-use crate::wire::{Appended, Ask, PeerResponse};
+use crate::wire::{Ask, PeerResponse};
 
 impl Group {
     /// Answers a message of member `from`.
@@ -34,16 +35,20 @@ impl Group {
         let raft = &self.inner.raft;
         let refused = |why: &dyn std::fmt::Display| PeerResponse::Refused(why.to_string());
         match ask {
-            Ask::Append(append) => match append.into_raft() {
-                Ok(request) => match raft.append_entries(request).await {
-                    Ok(response) => PeerResponse::Append {
-                        appended: Appended::of(&response),
-                        level: self.inner.settings.level,
-                    },
-                    Err(error) => refused(&error),
-                },
-                Err(error) => refused(&error),
-            },
+            Ask::Append(append) => {
+                let follower = Follower {
+                    raft,
+                    home: &self.inner.home,
+                    followers: &self.inner.followers,
+                    me: self.inner.member.identity.node,
+                    heartbeat: self.inner.settings.timers.heartbeat,
+                };
+                let level = self.inner.settings.level;
+                match follower.append(append).await {
+                    Ok(appended) => PeerResponse::Append { appended, level },
+                    Err(why) => PeerResponse::Refused(why),
+                }
+            }
             Ask::Vote(candidacy) => match raft.vote(candidacy.to_raft()).await {
                 Ok(response) => PeerResponse::vote(&response),
                 Err(error) => refused(&error),
@@ -70,6 +75,9 @@ impl Group {
                 raft.runtime_config()
                     .elect(inner.rolled_back.why().is_none());
                 answer
+            }
+            Ask::Report { agreed } => {
+                PeerResponse::Report(self.inner.comparison.report(agreed).await)
             }
             Ask::ReadIndex => match self.read_index().await {
                 Ok(index) => PeerResponse::ReadIndex(index),

@@ -38,6 +38,14 @@ impl Group {
         }
     }
 
+    /// Reads all rows of this member. If they are damaged, the group stops.
+    pub fn verify_tables(&self) -> BoxFuture<'_, Result<(), ConsensusError>> {
+        Box::pin(async move {
+            let verified = self.inner.comparison.verify().await;
+            verified.map_err(ConsensusError::storage("verifying the tables"))
+        })
+    }
+
     /// Returns the space on the file system of the group's directory.
     pub fn disk_space(&self) -> BoxFuture<'_, Result<Space, ConsensusError>> {
         Box::pin(async move {

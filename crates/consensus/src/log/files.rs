@@ -54,7 +54,7 @@ pub(crate) struct Directory {
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct FileName {
     first_frame: u64,
-    salt: u64,
+    pub(crate) salt: u64,
     pub(crate) name: String,
 }
 

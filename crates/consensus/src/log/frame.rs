@@ -168,6 +168,18 @@ pub(crate) fn scan(bytes: &[u8], mut number: u64, salt: u64) -> io::Result<Scan>
     }
 }
 
+/// Returns the number and the operations of each intact frame in a file that may be damaged.
+pub(crate) fn intact(bytes: &[u8], salt: u64) -> Vec<(u64, Vec<Operation>)> {
+    let (mut frames, mut at) = (Vec::new(), 0);
+    while at < bytes.len() {
+        let frame = Header::at(bytes, at, salt)
+            .and_then(|header| Some((operations(header.body(bytes)?).ok()?, header)));
+        at = frame.as_ref().map_or(at + 1, |(_, it)| it.frame().end);
+        frames.extend(frame.map(|(operations, header)| (header.number, operations)));
+    }
+    frames
+}
+
 /// A valid header.
 struct Header {
     number: u64,

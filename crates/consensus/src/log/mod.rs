@@ -16,12 +16,14 @@
 //! | [`files`] | writes frames, and prepares files |
 //! | [`contents`] | the newest entries in memory, and the places of the others |
 //! | [`store`] | the log in openraft's terms |
+//! | [`salvage`] | reads what is left of a damaged log |
 //! | [`old`] | converts logs of earlier versions |
 
 mod contents;
 mod files;
 pub(crate) mod frame;
 pub(crate) mod old;
+pub(crate) mod salvage;
 pub(crate) mod store;
 #[cfg(test)]
 mod suite;

@@ -96,7 +96,7 @@ pub fn convert_backup(
     let converted = rows::convert(&source, scratch, disk, progress)?;
 
     let failure = Failure::new(scratch, disk.clone());
-    let (database, _) = tables::open(&scratch.join(FILE), 1 << 20, disk.as_ref(), &failure)?;
+    let database = tables::inspect(&scratch.join(FILE), 1 << 20, disk.as_ref(), &failure)?;
     let writer = Writer::new(tables::read_rows(&database)?, source.written_ms())?;
     writer.save(disk.as_ref(), new)?;
     Ok(Some(converted))

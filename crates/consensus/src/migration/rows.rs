@@ -60,7 +60,7 @@ pub(super) fn convert(
     add_units(source, &database, newest_ms, progress)?;
     tables::seal(database, source.applied())?;
 
-    let (database, _) = tables::open(&path, CACHE_BYTES, disk.as_ref(), &failure)?;
+    let database = tables::inspect(&path, CACHE_BYTES, disk.as_ref(), &failure)?;
     let converted = verify(source, &tables::read_rows(&database)?, progress)?;
     drop(database);
     // Closing the database writes again.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use api::disk::{Disk, DiskFile};
 use domain::codec::{self, FIRST_FORMAT};
-use redb::{Database, DatabaseError, ReadableDatabase, ReadableTable, StorageError, TableHandle};
+use redb::{Database, ReadableDatabase, ReadableTable, TableHandle};
 use sha2::{Digest, Sha256};
 
 use crate::failure::Failure;
@@ -43,7 +43,7 @@ impl OldTables {
     /// Opens the tables in `dir`. Returns `None` if they have another format.
     pub(super) fn open(dir: &Path, disk: &Arc<dyn Disk>) -> io::Result<Option<Self>> {
         let failure = Failure::new(dir, disk.clone());
-        let (mut database, _) = tables::open(&dir.join(FILE), CACHE_BYTES, &**disk, &failure)?;
+        let database = tables::inspect(&dir.join(FILE), CACHE_BYTES, &**disk, &failure)?;
         let position = {
             let transaction = database.begin_read().map_err(io::Error::other)?;
             let table = transaction.open_table(RAFT).map_err(io::Error::other)?;
@@ -55,16 +55,6 @@ impl OldTables {
             return tables::read_applied(&database).map(|_| None);
         }
 
-        // Reads do not verify the checksums of pages, and the new file would hide the damage.
-        match database.check_integrity() {
-            Ok(true) => {}
-            Ok(false) | Err(DatabaseError::Storage(StorageError::Corrupted(_))) => {
-                return Err(damaged(format!(
-                    "{FILE} is damaged: convert and restore a backup"
-                )));
-            }
-            Err(error) => return Err(io::Error::other(error)),
-        }
         let applied = codec::decode_as(FIRST_FORMAT, &position).map_err(io::Error::other)?;
         Ok(Some(Self { database, applied }))
     }

@@ -7,6 +7,7 @@ pub(crate) mod network;
 pub(crate) mod peer;
 pub(crate) mod rollback;
 pub(crate) mod running;
+pub(crate) mod slow_syncs;
 pub(crate) mod stall;
 pub(crate) mod transfer;
 pub(crate) mod transport;

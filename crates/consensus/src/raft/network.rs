@@ -11,11 +11,13 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{RaftNetworkFactory, RaftNetworkV2};
+use tokio::time::Instant;
 
 use crate::log::Log;
 use crate::raft::machine::{Snapshot, SnapshotSource};
 use crate::raft::peer::Peer;
 use crate::raft::rollback::{Asked, Followers};
+use crate::raft::slow_syncs;
 use crate::raft::transfer::{self, Sender};
 use crate::raft::transport::{Transport, Unreachable};
 use crate::record::{EntryId, StoredVote};
@@ -41,6 +43,8 @@ pub(crate) struct Connection {
     peer: Peer,
     sender: Arc<Sender>,
     home: Arc<Log>,
+    /// Timeout for entries, if it is longer than that of openraft: see [`slow_syncs`].
+    timeout: Duration,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
@@ -59,6 +63,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             peer,
             sender: self.sender.clone(),
             home: self.home.clone(),
+            timeout: Duration::ZERO,
         }
     }
 }
@@ -81,6 +86,23 @@ impl Connection {
             }),
             _ => Ok(()),
         }
+    }
+
+    /// Sends entries or a heartbeat, and waits for at least `ttl`.
+    async fn send(&mut self, append: Append, ttl: Duration) -> Result<PeerResponse, Unreachable> {
+        if append.is_empty() {
+            return self.peer.ask(Ask::Append(append), ttl).await;
+        }
+        let answers = |peer: &Peer| peer.followers.answers(peer.id);
+        let (begun, before) = (Instant::now(), answers(&self.peer));
+        let timeout = self.timeout.max(ttl);
+        let answer = self.peer.ask(Ask::Append(append), timeout).await;
+
+        let is_alive = answer.is_ok() || answers(&self.peer) > before;
+        let needed = slow_syncs::next_timeout(begun.elapsed(), is_alive);
+        // One fast sync does not mean that the next one is fast.
+        self.timeout = needed.max(self.timeout / 2);
+        answer
     }
 
     async fn candidacy(
@@ -124,12 +146,8 @@ impl RaftNetworkV2<TypeConfig> for Connection {
             .peer
             .followers
             .acknowledged(self.peer.id, asked.ballot());
-        match self
-            .peer
-            .ask(Ask::Append(append), option.hard_ttl())
-            .await
-            .map_err(unreachable)?
-        {
+        let answer = self.send(append, option.hard_ttl()).await;
+        match answer.map_err(unreachable)? {
             PeerResponse::Append { appended, level } => {
                 self.peer.followers.set_level(self.peer.id, level);
                 if let Some(had) = before.filter(|_| asked.contradicts(&appended, before)) {

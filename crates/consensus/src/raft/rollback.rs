@@ -37,6 +37,8 @@ pub(crate) struct Followers {
     rolled_back: Mutex<BTreeMap<u64, String>>,
     /// The highest level of commands that each member knows.
     levels: Mutex<BTreeMap<u64, u32>>,
+    /// How often each member has answered entries or a heartbeat.
+    answers: Mutex<BTreeMap<u64, u64>>,
 }
 
 impl Followers {
@@ -51,6 +53,7 @@ impl Followers {
 
     /// Records the answer of `node` to a request with the vote `ballot`.
     pub(crate) fn note(&self, node: u64, ballot: StoredVote, upto: Option<EntryId>) {
+        *self.answers.lock().entry(node).or_default() += 1;
         let Some(upto) = upto else { return };
         self.rolled_back.lock().remove(&node);
         let mut acknowledged = self.acknowledged.lock();
@@ -60,6 +63,11 @@ impl Followers {
         } else {
             (ballot, upto)
         };
+    }
+
+    /// Returns how many requests `node` has answered.
+    pub(crate) fn answers(&self, node: u64) -> u64 {
+        self.answers.lock().get(&node).copied().unwrap_or(0)
     }
 
     /// Records that `node` was rolled back.

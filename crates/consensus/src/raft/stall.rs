@@ -5,18 +5,20 @@
 //! disk, so it stays the leader, but requests that need its tables are not answered.
 //!
 //! So a task checks the oldest write of the log and the present apply. If one of them takes longer
-//! than [`LIMIT`], the disk hangs. This member then answers no requests and does not take part in
-//! the group. If it leads, it hands the leadership over. A group of one can only report the fault.
-//! When the disk responds again, everything continues.
+//! than [`LIMIT`] and no sync ends meanwhile, the disk hangs. This member then answers no requests
+//! and does not take part in the group. If it leads, it hands the leadership over. A group of one
+//! can only report the fault. When the disk responds again, everything continues.
 //!
 //! The process does not end. It could not: a thread that waits for such a disk survives even
 //! SIGKILL, and the port would still accept connections.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use openraft::async_runtime::{Instant as _, WatchReceiver};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::log::Log;
 use crate::raft::leadership::quorum_timeout;
@@ -25,6 +27,10 @@ use crate::raft::machine::{Applying, Raft};
 /// Time after which a write of the log or an apply counts as hanging. A slow disk needs tenths of a
 /// second, and clients wait for seconds.
 const LIMIT: Duration = Duration::from_millis(2_500);
+
+/// The same while syncs end. An apply can wait for a checkpoint with two syncs, and for two more
+/// if the log begins a new file.
+const LIMIT_WITH_PROGRESS: Duration = LIMIT.saturating_mul(4);
 
 /// Time between two checks.
 const CHECK_EVERY: Duration = Duration::from_millis(250);
@@ -37,6 +43,8 @@ pub(crate) struct StallCheck {
     pub(crate) raft: Raft,
     pub(crate) home: Arc<Log>,
     pub(crate) applying: Applying,
+    /// Number of syncs that have ended.
+    pub(crate) syncs: Arc<AtomicU64>,
     /// `true` while the disk hangs.
     pub(crate) hangs: Arc<watch::Sender<bool>>,
 }
@@ -45,6 +53,7 @@ impl StallCheck {
     /// Checks until the group is shut down.
     pub(crate) async fn run(self) {
         let mut handed_over = false;
+        let (mut syncs, mut progressed) = (0, Instant::now());
         loop {
             tokio::time::sleep(CHECK_EVERY).await;
             let waited = self
@@ -52,7 +61,11 @@ impl StallCheck {
                 .commits()
                 .oldest_waiting
                 .max(self.applying.elapsed());
-            let hangs = waited > LIMIT;
+            let ended = self.syncs.load(Ordering::Relaxed);
+            if std::mem::replace(&mut syncs, ended) != ended {
+                progressed = Instant::now();
+            }
+            let hangs = waited.min(progressed.elapsed()) > LIMIT || waited > LIMIT_WITH_PROGRESS;
 
             let changed = self
                 .hangs

@@ -7,4 +7,4 @@ mod restore;
 
 pub use recover::recover;
 pub use replay::{Replayed, replay};
-pub use restore::{Restore, RestoreError, Restored, restore, restore_with};
+pub use restore::{Restore, RestoreError, Restored, restore, restore_with, temporary_backup};

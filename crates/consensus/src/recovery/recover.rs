@@ -11,6 +11,8 @@
 //! generation, so that a lost member that returns cannot take part. Deletes are on hold, because
 //! nodes may have chunks whose records were lost.
 //!
+//! If the log is damaged, the entries that can be read are used ([`crate::log::salvage`]).
+//!
 //! A coordinator without a group is recovered in the same way if its metadata is outdated (see
 //! `domain::registry`) and no newer copy exists. The new generation then accepts what the data
 //! nodes have seen.
@@ -25,18 +27,15 @@ use crate::error::ConsensusError;
 use crate::failure::Failure;
 use crate::group::opening::{open, refuse_unfinished};
 use crate::identity::Identity;
-use crate::log::Log;
+use crate::log::{self, Log, salvage};
 use crate::record::damaged;
-use crate::recovery::restore::{Restore, RestoreError, Restored, restore};
+use crate::recovery::restore::{Restore, RestoreError, Restored, restore, temporary_backup};
 use crate::settings::Settings;
 use crate::snapshot::{Summary, Writer};
 use crate::tables::{FILE, Store};
 
 /// Log payload that is applied in one transaction.
 const REPLAY_BYTES: usize = 8 << 20;
-
-/// The temporary file for the tables.
-const STREAM: &str = "recovering.kvfs";
 
 /// Makes the member in the directory of `settings` the only member of a new generation. `own` is
 /// its address; `None` for a coordinator without a group. Its old files are moved to a
@@ -55,7 +54,7 @@ pub fn recover(
     let failure = Failure::new(dir, disk.clone());
     failure.check_marker()?;
     let storage = |doing: &str| ConsensusError::storage(format!("{doing} {}", dir.display()));
-    let from = dir.with_extension(STREAM);
+    let from = temporary_backup(dir);
     // An earlier call was interrupted: the stream is complete, and the old files are moved already.
     if refuse_unfinished(dir, disk.as_ref()).is_ok() {
         survivor(settings, disk, &failure, &from, now_ms, own)
@@ -98,13 +97,44 @@ fn survivor(
     if let Some(problem) = problem {
         return Err(damaged(problem.into()));
     }
-    let (lock, home, store) = open(settings, disk, failure)?;
+    let (lock, home, store) = match open(settings, disk, failure) {
+        Err(error) if error.kind() == io::ErrorKind::InvalidData && failure.get().is_none() => {
+            let store = salvaged(settings, disk, failure)?.ok_or(error)?;
+            return write(&store, disk.as_ref(), stream, now_ms);
+        }
+        opened => opened?,
+    };
     let written =
         replay(home.as_ref(), &store).and_then(|()| write(&store, disk.as_ref(), stream, now_ms));
     home.close();
     store.close();
     drop(lock);
     written
+}
+
+/// Opens the tables beside a damaged log, and applies what can be read of it. `None` if the log is
+/// not the reason why the directory cannot be opened.
+fn salvaged(
+    settings: &Settings,
+    disk: &Arc<dyn Disk>,
+    failure: &Failure,
+) -> io::Result<Option<Store>> {
+    let (dir, cache_bytes) = (&settings.dir, settings.table_cache_bytes);
+    let _lock = disk.lock(dir)?;
+    let log_dir = dir.join(log::DIRECTORY);
+    if disk.len(&dir.join(FILE)).is_err() || log::old::is_in(&log_dir, disk.as_ref()) {
+        return Ok(None);
+    }
+    if let Ok(intact) = log::open(settings, disk) {
+        intact.close();
+        return Ok(None);
+    }
+
+    let store = Store::open(dir, None, cache_bytes, disk.as_ref(), failure.clone())?;
+    let entries = salvage::entries_after(disk, &log_dir, store.applied().index())?;
+    store.apply(&entries)?;
+    store.checkpoint()?;
+    Ok(Some(store))
 }
 
 /// Applies the entries that the tables lack.

@@ -39,7 +39,7 @@ use crate::log::{self, durably};
 use crate::record::{Applied, EntryId, Members, StoredVote, damaged};
 use crate::settings::Settings;
 use crate::snapshot::{Installer, SnapshotError, Summary};
-use crate::tables::{FILE, NEW_FILE};
+use crate::tables::{self, FILE, NEW_FILE};
 use crate::wire::ClusterKey;
 
 /// Prefix of the directory for old files; the time follows.
@@ -169,6 +169,12 @@ pub fn restore_with(
     })
 }
 
+/// Returns a path in `dir` for a backup that is about to be restored there. The parent of `dir` may
+/// be read-only. A restore does not count this file as metadata, and the next start removes it.
+pub fn temporary_backup(dir: &Path) -> PathBuf {
+    dir.join(format!("{NEW_FILE}.backup"))
+}
+
 /// Creates and locks the directory.
 fn prepare(dir: &Path, disk: &dyn Disk) -> io::Result<Box<dyn Send + Sync>> {
     disk.create_dir_all(dir)?;
@@ -178,9 +184,13 @@ fn prepare(dir: &Path, disk: &dyn Disk) -> io::Result<Box<dyn Send + Sync>> {
     disk.lock(dir)
 }
 
-/// Returns the files in the directory that are not from a restore.
+/// Returns the files in the directory that are not from a restore or from the file system.
 fn occupants(dir: &Path, disk: &dyn Disk) -> io::Result<Vec<String>> {
-    let ours = |name: &String| name == RESTORING || name == NEW_FILE || name.starts_with(KEPT);
+    let ours = |name: &String| {
+        [RESTORING, "lost+found"].contains(&name.as_str())
+            || name.starts_with(NEW_FILE)
+            || name.starts_with(KEPT)
+    };
     Ok(disk
         .list(dir)?
         .into_iter()
@@ -281,7 +291,7 @@ fn exchange(
         .write(files, dir)?;
     }
 
-    files.rename(&dir.join(NEW_FILE), &dir.join(FILE))?;
+    tables::rename(files, &dir.join(NEW_FILE), &dir.join(FILE))?;
     files.sync_dir(dir)?;
     files.remove(&dir.join(RESTORING))?;
     files.sync_dir(dir)?;

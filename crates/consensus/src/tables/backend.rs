@@ -1,23 +1,47 @@
-//! Lets redb use [`api::disk::DiskFile`], so that the same tables run on the simulated disk.
+//! Lets redb use [`api::disk::DiskFile`], so that the same tables run on the simulated disk. Each
+//! block is compared with its checksum before redb sees it.
 
 use std::fmt;
 use std::io;
+use std::sync::Arc;
 
 use api::disk::DiskFile;
+use parking_lot::Mutex;
 use redb::StorageBackend;
 
+use super::checksums::{BLOCK, Checksums, crc_of};
 use crate::failure::Failure;
+use crate::record::damaged;
 
-/// The file of the database.
-pub(crate) struct Backend {
-    file: Box<dyn DiskFile>,
+/// The file of the database. Clones share their state.
+#[derive(Clone)]
+pub(super) struct Backend {
+    pub(super) file: Arc<dyn DiskFile>,
+    pub(super) checksums: Arc<Mutex<Checksums>>,
     failure: Failure,
 }
 
 impl Backend {
-    pub(crate) fn new(file: Box<dyn DiskFile>, failure: Failure) -> Self {
-        Self { file, failure }
+    pub(super) fn new(file: Box<dyn DiskFile>, checksums: Checksums, failure: Failure) -> Self {
+        Self {
+            file: file.into(),
+            checksums: Arc::new(Mutex::new(checksums)),
+            failure,
+        }
     }
+
+    fn damage(&self, why: String) -> io::Error {
+        self.failure.note_damage(&why);
+        damaged(why)
+    }
+}
+
+/// Returns the number and checksum of each block in `bytes`, which are at `offset`. Leaves out the
+/// header, which changes in place.
+fn blocks(offset: u64, bytes: &[u8]) -> impl Iterator<Item = (usize, u32)> {
+    let numbered = (offset as usize / BLOCK..).zip(bytes.chunks(BLOCK));
+    let pages = numbered.filter(|(number, _)| *number > 0);
+    pages.map(|(number, block)| (number, crc_of(block)))
 }
 
 impl fmt::Debug for Backend {
@@ -34,7 +58,20 @@ impl StorageBackend for Backend {
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.file.read_at(out, offset)
+        let read = self.file.read_at(out, offset);
+        match read {
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                return Err(self.damage(format!("the tables end before byte {offset}")));
+            }
+            read => self.failure.noting("reading the tables", read)?,
+        }
+        for (number, crc) in blocks(offset, out) {
+            if !self.checksums.lock().accept(number, crc) {
+                let why = format!("block {number} of the tables does not match its checksum");
+                return Err(self.damage(why));
+            }
+        }
+        Ok(())
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
@@ -44,11 +81,16 @@ impl StorageBackend for Backend {
 
     fn sync_data(&self) -> io::Result<()> {
         self.failure.check()?;
+        self.checksums.lock().save(&*self.file)?;
         self.file.sync_data()
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         self.failure.check()?;
-        self.file.write_at(data, offset)
+        self.file.write_at(data, offset)?;
+        for (number, crc) in blocks(offset, data) {
+            self.checksums.lock().set(number, crc);
+        }
+        Ok(())
     }
 }

@@ -1,24 +1,25 @@
 //! The file of the tables. It is created under another name until it is complete, and synced before
 //! it is opened.
 
-use std::io;
+use std::io::{self, ErrorKind};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use api::disk::Disk;
-use redb::{Builder, Database, ReadableDatabase};
+use redb::{Builder, Database, DatabaseError, ReadableDatabase, StorageError};
 
 use super::backend::Backend;
+use super::checksums::{self, Checksums};
 use super::rows::{Definition, Snapshot};
 use super::{APPLIED_KEY, RAFT, write_applied};
 use crate::failure::Failure;
-use crate::record::{Applied, decode};
+use crate::record::{Applied, damaged, decode};
 
 /// The tables.
 pub(crate) const FILE: &str = "tables.redb";
 
-/// Name of incomplete tables.
+/// Name of incomplete tables. The names of other temporary files begin with it.
 pub(crate) const NEW_FILE: &str = "tables.new";
 
 /// Creates the file with all its tables.
@@ -30,7 +31,7 @@ pub(super) fn create(
 ) -> io::Result<()> {
     let new = dir.join(NEW_FILE);
     seal(empty(&new, 1 << 20, disk, failure)?, &Applied::default())?;
-    disk.rename(&new, path)?;
+    rename(disk, &new, path)?;
     disk.sync_dir(dir)
 }
 
@@ -46,10 +47,8 @@ pub(crate) fn empty(
         _ => {}
     }
 
-    let (database, _) = build(
-        Backend::new(disk.create(path)?, failure.clone()),
-        cache_bytes,
-    )?;
+    let backend = Backend::new(disk.create(path)?, Checksums::default(), failure.clone());
+    let database = build(backend, cache_bytes, false)?;
     let mut transaction = database.begin_write().map_err(io::Error::other)?;
     for table in meta::Table::ALL {
         transaction
@@ -78,7 +77,17 @@ pub(crate) fn make_durable(path: &Path, disk: &dyn Disk) -> io::Result<()> {
     disk.drop_cache(path)
 }
 
-/// Syncs and opens the database at `path`. Also returns `true` if it had to be repaired.
+/// Renames tables, together with their checksums.
+pub(crate) fn rename(disk: &dyn Disk, from: &Path, to: &Path) -> io::Result<()> {
+    disk.rename(from, to)?;
+    match disk.rename(&checksums::path(from), &checksums::path(to)) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        renamed => renamed,
+    }
+}
+
+/// Syncs and opens the database at `path`, and keeps its checksums in a file. Also returns `true`
+/// if all of it had to be read. Damage is an error of the kind `InvalidData`.
 pub(crate) fn open(
     path: &Path,
     cache_bytes: usize,
@@ -86,7 +95,30 @@ pub(crate) fn open(
     failure: &Failure,
 ) -> io::Result<(Database, bool)> {
     make_durable(path, disk)?;
-    build(Backend::new(disk.open(path)?, failure.clone()), cache_bytes)
+    let (file, saved) = (disk.open(path)?, checksums::path(path));
+    if let Some(checksums) = Checksums::load(disk, &saved, &*file) {
+        let backend = Backend::new(file, checksums, failure.clone());
+        return Ok((build(backend, cache_bytes, false)?, false));
+    }
+
+    let backend = Backend::new(file, Checksums::default(), failure.clone());
+    let database = build(backend.clone(), cache_bytes, true)?;
+    let mut checksums = backend.checksums.lock();
+    checksums.save_in(disk, &saved)?;
+    checksums.save(&*backend.file)?;
+    Ok((database, true))
+}
+
+/// Syncs, verifies and opens the database at `path`. Creates no other file.
+pub(crate) fn inspect(
+    path: &Path,
+    cache_bytes: usize,
+    disk: &dyn Disk,
+    failure: &Failure,
+) -> io::Result<Database> {
+    make_durable(path, disk)?;
+    let backend = Backend::new(disk.open(path)?, Checksums::default(), failure.clone());
+    build(backend, cache_bytes, true)
 }
 
 /// Returns the log position of the rows in `database`.
@@ -109,15 +141,28 @@ pub(crate) fn check_level(database: &Database) -> io::Result<()> {
     meta::check_level(&read_rows(database)?).map_err(io::Error::other)
 }
 
-/// Opens or creates the database in `backend`. Also returns `true` if it had to be repaired.
-fn build(backend: Backend, cache_bytes: usize) -> io::Result<(Database, bool)> {
-    let repaired = Arc::new(AtomicBool::new(false));
-    let seen = repaired.clone();
+/// Opens or creates the database in `backend`. With `verifies`, redb compares all pages in use with
+/// its own checksums.
+fn build(backend: Backend, cache_bytes: usize, verifies: bool) -> io::Result<Database> {
+    let checksums = backend.checksums.clone();
     let mut builder = Builder::new();
     builder.set_cache_size(cache_bytes);
-    builder.set_repair_callback(move |_| seen.store(true, Ordering::Relaxed));
-    let database = builder
-        .create_with_backend(backend)
-        .map_err(io::Error::other)?;
-    Ok((database, repaired.load(Ordering::Relaxed)))
+    builder.set_check_integrity_on_open(verifies);
+    // Parts of the header have no checksum, and redb asserts that they are plausible.
+    let opened = catch_unwind(AssertUnwindSafe(|| builder.create_with_backend(backend)));
+    let is_damage = |kind| matches!(kind, ErrorKind::InvalidData | ErrorKind::UnexpectedEof);
+    match opened {
+        Ok(Ok(database)) => {
+            checksums.lock().complete();
+            Ok(database)
+        }
+        Ok(Err(DatabaseError::Storage(StorageError::Io(error)))) if !is_damage(error.kind()) => {
+            Err(error)
+        }
+        Ok(Err(error @ DatabaseError::Storage(StorageError::PreviousIo))) => {
+            Err(io::Error::other(error))
+        }
+        Ok(Err(error)) => Err(damaged(format!("{FILE} is damaged: {error}"))),
+        Err(_) => Err(damaged(format!("{FILE} is damaged: its header is invalid"))),
+    }
 }

@@ -10,10 +10,14 @@
 //! `set_quick_repair`, which lets redb start without reading the whole file. Redb has one writer,
 //! so applies wait for a checkpoint; readers do not. Checkpoints are made every 32 MiB of log or 2
 //! s. So they cost little, and a restart has few entries to apply.
+//!
+//! [`checksums`] protects the file against damage.
 
 pub(crate) mod audit_log;
 mod backend;
+mod checksums;
 mod file;
+pub(crate) mod marks;
 mod rows;
 
 use std::io;
@@ -32,8 +36,10 @@ use crate::record::{Applied, Kind, LogEntry, Members, damaged, decode};
 use audit_log::AuditLog;
 use file::create;
 pub(crate) use file::{
-    FILE, NEW_FILE, check_level, empty, make_durable, open, read_applied, read_rows, seal,
+    FILE, NEW_FILE, check_level, empty, inspect, make_durable, open, read_applied, read_rows,
+    rename, seal,
 };
+use marks::Marks;
 use rows::Retired;
 pub use rows::Snapshot;
 pub(crate) use rows::{Definition, Writer};
@@ -64,7 +70,9 @@ pub(crate) struct Store {
     /// `true` if anything was applied since the last checkpoint.
     dirty: AtomicBool,
     applied: watch::Sender<u64>,
-    repaired: bool,
+    was_verified: bool,
+    /// The moments at which members compare their tables.
+    pub(crate) marks: Marks,
     /// Receives every applied entry.
     audit_log: Option<AuditLog>,
     failure: Failure,
@@ -104,14 +112,19 @@ impl Store {
     ) -> io::Result<Self> {
         let path = dir.join(FILE);
         let names = disk.list(dir)?;
-        if names.iter().any(|name| name == NEW_FILE) {
-            disk.remove(&dir.join(NEW_FILE))?;
+        for unfinished in names.iter().filter(|name| name.starts_with(NEW_FILE)) {
+            disk.remove(&dir.join(unfinished))?;
         }
         if names.iter().all(|name| name != FILE) {
             create(dir, &path, disk, &failure)?;
         }
         disk.sync_dir(dir)?;
-        let (database, repaired) = open(&path, cache_bytes, disk, &failure)?;
+        let opened = open(&path, cache_bytes, disk, &failure);
+        let (database, was_verified) = opened.inspect_err(|error| {
+            if error.kind() == io::ErrorKind::InvalidData {
+                failure.note_damage(&error.to_string());
+            }
+        })?;
         let applied = read_applied(&database)?;
         check_level(&database)?;
         let open_audit = |path| {
@@ -135,17 +148,28 @@ impl Store {
             }),
             file: RwLock::new(Some(File::new(database))),
             writing: Mutex::new(()),
-            repaired,
+            was_verified,
+            marks: Marks::default(),
             failure,
         })
     }
 
-    /// Applies `entries` in one transaction. Returns the replies when readers can see the changes.
+    /// Applies `entries` in one transaction, or in two if one of them is a mark. Returns the
+    /// replies when readers can see the changes.
     pub(crate) fn apply(&self, entries: &[LogEntry]) -> io::Result<Vec<Vec<meta::Reply>>> {
+        let mut replies = self.apply_until_mark(entries)?;
+        while replies.len() < entries.len() {
+            replies.extend(self.apply_until_mark(&entries[replies.len()..])?);
+        }
+        Ok(replies)
+    }
+
+    fn apply_until_mark(&self, entries: &[LogEntry]) -> io::Result<Vec<Vec<meta::Reply>>> {
         self.failure.check()?;
         let _writing = self.writing.lock();
         let result = self.apply_in_transaction(entries);
         let (applied, replies) = self.failure.noting("applying entries", result)?;
+        let entries = &entries[..replies.len()];
         if let Some(audit_log) = &self.audit_log {
             self.failure
                 .noting("writing the audit log", audit_log.append(entries))?;
@@ -172,13 +196,18 @@ impl Store {
         transaction
             .set_durability(Durability::None)
             .map_err(io::Error::other)?;
-        let replies = entries
-            .iter()
-            .map(|entry| step(&transaction, entry, &mut applied))
-            .collect::<io::Result<_>>()?;
+        let (mut replies, mut is_mark) = (Vec::new(), false);
+        while !is_mark && let Some(entry) = entries.get(replies.len()) {
+            let (answered, ticks_ms) = step(&transaction, entry, &mut applied)?;
+            replies.push(answered);
+            is_mark = ticks_ms.is_some_and(|ticks_ms| self.marks.is_mark(ticks_ms));
+        }
         write_applied(&transaction, &applied)?;
         transaction.commit().map_err(io::Error::other)?;
         self.forget_snapshot();
+        if is_mark {
+            self.marks.offer(self.snapshot()?);
+        }
         Ok((applied, replies))
     }
 
@@ -244,7 +273,7 @@ impl Store {
     ) -> io::Result<()> {
         let path = dir.join(FILE);
         let names = disk.open_dir(dir)?;
-        disk.rename(&ready.path, &path)?;
+        rename(disk, &ready.path, &path)?;
         self.failure
             .noting_sync("syncing the directory of the tables", names.sync())?;
         let (database, _) = open(&path, cache_bytes, disk, &self.failure)?;
@@ -296,10 +325,10 @@ impl Store {
         Ok(Snapshot::new(transaction, applied, retired))
     }
 
-    /// Returns `true` if redb had to read the whole file when it was opened. This should never
-    /// happen.
-    pub(crate) fn was_repaired(&self) -> bool {
-        self.repaired
+    /// Returns `true` if the whole file was read when it was opened, because its checksums were not
+    /// up to date.
+    pub(crate) fn was_verified(&self) -> bool {
+        self.was_verified
     }
 
     /// Returns the log position of the tables.
@@ -332,6 +361,7 @@ impl Store {
 
     /// Closes the file. All later calls fail, including reads of existing snapshots.
     pub(crate) fn close(&self) {
+        self.marks.forget();
         drop(self.file.write().take());
         self.forget_snapshot();
     }
@@ -360,18 +390,19 @@ impl Drop for Store {
     }
 }
 
-/// Applies one entry.
+/// Applies one entry. Returns its replies, and its ticks if it has commands.
 fn step(
     transaction: &WriteTransaction,
     entry: &LogEntry,
     applied: &mut Applied,
-) -> io::Result<Vec<meta::Reply>> {
-    let mut replies = Vec::new();
+) -> io::Result<(Vec<meta::Reply>, Option<u64>)> {
+    let (mut replies, mut ticks_ms) = (Vec::new(), None);
     match entry.kind {
         Kind::Blank => {}
         Kind::Commands => {
             let batch = meta::Batch::decode(&entry.body)
                 .map_err(|error| crate::record::damaged(error.to_string()))?;
+            ticks_ms = Some(batch.ticks_ms);
             let mut rows = Writer::new(transaction);
             replies = meta::apply(&mut rows, (entry.at.term, entry.at.index), &batch)
                 .map_err(io::Error::other)?;
@@ -383,7 +414,7 @@ fn step(
     }
 
     applied.last = Some(entry.at);
-    Ok(replies)
+    Ok((replies, ticks_ms))
 }
 
 fn write_applied(transaction: &WriteTransaction, applied: &Applied) -> io::Result<()> {
@@ -399,6 +430,9 @@ fn applied_row(transaction: &WriteTransaction) -> io::Result<Applied> {
     let row = table.get(APPLIED_KEY).map_err(io::Error::other)?;
     row.map_or_else(|| Ok(Applied::default()), |row| decode(row.value()))
 }
+
+#[cfg(test)]
+mod damage;
 
 #[cfg(test)]
 mod tests {
@@ -454,7 +488,7 @@ mod tests {
         });
     }
 
-    /// A crash removes exactly the changes after the checkpoint, and no start reads all pages.
+    /// A crash removes exactly the changes after the checkpoint.
     #[test]
     fn a_crash_goes_back_to_the_last_checkpoint() {
         for seed in 0..20 {
@@ -480,7 +514,6 @@ mod tests {
                 (200, Ok(200)),
                 "seed {seed}"
             );
-            assert!(!store.was_repaired(), "seed {seed}");
         }
     }
 }

@@ -46,6 +46,42 @@ fn leadership_leaves_a_disk_that_hangs() {
     });
 }
 
+#[test]
+fn leader_stays_while_all_syncs_take_two_seconds() {
+    life(async {
+        let cluster = TestCluster::default();
+        let formations = cluster.initialized().await;
+        let groups = crate::several::groups(&formations).await;
+        let all: Vec<&Group> = groups.iter().collect();
+        insist(&all, "before").await;
+        let leader = all[leader(&all).await];
+        let term = leader.status().term;
+
+        let slow_disks = async {
+            loop {
+                formations.iter().for_each(|(disk, _)| disk.hang());
+                // waits: the clock is paused.
+                tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+                formations.iter().for_each(|(disk, _)| disk.respond());
+            }
+        };
+        let work = async {
+            for nth in 0..5 {
+                let name = format!("slow {nth}");
+                let (proposed, read) = tokio::join!(propose(leader, &name), try_marks(leader));
+                assert!(proposed.is_ok() && read.is_ok(), "{proposed:?}, {read:?}");
+            }
+        };
+        tokio::select! {
+            biased;
+            () = slow_disks => {}
+            () = work => {}
+        }
+        assert_eq!(leader.status().term, term);
+        formations.iter().for_each(|(disk, _)| disk.respond());
+    });
+}
+
 /// The marks, as soon as the group knows its leader.
 async fn insist_on_marks(group: &Group) -> std::collections::BTreeMap<String, u64> {
     loop {

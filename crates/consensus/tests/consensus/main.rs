@@ -4,6 +4,7 @@
 mod audit_logs;
 mod common;
 mod crashes;
+mod damage;
 mod disk_full;
 mod faults;
 mod group_commit;

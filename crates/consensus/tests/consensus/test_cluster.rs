@@ -162,6 +162,7 @@ impl TestCluster {
             settings: Settings {
                 level,
                 timers: self.timers,
+                compare_every: Duration::from_secs(120),
                 ..sim_settings()
             },
             own: address(nth),

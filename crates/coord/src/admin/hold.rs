@@ -3,8 +3,8 @@
 //! After a restore, the tables are older than the nodes. Some chunks that they name were deleted
 //! since, and the nodes have others without a record. Both are harmless as long as nothing is
 //! deleted. A release cannot be undone, because the next audit deletes every file without a record.
-//! So it needs an audit of all nodes ([`crate::repair::audit`]) whose result the operator has seen, with
-//! the names of the objects that have lost chunks.
+//! So it needs an audit of all nodes ([`crate::repair::audit`]) whose result the operator has seen,
+//! with the names of the objects that have lost chunks.
 //!
 //! The audit compares names and lengths and does not read files, so it finds absent files and no
 //! damaged ones.
@@ -14,11 +14,15 @@ use std::sync::Arc;
 
 use api::meta_admin::{AuditState, HoldAudit};
 use api::{AdminError, MetaError};
-use domain::NodeId;
 use domain::repair;
+use domain::{ChunkId, NodeId};
+use meta::query::FileUse;
 use meta::{Command, Reply, Table, Tables, query};
 
+use crate::backups::node_backups;
 use crate::core::Core;
+use crate::core::audits::NodeStart;
+use crate::repair::audit::Differences;
 use crate::repair::{audit, damaged_objects, scan};
 
 /// Records that are read at once.
@@ -103,6 +107,15 @@ fn objection(report: &HoldAudit, hold: &str, force: bool) -> Option<String> {
         ));
     }
 
+    if report.copies_unknown > 0 {
+        return Some(format!(
+            "{} copies belong to no object of these metadata, and were probably written after the \
+            backup. To keep them, restore a later backup; `kvfs meta restore --from-nodes` names \
+            those on the nodes. --force lifts the hold, and they are then deleted for good",
+            report.copies_unknown
+        ));
+    }
+
     (!report.silent_nodes.is_empty()).then(|| {
         format!(
             "{} nodes did not answer: {}. Bring them back and audit again; --force lifts the hold \
@@ -141,10 +154,11 @@ async fn compare(core: &Arc<Core>) -> Result<(), MetaError> {
     scan::complete(core).await?;
     let present: BTreeMap<_, _> = audit::present(core).into_iter().collect();
     let nodes = core.view.borrow().nodes.clone();
+    let pieces = pieces_of_backups(core, present.keys()).await;
     let (mut silent, mut done) = (BTreeSet::new(), 0);
     for node in &nodes {
         let audited = match present.get(&node.id) {
-            Some(start) => audit::attempt(core, node.id, *start).await,
+            Some(start) => audit_node(core, node.id, *start, &pieces).await,
             None => Err(MetaError::Unavailable {
                 reason: "it does not answer".into(),
             }),
@@ -154,7 +168,7 @@ async fn compare(core: &Arc<Core>) -> Result<(), MetaError> {
         report.chunks_done = records * done / nodes.len().max(1) as u64;
         match audited {
             // They are deleted after the hold.
-            Ok((found, _)) => {
+            Ok(found) => {
                 report.copies_missing += found.missing;
                 report.copies_unknown += found.unrecorded;
             }
@@ -181,6 +195,47 @@ async fn compare(core: &Arc<Core>) -> Result<(), MetaError> {
     report.objects_hurt = damaged.count;
     report.hurt = damaged.names;
     Ok(())
+}
+
+/// Returns the chunks of the backups that these nodes list.
+async fn pieces_of_backups(core: &Core, nodes: impl Iterator<Item = &NodeId>) -> Vec<ChunkId> {
+    let mut pieces = BTreeSet::new();
+    for store in nodes.filter_map(|node| core.store(*node)) {
+        // Without this list, the pieces count as unknown, which keeps the hold.
+        let listed = node_backups::listed(&*store).await.unwrap_or_default();
+        pieces.extend(
+            listed
+                .iter()
+                .flat_map(|it| &it.chunks)
+                .map(|chunk| chunk.id),
+        );
+    }
+    pieces.into_iter().collect()
+}
+
+/// Audits a node. The `pieces` of backups do not count as unrecorded: no backup has a record of its
+/// own chunks.
+async fn audit_node(
+    core: &Core,
+    node: NodeId,
+    start: NodeStart,
+    pieces: &[ChunkId],
+) -> Result<Differences, MetaError> {
+    let (mut found, _) = audit::attempt(core, node, start).await?;
+    let Some(store) = core.store(node) else {
+        return Ok(found);
+    };
+    for some in pieces.chunks(PAGE) {
+        let held = store.stat(some).await.unwrap_or_default();
+        let tables = core.read().await?;
+        let layout = core.layout(&tables)?;
+        for piece in held {
+            let is_unrecorded =
+                query::use_of(&tables, &layout, node, &piece.id)? == FileUse::Surplus;
+            found.unrecorded = found.unrecorded.saturating_sub(is_unrecorded.into());
+        }
+    }
+    Ok(found)
 }
 
 /// Returns the number of chunks and stripes that can only be read if one of these nodes has its

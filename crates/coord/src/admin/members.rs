@@ -4,7 +4,7 @@ use api::AdminError;
 use api::admin::{CoordChange, CoordInfo};
 use consensus::{Group, MembersError};
 
-use crate::admin::registry::check_address;
+use crate::nodes::check_address;
 
 /// Returns the members of the group, by number.
 pub(crate) fn list(group: &Group) -> Vec<CoordInfo> {

@@ -15,6 +15,7 @@ use async_trait::async_trait;
 use meta::{Table, Tables, query, totals};
 
 use crate::core::Leader;
+use crate::health::warnings;
 use crate::service::Coordinator;
 use crate::{events, health};
 
@@ -30,7 +31,10 @@ impl Admin for Coordinator {
         let nodes = query::nodes(&tables)?;
         let status = self.core.group.status();
         let data = health::report(&self.core, &tables, &cluster, &nodes, check)?;
-        let incomplete = data.unreadable + data.critical + data.reduced + data.waiting;
+        let incomplete =
+            data.unreadable + data.critical + data.reduced + data.arriving + data.waiting;
+        let warnings = warnings::all(&self.core, &tables, (&cluster, &nodes), &data)?;
+        let backup_age = warnings::backup_age(&self.core, &tables)?;
         let unreachable = health::unreachable(&self.core, &tables, &nodes)?;
         Ok(ClusterStatus {
             cluster_id: format!("{:032x}", cluster.cluster_id),
@@ -49,6 +53,8 @@ impl Admin for Coordinator {
             hold_deletes: cluster.hold_deletes,
             gc: self.core.gc.lock().clone(),
             repair: self.core.repair.lock().report.clone(),
+            warnings,
+            backup_age_seconds: backup_age.map(|age| age.as_secs()),
             consensus: ConsensusInfo {
                 term: status.term,
                 last_log: status.last_log,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::admin::NodeInfo;
+use api::chunk_store::NodeIdentity;
 use api::{AdminError, NodeAdmin, NodeStatus};
 use async_trait::async_trait;
 use domain::NodeId;
@@ -15,6 +16,7 @@ use meta::{Command, Reply, StorageError, Tables, query};
 
 use crate::core::Core;
 use crate::core::probes::PROBE_TIMEOUT;
+use crate::nodes::check_address;
 use crate::nodes::heartbeat;
 use crate::nodes::identity::{self, Known};
 use crate::service::Coordinator;
@@ -97,7 +99,16 @@ impl NodeAdmin for Coordinator {
             )));
         }
 
-        let others = |id: NodeId| nodes.iter().any(|(other, _)| *other == id);
+        // After a restore, the number in a stamp may have been given to another directory.
+        let others = |found: &NodeIdentity| {
+            let is_its_own = |other: &NodeRow| {
+                let known = other.lost.map(|loss| loss.was).or(other.incarnation);
+                !row.witness.adopt || known == Some(found.incarnation)
+            };
+            nodes
+                .iter()
+                .any(|(id, other)| *id == found.node && is_its_own(other))
+        };
         let incarnation = identity::take_in(&known, &*store, &status, others)
             .await
             .map_err(|why| AdminError::Conflict(format!("{addr}: {why}")))?;
@@ -167,23 +178,25 @@ impl Core {
     /// waits up to [`STAMPED_WITHIN`].
     async fn look_again(self: &Arc<Self>, node: NodeId) -> Result<NodeInfo, AdminError> {
         let begun = self.clock.monotonic();
-        heartbeat::round(self).await?;
-        while self
-            .probes
-            .lock()
-            .get(&node)
-            .is_some_and(|probe| probe.stamping)
-            && self.clock.monotonic().saturating_sub(begun) < STAMPED_WITHIN
-        {
-            tokio::time::sleep(LOOK_EVERY).await;
-            heartbeat::round(self).await?;
-        }
+        let removed = || AdminError::Conflict(format!("node {node} was removed meanwhile"));
+        let (_, nodes) = self.registered().await?;
+        let known = nodes.into_iter().find(|(id, _)| *id == node);
+        let addr = known.ok_or_else(removed)?.1.addr;
 
-        let (cluster, nodes) = self.registered().await?;
-        let row = nodes.iter().find(|(id, _)| *id == node);
-        let (id, row) =
-            row.ok_or_else(|| AdminError::Conflict(format!("node {node} was removed meanwhile")))?;
-        Ok(self.info(&self.read().await?, &cluster, *id, row)?)
+        let mut probed = node;
+        loop {
+            heartbeat::round(self).await?;
+            // A probe can give the node the number in its stamp. The address stays.
+            let (cluster, nodes) = self.registered().await?;
+            let (id, row) = find(&nodes, &addr).map_err(|_| removed())?;
+            let is_stamping = self.probes.lock().get(id).is_some_and(|it| it.stamping);
+            let is_renumbered = std::mem::replace(&mut probed, *id) != *id;
+            let is_late = self.clock.monotonic().saturating_sub(begun) >= STAMPED_WITHIN;
+            if is_late || !(is_stamping || is_renumbered) {
+                return Ok(self.info(&self.read().await?, &cluster, *id, row)?);
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
     }
 }
 
@@ -212,17 +225,4 @@ fn find<'a>(
 ) -> Result<&'a (NodeId, NodeRow), AdminError> {
     let found = nodes.iter().find(|(_, row)| row.addr == addr);
     found.ok_or_else(|| AdminError::NotFound(format!("no data node is registered as {addr}")))
-}
-
-pub(crate) fn check_address(addr: &str) -> Result<(), AdminError> {
-    let port = addr
-        .rsplit_once(':')
-        .filter(|(host, _)| !host.is_empty())
-        .map(|(_, port)| port.parse::<u16>());
-    match port {
-        Some(Ok(port)) if port > 0 && addr.len() <= 256 && !addr.contains(['/', ' ']) => Ok(()),
-        _ => Err(AdminError::Invalid(format!(
-            "{addr:?} is not an address; expected host:port"
-        ))),
-    }
 }

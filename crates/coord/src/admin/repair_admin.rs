@@ -73,23 +73,24 @@ impl RepairAdmin for Coordinator {
         Ok(self.delete_garbage().await)
     }
 
-    async fn lose_node(&self, addr: &str) -> Result<(), AdminError> {
+    async fn lose_node(&self, addr: &str, force: bool) -> Result<(), AdminError> {
         let (cluster, nodes) = self.core.registered().await?;
         let found = nodes.iter().find(|(_, row)| row.addr == addr);
         let (id, row) = found
             .ok_or_else(|| AdminError::NotFound(format!("no data node is registered as {addr}")))?;
         let health = self.core.probes.lock().get(id).and_then(|it| it.health);
-        if health == Some(Health::Up) {
-            return Err(AdminError::Conflict(format!(
-                "{addr} answers; empty it with `kvfs node drain {addr} --wait`"
-            )));
-        }
-        identity::lose(
-            &self.core,
-            &Known::new(&cluster, *id, row),
-            LossCause::Silent,
-        )
-        .await;
+        let cause = match health {
+            Some(Health::Up) if !force => {
+                return Err(AdminError::Conflict(format!(
+                    "{addr} answers; move its data away with `kvfs node drain {addr} --wait`, or \
+                    use --force if its disk cannot be trusted"
+                )));
+            }
+            // A silent node would be accepted again at the next probe.
+            _ if force => LossCause::Replaced,
+            _ => LossCause::Silent,
+        };
+        identity::lose(&self.core, &Known::new(&cluster, *id, row), cause).await;
         Ok(self.core.refresh_view().await?)
     }
 }

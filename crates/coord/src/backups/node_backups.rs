@@ -3,8 +3,9 @@
 //!
 //! The leader writes a backup every five minutes, in three steps:
 //!
-//! 1. Its pieces become a body of the store ([`crate::backups::backup_body`]). So replication, placement
-//!    over failure domains, repair and scrubbing apply to them as to the chunks of objects.
+//! 1. Its pieces become a body of the store ([`crate::backups::backup_body`]). So replication,
+//!    placement over failure domains, repair and scrubbing apply to them as to the chunks of
+//!    objects.
 //! 2. Every node gets a list of the two newest backups with the ids of their chunks
 //!    (`domain::backup`). `kvfs meta restore --from-nodes` needs nothing else.
 //! 3. A command records step 2. It gives up the oldest backup, which becomes garbage.
@@ -22,16 +23,18 @@
 //! well.
 //!
 //! **Limits:** changes since the last backup are lost. If fewer than half of the copies can be
-//! written, there is no new backup, and garbage accumulates until a node is short of room. After a
-//! restore, the first backup replaces the earlier ones in the lists.
+//! written, there is no new backup, and garbage accumulates until a node is short of room.
+//!
+//! **After a restore**, the nodes may list backups with later changes than the restored one. They
+//! stay in the lists while deletes are on hold, so that the operator can still choose them.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use api::meta_admin::{NodeBackup, NodeBackups};
-use api::{AdminError, MetaError};
+use api::{AdminError, ChunkError, ChunkStore, MetaError};
 use bootstrap::durations;
-use domain::backup::{BackupInfo, BackupRef, BackupRow, KEPT_BACKUPS, encode_list};
+use domain::backup::{BackupInfo, BackupRef, BackupRow, KEPT_BACKUPS, decode_list, encode_list};
 use domain::registry::{NodeRow, NodeState};
 use domain::view::Health;
 use domain::{LogPosition, NodeId, quorum, timestamp};
@@ -43,6 +46,9 @@ use crate::core::Core;
 
 /// The most copies of each piece.
 const COPIES: usize = 3;
+
+/// The most backups of earlier generations in a list: those of four restores in a row.
+const KEPT_EARLIER: usize = 4 * KEPT_BACKUPS;
 
 /// A backup may take this part of the time: a tenth.
 const SHARE: u32 = 10;
@@ -139,10 +145,13 @@ fn copies(nodes: &[(NodeId, NodeRow)]) -> Option<u8> {
 /// of the copies of a chunk would have the list.
 async fn publish(core: &Core, body: LogPosition) -> Result<(), MetaError> {
     let tables = core.read().await?;
-    let cluster_id = query::cluster(&tables)?.map_or(0, |cluster| cluster.cluster_id);
+    let cluster = query::cluster(&tables)?;
+    let cluster_id = cluster.as_ref().map_or(0, |cluster| cluster.cluster_id);
+    let on_hold = cluster.filter(|cluster| cluster.hold_deletes.is_some());
+    let held_generation = on_hold.map(|cluster| cluster.generation);
     let newest = backups::list(&tables)?.into_iter().take(KEPT_BACKUPS);
     let newest = newest.map(|backup| reference(&tables, cluster_id, backup));
-    let list = bytes::Bytes::from(encode_list(&newest.collect::<Result<Vec<_>, _>>()?));
+    let list = newest.collect::<Result<Vec<_>, _>>()?;
     let needed = copies(&query::nodes(&tables)?).map_or(1, quorum::default_write);
     drop(tables);
 
@@ -155,7 +164,8 @@ async fn publish(core: &Core, body: LogPosition) -> Result<(), MetaError> {
         let list = list.clone();
         async move {
             let store = core.store(node).ok_or("it has no directory")?;
-            let stored = tokio::time::timeout(LIST_WITHIN, store.set_backups(list)).await;
+            let stored = store_list(&*store, list, held_generation);
+            let stored = tokio::time::timeout(LIST_WITHIN, stored).await;
             let stored = stored.map_err(|_| format!("no answer within {LIST_WITHIN:?}"))?;
             stored.map_err(|error| error.to_string())
         }
@@ -183,6 +193,30 @@ async fn publish(core: &Core, body: LogPosition) -> Result<(), MetaError> {
     tracing::info!(nodes, "the metadata are backed up to the data nodes");
     *core.backups.node_error.lock() = None;
     Ok(())
+}
+
+/// Stores `list` on a node. With a `generation`, keeps the backups of earlier ones that it lists.
+async fn store_list(
+    store: &dyn ChunkStore,
+    mut list: Vec<BackupRef>,
+    generation: Option<u64>,
+) -> Result<(), ChunkError> {
+    if let Some(generation) = generation {
+        let mut earlier = listed(store).await?;
+        earlier.retain(|backup| backup.info.generation != generation && !list.contains(backup));
+        // The oldest generation has what the first restore may have left out.
+        earlier.sort_by_key(|backup| (backup.info.generation, !backup.info.index));
+        list.extend(earlier.into_iter().take(KEPT_EARLIER));
+    }
+    store.set_backups(encode_list(&list).into()).await
+}
+
+/// Returns the backups that a node lists. A damaged list has none.
+pub(crate) async fn listed(store: &dyn ChunkStore) -> Result<Vec<BackupRef>, ChunkError> {
+    let list = store.backups().await?;
+    Ok(list
+        .and_then(|list| decode_list(&list).ok())
+        .unwrap_or_default())
 }
 
 /// Returns a backup with the ids of its chunks.

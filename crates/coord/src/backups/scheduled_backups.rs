@@ -59,6 +59,7 @@ async fn once(core: &Core, schedule: &BackupSchedule) {
         Ok((name, bytes)) => {
             tracing::info!(name, bytes, "the metadata are backed up");
             (runs.last_bytes, runs.last_error) = (Some(bytes), None);
+            runs.last_good_ms = Some(now_ms);
         }
         Err(error) => {
             tracing::error!(%error, dir = %schedule.dir.display(), "the metadata could not be \

@@ -17,6 +17,15 @@ pub(crate) struct Audits {
     pub first_seen: FirstSeen,
 }
 
+impl Audits {
+    /// Forgets the audits of an earlier term. Files without a record keep their age, because a put
+    /// in between would have changed their token.
+    pub fn begin_term(&mut self) {
+        self.nodes.clear();
+        self.attempts.clear();
+    }
+}
+
 /// The start of a node that an audit has compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct NodeStart {

@@ -1,14 +1,15 @@
 //! The state that requests and loops of the coordinator share, and how they read and change the
 //! metadata.
 
+pub(crate) mod ages;
 pub(crate) mod audits;
 pub(crate) mod gateway_reports;
 pub(crate) mod probes;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use api::admin::RepairReport;
@@ -29,6 +30,7 @@ use meta::{Command, Reply, StorageError, Tables, query};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
 
+use crate::core::ages::Ages;
 use crate::core::audits::Audits;
 use crate::core::gateway_reports::GatewayReports;
 use crate::core::probes::Probe;
@@ -149,7 +151,19 @@ pub(crate) struct Core {
     /// The term in which this coordinator leads. `None` if it does not lead, or has just been
     /// elected.
     pub leader_term: watch::Sender<Option<u64>>,
+    /// Monotonic time at which that term began.
+    pub leads_since: Mutex<Duration>,
+    /// Whether the tables are known to have a cluster.
+    pub is_initialized: AtomicBool,
+    /// The reason why this leader does not create a cluster, if so.
+    pub refusal: Mutex<Option<String>>,
+    /// Nodes of the settings that were not registered since this process started.
+    pub unregistered: Mutex<Vec<String>>,
+    /// The times at which the log has reached an index.
+    pub ages: Mutex<Ages>,
     pub probes: Mutex<BTreeMap<NodeId, Probe>>,
+    /// Held while a node gets the number in its stamp.
+    pub renumbering: tokio::sync::Mutex<()>,
     pub gc: Mutex<GcReport>,
     pub repair: Mutex<Repair>,
     /// Notified when there may be new work in the queue of repairs.
@@ -175,7 +189,23 @@ pub(crate) struct Core {
 
 impl Core {
     /// Returns the tables as of now. The read is linearizable.
+    ///
+    /// Fails until the cluster is initialized: empty tables would say that no object exists.
     pub async fn read(&self) -> Result<Snapshot, MetaError> {
+        let tables = self.read_any().await?;
+        if !self.is_initialized.load(Ordering::Relaxed) {
+            if query::cluster(&tables)?.is_none_or(|row| row.cluster_id == 0) {
+                let reason = self.refusal.lock().clone();
+                let reason = reason.unwrap_or_else(|| "the cluster is not initialized yet".into());
+                return Err(MetaError::Unavailable { reason });
+            }
+            self.is_initialized.store(true, Ordering::Relaxed);
+        }
+        Ok(tables)
+    }
+
+    /// Does the same as [`Self::read`], also before the cluster is initialized.
+    pub async fn read_any(&self) -> Result<Snapshot, MetaError> {
         self.group
             .read()
             .await
@@ -192,6 +222,14 @@ impl Core {
             *known = Arc::new(query::layout(tables)?);
         }
         Ok(known.clone())
+    }
+
+    /// Returns the last log entry that is older than the delay of garbage.
+    pub fn old_entry(&self) -> Option<u64> {
+        let (now, applied) = (self.clock.monotonic(), *self.group.applied().borrow());
+        self.ages
+            .lock()
+            .older_than(now, applied, self.settings.gc_delay)
     }
 
     /// Proposes one command, for this term or a later one.
@@ -378,6 +416,8 @@ pub(crate) struct Repair {
     pub report: RepairReport,
     /// Nodes that refused a file, and the monotonic time at which they did.
     pub refused: BTreeMap<NodeId, Duration>,
+    /// The nodes that should have got a file and could not, the last time that a unit had to wait.
+    pub awaited: BTreeSet<NodeId>,
     /// Bytes that were copied, with the monotonic time.
     recent: VecDeque<(Duration, u64)>,
     /// Monotonic time at which chunks may move. `None` before the reconciler has seen the nodes.
@@ -448,6 +488,8 @@ impl Default for Backups {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Runs {
     pub last_run_ms: Option<u64>,
+    /// Wall clock of the last run that has succeeded.
+    pub last_good_ms: Option<u64>,
     pub last_bytes: Option<u64>,
     pub last_error: Option<String>,
     pub total: u64,

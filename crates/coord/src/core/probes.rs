@@ -32,6 +32,8 @@ pub(crate) struct Probe {
     pub problem: Option<String>,
     /// What answered instead of the node's own directory, at the last probe.
     pub directory: Option<WrongDirectory>,
+    /// The cluster of the last directory that has answered, if it is another one.
+    pub other_cluster: Option<u128>,
     /// The last status that the node returned.
     pub status: Option<NodeStatus>,
     /// The health that follows, once it was probed.
@@ -53,6 +55,7 @@ impl Probe {
             latency,
             problem: None,
             directory: None,
+            other_cluster: None,
             status: Some(status),
             health: Some(Health::Up),
             witnessed: self.witnessed,
@@ -78,6 +81,13 @@ impl Probe {
             problem
         });
         self.health.replace(health) != Some(health)
+    }
+
+    /// Records that the node has answered, and that its disk has failed. Returns whether its health
+    /// changed. Gateways may still get bytes from its page cache, so their reports do not count.
+    pub fn failed(&mut self, problem: String, now: Duration) -> bool {
+        self.misses = self.misses.max(SUSPECT_MISSES - 1);
+        self.missed(problem, now, false)
     }
 
     /// Records an answer from another directory. Returns whether the node's health changed. The

@@ -2,8 +2,8 @@
 //!
 //! An object that is removed or overwritten leaves its body in the trash. Once no read needs the
 //! body, its references are given back. A chunk or stripe without references is garbage. After a
-//! delay and a last comparison with all references ([`crate::deletion::references`]), its files are deleted
-//! ([`crate::deletion::release`]).
+//! delay and a last comparison with all references ([`crate::deletion::references`]), its files are
+//! deleted ([`crate::deletion::release`]).
 //!
 //! Before that, every lease must have passed a barrier, which takes as long as the slowest request.
 //! So up to [`BATCHES`] batches wait at the same time, and the collector keeps up with any rate of
@@ -11,7 +11,6 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Duration;
 
 use api::MetaError;
 use meta::query::{self, TrashedBody};
@@ -39,14 +38,14 @@ const ENTRY_REFERENCES: u64 = 4096;
 /// Collects garbage until it is dropped.
 pub(crate) async fn run(core: Arc<Core>) {
     let mut collector = Collector::default();
-    let mut ages = Ages::default();
     loop {
         let is_urgent = core.is_short_of_room();
         // The largest log index: a `LogPosition` has 48 bits for it.
         let until = if is_urgent {
             u64::MAX >> 16
         } else {
-            ages.older_than(&core, core.settings.gc_delay)
+            let old = core.old_entry();
+            old.map_or(0, |old| node_backups::limit_garbage(&core, old) + 1)
         };
         let more = collector.step(&core, until, is_urgent).await;
         if !matches!(more, Ok(true)) {
@@ -75,26 +74,6 @@ pub(crate) fn note(core: &Core, outcome: Result<(), MetaError>) {
     let mut gc = core.gc.lock();
     gc.passes += 1;
     gc.note = outcome.err().map(|error| error.to_string());
-}
-
-/// The times at which the log has reached an index.
-#[derive(Default)]
-struct Ages(VecDeque<(Duration, u64)>);
-
-impl Ages {
-    /// Returns the log index before which everything is older than `delay`.
-    fn older_than(&mut self, core: &Core, delay: Duration) -> u64 {
-        let now = core.clock.monotonic();
-        let is_old = |(then, _): &(Duration, u64)| now - *then >= delay;
-        self.0.push_back((now, *core.group.applied().borrow()));
-        while self.0.len() > 1 && self.0.get(1).is_some_and(is_old) {
-            self.0.pop_front();
-        }
-        let oldest = self.0.front().filter(|age| is_old(age));
-        oldest.map_or(0, |(_, index)| {
-            node_backups::limit_garbage(core, *index) + 1
-        })
-    }
 }
 
 /// Batches of garbage that are being deleted.

@@ -1,9 +1,9 @@
 //! Releases files that are not needed: those of garbage, and replicas that were moved.
 //!
 //! Garbage is a chunk or stripe that needs no files at all. So both cases are one command and
-//! follow the same steps, which [`crate::deletion::delete_protocol`] explains. The command plans each unit
-//! again with the tables at that moment, and leaves those alone whose references or replicas have
-//! changed.
+//! follow the same steps, which [`crate::deletion::delete_protocol`] explains. The command plans
+//! each unit again with the tables at that moment, and leaves those alone whose references or
+//! replicas have changed.
 //!
 //! Before a replica is released, the files that stay are read and compared with their ids. So
 //! nothing is deleted based on records alone. If one of them is bad, it is reported and repaired
@@ -144,7 +144,7 @@ pub(crate) async fn with_good_replicas(
             let (class, unit) = at;
             let surplus = repair::plan(class, &unit, &row, layout).release;
             let stays = |index, node| !surplus.contains(&(index, node));
-            (at, verify(core, &row, layout, false, stays).await)
+            (at, verify(core, &row, layout, stays).await)
         })
         .buffer_unordered(VERIFICATIONS);
 

@@ -77,7 +77,10 @@ async fn collect_garbage(State(admin): Shared) -> Response {
 async fn lose(State(admin): Shared, body: Bytes) -> Response {
     let lose = async {
         let query: NodeQuery = parse(&body, "{\"addr\": \"host:port\"}")?;
-        admin.lose_node(query.addr()?).await?;
+        let options: serde_json::Value = parse(&body, "{\"force\": true}")?;
+        admin
+            .lose_node(query.addr()?, options["force"] == true)
+            .await?;
         Ok::<_, AdminError>(json!({ "lost": query.addr()? }))
     };
     render(lose.await)

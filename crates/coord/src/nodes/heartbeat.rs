@@ -3,6 +3,7 @@
 //! After two missed probes a node is suspect. After five seconds without an answer it is down,
 //! unless a gateway reaches it: perhaps only the cable between it and this coordinator is broken.
 //! After 15 minutes (a setting) it is lost, and repair creates its replicas again elsewhere.
+//! A node whose disk has failed counts like one that does not answer, whoever reaches it.
 //! If another directory answers, the node is down at once, and the status says why: see
 //! [`crate::nodes::identity`].
 
@@ -10,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use api::{ChunkStore, MetaError, NodeStatus};
+use api::{ChunkError, ChunkStore, MetaError, NodeStatus};
 use domain::NodeId;
 use domain::record::ClusterRow;
 use domain::registry::{LossCause, NodeRow, Recognition};
@@ -103,7 +104,7 @@ async fn lose_silent(core: &Core, cluster: &ClusterRow, nodes: &[(NodeId, NodeRo
 struct Probed {
     known: Known,
     store: Arc<dyn ChunkStore>,
-    status: Result<NodeStatus, String>,
+    status: Result<NodeStatus, ProbeError>,
     latency: Duration,
 }
 
@@ -126,11 +127,7 @@ async fn ask(core: &Arc<Core>, known: Known) -> Probed {
     );
     let store = core.connect.connect(&node);
     let begun = core.clock.monotonic();
-    let status = match tokio::time::timeout(PROBE_TIMEOUT, store.status()).await {
-        Ok(status) => status.map_err(|error| error.to_string()),
-        Err(_) => Err(format!("no answer within {} s", PROBE_TIMEOUT.as_secs())),
-    };
-
+    let status = probe(&*store).await;
     let latency = core.clock.monotonic().saturating_sub(begun);
     Probed {
         known,
@@ -140,6 +137,43 @@ async fn ask(core: &Arc<Core>, known: Known) -> Probed {
     }
 }
 
+async fn probe(store: &dyn ChunkStore) -> Result<NodeStatus, ProbeError> {
+    match tokio::time::timeout(PROBE_TIMEOUT, store.status()).await {
+        Ok(Err(ChunkError::Disk { reason })) => {
+            Err(ProbeError::Disk(format!("its disk has failed: {reason}")))
+        }
+        Ok(status) => status.map_err(|error| ProbeError::Unhealthy(error.to_string())),
+        Err(_) => Err(ProbeError::Unhealthy(format!(
+            "no answer within {} s",
+            PROBE_TIMEOUT.as_secs()
+        ))),
+    }
+}
+
+/// Asks the nodes of the settings before a cluster is created. Returns a message if any of them has
+/// chunks of another cluster.
+pub(crate) async fn foreign_nodes(core: &Core) -> Option<String> {
+    let own = core.group.key().cluster;
+    let ask = |addr: &String| {
+        let store = core.connect.connect(&NodeView::unregistered(addr));
+        let addr = addr.clone();
+        async move {
+            let status = probe(&*store).await.ok()?;
+            let cluster_id = status.identity?.cluster_id;
+            (cluster_id != own && status.chunks > 0).then_some((addr, cluster_id))
+        }
+    };
+    let found = join_all(core.settings.nodes.iter().map(ask)).await;
+    let (nodes, clusters): (Vec<_>, Vec<_>) = found.into_iter().flatten().unzip();
+    Some(format!(
+        "this coordinator has no metadata, and the data nodes {} have the data of cluster {:032x}. \
+        Keep their directories. Stop this coordinator, and mount its metadata or run `kvfs meta \
+        restore --force` with --from-nodes or a backup file",
+        nodes.join(", "),
+        clusters.first()?
+    ))
+}
+
 async fn judge(core: &Arc<Core>, probed: Probed, settled: bool) {
     let Probed {
         known,
@@ -147,11 +181,20 @@ async fn judge(core: &Arc<Core>, probed: Probed, settled: bool) {
         status,
         latency,
     } = probed;
+    if let Ok(status) = &status {
+        let cluster = status.identity.map(|identity| identity.cluster_id);
+        let other = cluster.filter(|cluster| *cluster != known.cluster_id);
+        core.probes
+            .lock()
+            .entry(known.id)
+            .or_default()
+            .other_cluster = other;
+    }
     let verdict = match status {
         Ok(status) => identity::recognise(core, &known, &store, &status, settled)
             .await
             .map(|()| status),
-        Err(problem) => Err(ProbeError::Unhealthy(problem)),
+        failed => failed,
     };
     note(core, known.id, verdict, latency);
 }
@@ -174,11 +217,10 @@ async fn mark_outdated(core: &Arc<Core>, known: &Known, witness: u64) -> Result<
     let addr = &known.row.addr;
     let reason = format!(
         "data node {addr} was used with newer metadata than these: this coordinator was started \
-        from an old copy of its \
-         directory, or a copy of it runs elsewhere. Stop this coordinator and start the one with \
-         the newest metadata. If \
-         there is none, accept these with `kvfs coord members recover` or a backup with `kvfs meta \
-         restore`"
+        from an old copy of its directory, or a copy of it runs elsewhere. Stop all coordinators, \
+        and copy their directories before anything else: one with newer metadata loses them if it \
+        joins these. Then start only the one with the newest metadata; in a group, run `kvfs coord \
+        members recover` on it first. If there is none, recover these, or use `kvfs meta restore`"
     );
     tracing::error!(node = %known.id, addr, witness, "these metadata are not the newest: no change \
     is accepted, nothing is deleted");
@@ -196,12 +238,14 @@ fn note(core: &Core, id: NodeId, verdict: Result<NodeStatus, ProbeError>, latenc
         Err(ProbeError::Unhealthy(problem)) => {
             probe.missed(problem, now, core.gateway_reports.reached(id, now))
         }
+        Err(ProbeError::Disk(problem)) => probe.failed(problem, now),
         Err(ProbeError::WrongIdentity(problem, directory)) => {
             probe.impersonated(problem, directory, now)
         }
     };
     if news {
-        tracing::warn!(node = %id, health = ?probe.health, problem = probe.problem, "data node");
+        let (health, problem) = (probe.health, &probe.problem);
+        tracing::warn!(node = %id, ?health, problem, "data node health changed");
     }
 }
 

@@ -26,9 +26,9 @@ use meta::{Command, Reply};
 use crate::core::Core;
 use crate::core::probes::PROBE_TIMEOUT;
 
-/// A node whose oldest disk job is older than this has a disk that hangs. A sync takes
-/// milliseconds, and far less than this even on a busy hard disk.
-const HUNG_DISK: Duration = Duration::from_secs(2);
+/// A node whose oldest disk job is older than this has a disk that hangs. A job can need
+/// several syncs, and a slow disk takes two seconds for each.
+const HUNG_DISK: Duration = Duration::from_secs(8);
 
 /// A node as the registry has it, and its cluster.
 #[derive(Clone, Debug)]
@@ -70,6 +70,8 @@ pub(crate) enum ProbeError {
     WrongIdentity(String, Option<WrongDirectory>),
     /// The right directory has answered, but the node cannot be used.
     Unhealthy(String),
+    /// The disk of the node has failed, hangs, or takes no writes.
+    Disk(String),
 }
 
 /// Checks that `status` comes from the right directory, and that the node can be used.
@@ -89,7 +91,7 @@ pub(crate) async fn recognise(
         Recognition::Lost(cause) => {
             let problem = lost(&cause, &known.row.addr);
             if known.has_returned(status) {
-                usable.map_err(ProbeError::Unhealthy)?;
+                usable?;
                 if settled {
                     take_back(core, known).await;
                 }
@@ -109,6 +111,9 @@ pub(crate) async fn recognise(
             return Err(ProbeError::WrongIdentity(reason.into(), None));
         }
         Recognition::Stranger(cause) => {
+            if settled && let LossCause::OtherNode { node } = cause {
+                renumber(core, known, node).await;
+            }
             return Err(wrong(stranger(&cause, &known.row), &cause));
         }
         Recognition::Blank if status.chunks > 0 => {
@@ -120,7 +125,7 @@ pub(crate) async fn recognise(
         _ => {}
     }
 
-    usable.map_err(ProbeError::Unhealthy)?;
+    usable?;
     if settled {
         write_stamp(core, known, store, status, found)
             .await
@@ -128,6 +133,28 @@ pub(crate) async fn recognise(
     }
 
     Ok(())
+}
+
+/// Registers a node under the number in its stamp, if restored metadata have never stamped it. It
+/// was added after the backup, and may have the only copies. Its stamp stays as it is, so a later
+/// backup can still be restored.
+async fn renumber(core: &Core, known: &Known, to: NodeId) {
+    let (node, row) = (known.id, &known.row);
+    if row.incarnation.is_some() || row.lost.is_some() || !row.witness.adopt {
+        return;
+    }
+    // In the same round, another node may have taken this number.
+    let _one_at_a_time = core.renumbering.lock().await;
+    let nodes = core.registered().await.map(|(_, nodes)| nodes);
+    let nodes = nodes.unwrap_or_default();
+    let is_unchanged = nodes.iter().any(|(id, now)| *id == node && now == row);
+    let is_stamped = |(id, other): &(NodeId, NodeRow)| {
+        *id == to && (other.incarnation.is_some() || other.lost.is_some())
+    };
+    if is_unchanged && !nodes.iter().any(is_stamped) {
+        let renumbered = core.decide(Command::RenumberNode { node, to }).await;
+        tracing::info!(addr = row.addr, %to, ?renumbered, "a node is newer than the metadata");
+    }
 }
 
 fn wrong(problem: String, cause: &LossCause) -> ProbeError {
@@ -142,18 +169,20 @@ fn wrong(problem: String, cause: &LossCause) -> ProbeError {
 }
 
 /// Returns the reason why a node cannot be used, although its directory is the right one.
-fn is_usable(known: &Known, status: &NodeStatus) -> Result<(), String> {
+fn is_usable(known: &Known, status: &NodeStatus) -> Result<(), ProbeError> {
     if let Some(reason) = &status.poisoned {
-        return Err(format!("it serves reads only: {reason}"));
+        return Err(ProbeError::Disk(format!("it serves reads only: {reason}")));
     }
     if status.disk_wait_ms >= HUNG_DISK.as_millis() as u64 {
         let seconds = status.disk_wait_ms / 1000;
-        return Err(format!(
+        return Err(ProbeError::Disk(format!(
             "its disk hangs: an operation has not ended for {seconds} s"
-        ));
+        )));
     }
     let obeyed = status.identity.map(|identity| identity.generation);
-    obeyed.map_or(Ok(()), |obeyed| obeys_no_newer(known.generation, obeyed))
+    obeyed
+        .map_or(Ok(()), |obeyed| obeys_no_newer(known.generation, obeyed))
+        .map_err(ProbeError::Unhealthy)
 }
 
 /// Returns an error if the node obeys a newer generation of the metadata than this coordinator's.
@@ -242,7 +271,7 @@ async fn stamp(
     }
     if let Err(error) = give_witness(core, known, store, identity).await {
         // The node shows at the next probe which witness it has, and gets the missing one then.
-        tracing::debug!(node = %id, error, "the data node has not stored its witness");
+        tracing::warn!(node = %id, error, "the data node has not stored its witness, will retry");
     }
 
     core.probes.lock().entry(id).or_default().witnessed = Some(core.clock.monotonic());
@@ -327,22 +356,31 @@ pub(crate) fn lost(cause: &LossCause, addr: &str) -> String {
     )
 }
 
+/// The advice for a directory of another store. Nothing here knows whether it has other copies.
+const KEEP_IT: &str = "it may have the only copies of that store: keep it, and give this node \
+    another directory";
+
 fn stranger(cause: &LossCause, row: &NodeRow) -> String {
-    if row.incarnation.is_none() {
-        return format!("not this node: {cause}; start it on an empty directory");
+    let addr = &row.addr;
+    match cause {
+        LossCause::OtherCluster { .. } => format!(
+            "not this node: {cause}; if this coordinator has lost its metadata, mount or restore \
+            them. Otherwise bring the right directory back. This one may have the only copies of \
+            that cluster, so keep it"
+        ),
+        _ if row.incarnation.is_none() => format!(
+            "not this node: {cause}; `kvfs node replace {addr}` accepts it with its files, or \
+            `kvfs node move` tells where that node is now"
+        ),
+        _ => format!(
+            "not this node: {cause}; bring its directory back, or accept the loss of what was in \
+            it with `kvfs node replace {addr}`"
+        ),
     }
-    format!(
-        "not this node: {cause}; bring its directory back, or accept the loss of what was in it \
-        with `kvfs node replace {}`",
-        row.addr
-    )
 }
 
 fn unstamped(chunks: u64) -> String {
-    format!(
-        "its directory contains {chunks} chunk files and no stamp, so it may belong to another \
-        store: start the node on an empty directory"
-    )
+    format!("its directory contains {chunks} chunk files and no stamp; {KEEP_IT}")
 }
 
 async fn join(core: &Core, node: NodeId, incarnation: Incarnation) -> Result<(), String> {
@@ -437,7 +475,7 @@ pub(crate) async fn take_in(
     known: &Known,
     store: &dyn ChunkStore,
     status: &NodeStatus,
-    registered: impl Fn(NodeId) -> bool,
+    registered: impl Fn(&NodeIdentity) -> bool,
 ) -> Result<Incarnation, String> {
     let Known {
         cluster_id,
@@ -448,7 +486,8 @@ pub(crate) async fn take_in(
     let (cluster_id, generation, id) = (*cluster_id, *generation, *id);
     if let Some(reason) = &status.poisoned {
         return Err(format!(
-            "it serves reads only, {reason}; start it on a good disk first"
+            "it serves reads only, {reason}; start it on a good disk first, and keep this one \
+            until the data is safe"
         ));
     }
 
@@ -472,14 +511,14 @@ pub(crate) async fn take_in(
         let cause = LossCause::OtherCluster {
             cluster_id: found.cluster_id,
         };
-        return Err(format!("{cause}; start it on an empty directory first"));
+        return Err(format!("{cause}; {KEEP_IT}"));
     }
 
-    if found.node != id && registered(found.node) {
+    if found.node != id && registered(&found) {
         let cause = LossCause::OtherNode { node: found.node };
         return Err(format!(
-            "{cause}; `kvfs node move` tells where that node is now, or start this one on an empty \
-            directory"
+            "{cause}; `kvfs node move` tells where that node is now. Otherwise keep that \
+            directory, and give this node another one"
         ));
     }
 

@@ -2,3 +2,19 @@
 
 pub(crate) mod heartbeat;
 pub(crate) mod identity;
+
+use api::AdminError;
+
+/// Fails unless `addr` has the form `host:port`.
+pub(crate) fn check_address(addr: &str) -> Result<(), AdminError> {
+    let port = addr
+        .rsplit_once(':')
+        .filter(|(host, _)| !host.is_empty())
+        .map(|(_, port)| port.parse::<u16>());
+    match port {
+        Some(Ok(port)) if port > 0 && addr.len() <= 256 && !addr.contains(['/', ' ']) => Ok(()),
+        _ => Err(AdminError::Invalid(format!(
+            "{addr:?} is not an address; expected host:port"
+        ))),
+    }
+}

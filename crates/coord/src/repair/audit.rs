@@ -10,8 +10,8 @@
 //! - A recorded file that is absent, or has another length, is reported and repaired.
 //! - A file without a record that a chunk or stripe lacks is verified and used. It may be the last
 //!   one.
-//! - Another file without a record is deleted by the steps of [`crate::deletion::delete_protocol`], which
-//!   keep the files of uploads in progress. It must have been without a record for
+//! - Another file without a record is deleted by the steps of [`crate::deletion::delete_protocol`],
+//!   which keep the files of uploads in progress. It must have been without a record for
 //!   `Settings::sweep_delay`, unless a node is short of room.
 //!
 //! Each node is audited when it starts or returns, and then in the interval
@@ -364,7 +364,7 @@ async fn claim(
     let lease = open_lease(core).await?;
     let mut late = Vec::new();
     for (id, shards) in files {
-        let touched = match store.verify(*id, false).await {
+        let touched = match store.verify(*id, true).await {
             Ok(()) => store.touch(*id).await,
             Err(error) => Err(error),
         };

@@ -63,6 +63,10 @@ async fn run(core: &Arc<Core>) {
 }
 
 async fn check(core: &Arc<Core>) -> Result<(), MetaError> {
+    let verified = core.group.verify_tables().await;
+    verified.map_err(|error| MetaError::Failed {
+        reason: error.to_string(),
+    })?;
     scan::complete(core).await?;
     // If a node cannot be compared, the files of the others are read all the same.
     let audited = audit::all(core).await;

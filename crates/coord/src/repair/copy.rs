@@ -211,7 +211,7 @@ async fn carry_out(sources: &Sources<'_>, task: &Task) -> Result<Created, String
 async fn find(store: &dyn ChunkStore, file: &ShardRow) -> Option<Stored> {
     // The touch draws a new token, so a delete that was planned earlier is refused.
     let stored = store.touch(file.id).await.ok()?;
-    store.verify(file.id, false).await.ok()?;
+    store.verify(file.id, true).await.ok()?;
     Some(stored)
 }
 

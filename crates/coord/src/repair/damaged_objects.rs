@@ -1,8 +1,9 @@
 //! Finds the names of objects that cannot be read, because all replicas of a chunk or too many
 //! shards are gone.
 //!
-//! The records of chunks do not say which objects contain them, so this reads all objects. It runs
-//! only while something is unreadable, and uses at most half of one core.
+//! The records of chunks do not say which objects contain them, so this reads all objects, old
+//! versions and parts of uploads. It runs only while something is unreadable, and uses at most half
+//! of one core.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,10 +11,10 @@ use std::time::Duration;
 
 use api::MetaError;
 use api::meta_admin::DamagedObject;
-use domain::record::{ObjectName, ObjectRow};
+use domain::LogPosition;
 use domain::repair::Rank;
 use domain::stripe::ClassUnit;
-use meta::{Tables, query};
+use meta::{Tables, holders, query};
 
 use crate::core::{Core, Damaged};
 
@@ -78,29 +79,21 @@ pub(crate) async fn find(core: &Core, units: &BTreeSet<ClassUnit>) -> Result<Dam
         units: units.len() as u64,
         ..Damaged::default()
     };
-    let mut after: Option<String> = None;
-    while !units.is_empty() {
-        let buckets = query::buckets(&core.read().await?, after.as_deref(), PAGE)?;
-        let Some((last, _)) = buckets.last() else {
-            break;
-        };
-        after = Some(last.as_str().to_string());
-        for (bucket, _) in buckets {
-            let mut key: Option<Vec<u8>> = None;
-            loop {
-                let begun = core.clock.monotonic();
-                let tables = core.read().await?;
-                let (page, more) = query::list(&tables, &bucket, b"", key.as_deref(), PAGE)?;
-                key = page.last().map(|(name, _)| name.key.as_bytes().to_vec());
-                for (name, row) in page {
-                    damaged.add(&tables, units, &name, &row)?;
-                }
-                drop(tables);
-                if !more {
-                    break;
-                }
-                tokio::time::sleep(core.clock.monotonic().saturating_sub(begun)).await;
+    for table in holders::TABLES.into_iter().filter(|_| !units.is_empty()) {
+        let mut after = None;
+        loop {
+            let begun = core.clock.monotonic();
+            let tables = core.read().await?;
+            let (page, next) = holders::page(&tables, table, after.as_deref(), PAGE)?;
+            for (name, body) in page {
+                damaged.add(&tables, units, name, body)?;
             }
+            drop(tables);
+            after = next;
+            if after.is_none() {
+                break;
+            }
+            tokio::time::sleep(core.clock.monotonic().saturating_sub(begun)).await;
         }
     }
     Ok(damaged)
@@ -112,11 +105,11 @@ impl Damaged {
         &mut self,
         tables: &dyn Tables,
         units: &BTreeSet<ClassUnit>,
-        name: &ObjectName,
-        row: &ObjectRow,
+        name: String,
+        body: LogPosition,
     ) -> Result<(), MetaError> {
         let (mut first, mut missing) = (None, 0);
-        for at in query::units_of_body(tables, row.body)? {
+        for at in query::units_of_body(tables, body)? {
             if units.contains(&at) {
                 missing += 1;
                 first.get_or_insert(at.1);
@@ -127,7 +120,7 @@ impl Damaged {
         self.count += 1;
         if self.names.len() < MAX_NAMES {
             self.names.push(DamagedObject {
-                name: name.to_string(),
+                name,
                 chunks_missing: missing,
                 chunk: unit.key(),
             });

@@ -3,8 +3,8 @@
 //! The metadata keep a queue of all chunks and stripes that need work, most urgent first (see
 //! `domain::repair`). It does not matter why: a write that too few nodes confirmed, a damaged file,
 //! a lost, new or drained node. The reconciler takes them from the queue, creates the files that
-//! are missing on the wanted nodes ([`crate::repair::copy`]), and then releases those that are not needed
-//! ([`crate::deletion::release`]). So a chunk always has all its replicas while it moves.
+//! are missing on the wanted nodes ([`crate::repair::copy`]), and then releases those that are not
+//! needed ([`crate::deletion::release`]). So a chunk always has all its replicas while it moves.
 //!
 //! All state is in the queue. A new leader continues, and an interruption leaves at most an
 //! additional copy or a file without a record.
@@ -60,7 +60,8 @@ const MAX_POSTPONED: usize = 1 << 16;
 
 /// Time in which the late answers of a write usually arrive: if one copy would be left, and
 /// otherwise.
-const LATE_ANSWERS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(5));
+pub(crate) const LATE_ANSWERS: (Duration, Duration) =
+    (Duration::from_secs(1), Duration::from_secs(5));
 
 /// Time for which a node that refused a file gets no other one.
 const AVOID_FOR: Duration = Duration::from_secs(60);
@@ -427,17 +428,17 @@ fn next_step(core: &Core, layout: &Layout, at: ClassUnit, row: &UnitRow) -> Step
         };
     }
     let is_repair = first.missing > 0;
-    let can_take = |node: NodeId| core.can_take_files(node, is_repair);
+    let is_leaving = |node: NodeId| layout.node(node).is_some_and(|node| node.draining);
+    let must_move = row
+        .replicas()
+        .any(|(_, _, copy)| layout.counts(copy) && is_leaving(copy.node));
+    let can_take = |node: NodeId| core.obstacle(node, is_repair || must_move).is_none();
     let possible = |copy: &[(u8, NodeId)]| -> Vec<(u8, NodeId)> {
         let copy = copy.iter().filter(|(_, node)| can_take(*node));
         copy.copied().collect()
     };
 
     // If nothing is missing and no node is leaving, it can wait for the wanted node.
-    let is_leaving = |node: NodeId| layout.node(node).is_some_and(|node| node.draining);
-    let must_move = row
-        .replicas()
-        .any(|(_, _, copy)| layout.counts(copy) && is_leaving(copy.node));
     if !is_repair && !must_move {
         let copy = possible(&first.copy);
         return if copy.is_empty() {
@@ -462,7 +463,10 @@ fn next_step(core: &Core, layout: &Layout, at: ClassUnit, row: &UnitRow) -> Step
     match (plan.copy.is_empty(), plan.release.is_empty()) {
         (false, _) => Step::Copy(plan.copy),
         (true, false) => Step::Release,
-        (true, true) => Step::Wait,
+        (true, true) => {
+            core.repair.lock().awaited = excluded;
+            Step::Wait
+        }
     }
 }
 
@@ -475,26 +479,22 @@ impl Core {
         set.unwrap_or(self.settings.repair_rate)
     }
 
-    /// Returns whether a node can take files now. Moves leave the last free space to clients, and
-    /// repairs do not.
-    fn can_take_files(&self, node: NodeId, is_repair: bool) -> bool {
-        let now = self.clock.monotonic();
-        let mut repair = self.repair.lock();
-        repair
-            .refused
-            .retain(|_, since| now.saturating_sub(*since) < AVOID_FOR);
-        if repair.refused.contains_key(&node) {
-            return false;
-        }
-        drop(repair);
+    /// Returns why a node cannot take files now, if so. Only repairs and drains, which are
+    /// `necessary`, use the last free space. Other moves leave it to clients.
+    pub fn obstacle(&self, node: NodeId, is_necessary: bool) -> Option<&'static str> {
         let probes = self.probes.lock();
-        let Some(probe) = probes.get(&node) else {
-            return false;
+        let up = probes.get(&node).filter(|it| it.health == Some(Health::Up));
+        let Some(status) = up.and_then(|probe| probe.status.as_ref()) else {
+            return Some("is not up");
         };
-        let is_short = probe
-            .status
-            .as_ref()
-            .is_some_and(api::NodeStatus::is_short_of_room);
-        probe.health == Some(Health::Up) && (is_repair || !is_short)
+        if status.is_full() || !is_necessary && status.is_short_of_room() {
+            return Some("is full");
+        }
+        drop(probes);
+
+        let now = self.clock.monotonic();
+        let refused = &mut self.repair.lock().refused;
+        refused.retain(|_, since| now.saturating_sub(*since) < AVOID_FOR);
+        refused.contains_key(&node).then_some("has refused a file")
     }
 }

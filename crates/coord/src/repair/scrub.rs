@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use api::MetaError;
 use domain::change::Change;
-use domain::record::ScanRow;
+use domain::record::{ScanRow, UnitRow};
 use futures_util::future::join_all;
 use meta::{Command, query, totals};
 
@@ -89,7 +89,9 @@ pub(crate) async fn all(core: &Core, progress: impl Fn(u64)) -> Result<u64, Meta
 /// Stores the progress. A complete pass that an operator has started counts, too.
 async fn save(core: &Core, mut scan: ScanRow) -> Result<(), MetaError> {
     let stored = start(core).await?;
-    scan.done_ms = scan.done_ms.max(stored.done_ms);
+    if stored.done_ms > scan.done_ms {
+        (scan.done_ms, scan.epoch) = (stored.done_ms, stored.last_bytes());
+    }
     core.propose_in_term(Command::SaveScrub { scan })
         .await
         .map(drop)
@@ -108,7 +110,8 @@ async fn start(core: &Core) -> Result<ScanRow, MetaError> {
 async fn step(core: &Core, scan: &ScanRow, is_paced: bool) -> Result<ScanRow, MetaError> {
     let mut scan = scan.clone();
     if scan.complete {
-        scan = scan.restarted(0, core.clock.wall_ms());
+        let last_bytes = scan.last_bytes();
+        scan = scan.restarted(last_bytes, core.clock.wall_ms());
     }
 
     let records = if is_paced { 1 } else { CHECKED_TOGETHER };
@@ -117,21 +120,23 @@ async fn step(core: &Core, scan: &ScanRow, is_paced: bool) -> Result<ScanRow, Me
         let tables = core.read().await?;
         let seen = tables.index();
         let layout = core.layout(&tables)?;
-        let stored = totals::totals(&tables)?.stored_bytes.max(1);
         let after = Some(&scan.at[..]).filter(|at| !at.is_empty());
         let mut page = query::unit_page(&tables, after, records)?;
         drop(tables);
 
+        // Garbage and replicas that do not count need no reading, but are among the stored bytes.
+        let stored = |row: &UnitRow| u64::from(row.file_bytes) * row.replicas().count() as u64;
+        let passed: u64 = page.rows.iter().map(|(_, row)| stored(row)).sum();
         page.rows.retain(|(_, row)| row.count > 0);
         let rows = page.rows.iter().map(|(_, row)| row);
-        let results = join_all(rows.map(|row| verify(core, row, &layout, true, |_, _| true))).await;
+        let results = join_all(rows.map(|row| verify(core, row, &layout, |_, _| true))).await;
 
         let mut reports = Vec::new();
         let mut unread = 0;
-        let mut bytes = 0;
+        let mut bytes = passed;
         for (((class, unit), row), verified) in page.rows.into_iter().zip(results) {
             unread += verified.unread;
-            bytes += verified.good * u64::from(row.file_bytes);
+            bytes -= verified.unread * u64::from(row.file_bytes);
             let copies = verified.bad;
             if copies.is_empty() {
                 continue;
@@ -154,14 +159,26 @@ async fn step(core: &Core, scan: &ScanRow, is_paced: bool) -> Result<ScanRow, Me
         scan.bytes += bytes;
         scan.advance(page.next, core.clock.wall_ms());
         if is_paced {
-            let share = bytes as f64 / stored as f64;
-            let pace = core.settings.scrub_period.mul_f64(share.min(1.0));
-            let elapsed = core.clock.monotonic().saturating_sub(begun);
-            tokio::time::sleep(pace.saturating_sub(elapsed)).await;
+            pause(core, begun, bytes).await?;
         }
         return Ok(scan);
     }
     Err(MetaError::Unavailable {
         reason: "a record changes all the time".into(),
     })
+}
+
+/// Waits until `bytes` have had their share of the period since `begun`. The store may grow
+/// meanwhile, which makes that share smaller.
+async fn pause(core: &Core, begun: Duration, bytes: u64) -> Result<(), MetaError> {
+    loop {
+        let stored = totals::totals(&core.read().await?)?.stored_bytes.max(1);
+        let share = bytes as f64 / stored as f64;
+        let pace = core.settings.scrub_period.mul_f64(share.min(1.0));
+        let left = (begun + pace).saturating_sub(core.clock.monotonic());
+        tokio::time::sleep(left.min(SAVE_EVERY)).await;
+        if left <= SAVE_EVERY {
+            return Ok(());
+        }
+    }
 }

@@ -11,8 +11,8 @@ use domain::stripe::ClassUnit;
 use domain::{ClassId, Incarnation, NodeId};
 use meta::query;
 
-use crate::admin::registry::check_address;
 use crate::core::Core;
+use crate::nodes::check_address;
 
 /// Records that are read at once.
 const PAGE: usize = 1024;

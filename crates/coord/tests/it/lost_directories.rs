@@ -163,7 +163,7 @@ async fn directory_with_chunks_and_no_stamp_is_not_adopted() {
         .await
         .expect("registered");
     says(&added, "contains 40 chunk files and no stamp");
-    says(&added, "start the node on an empty directory");
+    says(&added, "keep it, and give this node another directory");
     assert_eq!(added.incarnation, None);
     cluster.coordinator.delete_garbage().await;
     assert_eq!(

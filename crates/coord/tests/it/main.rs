@@ -9,4 +9,5 @@ mod nodes;
 mod old_metadata;
 mod repairs;
 mod slow_disk;
+mod status;
 mod support;

@@ -119,7 +119,7 @@ async fn a_damaged_source_of_a_repair_is_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_check_reports_each_damaged_file_and_counts_the_others_once() {
+async fn a_check_reports_each_damaged_file_and_counts_each_file_once() {
     let cluster = Cluster::start().await;
     pause(&cluster).await;
     cluster.write(CHUNKS).await;
@@ -133,7 +133,7 @@ async fn a_check_reports_each_damaged_file_and_counts_the_others_once() {
     let report = status(&cluster).await;
     let node_bytes: usize = contents().map(|(_, bytes)| bytes.len()).sum();
     assert_eq!(report.degraded, u64::from(CHUNKS));
-    assert_eq!(report.data.check.read_bytes, 2 * node_bytes as u64);
+    assert_eq!(report.data.check.read_bytes, 3 * node_bytes as u64);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -583,3 +583,49 @@ async fn other_classes_replace_nodes_of_the_preferred_class() {
         "a node of another class that answers before one of the class that does not"
     );
 }
+
+/// Three machines with two disks each. Nodes 0 and 1 are in `a`, 2 and 3 in `b`, 4 and 5 in `c`.
+async fn three_machines() -> Cluster {
+    let cluster = Cluster::new(6).await;
+    cluster.view.send_modify(|view| {
+        for (node, domain) in Arc::make_mut(view).nodes.iter_mut().zip("aabbcc".chars()) {
+            node.domain = domain.into();
+        }
+    });
+    cluster
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_disks_of_one_domain_wait_for_a_slow_domain() {
+    let cluster = three_machines().await;
+    for node in [2, 3] {
+        cluster.fault(node, Fault::Slow(Duration::from_secs(3)));
+        cluster.fault(node + 2, Fault::Hang);
+        cluster.health(node + 2, Health::Down);
+    }
+    // The second time, the gateway knows that these nodes are slow.
+    for _ in 0..2 {
+        let holders = holders(&cluster.write(2).await.unwrap());
+        assert!(holders.contains(&2) || holders.contains(&3), "{holders:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_domain_is_enough_only_if_the_others_are_down() {
+    let cluster = three_machines().await;
+    let reason = "refused".to_string();
+    for node in 2..6 {
+        let reason = reason.clone();
+        cluster.fault(node, Fault::Fail(ChunkError::Unreachable { reason }));
+    }
+    let refused = cluster.write(2).await;
+    assert!(matches!(refused, Err(WriteError::QuorumShort { .. })));
+
+    let verdict = async {
+        // waits: the clock is paused; the coordinator needs this long.
+        tokio::time::sleep(Duration::from_secs(6)).await;
+        (2..6).for_each(|node| cluster.health(node, Health::Down));
+    };
+    let (written, ()) = tokio::join!(cluster.write(2), verdict);
+    assert_eq!(holders(&written.unwrap()), [0, 1]);
+}

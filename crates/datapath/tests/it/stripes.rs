@@ -574,3 +574,22 @@ async fn a_node_with_two_shards_that_answers_for_one_does_not_stop_a_read() {
         begun.elapsed()
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn four_shards_are_outside_of_any_domain_although_one_is_slow() {
+    let domains = ["a", "a", "a", "b", "b", "b", "c", "c", "c"];
+    let cluster = Cluster::new(&domains).await;
+    for slow in &cluster.stores[6..] {
+        slow.set_fault(Fault::Slow(Duration::from_secs(3)));
+    }
+    // The second time, the gateway knows that these nodes are slow.
+    for _ in 0..2 {
+        let written = cluster.write().await.unwrap();
+        for failed in ["a", "b", "c"] {
+            let is_left = |(node, _): &(NodeId, _)| domains[node.0 as usize] != failed;
+            let left = written.shards.iter();
+            let left = left.filter(|shard| shard.answers.iter().any(is_left));
+            assert!(left.count() >= 4, "without {failed}: {written:?}");
+        }
+    }
+}

@@ -10,7 +10,7 @@ use std::io;
 use bytes::Bytes;
 use domain::ChunkId;
 
-use super::format::{self, Batch, Change, Record};
+use super::format::{Batch, Change, Record};
 use super::index::Index;
 use super::queue::MAX_BATCH;
 use super::{Segments, index_path, path, read_batches, remove};
@@ -20,17 +20,27 @@ impl Segments {
     /// Compacts one segment after the other until enough bytes are needed.
     pub(super) fn compact_all(&self) -> Result<(), DiskError> {
         loop {
-            let next = self.index().map_err(DiskError::Io)?.to_compact();
-            match next {
-                Some(segment) => self.compact(segment)?,
-                None => return Ok(()),
+            let room = self.room_while_full().map_err(DiskError::Io)?;
+            let index = self.index().map_err(DiskError::Io)?;
+            let next = room.map_or_else(|| index.to_compact(), |room| index.emptiest(room));
+            drop(index);
+            let Some(segment) = next else {
+                return Ok(());
+            };
+            match self.compact(segment) {
+                // Its file is gone. That must not stop other compactions.
+                Err(DiskError::Io(error)) if error.kind() == io::ErrorKind::NotFound => {
+                    self.index().map_err(DiskError::Io)?.keep(segment);
+                }
+                compacted => compacted?,
             }
         }
     }
 
     /// Writes the records of a segment that still count again, and removes the segment.
     fn compact(&self, segment: u32) -> Result<(), DiskError> {
-        let batches = read_batches(&*self.disk, &self.dir, segment).map_err(DiskError::Io)?;
+        let scanned = read_batches(&*self.disk, &self.dir, segment).map_err(DiskError::Io)?;
+        let batches = scanned.batches;
         let victim = Victim::new(segment, &batches);
         let path = path(&self.dir, segment);
         let file = self.disk.open(&path).map_err(DiskError::Io)?;
@@ -41,7 +51,8 @@ impl Segments {
             }
             let data = record.data.map(|data| {
                 let at = batch.data_at + u64::from(data.at);
-                let (bytes, _) = format::read(&*file, at, data.length)?;
+                let mut bytes = vec![0; data.length as usize];
+                file.read_at(&mut bytes, at)?;
                 // With the old checksum, damage stays visible.
                 io::Result::Ok((Bytes::from(bytes), data.crc))
             });
@@ -59,7 +70,7 @@ impl Segments {
         self.write_again(&victim, moves)?;
         drop(file);
 
-        if self.index().map_err(DiskError::Io)?.has_chunks(segment) {
+        if !scanned.is_complete || self.index().map_err(DiskError::Io)?.has_chunks(segment) {
             self.index().map_err(DiskError::Io)?.keep(segment);
             tracing::warn!(
                 segment,

@@ -17,6 +17,7 @@
 //! segment can be incomplete after a crash. An invalid block with valid batches after it was
 //! damaged later. Then only the chunks in it are lost.
 
+use std::cell::Cell;
 use std::io;
 
 use api::DiskFile;
@@ -129,9 +130,51 @@ pub(super) fn encode(
     batch
 }
 
-/// Reads all batches of a segment. Chunks whose bytes were not written completely are left out.
-pub(super) fn scan(file: &dyn DiskFile) -> io::Result<Vec<Batch>> {
-    let length = file.len()?;
+/// The most unreadable blocks in a segment. With more, the disk has failed as a whole, and each
+/// further attempt can take many seconds.
+const MAX_BAD_BLOCKS: u32 = 64;
+
+/// The batches of a segment.
+pub(super) struct Scanned {
+    pub batches: Vec<Batch>,
+    /// `false` if a block could not be read. It may have further batches.
+    pub is_complete: bool,
+}
+
+/// Reads a file, and returns zeros for blocks that cannot be read.
+struct Tolerant<'a> {
+    file: &'a dyn DiskFile,
+    bad_blocks: Cell<u32>,
+}
+
+impl Tolerant<'_> {
+    fn read_at(&self, out: &mut [u8], offset: u64) -> io::Result<()> {
+        if self.file.read_at(out, offset).is_ok() {
+            return Ok(());
+        }
+        let offsets = (offset..).step_by(BLOCK as usize);
+        for (block, at) in out.chunks_mut(BLOCK as usize).zip(offsets) {
+            match self.file.read_at(block, at) {
+                Ok(()) => {}
+                // Another process has closed the segment meanwhile.
+                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Err(error),
+                Err(error) if self.bad_blocks.get() >= MAX_BAD_BLOCKS => return Err(error),
+                Err(_) => {
+                    self.bad_blocks.update(|count| count + 1);
+                    block.fill(0);
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Reads all batches of a segment. Chunks whose bytes were not written completely are left out, and
+/// so are batches whose table cannot be read.
+pub(super) fn scan(file: &dyn DiskFile) -> io::Result<Scanned> {
+    let bad_blocks = Cell::new(0);
+    let tolerant = Tolerant { file, bad_blocks };
+    let (length, file) = (file.len()?, &tolerant);
     let (mut batches, mut at, mut salt) = (Vec::<Batch>::new(), 0, None);
     while at + BLOCK <= length {
         let is_searching = at != batches.last().map_or(0, Batch::end);
@@ -155,12 +198,22 @@ pub(super) fn scan(file: &dyn DiskFile) -> io::Result<Vec<Batch>> {
     if let Some(last) = batches.last_mut() {
         keep_complete(file, last, length)?;
     }
-    Ok(batches)
+    Ok(Scanned {
+        batches,
+        is_complete: file.bad_blocks.get() == 0,
+    })
+}
+
+/// Returns whether the device has the table of this batch intact.
+pub(super) fn has_table(file: &dyn DiskFile, batch: &Batch) -> io::Result<bool> {
+    let mut bytes = vec![0; (batch.data_at - batch.at) as usize];
+    file.read_uncached_at(&mut bytes, batch.at)?;
+    Ok(framed::decode::<Table>(&bytes).is_ok_and(|table| table == batch.table))
 }
 
 /// Returns the position of the first block from `at` on that does not only consist of zeros. A
 /// segment that is not full ends with many such blocks, so this reads more and more at once.
-fn skip_zeros(file: &dyn DiskFile, mut at: u64, length: u64) -> io::Result<u64> {
+fn skip_zeros(file: &Tolerant<'_>, mut at: u64, length: u64) -> io::Result<u64> {
     let (mut blocks, zeros) = (1, [0; BLOCK as usize]);
     while at + BLOCK <= length {
         let mut bytes = vec![0; (blocks * BLOCK).min(length - at) as usize];
@@ -176,7 +229,7 @@ fn skip_zeros(file: &dyn DiskFile, mut at: u64, length: u64) -> io::Result<u64> 
 }
 
 /// Reads the table at `at`. The inner error says why there is none.
-fn read_table(file: &dyn DiskFile, at: u64, length: u64) -> io::Result<Result<Batch, CodecError>> {
+fn read_table(file: &Tolerant<'_>, at: u64, length: u64) -> io::Result<Result<Batch, CodecError>> {
     let mut bytes = vec![0; BLOCK as usize];
     file.read_at(&mut bytes, at)?;
     let end = framed::length(&bytes).unwrap_or(0);
@@ -193,26 +246,22 @@ fn read_table(file: &dyn DiskFile, at: u64, length: u64) -> io::Result<Result<Ba
 }
 
 /// Removes the chunks from the last batch whose bytes are not what was written.
-fn keep_complete(file: &dyn DiskFile, batch: &mut Batch, length: u64) -> io::Result<()> {
+fn keep_complete(file: &Tolerant<'_>, batch: &mut Batch, length: u64) -> io::Result<()> {
     let mut complete = Vec::with_capacity(batch.table.records.len());
     for record in &batch.table.records {
         let is_complete = match record.data {
             None => true,
             Some(data) => {
                 let at = batch.data_at + u64::from(data.at);
-                at + u64::from(data.length) <= length && data.crc == read(file, at, data.length)?.1
+                let mut bytes = vec![0; data.length as usize];
+                at + u64::from(data.length) <= length && {
+                    file.read_at(&mut bytes, at)?;
+                    data.crc == Crc32c::of(&bytes)
+                }
             }
         };
         complete.extend(is_complete.then_some(*record));
     }
     batch.table.records = complete;
     Ok(())
-}
-
-/// Reads `length` bytes and computes their checksum.
-pub(super) fn read(file: &dyn DiskFile, at: u64, length: u32) -> io::Result<(Vec<u8>, Crc32c)> {
-    let mut bytes = vec![0; length as usize];
-    file.read_at(&mut bytes, at)?;
-    let crc = Crc32c::of(&bytes);
-    Ok((bytes, crc))
 }

@@ -35,6 +35,10 @@ impl Position {
             length: data.length,
         }
     }
+
+    fn end(self) -> u64 {
+        u64::from(self.at) + u64::from(self.length)
+    }
 }
 
 /// The records of a chunk that no longer count.
@@ -55,6 +59,10 @@ struct Usage {
     needed: u64,
     /// Number of chunks whose present bytes are here.
     chunks: u64,
+    /// End of its last chunk.
+    end: u64,
+    /// Whether it must not be compacted.
+    is_kept: bool,
 }
 
 impl Usage {
@@ -106,7 +114,9 @@ impl Index {
         }
         self.places.insert(id, place);
         self.need_more(place.segment, RECORD_BYTES + u64::from(place.length));
-        self.segments.entry(place.segment).or_default().chunks += 1;
+        let usage = self.segments.entry(place.segment).or_default();
+        usage.chunks += 1;
+        usage.end = usage.end.max(place.end());
     }
 
     fn delete(&mut self, id: ChunkId, segment: u32) {
@@ -160,13 +170,41 @@ impl Index {
     /// Returns the segment with the largest share of unneeded bytes, if a sixth of all bytes are
     /// unneeded. Ignores the newest segment, which may still be written.
     pub fn to_compact(&self) -> Option<u32> {
-        if self.total.unneeded() * 6 <= self.total.written {
-            return None;
-        }
+        let is_due = self.total.unneeded() * 6 > self.total.written;
+        is_due.then(|| self.emptiest(u64::MAX)).flatten()
+    }
+
+    /// Returns the segment with the largest share of unneeded bytes, if that is a sixth. Only those
+    /// count whose needed bytes fit into `room`.
+    pub fn emptiest(&self, room: u64) -> Option<u32> {
         let closed = self.segments.iter().rev().skip(1);
+        let possible = closed.filter(|(_, usage)| !usage.is_kept && usage.needed <= room);
         let share = |usage: &Usage| usage.unneeded() * 1000 / usage.written.max(1);
-        let (id, usage) = closed.max_by_key(|(_, usage)| share(usage))?;
+        let (id, usage) = possible.max_by_key(|(_, usage)| share(usage))?;
         (share(usage) * 6 >= 1000).then_some(*id)
+    }
+
+    /// Returns the bytes of all batches.
+    pub fn written(&self) -> u64 {
+        self.total.written
+    }
+
+    /// Returns each segment with chunks, and the length that its file must have.
+    pub fn lengths(&self) -> Vec<(u32, u64)> {
+        let used = self.segments.iter().filter(|(_, usage)| usage.chunks > 0);
+        used.map(|(id, usage)| (*id, usage.end)).collect()
+    }
+
+    /// Removes the chunks that end after byte `length` of a segment. Returns their number.
+    pub fn cut(&mut self, segment: u32, length: u64) -> usize {
+        let all = (0..=u8::MAX).flat_map(|first| self.places.bucket(first));
+        let lost = all.filter(|(_, place)| place.segment == segment && place.end() > length);
+        let lost: Vec<_> = lost.map(|(id, _)| *id).collect();
+        lost.iter().for_each(|id| self.retire(*id));
+        if let Some(usage) = self.segments.get_mut(&segment) {
+            usage.end = length;
+        }
+        lost.len()
     }
 
     /// Returns whether the present bytes of a chunk are in `segment`.
@@ -179,6 +217,7 @@ impl Index {
     pub fn keep(&mut self, segment: u32) {
         if let Some(usage) = self.segments.get_mut(&segment) {
             let unneeded = usage.unneeded();
+            usage.is_kept = true;
             usage.needed += unneeded;
             self.total.needed += unneeded;
         }

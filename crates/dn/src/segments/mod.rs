@@ -9,6 +9,7 @@
 //! <directory>/segments/0000002a         a segment (see `format`)
 //!                     /0000002a.index   its tables, once it is complete
 //!                     /spare            the next segment, filled with zeros
+//!                     /ballast          room for compaction on a full disk (see `space`)
 //! ```
 //!
 //! | Step | What happens |
@@ -27,7 +28,7 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
 
 use api::{Disk, DiskFile, disk};
@@ -35,7 +36,7 @@ use bytes::Bytes;
 use domain::{ChunkId, Crc32c};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
-use self::format::{Batch, Change};
+use self::format::{Batch, Change, Scanned};
 use self::index::{Index, Position};
 use self::queue::{Done, Queue, copy_of};
 use crate::error::DiskError;
@@ -45,6 +46,7 @@ mod compact;
 mod format;
 mod index;
 mod queue;
+mod space;
 #[cfg(test)]
 mod tests;
 
@@ -95,6 +97,12 @@ pub struct Segments {
     needs_spare: AtomicBool,
     /// Whether a job prepares the next segment or compacts one.
     is_busy: AtomicBool,
+    /// Whether the last such job has failed.
+    has_failed: AtomicBool,
+    /// Whether the disk is full, so that the ballast is given up.
+    is_full: AtomicBool,
+    /// Bytes that a spare segment must leave free.
+    reserve_bytes: AtomicU64,
 }
 
 /// The position of the next batch.
@@ -141,6 +149,9 @@ impl Segments {
             begun: AtomicU32::new(0),
             needs_spare: AtomicBool::new(false),
             is_busy: AtomicBool::new(false),
+            has_failed: AtomicBool::new(false),
+            is_full: AtomicBool::new(false),
+            reserve_bytes: AtomicU64::new(0),
         }
     }
 
@@ -171,8 +182,11 @@ impl Segments {
             let _ = disk.drop_cache(&path);
         }
         for number in open {
-            let batches = read_batches(disk, dir, number).map_err(DiskError::Io)?;
-            close(disk, dir, number, &batches);
+            let scanned = read_batches(disk, dir, number).map_err(DiskError::Io)?;
+            // The error may pass, and a later start then finds the other batches.
+            if scanned.is_complete {
+                close(disk, dir, number, &scanned.batches);
+            }
         }
 
         let (index, last_batch) = self.read_index().map_err(DiskError::Io)?;
@@ -204,12 +218,51 @@ impl Segments {
         let (mut index, mut last) = (Index::default(), 0);
         // A segment is complete before the next one begins.
         for number in numbers(&*self.disk, &self.dir)? {
-            for batch in read_batches(&*self.disk, &self.dir, number)? {
+            let scanned = read_batches(&*self.disk, &self.dir, number)?;
+            for batch in scanned.batches {
                 index.apply(number, &batch);
                 last = batch.table.number;
             }
+            if !scanned.is_complete {
+                let path = path(&self.dir, number);
+                tracing::warn!(path = %path.display(), "a segment has unreadable blocks");
+                index.keep(number);
+            }
+        }
+        for (number, length) in self.short_segments(index.lengths())? {
+            index.cut(number, length);
         }
         Ok((index, last))
+    }
+
+    /// Returns those of these segments whose files are shorter than expected, with their lengths.
+    fn short_segments(&self, expected: Vec<(u32, u64)>) -> io::Result<Vec<(u32, u64)>> {
+        let mut short = Vec::new();
+        for (number, expected) in expected {
+            let length = match self.disk.len(&path(&self.dir, number)) {
+                Err(error) if error.kind() == ErrorKind::NotFound => 0,
+                length => length?,
+            };
+            short.extend((length < expected).then_some((number, length)));
+        }
+        Ok(short)
+    }
+
+    /// Removes chunks from the index whose segment was cut off or removed. Returns their number.
+    pub fn forget_cut_off(&self) -> io::Result<usize> {
+        let expected = self.index()?.lengths();
+        let mut lost = 0;
+        for (segment, length) in self.short_segments(expected)? {
+            // A further batch would extend the file again, with zeros where the chunks were.
+            let mut writer = self.writer.lock();
+            writer.open.take_if(|open| open.number == segment);
+            let chunks = self.index()?.cut(segment, length);
+            if chunks > 0 {
+                tracing::error!(segment, chunks, "a segment was cut off or removed");
+            }
+            lost += chunks;
+        }
+        Ok(lost)
     }
 
     /// Returns the index. Reads it if this is the first access.
@@ -253,10 +306,32 @@ impl Segments {
 
     /// Does the same as [`Self::read`], but bypasses the page cache. The segment stays in the
     /// cache, because clients may be reading its other chunks.
+    ///
+    /// The open segment has no index file, so after a crash only the table of a batch leads to its
+    /// chunks. This fails if that table is damaged.
     pub fn read_uncached(&self, id: ChunkId) -> io::Result<Option<Vec<u8>>> {
+        if let Some((segment, batch)) = self.open_batch_of(&id)?
+            && !format::has_table(&*self.file(segment)?, &batch)?
+        {
+            let what = format!("the table at byte {} of segment {segment:08x}", batch.at);
+            return Err(io::Error::other(format!("{what} is damaged")));
+        }
         self.read_with(id, 0..u32::MAX, |file, out, at| {
             file.read_uncached_at(out, at)
         })
+    }
+
+    /// Returns the batch of a chunk with its segment, if that is the open one.
+    fn open_batch_of(&self, id: &ChunkId) -> io::Result<Option<(u32, Batch)>> {
+        let Some(place) = self.place(id)? else {
+            return Ok(None);
+        };
+        let writer = self.writer.lock();
+        let open = writer.open.as_ref().filter(|it| it.number == place.segment);
+        let batches = open.map_or(&[][..], |open| &open.batches);
+        let earlier = batches.partition_point(|batch| batch.data_at <= u64::from(place.at));
+        let batch = batches[..earlier].last();
+        Ok(batch.map(|batch| (place.segment, batch.clone())))
     }
 
     /// Finds bytes `range` of a chunk, and calls `read` with their file and position.
@@ -400,7 +475,12 @@ impl Segments {
         if let Some(failure) = &writer.failure {
             return Err(DiskError::Sync(io::Error::other(failure.clone())));
         }
-        let written = self.try_write_batch(writer, changes);
+        let mut written = self.try_write_batch(writer, changes);
+        if matches!(&written, Err(DiskError::Io(error)) if disk::is_full(error))
+            && self.give_up_ballast(writer)
+        {
+            written = self.try_write_batch(writer, changes);
+        }
         if let Err(DiskError::Sync(error)) = &written {
             writer.failure = Some(error.to_string());
         }
@@ -480,6 +560,9 @@ impl Segments {
 
     /// Returns the size of the next segment in bytes.
     fn next_size(&self) -> u64 {
+        if self.is_full.load(Ordering::Relaxed) {
+            return self.size_while_full();
+        }
         let doublings = self.begun.load(Ordering::Relaxed).min(32);
         (self.sizes.first << doublings).min(self.sizes.largest)
     }
@@ -488,14 +571,24 @@ impl Segments {
     fn maintain(self: &Arc<Self>) {
         let is_due = self.needs_spare.load(Ordering::Relaxed)
             || self.index().is_ok_and(|index| index.to_compact().is_some());
-        if !is_due || self.is_busy.swap(true, Ordering::AcqRel) {
+        if is_due {
+            self.begin_maintenance();
+        }
+    }
+
+    /// Starts that job, unless it runs.
+    fn begin_maintenance(self: &Arc<Self>) {
+        if self.is_busy.swap(true, Ordering::AcqRel) {
             return;
         }
-
         let segments = self.clone();
         let job = move || {
-            if let Err(DiskError::Io(error) | DiskError::Sync(error)) = segments.run_maintenance() {
-                tracing::debug!(%error, "segments could not be compacted, will retry");
+            let failed = segments.run_maintenance().err();
+            let had_failed = segments
+                .has_failed
+                .swap(failed.is_some(), Ordering::Relaxed);
+            if !had_failed && let Some(DiskError::Io(error) | DiskError::Sync(error)) = failed {
+                tracing::warn!(%error, "segments could not be prepared or compacted, will retry");
             }
             segments.is_busy.store(false, Ordering::Release);
         };
@@ -508,7 +601,9 @@ impl Segments {
         } else {
             Ok(())
         };
-        let done = prepared.and_then(|()| self.compact_all());
+        let done = prepared
+            .and_then(|()| self.compact_all())
+            .and_then(|()| self.restore_ballast().map_err(DiskError::Io));
         if let Err(DiskError::Sync(error)) = &done {
             // The next write reports it, which stops the node.
             self.writer.lock().failure = Some(error.to_string());
@@ -516,9 +611,12 @@ impl Segments {
         done
     }
 
-    /// Fills the next segment with zeros.
+    /// Fills the next segment with zeros, if there is room for it.
     pub fn prepare_spare(&self) -> Result<(), DiskError> {
         let size = self.next_size();
+        if !self.has_room_for_spare(size).map_err(DiskError::Io)? {
+            return Ok(());
+        }
         let (spare, new) = (self.dir.join(SPARE), self.dir.join("spare.new"));
         remove(&*self.disk, &new).map_err(DiskError::Io)?;
         let created = self.disk.create(&new).map(drop);
@@ -558,14 +656,19 @@ fn numbers(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<u32>> {
 }
 
 /// Returns the batches of a segment, from its index file or else from the segment.
-fn read_batches(disk: &dyn Disk, dir: &Path, number: u32) -> io::Result<Vec<Batch>> {
+fn read_batches(disk: &dyn Disk, dir: &Path, number: u32) -> io::Result<Scanned> {
     let index = disk::read(disk, &index_path(dir, number));
     if let Ok(batches) = index.map(|bytes| framed::decode(&bytes))
         && let Ok(batches) = batches
     {
-        return Ok(batches);
+        return Ok(Scanned {
+            batches,
+            is_complete: true,
+        });
     }
-    format::scan(&*disk.open(&path(dir, number))?)
+    let path = path(dir, number);
+    let scanned = format::scan(&*disk.open(&path)?);
+    scanned.map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))
 }
 
 /// Ends a segment after its last batch, and writes its index file.
@@ -576,7 +679,9 @@ fn close(disk: &dyn Disk, dir: &Path, number: u32, batches: &[Batch]) {
     let close = || {
         let new = dir.join("index.new");
         let end = batches.last().map_or(0, Batch::end);
-        disk.open(&path(dir, number))?.set_len(end)?;
+        // A file that was cut off must not grow again.
+        let file = disk.open(&path(dir, number))?;
+        file.set_len(end.min(file.len()?))?;
         remove(disk, &new)?;
         let index = disk.create(&new)?;
         index.write_at(&framed::encode(&batches), 0)?;

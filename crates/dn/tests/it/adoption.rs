@@ -98,9 +98,9 @@ async fn damaged_stamp_is_refused() {
     let disk = SimDisk::new(1);
     drop(node_on(&disk, no_reserve()).await);
     let stamp = Path::new(HOME).join("stamp");
-    disk.open(&stamp)
-        .and_then(|file| file.write_at(&[99], 0))
-        .expect("write");
+    for slot in [0, 4096] {
+        assert!(disk.corrupt(&stamp, slot));
+    }
     let opened = open(Arc::new(disk.clone()), Path::new(HOME), no_reserve()).await;
     assert!(
         opened

@@ -4,6 +4,7 @@ mod adoption;
 mod auth;
 mod conformance;
 mod crash;
+mod devices;
 mod faults;
 mod frames;
 mod generations;

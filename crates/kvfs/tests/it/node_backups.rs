@@ -162,7 +162,7 @@ fn lost_coordinator_is_restored_from_the_nodes() {
     assert!(late.status.code() == Some(3) || late.stdout == b"perhaps too late");
 
     // Deletes are allowed again, and nothing is missing.
-    let released = ask(&cluster, &["meta", "release-hold"]);
+    let released = ask(&cluster, &["meta", "release-hold", "--force"]);
     assert_eq!(released["objects_hurt"], 0, "{released}");
     while ask(&cluster, &["status"])["degraded"] != 0 {
         assert!(Instant::now() < deadline, "{}", ask(&cluster, &["status"]));

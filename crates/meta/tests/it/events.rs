@@ -79,3 +79,21 @@ fn the_newest_events_stay() {
     let oldest = events::after(&cluster.tables, 0, 1).unwrap();
     assert_eq!(oldest[0].0, newest - MAX_EVENTS + 1);
 }
+
+#[test]
+fn events_of_buckets_do_not_replace_those_of_nodes() {
+    let mut cluster = Cluster::new();
+    cluster.run(Command::raise_level_to(meta::LEVEL));
+    let mut record = |kind, count: u64| {
+        let events = vec![Event::new(kind, "it"); count as usize];
+        cluster.run(Command::Record { events });
+        let all = all(&cluster);
+        (all.len() as u64, all[0].1)
+    };
+    record(EventKind::NodeLost, 1);
+    let kept = record(EventKind::BucketCreated, MAX_EVENTS + 5);
+    assert_eq!(kept, (MAX_EVENTS + 1, EventKind::NodeLost));
+
+    let replaced = record(EventKind::NodeUp, domain::event::KEPT_CLUSTER_EVENTS as u64);
+    assert_eq!(replaced, (MAX_EVENTS, EventKind::BucketCreated));
+}

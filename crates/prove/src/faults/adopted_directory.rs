@@ -49,7 +49,7 @@ pub async fn run(quick: bool) -> Result<()> {
     );
     let problem = node.problem.unwrap_or_default();
     ensure!(
-        problem.contains("no stamp") && problem.contains("empty directory"),
+        problem.contains("no stamp") && problem.contains("another directory"),
         "`node add` says {problem:?}"
     );
     number(

@@ -142,7 +142,7 @@ pub async fn until_safe(admin: &HttpAdmin, within: Duration) -> Result<()> {
     let begun = Instant::now();
     loop {
         let report = check(admin, within).await?;
-        if report.state == DataState::Safe && report.misplaced == 0 {
+        if report.state == DataState::Safe && report.misplaced + report.arriving == 0 {
             return Ok(());
         }
         ensure!(begun.elapsed() < within, "not safe: {report:?}");

@@ -376,7 +376,7 @@ async fn until_safe(group: &Cluster) -> Result<()> {
     loop {
         follow_instructions(group).await;
         let report = fleet::check(&group.admin(), REPAIRED_WITHIN).await?;
-        if report.state == DataState::Safe {
+        if report.state == DataState::Safe && report.arriving == 0 {
             return Ok(());
         }
         ensure!(begun.elapsed() < REPAIRED_WITHIN, "not safe: {report:?}");

@@ -184,7 +184,13 @@ async fn told(native: &Native, nth: u64) -> Result<bool> {
 async fn complete(group: &mut Cluster, home: &Path) -> Result<()> {
     let own = group.coord_addrs[0].clone();
     let begun = Instant::now();
-    while let Err(error) = group.kvfs(&["meta", "release-hold", "--coord", &own]).await {
+    // What was written after the backup has no record, which keeps the hold. Nothing else may.
+    let release = ["meta", "release-hold", "--coord", &own];
+    while let Err(error) = group.kvfs(&release).await {
+        if error.to_string().contains("belong to no object") {
+            group.kvfs(&[&release[..], &["--force"]].concat()).await?;
+            break;
+        }
         ensure!(begun.elapsed() < WITHIN, "{error}");
         tokio::time::sleep(Duration::from_millis(200)).await;
     }

@@ -5,6 +5,7 @@
 //! code with the repairs, compares all records with all files.
 
 mod deletes;
+mod devices;
 mod fleet;
 mod flips;
 mod honesty;
@@ -26,6 +27,11 @@ pub fn sections() -> Vec<Section> {
             "honesty",
             "random faults, and a status that fsck confirms",
             |quick| run(honesty::run(quick)),
+        ),
+        Section::test(
+            "devices",
+            "simulated devices that fail behind the page cache",
+            devices::run,
         ),
         Section::test(
             "planted",

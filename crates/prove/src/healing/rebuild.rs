@@ -98,7 +98,7 @@ async fn lose(store: &mut Cluster, admin: &HttpAdmin, node: usize) -> Result<f64
     fleet::until(admin, "the node is down", REPAIRED_WITHIN, is_down).await?;
     let before = admin.status().await?.repair.bytes;
     let begun = Instant::now();
-    admin.lose_node(&address).await.ok(); // It may count as lost already.
+    admin.lose_node(&address, false).await.ok(); // It may count as lost already.
     let is_complete =
         |status: &api::admin::ClusterStatus| status.degraded == 0 && status.repair.bytes > before;
     let status = fleet::until(admin, "it is repaired", REPAIRED_WITHIN, is_complete).await?;

@@ -69,8 +69,10 @@ impl Cluster {
         let incoming = match content {
             Content::New(incoming) => incoming,
             Content::Copy { source, range } => {
-                let body = source.content.body_for(bucket);
-                if let (None, Some(body)) = (&range, body) {
+                // After an error, the content is written again, which reports the cause.
+                if range.is_none()
+                    && let Ok(Some(body)) = source.content.body_for(bucket).await
+                {
                     let size = source.object.size;
                     let summary = Summary {
                         etag: source.object.etag,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::path::{Component, Path, PathBuf};
 
-use super::Counters;
+use super::{Counters, Device};
 use crate::entropy::split_mix;
 
 /// Size of the units that a crash keeps or loses.
@@ -17,6 +17,7 @@ pub(super) struct DiskState {
     /// Number of crashes. Handles from before the last crash are invalid.
     pub(super) life: u64,
     pub(super) down: bool,
+    pub(super) condition: Device,
     pub(super) capacity: u64,
     pub(super) inodes: u64,
     pub(super) random: u64,
@@ -63,6 +64,8 @@ pub(super) struct Contents {
     pub(super) pending: Vec<Change>,
     /// Reads that include the byte at this position fail.
     pub(super) bad_sector: Option<u64>,
+    /// Whether the next read needs the device.
+    pub(super) is_evicted: bool,
 }
 
 #[derive(Clone)]
@@ -86,6 +89,7 @@ impl DiskState {
             locks: BTreeSet::new(),
             life: 0,
             down: false,
+            condition: Device::Healthy,
             capacity: 1 << 40,
             inodes: 1 << 32,
             random: seed,
@@ -232,6 +236,10 @@ impl Renaming {
 
 impl Contents {
     pub(super) fn apply(&mut self, change: Change) {
+        if let Change::Write(offset, bytes) = &change {
+            let written = *offset as u64..(offset + bytes.len()) as u64;
+            self.bad_sector.take_if(|bad| written.contains(bad));
+        }
         change.apply(&mut self.seen);
         self.pending.push(change);
     }
@@ -244,6 +252,7 @@ impl Contents {
                 _ => change.tear(&mut self.durable, random),
             }
         }
+        self.is_evicted = true;
         self.seen = self.durable.clone();
     }
 }
@@ -294,4 +303,9 @@ pub(super) fn off() -> io::Error {
 
 pub(super) fn broken() -> io::Error {
     io::Error::other("the simulated disk failed a sync")
+}
+
+/// Returns `EIO`.
+pub(super) fn dead() -> io::Error {
+    io::Error::from_raw_os_error(5)
 }

@@ -10,6 +10,10 @@
 //! | every node with files answers | a complete round of probes |
 //! | every node was compared with the records since its last start | the inventory audits |
 //! | the metadata are the newest, and no count is wrong | the witnesses, and the hold on deletes |
+//! | no registered node belongs to another cluster | the probes |
+//!
+//! A put is acknowledged before its last copy is durable. For a few seconds, such a chunk counts as
+//! `arriving` and not as `reduced`, if all nodes are up.
 //!
 //! A file on the wrong node is not a problem, because all replicas exist. What cannot be known is
 //! damage since the last time that a file was read. So the report shows which share of all bytes
@@ -17,22 +21,27 @@
 //!
 //! **How many disks may fail**: a chunk can be read until all failure domains with a replica have
 //! failed. The state machine counts units by this number, and the smallest one decides. Domains
-//! that are down already are subtracted. Nodes on one file system fail together, whatever their
+//! that are down already are subtracted. Nodes on one device fail together, whatever their
 //! labels say.
+
+pub(crate) mod warnings;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use api::MetaError;
-use api::repair::{CheckReport, DataReport, DataState};
+use api::repair::{CheckReport, DataReport, DataState, Reason};
 use domain::NodeId;
-use domain::record::{ClusterRow, Paused, ScanRow, TotalsRow, UnitCount};
+use domain::record::{ClusterRow, Paused, RepairCause, ScanRow, TotalsRow, UnitCount};
 use domain::registry::NodeRow;
 use domain::repair::Rank;
 use meta::{Tables, query, totals};
 
 use crate::core::Core;
-use crate::repair::{audit, damaged_objects};
+use crate::repair::{audit, damaged_objects, reconcile};
+
+/// The most entries of the queue of repairs that a report reads. With more, puts are not the cause.
+const MAX_ARRIVING: u64 = 1 << 16;
 
 /// Everything that the report is computed from.
 struct Facts {
@@ -48,6 +57,8 @@ struct Facts {
     unaudited: Vec<String>,
     /// Why the last audit of a node has failed.
     audit_problems: Vec<String>,
+    /// Nodes with the directory of another cluster.
+    foreign: Vec<String>,
     audit_age: Option<Duration>,
     /// Time until the replicas of the next silent node are created again.
     created_again_in: Option<Duration>,
@@ -104,6 +115,11 @@ pub(crate) fn report(
         check,
         ..DataReport::default()
     };
+    if facts.away.is_empty() && report.unreadable + report.critical == 0 {
+        report.arriving = arriving(core, tables, report.reduced)?;
+        report.reduced -= report.arriving;
+    }
+    report.coordinators_may_fail = Some(warnings::coordinators_may_fail(core));
     {
         let now = core.clock.monotonic();
         let mut repair = core.repair.lock();
@@ -139,6 +155,25 @@ pub(crate) fn report(
     Ok(report)
 }
 
+/// Returns how many of the first `reduced` entries of the queue wait for the late answer of a put.
+fn arriving(core: &Core, tables: &dyn Tables, reduced: u64) -> Result<u64, MetaError> {
+    if reduced == 0 || reduced > MAX_ARRIVING {
+        return Ok(0);
+    }
+    let now_ms = core.clock.wall_ms();
+    let is_young = |since_ms| {
+        let age = now_ms.checked_sub(since_ms).map(Duration::from_millis);
+        age.is_some_and(|age| age < reconcile::LATE_ANSWERS.1)
+    };
+    let queued = query::repair_page(tables, None, reduced as usize)?.rows;
+    let young = queued.iter().filter(|it| {
+        it.rank == Rank::Reduced
+            && it.entry.cause == RepairCause::ShortWrite
+            && is_young(it.entry.since_ms)
+    });
+    Ok(young.count() as u64)
+}
+
 fn facts(
     core: &Core,
     tables: &dyn Tables,
@@ -157,11 +192,15 @@ fn facts(
         too_many_away: core.too_many_nodes_are_away(nodes),
         unaudited: Vec::new(),
         audit_problems: Vec::new(),
+        foreign: Vec::new(),
         audit_age: Some(Duration::ZERO),
         created_again_in: None,
         placement,
     };
     for (id, row) in nodes {
+        if probes.get(id).is_some_and(|it| it.other_cluster.is_some()) {
+            facts.foreign.push(row.addr.clone());
+        }
         // Once all records were planned again, the queue contains what a lost node had.
         let is_counted = row.incarnation.is_some() || !facts.placement.is_complete(epoch);
         let files = query::files_on(tables, *id)?.files;
@@ -227,11 +266,12 @@ pub(crate) fn unreachable(
 
 /// Sets the state and its reasons.
 fn judge(report: &mut DataReport, facts: &Facts, cluster: &ClusterRow, is_planned: bool) {
-    let (mut worst, mut reasons) = (DataState::Safe, Vec::new());
-    let mut found = |holds: bool, state: DataState, reason: String| {
+    let (mut worst, mut reasons, mut codes) = (DataState::Safe, Vec::new(), Vec::new());
+    let mut found = |holds: bool, state: DataState, code: Reason, reason: String| {
         if holds {
             worst = worst.max(state);
             reasons.push(reason);
+            codes.push(code);
         }
     };
     let (unreadable, critical) = (report.unreadable, report.critical);
@@ -239,26 +279,31 @@ fn judge(report: &mut DataReport, facts: &Facts, cluster: &ClusterRow, is_planne
     found(
         unreadable > 0,
         DataState::Unreadable,
+        Reason::Unreadable,
         format!("{} cannot be read at present", units(unreadable)),
     );
     found(
         facts.may_hide_chunks(),
         DataState::Unreadable,
+        Reason::MayBeUnreadable,
         "so many nodes do not answer that all copies of a chunk can be on them".into(),
     );
     found(
         critical > 0,
         DataState::Reduced,
+        Reason::Critical,
         format!("the next disk failure can destroy {}", units(critical)),
     );
     found(
         reduced > 0,
         DataState::Reduced,
+        Reason::Reduced,
         format!("{} have fewer replicas than wanted", units(reduced)),
     );
     found(
         waiting > 0,
         DataState::Reduced,
+        Reason::TooFewNodes,
         format!(
             "{} should have more replicas than there are nodes: add a node",
             units(waiting)
@@ -267,6 +312,7 @@ fn judge(report: &mut DataReport, facts: &Facts, cluster: &ClusterRow, is_planne
     found(
         facts.unreachable > 0,
         DataState::Reduced,
+        Reason::Unreachable,
         format!(
             "{} replicas are on nodes that do not answer",
             facts.unreachable
@@ -274,7 +320,7 @@ fn judge(report: &mut DataReport, facts: &Facts, cluster: &ClusterRow, is_planne
     );
     found(
         facts.unreachable > 0 && facts.too_many_away,
-        DataState::Reduced,
+        DataState::Reduced, Reason::HalfAway,
         "half of the nodes do not answer, so lost replicas are not created again by themselves: if \
         a node is gone for good, \
          run `kvfs node lose ADDR`"
@@ -283,16 +329,19 @@ fn judge(report: &mut DataReport, facts: &Facts, cluster: &ClusterRow, is_planne
     found(
         cluster.outdated.is_some(),
         DataState::Reduced,
+        Reason::Outdated,
         "a data node has seen newer metadata than these".into(),
     );
     found(
         !is_planned,
         DataState::Checking,
+        Reason::Unplanned,
         "the nodes have changed, and not all records were compared with them yet".into(),
     );
     found(
         !facts.unaudited.is_empty(),
         DataState::Checking,
+        Reason::Unaudited,
         format!(
             "the files of {} were not compared with the metadata since its start",
             facts.unaudited.join(", ")
@@ -301,6 +350,7 @@ fn judge(report: &mut DataReport, facts: &Facts, cluster: &ClusterRow, is_planne
     found(
         !facts.audit_problems.is_empty(),
         DataState::Checking,
+        Reason::AuditFailed,
         format!(
             "some files could not be compared with the metadata: {}",
             facts.audit_problems.join("; ")
@@ -310,10 +360,20 @@ fn judge(report: &mut DataReport, facts: &Facts, cluster: &ClusterRow, is_planne
         found(
             cluster.outdated.is_none(),
             DataState::Checking,
+            Reason::OnHold,
             format!("deletes are on hold: {reason}"),
         );
     }
-    (report.state, report.reasons) = (worst, reasons);
+    found(
+        !facts.foreign.is_empty(),
+        DataState::Checking,
+        Reason::OtherCluster,
+        format!(
+            "the directories of {} belong to another cluster: these may be the wrong metadata",
+            facts.foreign.join(", ")
+        ),
+    );
+    (report.state, report.reasons, report.reason_codes) = (worst, reasons, codes);
 }
 
 fn units(count: u64) -> String {
@@ -368,8 +428,8 @@ fn verified_percent(core: &Core, tables: &dyn Tables, stored_bytes: u64) -> Resu
     let period = core.settings.scrub_period.as_millis() as u64;
     let now = core.clock.wall_ms();
     let is_recent = |done: u64| now.saturating_sub(done) <= period.saturating_mul(2);
-    if stored_bytes == 0 || scrub.done_ms.is_some_and(is_recent) {
-        return Ok(100);
-    }
-    Ok((scrub.bytes.saturating_mul(100) / stored_bytes).min(100) as u8)
+    let last = scrub.done_ms.filter(|done| is_recent(*done));
+    let bytes = last.map_or(0, |_| scrub.last_bytes()).max(scrub.bytes);
+    let percent = bytes.saturating_mul(100).checked_div(stored_bytes);
+    Ok(percent.unwrap_or(100).min(100) as u8)
 }

@@ -1,0 +1,50 @@
+//! Problems that do not affect the data yet, but leave less between it and a loss.
+
+use serde::{Deserialize, Serialize};
+
+/// A problem that needs an operator.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Warning {
+    /// Its kind.
+    pub code: WarningCode,
+    /// The address of the coordinator or node. Empty if it concerns none.
+    pub subject: String,
+    /// A full sentence for people.
+    pub text: String,
+}
+
+/// The kind of a [`Warning`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum WarningCode {
+    /// A coordinator does not answer the leader, or takes no part.
+    CoordinatorDown,
+    /// The disk of a coordinator is nearly full.
+    CoordinatorFull,
+    /// The tables of a coordinator differ from those of another one.
+    CoordinatorDiffers,
+    /// Backups of the metadata fail or are overdue.
+    BackupFails,
+    /// A data node accepts no more chunks.
+    NodeFull,
+    /// A drain cannot go on.
+    DrainWaits,
+    /// Missing copies cannot be created.
+    RepairWaits,
+    /// A kind that only a later version knows.
+    #[serde(other)]
+    Unknown,
+}
+
+impl WarningCode {
+    /// All kinds that this version reports, with their names in JSON and metrics.
+    pub const ALL: [(Self, &str); 7] = [
+        (Self::CoordinatorDown, "coordinator-down"),
+        (Self::CoordinatorFull, "coordinator-full"),
+        (Self::CoordinatorDiffers, "coordinator-differs"),
+        (Self::BackupFails, "backup-fails"),
+        (Self::NodeFull, "node-full"),
+        (Self::DrainWaits, "drain-waits"),
+        (Self::RepairWaits, "repair-waits"),
+    ];
+}

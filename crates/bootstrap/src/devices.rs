@@ -1,0 +1,134 @@
+//! Finds the device below a file system, so that nodes on one disk are known to fail together.
+//!
+//! Partitions, logical volumes, btrfs subvolumes and ZFS datasets are file systems of their own on
+//! a shared disk. Linux tells what is below them:
+//!
+//! | File system on | Source |
+//! |---|---|
+//! | a partition | its parent in `/sys/dev/block` |
+//! | LVM, dm-crypt or RAID | the `slaves` there |
+//! | btrfs | the device in `/proc/self/mountinfo` |
+//! | ZFS | the name of the pool there |
+//!
+//! Limits: if nothing is found, as in some containers, the file system counts as a device. Volumes
+//! that share only some of their disks count as different devices.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
+
+/// Returns a number for the device of `path` that no other device or machine has. `file_system` is
+/// the id from `statvfs`.
+pub(crate) fn id(path: &Path, file_system: u64) -> u64 {
+    /// By directory and file system. A process has a few data directories.
+    static KNOWN: Mutex<BTreeMap<(PathBuf, u64), u64>> = Mutex::new(BTreeMap::new());
+    let known = || KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
+    let key = (path.to_owned(), file_system);
+    if let Some(id) = known().get(&key) {
+        return *id;
+    }
+
+    // Clones of a disk image have the same file system id, and machines have the same devices.
+    let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+    let mut hasher = DefaultHasher::new();
+    (boot, devices(path).ok_or(file_system)).hash(&mut hasher);
+    *known().entry(key).or_insert(hasher.finish())
+}
+
+/// Returns the names of the devices below `path`.
+fn devices(path: &Path) -> Option<BTreeSet<PathBuf>> {
+    let in_sys = |device: u64| {
+        let (major, minor) = (
+            rustix::fs::major(device as _),
+            rustix::fs::minor(device as _),
+        );
+        fs::canonicalize(format!("/sys/dev/block/{major}:{minor}")).ok()
+    };
+    if let Some(device) = in_sys(fs::metadata(path).ok()?.dev()) {
+        return Some(disks(&device));
+    }
+
+    let mounts = fs::read_to_string("/proc/self/mountinfo").ok()?;
+    match mount_of(&mounts, &fs::canonicalize(path).ok()?)? {
+        ("zfs", dataset) => Some([dataset.split('/').next()?.into()].into()),
+        (_, source) if source.starts_with("/dev/") => {
+            // A container may lack the device's file. Its name is still that of the host.
+            let device = fs::metadata(source).ok().and_then(|it| in_sys(it.rdev()));
+            Some(device.map_or_else(|| [source.into()].into(), |device| disks(&device)))
+        }
+        _ => None,
+    }
+}
+
+/// Returns the whole disks below a device, which is a directory in `/sys`.
+fn disks(device: &Path) -> BTreeSet<PathBuf> {
+    if let Some(whole) = device
+        .parent()
+        .filter(|_| device.join("partition").exists())
+    {
+        return disks(whole);
+    }
+    let below = fs::read_dir(device.join("slaves")).into_iter().flatten();
+    let below = below.filter_map(|entry| fs::canonicalize(entry.ok()?.path()).ok());
+    let found: BTreeSet<_> = below.flat_map(|below| disks(&below)).collect();
+    if found.is_empty() {
+        [device.to_owned()].into()
+    } else {
+        found
+    }
+}
+
+/// Returns the type and the source of the mount that contains `path`.
+fn mount_of<'a>(mountinfo: &'a str, path: &Path) -> Option<(&'a str, &'a str)> {
+    let mount = |line: &'a str| {
+        let (place, kind) = line.split_once(" - ")?;
+        let point = place.split(' ').nth(4)?.replace("\\040", " ");
+        let mut kind = kind.split(' ');
+        let found = (point.len(), (kind.next()?, kind.next()?));
+        path.starts_with(point).then_some(found)
+    };
+    // Of several mounts at one place, the last one is visible.
+    let innermost = mountinfo.lines().filter_map(mount).max_by_key(|it| it.0);
+    innermost.map(|(_, found)| found)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn partitions_and_volumes_lead_to_their_disk() {
+        let temporary = tempfile::tempdir().unwrap();
+        let sys = fs::canonicalize(temporary.path()).unwrap();
+        for dir in ["sda/sda1", "sda/sda2", "sdb", "dm-0/slaves"] {
+            fs::create_dir_all(sys.join(dir)).unwrap();
+        }
+        for partition in ["sda/sda1", "sda/sda2"] {
+            fs::write(sys.join(partition).join("partition"), "1").unwrap();
+        }
+        std::os::unix::fs::symlink("../../sda/sda2", sys.join("dm-0/slaves/sda2")).unwrap();
+
+        for (device, disk) in [("sda/sda1", "sda"), ("dm-0", "sda"), ("sdb", "sdb")] {
+            assert_eq!(disks(&sys.join(device)), [sys.join(disk)].into());
+        }
+    }
+
+    #[test]
+    fn the_innermost_mount_counts() {
+        let mounts = "\
+            1 0 8:1 / / rw - ext4 /dev/sda1 rw\n\
+            2 1 0:40 /a /my\\040data rw shared:1 - btrfs /dev/sdb rw\n\
+            3 1 0:41 / /tank/one rw - zfs tank/one rw\n";
+        let cases = [
+            ("/my data/dn1", ("btrfs", "/dev/sdb")),
+            ("/tank/one", ("zfs", "tank/one")),
+            ("/tank/one2", ("ext4", "/dev/sda1")),
+        ];
+        for (path, expected) in cases {
+            assert_eq!(mount_of(mounts, Path::new(path)), Some(expected));
+        }
+    }
+}

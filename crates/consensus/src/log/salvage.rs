@@ -1,0 +1,57 @@
+//! Reads what is left of a damaged log, for a recovery.
+//!
+//! Most of a log was applied long ago, so damage there loses nothing. If a frame is missing after
+//! the first entry that the tables lack, reading ends there: that frame may have replaced entries
+//! before it, so later ones need not belong to them.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use api::disk::{self, Disk};
+
+use super::files::Directory;
+use super::frame::{self, Operation, after};
+use crate::record::LogEntry;
+
+/// Returns the entries of the log in `dir` that follow entry `applied` without a gap.
+pub(crate) fn entries_after(
+    disk: &Arc<dyn Disk>,
+    dir: &Path,
+    applied: u64,
+) -> io::Result<Vec<LogEntry>> {
+    let directory = Directory {
+        disk: disk.clone(),
+        path: dir.to_path_buf(),
+        file_bytes: 0,
+        reserve_bytes: 0,
+    };
+    let (mut entries, mut next_frame) = (Vec::new(), 0);
+    for name in directory.names()? {
+        let bytes = disk::read(disk.as_ref(), &dir.join(&name.name))?;
+        for (number, operations) in frame::intact(&bytes, name.salt) {
+            if number != next_frame && !entries.is_empty() {
+                return Ok(entries);
+            }
+            next_frame = number + 1;
+            for operation in operations {
+                apply(&mut entries, applied, operation);
+            }
+        }
+    }
+    Ok(entries)
+}
+
+fn apply(entries: &mut Vec<LogEntry>, applied: u64, operation: Operation) {
+    match operation {
+        Operation::Append(appended) => {
+            for (at, kind, body) in appended {
+                if at.index == applied + 1 + entries.len() as u64 {
+                    entries.push(LogEntry { at, kind, body });
+                }
+            }
+        }
+        Operation::TruncateAfter(last) => entries.retain(|entry| entry.at.index < after(last)),
+        Operation::Vote(_) | Operation::Purge(..) => {}
+    }
+}

@@ -1,0 +1,71 @@
+//! Keeps a group working while the syncs of its followers take longer than a heartbeat.
+//!
+//! Openraft gives each request of the leader one heartbeat interval. And a follower answers a
+//! heartbeat only when all entries before it are synced. So with slow disks, no entry would be
+//! acknowledged in time, and the leader could not confirm that it leads. Two rules prevent this:
+//!
+//! - **A follower answers a late heartbeat itself.** Success means two things: it has voted for no
+//!   later leader, and it has the entry that the heartbeat names. The first holds if the last vote
+//!   given to its log is that of this leader, because a vote goes there before it is granted. The
+//!   second holds if it has acknowledged that entry to this leader before.
+//! - **The leader waits longer for entries**, as long as the follower answers heartbeats.
+//!
+//! Limit: an election needs a sync within the election timeout.
+
+use std::time::Duration;
+
+use crate::log::Log;
+use crate::raft::machine::Raft;
+use crate::raft::rollback::{Asked, Followers};
+use crate::wire::{Append, Appended};
+
+/// The longest timeout for entries. They can wait for two syncs, and a longer one counts as a hang.
+const MAX_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What a follower needs to answer its leader.
+pub(crate) struct Follower<'a> {
+    pub(crate) raft: &'a Raft,
+    pub(crate) home: &'a Log,
+    /// Contains what this member has acknowledged, under its own id.
+    pub(crate) followers: &'a Followers,
+    pub(crate) me: u64,
+    pub(crate) heartbeat: Duration,
+}
+
+impl Follower<'_> {
+    /// Gives a request to openraft, and returns the answer.
+    pub(crate) async fn append(&self, append: Append) -> Result<Appended, String> {
+        let (asked, is_heartbeat) = (Asked::of(&append), append.is_empty());
+        let (ballot, previous) = (append.ballot, append.previous);
+        let request = append.into_raft().map_err(|error| error.to_string())?;
+        let raft = self.raft.clone();
+        // Openraft must see each request, which restarts its election timer.
+        let answer = tokio::spawn(async move { raft.append_entries(request).await });
+
+        let is_known = async {
+            tokio::time::sleep(self.heartbeat / 4).await;
+            let acknowledged = self.followers.acknowledged(self.me, ballot);
+            acknowledged.is_some() && previous <= acknowledged && self.home.vote() == Some(ballot)
+        };
+        let answer = tokio::select! {
+            biased;
+            answer = answer => answer.map_err(|error| error.to_string())?,
+            true = is_known, if is_heartbeat => return Ok(Appended::All),
+        };
+
+        let appended = Appended::of(&answer.map_err(|error| error.to_string())?);
+        let upto = asked.acknowledged(&appended);
+        self.followers.note(self.me, ballot, upto);
+        Ok(appended)
+    }
+}
+
+/// Returns the timeout for the next entries, after a request that has taken `took`. `is_alive` says
+/// whether the follower has answered it, or a heartbeat meanwhile.
+pub(crate) fn next_timeout(took: Duration, is_alive: bool) -> Duration {
+    if is_alive {
+        (took * 3).min(MAX_TIMEOUT)
+    } else {
+        Duration::ZERO
+    }
+}

@@ -1,0 +1,157 @@
+//! A checksum for each block of the tables, which is compared at every read from the file.
+//!
+//! Redb has checksums of its own, in a Merkle tree, but compares them only if it is asked to read
+//! the whole file. Without more, one flipped bit would rename an object, and backups would copy the
+//! damage. A checksum in each row is not enough: a damaged inner page hides rows that are intact.
+//!
+//! So the CRC-32C of each block of 4 KiB is kept in memory, from the moment at which the block is
+//! written or redb has verified it. That needs 1 MiB for each GiB of tables.
+//!
+//! ```text
+//! tables.redb.sums    digest u64 | crc of redb's header u32 | crc of block 1 u32 | …
+//! ```
+//!
+//! This file saves the next start from reading everything. It is updated before each sync of the
+//! tables, and is never synced itself. It counts only if its digest is right, and if the tables
+//! have the header that it names. That header has the root of the Merkle tree, so it identifies all
+//! blocks in use. Otherwise redb verifies the whole file, and the checksums are taken from these
+//! reads. This happens after a power failure, and after an earlier version has used the tables.
+
+use std::collections::BTreeSet;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use api::disk::{self, Disk, DiskFile};
+use domain::Crc32c;
+
+/// Redb reads and writes whole blocks of this size, except for its header in block 0.
+pub(super) const BLOCK: usize = 4096;
+
+/// The part of block 0 that contains redb's header.
+const HEADER_BYTES: usize = 512;
+
+const DIGEST_BYTES: usize = 8;
+
+/// Number of checksums that are saved with one write.
+const GROUP: usize = 1024;
+
+/// Stands for a block without a checksum.
+const UNKNOWN: u32 = 0;
+
+/// The checksums of one file of tables.
+#[derive(Default)]
+pub(super) struct Checksums {
+    /// By the number of the block.
+    crcs: Vec<u32>,
+    /// The sum of [`digest_of`] over all blocks.
+    digest: u64,
+    /// Groups that have changed since they were saved.
+    changed: BTreeSet<usize>,
+    /// Whether all blocks in use have a checksum. Until then, a first read sets it.
+    is_complete: bool,
+    saved_in: Option<Box<dyn DiskFile>>,
+}
+
+/// Returns the path of the checksums of the tables at `tables`.
+pub(super) fn path(tables: &Path) -> PathBuf {
+    format!("{}.sums", tables.display()).into()
+}
+
+/// Returns the checksum of a block, which is never [`UNKNOWN`].
+pub(super) fn crc_of(block: &[u8]) -> u32 {
+    Crc32c::of(block).0.max(1)
+}
+
+impl Checksums {
+    /// Reads the checksums at `path`. `None` unless they are intact and belong to `tables`.
+    pub(super) fn load(disk: &dyn Disk, path: &Path, tables: &dyn DiskFile) -> Option<Self> {
+        // After any error, the caller verifies the tables without this file.
+        let bytes = disk::read(disk, path).ok()?;
+        let (digest, crcs) = bytes.split_first_chunk::<DIGEST_BYTES>()?;
+        let mut loaded = Self::default();
+        for (block, crc) in crcs.as_chunks().0.iter().enumerate() {
+            loaded.set(block, u32::from_le_bytes(*crc));
+        }
+        let is_intact = loaded.digest == u64::from_le_bytes(*digest);
+        if !is_intact || loaded.crcs.first() != Some(&header_crc(tables).ok()?) {
+            return None;
+        }
+
+        loaded.changed.clear();
+        loaded.is_complete = true;
+        loaded.saved_in = Some(disk.open(path).ok()?);
+        Some(loaded)
+    }
+
+    /// Records that all blocks in use were read or written.
+    pub(super) fn complete(&mut self) {
+        self.is_complete = true;
+    }
+
+    /// Creates the file at `path`, to which [`Self::save`] writes from now on.
+    pub(super) fn save_in(&mut self, disk: &dyn Disk, path: &Path) -> io::Result<()> {
+        match disk.remove(path) {
+            Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
+        self.saved_in = Some(disk.create(path)?);
+        self.changed = (0..self.crcs.len().div_ceil(GROUP)).collect();
+        Ok(())
+    }
+
+    /// Writes the checksums that have changed, for the present header of `tables`.
+    pub(super) fn save(&mut self, tables: &dyn DiskFile) -> io::Result<()> {
+        if self.saved_in.is_some() {
+            self.set(0, header_crc(tables)?);
+        }
+        let Some(file) = &self.saved_in else {
+            return Ok(());
+        };
+        for group in std::mem::take(&mut self.changed) {
+            let crcs = self.crcs.iter().skip(group * GROUP).take(GROUP);
+            let bytes: Vec<u8> = crcs.flat_map(|crc| crc.to_le_bytes()).collect();
+            let at = DIGEST_BYTES + group * GROUP * size_of::<u32>();
+            file.write_at(&bytes, at as u64)?;
+        }
+        file.write_at(&self.digest.to_le_bytes(), 0)
+    }
+
+    /// Sets the checksum of a block.
+    pub(super) fn set(&mut self, block: usize, crc: u32) {
+        if self.crcs.len() <= block {
+            self.crcs.resize(block + 1, UNKNOWN);
+        }
+        let before = std::mem::replace(&mut self.crcs[block], crc);
+        let others = self.digest.wrapping_sub(digest_of(block, before));
+        self.digest = others.wrapping_add(digest_of(block, crc));
+        self.changed.insert(block / GROUP);
+    }
+
+    /// Returns whether a block that was read with this checksum is intact.
+    pub(super) fn accept(&mut self, block: usize, crc: u32) -> bool {
+        let known = self.crcs.get(block).copied().unwrap_or(UNKNOWN);
+        if known == UNKNOWN && !self.is_complete {
+            self.set(block, crc);
+            return true;
+        }
+        known == crc
+    }
+}
+
+fn header_crc(tables: &dyn DiskFile) -> io::Result<u32> {
+    let mut header = [0; HEADER_BYTES];
+    tables.read_at(&mut header, 0)?;
+    Ok(crc_of(&header))
+}
+
+/// Returns the share of a block in the digest. A sum of such shares can be updated without reading
+/// the others.
+fn digest_of(block: usize, crc: u32) -> u64 {
+    /// An odd number without a pattern: 2⁶⁴ divided by the golden ratio.
+    const MIX: u64 = 0x9e37_79b9_7f4a_7c15;
+    if crc == UNKNOWN {
+        return 0;
+    }
+    let mixed = ((block as u64) << 32 | u64::from(crc)).wrapping_mul(MIX);
+    (mixed ^ mixed >> 32).wrapping_mul(MIX)
+}

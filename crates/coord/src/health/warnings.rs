@@ -1,0 +1,188 @@
+//! Finds what stands between the data and a loss, apart from missing copies: coordinators, backups,
+//! and work that cannot go on. Only the leader knows all of it.
+
+use std::time::Duration;
+
+use api::MetaError;
+use api::repair::DataReport;
+use api::warning::{Warning, WarningCode as Code};
+use consensus::MemberStatus;
+use domain::NodeId;
+use domain::record::{ClusterRow, Paused};
+use domain::registry::{NodeRow, NodeState};
+use domain::view::Health;
+use meta::{Tables, backups, query};
+
+use crate::core::Core;
+use crate::core::probes::DOWN_AFTER;
+
+/// Backups are overdue after this many intervals, and at the earliest after [`MIN_OVERDUE`].
+const OVERDUE_INTERVALS: u32 = 3;
+const MIN_OVERDUE: Duration = Duration::from_secs(2 * 3600);
+
+/// Returns all warnings.
+pub(crate) fn all(
+    core: &Core,
+    tables: &dyn Tables,
+    (cluster, nodes): (&ClusterRow, &[(NodeId, NodeRow)]),
+    data: &DataReport,
+) -> Result<Vec<Warning>, MetaError> {
+    if core.term().is_err() {
+        return Ok(Vec::new());
+    }
+    let mut warnings = Vec::new();
+    let mut warn = |code, subject: &str, text| {
+        let subject = subject.to_string();
+        warnings.push(Warning {
+            code,
+            subject,
+            text,
+        });
+    };
+
+    for member in core.group.members() {
+        if let Some((code, problem)) = of_member(core, &member) {
+            let text = match member.address.as_str() {
+                "" => format!("the coordinator {problem}"),
+                address => format!("coordinator {address} {problem}"),
+            };
+            warn(code, &member.address, text);
+        }
+    }
+    if let Some(problem) = of_backups(core, tables)? {
+        warn(Code::BackupFails, "", problem);
+    }
+
+    let awaited = awaited(core, nodes);
+    for (id, row) in nodes {
+        let (addr, probe) = (&row.addr, core.probes.lock().get(id).cloned());
+        let up = probe.filter(|probe| probe.health == Some(Health::Up));
+        if up
+            .and_then(|probe| probe.status)
+            .is_some_and(|it| it.is_full())
+        {
+            let text =
+                format!("{addr} is full and accepts no chunks: add a node, or remove objects");
+            warn(Code::NodeFull, addr, text);
+        }
+        if row.state == NodeState::Draining
+            && query::files_on(tables, *id)?.files > 0
+            && let Some(why) = of_moves(cluster, data).or_else(|| awaited.clone())
+        {
+            warn(
+                Code::DrainWaits,
+                addr,
+                format!("the drain of {addr} waits: {why}"),
+            );
+        }
+    }
+    if let Some(why) = awaited.filter(|_| data.critical + data.reduced > 0) {
+        warn(Code::RepairWaits, "", format!("repairs wait: {why}"));
+    }
+    Ok(warnings)
+}
+
+/// Returns how many voters may lose their disks, so that a majority is left.
+pub(crate) fn coordinators_may_fail(core: &Core) -> u32 {
+    let mut voters = core.group.members();
+    voters.retain(|member| member.voter);
+    let working = voters.iter().filter(|it| absence(core, it).is_none());
+    working.count().saturating_sub(voters.len() / 2 + 1) as u32
+}
+
+/// Returns the time since the newest backup, to the nodes or to a file. `None` if there is none, or
+/// if its time is ahead of the clock.
+pub(crate) fn backup_age(core: &Core, tables: &dyn Tables) -> Result<Option<Duration>, MetaError> {
+    let on_nodes = backups::newest_confirmed(tables)?.map(|it| it.info.written_ms);
+    let newest = on_nodes.max(core.backups.runs.lock().last_good_ms);
+    let age_ms = newest.and_then(|newest| core.clock.wall_ms().checked_sub(newest));
+    Ok(age_ms.map(Duration::from_millis))
+}
+
+/// Returns why a member takes no part, if so.
+fn absence(core: &Core, member: &MemberStatus) -> Option<String> {
+    if let Some(why) = &member.rolled_back {
+        return Some(format!("takes no part: {why}"));
+    }
+    let leads_for = core
+        .clock
+        .monotonic()
+        .saturating_sub(*core.leads_since.lock());
+    let silent = member.silent_for.unwrap_or(leads_for);
+    (silent >= DOWN_AFTER).then(|| {
+        format!(
+            "has not answered for {} s: start it, or read its log",
+            silent.as_secs()
+        )
+    })
+}
+
+fn of_member(core: &Core, member: &MemberStatus) -> Option<(Code, String)> {
+    if let Some(absence) = absence(core, member) {
+        return Some((Code::CoordinatorDown, absence));
+    }
+    if member.differs {
+        let text = "has other metadata than another coordinator: keep all their directories";
+        return Some((Code::CoordinatorDiffers, text.into()));
+    }
+    let text = if member.leader && core.full.load(std::sync::atomic::Ordering::Relaxed) {
+        "has a full disk, and refuses puts"
+    } else {
+        member
+            .free_bytes
+            .filter(|free| *free < core.settings.reserve_bytes)?;
+        "has a full disk, and will stop when nothing is left"
+    };
+    Some((Code::CoordinatorFull, text.into()))
+}
+
+fn of_backups(core: &Core, tables: &dyn Tables) -> Result<Option<String>, MetaError> {
+    let to_files = core.backups.runs.lock().last_error.clone();
+    if let Some(error) = core.backups.node_error.lock().clone().or(to_files) {
+        return Ok(Some(format!(
+            "the last backup of the metadata has failed: {error}"
+        )));
+    }
+    let every = core.settings.node_backups;
+    let limit = (every * OVERDUE_INTERVALS).max(MIN_OVERDUE);
+    let leads_for = core
+        .clock
+        .monotonic()
+        .saturating_sub(*core.leads_since.lock());
+    let age = backup_age(core, tables)?.unwrap_or(leads_for);
+    Ok((!every.is_zero() && age > limit).then(|| {
+        let hours = age.as_secs() / 3600;
+        format!("the metadata were not backed up for {hours} hours")
+    }))
+}
+
+/// Returns why no chunk is moved at all, if so.
+fn of_moves(cluster: &ClusterRow, data: &DataReport) -> Option<String> {
+    let why = if cluster.hold_deletes.is_some() {
+        "deletes are on hold"
+    } else if data.paused != Paused::Nothing {
+        "repairs are paused"
+    } else if data.rate == 0 {
+        "repairs are switched off by the settings"
+    } else if data.waiting > 0 {
+        "there are fewer nodes than copies"
+    } else {
+        return None;
+    };
+    Some(why.into())
+}
+
+/// Returns the nodes that a unit has last waited for, if they still cannot take files.
+fn awaited(core: &Core, nodes: &[(NodeId, NodeRow)]) -> Option<String> {
+    let awaited = core.repair.lock().awaited.clone();
+    let obstacles = nodes.iter().filter(|(id, _)| awaited.contains(id));
+    let obstacles =
+        obstacles.map(|(id, row)| Some(format!("{} {}", row.addr, core.obstacle(*id, true)?)));
+    let obstacles: Vec<_> = obstacles.collect::<Option<_>>()?;
+    (!obstacles.is_empty()).then(|| {
+        format!(
+            "{}, and no other node can take the copies",
+            obstacles.join(", ")
+        )
+    })
+}

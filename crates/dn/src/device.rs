@@ -1,0 +1,112 @@
+//! What the node knows about its device: whether it works, and which copies on it are damaged.
+//!
+//! The kernel answers from memory long after a device has failed: free space, names, lengths and
+//! cached bytes. So only I/O with the device counts. Once a second, while somebody asks for its
+//! status, the node reads its stamp past the page cache. If that fails, or any other operation has
+//! failed since, it writes the stamp again. If this fails too, the disk has failed: the status is
+//! an error until a later check succeeds, and the coordinator counts the node as down.
+//!
+//! A single bad sector passes this check, so it only costs the chunks in it.
+
+use std::collections::HashSet;
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use domain::ChunkId;
+use parking_lot::Mutex;
+
+/// Interval between two checks, and between two errors in the log.
+const EVERY: Duration = Duration::from_secs(1);
+
+/// The most damaged copies that are remembered, 2 MiB. Others are found again by their next read
+/// from the device.
+const MAX_DAMAGED: usize = 1 << 16;
+
+/// The state of a device.
+#[derive(Default)]
+pub(crate) struct Device {
+    /// Whether an operation has failed since the last check.
+    is_suspect: AtomicBool,
+    /// The error of the last check.
+    failure: Mutex<Option<String>>,
+    /// Monotonic time at which the next check is due. The largest value while one runs.
+    due: Mutex<Duration>,
+    /// Monotonic time at which an error was last logged.
+    logged: Mutex<Option<Duration>>,
+    damaged: Mutex<HashSet<ChunkId>>,
+}
+
+impl Device {
+    /// Logs a failed operation, and lets the next check write.
+    pub fn note(&self, error: &io::Error, now: Duration) {
+        self.is_suspect.store(true, Ordering::Relaxed);
+        let mut logged = self.logged.lock();
+        if logged.is_none_or(|logged| now.saturating_sub(logged) >= EVERY) {
+            *logged = Some(now);
+            tracing::warn!(%error, "an operation on the disk failed");
+        }
+    }
+
+    /// Returns whether a check is due. If so, the caller must call [`Self::check`].
+    pub fn begin_check(&self, now: Duration) -> bool {
+        let mut due = self.due.lock();
+        let is_due = now >= *due;
+        if is_due {
+            *due = Duration::MAX;
+        }
+        is_due
+    }
+
+    /// Checks the device with `read`, and with `write` if there is a doubt. `begun` is the time of
+    /// [`Self::begin_check`].
+    pub fn check(
+        &self,
+        begun: Duration,
+        read: impl Fn() -> io::Result<()>,
+        write: impl Fn() -> io::Result<()>,
+    ) {
+        let is_suspect = self.is_suspect.swap(false, Ordering::Relaxed) || self.failure().is_some();
+        let checked = if is_suspect || read().is_err() {
+            write().and_then(|()| read())
+        } else {
+            Ok(())
+        };
+
+        let error = checked.err().filter(|it| !api::disk::is_shortage(it));
+        let before = std::mem::replace(
+            &mut *self.failure.lock(),
+            error.as_ref().map(ToString::to_string),
+        );
+        match (before, error) {
+            (None, Some(error)) => tracing::error!(%error, "the disk of this node has failed"),
+            (Some(_), None) => tracing::warn!("the disk of this node works again"),
+            _ => {}
+        }
+        // Probes come once a second, and each of them should start a check.
+        *self.due.lock() = begun + EVERY / 2;
+    }
+
+    /// Returns the error of the last check, if it failed.
+    pub fn failure(&self) -> Option<String> {
+        self.failure.lock().clone()
+    }
+
+    /// Records that the copy of a chunk is damaged, even if a later read should succeed.
+    pub fn distrust(&self, id: ChunkId) {
+        let mut damaged = self.damaged.lock();
+        if damaged.len() < MAX_DAMAGED {
+            damaged.insert(id);
+        }
+    }
+
+    /// Records that the copy of a chunk was written again or removed.
+    pub fn forget(&self, id: &ChunkId) {
+        self.damaged.lock().remove(id);
+    }
+
+    /// Returns whether the copy of a chunk was found damaged.
+    pub fn is_damaged(&self, id: &ChunkId) -> bool {
+        self.damaged.lock().contains(id)
+    }
+}

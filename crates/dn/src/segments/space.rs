@@ -1,0 +1,131 @@
+//! Lets a node free space even if its disk has none left.
+//!
+//! A delete appends a record, and compaction writes before it removes. So both need room, and
+//! another program may have used the node's reserve. For this case there is a **ballast**: a file
+//! of zeros with room for one compaction. It grows with the segments, up to the largest one.
+//!
+//! When the disk is full, the ballast and the spare segment are removed. Segments are small then,
+//! so that the blocks of deletes are soon compacted themselves. Each segment with a sixth of
+//! unneeded bytes is compacted, if the rest fits. Once there is room again, the ballast returns.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::{SPARE, Segments, Writer, close, remove};
+use crate::error::DiskError;
+
+const BALLAST: &str = "ballast";
+
+/// The smallest size of a segment on a full disk. Smaller ones would consist of padding, and
+/// compaction would gain nothing.
+const MIN_SIZE: u64 = 64 << 10;
+
+impl Segments {
+    /// Sets the bytes that a spare segment must leave free.
+    pub fn set_reserve(&self, bytes: u64) {
+        self.reserve_bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Gives up the ballast if the disk is full, and starts a job if there is work. Should be
+    /// called every second. Blocks.
+    pub fn watch_space(self: &Arc<Self>) {
+        // The status of the node asks for the space, too, and reports its errors.
+        let Ok((free, missing)) = self.free_and_missing() else {
+            return;
+        };
+        if free < self.size_while_full() && self.wanted_ballast() > 0 {
+            let mut writer = self.writer.lock();
+            // Only segments before the newest one are compacted, so this begins another.
+            if self.give_up_ballast(&mut writer)
+                && let Err(DiskError::Io(error) | DiskError::Sync(error)) =
+                    self.write_batch(&mut writer, &[])
+            {
+                tracing::warn!(%error, "failed to begin a segment on the full disk");
+            }
+        }
+        if missing > 0 || self.is_full.load(Ordering::Relaxed) {
+            self.begin_maintenance();
+        }
+    }
+
+    /// Removes the ballast and the spare segment, and closes the open one. Returns `false` if that
+    /// was done before.
+    pub(super) fn give_up_ballast(&self, writer: &mut Writer) -> bool {
+        if writer.failure.is_some() || self.is_full.swap(true, Ordering::Relaxed) {
+            return false;
+        }
+        tracing::warn!("the disk is full; using the ballast for deletes and compaction");
+        for name in [BALLAST, SPARE] {
+            if let Err(error) = remove(&*self.disk, &self.dir.join(name)) {
+                tracing::warn!(%error, name, "failed to remove a file of zeros");
+            }
+        }
+        if let Some(open) = writer.open.take() {
+            close(&*self.disk, &self.dir, open.number, &open.batches);
+        }
+        true
+    }
+
+    /// Lets the ballast grow to its size, if as much stays free.
+    pub(super) fn restore_ballast(&self) -> io::Result<()> {
+        let (free, missing) = self.free_and_missing()?;
+        if free < 2 * missing + self.size_while_full() {
+            return Ok(());
+        }
+        if self.is_full.swap(false, Ordering::Relaxed) {
+            tracing::info!("the disk has room again");
+        }
+        if missing == 0 {
+            return Ok(());
+        }
+
+        let path = self.dir.join(BALLAST);
+        if self.disk.len(&path).is_err() {
+            self.disk.create(&path)?;
+        }
+        let file = self.disk.open_for_blocks(&path)?;
+        let (length, zeros) = (file.len()?, vec![0; self.size_while_full() as usize]);
+        let mut offsets = (length..length + missing).step_by(zeros.len());
+        offsets.try_for_each(|at| file.write_at(&zeros, at))
+    }
+
+    /// Returns the bytes that a compaction may write, if the disk is full.
+    pub(super) fn room_while_full(&self) -> io::Result<Option<u64>> {
+        if !self.is_full.load(Ordering::Relaxed) {
+            return Ok(None);
+        }
+        // Deletes must be possible meanwhile.
+        let free = self.disk.space(&self.dir)?.free;
+        Ok(Some(free.saturating_sub(self.size_while_full())))
+    }
+
+    /// Returns the size of a segment while the disk is full: 1 MiB by default.
+    pub(super) fn size_while_full(&self) -> u64 {
+        (self.sizes.first / 8).max(MIN_SIZE)
+    }
+
+    /// Returns whether a spare segment of this size leaves the reserve free.
+    pub(super) fn has_room_for_spare(&self, size: u64) -> io::Result<bool> {
+        let reserve = self.reserve_bytes.load(Ordering::Relaxed);
+        let fits = self.disk.space(&self.dir)?.free >= reserve.saturating_add(size);
+        Ok(fits && !self.is_full.load(Ordering::Relaxed))
+    }
+
+    /// Returns the free bytes of the disk, and those that the ballast lacks.
+    fn free_and_missing(&self) -> io::Result<(u64, u64)> {
+        let present = self.disk.len(&self.dir.join(BALLAST)).unwrap_or(0);
+        let missing = self.wanted_ballast().saturating_sub(present);
+        Ok((self.disk.space(&self.dir)?.free, missing))
+    }
+
+    /// Returns the size of the ballast: room for the needed bytes of a segment, and for deletes.
+    fn wanted_ballast(&self) -> u64 {
+        let written = self.index().map_or(0, |index| index.written());
+        let small = self.size_while_full();
+        if written < small {
+            return 0;
+        }
+        written.next_multiple_of(small).min(self.sizes.largest) + 4 * small
+    }
+}

@@ -1,0 +1,182 @@
+//! Changes of a directory's identity: its first stamp, generations, witnesses and incarnations.
+
+use std::cmp::Ordering;
+
+use api::ChunkError;
+use api::chunk_store::{NodeIdentity, Restamp};
+use domain::{Incarnation, NodeId};
+
+use super::FilesStore;
+
+impl FilesStore {
+    /// Stamps the directory. Refuses a directory with chunk files and no stamp: it belongs to
+    /// another store, or to a node that has lost its stamp. If it were stamped for this cluster,
+    /// its chunks would soon be deleted, because no record refers to them.
+    pub fn format(
+        &self,
+        cluster_id: u128,
+        generation: u64,
+        node: NodeId,
+    ) -> Result<NodeIdentity, ChunkError> {
+        let _one_at_a_time = self.formatting.lock();
+        if let Ok(known) = self.identity() {
+            if (known.cluster_id, known.node) != (cluster_id, node) {
+                return Err(other_node(known, cluster_id, node));
+            }
+            return self.raise(known, generation);
+        }
+
+        let files = self.state.lock().unstamped;
+        if files > 0 {
+            let reason = format!(
+                "{} contains {files} chunk files and no stamp, which may be the only copies of \
+                another store: keep them, and give the node another directory",
+                self.layout.root().display()
+            );
+            return Err(ChunkError::NotThisNode { reason });
+        }
+
+        let incarnation = Incarnation(self.entropy.u64());
+        self.stamp_anew(NodeIdentity {
+            cluster_id,
+            generation,
+            node,
+            incarnation,
+            boot: 1,
+            witness: 0,
+        })
+    }
+
+    /// Writes the first stamp of a directory. Syncs existing chunk files before.
+    fn stamp_anew(&self, identity: NodeIdentity) -> Result<NodeIdentity, ChunkError> {
+        self.poison.check()?;
+        self.layout
+            .prepare()
+            .and_then(|()| self.layout.clean())
+            .map_err(|trouble| self.poison_if_sync_failed(trouble))?;
+        let files = self
+            .list_files()
+            .map_err(|trouble| self.poison_if_sync_failed(trouble))?;
+        files
+            .ids_after(None)
+            .try_for_each(|id| self.layout.adopt(id))
+            .map_err(|trouble| self.poison_if_sync_failed(trouble))?;
+        self.write_stamp(&identity)
+            .map_err(|trouble| self.poison_if_sync_failed(trouble))?;
+        self.set_inventory(identity, files);
+        Ok(identity)
+    }
+
+    /// Stores a higher `generation` durably. The caller must wait for changes that have passed
+    /// [`obey`](Self::obey) already.
+    fn raise(&self, known: NodeIdentity, generation: u64) -> Result<NodeIdentity, ChunkError> {
+        match generation.cmp(&known.generation) {
+            Ordering::Less => Err(ChunkError::Superseded {
+                named: generation,
+                obeyed: known.generation,
+            }),
+            Ordering::Equal => Ok(known),
+            Ordering::Greater => {
+                self.poison.check()?;
+                let identity = NodeIdentity {
+                    generation,
+                    ..known
+                };
+                self.write_stamp(&identity)
+                    .map_err(|trouble| self.poison_if_sync_failed(trouble))?;
+                self.state.lock().identity = Some(identity);
+                Ok(identity)
+            }
+        }
+    }
+
+    /// Fails if `named` is lower than the generation of this node.
+    pub fn obey(&self, named: Option<u64>) -> Result<(), ChunkError> {
+        let obeyed = self.identity()?.generation;
+        match named.filter(|named| *named < obeyed) {
+            Some(named) => Err(ChunkError::Superseded { named, obeyed }),
+            None => Ok(()),
+        }
+    }
+
+    /// Stores a witness if it is larger than the one in the stamp.
+    pub fn witness(&self, witness: u64) -> Result<NodeIdentity, ChunkError> {
+        let _one_at_a_time = self.formatting.lock();
+        let known = self.identity()?;
+        self.poison.check()?;
+        if witness <= known.witness {
+            return Ok(known);
+        }
+        self.change_identity(NodeIdentity { witness, ..known })
+    }
+
+    /// Gives the directory a new incarnation. The chunks stay and get new tokens.
+    pub fn restamp(&self, stamp: Restamp) -> Result<NodeIdentity, ChunkError> {
+        let _one_at_a_time = self.formatting.lock();
+        if stamp.was.is_none() && self.identity().is_err() {
+            let Restamp {
+                cluster_id,
+                generation,
+                node,
+                boot,
+                ..
+            } = stamp;
+            let incarnation = Incarnation(self.entropy.u64());
+            let identity = NodeIdentity {
+                cluster_id,
+                generation,
+                node,
+                incarnation,
+                boot: boot + 1,
+                witness: 0,
+            };
+            return self.stamp_anew(identity);
+        }
+
+        let known = self.identity()?;
+        self.poison.check()?;
+        if known.cluster_id != stamp.cluster_id {
+            return Err(other_node(known, stamp.cluster_id, stamp.node));
+        }
+        if stamp.generation < known.generation {
+            return Err(ChunkError::Superseded {
+                named: stamp.generation,
+                obeyed: known.generation,
+            });
+        }
+
+        if Some(known.incarnation) != stamp.was {
+            // The request was repeated, or another process was faster. The latter is an error if it
+            // used another node id.
+            return if known.node == stamp.node {
+                Ok(known)
+            } else {
+                Err(other_node(known, stamp.cluster_id, stamp.node))
+            };
+        }
+
+        self.change_identity(NodeIdentity {
+            cluster_id: stamp.cluster_id,
+            generation: stamp.generation,
+            node: stamp.node,
+            incarnation: Incarnation(self.entropy.u64()),
+            boot: known.boot.max(stamp.boot) + 1,
+            witness: 0,
+        })
+    }
+
+    fn change_identity(&self, identity: NodeIdentity) -> Result<NodeIdentity, ChunkError> {
+        self.write_stamp(&identity)
+            .map_err(|trouble| self.poison_if_sync_failed(trouble))?;
+        self.state.lock().identity = Some(identity);
+        Ok(identity)
+    }
+}
+
+fn other_node(known: NodeIdentity, cluster_id: u128, node: NodeId) -> ChunkError {
+    let (theirs, ours) = (known.node, known.cluster_id);
+    let reason = format!(
+        "the directory is {theirs} of cluster {ours:032x}, not {node} of {cluster_id:032x}"
+    );
+    ChunkError::NotThisNode { reason }
+}

@@ -1,0 +1,180 @@
+//! Devices that fail while the page cache still answers, and disks without any free byte.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::{ChunkError, ChunkStore, Disk};
+use bytes::Bytes;
+use dn::Node;
+use domain::{ChunkId, Crc32c, Token};
+use testkit::sim_disk::{Device, SimDisk};
+
+use crate::support::{HOME, node_on, open, packing};
+
+fn bytes(nth: u32) -> Bytes {
+    format!("{nth:01000}").into()
+}
+
+fn id(nth: u32) -> ChunkId {
+    ChunkId::of(&bytes(nth))
+}
+
+async fn put(node: &Node, nth: u32) -> Result<api::Stored, ChunkError> {
+    node.put(id(nth), Crc32c::of(&bytes(nth)), bytes(nth)).await
+}
+
+/// Returns the first segment, and the position of chunk `nth` in it.
+fn place(disk: &SimDisk, nth: u32) -> (PathBuf, usize) {
+    let path = Path::new(HOME).join("segments/00000001");
+    let file = api::disk::read(disk, &path).unwrap();
+    let at = file.windows(1000).position(|it| *it == bytes(nth)[..]);
+    (path, at.expect("it is in the first segment"))
+}
+
+async fn start(disk: &SimDisk) -> Node {
+    let node = open(Arc::new(disk.clone()), Path::new(HOME), packing());
+    node.await.expect("starts")
+}
+
+/// Returns the status after the next check of the device.
+async fn probe(node: &Node) -> Result<api::NodeStatus, ChunkError> {
+    // waits: the clock is paused; a check is due after this time.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    node.status().await
+}
+
+async fn files(node: &Node) -> u64 {
+    let tallies = node.tally(0).await.unwrap();
+    tallies.iter().map(|tally| tally.files).sum()
+}
+
+#[tokio::test(start_paused = true)]
+async fn status_fails_while_the_device_does() {
+    for device in [Device::Dead, Device::ReadOnly] {
+        let disk = SimDisk::new(1);
+        let node = node_on(&disk, packing()).await;
+        put(&node, 1).await.unwrap();
+        disk.set_device(device);
+        if device == Device::ReadOnly {
+            node.witness(5).await.unwrap_err();
+        }
+        node.get(id(1), None).await.expect("from the page cache");
+        assert!(matches!(probe(&node).await, Err(ChunkError::Disk { .. })));
+
+        disk.set_device(Device::Healthy);
+        probe(&node).await.expect("works again");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn read_only_disk_serves_reads_after_a_start() {
+    let disk = SimDisk::new(1);
+    put(&node_on(&disk, packing()).await, 1).await.unwrap();
+    disk.set_device(Device::ReadOnly);
+    let node = start(&disk).await;
+    assert_eq!(node.get(id(1), None).await.unwrap(), bytes(1));
+    assert!(probe(&node).await.unwrap().poisoned.is_some());
+
+    drop(node);
+    disk.set_device(Device::Healthy);
+    put(&start(&disk).await, 2).await.expect("no marker stays");
+}
+
+#[tokio::test(start_paused = true)]
+async fn damaged_copy_is_distrusted_until_it_is_written() {
+    // In the chunk, and in the table that leads to it after a crash.
+    for before in [0, 20] {
+        let disk = SimDisk::new(1);
+        let node = node_on(&disk, packing()).await;
+        put(&node, 1).await.unwrap();
+        let (path, at) = place(&disk, 1);
+        assert!(disk.rot(&path, at - before, 0));
+        node.verify(id(1), false).await.expect("the cache is good");
+
+        node.verify(id(1), true).await.unwrap_err();
+        node.verify(id(1), false).await.unwrap_err();
+        node.touch(id(1)).await.unwrap_err();
+        assert!(!put(&node, 1).await.unwrap().present);
+        node.verify(id(1), true).await.unwrap();
+        let restarted = start(&disk.device_image()).await;
+        assert_eq!(restarted.get(id(1), None).await.unwrap(), bytes(1));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn put_compares_with_the_device() {
+    let disk = SimDisk::new(1);
+    let node = node_on(&disk, packing()).await;
+    put(&node, 1).await.unwrap();
+    let (path, at) = place(&disk, 1);
+    assert!(disk.rot(&path, at, 0));
+    assert!(!put(&node, 1).await.unwrap().present);
+}
+
+#[tokio::test(start_paused = true)]
+async fn chunks_of_a_cut_segment_are_missing() {
+    for restarts in [false, true] {
+        let disk = SimDisk::new(1);
+        let mut node = node_on(&disk, packing()).await;
+        for nth in 0..3 {
+            put(&node, nth).await.unwrap();
+        }
+        node.close().await;
+        let (path, at) = place(&disk, 1);
+        disk.open(&path).unwrap().set_len(at as u64 + 1).unwrap();
+        if restarts {
+            node = start(&disk.image()).await;
+        }
+        assert_eq!(files(&node).await, 1);
+        assert_eq!(node.inventory(None, 9).await.unwrap(), [id(0)]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn bad_sector_costs_only_its_chunks() {
+    let disk = SimDisk::new(1);
+    let node = node_on(&disk, packing()).await;
+    for nth in 0..3 {
+        put(&node, nth).await.unwrap();
+    }
+    let witness = node.witness(5).await.unwrap().witness;
+    let (segment, at) = place(&disk, 1);
+    let stamp = Path::new(HOME).join("stamp");
+    for (path, at, left) in [(&segment, at as u64, 2), (&stamp, 0, 3), (&stamp, 4096, 3)] {
+        let image = disk.image();
+        assert!(image.make_unreadable(path, at));
+        let node = start(&image).await;
+        assert_eq!(files(&node).await, left, "{path:?}");
+        let status = probe(&node).await.unwrap();
+        assert_eq!(status.identity.unwrap().witness, witness);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn deletes_free_space_on_a_disk_without_any() {
+    let disk = SimDisk::new(1);
+    let node = node_on(&disk, packing()).await;
+    let mut tokens: Vec<Token> = Vec::new();
+    for nth in 0..400 {
+        tokens.push(put(&node, nth).await.unwrap().token);
+    }
+    probe(&node).await.unwrap();
+    let used = || {
+        let space = disk.space(Path::new("/")).unwrap();
+        space.total - space.free
+    };
+    let full = used();
+    disk.set_capacity(full);
+
+    for nth in (0..400).filter(|nth| nth % 10 != 0) {
+        node.delete(id(nth), tokens[nth as usize]).await.unwrap();
+    }
+    probe(&node).await.unwrap();
+    let ballast = disk.len(&Path::new(HOME).join("segments/ballast"));
+    let data = used() - ballast.unwrap_or(0);
+    assert!(data < 256 << 10, "{data} of {full} bytes are still used");
+    for nth in (0..400).step_by(10) {
+        assert_eq!(node.get(id(nth), None).await.unwrap(), bytes(nth));
+    }
+}

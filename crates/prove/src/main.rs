@@ -14,6 +14,7 @@ mod first_steps;
 mod healing;
 mod hostile_input;
 mod mount;
+mod namespace;
 mod needs;
 mod planted;
 mod report;
@@ -45,7 +46,8 @@ fn main() -> ExitCode {
         // Some sections start this program again.
         ["hold", ..] => done(report::run(hostile_input::helper(&arguments[1..]))),
         ["bare-server"] => done(report::run(speed::serve())),
-        ["inside", rest @ ..] => done(coordinators::inside(rest == ["--quick"])),
+        ["inside", "partitions", rest @ ..] => done(coordinators::inside(rest == ["--quick"])),
+        ["inside", "slow_names", rest @ ..] => done(faults::inside(rest == ["--quick"])),
         _ => Err(anyhow::anyhow!(
             "usage: prove test|long|bench [SUITE [SECTION…]]"
         )),

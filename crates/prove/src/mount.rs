@@ -45,6 +45,16 @@ impl Mount {
         command("fsfreeze", &["-f".as_ref(), self.at.as_os_str()]).await
     }
 
+    /// Shuts the file system down, as the kernel does after a fatal error of the device. From then
+    /// on, reads and writes fail with `EIO`.
+    pub async fn shut_down(&self) -> Result<()> {
+        // `EXT4_IOC_SHUTDOWN` without a flush. In Rust, an ioctl needs `unsafe`.
+        let script = "import fcntl, os, struct, sys; \
+            fcntl.ioctl(os.open(sys.argv[1], os.O_RDONLY), 0x8004587D, struct.pack('I', 2))";
+        let arguments = ["-c".as_ref(), script.as_ref(), self.at.as_os_str()];
+        command("python3", &arguments).await
+    }
+
     /// Lets writes continue after [`Mount::freeze`].
     pub async fn thaw(&self) -> Result<()> {
         command("fsfreeze", &["-u".as_ref(), self.at.as_os_str()]).await
@@ -70,7 +80,8 @@ impl Drop for Mount {
     }
 }
 
-async fn command(name: &str, arguments: &[&OsStr]) -> Result<()> {
+/// Runs a program, which must succeed.
+pub async fn command(name: &str, arguments: &[&OsStr]) -> Result<()> {
     let output = Command::new(name)
         .args(arguments)
         .output()

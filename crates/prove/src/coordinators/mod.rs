@@ -39,7 +39,7 @@ pub fn sections() -> Vec<Section> {
         Section::test(
             "partitions",
             "cut, stopped, slow, with wrong clocks: linearizable",
-            |quick| run(partitions::run(quick)),
+            |quick| crate::namespace::run_inside("partitions", quick),
         )
         .needs(&[Need::Namespaces]),
         Section::test("race", "fifty writers at once, and one winner", |quick| {

@@ -64,30 +64,7 @@ struct Bounds {
     in_flight: i64,
 }
 
-/// The section: everything in a network namespace of its own, by way of this program again.
-pub async fn run(quick: bool) -> Result<()> {
-    let outer = net::outer()?;
-    let mut inside = tokio::process::Command::new(outer[0]);
-    inside
-        .args(&outer[1..])
-        .arg(std::env::current_exe()?)
-        .arg("inside");
-    if quick {
-        inside.arg("--quick");
-    }
-    let status = inside
-        .kill_on_drop(true)
-        .status()
-        .await
-        .context("making a network namespace")?;
-    ensure!(
-        status.success(),
-        "inside its network namespace it ended with {status}"
-    );
-    Ok(())
-}
-
-/// The section, inside.
+/// Runs the section, inside of its namespaces.
 pub async fn inside(quick: bool) -> Result<()> {
     net::create_bridge()?;
     let (faults, bounds) = if quick {

@@ -7,6 +7,7 @@ mod adopted_directory;
 mod bad_entry;
 mod broken_uploads;
 mod bytes_read;
+mod dead_disk;
 mod full_file_system;
 mod hanging_node;
 mod hung_leader;
@@ -18,7 +19,9 @@ mod redundancy;
 mod restored_metadata;
 mod rolled_back_coordinator;
 mod slow_clients;
+mod slow_names;
 mod slow_node;
+mod slow_syncs;
 mod swapped_addresses;
 
 use crate::needs::Need;
@@ -117,5 +120,25 @@ pub fn sections() -> Vec<Section> {
             "a put that was given up arrives late",
             late_proposals::prove,
         ),
+        Section::test("dead_disk", "file systems fail below nodes", |quick| {
+            run(dead_disk::run(quick))
+        })
+        .with_goals()
+        .needs(&[Need::Mounts, Need::Program("python3")]),
+        Section::test(
+            "slow_names",
+            "the name of a dead coordinator times out",
+            |quick| crate::namespace::run_inside("slow_names", quick),
+        )
+        .needs(&[Need::Namespaces]),
+        Section::test("slow_syncs", "each sync is slow", |quick| {
+            run(slow_syncs::run(quick))
+        })
+        .needs(&[Need::Program("strace")]),
     ]
+}
+
+/// Runs the section `slow_names`, inside of its namespaces.
+pub fn inside(quick: bool) -> anyhow::Result<()> {
+    run(slow_names::inside(quick))
 }

@@ -13,7 +13,7 @@ use crate::support::{self, HttpResponse, Requests, kvfs, send};
 type Headers<'a> = &'a [(&'a str, &'a str)];
 
 /// A user with an access key.
-struct User<'a> {
+pub struct User<'a> {
     store: &'a Cluster,
     key: AccessKey,
     host: &'a str,
@@ -30,7 +30,7 @@ impl<'a> User<'a> {
         Self { store, key, host }
     }
 
-    fn admin(store: &'a Cluster) -> Self {
+    pub fn admin(store: &'a Cluster) -> Self {
         let path = store.dir.join("kvfs-data/secrets/access-key");
         Self::with_secret(store, &std::fs::read_to_string(path).unwrap())
     }
@@ -41,7 +41,7 @@ impl<'a> User<'a> {
     }
 
     /// Sends `METHOD /PATH?QUERY` as a presigned URL that covers all headers.
-    fn ask(&self, line: &str, headers: Headers<'_>, body: &str) -> HttpResponse {
+    pub fn ask(&self, line: &str, headers: Headers<'_>, body: &str) -> HttpResponse {
         let (method, target) = line.split_once(' ').unwrap();
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let query: Vec<String> = query.split_terminator('&').map(String::from).collect();

@@ -247,12 +247,18 @@ fn two_lost_shards_are_tolerated_and_three_are_reported() {
     std::fs::write(&damaged, &bytes).unwrap();
     let _away = Away::take(&store, &[&first[2]]);
     assert_eq!(get(&store, "key").body, body);
-    let status: Value =
-        serde_json::from_slice(&store.run(&["status", "--output", "json"]).stdout).unwrap();
-    assert!(
-        status["degraded"].as_u64() >= Some(1),
-        "what readers found missing is to be repaired: {status}"
-    );
+
+    // The reader reports it in the background, and the repair may already have happened.
+    let deadline = Instant::now() + Duration::from_secs(60);
+    loop {
+        let status = store.run(&["status", "--output", "json"]).stdout;
+        let status: Value = serde_json::from_slice(&status).unwrap();
+        let is_repaired = std::fs::read(&damaged).is_ok_and(|now| now != bytes);
+        if is_repaired || status["degraded"].as_u64() >= Some(1) {
+            break;
+        }
+        assert!(Instant::now() < deadline, "not reported: {status}");
+    }
 }
 
 #[test]

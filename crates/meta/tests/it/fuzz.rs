@@ -87,9 +87,12 @@ fn commands() {
                     return;
                 };
                 index += 1;
-                // A storage error would be damage, and nothing here damages the tables.
-                meta::apply(&mut tables, (1, index), &batch)
-                    .unwrap_or_else(|error| panic!("{batch:?}: {error}"));
+                // A level of a later version stops a coordinator on purpose. Any other error would
+                // be damage, and nothing here damages the tables.
+                if let Err(error) = meta::apply(&mut tables, (1, index), &batch) {
+                    let is_later = error.to_string().contains("upgrade this coordinator");
+                    assert!(is_later, "{batch:?}: {error}");
+                }
             };
             samples.iter().take(4).for_each(|sample| apply(sample));
             for piece in input.chunks(9) {

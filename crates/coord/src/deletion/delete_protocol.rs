@@ -87,25 +87,21 @@ pub(crate) async fn pass_barrier(core: &Core) -> Result<u64, MetaError> {
 /// Step 5. Deletes files if their tokens are still the same.
 pub(crate) async fn delete(core: &Core, doomed: Vec<(NodeId, ChunkId, Token)>) {
     let delete = |(node, id, token): (NodeId, ChunkId, Token)| async move {
-        let Some(store) = core.store(node) else {
-            return;
-        };
-        let outcome = store.delete(id, token).await;
+        let outcome = core.store(node)?.delete(id, token).await;
         let mut gc = core.gc.lock();
         match outcome {
             Ok(()) => gc.copies += 1,
             Err(ChunkError::Touched { .. }) => gc.spared += 1,
             Err(ChunkError::Missing { .. }) => {}
-            Err(error) => {
-                tracing::info!(%node, chunk = %id, %error, "a file was not deleted, an audit will \
-                find it")
-            }
+            Err(error) => return Some((node, error)),
         }
+        None
     };
 
-    stream::iter(doomed)
-        .map(delete)
-        .buffer_unordered(DELETES)
-        .collect::<()>()
-        .await;
+    let outcomes = stream::iter(doomed).map(delete).buffer_unordered(DELETES);
+    let failed: Vec<_> = outcomes.filter_map(std::future::ready).collect().await;
+    if let Some((node, error)) = failed.first() {
+        let files = failed.len();
+        tracing::warn!(files, %node, %error, "files were not deleted, an audit will find them");
+    }
 }

@@ -62,7 +62,7 @@ pub(crate) fn all(
             .is_some_and(|it| it.is_full())
         {
             let text =
-                format!("{addr} is full and accepts no chunks: add a node, or remove objects");
+                format!("{addr} is full and accepts no chunks: add a node, or make room on it");
             warn(Code::NodeFull, addr, text);
         }
         if row.state == NodeState::Draining

@@ -34,6 +34,7 @@ impl Segments {
                 }
                 compacted => compacted?,
             }
+            self.refill_ballast().map_err(DiskError::Io)?;
         }
     }
 

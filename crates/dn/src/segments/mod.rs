@@ -99,7 +99,7 @@ pub struct Segments {
     is_busy: AtomicBool,
     /// Whether the last such job has failed.
     has_failed: AtomicBool,
-    /// Whether the disk is full, so that the ballast is given up.
+    /// Whether the disk is full, so that writes use the ballast.
     is_full: AtomicBool,
     /// Bytes that a spare segment must leave free.
     reserve_bytes: AtomicU64,
@@ -230,7 +230,8 @@ impl Segments {
             }
         }
         for (number, length) in self.short_segments(index.lengths())? {
-            index.cut(number, length);
+            let chunks = index.cut(number, length);
+            tracing::error!(segment = number, chunks, "a segment was cut off or removed");
         }
         Ok((index, last))
     }
@@ -476,9 +477,13 @@ impl Segments {
             return Err(DiskError::Sync(io::Error::other(failure.clone())));
         }
         let mut written = self.try_write_batch(writer, changes);
-        if matches!(&written, Err(DiskError::Io(error)) if disk::is_full(error))
-            && self.give_up_ballast(writer)
+        let data = changes.iter().filter_map(|(_, data)| data.as_ref());
+        let mut bytes: u64 = data.map(|(bytes, _)| bytes.len() as u64).sum();
+        while matches!(&written, Err(DiskError::Io(error)) if disk::is_full(error))
+            && (self.note_full(writer) || self.shorten_ballast(bytes))
         {
+            // The file system may need more, for names and for its own tables.
+            bytes = bytes.max(2048) * 2;
             written = self.try_write_batch(writer, changes);
         }
         if let Err(DiskError::Sync(error)) = &written {

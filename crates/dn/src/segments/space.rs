@@ -4,9 +4,11 @@
 //! another program may have used the node's reserve. For this case there is a **ballast**: a file
 //! of zeros with room for one compaction. It grows with the segments, up to the largest one.
 //!
-//! When the disk is full, the ballast and the spare segment are removed. Segments are small then,
-//! so that the blocks of deletes are soon compacted themselves. Each segment with a sixth of
-//! unneeded bytes is compacted, if the rest fits. Once there is room again, the ballast returns.
+//! That program may still write, and take whatever becomes free. So the ballast is only shortened
+//! when a write has failed, by little more than that write needs, and it takes back what a
+//! compaction frees. While the disk is full, segments are small, so that the blocks of deletes are
+//! soon compacted themselves. Each segment with a sixth of unneeded bytes is compacted, if the rest
+//! fits.
 
 use std::io;
 use std::sync::Arc;
@@ -21,14 +23,17 @@ const BALLAST: &str = "ballast";
 /// compaction would gain nothing.
 const MIN_SIZE: u64 = 64 << 10;
 
+/// The ballast is shortened by multiples of this: two blocks.
+const STEP: u64 = 8 << 10;
+
 impl Segments {
     /// Sets the bytes that a spare segment must leave free.
     pub fn set_reserve(&self, bytes: u64) {
         self.reserve_bytes.store(bytes, Ordering::Relaxed);
     }
 
-    /// Gives up the ballast if the disk is full, and starts a job if there is work. Should be
-    /// called every second. Blocks.
+    /// Notices a full disk, and starts a job if there is work. Should be called every second.
+    /// Blocks.
     pub fn watch_space(self: &Arc<Self>) {
         // The status of the node asks for the space, too, and reports its errors.
         let Ok((free, missing)) = self.free_and_missing() else {
@@ -37,7 +42,7 @@ impl Segments {
         if free < self.size_while_full() && self.wanted_ballast() > 0 {
             let mut writer = self.writer.lock();
             // Only segments before the newest one are compacted, so this begins another.
-            if self.give_up_ballast(&mut writer)
+            if self.note_full(&mut writer)
                 && let Err(DiskError::Io(error) | DiskError::Sync(error)) =
                     self.write_batch(&mut writer, &[])
             {
@@ -49,17 +54,14 @@ impl Segments {
         }
     }
 
-    /// Removes the ballast and the spare segment, and closes the open one. Returns `false` if that
-    /// was done before.
-    pub(super) fn give_up_ballast(&self, writer: &mut Writer) -> bool {
+    /// Removes the spare segment, and closes the open one. Returns `false` if that was done before.
+    pub(super) fn note_full(&self, writer: &mut Writer) -> bool {
         if writer.failure.is_some() || self.is_full.swap(true, Ordering::Relaxed) {
             return false;
         }
         tracing::warn!("the disk is full; using the ballast for deletes and compaction");
-        for name in [BALLAST, SPARE] {
-            if let Err(error) = remove(&*self.disk, &self.dir.join(name)) {
-                tracing::warn!(%error, name, "failed to remove a file of zeros");
-            }
+        if let Err(error) = remove(&*self.disk, &self.dir.join(SPARE)) {
+            tracing::warn!(%error, "failed to remove the spare segment");
         }
         if let Some(open) = writer.open.take() {
             close(&*self.disk, &self.dir, open.number, &open.batches);
@@ -67,8 +69,39 @@ impl Segments {
         true
     }
 
-    /// Lets the ballast grow to its size, if as much stays free.
+    /// Frees room for a write of `bytes` that has failed. Returns `false` if no ballast is left.
+    pub(super) fn shorten_ballast(&self, bytes: u64) -> bool {
+        let present = self.ballast();
+        let left = present.saturating_sub((bytes + 1).next_multiple_of(STEP));
+        // The caller reports the error of its write.
+        let shorten = || self.disk.open(&self.dir.join(BALLAST))?.set_len(left);
+        let is_shortened = present > 0 && shorten().is_ok();
+        if is_shortened && left == 0 {
+            tracing::error!("the ballast is used up; deletes fail until this disk has room");
+        }
+        is_shortened
+    }
+
+    /// Gives the ballast what a compaction has freed, if the disk is full.
+    pub(super) fn refill_ballast(&self) -> io::Result<()> {
+        if !self.is_full.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let _no_write_shortens_it = self.writer.lock();
+        let (free, missing) = self.free_and_missing()?;
+        match self.extend_ballast(missing.min(free.saturating_sub(STEP)) / STEP * STEP) {
+            Err(error) if api::disk::is_full(&error) => Ok(()),
+            extended => extended,
+        }
+    }
+
+    /// Gives the ballast its size. It only grows if as much stays free.
     pub(super) fn restore_ballast(&self) -> io::Result<()> {
+        let wanted = self.wanted_ballast();
+        if self.ballast() > 2 * wanted.max(4 * self.size_while_full()) {
+            let file = self.disk.open(&self.dir.join(BALLAST))?;
+            file.set_len(wanted.max(4 * self.size_while_full()))?;
+        }
         let (free, missing) = self.free_and_missing()?;
         if free < 2 * missing + self.size_while_full() {
             return Ok(());
@@ -76,18 +109,27 @@ impl Segments {
         if self.is_full.swap(false, Ordering::Relaxed) {
             tracing::info!("the disk has room again");
         }
-        if missing == 0 {
+        self.extend_ballast(missing)
+    }
+
+    fn extend_ballast(&self, bytes: u64) -> io::Result<()> {
+        if bytes == 0 {
             return Ok(());
         }
-
         let path = self.dir.join(BALLAST);
         if self.disk.len(&path).is_err() {
             self.disk.create(&path)?;
         }
         let file = self.disk.open_for_blocks(&path)?;
         let (length, zeros) = (file.len()?, vec![0; self.size_while_full() as usize]);
-        let mut offsets = (length..length + missing).step_by(zeros.len());
-        offsets.try_for_each(|at| file.write_at(&zeros, at))
+        let end = length + bytes;
+        let mut offsets = (length..end).step_by(zeros.len());
+        offsets.try_for_each(|at| file.write_at(&zeros[..zeros.len().min((end - at) as usize)], at))
+    }
+
+    /// Returns the present size of the ballast.
+    fn ballast(&self) -> u64 {
+        self.disk.len(&self.dir.join(BALLAST)).unwrap_or(0)
     }
 
     /// Returns the bytes that a compaction may write, if the disk is full.
@@ -96,8 +138,8 @@ impl Segments {
             return Ok(None);
         }
         // Deletes must be possible meanwhile.
-        let free = self.disk.space(&self.dir)?.free;
-        Ok(Some(free.saturating_sub(self.size_while_full())))
+        let room = self.disk.space(&self.dir)?.free + self.ballast();
+        Ok(Some(room.saturating_sub(self.size_while_full())))
     }
 
     /// Returns the size of a segment while the disk is full: 1 MiB by default.
@@ -114,8 +156,7 @@ impl Segments {
 
     /// Returns the free bytes of the disk, and those that the ballast lacks.
     fn free_and_missing(&self) -> io::Result<(u64, u64)> {
-        let present = self.disk.len(&self.dir.join(BALLAST)).unwrap_or(0);
-        let missing = self.wanted_ballast().saturating_sub(present);
+        let missing = self.wanted_ballast().saturating_sub(self.ballast());
         Ok((self.disk.space(&self.dir)?.free, missing))
     }
 

@@ -153,6 +153,15 @@ async fn bad_sector_costs_only_its_chunks() {
 
 #[tokio::test(start_paused = true)]
 async fn deletes_free_space_on_a_disk_without_any() {
+    delete_on_a_full_disk(false).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn deletes_free_space_while_another_program_takes_it() {
+    delete_on_a_full_disk(true).await;
+}
+
+async fn delete_on_a_full_disk(is_filled_again: bool) {
     let disk = SimDisk::new(1);
     let node = node_on(&disk, packing()).await;
     let mut tokens: Vec<Token> = Vec::new();
@@ -166,8 +175,12 @@ async fn deletes_free_space_on_a_disk_without_any() {
     };
     let full = used();
     disk.set_capacity(full);
+    probe(&node).await.unwrap();
 
     for nth in (0..400).filter(|nth| nth % 10 != 0) {
+        if is_filled_again && nth % 50 == 1 {
+            disk.set_capacity(used());
+        }
         node.delete(id(nth), tokens[nth as usize]).await.unwrap();
     }
     probe(&node).await.unwrap();

@@ -109,9 +109,10 @@ fn objection(report: &HoldAudit, hold: &str, force: bool) -> Option<String> {
 
     if report.copies_unknown > 0 {
         return Some(format!(
-            "{} copies belong to no object of these metadata, and were probably written after the \
-            backup. To keep them, restore a later backup; `kvfs meta restore --from-nodes` names \
-            those on the nodes. --force lifts the hold, and they are then deleted for good",
+            "{} copies belong to no object of these metadata. They were written after the backup, \
+            for objects or for other backups. If objects are missing and the restore has named a \
+            later backup, restore that one. Otherwise --force lifts the hold, and these copies are \
+            deleted for good",
             report.copies_unknown
         ));
     }

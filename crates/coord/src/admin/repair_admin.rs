@@ -86,6 +86,12 @@ impl RepairAdmin for Coordinator {
                     use --force if its disk cannot be trusted"
                 )));
             }
+            Some(Health::Up) if !self.has_copies_to_spare().await? => {
+                return Err(AdminError::Conflict(format!(
+                    "{addr} may have the last copy of some chunks; wait for the repairs, or move \
+                    its data away with `kvfs node drain {addr} --wait`"
+                )));
+            }
             // A silent node would be accepted again at the next probe.
             _ if force => LossCause::Replaced,
             _ => LossCause::Silent,
@@ -96,6 +102,12 @@ impl RepairAdmin for Coordinator {
 }
 
 impl Coordinator {
+    /// Returns whether everything that can be read stays readable without any one node.
+    async fn has_copies_to_spare(&self) -> Result<bool, AdminError> {
+        let tables = self.core.read().await?;
+        Ok(health::has_copies_to_spare(&self.core, &tables)?)
+    }
+
     /// Returns the health report.
     async fn data(&self) -> Result<DataReport, AdminError> {
         let check = self.core.check.lock().clone();

@@ -255,6 +255,14 @@ impl Facts {
     }
 }
 
+/// Returns whether it is known that one more node may fail without loss.
+pub(crate) fn has_copies_to_spare(core: &Core, tables: &dyn Tables) -> Result<bool, MetaError> {
+    let facts = facts(core, tables, &query::nodes(tables)?)?;
+    let epoch = query::cluster(tables)?.map_or(0, |row| row.epoch);
+    let failed = facts.domains_away().len() + 1;
+    Ok(facts.placement.is_complete(epoch) && facts.margin().is_none_or(|margin| margin > failed))
+}
+
 /// Returns the number of files on nodes that do not answer.
 pub(crate) fn unreachable(
     core: &Core,

@@ -121,6 +121,15 @@ async fn node_that_answers_is_given_up_only_with_force() {
     cluster.witnessed(&addr(1)).await;
     assert!(cluster.node(&addr(3)).await.lost);
 
+    // The last copies are never given up.
+    let is_planned = |status: &ClusterStatus| status.data.disks_may_fail.is_some();
+    cluster.until_status("it is planned", is_planned).await;
+    cluster.coordinator.lose_node(&addr(2), true).await.unwrap();
+    cluster.until_status("it is planned", is_planned).await;
+    let refused = cluster.coordinator.lose_node(&addr(1), true).await;
+    assert!(refused.unwrap_err().to_string().contains("last copy"));
+
+    cluster.coordinator.replace_node(&addr(2)).await.unwrap();
     cluster.coordinator.replace_node(&addr(3)).await.unwrap();
     cluster.until_status("its files count", is_safe).await;
 }

@@ -151,7 +151,9 @@ pub fn exit_code(error: &anyhow::Error) -> u8 {
         return api::poison::EXIT_POISONED;
     }
     match error.downcast_ref::<RestoreError>() {
-        Some(RestoreError::Directory(ConsensusError::Poisoned { .. })) => {
+        Some(RestoreError::Directory(
+            ConsensusError::Poisoned { .. } | ConsensusError::Damaged { .. },
+        )) => {
             return api::poison::EXIT_POISONED;
         }
         Some(RestoreError::Occupied { .. }) => return 4,

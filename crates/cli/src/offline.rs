@@ -135,7 +135,8 @@ pub fn recover(
     accepted: bool,
 ) -> Result<()> {
     if !accepted {
-        let price = "acknowledged changes that did not reach this coordinator are lost";
+        let price = "acknowledged changes that did not reach this coordinator are lost, and so are \
+            those after damage in its log";
         return Err(AdminError::Invalid(format!("{price}; say --accept-loss if it is so")).into());
     }
 

@@ -1,5 +1,6 @@
 //! `kvfs meta restore`: writes a backup into the directory of a coordinator that does not run.
 
+use std::cmp::Ordering;
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -106,7 +107,7 @@ impl Restore {
         let value = json!({ "from": from, "other_backups": entries(&others) });
         session.show(&self.describe(&done, value), |out, _| {
             self.show(out, &done)?;
-            show_others(out, &others)
+            show_others(out, &others, &done)
         })
     }
 
@@ -197,7 +198,7 @@ impl Restore {
             )?;
             self.show(out, &done)?;
             show_lost_keys(out, &done.lost_keys)?;
-            show_others(out, &others)
+            show_others(out, &others, &done)
         })
     }
 
@@ -358,17 +359,25 @@ fn entries(backups: &[BackupRef]) -> Vec<u64> {
     backups.iter().map(|backup| backup.info.index).collect()
 }
 
-fn show_others(out: &mut dyn Write, others: &[BackupRef]) -> io::Result<()> {
+fn show_others(out: &mut dyn Write, others: &[BackupRef], done: &Done) -> io::Result<()> {
     if others.is_empty() {
         return Ok(());
     }
     writeln!(
         out,
-        "the data nodes have backups that may contain more; to use one, restore again with \
-        --from-nodes, --entry and --force:"
+        "the data nodes have other backups; to use one, restore again with --from-nodes, --entry \
+        and --force:"
     )?;
-    let mut lines = others.iter().map(node_backups::describe);
-    lines.try_for_each(|line| writeln!(out, "  {line}"))
+    let restored = done.restored.summary.header.generation;
+    for backup in others {
+        let relation = match backup.info.generation.cmp(&restored) {
+            Ordering::Equal => "a later backup of these metadata",
+            Ordering::Less => "from before an earlier restore: it may have what that one left out",
+            Ordering::Greater => "from after another restore: it may lack what this one has",
+        };
+        writeln!(out, "  {}, {relation}", node_backups::describe(backup))?;
+    }
+    Ok(())
 }
 
 fn why_held(summary: &Summary, now_ms: u64) -> String {

@@ -32,7 +32,7 @@ pub enum ConsensusError {
     #[error(
         "the metadata in {} is damaged: {reason}. Keep this directory until the store works again. \
         If other coordinators work, start this one on a new directory, and run `kvfs coord members \
-        add` and `kvfs coord members replace`. Otherwise run `kvfs meta restore --force` with \
+        replace ADDR ADDR` with its address. Otherwise run `kvfs meta restore --force` with \
         --from-nodes or with a backup file",
         dir.display()
     )]

@@ -122,7 +122,7 @@ fn with_way_back(error: io::Error, dir: &Path) -> io::Error {
     damaged(format!(
         "{error}. If other coordinators work, replace this one with `kvfs coord members replace`. \
         Otherwise `kvfs coord members recover --data-dir {} --accept-loss` continues with its \
-        tables and the readable part of the log",
+        tables and the log up to the damage. Later changes are lost, unless the tables have them",
         dir.display()
     ))
 }

@@ -14,12 +14,13 @@ use super::files::Directory;
 use super::frame::{self, Operation, after};
 use crate::record::LogEntry;
 
-/// Returns the entries of the log in `dir` that follow entry `applied` without a gap.
+/// Returns the entries of the log in `dir` that follow entry `applied` without a gap, and the
+/// highest index in any intact frame.
 pub(crate) fn entries_after(
     disk: &Arc<dyn Disk>,
     dir: &Path,
     applied: u64,
-) -> io::Result<Vec<LogEntry>> {
+) -> io::Result<(Vec<LogEntry>, u64)> {
     let directory = Directory {
         disk: disk.clone(),
         path: dir.to_path_buf(),
@@ -27,19 +28,23 @@ pub(crate) fn entries_after(
         reserve_bytes: 0,
     };
     let (mut entries, mut next_frame) = (Vec::new(), 0);
+    let (mut seen, mut has_gap) = (0, false);
     for name in directory.names()? {
         let bytes = disk::read(disk.as_ref(), &dir.join(&name.name))?;
         for (number, operations) in frame::intact(&bytes, name.salt) {
-            if number != next_frame && !entries.is_empty() {
-                return Ok(entries);
-            }
+            has_gap |= number != next_frame && !entries.is_empty();
             next_frame = number + 1;
             for operation in operations {
-                apply(&mut entries, applied, operation);
+                if let Operation::Append(appended) = &operation {
+                    seen = seen.max(appended.last().map_or(0, |(at, ..)| at.index));
+                }
+                if !has_gap {
+                    apply(&mut entries, applied, operation);
+                }
             }
         }
     }
-    Ok(entries)
+    Ok((entries, seen))
 }
 
 fn apply(entries: &mut Vec<LogEntry>, applied: u64, operation: Operation) {

@@ -57,8 +57,9 @@ pub fn recover(
     let from = temporary_backup(dir);
     // An earlier call was interrupted: the stream is complete, and the old files are moved already.
     if refuse_unfinished(dir, disk.as_ref()).is_ok() {
-        survivor(settings, disk, &failure, &from, now_ms, own)
-            .map_err(storage("reading the survivor in"))?;
+        let written = survivor(settings, disk, &failure, &from, now_ms, own);
+        failure.check_poisoned()?;
+        written.map_err(storage("reading the survivor in"))?;
     }
 
     let how = Restore {
@@ -131,8 +132,13 @@ fn salvaged(
     }
 
     let store = Store::open(dir, None, cache_bytes, disk.as_ref(), failure.clone())?;
-    let entries = salvage::entries_after(disk, &log_dir, store.applied().index())?;
+    let (entries, seen) = salvage::entries_after(disk, &log_dir, store.applied().index())?;
     store.apply(&entries)?;
+    let last = store.applied().index();
+    if seen > last {
+        let lost = seen - last;
+        tracing::warn!("the log is damaged after entry {last}: at least {lost} entries are lost");
+    }
     store.checkpoint()?;
     Ok(Some(store))
 }

@@ -110,6 +110,15 @@ fn a_flipped_bit_is_harmless_or_reported() {
 }
 
 #[test]
+fn empty_file_is_damage() {
+    let (disk, _) = written();
+    let file = disk.open(&Path::new(DIR).join(FILE)).unwrap();
+    file.set_len(0).unwrap();
+    let (opened, failure) = open(&disk);
+    assert!(opened.is_none() && failure.check_damage_marker().is_err());
+}
+
+#[test]
 fn only_a_start_without_valid_checksums_reads_everything() {
     let (disk, expected) = written();
     let saved = checksums::path(&Path::new(DIR).join(FILE));

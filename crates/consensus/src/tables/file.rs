@@ -96,6 +96,10 @@ pub(crate) fn open(
 ) -> io::Result<(Database, bool)> {
     make_durable(path, disk)?;
     let (file, saved) = (disk.open(path)?, checksums::path(path));
+    // Redb would take an empty file for a new database.
+    if file.len()? == 0 {
+        return Err(damaged(format!("{FILE} is empty")));
+    }
     if let Some(checksums) = Checksums::load(disk, &saved, &*file) {
         let backend = Backend::new(file, checksums, failure.clone());
         return Ok((build(backend, cache_bytes, false)?, false));

@@ -3,15 +3,13 @@
 //! They run `kvfs meta …`, as an operator would, and show its output.
 
 use api::AdminError;
-use domain::record::ObjectName;
-use domain::{BucketName, ObjectKey};
 use serde_json::Value;
 use tokio::time::Instant;
 
 use crate::cluster::{CommandOutput, DemoError, ProcessId};
 use crate::disks::{CONDITION_TIMEOUT, POLL_INTERVAL};
 use crate::environment::{audit_log_of, backups_of};
-use crate::requests::BUCKET;
+use crate::requests::object_name;
 use crate::stage::Stage;
 use crate::words::Words;
 
@@ -33,12 +31,7 @@ impl Stage {
     /// response to the put.
     pub(crate) async fn inspect(&mut self, words: &Words) -> Result<String, DemoError> {
         let key = words.word(1)?;
-        let usage = |error: &dyn std::fmt::Display| DemoError::usage(error.to_string());
-        let name = ObjectName {
-            bucket: BucketName::parse(BUCKET).map_err(|error| usage(&error))?,
-            key: ObjectKey::parse(key.as_bytes()).map_err(|error| usage(&error))?,
-        };
-
+        let name = object_name(key)?;
         let record = match self.cluster.admin()?.inspect(&name).await {
             Err(AdminError::NotFound(why)) => {
                 self.notes.push(why);

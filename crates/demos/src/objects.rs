@@ -2,21 +2,47 @@
 
 use std::time::Duration;
 
+use client::native::PutChunk;
 use client::{Native, NativeError};
 use futures_util::future::join_all;
 use http::HeaderMap;
 
 use crate::cluster::{Condition, DemoError, ProcessId};
 use crate::load::Clients;
-use crate::requests::{BUCKET, Downloaded, Uploaded, agreeing, fetch, joined, send, upload};
+use crate::requests::{
+    BUCKET, Downloaded, Uploaded, agreeing, fetch, joined, object_name, send, upload,
+};
 use crate::stage::Stage;
 use crate::words::Words;
 
 impl Stage {
     /// `put OBJECT`: stores an object. Returns `201`, or the status of an error.
     pub(crate) async fn put(&mut self, words: &Words) -> Result<String, DemoError> {
-        let uploaded = send(self.native(words)?, upload(words)?).await;
+        let mut uploaded = send(self.native(words)?, upload(words)?).await;
+        self.list_all_chunks(&mut uploaded).await?;
         self.uploaded(uploaded)
+    }
+
+    /// Takes the chunks from the metadata if the response lists only the last ones. That happens
+    /// if an upload takes more than 30 s.
+    async fn list_all_chunks(&self, uploaded: &mut Uploaded) -> Result<(), DemoError> {
+        let Ok(answer) = &mut uploaded.answer else {
+            return Ok(());
+        };
+        let listed: u64 = answer.chunks.iter().map(|it| u64::from(it.size)).sum();
+        if listed == answer.size || !answer.stripes.is_empty() {
+            return Ok(());
+        }
+
+        let name = object_name(&uploaded.upload.object)?;
+        let record = self.cluster.admin()?.inspect(&name).await?;
+        let chunks = record.chunks.into_iter().map(|chunk| PutChunk {
+            chunk_id: chunk.chunk_id,
+            size: chunk.size as u32,
+            replicas: chunk.replicas,
+        });
+        answer.chunks = chunks.collect();
+        Ok(())
     }
 
     /// `parallel N put OBJECT`: stores all objects at the same time.
@@ -25,11 +51,13 @@ impl Stage {
         for words in all {
             tasks.push(tokio::spawn(send(self.native(words)?, upload(words)?)));
         }
-        let ended = join_all(tasks).await;
-        ended
-            .into_iter()
-            .map(|uploaded| self.uploaded(uploaded.map_err(joined)?))
-            .collect()
+        let mut answers = Vec::new();
+        for uploaded in join_all(tasks).await {
+            let mut uploaded = uploaded.map_err(joined)?;
+            self.list_all_chunks(&mut uploaded).await?;
+            answers.push(self.uploaded(uploaded)?);
+        }
+        Ok(answers)
     }
 
     /// Records an upload. Returns `201`, or the status of an error.

@@ -4,6 +4,8 @@ use std::sync::{Arc, Mutex};
 
 use client::native::PutAnswer;
 use client::{Native, NativeError};
+use domain::record::ObjectName;
+use domain::{BucketName, ObjectKey};
 use futures_util::{StreamExt, stream};
 use http::{HeaderMap, HeaderValue};
 use sha2::{Digest, Sha256};
@@ -37,6 +39,15 @@ pub struct Downloaded {
     pub sha256: [u8; 32],
     /// Why it ended early.
     pub broken: Option<NativeError>,
+}
+
+/// Returns the name of an object in [`BUCKET`].
+pub fn object_name(key: &str) -> Result<ObjectName, DemoError> {
+    let usage = |error: &dyn std::fmt::Display| DemoError::usage(error.to_string());
+    Ok(ObjectName {
+        bucket: BucketName::parse(BUCKET).map_err(|error| usage(&error))?,
+        key: ObjectKey::parse(key.as_bytes()).map_err(|error| usage(&error))?,
+    })
 }
 
 /// Parses the arguments of `put`.

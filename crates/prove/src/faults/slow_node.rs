@@ -28,6 +28,8 @@ pub async fn start(home: &Path) -> Result<(Cluster, Proxy)> {
         Cluster::hosted(3)
             .address(Role::Node, 0, &address)
             .proxy(Role::Node, 0, &proxy.address);
+    // A repair would record late copies, too.
+    let builder = builder.variables(Role::Edge, &[("EDGE_REPAIR_RATE", "0")]);
     Ok((builder.start(home).await?, proxy))
 }
 

@@ -206,7 +206,8 @@ pub(super) fn scan(file: &dyn DiskFile) -> io::Result<Scanned> {
 
 /// Returns whether the device has the table of this batch intact.
 pub(super) fn has_table(file: &dyn DiskFile, batch: &Batch) -> io::Result<bool> {
-    let mut bytes = vec![0; (batch.data_at - batch.at) as usize];
+    // A start reads whole blocks, and loses the table if any byte of them is unreadable.
+    let mut bytes = vec![0; (batch.data_at - batch.at).next_multiple_of(BLOCK) as usize];
     file.read_uncached_at(&mut bytes, batch.at)?;
     Ok(framed::decode::<Table>(&bytes).is_ok_and(|table| table == batch.table))
 }

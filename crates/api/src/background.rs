@@ -1,8 +1,8 @@
 //! Loops that a process cannot do without.
 //!
 //! A panic ends only its own task. If that task renews a lease or repairs chunks, the process would
-//! go on and look healthy. So each such loop runs in [`essential`], and a server ends the process
-//! when one of them panics. Its supervisor then starts it again.
+//! continue and look healthy. So each such loop runs in [`essential`], and a server ends the
+//! process when one of them panics. Its supervisor then starts it again.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::OnceLock;

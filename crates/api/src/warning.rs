@@ -27,7 +27,7 @@ pub enum WarningCode {
     BackupFails,
     /// A data node accepts no more chunks.
     NodeFull,
-    /// A drain cannot go on.
+    /// A drain is blocked.
     DrainWaits,
     /// Missing copies cannot be created.
     RepairWaits,

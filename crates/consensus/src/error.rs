@@ -37,7 +37,7 @@ pub enum ConsensusError {
         dir.display()
     )]
     Damaged {
-        /// What was found.
+        /// The description of the damage.
         reason: String,
         /// The directory of the group.
         dir: PathBuf,

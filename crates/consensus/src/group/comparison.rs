@@ -7,7 +7,7 @@
 //!
 //! The leader collects the hashes. If a majority of the voters has the same one for a mark, the
 //! leader tells all members, and one with another hash stops as damaged. Without such a majority,
-//! nobody knows who is right, so the difference is only shown to operators.
+//! the right hash is unknown, so the difference is only shown to operators.
 //!
 //! Limit: members before level 4 do not take part.
 

@@ -37,7 +37,7 @@ pub(crate) struct Followers {
     rolled_back: Mutex<BTreeMap<u64, String>>,
     /// The highest level of commands that each member knows.
     levels: Mutex<BTreeMap<u64, u32>>,
-    /// How often each member has answered entries or a heartbeat.
+    /// The number of responses of each member to entries and heartbeats.
     answers: Mutex<BTreeMap<u64, u64>>,
 }
 

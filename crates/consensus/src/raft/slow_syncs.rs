@@ -22,7 +22,7 @@ use crate::wire::{Append, Appended};
 /// The longest timeout for entries. They can wait for two syncs, and a longer one counts as a hang.
 const MAX_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a follower needs to answer its leader.
+/// The parts of a member that respond to its leader.
 pub(crate) struct Follower<'a> {
     pub(crate) raft: &'a Raft,
     pub(crate) home: &'a Log,

@@ -1,5 +1,5 @@
 //! Finds what stands between the data and a loss, apart from missing copies: coordinators, backups,
-//! and work that cannot go on. Only the leader knows all of it.
+//! and work that is blocked. Only the leader knows all of it.
 
 use std::time::Duration;
 

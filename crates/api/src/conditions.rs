@@ -3,9 +3,9 @@
 //! A copy has the same conditions for its source, in headers with another name.
 
 use std::ops::Range;
-use std::time::UNIX_EPOCH;
 
 use domain::change::Precondition;
+use domain::timestamp::parse_http_date;
 use http::HeaderMap;
 
 /// The names of the headers with conditions.
@@ -48,7 +48,7 @@ pub enum ConditionResult {
 pub fn precondition(headers: &HeaderMap) -> Precondition {
     Precondition {
         if_match: tags(headers, OBJECT.if_match),
-        if_none_match: tags(headers, OBJECT.if_none_match),
+        if_none_match: weak_tags(headers, OBJECT.if_none_match),
     }
 }
 
@@ -60,7 +60,7 @@ pub fn evaluate(
     etag: &str,
     modified_ms: u64,
 ) -> ConditionResult {
-    let modified = modified_ms / 1000;
+    let modified = (modified_ms / 1000) as i64;
     let hits = |tags: Vec<String>| tags.is_empty() || tags.iter().any(|tag| tag == etag);
     let is_as_expected = match tags(headers, names.if_match) {
         Some(tags) => hits(tags),
@@ -69,7 +69,7 @@ pub fn evaluate(
     if !is_as_expected {
         return ConditionResult::Failed;
     }
-    let is_known = match tags(headers, names.if_none_match) {
+    let is_known = match weak_tags(headers, names.if_none_match) {
         Some(tags) => hits(tags),
         None => seconds(headers, names.if_modified_since).is_some_and(|date| modified <= date),
     };
@@ -88,12 +88,40 @@ pub fn check_tags(headers: &HeaderMap) -> Result<(), String> {
         let texts: Result<Vec<&str>, _> = texts.collect();
         let texts = texts.map_err(|_| format!("{name}: not a list of entity tags"))?;
         let mut tags = texts.iter().flat_map(|text| text.split(',')).map(str::trim);
-        // kvfs only creates strong tags.
-        if !texts.is_empty() && tags.all(|tag| tag.is_empty() || tag.starts_with("W/")) {
+        if !texts.is_empty() && tags.all(str::is_empty) {
             return Err(format!(
                 "{name}: expected `*` or a list of quoted entity tags"
             ));
         }
+    }
+    Ok(())
+}
+
+/// Fails if a date that guards a read or a copy cannot be parsed. Without `If-Modified-Since`, a
+/// read only sends bytes that the client has already, so that one is ignored, as the RFC says.
+pub fn check_dates(headers: &HeaderMap) -> Result<(), String> {
+    let guards = [
+        OBJECT.if_unmodified_since,
+        SOURCE.if_unmodified_since,
+        SOURCE.if_modified_since,
+    ];
+    let is_invalid = |name: &&str| {
+        let is_sent = headers.get(*name).is_some_and(|value| !value.is_empty());
+        is_sent && seconds(headers, name).is_none()
+    };
+    match guards.into_iter().find(is_invalid) {
+        Some(name) => Err(format!(
+            "{name}: expected a date such as Fri, 01 Sep 2023 01:01:01 GMT"
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Fails if a write depends on a date. A second is too coarse to tell two writes apart.
+pub fn check_write(headers: &HeaderMap) -> Result<(), String> {
+    // If-Match takes its place.
+    if headers.contains_key(OBJECT.if_unmodified_since) && !headers.contains_key(OBJECT.if_match) {
+        return Err("if-unmodified-since is not supported for writes; use if-match".into());
     }
     Ok(())
 }
@@ -116,10 +144,19 @@ impl ReadPart {
         let text = |name| Some(headers.get(name)?.to_str().unwrap_or_default());
         let is_known = text("if-range").is_none_or(|known| match known.strip_prefix('"') {
             Some(tag) => tag.strip_suffix('"') == Some(etag),
-            None => seconds(headers, "if-range") == Some(modified_ms / 1000),
+            None => seconds(headers, "if-range") == Some((modified_ms / 1000) as i64),
         });
         let range = text("range").filter(|_| is_known);
         range.and_then(Self::parse).unwrap_or(Self::Whole)
+    }
+
+    /// Returns the part of an object of `size` bytes. The last bytes of an empty object are all of
+    /// it: readers of Parquet and ZIP files begin with such a range.
+    pub fn fitted(self, size: u64) -> Self {
+        match self {
+            Self::Last(1..) if size == 0 => Self::Whole,
+            part => part,
+        }
     }
 
     /// Parses a range such as `bytes=0-9`. Returns `None` for other units, several ranges and
@@ -129,7 +166,11 @@ impl ReadPart {
             let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
             is_number.then(|| text.parse().unwrap_or(u64::MAX))
         };
-        let (first, last) = text.strip_prefix("bytes=")?.trim().split_once('-')?;
+        let (unit, range) = text.split_once('=')?;
+        if !unit.eq_ignore_ascii_case("bytes") {
+            return None;
+        }
+        let (first, last) = range.trim().split_once('-')?;
         match (number(first), number(last)) {
             (Some(first), Some(last)) if first <= last => Some(Self::From(first, Some(last))),
             (Some(first), None) if last.is_empty() => Some(Self::From(first, None)),
@@ -172,11 +213,15 @@ fn tags(headers: &HeaderMap, name: &str) -> Option<Vec<String>> {
     })
 }
 
-fn seconds(headers: &HeaderMap, name: &str) -> Option<u64> {
-    let date = httpdate::parse_http_date(headers.get(name)?.to_str().ok()?).ok()?;
-    date.duration_since(UNIX_EPOCH)
-        .ok()
-        .map(|since| since.as_secs())
+/// Like [`tags`], for the weak comparison of `If-None-Match`. A proxy that compresses a response
+/// changes its tag to `W/"…"`.
+fn weak_tags(headers: &HeaderMap, name: &str) -> Option<Vec<String>> {
+    let strong = |tag: String| tag.strip_prefix("W/\"").map_or(tag.clone(), str::to_string);
+    Some(tags(headers, name)?.into_iter().map(strong).collect())
+}
+
+fn seconds(headers: &HeaderMap, name: &str) -> Option<i64> {
+    parse_http_date(headers.get(name)?.to_str().ok()?)
 }
 
 #[cfg(test)]
@@ -204,7 +249,7 @@ mod tests {
             (&[("if-none-match", "*")], NotModified),
             (&[("if-none-match", "tag")], NotModified),
             (&[("if-none-match", "\"x\"")], Holds),
-            (&[("if-none-match", "W/\"tag\"")], Holds),
+            (&[("if-none-match", "W/\"tag\"")], NotModified),
             (&[("if-modified-since", "nonsense")], Holds),
             (&[("if-modified-since", old)], Holds),
             (&[("if-modified-since", same)], NotModified),
@@ -268,7 +313,7 @@ mod tests {
         for (value, is_valid) in [
             ("*", true),
             ("W/\"a\", \"b\"", true),
-            ("W/\"a\"", false),
+            (" , ", false),
             ("", false),
         ] {
             let found = check_tags(&headers(&[("if-match", value)]));

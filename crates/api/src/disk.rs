@@ -32,7 +32,7 @@ pub trait Disk: Send + Sync + 'static {
     /// Creates a directory and its parents. Succeeds if it exists. Durable after `sync_dir` of each
     /// parent.
     fn create_dir_all(&self, path: &Path) -> io::Result<()>;
-    /// Returns the names in a directory, in any order.
+    /// Returns the names in a directory, in any order, without hidden directories.
     fn list(&self, path: &Path) -> io::Result<Vec<String>>;
     /// Returns the length of a file in bytes.
     fn len(&self, path: &Path) -> io::Result<u64>;

@@ -50,7 +50,7 @@ pub struct Unwritable;
 pub struct Action {
     /// Empty for anonymous callers, the native API and lifecycle rules.
     pub user: String,
-    /// `header`, `url`, `old url`, `form` or `native`. Empty without a valid signature.
+    /// `header`, `url`, `old header`, `old url`, `form` or `native`. Empty without a valid one.
     pub signature: &'static str,
     /// The API and its operation, such as `s3.PutObject` or `native.PutObject`.
     pub operation: &'static str,

@@ -1,6 +1,6 @@
 //! Timeout for the header of a request.
 //!
-//! A connection that waits for its next request can be idle for a minute, because the connection
+//! A connection that waits for its next request can be idle for over a minute, because the connection
 //! pools of S3 clients expect that. But once the first byte of a header has arrived, the rest must
 //! follow soon, and a new connection must send its first request at once. Hyper has only one
 //! timeout for all of this. So it limits the idle time, and this module limits the others.
@@ -130,7 +130,7 @@ mod tests {
             sleep(50 * S).await; // waits: as an idle client, on a paused clock
         }
         ask(&mut client).await;
-        assert_eq!(closed(&mut client).await, 60);
+        assert_eq!(closed(&mut client).await, 75);
     }
 
     #[tokio::test(start_paused = true)]

@@ -11,17 +11,20 @@ pub mod access_log;
 pub mod audit;
 pub mod backup_key;
 pub mod checked_body;
+mod closing;
 mod devices;
 pub mod durations;
 #[cfg(test)]
 mod fuzz;
 mod heads;
+mod interim;
 pub mod logging;
 pub mod metrics;
 pub mod paced;
 pub mod peer_layer;
 pub mod ports;
 pub mod process;
+pub mod proxies;
 pub mod real_disk;
 pub mod rebinding;
 pub mod seal;
@@ -30,6 +33,7 @@ pub mod server;
 pub mod settings;
 pub mod shutdown;
 pub mod system;
+pub mod text;
 pub mod tls;
 #[cfg(feature = "otlp")]
 pub mod traces;

@@ -19,7 +19,9 @@ use http_body::{Frame, SizeHint};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep};
 
+use crate::closing::{Linger, Unread};
 use crate::heads::HeadWatch;
+use crate::interim::Interim;
 
 /// Returns the current minimum speed in bytes per second.
 #[derive(Clone)]
@@ -91,15 +93,34 @@ impl Watch {
 pub(crate) struct PacedBody {
     inner: hyper::body::Incoming,
     watch: Watch,
+    /// Whether it has ended or failed.
+    is_over: bool,
+    unread: Unread,
 }
 
 impl PacedBody {
     /// Wraps `inner`. At least `slowest` bytes per second must arrive in each `window` of waiting.
-    pub(crate) fn body(inner: hyper::body::Incoming, window: Duration, slowest: Slowest) -> Body {
+    pub(crate) fn body(
+        inner: hyper::body::Incoming,
+        window: Duration,
+        slowest: Slowest,
+        unread: Unread,
+    ) -> Body {
+        unread.set(false);
         Body::new(Self {
             inner,
             watch: Watch::over(window, slowest),
+            is_over: false,
+            unread,
         })
+    }
+}
+
+impl Drop for PacedBody {
+    fn drop(&mut self) {
+        if !self.is_over && !http_body::Body::is_end_stream(&self.inner) {
+            self.unread.set(true);
+        }
     }
 }
 
@@ -112,7 +133,7 @@ impl http_body::Body for PacedBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
         let this = &mut *self;
-        match Pin::new(&mut this.inner).poll_frame(context) {
+        let polled = match Pin::new(&mut this.inner).poll_frame(context) {
             Poll::Ready(Some(Ok(frame))) => {
                 let bytes = frame.data_ref().map_or(0, Bytes::len);
                 Poll::Ready(Some(
@@ -121,7 +142,9 @@ impl http_body::Body for PacedBody {
             }
             Poll::Ready(other) => Poll::Ready(other.map(|frame| frame.map_err(Into::into))),
             Poll::Pending => this.watch.stuck(context).map(|slow| Some(Err(slow.into()))),
-        }
+        };
+        this.is_over |= matches!(polled, Poll::Ready(None | Some(Err(_))));
+        polled
     }
 
     fn is_end_stream(&self) -> bool {
@@ -138,6 +161,8 @@ pub(crate) struct PacedStream<S> {
     inner: S,
     watch: Watch,
     heads: HeadWatch,
+    pub(crate) interim: Interim,
+    pub(crate) unread: Unread,
     lingering: Option<Linger>,
 }
 
@@ -147,12 +172,22 @@ impl<S> PacedStream<S> {
             inner,
             watch: Watch::over(window, slowest),
             heads,
+            interim: Interim::default(),
+            unread: Unread::default(),
             lingering: None,
         }
     }
 }
 
 impl<S: AsyncWrite + Unpin> PacedStream<S> {
+    /// Writes an interim response that is due.
+    fn catch_up(&mut self, is_flush: bool, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.interim.poll_send(&mut self.inner, is_flush, context) {
+            Poll::Pending => self.watch.stuck(context).map(|slow| Err(late(slow))),
+            sent => sent,
+        }
+    }
+
     fn outcome(
         &mut self,
         wrote: Poll<io::Result<usize>>,
@@ -173,16 +208,6 @@ fn late(slow: TooSlow) -> io::Error {
         io::ErrorKind::TimedOut,
         format!("the client reads too slowly: {slow}"),
     )
-}
-
-/// Limits for reading and discarding data after a connection was closed.
-const UNREAD_BYTES: usize = 1 << 20;
-const LINGER: Duration = Duration::from_secs(1);
-
-/// A closing connection whose other side still sends.
-struct Linger {
-    until: Pin<Box<Sleep>>,
-    bytes: usize,
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for PacedStream<S> {
@@ -206,6 +231,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for PacedStream<S> {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
+        ready!(self.catch_up(false, context))?;
         let wrote = Pin::new(&mut self.inner).poll_write(context, bytes);
         self.outcome(wrote, context)
     }
@@ -215,6 +241,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for PacedStream<S> {
         context: &mut Context<'_>,
         bytes: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        ready!(self.catch_up(false, context))?;
         let wrote = Pin::new(&mut self.inner).poll_write_vectored(context, bytes);
         self.outcome(wrote, context)
     }
@@ -224,44 +251,19 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for PacedStream<S> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.catch_up(true, context))?;
         Pin::new(&mut self.inner).poll_flush(context)
     }
 
-    /// Closes the sending direction. If unread data arrives, reads and discards it for a moment.
-    ///
-    /// Closing a socket with unread data resets the connection. Then the other side could lose the
-    /// response, which may say why its request was rejected.
+    /// Closes the sending direction, and waits for a client that still sends.
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = &mut *self;
         if this.lingering.is_none() {
             ready!(Pin::new(&mut this.inner).poll_shutdown(context))?;
-            this.lingering = Some(Linger {
-                until: Box::pin(tokio::time::sleep(LINGER)),
-                bytes: 0,
-            });
         }
-
-        let Some(linger) = &mut this.lingering else {
-            return Poll::Ready(Ok(()));
-        };
-        let mut scratch = [0; 8 << 10];
-        while linger.bytes < UNREAD_BYTES {
-            let mut buffer = ReadBuf::new(&mut scratch);
-            match Pin::new(&mut this.inner).poll_read(context, &mut buffer) {
-                Poll::Ready(Ok(())) if !buffer.filled().is_empty() => {
-                    linger.bytes += buffer.filled().len()
-                }
-                Poll::Ready(_) => break,
-                // No unread data, so there is no need to wait.
-                Poll::Pending if linger.bytes == 0 => break,
-                Poll::Pending => {
-                    ready!(linger.until.as_mut().poll(context));
-                    break;
-                }
-            }
-        }
-
-        Poll::Ready(Ok(()))
+        let linger = || Linger::new(this.unread.get());
+        let linger = this.lingering.get_or_insert_with(linger);
+        linger.poll(&mut this.inner, context).map(Ok)
     }
 }
 

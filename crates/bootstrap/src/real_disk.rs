@@ -88,9 +88,16 @@ impl Disk for RealDisk {
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<String>> {
-        fs::read_dir(path)?
-            .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
-            .collect()
+        let mut names = Vec::new();
+        for entry in fs::read_dir(path)? {
+            let entry = entry?;
+            let name = entry.file_name().to_string_lossy().into_owned();
+            // File servers add directories such as `.snapshot`, `@eaDir` and `#recycle`.
+            if !(name.starts_with(['.', '@', '#']) && entry.path().is_dir()) {
+                names.push(name);
+            }
+        }
+        Ok(names)
     }
 
     fn len(&self, path: &Path) -> io::Result<u64> {

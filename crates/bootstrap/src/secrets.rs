@@ -18,7 +18,7 @@ impl Secret {
     /// Creates a secret from `text`, without surrounding white space. It must have at least 16
     /// bytes.
     pub fn new(text: &str) -> Result<Self, ShortSecret> {
-        let bytes = text.trim().as_bytes();
+        let bytes = crate::text::trimmed(text).as_bytes();
         if bytes.len() < MIN_SECRET_BYTES {
             Err(ShortSecret { found: bytes.len() })
         } else {
@@ -78,7 +78,7 @@ pub fn read(path: &Path) -> io::Result<Secret> {
         );
         return Err(io::Error::new(io::ErrorKind::PermissionDenied, message));
     }
-    Secret::new(&fs::read_to_string(path)?).map_err(|error| {
+    Secret::new(&crate::text::read(path)?).map_err(|error| {
         io::Error::new(
             io::ErrorKind::InvalidData,
             format!("{}: {error}", path.display()),

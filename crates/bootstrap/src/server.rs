@@ -16,10 +16,11 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::ConnectInfo;
+use axum::response::IntoResponse;
 use axum::{Extension, Router};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use http::{Request, Response, StatusCode, header};
+use http::{HeaderValue, Request, Response, StatusCode, Version, header};
 use hyper::service::service_fn;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -35,6 +36,7 @@ use tower::ServiceExt;
 
 use crate::heads::{HeadWatch, Turns};
 use crate::paced::{PacedBody, PacedStream, Slowest};
+use crate::proxies::TrustedProxies;
 use crate::tls::ServerTls;
 
 /// First byte of a TLS connection.
@@ -65,6 +67,12 @@ pub struct ServerOptions {
     /// above about twice this size, the response is 431. Bodies of responses are sent without
     /// copying them.
     pub buffer_bytes: usize,
+    /// Whether the clients are other people's programs. They must send a `Host`, and get their
+    /// response after they have closed their sending side. Processes of the cluster close a
+    /// connection to cancel a request.
+    pub is_public: bool,
+    /// The proxies whose headers about the client count.
+    pub proxies: TrustedProxies,
 }
 
 /// Upper limit for the number of connections, even if the process may open more files.
@@ -85,14 +93,16 @@ impl Default for ServerOptions {
         Self {
             max_connections: max_connections(2),
             header_timeout: Duration::from_secs(10),
-            // A client that computes between two requests should not have to connect again.
-            idle_timeout: Duration::from_secs(60),
+            // Load balancers keep idle connections for 60 s. They must be the first to close one.
+            idle_timeout: Duration::from_secs(75),
             pace_window: Duration::from_secs(30),
             slowest: Slowest::default(),
             drain: Duration::from_secs(10),
             // Large enough to read a chunk with few system calls. Small enough that 16,384 endless
             // headers take only 1 GiB, for 10 s.
             buffer_bytes: 64 << 10,
+            is_public: false,
+            proxies: TrustedProxies::default(),
         }
     }
 }
@@ -206,6 +216,7 @@ async fn serve_socket(
     options: ServerOptions,
     shutdown: CancellationToken,
 ) {
+    let router = options.proxies.in_front_of(router);
     // The policies of S3 can depend on the client's address.
     let router = match stream.peer_addr() {
         Ok(peer) => router.layer(Extension(ConnectInfo(peer))),
@@ -281,18 +292,23 @@ pub async fn serve_stream<S>(
         next: Arc::default(),
     };
     let next = takeover.next.clone();
+    let (interim, unread) = (reader.interim.clone(), reader.unread.clone());
     let service = service_fn(move |mut request: Request<hyper::body::Incoming>| {
         if request.headers().contains_key(header::UPGRADE) {
             request.extensions_mut().insert(takeover.clone());
         }
-        let turns = turns.clone();
+        let (turns, unread) = (turns.clone(), unread.clone());
         turns.step();
-        let answering = answer(
-            router.clone(),
-            request.map(|body| PacedBody::body(body, window, slowest.clone())),
-        );
+        let lacks_interim = expects_continue_without_body(&request) && !interim.queue();
+        let request =
+            request.map(|body| PacedBody::body(body, window, slowest.clone(), unread.clone()));
+        let answering = answer(router.clone(), request, options.is_public);
         async move {
-            let response = answering.await?;
+            let mut response = answering.await?;
+            if lacks_interim || unread.get() && response.status().as_u16() >= 400 {
+                let close = HeaderValue::from_static("close");
+                response.headers_mut().insert(header::CONNECTION, close);
+            }
             // After a switch of protocols, there are no more headers.
             if response.status() != StatusCode::SWITCHING_PROTOCOLS {
                 turns.step();
@@ -305,6 +321,7 @@ pub async fn serve_stream<S>(
         .timer(TokioTimer::new())
         .header_read_timeout(options.idle_timeout)
         .max_buf_size(options.buffer_bytes.max(8 << 10)) // Hyper panics below 8 KiB.
+        .half_close(options.is_public)
         .writev(true)
         .serve_connection(TokioIo::new(reader), service)
         .with_upgrades();
@@ -343,11 +360,27 @@ pub fn is_loopback(address: &str) -> bool {
             .is_ok_and(|ip| ip.to_canonical().is_loopback())
 }
 
+fn expects_continue_without_body(request: &Request<hyper::body::Incoming>) -> bool {
+    let expect = request.headers().get(header::EXPECT);
+    expect.is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"100-continue"))
+        && request.version() == Version::HTTP_11
+        && http_body::Body::is_end_stream(request.body())
+}
+
 /// Returns the router's response, or 500 if a handler panicked.
 async fn answer(
     router: Router,
     request: Request<Body>,
+    needs_host: bool,
 ) -> Result<Response<Body>, std::convert::Infallible> {
+    if needs_host {
+        let hosts = request.headers().get_all(header::HOST).iter().count();
+        if hosts > 1 || hosts == 0 && request.version() == Version::HTTP_11 {
+            let text = "the request must have exactly one header Host\n";
+            return Ok((StatusCode::BAD_REQUEST, text).into_response());
+        }
+    }
+
     let path = request.uri().path().to_owned();
     // Continuing after a panic is safe: the router is a clone that is not used again, and shared
     // state is behind locks that cannot be poisoned.

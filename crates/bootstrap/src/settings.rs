@@ -207,7 +207,9 @@ impl Reader {
     /// Reads any type that can be parsed. `expectation` describes valid values, for error messages.
     pub fn parse<T: FromStr + Display>(&mut self, name: &str, default: T, expectation: &str) -> T {
         self.read(name, default, T::to_string, |text| {
-            text.trim().parse().map_err(|_| expectation.to_owned())
+            crate::text::trimmed(text)
+                .parse()
+                .map_err(|_| expectation.to_owned())
         })
     }
 
@@ -217,19 +219,25 @@ impl Reader {
             name,
             default,
             |value| durations::show(*value),
-            |text| durations::parse(text.trim()).map_err(|_| durations::EXPECTATION.to_owned()),
+            |text| {
+                durations::parse(crate::text::trimmed(text))
+                    .map_err(|_| durations::EXPECTATION.to_owned())
+            },
         )
     }
 
     /// Reads a boolean: 1, true, yes or on; 0, false, no or off.
     pub fn flag(&mut self, name: &str, default: bool) -> bool {
-        self.read(name, default, bool::to_string, |text| {
-            match text.trim().to_ascii_lowercase().as_str() {
+        self.read(
+            name,
+            default,
+            bool::to_string,
+            |text| match crate::text::trimmed(text).to_ascii_lowercase().as_str() {
                 "1" | "true" | "yes" | "on" => Ok(true),
                 "0" | "false" | "no" | "off" => Ok(false),
                 _ => Err("1, true, yes or on; or 0, false, no or off".to_owned()),
-            }
-        })
+            },
+        )
     }
 
     /// Reads an optional secret of at least 16 bytes. Rejects secrets on the command line, because

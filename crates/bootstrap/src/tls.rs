@@ -14,6 +14,8 @@
 //! the machine, and the secret proves that it belongs to this cluster. Revocation lists are not
 //! supported. If a key leaks, create a new CA.
 
+mod pinned;
+
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -73,7 +75,7 @@ pub enum TlsError {
         /// Path of the certificate.
         cert: PathBuf,
     },
-    /// `rustls` rejected the content of the file.
+    /// The certificate or key in the file cannot be used.
     #[error("{}: {reason}", path.display())]
     Unusable {
         /// Path of the file.
@@ -153,7 +155,11 @@ impl Files<ClientConfig> for ClientFiles {
         let builder = builder
             .with_safe_default_protocol_versions()
             .map_err(|error| unusable(&self.ca, &error))?;
-        let builder = builder.with_root_certificates(roots(&self.ca)?);
+        let verifier = pinned::Verifier::new(roots(&self.ca)?, certificates(&self.ca)?);
+        let verifier = verifier.map_err(|error| unusable(&self.ca, &error))?;
+        let builder = builder
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(verifier));
         let mut config = match &self.pair {
             None => builder.with_no_client_auth(),
             Some(pair) => {
@@ -171,8 +177,15 @@ impl Files<ClientConfig> for ClientFiles {
 
 impl Pair {
     fn read(&self) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), TlsError> {
-        let key = PrivateKeyDer::from_pem_file(&self.key)
-            .map_err(|error| file(&self.key, "a private key", &error))?;
+        let expected = "a private key";
+        let text = pem_text(&self.key, expected)?;
+        if text.contains("BEGIN ENCRYPTED PRIVATE KEY") || text.contains("Proc-Type: 4,ENCRYPTED") {
+            let reason = "the key is encrypted with a passphrase; write it without one with \
+                          `openssl pkey -in FILE -out NEW-FILE`";
+            return Err(unusable(&self.key, &reason));
+        }
+        let key = PrivateKeyDer::from_pem_slice(text.as_bytes())
+            .map_err(|error| file(&self.key, expected, &error))?;
         Ok((certificates(&self.cert)?, key))
     }
 
@@ -182,7 +195,16 @@ impl Pair {
                 key: self.key.clone(),
                 cert: self.cert.clone(),
             },
-            other => unusable(&self.cert, other),
+            rustls::Error::InvalidCertificate(_) => unusable(
+                &self.cert,
+                &"the first certificate is damaged, or not of X.509 version 3; create it with a \
+                  subjectAltName",
+            ),
+            _ => unusable(
+                &self.key,
+                &"the key is damaged, or not supported; expected RSA with 2,048 to 8,192 bits, \
+                  ECDSA or Ed25519",
+            ),
         }
     }
 }
@@ -193,21 +215,31 @@ fn provider() -> Arc<CryptoProvider> {
 
 fn roots(path: &Path) -> Result<RootCertStore, TlsError> {
     let mut roots = RootCertStore::empty();
-    for certificate in certificates(path)? {
-        roots
-            .add(certificate)
-            .map_err(|error| unusable(path, &error))?;
+    // The bundle of a system can contain old roots that cannot be parsed.
+    let (usable, _) = roots.add_parsable_certificates(certificates(path)?);
+    if usable == 0 {
+        return Err(unusable(path, &"each certificate in it is damaged"));
     }
     Ok(roots)
+}
+
+fn pem_text(path: &Path, expected: &'static str) -> Result<String, TlsError> {
+    match crate::text::read(path) {
+        // The comments in a bundle can have any encoding.
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+            std::fs::read(path).map(|bytes| String::from_utf8_lossy(&bytes).into())
+        }
+        read => read,
+    }
+    .map_err(|error| file(path, expected, &pem::Error::Io(error)))
 }
 
 /// Reads all certificates in a file. There must be at least one.
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let expected = "at least one certificate";
-    let found: Result<Vec<_>, _> = CertificateDer::pem_file_iter(path)
-        .and_then(Iterator::collect)
-        .map_err(|error| file(path, expected, &error));
-    match found? {
+    let text = pem_text(path, expected)?;
+    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
+    match found.map_err(|error| file(path, expected, &error))? {
         none if none.is_empty() => Err(file(path, expected, &pem::Error::NoItemsFound)),
         some => Ok(some),
     }
@@ -220,7 +252,8 @@ fn file(path: &Path, expected: &'static str, error: &pem::Error) -> TlsError {
         }
         pem::Error::Io(error) => error.to_string(),
         pem::Error::NoItemsFound => "it does not contain one".to_owned(),
-        other => other.to_string(),
+        pem::Error::MissingSectionEnd { .. } => "a line -----END is missing".to_owned(),
+        _ => "the text from -----BEGIN to -----END is damaged".to_owned(),
     };
     TlsError::File {
         path: path.to_path_buf(),

@@ -53,7 +53,7 @@ impl ClientFile {
     /// Reads the file at `path`.
     pub fn read(path: &Path) -> Result<Self> {
         let text =
-            fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))?;
+            bootstrap::text::read(path).with_context(|| format!("reading {}", path.display()))?;
         toml::from_str(&text).with_context(|| format!("{} is not a client file", path.display()))
     }
 

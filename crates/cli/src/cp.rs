@@ -23,7 +23,8 @@ use domain::chunking::{ChunkMode, DEFAULT_CHUNK_BYTES};
 use domain::etag::{EtagHasher, chunks_of};
 use domain::{ChunkId, id};
 use futures_util::StreamExt;
-use http::HeaderMap;
+use http::header::CONTENT_TYPE;
+use http::{HeaderMap, HeaderValue};
 use serde::Serialize;
 
 use crate::files::{into_file, last_part, pieces, still_has};
@@ -227,8 +228,10 @@ async fn upload(native: &Native, bucket: &str, item: &Item, progress: &Progress)
         .await
         .context("opening the file")?;
     let body = pieces(file, progress.clone());
+    let media = crate::files::media_type(&item.local, &item.key).map(HeaderValue::from_static);
+    let headers = media.map(|it| (CONTENT_TYPE, it)).into_iter().collect();
     native
-        .put(bucket, &item.key, Some(item.bytes), HeaderMap::new(), body)
+        .put(bucket, &item.key, Some(item.bytes), headers, body)
         .await?;
     still_has(&item.local, item.bytes).await?;
     Ok(item.bytes)

@@ -118,6 +118,12 @@ pub(crate) async fn copy(
     }
 }
 
+/// Returns the media type for the extension of a file, or else for that of its key.
+pub(crate) fn media_type(file: &Path, key: &[u8]) -> Option<&'static str> {
+    let guess = |path: &Path| mime_guess::from_path(path).first_raw();
+    guess(file).or_else(|| guess(Path::new(OsStr::from_bytes(key))))
+}
+
 /// Returns the last part of a key that can be a file name.
 pub(crate) fn last_part(key: &[u8]) -> Result<String> {
     let key = String::from_utf8_lossy(key).into_owned();

@@ -7,7 +7,7 @@ use clap::Args;
 use client::native::PutAnswer;
 use http::{HeaderMap, HeaderName, HeaderValue};
 
-use crate::files::{pieces, still_has};
+use crate::files::{media_type, pieces, still_has};
 use crate::output::human;
 use crate::progress::Progress;
 use crate::session::Session;
@@ -21,7 +21,7 @@ pub struct Put {
     file: PathBuf,
     /// BUCKET/KEY.
     object: String,
-    /// Media type.
+    /// Media type. Default: that of the extension of the file, or else of the key.
     #[arg(long)]
     content_type: Option<String>,
     /// Number of durable copies before the write succeeds (X-KVFS-W).
@@ -43,7 +43,7 @@ impl Put {
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let native = session.native()?;
         let target = Target::object(&self.object)?;
-        let headers = self.headers()?;
+        let headers = self.headers(&target.key)?;
         let progress;
         let answer = if self.file == Path::new("-") {
             progress = Progress::of_one(None);
@@ -85,10 +85,12 @@ impl Put {
         })
     }
 
-    fn headers(&self) -> Result<HeaderMap> {
+    fn headers(&self, key: &[u8]) -> Result<HeaderMap> {
+        let guessed = || media_type(&self.file, key).map(str::to_string);
+        let content_type = self.content_type.clone().or_else(guessed);
         let create = self.create.then(|| "*".to_string());
         let headers = [
-            ("content-type", &self.content_type),
+            ("content-type", &content_type),
             (api::routes::HEADER_W, &self.write_quorum),
             (api::routes::HEADER_CHUNK_MODE, &self.chunk_mode),
             (api::routes::HEADER_EC, &self.ec),

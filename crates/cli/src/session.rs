@@ -7,6 +7,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result, anyhow};
 use api::keys::access_key_id;
 use bootstrap::settings::{Problem, Reader, SettingsError, Sources};
+use bootstrap::text::variable;
 use bootstrap::{Secret, SystemClock};
 use clap::Args;
 use client::{
@@ -202,7 +203,10 @@ impl Session<'_> {
 
     /// Returns the cluster secret, if the environment has one.
     pub fn cluster_secret(&self) -> Result<Option<Secret>> {
-        let secret = variable("KVFS_CLUSTER_SECRET").map(|secret| Secret::new(&secret));
+        let secret = std::env::var("KVFS_CLUSTER_SECRET").ok();
+        let secret = secret
+            .filter(|it| !it.is_empty())
+            .map(|it| Secret::new(&it));
         secret.transpose().context("KVFS_CLUSTER_SECRET")
     }
 
@@ -222,10 +226,6 @@ pub(crate) fn aws_key(region: &str) -> Option<AccessKey> {
         secret: variable("AWS_SECRET_ACCESS_KEY")?.into_bytes(),
         region: region.into(),
     })
-}
-
-fn variable(name: &str) -> Option<String> {
-    std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
 /// Returns the `host:port` of each address in a list, and the connector: TLS if `KVFS_TLS_CA` is

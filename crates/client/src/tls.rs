@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use rustls::pki_types::ServerName;
-use rustls::{AlertDescription, ClientConfig, Error, InvalidMessage};
+use rustls::{AlertDescription, CertificateError, ClientConfig, Error, InvalidMessage};
 
 use crate::connect::{Connector, Stream, TcpConnector};
 
@@ -84,8 +84,9 @@ pub(crate) fn said(error: &io::Error) -> String {
                 .into()
         }
         Some(Error::InvalidCertificate(why)) => format!(
-            "its certificate is refused: {why}; expected one that the configured CA signed, \
-                 for this host, in force now"
+            "its certificate is refused: {}; expected one that the configured CA signed, \
+                 for this host, in force now",
+            flaw(why)
         ),
         Some(Error::AlertReceived(AlertDescription::CertificateRequired)) => {
             "it demands a client certificate: set KVFS_TLS_CERT and KVFS_TLS_KEY".into()
@@ -95,6 +96,20 @@ pub(crate) fn said(error: &io::Error) -> String {
                  (KVFS_TLS_CERT) that its …_TLS_CLIENT_CA signed, in force now"
         ),
         Some(other) => format!("TLS: {other}"),
+    }
+}
+
+/// Describes why a certificate is refused.
+fn flaw(why: &CertificateError) -> String {
+    use CertificateError::*;
+    match why {
+        UnknownIssuer | BadSignature => "it is self-signed, or another CA has signed it".into(),
+        // These have a sentence with the dates or the names.
+        ExpiredContext { .. } | NotValidYetContext { .. } | NotValidForNameContext { .. } => {
+            why.to_string()
+        }
+        InvalidPurpose | InvalidPurposeContext { .. } => "it is not for servers".into(),
+        _ => "it is damaged, not of X.509 version 3, or has an unsupported algorithm".into(),
     }
 }
 

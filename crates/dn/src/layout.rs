@@ -138,9 +138,11 @@ impl Layout {
     /// Removes the temporary files of unfinished puts.
     pub fn clean(&self) -> Result<(), DiskError> {
         for name in self.list(&self.temporary_dir())? {
-            self.disk
-                .remove(&self.temporary_dir().join(name))
-                .map_err(DiskError::Io)?;
+            match self.disk.remove(&self.temporary_dir().join(name)) {
+                // A put leaves no directory.
+                Err(error) if error.kind() == std::io::ErrorKind::IsADirectory => {}
+                removed => removed.map_err(DiskError::Io)?,
+            }
         }
         Ok(())
     }

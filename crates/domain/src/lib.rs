@@ -21,6 +21,7 @@ pub mod level;
 pub mod located;
 pub mod merkle;
 pub mod names;
+pub mod network;
 pub mod peer_auth;
 pub mod placement;
 pub mod policy;

@@ -1,4 +1,8 @@
-//! Formats times.
+//! Formats and parses times.
+
+mod parse;
+
+pub use parse::{parse_http_date, parse_rfc3339, parse_rfc3339_ms, parse_stamp};
 
 /// Formats Unix milliseconds as RFC 3339, UTC.
 pub fn rfc3339(ms: u64) -> String {

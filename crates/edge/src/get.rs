@@ -38,6 +38,7 @@ pub(crate) async fn get(edge: &Edge, name: ObjectName, parts: &Parts) -> Result<
     }
 
     conditions::check_tags(&parts.headers).map_err(bad_argument)?;
+    conditions::check_dates(&parts.headers).map_err(bad_argument)?;
     let (etag, modified_ms) = (&head.row.etag, head.row.created_ms);
     match conditions::evaluate(&parts.headers, conditions::OBJECT, etag, modified_ms) {
         ConditionResult::Holds => {}
@@ -56,7 +57,7 @@ pub(crate) async fn get(edge: &Edge, name: ObjectName, parts: &Parts) -> Result<
 
     edge.counts.get(head.scheme.is_some(), read_quorum);
     let size = head.row.size;
-    let part = ReadPart::wanted(&parts.headers, etag, modified_ms);
+    let part = ReadPart::wanted(&parts.headers, etag, modified_ms).fitted(size);
     let Some(range) = part.of(size) else {
         return Ok(unsatisfiable(size));
     };

@@ -18,6 +18,7 @@ pub(crate) fn text<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a 
 /// Returns the condition for a write.
 pub(crate) fn precondition(headers: &HeaderMap) -> Result<Precondition, Failure> {
     conditions::check_tags(headers).map_err(bad_argument)?;
+    conditions::check_write(headers).map_err(bad_argument)?;
     Ok(conditions::precondition(headers))
 }
 

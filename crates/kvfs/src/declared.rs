@@ -140,7 +140,9 @@ const SEGMENTS: Setting = setting(
 /// The S3 API of a gateway, and the console.
 #[rustfmt::skip]
 const S3: &[Setting] = &[
-    setting("S3_REGION", "", "us-east-1", "Region that S3 clients must sign with"),
+    setting("S3_REGION", "", "",
+        "Region that S3 clients must sign with. Without it, they can use any, and the store \
+        reports us-east-1"),
     setting("S3_DOMAIN", "", "",
         "Domain whose subdomains are buckets: with s3.example.org, the host photos.s3.example.org \
         names the bucket photos. Without it, the path names the bucket"),
@@ -149,6 +151,12 @@ const S3: &[Setting] = &[
     setting("S3_AUDIT_REQUIRED", "", "false",
         "Whether requests are refused while the audit log cannot be written"),
     setting("S3_DAY", "", "24h", "Length of a day in lifecycle rules. Shorter days are for tests"),
+    setting("TRUSTED_PROXIES", "", "",
+        "Addresses or networks of reverse proxies, separated by commas. Only their Forwarded and \
+        X-Forwarded-* headers count"),
+    setting("IDLE_TIMEOUT", "", "75s",
+        "Time after which an idle connection is closed, 1s to 24h. Keep it above that of a load \
+        balancer"),
     setting("UI", "", "true", "Whether the console is served at /ui/"),
 ];
 
@@ -355,7 +363,7 @@ pub fn sources(config: Option<&Path>) -> Result<Sources> {
     let Some(path) = config else {
         return Ok(sources);
     };
-    let text = std::fs::read_to_string(path).map_err(|error| {
+    let text = bootstrap::text::read(path).map_err(|error| {
         SettingsError(vec![Problem {
             name: "--config".into(),
             value: path.display().to_string(),

@@ -98,9 +98,7 @@ pub async fn run(sources: Sources) -> Result<ExitCode> {
     let domain = settings.s3.front.domain.as_deref();
     let admin_token = settings.common.admin_token.as_ref();
     let front = PathRouter::gateway(deferred_s3.router(), domain);
-    let front = user_rights::add(front, buckets.clone(), admin_token)
-        .with("/healthz", edge.clone())
-        .with("/readyz", edge.clone());
+    let front = user_rights::add(front, buckets.clone(), admin_token).with_gateway_health(&edge);
     let front = plane
         .with_routes(front, &settings, &platform)
         .with("/v1/", deferred.router());
@@ -137,7 +135,7 @@ pub async fn run(sources: Sources) -> Result<ExitCode> {
     // the coordinator.
     let options = ServerOptions {
         max_connections: max_connections(8),
-        ..gateway_options(&objects)
+        ..gateway_options(&objects, &settings.s3)
     };
 
     let code = tokio::select! {

@@ -16,7 +16,7 @@ use crate::bearer;
 use crate::path_router::{forward, is_for_bucket};
 use crate::settings::MetricsAccess;
 
-/// Adds `/metrics` to `inner`. On the subdomains of `domain`, that path is the key of an object.
+/// Adds `/metrics` to `inner`. In requests for S3, that path is a bucket or a key.
 pub fn serve(
     metrics: &Metrics,
     inner: Router,

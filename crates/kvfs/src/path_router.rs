@@ -5,7 +5,7 @@ use std::sync::Arc;
 use api::{Metadata, routes};
 use axum::Router;
 use axum::extract::{Request, State};
-use axum::http::header;
+use axum::http::{Method, header};
 use axum::response::Response;
 use bootstrap::{Secret, peer_layer};
 use coord::Coordinator;
@@ -17,6 +17,7 @@ use tower::ServiceExt;
 
 use crate::bearer;
 use crate::coordinator_mode::CoordinatorMode;
+use crate::minio_health;
 use crate::settings::Common;
 use crate::wiring::Platform;
 
@@ -114,6 +115,16 @@ impl PathRouter {
             .with("/v1/coord/healthz", health)
     }
 
+    /// Adds the health endpoints of a gateway. `edge` is the router of its native API.
+    pub fn with_gateway_health(self, edge: &Router) -> Self {
+        let own = self
+            .with("/healthz", edge.clone())
+            .with("/readyz", edge.clone());
+        let minio = minio_health::router(edge.clone());
+        let paths = minio_health::PATHS.into_iter();
+        paths.fold(own, |front, (path, _)| front.with(path, minio.clone()))
+    }
+
     /// Adds the messages of other coordinators.
     pub fn with_raft(
         self,
@@ -142,17 +153,29 @@ impl PathRouter {
     }
 }
 
-/// Returns whether a request is for the subdomain of a bucket, where every path is a key.
+/// Returns whether a request is for S3, whatever its path is: it has a signature of S3, is a form,
+/// or is for the subdomain of a bucket.
 ///
 /// A gateway can have a name below `domain` too. So requests with a token, the cluster's signature
 /// or that of a URL key are not: S3 would refuse them anyway.
 pub fn is_for_bucket(request: &Request, domain: Option<&str>) -> bool {
+    let headers = request.headers();
+    let begins = |name, start: &[u8]| {
+        let value = headers.get(name);
+        value.is_some_and(|value| value.as_bytes().starts_with(start))
+    };
+    let query = request.uri().query().unwrap_or_default();
+    let signs = |(name, _)| name == "X-Amz-Signature" || name == "AWSAccessKeyId";
+    let is_form = request.method() == Method::POST && begins(header::CONTENT_TYPE, b"multipart/");
+    if begins(header::AUTHORIZATION, b"AWS") || query::raw_pairs(query).any(signs) || is_form {
+        return true;
+    }
+
     let Some(domain) = domain else {
         return false;
     };
-    let headers = request.headers();
     let host = headers.get(header::HOST).and_then(|it| it.to_str().ok());
-    let mut parameters = query::raw_pairs(request.uri().query().unwrap_or_default());
+    let mut parameters = query::raw_pairs(query);
     address::bucket_in(host.unwrap_or_default(), domain).is_some()
         && bearer::token(headers).is_none()
         && !headers.contains_key(routes::HEADER_AUTH)

@@ -102,7 +102,7 @@ async fn serve(
         secret,
         admin_token: Some(text(&secrets.admin)),
         access_secret: s3_front::add_first_key(&admin, home, &secrets.access).await?,
-        region: Some(settings.s3.front.region.clone()),
+        region: settings.s3.front.region.clone(),
     };
 
     client.write(&home.client_file())?;

@@ -51,6 +51,21 @@ impl RoleReader {
         self.reader.flag(&self.role.variable(name), default)
     }
 
+    /// Reads a setting without a default. `parse` returns `None` if it is not as `expected`.
+    pub fn optional<T>(
+        &mut self,
+        name: &str,
+        expected: &str,
+        parse: impl FnOnce(&str) -> Option<T>,
+    ) -> Option<T> {
+        let text = Some(self.text(name)).filter(|text| !text.is_empty())?;
+        let value = parse(&text);
+        if value.is_none() {
+            self.problem(name, &text, expected);
+        }
+        value
+    }
+
     pub fn path(&mut self, name: &str) -> Option<PathBuf> {
         let text = self.text(name);
         (!text.is_empty()).then(|| text.into())

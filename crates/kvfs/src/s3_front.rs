@@ -18,7 +18,7 @@ use s3::front::Front;
 use web::Console;
 
 use crate::data_dir::DataDir;
-use crate::settings::S3;
+use crate::s3_settings::S3;
 use crate::wiring::Platform;
 
 /// Opens the audit log of a gateway, if it has one.
@@ -73,7 +73,7 @@ pub fn with_console(
         admin_token: token,
         admin_user: ADMIN,
         access_keys: store.access_keys(),
-        region: settings.front.region.clone(),
+        region: settings.front.own_region().into(),
         domain: settings.front.domain.clone(),
         clock: platform.clock.clone(),
     };

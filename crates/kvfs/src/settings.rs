@@ -13,6 +13,7 @@ use domain::quorum;
 use http::HeaderValue;
 
 use crate::role_reader::RoleReader;
+use crate::s3_settings::{S3, s3_api};
 use crate::tls::{self, TlsFiles};
 use crate::{args, declared, election, go_settings};
 
@@ -38,21 +39,6 @@ pub struct MetricsAccess {
     pub is_served: bool,
     /// The token that readers must send; `None` if everybody may.
     pub token: Option<Secret>,
-}
-
-/// Settings of the S3 API and the console.
-#[derive(Clone, Debug)]
-pub struct S3 {
-    /// Settings of the listener.
-    pub front: s3::front::Settings,
-    /// Length of a day in lifecycle rules.
-    pub day: Duration,
-    /// Path of the audit log, if there is one.
-    pub audit_log: Option<PathBuf>,
-    /// Whether requests are refused while the audit log cannot be written.
-    pub is_audit_required: bool,
-    /// Whether the console is served.
-    pub has_console: bool,
 }
 
 /// Settings of `up`.
@@ -456,30 +442,6 @@ fn metrics_access(reader: &mut RoleReader) -> MetricsAccess {
     MetricsAccess {
         is_served: reader.switch("METRICS"),
         token: reader.reader.secret("KVFS_METRICS_TOKEN"),
-    }
-}
-
-fn s3_api(reader: &mut RoleReader, is_tls: bool) -> S3 {
-    let day = reader.duration("S3_DAY");
-    if day < Duration::from_secs(1) {
-        let value = reader.text("S3_DAY");
-        reader.problem("S3_DAY", &value, "at least 1s");
-    }
-    let audit_log = Some(reader.text("S3_AUDIT_LOG")).filter(|path| !path.is_empty());
-    let is_audit_required = reader.switch("S3_AUDIT_REQUIRED");
-    if is_audit_required && audit_log.is_none() {
-        reader.problem("S3_AUDIT_REQUIRED", "true", "S3_AUDIT_LOG as well");
-    }
-    S3 {
-        front: s3::front::Settings {
-            region: reader.text("S3_REGION"),
-            domain: Some(reader.text("S3_DOMAIN")).filter(|domain| !domain.is_empty()),
-            is_tls,
-        },
-        day,
-        audit_log: audit_log.map(PathBuf::from),
-        is_audit_required,
-        has_console: reader.switch("UI"),
     }
 }
 

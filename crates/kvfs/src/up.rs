@@ -37,7 +37,8 @@ use crate::measure;
 use crate::metrics_route;
 use crate::path_router::{PathRouter, coordinator_admin};
 use crate::s3_front;
-use crate::settings::{self, S3, Up};
+use crate::s3_settings::S3;
+use crate::settings::{self, Up};
 use crate::user_rights;
 use crate::wiring::{
     HttpNodes, LocalNodes, Platform, exit_code, first_key, gateway_options, open_group, sealer,
@@ -230,8 +231,7 @@ impl Store {
         let front = PathRouter::gateway(deferred_s3.router(), domain);
         let front = user_rights::add(front, buckets.clone(), admin_token)
             .with_admin(coordinator_admin(self.coordinator.clone(), token))
-            .with("/healthz", edge.clone())
-            .with("/readyz", edge.clone())
+            .with_gateway_health(&edge)
             .with(
                 "/v1/coord/healthz",
                 health_router(CoordinatorMode::Alone(self.coordinator.group().clone()).health()),
@@ -253,8 +253,11 @@ impl Store {
         );
         let router = metrics_route::serve(&metrics, router, &settings.metrics, domain);
         let failed = self.coordinator.group().failed();
-        let serving =
-            tokio::spawn(server.run(router, gateway_options(&self.objects), stop.clone()));
+        let serving = tokio::spawn(server.run(
+            router,
+            gateway_options(&self.objects, &settings.s3),
+            stop.clone(),
+        ));
 
         let started = async {
             self.until_keyed(home).await;
@@ -354,7 +357,7 @@ impl Store {
             kid: key.kid,
             admin_token: Some(String::from_utf8_lossy(secrets.admin.expose()).into()),
             access_secret,
-            region: Some(settings.s3.front.region.clone()),
+            region: settings.s3.front.region.clone(),
         })
     }
 

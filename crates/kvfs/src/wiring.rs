@@ -21,6 +21,7 @@ use domain::urlkey::UrlKey;
 use domain::view::NodeView;
 use objects::Objects;
 
+use crate::s3_settings::S3;
 use crate::settings::GroupLog;
 use crate::tls::Links;
 
@@ -137,10 +138,13 @@ pub async fn open_group(platform: &Platform, dir: &Path, log: &GroupLog) -> Resu
 
 /// Returns the limits of a gateway's listener. Clients that hold memory of the body budget must be
 /// faster while others wait for it.
-pub fn gateway_options(objects: &Objects) -> ServerOptions {
+pub fn gateway_options(objects: &Objects, settings: &S3) -> ServerOptions {
     let objects = objects.clone();
     ServerOptions {
         slowest: Slowest::new(move || objects.slowest()),
+        idle_timeout: settings.idle_timeout,
+        proxies: settings.proxies.clone(),
+        is_public: true,
         ..ServerOptions::default()
     }
 }

@@ -54,7 +54,7 @@ async fn main() -> std::io::Result<()> {
     let front = Front {
         store: Arc::new(Memory::new(keys, now_ms).with_day(day_ms)),
         settings: Arc::new(Settings {
-            region: "us-east-1".into(),
+            region: None,
             domain: None,
             is_tls: false,
         }),

@@ -34,8 +34,8 @@ use tokio::sync::watch;
 use self::attributes::Outline;
 use crate::store::{
     AccessKey, Attribute, Attributes, Body, Browse, Bucket, Completion, Content, DecidedAt,
-    Deleted, Deletion, Listed, Object, ObjectLookup, ObjectPart, Page, Part, Readable, Setting,
-    Store, Stored, Upload, VersionId,
+    Deleted, Deletion, Listed, ListedBucket, Object, ObjectLookup, ObjectPart, Page, Part,
+    Readable, Setting, Store, Stored, Upload, VersionId,
 };
 use crate::wire::checksum::Algorithm;
 use crate::wire::error::{Code, Result, S3Error};
@@ -315,13 +315,18 @@ impl Store for Cluster {
         self.keys.borrow().iter().any(|key| key.user == name)
     }
 
-    async fn buckets_of(&self, owner: &str) -> Result<Vec<(BucketName, u64)>> {
+    async fn buckets_of(&self, owner: &str) -> Result<Vec<ListedBucket>> {
         let mut own = Vec::new();
         let mut page = self.buckets_after(None).await?;
         while !page.is_empty() {
-            let is_own = |found: &&FoundBucket| Outline::of(found).acl.owner == owner;
-            let found = page.iter().filter(is_own);
-            own.extend(found.map(|found| (found.name.clone(), found.row.created_ms)));
+            own.extend(page.iter().filter_map(|found| {
+                let outline = Outline::of(found);
+                (outline.acl.owner == owner).then(|| ListedBucket {
+                    name: found.name.clone(),
+                    created_ms: found.row.created_ms,
+                    location: outline.location,
+                })
+            }));
             page = self.buckets_after(page.last()).await?;
         }
         Ok(own)

@@ -13,11 +13,13 @@ mod body;
 mod buckets;
 mod budget;
 mod call;
+mod checksums;
 mod copy;
 mod deletes;
 mod forms;
 mod headers;
 mod list;
+mod list_metadata;
 mod objects;
 mod properties;
 mod refusal;
@@ -51,13 +53,23 @@ use refusal::{drain, refusal};
 /// The settings of an S3 listener.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// The region that signatures must name.
-    pub region: String,
+    /// The region that signatures must name. Without one, they can name any.
+    pub region: Option<String>,
     /// The domain whose subdomains are buckets.
     pub domain: Option<String>,
     /// Whether clients reach the listener through TLS.
     pub is_tls: bool,
 }
+
+impl Settings {
+    /// Returns the region that the store reports.
+    pub fn own_region(&self) -> &str {
+        self.region.as_deref().unwrap_or(DEFAULT_REGION)
+    }
+}
+
+/// The region of a store without one. Clients take it for the default too.
+const DEFAULT_REGION: &str = "us-east-1";
 
 /// An S3 listener.
 #[derive(Clone)]

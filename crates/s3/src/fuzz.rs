@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use bolero::check;
 use bytes::Bytes;
+use domain::timestamp as time;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use testkit::fuzz::{EXECUTIONS, damage, spell};
 
@@ -13,7 +14,7 @@ use crate::wire::digests::Digests;
 use crate::wire::sigv4::tests::{KEY, NOW, SECRET, authorization};
 use crate::wire::sigv4::{Payload, Request, Signature};
 use crate::wire::xml::{Element, XmlWriter};
-use crate::wire::{documents, operation, query, time};
+use crate::wire::{documents, operation, query};
 
 /// Headers and queries never cause a panic, and no signature is accepted without the secret.
 #[test]
@@ -170,7 +171,7 @@ fn documents_are_parsed_or_refused() {
                 }
                 documents::parts(&document).ok();
                 documents::tags(&document, 10).ok();
-                documents::location(&document).ok();
+                documents::new_bucket(&document, 10).ok();
                 documents::versioning(&document).ok();
                 if let Ok(root) = Element::parse(&document, "Delete") {
                     let again = XmlWriter::document("Delete", "", |xml| write(&root, xml));
@@ -291,7 +292,11 @@ fn times_and_digests_are_read_or_refused() {
             }
             let text = String::from_utf8_lossy(&text);
             let earliest = -62_135_596_800; // The year 1.
-            for time in [time::parse_stamp(&text), time::parse_rfc3339(&text)] {
+            for time in [
+                time::parse_stamp(&text),
+                time::parse_rfc3339(&text),
+                time::parse_http_date(&text),
+            ] {
                 assert!(time.is_none_or(|time| time >= earliest), "{text}");
             }
         });

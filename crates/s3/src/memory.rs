@@ -320,6 +320,13 @@ impl Contents {
     }
 
     fn check_deletion(&self, deletion: &Deletion) -> Result<()> {
+        let found = match deletion.version {
+            None => self.current(&deletion.key),
+            Some(version) => self.version(&deletion.key, version),
+        };
+        if deletion.seen.is_some() && deletion.seen != found.map(|it| LogPosition(it.number)) {
+            return Err(Code::OperationAborted.into());
+        }
         let Some(version) = deletion.version else {
             return self.check(&deletion.key, &deletion.when);
         };

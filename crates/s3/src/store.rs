@@ -60,11 +60,26 @@ pub struct Bucket {
     pub cors: Vec<cors::Rule>,
     /// When its objects are deleted.
     pub lifecycle: Vec<lifecycle::Rule>,
+    /// The `x-amz-transition-default-minimum-object-size` of these rules, if it is not the default.
+    /// Without transitions it has no effect, but Terraform reads it back.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub transition_minimum: Option<String>,
     /// The position at which these rules were stored, if that is not `changed_at`.
     pub lifecycle_at: Option<LogPosition>,
     /// The position of its last change. `None` if the store does not compare it.
     #[serde(skip)]
     pub changed_at: Option<LogPosition>,
+}
+
+/// A bucket in a list.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ListedBucket {
+    /// Its name.
+    pub name: BucketName,
+    /// See [`Bucket::created_ms`].
+    pub created_ms: u64,
+    /// See [`Bucket::location`].
+    pub location: Option<String>,
 }
 
 /// A change of one setting of a bucket.
@@ -79,7 +94,7 @@ pub enum Setting {
     Tags(Tags),
     Lock(BucketLock),
     Cors(Vec<cors::Rule>),
-    Lifecycle(Vec<lifecycle::Rule>),
+    Lifecycle(Vec<lifecycle::Rule>, Option<String>),
 }
 
 impl Bucket {
@@ -95,7 +110,11 @@ impl Bucket {
             Setting::Tags(tags) => self.tags = tags,
             Setting::Lock(lock) => self.lock = Some(lock),
             Setting::Cors(rules) => self.cors = rules,
-            Setting::Lifecycle(rules) => (self.lifecycle, self.lifecycle_at) = (rules, None),
+            Setting::Lifecycle(rules, minimum) => {
+                self.lifecycle = rules;
+                self.transition_minimum = minimum;
+                self.lifecycle_at = None;
+            }
         }
     }
 }
@@ -137,7 +156,16 @@ pub enum Attribute {
     LegalHold(bool),
 }
 
+/// The stored header with the storage class, unless that is `STANDARD`.
+pub const STORAGE_CLASS: &str = "x-amz-storage-class";
+
 impl Attributes {
+    /// Returns the storage class that the client has named. It has no effect on the data.
+    pub fn storage_class(&self) -> &str {
+        let stored = self.headers.iter().find(|(name, _)| name == STORAGE_CLASS);
+        stored.map_or("STANDARD", |(_, class)| class)
+    }
+
     /// Changes an attribute, if the lock allows it.
     pub fn set(&mut self, attribute: Attribute, now_ms: u64) -> Result<()> {
         match attribute {
@@ -339,7 +367,7 @@ impl Entry {
     }
 }
 
-/// Returns the text for a place in a list. The id of an upload begins with it.
+/// Returns the text for a place in a list. The id of an upload contains it.
 pub fn place_text(place: LogPosition) -> String {
     VersionId::Number(place.0).to_string()
 }
@@ -352,8 +380,10 @@ pub fn parse_place(text: &str) -> Option<LogPosition> {
     }
 }
 
-/// Returns the place of an upload in a list. A dash and a secret can follow it in the id.
+/// Returns the place of an upload in a list. In the id, a letter can stand before it, and a dash
+/// and a secret after it.
 pub fn upload_place(id: &str) -> Option<LogPosition> {
+    let id = id.strip_prefix('u').unwrap_or(id);
     parse_place(id.split_once('-').map_or(id, |(place, _)| place))
 }
 
@@ -438,9 +468,8 @@ pub trait Store: Send + Sync + 'static {
     /// Returns whether there is such a user. Only users can get permissions.
     fn is_user(&self, name: &str) -> bool;
 
-    /// Returns the buckets of a user with their [`Bucket::created_ms`], in the order of their
-    /// names.
-    async fn buckets_of(&self, owner: &str) -> Result<Vec<(BucketName, u64)>>;
+    /// Returns the buckets of a user, in the order of their names.
+    async fn buckets_of(&self, owner: &str) -> Result<Vec<ListedBucket>>;
     /// Returns a bucket as it was some time ago, without a request. A put that is based on it is
     /// refused if the settings have changed since then.
     fn recent_bucket(&self, name: &BucketName) -> Option<Arc<Bucket>>;

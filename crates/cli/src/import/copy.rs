@@ -8,10 +8,10 @@ use bootstrap::SystemClock;
 use client::S3;
 use client::native::Download;
 use client::s3::Target;
+use domain::timestamp::parse_rfc3339;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use s3::wire::query::encode;
-use s3::wire::time::parse_rfc3339;
 use s3::wire::xml::{Element, NAMESPACE, XmlWriter};
 
 use super::plan::Version;

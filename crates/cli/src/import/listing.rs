@@ -5,9 +5,9 @@ use std::collections::VecDeque;
 use anyhow::{Context, Result, bail};
 use client::S3;
 use client::s3::Target;
+use domain::timestamp::parse_rfc3339;
 use http::{HeaderMap, Method};
 use s3::wire::query::decode;
-use s3::wire::time::parse_rfc3339;
 use s3::wire::xml::Element;
 
 use super::plan::Version;

@@ -31,7 +31,7 @@ mod suite;
 mod tests;
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
@@ -136,13 +136,15 @@ pub(crate) fn open(settings: &Settings, disk: &Arc<dyn Disk>) -> io::Result<Arc<
 /// Syncs the files of `dir` and their names, then drops their cached pages, so that reads return
 /// the contents of the disk.
 fn settle(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
-    let files: Vec<PathBuf> = disk
-        .list(dir)?
-        .into_iter()
-        .map(|name| dir.join(name))
-        .collect();
-    for path in &files {
-        disk.open(path)?.sync_data()?;
+    let mut files = Vec::new();
+    for name in disk.list(dir)? {
+        let path = dir.join(name);
+        match disk.open(&path) {
+            // `lost+found`, if the log has a file system of its own.
+            Err(error) if error.kind() == io::ErrorKind::IsADirectory => continue,
+            file => file?.sync_data()?,
+        }
+        files.push(path);
     }
     disk.sync_dir(dir)?;
     files.iter().try_for_each(|path| disk.drop_cache(path))

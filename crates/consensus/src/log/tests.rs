@@ -1,5 +1,6 @@
 //! The log on a simulated disk, with crashes.
 
+use std::path::PathBuf;
 use testkit::entropy::split_mix;
 use testkit::sim_disk::SimDisk;
 

@@ -15,7 +15,7 @@ type Headers<'a> = &'a [(&'a str, &'a str)];
 /// A user with an access key.
 pub struct User<'a> {
     store: &'a Cluster,
-    key: AccessKey,
+    pub key: AccessKey,
     host: &'a str,
 }
 
@@ -76,12 +76,12 @@ impl<'a> User<'a> {
     }
 }
 
-fn start_with(variables: Headers<'_>) -> Cluster {
+pub fn start_with(variables: Headers<'_>) -> Cluster {
     support::up_in(tempfile::tempdir().unwrap(), &[], variables)
 }
 
 /// Runs a command that must succeed. Returns its stdout and its stderr.
-fn run(store: &Cluster, line: &str) -> (String, String) {
+pub fn run(store: &Cluster, line: &str) -> (String, String) {
     let output = store.run(&line.split(' ').collect::<Vec<_>>());
     assert!(output.status.success(), "{line}: {output:?}");
     (text(&output.stdout), text(&output.stderr))
@@ -91,19 +91,19 @@ fn json_of(store: &Cluster, line: &str) -> Value {
     serde_json::from_str(&run(store, &format!("{line} --output json")).0).unwrap()
 }
 
-fn text(bytes: &[u8]) -> String {
+pub fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
 #[track_caller]
-fn expect(response: &HttpResponse, status: u16, word: &str) {
+pub fn expect(response: &HttpResponse, status: u16, word: &str) {
     let body = text(&response.body);
     assert_eq!(response.status, status, "{body}");
     assert!(body.contains(word), "{body}");
 }
 
 /// Starts a store with the bucket `docs`.
-fn with_bucket() -> Cluster {
+pub fn with_bucket() -> Cluster {
     let store = support::up();
     run(&store, "mb docs");
     store

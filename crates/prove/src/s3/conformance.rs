@@ -37,20 +37,28 @@ const EXCLUDED: [&str; 15] = [
 /// The core tests at commit 8f0ae7b.
 const CORE_TESTS: u32 = 485;
 
+/// Further tests, by their names: those of the old signature, and of conditional deletes.
+const FURTHER: &str = "aws2 or (test_delete_object and if_match)";
+const FURTHER_TESTS: u32 = 39;
+
+const TENANTS: &str = "needs tenants, which only Ceph has";
+const NOT_SENT: &str = "botocore replaces the header that the test changes; fails on Ceph too";
+const MISSING: &str = "expects 204 for If-Match on a missing object; AWS gives 404";
+
 /// The tests that cannot pass, and why. Any other failure fails the section.
-const EXPECTED_FAILURES: [(&str, &str); 3] = [
-    (
-        "test_bucket_policy_different_tenant",
-        "needs tenants, which only Ceph has",
-    ),
-    (
-        "test_bucket_policy_tenanted_bucket",
-        "needs tenants, which only Ceph has",
-    ),
-    (
-        "test_get_object_torrent",
-        "expects 404 for a feature that does not exist",
-    ),
+#[rustfmt::skip]
+const EXPECTED_FAILURES: [(&str, &str); 11] = [
+    ("test_bucket_policy_different_tenant", TENANTS),
+    ("test_bucket_policy_tenanted_bucket", TENANTS),
+    ("test_get_object_torrent", "expects 404 for a feature that does not exist"),
+    ("test_bucket_create_bad_authorization_invalid_aws2", NOT_SENT),
+    ("test_bucket_create_bad_date_none_aws2", NOT_SENT),
+    ("test_object_create_bad_authorization_incorrect_aws2", NOT_SENT),
+    ("test_object_create_bad_authorization_invalid_aws2", NOT_SENT),
+    ("test_object_create_bad_date_none_aws2", NOT_SENT),
+    ("test_delete_object_current_if_match", MISSING),
+    ("test_delete_object_if_match", MISSING),
+    ("test_delete_object_version_if_match", MISSING),
 ];
 
 /// A day of lifecycle rules. The tests expect ten seconds.
@@ -95,29 +103,20 @@ pub async fn run(tests: &Path) -> Result<()> {
     std::fs::write(&settings, configuration(&up.edge().address)?)?;
 
     let marks = EXCLUDED.map(|mark| format!("not {mark}")).join(" and ");
-    let mut pytest = Command::new(tools.join("python"));
-    pytest.current_dir(tests).env("S3TEST_CONF", settings);
-    pytest.args([
-        "-m",
-        "pytest",
-        "-q",
-        "--tb=line",
-        "-p",
-        "no:cacheprovider",
-        "-m",
-        &marks,
-    ]);
-    pytest.args([
-        "s3tests/functional/test_s3.py",
-        "s3tests/functional/test_headers.py",
-    ]);
-    let output = pytest
-        .stdin(Stdio::null())
-        .output()
-        .await
-        .context("running pytest")?;
+    let pytest = async |selection: [&str; 2]| {
+        let mut pytest = Command::new(tools.join("python"));
+        pytest.current_dir(tests).env("S3TEST_CONF", &settings);
+        pytest.env("AWS_EC2_METADATA_DISABLED", "true");
+        pytest.args(["-m", "pytest", "-q", "--tb=line", "-p", "no:cacheprovider"]);
+        pytest.args(selection).stdin(Stdio::null());
+        pytest.args(["test_s3.py", "test_headers.py"].map(|it| format!("s3tests/functional/{it}")));
+        pytest.output().await.context("running pytest")
+    };
+    let further = judge(&pytest(["-k", FURTHER]).await?, FURTHER_TESTS);
+    let core = judge(&pytest(["-m", &marks]).await?, CORE_TESTS);
     up.stop().await?;
-    judge(&output)
+    further.map_err(|error| error.context(format!("core tests: {core:?}")))?;
+    core
 }
 
 /// Creates a Python environment whose programs are in `tools`, and installs packages in it.
@@ -164,7 +163,7 @@ fn configuration(address: &str) -> Result<String> {
     Ok(text)
 }
 
-fn judge(output: &Output) -> Result<()> {
+fn judge(output: &Output, expected: u32) -> Result<()> {
     let text = String::from_utf8_lossy(&output.stdout);
     let mut unexpected = Vec::new();
     // For example `FAILED s3tests/functional/test_s3.py::test_name - the reason`.
@@ -193,8 +192,8 @@ fn judge(output: &Output) -> Result<()> {
     let (passed, failed) = (count("passed"), count("failed") + count("error"));
     number("tests passed, failed", format!("{passed}, {failed}"));
     ensure!(
-        passed + failed >= CORE_TESTS,
-        "fewer than {CORE_TESTS} tests ran: {summary}\n{}",
+        passed + failed >= expected,
+        "fewer than {expected} tests ran: {summary}\n{}",
         String::from_utf8_lossy(&output.stderr)
     );
     ensure!(unexpected.is_empty(), "{}", unexpected.join("\n"));

@@ -5,6 +5,7 @@ mod conformance;
 mod first_minute;
 mod import;
 mod lists;
+mod programs;
 mod speed;
 mod upgrade;
 
@@ -34,6 +35,37 @@ pub fn sections() -> Vec<Section> {
             Need::Program("restic"),
             Need::Python("boto3"),
         ]),
+        Section::test(
+            "members",
+            "each member of botocore's model has its effect, or is refused",
+            |quick| run(programs::members(quick)),
+        )
+        .needs(&[Need::Python("boto3")]),
+        Section::long(
+            "applications",
+            "mc, OpenTofu, minio-js, the JavaScript SDK and django-storages",
+            |_| run(programs::applications()),
+        )
+        .needs(&[
+            Need::Program("mc"),
+            Need::Program("tofu"),
+            Need::Program("npm"),
+            Need::Variable("TOFU_PLUGINS", "a directory with the AWS provider"),
+        ]),
+        Section::long(
+            "proxies",
+            "a browser uploads through nginx and Traefik, as the manual sets them up",
+            |_| run(programs::proxies()),
+        )
+        .needs(&[
+            Need::Program("nginx"),
+            Need::Program("traefik"),
+            Need::Program("chromium"),
+        ]),
+        Section::long("differences", "the same requests to MinIO", |_| {
+            run(programs::differences())
+        })
+        .needs(&[Need::Variable("MINIO", "the server of MinIO")]),
         Section::test(
             "import",
             "buckets of another store, from a `kvfs up` or from the server in MINIO",

@@ -285,7 +285,14 @@ fn grantee_in_header(text: &str, is_user: &dyn Fn(&str) -> bool) -> Result<Grant
 }
 
 fn grantee_in_document(grantee: &Element<'_>, is_user: &dyn Fn(&str) -> bool) -> Result<Grantee> {
-    if let Some(name) = grantee.text_of("ID")? {
+    let kinds = ["CanonicalUser", "Group", "AmazonCustomerByEmail"];
+    if let Some(kind) = grantee.kind.as_deref().filter(|it| !kinds.contains(it)) {
+        let message = format!(
+            "A grantee has the type {kind}; expected {}.",
+            kinds.join(", ")
+        );
+        Err(S3Error::new(Code::MalformedACLError, message))
+    } else if let Some(name) = grantee.text_of("ID")? {
         user(name.trim(), is_user)
     } else if let Some(uri) = grantee.text_of("URI")? {
         group(uri)

@@ -7,10 +7,10 @@
 //! A lock protects versions and not keys. So a delete without a version succeeds, and leaves a
 //! delete marker in front of the protected version.
 
+use domain::timestamp::parse_rfc3339_ms;
 use serde::{Deserialize, Serialize};
 
 use crate::wire::error::{Code, Result, S3Error};
-use crate::wire::time::parse_rfc3339;
 use crate::wire::xml::{Element, XmlWriter, malformed};
 
 /// The longest default retention: a hundred years, in days.
@@ -132,7 +132,10 @@ impl BucketLock {
         let Some(rule) = root.child("Rule")? else {
             return Ok(Self::default());
         };
-        let default = rule.child("DefaultRetention")?.ok_or(Code::MalformedXML)?;
+        rule.only(&["DefaultRetention"])?;
+        let default = rule.child("DefaultRetention")?;
+        let default = default.ok_or_else(|| malformed("Rule has no DefaultRetention"))?;
+        default.only(&["Mode", "Days", "Years"])?;
         let (length, in_years) = match (default.text_of("Days")?, default.text_of("Years")?) {
             (Some(days), None) => (days, false),
             (None, Some(years)) => (years, true),
@@ -203,11 +206,12 @@ impl Retention {
 
     /// Creates a retention from the name of its mode and its date.
     pub fn new(mode: &str, until: &str) -> Result<Self> {
-        let seconds = parse_rfc3339(until.trim()).and_then(|seconds| u64::try_from(seconds).ok());
-        let seconds = seconds.ok_or_else(|| malformed(format!("invalid date {until}")))?;
+        let until_ms = parse_rfc3339_ms(until.trim()).and_then(|ms| u64::try_from(ms).ok());
+        let expected = "expected one such as 2040-05-01T12:00:00Z";
         Ok(Self {
             mode: Mode::parse(mode)?,
-            until_ms: seconds * 1000,
+            until_ms: until_ms
+                .ok_or_else(|| malformed(format!("invalid date {until}; {expected}")))?,
         })
     }
 }

@@ -5,11 +5,12 @@
 //! than its author wanted.
 
 mod denials;
+mod shape;
 
 use std::fmt;
 use std::marker::PhantomData;
-use std::net::IpAddr;
 
+use domain::network::Network;
 use serde::de::{Error, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
@@ -227,28 +228,10 @@ fn parse(text: &str) -> Result<Vec<Statement>> {
     if text.len() > MAX_BYTES {
         return Err(malformed(format!("it is longer than {MAX_BYTES} bytes")));
     }
-    let document: Document = serde_json::from_str(text).map_err(|error| {
-        malformed(problem_in_statements(text).unwrap_or_else(|| error.to_string()))
-    })?;
+    let document: Document =
+        serde_json::from_str(text).map_err(|_| malformed(shape::problem(text)))?;
     let statements = document.statement.into_vec()?;
     statements.into_iter().map(Statement::check).collect()
-}
-
-/// Returns why a statement cannot be read. The error of the whole document only says that
-/// `Statement` is neither one statement nor a list.
-fn problem_in_statements(text: &str) -> Option<String> {
-    let document: Value = serde_json::from_str(text).ok()?;
-    let statements = match document.get("Statement")? {
-        Value::Array(statements) => &statements[..],
-        one => std::slice::from_ref(one),
-    };
-    statements.iter().find_map(|statement| {
-        let mut negations = ["NotAction", "NotPrincipal", "NotResource"].into_iter();
-        match negations.find(|name| statement.get(name).is_some()) {
-            Some(name) => Some(format!("{name} is not supported; use {}", &name[3..])),
-            None => Some(RawStatement::deserialize(statement).err()?.to_string()),
-        }
-    })
 }
 
 /// Returns the actions that a pattern such as `s3:Get*` stands for.
@@ -476,7 +459,7 @@ impl Condition {
                 return Err(malformed(format!("{key} must be true or false")));
             } else if value.contains("${") {
                 return Err(malformed(format!("variables are not supported in {value}")));
-            } else if kind == Operator::Address && parse_net(value).is_none() {
+            } else if kind == Operator::Address && Network::parse(value).is_none() {
                 return Err(malformed(format!(
                     "{key}: expected an address such as 10.0.0.0/8, found {value}"
                 )));
@@ -528,8 +511,8 @@ impl Condition {
             Operator::Equals => expected == value,
             Operator::EqualsIgnoreCase | Operator::Bool => expected.eq_ignore_ascii_case(value),
             Operator::Like => matches(expected, value),
-            Operator::Address => match (parse_net(expected), value.parse()) {
-                (Some(net), Ok(address)) => contains(net, address),
+            Operator::Address => match (Network::parse(expected), value.parse()) {
+                (Some(net), Ok(address)) => net.contains(address),
                 _ => false,
             },
             Operator::Null => false,
@@ -541,11 +524,8 @@ impl Condition {
         let is_narrow = |expected: &String| match self.operator {
             Operator::Equals | Operator::EqualsIgnoreCase => true,
             Operator::Like => !expected.contains('*'),
-            Operator::Address => match parse_net(expected) {
-                Some((IpAddr::V4(_), bits)) => bits >= 8,
-                Some((IpAddr::V6(_), bits)) => bits >= 32,
-                None => false,
-            },
+            Operator::Address => Network::parse(expected)
+                .is_some_and(|net| net.bits >= if net.address.is_ipv4() { 8 } else { 32 }),
             Operator::Null | Operator::Bool => false,
         };
         ["aws:sourceip", "aws:username"].contains(&self.key.as_str())
@@ -595,30 +575,6 @@ fn is_known_key(key: &str) -> bool {
         "s3:requestobjecttag/",
     ];
     names.contains(&key) || groups.iter().any(|group| key.starts_with(group))
-}
-
-/// Parses `10.0.0.0/8`. An address without a length means only itself.
-fn parse_net(text: &str) -> Option<(IpAddr, u32)> {
-    let (address, bits) = text.split_once('/').unwrap_or((text, ""));
-    let address: IpAddr = address.parse().ok()?;
-    let all = if address.is_ipv4() { 32 } else { 128 };
-    let bits = if bits.is_empty() {
-        all
-    } else {
-        bits.parse().ok()?
-    };
-    (bits <= all).then_some((address, bits))
-}
-
-fn contains((net, bits): (IpAddr, u32), address: IpAddr) -> bool {
-    let differ = match (net, address.to_canonical()) {
-        (IpAddr::V4(net), IpAddr::V4(address)) => {
-            u128::from(net.to_bits() ^ address.to_bits()) << 96
-        }
-        (IpAddr::V6(net), IpAddr::V6(address)) => net.to_bits() ^ address.to_bits(),
-        _ => return false,
-    };
-    differ.leading_zeros() >= bits
 }
 
 fn malformed(what: String) -> S3Error {

@@ -110,6 +110,7 @@ pub(super) struct Outline {
     pub acl: Acl,
     #[serde(default)]
     pub lifecycle: Vec<IgnoredAny>,
+    pub location: Option<String>,
 }
 
 impl Outline {
@@ -120,6 +121,7 @@ impl Outline {
         serde_json::from_slice(attributes).unwrap_or_else(|_| Self {
             acl: Acl::private(ADMIN),
             lifecycle: Vec::new(),
+            location: None,
         })
     }
 }
@@ -228,11 +230,13 @@ pub(super) const SECRET: &str = "-upload";
 
 /// Returns the id of the upload at this position, or that it had before it was completed.
 pub(super) fn id_of(at: LogPosition, attributes: &Attributes) -> String {
-    let secret = attributes.request.as_deref();
-    place_text(at)
-        + secret
-            .filter(|it| it.starts_with(SECRET))
-            .unwrap_or_default()
+    let secret = attributes.request.as_deref().unwrap_or_default();
+    match secret.strip_prefix(SECRET) {
+        // Some XML parsers read an id that begins with digits as a number.
+        Some(rest) if rest.starts_with('-') => format!("u{}{rest}", place_text(at)),
+        Some(_) => place_text(at) + secret,
+        None => place_text(at),
+    }
 }
 
 /// Returns an upload.

@@ -39,7 +39,7 @@ impl Cluster {
         checksum: Option<(Algorithm, bool)>,
         mut attributes: Attributes,
     ) -> Result<String> {
-        let secret = || format!("{SECRET}{:032x}", self.entropy.u128());
+        let secret = || format!("{SECRET}-{:032x}", self.entropy.u128());
         attributes.request = self.are_gateways_new().await?.then(secret);
         let decided_at = attributes.decided_at;
         let stored = StoredUpload {

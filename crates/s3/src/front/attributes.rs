@@ -42,13 +42,21 @@ fn new_lock(call: &Call<'_>, bucket: &Bucket) -> Result<ObjectLock> {
             (Some(mode), Some(until)) => {
                 Some(Retention::new(mode, until)?.must_last(call.front.clock.wall_ms())?)
             }
-            _ => return Err(Code::InvalidArgument.into()),
+            _ => {
+                let message = "Send both x-amz-object-lock-mode and \
+                               x-amz-object-lock-retain-until-date, or neither.";
+                return Err(S3Error::new(Code::InvalidArgument, message));
+            }
         },
         legal_hold: match hold {
             None => None,
             Some("ON") => Some(true),
             Some("OFF") => Some(false),
-            Some(_) => return Err(Code::InvalidArgument.into()),
+            Some(other) => {
+                let message =
+                    format!("x-amz-object-lock-legal-hold is {other}; expected ON or OFF.");
+                return Err(S3Error::new(Code::InvalidArgument, message));
+            }
         },
     };
     if bucket.lock.is_none() && lock != ObjectLock::default() {

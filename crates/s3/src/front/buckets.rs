@@ -6,16 +6,16 @@ use axum::response::Response;
 use super::attributes::refuse_public;
 use super::call::Call;
 use super::headers::sorted;
-use super::{document, empty, set};
+use super::{DEFAULT_REGION, document, empty, set};
 use crate::access::acl::{Acl, Permission, write_user};
 use crate::access::lock::BucketLock;
 use crate::access::policy::{self, Policy};
 use crate::access::{Caller, Ownership, PublicAccess};
-use crate::store::{Bucket, Setting, Versioning};
-use crate::wire::address::problem_with_name;
+use crate::store::{Bucket, ListedBucket, Setting, Versioning};
+use crate::wire::address::{is_region, problem_with_name};
 use crate::wire::error::{Code, REGION, Result, S3Error};
 use crate::wire::operation::Operation;
-use crate::wire::xml::{Element, NAMESPACE, XmlWriter};
+use crate::wire::xml::{Element, NAMESPACE, XmlWriter, malformed};
 use crate::wire::{cors, documents, lifecycle};
 
 /// The longest document with a setting, in bytes.
@@ -29,6 +29,13 @@ const MAX_PAGE: usize = 10_000;
 
 /// The most tags of a bucket.
 const MAX_TAGS: usize = 50;
+
+const OWNERSHIPS: &str = "BucketOwnerEnforced, BucketOwnerPreferred or ObjectWriter";
+
+/// The header with the size from which objects would move to another storage class, and its values.
+/// The first one is the default.
+const MINIMUM: &str = "x-amz-transition-default-minimum-object-size";
+const MINIMUMS: [&str; 2] = ["all_storage_classes_128K", "varies_by_storage_class"];
 
 pub(super) async fn list(call: &Call<'_>) -> Result<Response> {
     let Caller::User(user) = &call.caller else {
@@ -45,24 +52,43 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Response> {
         return Err(S3Error::new(Code::InvalidArgument, message));
     }
     let mut buckets = call.store().buckets_of(user).await?;
-    buckets.retain(|(name, _)| name.as_str().starts_with(prefix) && name.as_str() > after);
+    let wanted = call.parameter("bucket-region").filter(|it| !it.is_empty());
+    buckets.retain(|ListedBucket { name, location, .. }| {
+        name.as_str().starts_with(prefix)
+            && name.as_str() > after
+            && wanted.is_none_or(|wanted| wanted == region(call, location))
+    });
     let next = buckets.get(limit).and(buckets.get(limit.saturating_sub(1)));
 
     let text = XmlWriter::document("ListAllMyBucketsResult", NAMESPACE, |xml| {
         write_user(xml, "Owner", user);
         xml.element("Buckets", |xml| {
-            for (name, created_ms) in buckets.iter().take(limit) {
+            for bucket in buckets.iter().take(limit) {
                 xml.element("Bucket", |xml| {
-                    xml.text("Name", name);
-                    xml.text("CreationDate", domain::timestamp::rfc3339(*created_ms));
+                    xml.text("Name", &bucket.name);
+                    xml.text(
+                        "CreationDate",
+                        domain::timestamp::rfc3339(bucket.created_ms),
+                    );
+                    xml.text("BucketRegion", region(call, &bucket.location));
                 });
             }
         });
-        if let Some((name, _)) = next {
-            xml.text("ContinuationToken", name);
+        if let Some(next) = next {
+            xml.text("ContinuationToken", &next.name);
+        }
+        if !prefix.is_empty() {
+            xml.text("Prefix", prefix);
         }
     });
     Ok(document(text))
+}
+
+/// Returns the region of a bucket with this location. Clients sign with it, so the region of the
+/// store comes first.
+fn region<'a>(call: &Call<'a>, location: &'a Option<String>) -> &'a str {
+    let own = call.front.settings.region.as_ref();
+    own.or(location.as_ref()).map_or(DEFAULT_REGION, |it| it)
 }
 
 pub(super) async fn create(call: &Call<'_>) -> Result<Response> {
@@ -74,11 +100,13 @@ pub(super) async fn create(call: &Call<'_>) -> Result<Response> {
         let message = format!("The name {name} is invalid: {problem}.");
         return Err(S3Error::new(Code::InvalidBucketName, message));
     }
-    let has_lock = call.header("x-amz-bucket-object-lock-enabled");
-    let has_lock = has_lock.is_some_and(|value| value.eq_ignore_ascii_case("true"));
+    let has_lock = call.flag("x-amz-bucket-object-lock-enabled")?;
     let ownership = match call.header("x-amz-object-ownership") {
         None => None,
-        Some(name) => Some(Ownership::parse(name).ok_or(Code::InvalidArgument)?),
+        Some(name) => Some(Ownership::parse(name).ok_or_else(|| {
+            let message = format!("x-amz-object-ownership is {name}; expected {OWNERSHIPS}.");
+            S3Error::new(Code::InvalidArgument, message)
+        })?),
     };
     let acl = Acl::in_headers(call.headers, &user, &user, &|name| {
         call.store().is_user(name)
@@ -87,12 +115,13 @@ pub(super) async fn create(call: &Call<'_>) -> Result<Response> {
     if ownership == Some(Ownership::BucketOwnerEnforced) && !is_private {
         return Err(Code::InvalidBucketAclWithObjectOwnership.into());
     }
-    let location = documents::location(call.document(MAX_DOCUMENT).await?)?;
+    let new = documents::new_bucket(call.document(MAX_DOCUMENT).await?, MAX_TAGS)?;
     let bucket = Bucket {
         acl: acl.unwrap_or_else(|| Acl::private(&user)),
         ownership,
         owns_objects: call.header("x-amz-kvfs-owns-objects") == Some("true"),
-        location: location.clone(),
+        location: new.location,
+        tags: sorted(new.tags),
         lock: has_lock.then(BucketLock::default),
         // A lock protects versions, so there must be some.
         versioning: if has_lock {
@@ -102,15 +131,21 @@ pub(super) async fn create(call: &Call<'_>) -> Result<Response> {
         },
         ..Bucket::default()
     };
-    if location.is_some_and(|location| location != call.front.settings.region) {
-        return Err(Code::InvalidLocationConstraint.into());
+    if let Some(location) = &bucket.location {
+        let own = region(call, &bucket.location);
+        if !is_region(location) || location != own {
+            let own = call.front.settings.own_region();
+            let message = format!("The location {location} is invalid; expected {own}.");
+            return Err(S3Error::new(Code::InvalidLocationConstraint, message));
+        }
     }
 
     match call.store().create_bucket(&name, bucket.clone()).await? {
         Some(known) if known.acl != bucket.acl => Err(Code::BucketAlreadyExists.into()),
         Some(known)
             if known.ownership != bucket.ownership
-                || known.lock.is_some() != bucket.lock.is_some() =>
+                || known.lock.is_some() != bucket.lock.is_some()
+                || !bucket.tags.is_empty() && known.tags != bucket.tags =>
         {
             Err(Code::BucketAlreadyOwnedByYou.into())
         }
@@ -132,9 +167,10 @@ pub(super) async fn delete(call: &Call<'_>) -> Result<Response> {
 }
 
 pub(super) async fn head(call: &Call<'_>) -> Result<Response> {
-    call.bucket("s3:ListBucket", Some(Permission::Read)).await?;
+    let bucket = call.bucket("s3:ListBucket", Some(Permission::Read)).await?;
     let mut response = empty(StatusCode::OK);
-    set(&mut response, REGION, &call.front.settings.region);
+    set(&mut response, REGION, region(call, &bucket.location));
+    set(&mut response, "x-amz-access-point-alias", "false");
     Ok(response)
 }
 
@@ -143,8 +179,10 @@ pub(super) async fn location(call: &Call<'_>) -> Result<Response> {
         .bucket("s3:GetBucketLocation", Some(Permission::Read))
         .await?;
     // An empty location means us-east-1.
-    let region = Some(call.front.settings.region.clone()).filter(|region| region != "us-east-1");
-    let location = bucket.location.clone().or(region).unwrap_or_default();
+    let location = match region(call, &bucket.location) {
+        DEFAULT_REGION if bucket.location.is_none() => "",
+        region => region,
+    };
     let text = XmlWriter::document("LocationConstraint", NAMESPACE, |xml| {
         xml.content(location);
     });
@@ -260,7 +298,9 @@ pub(super) async fn policy(call: &Call<'_>) -> Result<Response> {
             let bucket = call.bucket("s3:PutBucketPolicy", None).await?;
             refuse_anonymous(call)?;
             let text = call.document(policy::MAX_BYTES).await?;
-            let text = String::from_utf8(text.to_vec()).map_err(|_| Code::MalformedPolicy)?;
+            let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
+            let text = String::from_utf8(text.to_vec())
+                .map_err(|_| S3Error::new(Code::MalformedPolicy, "The policy is not UTF-8."))?;
             let policy = Policy::parse(text)?;
             let name = call.bucket_name()?.as_str();
             policy.check_resources(name)?;
@@ -344,9 +384,11 @@ pub(super) async fn ownership(call: &Call<'_>) -> Result<Response> {
             let bucket = call.bucket("s3:PutBucketOwnershipControls", None).await?;
             let text = call.document(MAX_DOCUMENT).await?;
             let root = Element::parse(text, "OwnershipControls")?;
-            let rule = root.child("Rule")?.ok_or(Code::MalformedXML)?;
+            let rule = root.child("Rule")?;
+            let rule = rule.ok_or_else(|| malformed("there is no Rule"))?;
             let ownership = Ownership::parse(rule.required("ObjectOwnership")?);
-            let ownership = ownership.ok_or(Code::MalformedXML)?;
+            let ownership = ownership
+                .ok_or_else(|| malformed(format!("ObjectOwnership must be {OWNERSHIPS}")))?;
             let is_private = bucket.acl == Acl::private(&bucket.acl.owner);
             if ownership == Ownership::BucketOwnerEnforced && !is_private {
                 return Err(Code::InvalidBucketAclWithObjectOwnership.into());
@@ -453,17 +495,28 @@ pub(super) async fn lifecycle(call: &Call<'_>) -> Result<Response> {
         Operation::GetBucketLifecycleConfiguration if bucket.lifecycle.is_empty() => {
             Err(Code::NoSuchLifecycleConfiguration.into())
         }
-        Operation::GetBucketLifecycleConfiguration => Ok(document(XmlWriter::document(
-            "LifecycleConfiguration",
-            NAMESPACE,
-            |xml| lifecycle::write(&bucket.lifecycle, xml),
-        ))),
+        Operation::GetBucketLifecycleConfiguration => {
+            let write = |xml: &mut XmlWriter| lifecycle::write(&bucket.lifecycle, xml);
+            let text = XmlWriter::document("LifecycleConfiguration", NAMESPACE, write);
+            let mut response = document(text);
+            let minimum = bucket.transition_minimum.as_deref();
+            set(&mut response, MINIMUM, minimum.unwrap_or(MINIMUMS[0]));
+            Ok(response)
+        }
         Operation::DeleteBucketLifecycle => {
-            change(call, &bucket, Setting::Lifecycle(Vec::new())).await
+            change(call, &bucket, Setting::Lifecycle(Vec::new(), None)).await
         }
         _ => {
+            let minimum = call.header(MINIMUM).unwrap_or(MINIMUMS[0]);
+            if !MINIMUMS.contains(&minimum) {
+                let message = format!("{MINIMUM} must be {}.", MINIMUMS.join(" or "));
+                return Err(S3Error::new(Code::InvalidArgument, message));
+            }
             let rules = lifecycle::parse(call.document(MAX_LIFECYCLE).await?)?;
-            change(call, &bucket, Setting::Lifecycle(rules)).await
+            let stored = (minimum != MINIMUMS[0]).then(|| minimum.to_string());
+            let mut response = change(call, &bucket, Setting::Lifecycle(rules, stored)).await?;
+            set(&mut response, MINIMUM, minimum);
+            Ok(response)
         }
     }
 }

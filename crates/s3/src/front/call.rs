@@ -7,10 +7,12 @@ use axum::body::{Body, BodyDataStream};
 use axum::extract::ConnectInfo;
 use axum::http::HeaderMap;
 use axum::http::request::Parts;
+use bootstrap::proxies::ForwardedTls;
 use domain::change::Precondition;
 use domain::record::ObjectName;
 use domain::{BucketName, ObjectKey};
 use parking_lot::Mutex;
+use percent_encoding::percent_encode;
 
 use super::audit::Seen;
 use super::body::{CheckedBody, Signer};
@@ -22,13 +24,14 @@ use crate::access::acl::{Acl, Permission};
 use crate::access::policy::{Decision, Policy, with_version};
 use crate::access::{AccessRequest, Caller};
 use crate::store::{Bucket, ObjectLookup, Store, Tags, VersionId, Versioning};
-use crate::wire::address::{Address, parse_source};
+use crate::wire::address::{Address, bucket_in, parse_source};
+use crate::wire::checksum::Algorithm;
 use crate::wire::digests::Digests;
 use crate::wire::documents;
 use crate::wire::error::{Code, Result, S3Error};
-use crate::wire::old_url::OldSignature;
 use crate::wire::operation::{self, Operation};
 use crate::wire::query;
+use crate::wire::sigv2::OldSignature;
 use crate::wire::sigv4::{Payload, Request, Seed, Signature};
 
 /// The bucket or object that a right is for.
@@ -61,6 +64,8 @@ pub(super) struct Call<'a> {
     query: Vec<(String, String)>,
     /// Where the client is, if it is known.
     peer: Option<IpAddr>,
+    /// Whether the client has connected over TLS, to the gateway or to a trusted proxy.
+    is_tls: bool,
     payload: Payload,
     seed: Option<Seed>,
     signer: Option<Signer>,
@@ -97,6 +102,7 @@ impl<'a> Call<'a> {
         let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
         let query = query::pairs(raw_query).map(|(name, value)| (text(name), text(value)));
         let peer = parts.extensions.get::<ConnectInfo<SocketAddr>>();
+        let forwarded = parts.extensions.get::<ForwardedTls>();
         let mut call = Self {
             front,
             operation,
@@ -105,6 +111,7 @@ impl<'a> Call<'a> {
             address,
             query: query.collect(),
             peer: peer.map(|peer| peer.0.ip()),
+            is_tls: forwarded.map_or(front.settings.is_tls, |it| it.0),
             payload: Payload::Unsigned,
             seed: None,
             signer: None,
@@ -126,14 +133,13 @@ impl<'a> Call<'a> {
         if operation == Operation::Preflight {
             return Ok(call);
         }
-        match Signature::find(&request)? {
-            Some(signature) => call.identify_caller(&signature, &request)?,
-            None => {
-                call.payload = Payload::of_anonymous(headers)?;
-                if let Some(signature) = OldSignature::find(raw_query)? {
-                    call.identify_caller_of_url(&signature, &request)?;
-                }
-            }
+        if let Some(signature) = OldSignature::find(&request)? {
+            call.identify_old_caller(&signature, &request)?;
+            call.payload = Payload::of_anonymous(headers)?;
+        } else if let Some(signature) = Signature::find(&request)? {
+            call.identify_caller(&signature, &request)?;
+        } else {
+            call.payload = Payload::of_anonymous(headers)?;
         }
         headers::check(headers)?;
         Ok(call)
@@ -144,7 +150,7 @@ impl<'a> Call<'a> {
         let key = key.ok_or(Code::InvalidAccessKeyId)?;
         // A client that does not know the region yet asks for it.
         let is_asking = self.operation == Operation::GetBucketLocation;
-        let region = (!is_asking).then_some(self.front.settings.region.as_str());
+        let region = self.front.settings.region.as_deref().filter(|_| !is_asking);
         let now = (self.front.clock.wall_ms() / 1000) as i64;
         self.seed = Some(signature.verify(request, &key.secret, region, now)?);
         self.payload = signature.payload();
@@ -157,7 +163,7 @@ impl<'a> Call<'a> {
         Ok(())
     }
 
-    fn identify_caller_of_url(
+    fn identify_old_caller(
         &mut self,
         signature: &OldSignature,
         request: &Request<'_>,
@@ -165,10 +171,41 @@ impl<'a> Call<'a> {
         let key = self.store().access_key(signature.access_key());
         let key = key.ok_or(Code::InvalidAccessKeyId)?;
         let now = (self.front.clock.wall_ms() / 1000) as i64;
-        let (method, headers) = (request.method, request.headers);
-        signature.verify(method, &self.address, headers, &key.secret, now)?;
-        self.set_caller(signature.access_key(), key.user, "old url");
+        signature.verify(request, self.host_bucket(), &key.secret, now)?;
+        let kind = if signature.is_presigned() {
+            "old url"
+        } else {
+            "old header"
+        };
+        self.set_caller(signature.access_key(), key.user, kind);
         Ok(())
+    }
+
+    /// Returns the bucket that the host names, if it names one.
+    fn host_bucket(&self) -> Option<&str> {
+        bucket_in(self.header("host")?, self.front.settings.domain.as_deref()?)
+    }
+
+    /// Returns the URL of an object in the bucket of the request, as the client can reach it.
+    pub fn url_of(&self, name: &ObjectName) -> String {
+        // Browsers resolve `.` and `..` between slashes.
+        let mut segments = name.key.as_bytes().split(|byte| *byte == b'/');
+        let has_dots = segments.any(|it| it == b"." || it == b"..");
+        let encoded = if has_dots {
+            query::ENCODED
+        } else {
+            query::ENCODED_PATH
+        };
+        let key = percent_encode(name.key.as_bytes(), encoded);
+        let path = match self.host_bucket() {
+            Some(_) => format!("/{key}"),
+            None => format!("/{}/{key}", name.bucket),
+        };
+        let scheme = if self.is_tls { "https" } else { "http" };
+        match self.header("host") {
+            Some(host) => format!("{scheme}://{host}{path}"),
+            None => path,
+        }
     }
 
     fn set_caller(&mut self, id: &str, user: String, signature: &'static str) {
@@ -209,6 +246,7 @@ impl<'a> Call<'a> {
             address: Address::Object(self.bucket_name()?.clone(), key),
             query: Vec::new(),
             peer: self.peer,
+            is_tls: self.is_tls,
             payload: Payload::Unsigned,
             seed: None,
             signer: None,
@@ -284,6 +322,21 @@ impl<'a> Call<'a> {
         self.headers.get(name)?.to_str().ok()
     }
 
+    /// Returns the truth value of a header, or `false` if there is none.
+    pub fn flag(&self, name: &str) -> Result<bool> {
+        let value = self.header(name).unwrap_or("false").to_ascii_lowercase();
+        value.parse().map_err(|_| {
+            let message = format!("{name} is {value}; expected true or false.");
+            S3Error::new(Code::InvalidArgument, message)
+        })
+    }
+
+    /// Returns whether a parameter is `true`.
+    pub fn asks_for(&self, name: &str) -> bool {
+        let value = self.parameter(name);
+        value.is_some_and(|value| value.eq_ignore_ascii_case("true"))
+    }
+
     /// Returns the tags that the request gives to an object. Policies can have conditions on them.
     pub fn new_tags(&self) -> Result<Tags> {
         if let Some(tags) = self.new_tags.get() {
@@ -311,6 +364,8 @@ impl<'a> Call<'a> {
 
     /// Returns the condition of a change.
     pub async fn precondition(&self) -> Result<Precondition> {
+        let supported = api::conditions::check_write(self.headers);
+        supported.map_err(|problem| S3Error::new(Code::NotImplemented, problem + "."))?;
         let names_a_tag = |name| self.header(name).is_some_and(|tags| tags.trim() != "*");
         if names_a_tag("if-match") || names_a_tag("if-none-match") {
             self.allow_tag_condition(&self.object_name()?, self.version()?)
@@ -465,7 +520,7 @@ impl<'a> Call<'a> {
             "aws:username" => one(Some(self.caller.name()).filter(|name| !name.is_empty())),
             "aws:referer" => one(self.header("referer")),
             "aws:useragent" => one(self.header("user-agent")),
-            "aws:securetransport" => Some(vec![self.front.settings.is_tls.to_string()]),
+            "aws:securetransport" => Some(vec![self.is_tls.to_string()]),
             "s3:prefix" | "s3:delimiter" | "s3:max-keys" if !is_list(action) => None,
             "s3:prefix" => match target.key {
                 // Users who may list a prefix may know whether an object in it exists.
@@ -503,12 +558,13 @@ impl<'a> Call<'a> {
             && self.may(bucket, action, None, target)
     }
 
-    /// Takes the body. It is compared with everything that the client says about it.
-    pub fn take_body(&self) -> Result<CheckedBody> {
+    /// Takes the body. It is compared with everything that the client says about it, and gets a
+    /// checksum of `algorithm`.
+    pub fn take_body(&self, algorithm: Option<Algorithm>) -> Result<CheckedBody> {
         let digests = if self.operation == Operation::CompleteMultipartUpload {
-            Digests::of_document(self.payload)?
+            Digests::of_document(self.headers, self.payload)?
         } else {
-            Digests::expect(self.headers, self.payload)?
+            Digests::expect(self.headers, self.payload)?.with(algorithm)
         };
         let body = self.body.lock().take().unwrap_or_default();
         let (seed, signer) = (self.seed.clone(), self.signer.clone());
@@ -520,7 +576,7 @@ impl<'a> Call<'a> {
         if let Some((document, _)) = self.document.get() {
             return Ok(document);
         }
-        let body = self.take_body()?;
+        let body = self.take_body(None)?;
         let bytes = body
             .length()
             .map_or(most, |it| it.min(most as u64) as usize);

@@ -8,11 +8,14 @@ use domain::record::ObjectName;
 
 use super::attributes::attributes;
 use super::call::{Call, Target};
-use super::document;
+use super::headers::checksum_type;
 use super::objects::{describe_new_version, write_checksum};
 use super::uploads::part_number;
+use super::{checksums, document, set};
 use crate::access::acl::{Acl, Permission};
-use crate::store::{Bucket, Content, ObjectLookup, Opened, StoredChecksum, Tags, VersionId};
+use crate::store::{
+    Bucket, ObjectLookup, Opened, STORAGE_CLASS, StoredChecksum, Tags, VersionId, Versioning,
+};
 use crate::wire::address::parse_source;
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::xml::{NAMESPACE, XmlWriter};
@@ -30,10 +33,10 @@ impl Source {
     /// Finds the source, if the caller may read it and the conditions hold.
     async fn find(call: &Call<'_>) -> Result<Self> {
         let (name, version) = parse_source(call.header("x-amz-copy-source").unwrap_or_default())?;
-        let version: Option<VersionId> = version
-            .map(str::parse)
-            .transpose()
-            .map_err(|()| Code::InvalidArgument)?;
+        let version: Option<VersionId> = version.map(str::parse).transpose().map_err(|()| {
+            let message = "x-amz-copy-source has an invalid version id.";
+            S3Error::new(Code::InvalidArgument, message)
+        })?;
         let (bucket, found) = call.store().find(&name, version).await?;
         call.check_owner(&bucket, "x-amz-source-expected-bucket-owner")?;
         let ObjectLookup::Object(opened) = found else {
@@ -65,6 +68,11 @@ impl Source {
                 Err(Code::PreconditionFailed.into())
             }
         }
+    }
+
+    /// Returns the version that is read, if its bucket has versions.
+    fn shown_version(&self) -> Option<VersionId> {
+        (self.bucket.versioning != Versioning::Never).then_some(self.opened.object.version)
     }
 
     fn may(
@@ -111,29 +119,38 @@ pub(super) async fn object(call: &Call<'_>) -> Result<Response> {
     let bucket = call.bucket("s3:PutObject", Some(Permission::Write)).await?;
     let name = call.object_name()?;
     let keeps_headers = keeps(call, "x-amz-metadata-directive")?;
-    if source.name == name && keeps_headers && source.version.is_none() {
+    let algorithm = checksums::wanted(call)?;
+    let changes = !keeps_headers || algorithm.is_some() || call.header(STORAGE_CLASS).is_some();
+    if source.name == name && !changes && source.version.is_none() {
         let message = "The copy would change nothing. Set x-amz-metadata-directive to REPLACE.";
         return Err(S3Error::new(Code::InvalidRequest, message));
     }
 
     let mut attributes = attributes(call, &bucket)?;
     if keeps_headers {
-        attributes.headers = source.opened.object.attributes.headers.clone();
+        // As in AWS, a copy does not inherit the storage class.
+        attributes.headers.retain(|(name, _)| name == STORAGE_CLASS);
+        let inherited = source.opened.object.attributes.headers.iter();
+        let inherited = inherited.filter(|(name, _)| name != STORAGE_CLASS);
+        attributes.headers.extend(inherited.cloned());
     }
-    let content = Content::Copy {
-        source: source.opened,
-        range: None,
-    };
     let when = call.precondition().await?;
+    let (version, tags) = (source.shown_version(), attributes.tags.clone());
+    let content = checksums::copy(source.opened, None, algorithm).await?;
     let stored = call.store().put(&name, attributes, content, when).await?;
-    let checksum = stored.checksum.as_ref();
-    let mut response = result(
-        "CopyObjectResult",
-        stored.modified_ms,
-        &stored.etag,
-        checksum,
-    );
-    describe_new_version(&mut response, &bucket, stored.version);
+    let text = XmlWriter::document("CopyObjectResult", NAMESPACE, |xml| {
+        write_result(
+            xml,
+            stored.modified_ms,
+            &stored.etag,
+            stored.checksum.as_ref(),
+        );
+        if let Some(checksum) = &stored.checksum {
+            xml.text("ChecksumType", checksum_type(checksum.is_composite));
+        }
+    });
+    let mut response = result(text, version);
+    describe_new_version(&mut response, &bucket, &name, &stored, &tags);
     Ok(response)
 }
 
@@ -155,7 +172,10 @@ pub(super) async fn part(call: &Call<'_>) -> Result<Response> {
     let range = match call.header("x-amz-copy-source-range") {
         None => None,
         Some(text) => {
-            let part = ReadPart::parse(text).ok_or(Code::InvalidArgument)?;
+            let part = ReadPart::parse(text).ok_or_else(|| {
+                let message = "x-amz-copy-source-range must have the form bytes=FIRST-LAST.";
+                S3Error::new(Code::InvalidArgument, message)
+            })?;
             let range = super::objects::within(part, source.opened.object.size)?;
             // A shorter part than requested would be a silent error.
             if part != ReadPart::From(range.start, Some(range.end - 1)) {
@@ -164,30 +184,42 @@ pub(super) async fn part(call: &Call<'_>) -> Result<Response> {
             Some(range)
         }
     };
-    let content = Content::Copy {
-        source: source.opened,
-        range,
-    };
     let id = call.parameter("uploadId").unwrap_or_default();
     let number = part_number(call)?;
     let name = call.object_name()?;
-    call.store().upload(&name, id).await?;
+    let upload = call.store().upload(&name, id).await?;
+    let algorithm = upload.checksum.map(|(algorithm, _)| algorithm);
+    let version = source.shown_version();
+    let content = checksums::copy(source.opened, range, algorithm).await?;
     let part = call
         .store()
         .put_part(&name, id, number, content, bucket.changed_at)
         .await?;
-    Ok(result(
-        "CopyPartResult",
-        part.modified_ms,
-        &part.etag,
-        part.checksum.as_ref(),
-    ))
+    let text = XmlWriter::document("CopyPartResult", NAMESPACE, |xml| {
+        write_result(xml, part.modified_ms, &part.etag, part.checksum.as_ref());
+    });
+    Ok(result(text, version))
 }
 
-fn result(name: &str, modified_ms: u64, etag: &str, checksum: Option<&StoredChecksum>) -> Response {
-    document(XmlWriter::document(name, NAMESPACE, |xml| {
-        xml.text("LastModified", domain::timestamp::rfc3339(modified_ms));
-        xml.text("ETag", format_args!("\"{etag}\""));
-        write_checksum(xml, checksum);
-    }))
+fn write_result(
+    xml: &mut XmlWriter,
+    modified_ms: u64,
+    etag: &str,
+    checksum: Option<&StoredChecksum>,
+) {
+    xml.text("LastModified", domain::timestamp::rfc3339(modified_ms));
+    xml.text("ETag", format_args!("\"{etag}\""));
+    write_checksum(xml, checksum);
+}
+
+fn result(text: String, source_version: Option<VersionId>) -> Response {
+    let mut response = document(text);
+    if let Some(version) = source_version {
+        set(
+            &mut response,
+            "x-amz-copy-source-version-id",
+            &version.to_string(),
+        );
+    }
+    response
 }

@@ -5,18 +5,21 @@ use axum::response::Response;
 use bootstrap::audit::NamedKey;
 use domain::change::Precondition;
 use domain::record::ObjectName;
-use domain::{BucketName, ObjectKey};
+use domain::{BucketName, LogPosition, ObjectKey};
 
 use super::call::{Call, Target};
 use super::{document, empty, set};
 use crate::access::acl::Permission;
-use crate::store::{Bucket, Deleted, Deletion, VersionId, Versioning};
+use crate::store::{Bucket, Deleted, Deletion, ObjectLookup, VersionId, Versioning};
 use crate::wire::documents;
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::xml::{NAMESPACE, XmlWriter};
 
 /// The longest list of keys, in bytes.
 const MAX_DOCUMENT: usize = 2 << 20;
+
+const IF_SIZE: &str = "x-amz-if-match-size";
+const IF_TIME: &str = "x-amz-if-match-last-modified-time";
 
 pub(super) async fn delete(call: &Call<'_>) -> Result<Response> {
     let name = call.object_name()?;
@@ -30,6 +33,12 @@ pub(super) async fn delete(call: &Call<'_>) -> Result<Response> {
         when: call.precondition().await?,
         seen: None,
         bypass: call.bypasses_retention(&bucket, target),
+    };
+    let (size, time) = (call.header(IF_SIZE), call.header(IF_TIME));
+    let size = size.map(|it| documents::size(IF_SIZE, it)).transpose()?;
+    let time = time.map(|it| documents::date(IF_TIME, it)).transpose()?;
+    let Some(deletion) = pinned(call, &name.bucket, deletion, size, time).await? else {
+        return Ok(empty(StatusCode::NO_CONTENT));
     };
     let user = call.caller.name();
     let mut results = call
@@ -55,15 +64,19 @@ pub(super) async fn delete_many(call: &Call<'_>) -> Result<Response> {
     let name = call.bucket_name()?.clone();
 
     // Results are in the order of the request. Those that are allowed go to the store together.
-    let mut results: Vec<Option<S3Error>> = Vec::with_capacity(wanted.len());
+    let mut results: Vec<Option<Result<Deleted>>> = Vec::with_capacity(wanted.len());
     let mut deletions = Vec::new();
     for deletion in &wanted {
         match allowed_deletion(call, &bucket, &name, deletion).await {
-            Ok(deletion) => {
+            Ok(None) => results.push(Some(Ok(Deleted {
+                version: None,
+                is_marker: false,
+            }))),
+            Ok(Some(deletion)) => {
                 deletions.push(deletion);
                 results.push(None);
             }
-            Err(error) => results.push(Some(error)),
+            Err(error) => results.push(Some(Err(error))),
         }
     }
     let named = deletions.iter().map(|deletion| NamedKey {
@@ -81,9 +94,9 @@ pub(super) async fn delete_many(call: &Call<'_>) -> Result<Response> {
     }
     let mut done = done.into_iter();
     let text = XmlWriter::document("DeleteResult", NAMESPACE, |xml| {
-        for (deletion, refused) in wanted.iter().zip(results) {
-            let result = match refused {
-                Some(error) => Err(error),
+        for (deletion, known) in wanted.iter().zip(results) {
+            let result = match known {
+                Some(result) => result,
                 None => done
                     .next()
                     .unwrap_or_else(|| Err(Code::InternalError.into())),
@@ -122,8 +135,8 @@ async fn allowed_deletion(
     bucket: &Bucket,
     name: &BucketName,
     wanted: &documents::Deletion,
-) -> Result<Deletion> {
-    let version = match &wanted.version {
+) -> Result<Option<Deletion>> {
+    let version = match wanted.version.as_ref().filter(|text| !text.is_empty()) {
         None => None,
         Some(text) => Some(text.parse().map_err(|()| Code::NoSuchVersion)?),
     };
@@ -141,16 +154,58 @@ async fn allowed_deletion(
             .await?;
     }
     let bypass = call.bypasses_retention(bucket, target);
-    Ok(Deletion {
+    let deletion = Deletion {
         key,
         version,
         when: Precondition {
-            if_match: wanted.etag.clone().map(|etag| vec![etag]),
+            // An empty list stands for `*`.
+            if_match: wanted
+                .etag
+                .clone()
+                .map(|it| Vec::from_iter((it != "*").then_some(it))),
             if_none_match: None,
         },
         seen: None,
         bypass,
-    })
+    };
+    pinned(call, name, deletion, wanted.size, wanted.modified).await
+}
+
+/// Checks the conditions on the size and on the second of the last change. The result deletes only
+/// the version that has met them. Returns `None` if there is nothing to delete.
+async fn pinned(
+    call: &Call<'_>,
+    bucket: &BucketName,
+    mut deletion: Deletion,
+    size: Option<u64>,
+    modified: Option<i64>,
+) -> Result<Option<Deletion>> {
+    let needs_pin = size.is_some() || modified.is_some();
+    if !needs_pin && deletion.when.if_match.is_none() {
+        return Ok(Some(deletion));
+    }
+    let name = ObjectName {
+        bucket: bucket.clone(),
+        key: deletion.key.clone(),
+    };
+    if needs_pin {
+        call.allow_tag_condition(&name, deletion.version).await?;
+    }
+    match call.store().find(&name, deletion.version).await?.1 {
+        ObjectLookup::Marker { .. } => return Err(Code::PreconditionFailed.into()),
+        ObjectLookup::Nothing if needs_pin => return Ok(None),
+        ObjectLookup::Object(opened) if needs_pin => {
+            let object = opened.object;
+            let second = (object.modified_ms / 1000) as i64;
+            if size.is_some_and(|it| it != object.size) || modified.is_some_and(|it| it != second) {
+                return Err(Code::PreconditionFailed.into());
+            }
+            deletion.seen = Some(LogPosition(object.number));
+        }
+        // The store compares entity tags itself.
+        ObjectLookup::Nothing | ObjectLookup::Object(_) => {}
+    }
+    Ok(Some(deletion))
 }
 
 fn write_deleted(xml: &mut XmlWriter, wanted: &documents::Deletion, deleted: Deleted) {

@@ -12,12 +12,12 @@ use super::body::{CheckedBody, Signer};
 use super::call::Call;
 use super::headers::{MAX_TAGS, STORED, admit};
 use super::objects::{receive, stored_response};
-use super::{document, set};
+use super::{checksums, document, set};
 use crate::access::Caller;
 use crate::access::acl::Permission;
 use crate::wire::digests::Digests;
 use crate::wire::documents;
-use crate::wire::error::{Code, Result};
+use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::form::{Fields, FormDecoder};
 use crate::wire::form_policy::{self, Lengths};
 use crate::wire::query::encode;
@@ -56,7 +56,7 @@ pub(super) async fn post(call: &Call<'_>) -> Result<Response> {
     let key = fields.get("key").filter(|key| !key.is_empty());
     let key = key.ok_or(Code::UserKeyMustBeSpecified)?;
     let key = ObjectKey::parse(key.as_bytes()).map_err(|_| Code::KeyTooLongError)?;
-    let headers = headers(call.headers, &fields);
+    let headers = headers(call.headers, &fields)?;
     admit(&headers, "")?;
     let tags = match fields.get("tagging") {
         Some(tagging) => Some(documents::tags(tagging.as_bytes(), MAX_TAGS)?),
@@ -66,14 +66,21 @@ pub(super) async fn post(call: &Call<'_>) -> Result<Response> {
     let bucket = put.bucket("s3:PutObject", Some(Permission::Write)).await?;
     let attributes = attributes(&put, &bucket)?;
 
-    let digests = Digests::expect(&headers, Payload::Unsigned)?;
+    let digests = Digests::expect(&headers, Payload::Unsigned)?.with(checksums::wanted(&put)?);
+    let tags = attributes.tags.clone();
     let body = CheckedBody::in_form(frames, decoder, digests, lengths, signer);
     let name = put.object_name()?;
     let when = put.precondition().await?;
     let store = call.store();
     let stored = receive(body, |content| store.put(&name, attributes, content, when)).await?;
-    let mut response = stored_response(&bucket, &stored);
-    answer(&mut response, &fields, &name, &stored.etag);
+    let mut response = stored_response(&bucket, &name, &stored, &tags);
+    answer(
+        &mut response,
+        &fields,
+        &name,
+        &stored.etag,
+        &call.url_of(&name),
+    );
     Ok(response)
 }
 
@@ -87,13 +94,14 @@ fn check(call: &Call<'_>, fields: &Fields) -> Result<(Option<Signer>, Lengths)> 
         .access_key(&id)
         .ok_or(Code::InvalidAccessKeyId)?;
     let now = (call.front.clock.wall_ms() / 1000) as i64;
-    form_policy::verify(fields, &key.secret, &call.front.settings.region, now)?;
+    let region = call.front.settings.region.as_deref();
+    form_policy::verify(fields, &key.secret, region, now)?;
     let lengths = form_policy::check(fields, call.bucket_name()?.as_str(), now)?;
     Ok((Some(call.signer(&id, &key.user)), lengths))
 }
 
 /// Returns the headers that a put with the same effect would have. `sent` are those of the browser.
-fn headers(sent: &HeaderMap, fields: &Fields) -> HeaderMap {
+fn headers(sent: &HeaderMap, fields: &Fields) -> Result<HeaderMap> {
     // Policies can have conditions on these. A form must not be able to replace them.
     let mut headers: HeaderMap = [REFERER, USER_AGENT]
         .into_iter()
@@ -106,24 +114,30 @@ fn headers(sent: &HeaderMap, fields: &Fields) -> HeaderMap {
             name if STORED.contains(&name) || name.starts_with("x-amz-") => name,
             _ => continue,
         };
-        let name = HeaderName::from_bytes(name.as_bytes());
-        if let (Ok(name), Ok(value)) = (name, HeaderValue::from_bytes(value.as_bytes())) {
-            headers.insert(name, value);
+        // Pages leave the fields empty that they do not need.
+        if value.is_empty() && !name.starts_with("x-amz-meta-") {
+            continue;
         }
+        let header = HeaderName::from_bytes(name.as_bytes());
+        let (Ok(header), Ok(value)) = (header, HeaderValue::from_bytes(value.as_bytes())) else {
+            let message = format!("The field {name} contains a character that headers cannot.");
+            return Err(S3Error::new(Code::InvalidArgument, message));
+        };
+        headers.insert(header, value);
     }
-    headers
+    Ok(headers)
 }
 
-/// Answers as the author of the form wants it.
-fn answer(response: &mut Response, fields: &Fields, name: &ObjectName, etag: &str) {
-    if let Some(page) = fields
-        .get("success_action_redirect")
-        .filter(|page| !page.is_empty())
-    {
+/// Answers as the author of the form wants it. `url` is that of the object.
+fn answer(response: &mut Response, fields: &Fields, name: &ObjectName, etag: &str, url: &str) {
+    set(response, "location", url);
+    let page = fields.get("success_action_redirect");
+    if let Some(page) = page.or(fields.get("redirect")).filter(|it| !it.is_empty()) {
+        let (page, fragment) = page.split_at(page.find('#').unwrap_or(page.len()));
         let mark = if page.contains('?') { '&' } else { '?' };
         let key = encode(name.key.as_bytes());
         let location = format!(
-            "{page}{mark}bucket={}&key={key}&etag=%22{etag}%22",
+            "{page}{mark}bucket={}&key={key}&etag=%22{etag}%22{fragment}",
             name.bucket
         );
         set(response, "location", &location);
@@ -137,7 +151,7 @@ fn answer(response: &mut Response, fields: &Fields, name: &ObjectName, etag: &st
     };
     if response.status() == StatusCode::CREATED {
         let text = XmlWriter::document("PostResponse", "", |xml| {
-            xml.text("Location", format_args!("/{name}"));
+            xml.text("Location", url);
             xml.text("Bucket", &name.bucket);
             xml.text("Key", &name.key);
             xml.text("ETag", format_args!("\"{etag}\""));

@@ -8,7 +8,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use axum::response::Response;
 
 use super::set;
-use crate::store::{Bucket, Object, StoredChecksum, VersionId, Versioning};
+use crate::store::{Bucket, Object, STORAGE_CLASS, StoredChecksum, VersionId, Versioning};
 use crate::wire::checksum::Algorithm;
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::lifecycle::{self, DAY_MS, Seen};
@@ -21,7 +21,7 @@ const MAX_REQUEST: usize = 16 << 10;
 /// The header or parameter with the token of temporary credentials.
 const SESSION_TOKEN: &str = "x-amz-security-token";
 
-/// The most bytes of headers that begin with `x-amz-meta-`.
+/// The most bytes of headers that begin with `x-amz-meta-`, without that prefix.
 const MAX_METADATA: usize = 2 << 10;
 
 /// The most bytes of all stored headers. Lists read them together with the keys.
@@ -42,11 +42,24 @@ pub(super) const STORED: [&str; 6] = [
 
 /// Headers that ask for something that does not exist here. If they were ignored, the client would
 /// rely on it.
-const REFUSED: [&str; 3] = [
-    "x-amz-if-match-",
+const REFUSED: [&str; 6] = [
+    "x-amz-copy-source-server-side-encryption",
+    "x-amz-object-lock-event-hold",
+    "x-amz-rename-source",
     "x-amz-server-side-encryption",
     "x-amz-website-redirect-location",
+    "x-amz-write-offset-bytes",
 ];
+
+/// The storage classes whose objects can be read at once.
+#[rustfmt::skip]
+const CLASSES: [&str; 7] = [
+    "STANDARD", "REDUCED_REDUNDANCY", "STANDARD_IA", "ONEZONE_IA", "INTELLIGENT_TIERING",
+    "GLACIER_IR", "EXPRESS_ONEZONE",
+];
+
+/// Beginnings of headers whose empty value is not the same as no header.
+const NEVER_DROPPED: [&str; 3] = ["x-amz-copy-source", "x-amz-if-", "x-amz-meta-"];
 
 /// Parameters of a presigned URL that are not headers.
 const OF_SIGNATURE: [&str; 8] = [
@@ -67,24 +80,40 @@ const LAST_DATE: u64 = 253_402_300_799_999;
 /// can put headers such as `x-amz-acl` there, so that its user does not have to send them.
 pub(super) fn with_query<'h>(headers: &'h HeaderMap, query: &str) -> Result<Cow<'h, HeaderMap>> {
     admit(headers, query)?;
-    let mut headers = Cow::Borrowed(headers);
+    let sent = headers;
+    let mut headers = Cow::Borrowed(sent);
     for (name, value) in query::pairs(query) {
         let name = name.to_ascii_lowercase();
         let is_one_of = |names: &[&str]| names.iter().any(|known| known.as_bytes() == name);
         // The JavaScript SDK signs the checksum of an empty body there, and AWS ignores it.
         let is_checksum = is_one_of(&Algorithm::ALL.map(Algorithm::header));
-        if !name.starts_with(b"x-amz-") || is_one_of(&OF_SIGNATURE) || is_checksum {
+        // botocore moves these to the query of a URL with the old signature.
+        let is_moved = ["content-md5", "content-type"]
+            .iter()
+            .any(|it| it.as_bytes() == name && !sent.contains_key(*it))
+            && query.contains("AWSAccessKeyId=");
+        if !(name.starts_with(b"x-amz-") || is_moved) || is_one_of(&OF_SIGNATURE) || is_checksum {
             continue;
         }
         let invalid = || {
             let name = String::from_utf8_lossy(&name);
-            let message = format!("The parameter {name} is not a valid header, or is one already.");
+            let message = format!("The parameter {name} is not a valid header, or has two values.");
             S3Error::new(Code::InvalidArgument, message)
         };
         let header = HeaderName::from_bytes(&name).map_err(|_| invalid())?;
         let value = HeaderValue::from_bytes(&value).map_err(|_| invalid())?;
-        if headers.to_mut().insert(header, value).is_some() {
+        let replaced = headers.to_mut().insert(header, value.clone());
+        if replaced.is_some_and(|other| other != value) {
             return Err(invalid());
+        }
+    }
+
+    // Some SDKs send a header for each option that is not set.
+    for name in sent.keys() {
+        let begins = |start: &&str| name.as_str().starts_with(start);
+        let is_empty = || sent.get_all(name).iter().all(HeaderValue::is_empty);
+        if is_empty() && begins(&"x-amz-") && !NEVER_DROPPED.iter().any(begins) {
+            headers.to_mut().remove(name);
         }
     }
     Ok(headers)
@@ -147,10 +176,18 @@ pub(super) fn check(headers: &HeaderMap) -> Result<()> {
         let message = format!("This store does not support {name}.");
         return Err(S3Error::new(Code::NotImplemented, message));
     }
-    match headers.get("x-amz-storage-class") {
-        Some(class) if class != "STANDARD" => Err(Code::InvalidStorageClass.into()),
-        _ => Ok(()),
+    let namespace = headers.get("x-amz-bucket-namespace");
+    if namespace.is_some_and(|it| it != "global") {
+        let message = "This store only supports x-amz-bucket-namespace: global.";
+        return Err(S3Error::new(Code::NotImplemented, message));
     }
+    let class = headers.get(STORAGE_CLASS);
+    if class.is_some_and(|class| !CLASSES.iter().any(|known| class == known)) {
+        let message = format!("{STORAGE_CLASS} must be one of {}.", CLASSES.join(", "));
+        return Err(S3Error::new(Code::InvalidStorageClass, message));
+    }
+    let dates = api::conditions::check_dates(headers);
+    dates.map_err(|problem| S3Error::new(Code::InvalidArgument, problem + "."))
 }
 
 /// Returns the headers that readers get back.
@@ -159,13 +196,13 @@ pub(super) fn stored(headers: &HeaderMap) -> Result<Vec<(String, String)>> {
     let mut length = 0;
     for (name, value) in headers {
         let name = name.as_str();
-        let mut value = text(value.as_bytes());
-        if name.starts_with("x-amz-meta-") {
-            length += name.len() + value.len();
-        } else if !STORED.contains(&name) {
+        if let Some(own) = name.strip_prefix("x-amz-meta-") {
+            length += own.len() + value.len();
+        } else if !(STORED.contains(&name) || name == STORAGE_CLASS && value != "STANDARD") {
             continue;
         }
-        if name == "content-encoding" {
+        let mut value = text(value.as_bytes());
+        if name == "content-encoding" && (value.is_empty() || value.contains("aws-chunked")) {
             let encodings = value.split(',').map(str::trim);
             let encodings: Vec<&str> = encodings.filter(|it| *it != "aws-chunked").collect();
             value = encodings.join(", ");
@@ -198,13 +235,8 @@ pub(super) fn describe_version(response: &mut Response, bucket: &Bucket, version
 
 /// Adds the headers of an object to a response.
 pub(super) fn describe(response: &mut Response, bucket: &Bucket, object: &Object) {
-    let modified = UNIX_EPOCH + Duration::from_millis(object.modified_ms);
     set(response, "etag", &format!("\"{}\"", object.etag));
-    set(
-        response,
-        "last-modified",
-        &httpdate::fmt_http_date(modified),
-    );
+    set(response, "last-modified", &date(object.modified_ms));
     set(response, "accept-ranges", "bytes");
     set(response, "content-type", "binary/octet-stream");
     for (name, value) in &object.attributes.headers {
@@ -239,10 +271,29 @@ pub(super) fn describe_expiration(
 ) {
     let expiration = lifecycle::expiration(&bucket.lifecycle, key, seen, DAY_MS);
     if let Some((date, rule)) = expiration.filter(|(date, _)| *date <= LAST_DATE) {
-        let date = httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_millis(date));
+        let date = self::date(date);
         let value = format!("expiry-date=\"{date}\", rule-id=\"{}\"", rule.id);
         set(response, "x-amz-expiration", &value);
     }
+}
+
+/// Adds when a lifecycle rule will abort an upload, if one will.
+pub(super) fn describe_abortion(
+    response: &mut Response,
+    bucket: &Bucket,
+    key: &[u8],
+    begun_ms: u64,
+) {
+    let abortion = lifecycle::abortion(&bucket.lifecycle, key, begun_ms, DAY_MS);
+    if let Some((at_ms, rule)) = abortion.filter(|(at_ms, _)| *at_ms <= LAST_DATE) {
+        set(response, "x-amz-abort-date", &date(at_ms));
+        set(response, "x-amz-abort-rule-id", &rule.id);
+    }
+}
+
+/// Formats Unix milliseconds for a header.
+pub(super) fn date(ms: u64) -> String {
+    httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_millis(ms))
 }
 
 /// Adds a checksum to a response.

@@ -11,9 +11,12 @@ use domain::timestamp::rfc3339;
 use percent_encoding::percent_encode;
 
 use super::call::Call;
-use super::document;
+use super::headers::checksum_type;
+use super::{document, list_metadata};
 use crate::access::acl::{Permission, write_user};
-use crate::store::{Browse, Entry, Listed, Object, Page, parse_place, place_text, upload_place};
+use crate::store::{
+    Browse, Bucket, Entry, Listed, Object, Page, parse_place, place_text, upload_place,
+};
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::operation::Operation;
 use crate::wire::query::ENCODED_PATH;
@@ -49,7 +52,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Response> {
         Operation::ListMultipartUploads => (Listed::Uploads, "s3:ListBucketMultipartUploads"),
         _ => (Listed::Current, "s3:ListBucket"),
     };
-    call.bucket(action, Some(Permission::Read)).await?;
+    let bucket = call.bucket(action, Some(Permission::Read)).await?;
     let is_url = match call.parameter("encoding-type") {
         None | Some("") => false,
         Some("url") => true,
@@ -64,9 +67,9 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Response> {
     let query = query(call, what)?;
     let page = call.store().browse(call.bucket_name()?, &query).await?;
     Ok(document(match call.operation {
-        Operation::ListObjectVersions => versions(call, encoding, &query, &page)?,
+        Operation::ListObjectVersions => versions(call, &bucket, encoding, &query, &page)?,
         Operation::ListMultipartUploads => uploads(call, encoding, &query, &page)?,
-        _ => objects(call, encoding, &query, &page)?,
+        _ => objects(call, &bucket, encoding, &query, &page)?,
     }))
 }
 
@@ -173,17 +176,24 @@ fn write_object(encoding: Encoding, key: &[u8], object: &Object, xml: &mut XmlWr
     xml.text("LastModified", rfc3339(object.modified_ms / 1000 * 1000));
     xml.text("ETag", format_args!("\"{}\"", object.etag));
     xml.text("Size", object.size);
-    xml.text("StorageClass", "STANDARD");
+    xml.text("StorageClass", object.attributes.storage_class());
     if let Some(checksum) = &object.checksum {
         xml.text("ChecksumAlgorithm", checksum.algorithm.name());
+        xml.text("ChecksumType", checksum_type(checksum.is_composite));
     }
 }
 
-fn objects(call: &Call<'_>, encoding: Encoding, query: &Browse, page: &Page) -> Result<String> {
+fn objects(
+    call: &Call<'_>,
+    bucket: &Bucket,
+    encoding: Encoding,
+    query: &Browse,
+    page: &Page,
+) -> Result<String> {
     let name = call.bucket_name()?;
     let is_v2 = call.operation == Operation::ListObjectsV2;
     let last = page.entries.last().filter(|_| page.more).map(Entry::name);
-    let with_owner = !is_v2 || call.parameter("fetch-owner") == Some("true");
+    let with_owner = !is_v2 || call.asks_for("fetch-owner");
     Ok(XmlWriter::document("ListBucketResult", NAMESPACE, |xml| {
         xml.text("Name", name);
         write_head(call, encoding, query, page, xml);
@@ -208,6 +218,7 @@ fn objects(call: &Call<'_>, encoding: Encoding, query: &Browse, page: &Page) -> 
             if let Entry::Object { key, object, .. } = entry {
                 xml.element("Contents", |xml| {
                     write_object(encoding, key, object, xml);
+                    list_metadata::write(call, bucket, key, object, xml);
                     if with_owner {
                         write_user(xml, "Owner", &object.attributes.acl.owner);
                     }
@@ -219,11 +230,21 @@ fn objects(call: &Call<'_>, encoding: Encoding, query: &Browse, page: &Page) -> 
 }
 
 /// Writes where the page begins and where the next one does.
-fn write_markers(encoding: Encoding, query: &Browse, page: &Page, id: &str, xml: &mut XmlWriter) {
+fn write_markers(
+    call: &Call<'_>,
+    encoding: Encoding,
+    query: &Browse,
+    page: &Page,
+    xml: &mut XmlWriter,
+) {
+    let (id, parameter) = match query.what {
+        Listed::Uploads => ("UploadId", "upload-id-marker"),
+        Listed::Current | Listed::Versions => ("VersionId", "version-id-marker"),
+    };
     xml.text("KeyMarker", encoding.name(&query.after));
     xml.text(
         &format!("{id}Marker"),
-        query.after_place.map(place_text).unwrap_or_default(),
+        call.parameter(parameter).unwrap_or_default(),
     );
     if let Some(last) = page.entries.last().filter(|_| page.more) {
         xml.text("NextKeyMarker", encoding.name(last.name()));
@@ -237,7 +258,13 @@ fn write_markers(encoding: Encoding, query: &Browse, page: &Page, id: &str, xml:
     }
 }
 
-fn versions(call: &Call<'_>, encoding: Encoding, query: &Browse, page: &Page) -> Result<String> {
+fn versions(
+    call: &Call<'_>,
+    bucket: &Bucket,
+    encoding: Encoding,
+    query: &Browse,
+    page: &Page,
+) -> Result<String> {
     let name = call.bucket_name()?;
     Ok(XmlWriter::document(
         "ListVersionsResult",
@@ -245,7 +272,7 @@ fn versions(call: &Call<'_>, encoding: Encoding, query: &Browse, page: &Page) ->
         |xml| {
             xml.text("Name", name);
             write_head(call, encoding, query, page, xml);
-            write_markers(encoding, query, page, "VersionId", xml);
+            write_markers(call, encoding, query, page, xml);
             for entry in &page.entries {
                 match entry {
                     Entry::Object {
@@ -254,6 +281,7 @@ fn versions(call: &Call<'_>, encoding: Encoding, query: &Browse, page: &Page) ->
                         is_latest,
                     } => xml.element("Version", |xml| {
                         write_object(encoding, key, object, xml);
+                        list_metadata::write(call, bucket, key, object, xml);
                         xml.text("VersionId", object.version);
                         xml.text("IsLatest", is_latest);
                         write_user(xml, "Owner", &object.attributes.acl.owner);
@@ -288,7 +316,7 @@ fn uploads(call: &Call<'_>, encoding: Encoding, query: &Browse, page: &Page) -> 
         |xml| {
             xml.text("Bucket", name);
             write_head(call, encoding, query, page, xml);
-            write_markers(encoding, query, page, "UploadId", xml);
+            write_markers(call, encoding, query, page, xml);
             for entry in &page.entries {
                 if let Entry::Upload { key, upload } = entry {
                     xml.element("Upload", |xml| {
@@ -296,7 +324,11 @@ fn uploads(call: &Call<'_>, encoding: Encoding, query: &Browse, page: &Page) -> 
                         xml.text("UploadId", &upload.id);
                         write_user(xml, "Initiator", &upload.initiator);
                         write_user(xml, "Owner", &upload.attributes.acl.owner);
-                        xml.text("StorageClass", "STANDARD");
+                        xml.text("StorageClass", upload.attributes.storage_class());
+                        if let Some((algorithm, is_composite)) = upload.checksum {
+                            xml.text("ChecksumAlgorithm", algorithm.name());
+                            xml.text("ChecksumType", checksum_type(is_composite));
+                        }
                         xml.text("Initiated", rfc3339(upload.begun_ms));
                     });
                 }

@@ -14,13 +14,13 @@ use super::attributes::attributes as new_attributes;
 use super::body::CheckedBody;
 use super::call::{Call, EXPECTED_OWNER, Target};
 use super::headers::{
-    STORED, checksum_type, describe, describe_checksum, describe_expiration, describe_version,
+    STORED, checksum_type, date, describe, describe_checksum, describe_expiration, describe_version,
 };
-use super::{document, empty, set};
+use super::{checksums, document, empty, set};
 use crate::access::acl::Permission;
 use crate::store::{
     Attributes, Bucket, Content, Object, ObjectLookup, ObjectPart, Opened, Stored, StoredChecksum,
-    VersionId, Versioning,
+    Versioning,
 };
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::lifecycle::Seen;
@@ -40,7 +40,7 @@ pub(super) async fn put(call: &Call<'_>) -> Result<Response> {
     };
     let name = call.object_name()?;
     let when = call.precondition().await?;
-    let body = call.take_body()?;
+    let body = call.take_body(checksums::wanted(call)?)?;
     let store = call.store();
     let tags = attributes.tags.clone();
     let request = attributes.request.clone();
@@ -50,14 +50,7 @@ pub(super) async fn put(call: &Call<'_>) -> Result<Response> {
         }
         stored => stored?,
     };
-    let mut response = stored_response(&bucket, &stored);
-    let seen = Seen {
-        modified_ms: stored.modified_ms,
-        size: Some(stored.size),
-        tags: &tags,
-    };
-    describe_expiration(&mut response, &bucket, name.key.as_bytes(), &seen);
-    Ok(response)
+    Ok(stored_response(&bucket, &name, &stored, &tags))
 }
 
 /// Returns the object if an earlier attempt of the same request has written it. A client that did
@@ -95,19 +88,36 @@ pub(super) async fn receive<T, F: Future<Output = Result<T>>>(
 }
 
 /// Returns the response to a put.
-pub(super) fn stored_response(bucket: &Bucket, stored: &Stored) -> Response {
+pub(super) fn stored_response(
+    bucket: &Bucket,
+    name: &ObjectName,
+    stored: &Stored,
+    tags: &[(String, String)],
+) -> Response {
     let mut response = empty(StatusCode::OK);
     set(&mut response, "etag", &format!("\"{}\"", stored.etag));
     describe_checksum(&mut response, stored.checksum.as_ref());
-    describe_new_version(&mut response, bucket, stored.version);
+    describe_new_version(&mut response, bucket, name, stored, tags);
     response
 }
 
-/// Adds the id of a new version. There is none for versions without a number.
-pub(super) fn describe_new_version(response: &mut Response, bucket: &Bucket, version: VersionId) {
+/// Adds the id of a new version, if it has a number, and when it expires.
+pub(super) fn describe_new_version(
+    response: &mut Response,
+    bucket: &Bucket,
+    name: &ObjectName,
+    stored: &Stored,
+    tags: &[(String, String)],
+) {
     if bucket.versioning == Versioning::Enabled {
-        describe_version(response, bucket, version);
+        describe_version(response, bucket, stored.version);
     }
+    let seen = Seen {
+        modified_ms: stored.modified_ms,
+        size: Some(stored.size),
+        tags,
+    };
+    describe_expiration(response, bucket, name.key.as_bytes(), &seen);
 }
 
 /// Returns the object that a request names, if the caller has this right. Without a permission,
@@ -146,7 +156,16 @@ pub(super) async fn find(
         Some(_) => Code::NoSuchVersion,
         None => Code::NoSuchKey,
     };
-    Err(S3Error::from(code).with("x-amz-delete-marker", is_marker.to_string()))
+    let error = S3Error::from(code).with("x-amz-delete-marker", is_marker.to_string());
+    Err(match found {
+        ObjectLookup::Marker {
+            version,
+            modified_ms,
+        } => error
+            .with("x-amz-version-id", version.to_string())
+            .with("last-modified", date(modified_ms)),
+        _ => error,
+    })
 }
 
 pub(super) async fn get(call: &Call<'_>) -> Result<Response> {
@@ -222,7 +241,8 @@ pub(super) async fn get(call: &Call<'_>) -> Result<Response> {
         let count = parts.len().to_string();
         set(&mut response, "x-amz-mp-parts-count", &count);
     }
-    if call.header("x-amz-checksum-mode") == Some("ENABLED") {
+    let mode = call.header("x-amz-checksum-mode");
+    if mode.is_some_and(|mode| mode.eq_ignore_ascii_case("ENABLED")) {
         // Readers compare the checksum with what they get. So that of the object must not be sent
         // with a range.
         let checksum = match part {
@@ -243,6 +263,10 @@ pub(super) async fn get(call: &Call<'_>) -> Result<Response> {
             if call.caller == crate::access::Caller::Anonymous {
                 let message = "Only signed requests can choose headers of the response.";
                 return Err(S3Error::new(Code::InvalidRequest, message));
+            }
+            if value.contains(|it: char| it.is_ascii_control() && it != '\t') {
+                let message = format!("response-{name} contains a control character.");
+                return Err(S3Error::new(Code::InvalidArgument, message));
             }
             set(&mut response, name, value);
         }
@@ -285,9 +309,14 @@ fn wanted<'p>(
 ) -> Result<(Option<Range<u64>>, Option<&'p ObjectPart>)> {
     let Some(number) = call.number("partNumber")? else {
         let part = ReadPart::wanted(call.headers, &object.etag, object.modified_ms);
+        let part = part.fitted(object.size);
         let range = within(part, object.size)?;
         return Ok(((part != ReadPart::Whole).then_some(range), None));
     };
+    if call.header("range").is_some() {
+        let message = "A request can have a Range or a partNumber, but not both.";
+        return Err(S3Error::new(Code::InvalidRequest, message));
+    }
     if parts.is_empty() && number == 1 {
         return Ok((None, None));
     }
@@ -335,9 +364,10 @@ pub(super) async fn attributes(call: &Call<'_>) -> Result<Response> {
     }
     let number = |name: &str, default| match call.header(name) {
         None => Ok(default),
-        Some(value) => value
-            .parse::<usize>()
-            .map_err(|_| S3Error::from(Code::InvalidArgument)),
+        Some(value) => value.parse::<usize>().map_err(|_| {
+            let message = format!("{name} is {value}; expected a whole number.");
+            S3Error::new(Code::InvalidArgument, message)
+        }),
     };
     let parts = if names.contains(&"ObjectParts") {
         opened.content.parts().await?
@@ -361,19 +391,14 @@ pub(super) async fn attributes(call: &Call<'_>) -> Result<Response> {
             write_parts(xml, &parts, after, limit);
         }
         if names.contains(&"StorageClass") {
-            xml.text("StorageClass", "STANDARD");
+            xml.text("StorageClass", object.attributes.storage_class());
         }
         if names.contains(&"ObjectSize") {
             xml.text("ObjectSize", object.size);
         }
     });
     let mut response = document(text);
-    let modified = std::time::UNIX_EPOCH + std::time::Duration::from_millis(object.modified_ms);
-    set(
-        &mut response,
-        "last-modified",
-        &httpdate::fmt_http_date(modified),
-    );
+    set(&mut response, "last-modified", &date(object.modified_ms));
     describe_version(&mut response, &bucket, object.version);
     Ok(response)
 }

@@ -8,11 +8,10 @@ use axum::http::{HeaderValue, Method, header};
 use axum::response::Response;
 use futures_util::StreamExt;
 
-use crate::wire::error::{Code, REGION, S3Error};
+use crate::wire::error::{Code, S3Error};
 use crate::wire::xml::XmlWriter;
 
-/// The bytes that are read from a body after the request was refused. Most clients only look at the
-/// response after they have sent everything.
+/// The bytes that are read from a body after the request was refused.
 const DRAINED: usize = 1 << 20;
 
 /// The longest time for that.
@@ -35,16 +34,15 @@ pub(super) fn refusal(parts: &Parts, id: &str, error: S3Error) -> Response {
             HeaderValue::from_static("application/xml"),
         );
     }
-    if let Some((name, value)) = error.header
-        && let Ok(value) = HeaderValue::try_from(value)
-    {
-        headers.insert(name, value);
+    for (name, value) in error.headers {
+        if let Ok(value) = HeaderValue::try_from(value) {
+            headers.insert(name, value);
+        }
     }
     response
 }
 
-/// Reads the rest of a short body. Without this, the connection would be closed while the client
-/// still sends, and the client would report a broken connection instead of our error.
+/// Reads the rest of a short body, so that the connection can be used again.
 pub(super) async fn drain(parts: &Parts, body: Body) {
     if parts.headers.contains_key(header::EXPECT) {
         return;
@@ -59,7 +57,7 @@ pub(super) async fn drain(parts: &Parts, body: Body) {
             }
         }
     };
-    // A slower client may see a closed connection.
+    // The server closes the connection of a slower client.
     tokio::time::timeout(DRAIN_WITHIN, read).await.ok();
 }
 
@@ -72,9 +70,8 @@ fn document(error: &S3Error, resource: &str, request_id: &str) -> String {
         xml.text("Resource", resource);
         xml.text("RequestId", request_id);
         xml.text("HostId", request_id);
-        // Clients sign the request again, with this region.
-        if let Some((REGION, region)) = &error.header {
-            xml.text("Region", region);
+        for (name, text) in &error.details {
+            xml.text(name, text);
         }
     })
 }
@@ -85,7 +82,7 @@ mod tests {
 
     #[test]
     fn errors_are_documents() {
-        let error = S3Error::new(Code::NoSuchKey, "no object \"a&b\"").with(REGION, "eu");
+        let error = S3Error::new(Code::NoSuchKey, "no object \"a&b\"").detail("Region", "eu");
         assert_eq!(
             document(&error, "/bucket/a&b", "17"),
             "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<Error><Code>NoSuchKey</Code>\

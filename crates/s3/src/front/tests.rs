@@ -153,7 +153,7 @@ impl Run {
         let front = Front {
             store,
             settings: Arc::new(Settings {
-                region: "us-east-1".into(),
+                region: None,
                 domain: None,
                 is_tls: false,
             }),
@@ -307,7 +307,9 @@ scripts! {
     locks
     objects
     other_sites
+    responses
     rights
+    spellings
     uploads
     versions
 }
@@ -404,7 +406,9 @@ mod simulated {
         lists
         objects
         other_sites
+        responses
         rights
+        spellings
         uploads
         versions
     }

@@ -11,9 +11,9 @@ use md5::{Digest, Md5};
 
 use super::attributes::{attributes, refuse_public};
 use super::call::Call;
-use super::headers::{checksum_type, describe_checksum};
+use super::headers::{checksum_type, describe_abortion, describe_checksum};
 use super::objects::{describe_new_version, receive, write_checksum};
-use super::{document, empty, set};
+use super::{checksums, document, empty, set};
 use crate::access::acl::{Permission, write_user};
 use crate::store::{Bucket, Completion, Part, Stored, StoredChecksum, Summary, Upload};
 use crate::wire::checksum::{Algorithm, Checksum};
@@ -53,6 +53,8 @@ pub(super) async fn begin(call: &Call<'_>) -> Result<Response> {
         xml.text("UploadId", &id);
     });
     let mut response = document(text);
+    let now_ms = call.front.clock.wall_ms();
+    describe_abortion(&mut response, &bucket, name.key.as_bytes(), now_ms);
     if let Some((algorithm, is_composite)) = checksum {
         set(&mut response, "x-amz-checksum-algorithm", algorithm.name());
         set(
@@ -67,14 +69,19 @@ pub(super) async fn begin(call: &Call<'_>) -> Result<Response> {
 /// Returns the checksum that the object should have, and whether it is a composite.
 fn wanted_checksum(call: &Call<'_>) -> Result<Option<(Algorithm, bool)>> {
     let invalid = |message: String| S3Error::new(Code::InvalidRequest, message);
-    let Some(name) = call.header("x-amz-checksum-algorithm") else {
-        return Ok(None);
+    let kind = call.header("x-amz-checksum-type");
+    let Some(algorithm) = checksums::wanted(call)? else {
+        return match kind {
+            None => Ok(None),
+            Some(_) => Err(invalid(
+                "x-amz-checksum-type needs x-amz-checksum-algorithm.".into(),
+            )),
+        };
     };
-    let algorithm = Algorithm::by_name(name);
-    let algorithm = algorithm.ok_or_else(|| invalid(format!("There is no checksum {name}.")))?;
+    let name = algorithm.name();
     let can_be_full = Checksum::full_object(algorithm, &[]).is_some();
     let can_be_composite = algorithm != Algorithm::Crc64Nvme;
-    let is_composite = match call.header("x-amz-checksum-type") {
+    let is_composite = match kind {
         None => can_be_composite,
         Some("COMPOSITE") if can_be_composite => true,
         Some("FULL_OBJECT") if can_be_full => false,
@@ -102,8 +109,8 @@ pub(super) async fn part(call: &Call<'_>) -> Result<Response> {
     let id = upload_id(call);
     let store = call.store();
     // A client with a wrong id learns it before it sends the body.
-    store.upload(&name, &id).await?;
-    let body = call.take_body()?;
+    let upload = store.upload(&name, &id).await?;
+    let body = call.take_body(upload.checksum.map(|(algorithm, _)| algorithm))?;
     let part = receive(body, |content| {
         store.put_part(&name, &id, number, content, bucket.changed_at)
     })
@@ -140,7 +147,7 @@ async fn find(
 }
 
 pub(super) async fn list(call: &Call<'_>) -> Result<Response> {
-    let (_, upload) = find(call, "s3:ListMultipartUploadParts", None).await?;
+    let (bucket, upload) = find(call, "s3:ListMultipartUploadParts", None).await?;
     let name = call.object_name()?;
     let id = upload_id(call);
     let parts = call.store().parts(&name, &id).await?;
@@ -164,7 +171,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Response> {
         xml.text("IsTruncated", is_truncated);
         write_user(xml, "Initiator", &upload.initiator);
         write_user(xml, "Owner", &upload.attributes.acl.owner);
-        xml.text("StorageClass", "STANDARD");
+        xml.text("StorageClass", upload.attributes.storage_class());
         if let Some((algorithm, is_composite)) = upload.checksum {
             xml.text("ChecksumAlgorithm", algorithm.name());
             xml.text("ChecksumType", checksum_type(is_composite));
@@ -179,7 +186,9 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Response> {
             });
         }
     });
-    Ok(document(text))
+    let mut response = document(text);
+    describe_abortion(&mut response, &bucket, name.key.as_bytes(), upload.begun_ms);
+    Ok(response)
 }
 
 pub(super) async fn complete(call: &Call<'_>) -> Result<Response> {
@@ -188,7 +197,7 @@ pub(super) async fn complete(call: &Call<'_>) -> Result<Response> {
     let id = upload_id(call);
     let named = documents::parts(call.document(MAX_DOCUMENT).await?)?;
     let store = call.store();
-    let stored = match store.upload(&name, &id).await {
+    let (stored, tags) = match store.upload(&name, &id).await {
         Ok(upload) => {
             // The bucket may have forbidden public ACLs since the upload began.
             refuse_public(&bucket, Some(&upload.attributes.acl))?;
@@ -206,21 +215,21 @@ pub(super) async fn complete(call: &Call<'_>) -> Result<Response> {
                 when: call.precondition().await?,
                 decided_at: bucket.changed_at,
             };
-            store.complete(completion).await?
+            (store.complete(completion).await?, upload.attributes.tags)
         }
         // The client repeats the request if it did not get the response.
-        Err(error) => store.completed(&name, &id).await?.ok_or(error)?,
+        Err(error) => (store.completed(&name, &id).await?.ok_or(error)?, Vec::new()),
     };
 
-    let mut response = document(completed_document(&name, &stored));
-    describe_new_version(&mut response, &bucket, stored.version);
+    let mut response = document(completed_document(call, &name, &stored));
+    describe_new_version(&mut response, &bucket, &name, &stored, &tags);
     describe_checksum(&mut response, stored.checksum.as_ref());
     Ok(response)
 }
 
-fn completed_document(name: &ObjectName, stored: &Stored) -> String {
+fn completed_document(call: &Call<'_>, name: &ObjectName, stored: &Stored) -> String {
     XmlWriter::document("CompleteMultipartUploadResult", NAMESPACE, |xml| {
-        xml.text("Location", format_args!("/{name}"));
+        xml.text("Location", call.url_of(name));
         xml.text("Bucket", &name.bucket);
         xml.text("Key", &name.key);
         xml.text("ETag", format_args!("\"{}\"", stored.etag));
@@ -294,6 +303,23 @@ fn compare(call: &Call<'_>, parts: &[&Part], checksum: Option<&StoredChecksum>) 
         let message = format!("The parts have {size} bytes together, not {claimed}.");
         return Err(S3Error::new(Code::InvalidRequest, message));
     }
+    let mut names = call.headers.keys().map(|name| name.as_str());
+    let is_unknown = |name: &&str| {
+        let about = name.strip_prefix("x-amz-checksum-");
+        about.is_some_and(|it| !["algorithm", "mode", "type"].contains(&it))
+            && Algorithm::by_header(name).is_none()
+    };
+    if let Some(name) = names.find(is_unknown) {
+        let message = format!("The checksum {name} is not supported.");
+        return Err(S3Error::new(Code::InvalidRequest, message));
+    }
+    if let (Some(claimed), Some(found)) = (call.header("x-amz-checksum-type"), checksum)
+        && claimed != checksum_type(found.is_composite)
+    {
+        let found = checksum_type(found.is_composite);
+        let message = format!("The x-amz-checksum-type of the upload is {found}, not {claimed}.");
+        return Err(S3Error::new(Code::BadDigest, message));
+    }
     for algorithm in Algorithm::ALL {
         let Some(claimed) = call.header(algorithm.header()) else {
             continue;
@@ -343,6 +369,12 @@ fn checksum(
 
 pub(super) async fn abort(call: &Call<'_>) -> Result<Response> {
     let (bucket, upload) = find(call, "s3:AbortMultipartUpload", Some(Permission::Write)).await?;
+    const BEGUN: &str = "x-amz-if-match-initiated-time";
+    if let Some(text) = call.header(BEGUN)
+        && documents::date(BEGUN, text)? != (upload.begun_ms / 1000) as i64
+    {
+        return Err(Code::PreconditionFailed.into());
+    }
     let name = call.object_name()?;
     call.store()
         .abort(&name, &upload.id, bucket.changed_at)

@@ -12,8 +12,8 @@ use domain::record::ObjectName;
 
 use crate::store::{
     AccessKey, Attribute, Attributes, Browse, Bucket, Completion, Content, DecidedAt, Deleted,
-    Deletion, Entry, Listed, Object, ObjectLookup, ObjectPart, Opened, Page, Part, Setting, Store,
-    Stored, Upload, VersionId,
+    Deletion, Entry, Listed, ListedBucket, Object, ObjectLookup, ObjectPart, Opened, Page, Part,
+    Setting, Store, Stored, Upload, VersionId,
 };
 use crate::wire::checksum::Algorithm;
 use crate::wire::error::{Code, Result};
@@ -32,14 +32,18 @@ impl Store for Memory {
         self.keys.values().any(|key| key.user == name)
     }
 
-    async fn buckets_of(&self, owner: &str) -> Result<Vec<(BucketName, u64)>> {
+    async fn buckets_of(&self, owner: &str) -> Result<Vec<ListedBucket>> {
         let state = self.lock();
         let own = state
             .buckets
             .iter()
             .filter(|(_, it)| it.bucket.acl.owner == owner);
         Ok(own
-            .map(|(name, it)| (name.clone(), it.bucket.created_ms))
+            .map(|(name, it)| ListedBucket {
+                name: name.clone(),
+                created_ms: it.bucket.created_ms,
+                location: it.bucket.location.clone(),
+            })
             .collect())
     }
 
@@ -211,7 +215,7 @@ impl Store for Memory {
         attributes: Attributes,
     ) -> Result<String> {
         let mut state = self.lock();
-        let id = format!("{:016x}", state.next());
+        let id = format!("u{:016x}", state.next());
         let upload = Upload {
             id: id.clone(),
             begun_ms: (self.now_ms)(),

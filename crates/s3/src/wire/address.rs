@@ -66,10 +66,12 @@ pub fn parse_source(text: &str) -> Result<(ObjectName, Option<&str>)> {
     };
     let path = decode(path)?;
     let path = path.trim_start_matches('/');
-    let (bucket, key) = path.split_once('/').ok_or(Code::InvalidArgument)?;
+    let message = "x-amz-copy-source must have the form BUCKET/KEY.";
+    let invalid = || S3Error::new(Code::InvalidArgument, message);
+    let (bucket, key) = path.split_once('/').ok_or_else(invalid)?;
     let name = ObjectName {
         bucket: BucketName::parse(bucket).map_err(|_| Code::InvalidBucketName)?,
-        key: ObjectKey::parse(key.as_bytes()).map_err(|_| Code::InvalidArgument)?,
+        key: ObjectKey::parse(key.as_bytes()).map_err(|_| invalid())?,
     };
     Ok((name, version))
 }
@@ -77,6 +79,12 @@ pub fn parse_source(text: &str) -> Result<(ObjectName, Option<&str>)> {
 fn decode(text: &str) -> Result<String> {
     let bytes: Vec<u8> = percent_decode_str(text).collect();
     String::from_utf8(bytes).map_err(|_| Code::InvalidURI.into())
+}
+
+/// Returns whether a region can have this name. It appears in signatures, headers and host names.
+pub fn is_region(name: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.:".contains(&byte);
+    (1..=64).contains(&name.len()) && name.bytes().all(is_allowed)
 }
 
 /// Returns why S3 does not allow a new bucket to have this name, if it does not. These rules are
@@ -94,15 +102,10 @@ pub fn problem_with_name(name: &str) -> Option<&'static str> {
         Some("a dot must be between letters or digits")
     } else if name.split('.').count() == 4 && name.split('.').all(is_number) {
         Some("it must not look like an IP address")
-    } else if RESERVED.contains(&name) {
-        Some("this name is a path of the server")
     } else {
         None
     }
 }
-
-/// Paths that the listener uses for other purposes.
-const RESERVED: [&str; 3] = ["healthz", "readyz", "metrics"];
 
 #[cfg(test)]
 mod tests {
@@ -185,7 +188,6 @@ mod tests {
             "a.-b",
             "a-.b",
             "1.2.3.4",
-            "metrics",
             &"b".repeat(64),
         ] {
             assert!(problem_with_name(bad).is_some(), "{bad}");

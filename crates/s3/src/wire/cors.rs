@@ -4,7 +4,7 @@
 //! only if the server allows that origin. The server does not protect itself with this, but its
 //! users: without it, any page could act with what the browser knows about them.
 
-use super::error::{Code, Result};
+use super::error::{Code, Result, S3Error};
 use super::pattern::matches;
 use super::xml::{Element, XmlWriter, malformed};
 use serde::{Deserialize, Serialize};
@@ -26,7 +26,7 @@ pub struct Rule {
     pub methods: Vec<String>,
     /// Patterns for the origins of the sites.
     pub origins: Vec<String>,
-    /// Patterns for the headers that they can send, in lower case.
+    /// Patterns for the headers that they can send.
     pub headers: Vec<String>,
     /// The headers that they can read.
     pub exposed: Vec<String>,
@@ -68,10 +68,7 @@ fn rule(element: &Element<'_>) -> Result<Rule> {
         id: element.text_of("ID")?.map(str::to_string),
         methods: texts("AllowedMethod"),
         origins: texts("AllowedOrigin"),
-        headers: texts("AllowedHeader")
-            .iter()
-            .map(|header| header.to_ascii_lowercase())
-            .collect(),
+        headers: texts("AllowedHeader"),
         exposed: texts("ExposeHeader"),
         max_age: max_age
             .transpose()
@@ -94,7 +91,8 @@ fn rule(element: &Element<'_>) -> Result<Rule> {
         .into_iter()
         .any(|pattern| pattern.matches('*').count() > 1)
     {
-        return Err(Code::InvalidRequest.into());
+        let message = "An AllowedOrigin or AllowedHeader can contain at most one *.";
+        return Err(S3Error::new(Code::InvalidRequest, message));
     }
     Ok(rule)
 }
@@ -144,7 +142,7 @@ pub fn allow(
             .find(|pattern| matches(pattern, origin))?;
         let is_known = |header: &String| {
             let mut patterns = rule.headers.iter();
-            patterns.any(|pattern| matches(pattern, header))
+            patterns.any(|pattern| matches(&pattern.to_ascii_lowercase(), header))
         };
         let fits = rule.methods.iter().any(|it| it == method) && headers.iter().all(is_known);
         fits.then_some((rule, pattern))

@@ -25,6 +25,8 @@ pub struct Digests {
     /// The hash in the signature, and the one so far.
     payload: Option<([u8; 32], Sha256)>,
     checksum: Option<(Expected, Hasher)>,
+    /// The checksum to store, if the client has not sent it.
+    computed: Option<Hasher>,
 }
 
 /// Where the client says what the checksum is.
@@ -38,7 +40,7 @@ enum Expected {
 pub struct Digested {
     /// The entity tag, without quotes.
     pub md5: String,
-    /// The checksum that the client sent.
+    /// The checksum that the client has sent or asked for.
     pub checksum: Option<Checksum>,
 }
 
@@ -53,6 +55,7 @@ impl Digests {
             md5: Md5::new(),
             expected_md5: expected_md5(headers)?,
             payload,
+            computed: None,
             checksum: expected_checksum(headers)?.map(|expected| {
                 let hasher = Hasher::new(expected.algorithm());
                 (expected, hasher)
@@ -60,10 +63,20 @@ impl Digests {
         })
     }
 
-    /// Ignores the headers. Some requests have headers with the checksum of an object, and a body
-    /// with something else.
-    pub fn of_document(payload: Payload) -> Result<Self> {
-        Self::expect(&HeaderMap::new(), payload)
+    /// Ignores the checksums in the headers. Some requests have those of an object there, and a
+    /// body with something else.
+    pub fn of_document(headers: &HeaderMap, payload: Payload) -> Result<Self> {
+        Ok(Self {
+            expected_md5: expected_md5(headers)?,
+            ..Self::expect(&HeaderMap::new(), payload)?
+        })
+    }
+
+    /// Makes the result contain a checksum of this algorithm, if one is given.
+    pub fn with(mut self, algorithm: Option<Algorithm>) -> Self {
+        let sent = self.checksum.as_ref().map(|(sent, _)| sent.algorithm());
+        self.computed = algorithm.filter(|_| algorithm != sent).map(Hasher::new);
+        self
     }
 
     /// Adds bytes of the body.
@@ -73,6 +86,9 @@ impl Digests {
             hash.update(bytes);
         }
         if let Some((_, hasher)) = &mut self.checksum {
+            hasher.update(bytes);
+        }
+        if let Some(hasher) = &mut self.computed {
             hasher.update(bytes);
         }
     }
@@ -103,7 +119,7 @@ impl Digests {
         };
         Ok(Digested {
             md5: hex(&md5),
-            checksum,
+            checksum: self.computed.map(Hasher::finish).or(checksum),
         })
     }
 }

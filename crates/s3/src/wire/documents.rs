@@ -19,6 +19,28 @@ pub struct Deletion {
     pub version: Option<String>,
     /// The object is deleted only if it has this entity tag.
     pub etag: Option<String>,
+    /// The same for its length in bytes.
+    pub size: Option<u64>,
+    /// The same for the Unix second in which it was written.
+    pub modified: Option<i64>,
+}
+
+/// Parses the length in a condition. `name` is that of its header or element.
+pub fn size(name: &str, text: &str) -> Result<u64> {
+    let message = || format!("{name} is {text}; expected a number of bytes.");
+    text.parse()
+        .map_err(|_| S3Error::new(Code::InvalidArgument, message()))
+}
+
+/// Parses the date in a condition, like [`size`]. Returns Unix seconds.
+pub fn date(name: &str, text: &str) -> Result<i64> {
+    domain::timestamp::parse_http_date(text).ok_or_else(|| {
+        let expected = "expected a date such as Fri, 01 Sep 2023 01:01:01 GMT";
+        S3Error::new(
+            Code::InvalidArgument,
+            format!("{name} is {text}; {expected}."),
+        )
+    })
 }
 
 /// Parses the document of `DeleteObjects`. The second value is `true` if the client wants to know
@@ -27,11 +49,13 @@ pub fn deletions(document: &[u8]) -> Result<(Vec<Deletion>, bool)> {
     let root = Element::parse(document, "Delete")?;
     root.only(&["Object", "Quiet"])?;
     let read = |object: &Element<'_>| {
-        // Conditions on time and size cannot be checked, so they must not be ignored.
-        object.only(&["Key", "VersionId", "ETag"])?;
+        object.only(&["Key", "VersionId", "ETag", "Size", "LastModifiedTime"])?;
+        let (length, time) = (object.text_of("Size")?, object.text_of("LastModifiedTime")?);
         Ok(Deletion {
             key: object.required("Key")?.to_string(),
             version: object.text_of("VersionId")?.map(str::to_string),
+            size: length.map(|it| size("Size", it)).transpose()?,
+            modified: time.map(|it| date("LastModifiedTime", it)).transpose()?,
             etag: object
                 .text_of("ETag")?
                 .map(|tag| tag.trim_matches('"').to_string()),
@@ -104,17 +128,32 @@ fn part(part: &Element<'_>) -> Result<NamedPart> {
     })
 }
 
-/// Parses the document of `CreateBucket`, which may be empty. Returns the region.
-pub fn location(document: &[u8]) -> Result<Option<String>> {
-    if document.is_empty() {
-        return Ok(None);
+/// The document of `CreateBucket`.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct NewBucket {
+    /// The region.
+    pub location: Option<String>,
+    /// Names and values of tags.
+    pub tags: Vec<(String, String)>,
+}
+
+/// Parses the document of `CreateBucket`, which may be empty, with at most `most` tags.
+pub fn new_bucket(document: &[u8], most: usize) -> Result<NewBucket> {
+    if document.trim_ascii().is_empty() {
+        return Ok(NewBucket::default());
     }
     let root = Element::parse(document, "CreateBucketConfiguration")?;
-    root.only(&["LocationConstraint"])?;
+    if root.child("Location")?.or(root.child("Bucket")?).is_some() {
+        let message = "This store does not support directory buckets (Location and Bucket).";
+        return Err(S3Error::new(Code::NotImplemented, message));
+    }
+    root.only(&["LocationConstraint", "Tags"])?;
     let region = root.text_of("LocationConstraint")?;
-    Ok(region
-        .filter(|region| !region.is_empty())
-        .map(str::to_string))
+    let tags = root.child("Tags")?.map(|set| tag_set(set, most));
+    Ok(NewBucket {
+        location: region.filter(|it| !it.is_empty()).map(str::to_string),
+        tags: tags.transpose()?.unwrap_or_default(),
+    })
 }
 
 /// Parses the document of `PutBucketVersioning`. Returns `true` for `Enabled`, and `false` for
@@ -145,6 +184,10 @@ pub fn tags(document: &[u8], most: usize) -> Result<Vec<(String, String)>> {
     let set = root
         .child("TagSet")?
         .ok_or_else(|| malformed("there is no TagSet"))?;
+    tag_set(set, most)
+}
+
+fn tag_set(set: &Element<'_>, most: usize) -> Result<Vec<(String, String)>> {
     set.only(&["Tag"])?;
     let read = |tag: &Element<'_>| {
         tag.only(&["Key", "Value"])?;
@@ -208,6 +251,8 @@ mod tests {
         assert!(quiet);
         let expected = [(" a&b/", Some("v"), None), ("c", None, Some("t"))];
         let expected = expected.map(|(key, version, etag)| Deletion {
+            size: None,
+            modified: None,
             key: key.into(),
             version: version.map(str::to_string),
             etag: etag.map(str::to_string),
@@ -225,7 +270,7 @@ mod tests {
             many(0),
             many(1001),
             "<Delete><Object/></Delete>".into(),
-            "<Delete><Object><Key>k</Key><Size>7</Size></Object></Delete>".into(),
+            "<Delete><Object><Key>k</Key><Age>7</Age></Object></Delete>".into(),
             "<Delete><Quiet>yes</Quiet><Object><Key>k</Key></Object></Delete>".into(),
         ] {
             assert_eq!(
@@ -282,7 +327,8 @@ mod tests {
 
     #[test]
     fn settings_of_buckets_are_parsed() {
-        assert_eq!(location(b""), Ok(None));
+        let location = |document| new_bucket(document, 1).map(|it| it.location);
+        assert_eq!(location(&b""[..]), Ok(None));
         let document = b"<CreateBucketConfiguration><LocationConstraint>eu</LocationConstraint>\
         </CreateBucketConfiguration>";
         assert_eq!(location(document), Ok(Some("eu".into())));

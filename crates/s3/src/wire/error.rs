@@ -104,7 +104,7 @@ codes! {
     RequestTimeout BAD_REQUEST "The body arrived too slowly.",
     ServerSideEncryptionConfigurationNotFoundError NOT_FOUND "The bucket has no encryption.",
     ServiceUnavailable SERVICE_UNAVAILABLE "The store is not ready. Try again.",
-    SignatureDoesNotMatch FORBIDDEN "The signature is wrong. Check the secret key and the clock.",
+    SignatureDoesNotMatch FORBIDDEN "The signature is wrong. Check the secret key.",
     SlowDown SERVICE_UNAVAILABLE "There are too many requests. Try again later.",
     UnresolvableGrantByEmailAddress BAD_REQUEST "There is no user with this address.",
     UserKeyMustBeSpecified BAD_REQUEST "The form must contain the field key.",
@@ -121,8 +121,10 @@ pub struct S3Error {
     pub code: Code,
     /// An explanation, and what to do.
     pub message: Cow<'static, str>,
-    /// A header of the response, with its value.
-    pub header: Option<(&'static str, String)>,
+    /// Headers of the response, with their values.
+    pub headers: Vec<(&'static str, String)>,
+    /// Further elements of the document, with their texts.
+    pub details: Vec<(&'static str, String)>,
 }
 
 /// The result of a function that can refuse a request.
@@ -134,13 +136,20 @@ impl S3Error {
         Self {
             code,
             message: message.into(),
-            header: None,
+            headers: Vec::new(),
+            details: Vec::new(),
         }
     }
 
     /// Adds a header to the response.
     pub fn with(mut self, name: &'static str, value: impl Into<String>) -> Self {
-        self.header = Some((name, value.into()));
+        self.headers.push((name, value.into()));
+        self
+    }
+
+    /// Adds an element to the document.
+    pub fn detail(mut self, name: &'static str, text: impl Into<String>) -> Self {
+        self.details.push((name, text.into()));
         self
     }
 }

@@ -12,6 +12,7 @@ use std::collections::HashSet;
 use bytes::{Bytes, BytesMut};
 use domain::ObjectKey;
 use memchr::memmem;
+use percent_encoding::percent_decode_str;
 
 use super::error::{Code, Result, S3Error};
 
@@ -26,7 +27,7 @@ const MAX_BOUNDARY: usize = 70;
 pub struct Fields {
     /// Names in lower case, and values.
     pub values: Vec<(String, String)>,
-    /// The name of the file on the computer of the user.
+    /// The name of the file on the computer of the user, without its directory.
     pub file_name: String,
 }
 
@@ -39,18 +40,20 @@ impl Fields {
             .map(|(_, value)| value.as_str())
     }
 
-    /// Replaces `${filename}` in the key.
+    /// Replaces `${filename}` in all fields.
     pub fn fill_in_file_name(&mut self) -> Result<()> {
         const MARK: &str = "${filename}";
-        for (_, value) in self.values.iter_mut().filter(|(name, _)| name == "key") {
-            // A short form could otherwise become a very long key.
-            let marks = value.matches(MARK).count();
-            if value.len() + marks * self.file_name.len()
-                > ObjectKey::MAX_BYTES + marks * MARK.len()
-            {
-                return Err(Code::KeyTooLongError.into());
+        let mut added = 0;
+        for (name, value) in &mut self.values {
+            // A short form could otherwise become very long.
+            added += value.matches(MARK).count() * self.file_name.len();
+            if added > MAX_FIELDS {
+                return Err(Code::MaxMessageLengthExceeded.into());
             }
             *value = value.replace(MARK, &self.file_name);
+            if name == "key" && value.len() > ObjectKey::MAX_BYTES {
+                return Err(Code::KeyTooLongError.into());
+            }
         }
         Ok(())
     }
@@ -82,12 +85,9 @@ enum FormState {
 impl FormDecoder {
     /// Starts with the value of `Content-Type`.
     pub fn new(content_type: &str) -> Result<Self> {
-        let mut parameters = content_type.split(';').map(str::trim);
-        let is_form = parameters.next() == Some("multipart/form-data");
-        let boundary = parameters.find_map(|parameter| parameter.strip_prefix("boundary="));
-        let boundary = boundary
-            .map(|text| text.trim_matches('"'))
-            .filter(|_| is_form);
+        let media = content_type.split(';').next().unwrap_or_default().trim();
+        let is_form = media.eq_ignore_ascii_case("multipart/form-data");
+        let boundary = parameter(content_type, "boundary").filter(|_| is_form);
         let boundary = boundary.filter(|text| (1..=MAX_BOUNDARY).contains(&text.len()));
         let boundary = boundary.ok_or_else(|| malformed("expected multipart/form-data"))?;
         Ok(Self {
@@ -115,6 +115,16 @@ impl FormDecoder {
         let FormState::Fields(fields) = &mut self.state else {
             return Ok(None);
         };
+        if self.decoded == 0 {
+            // Text in front of the first boundary has no meaning.
+            let Some(start) = find_after(&self.buffer, &self.delimiter, self.searched) else {
+                self.searched = self.buffer.len();
+                return within_limit(self.searched).map(|()| None);
+            };
+            drop(self.buffer.split_to(start));
+            self.decoded = start + 1;
+            self.searched = 0;
+        }
         loop {
             // A head ends with an empty line, and a value with the next boundary.
             let end = match &self.open {
@@ -128,11 +138,10 @@ impl FormDecoder {
             let part = self.buffer.split_to(end);
             self.searched = 0;
             self.decoded += end;
-            if self.decoded > MAX_FIELDS {
-                return Err(Code::MaxMessageLengthExceeded.into());
-            }
+            within_limit(self.decoded)?;
             if let Some(name) = self.open.take() {
-                let value = String::from_utf8_lossy(&part).into_owned();
+                let value = String::from_utf8(part.to_vec());
+                let value = value.map_err(|_| malformed(&format!("{name} is not UTF-8")))?;
                 fields.values.push((name, value));
                 continue;
             }
@@ -151,9 +160,7 @@ impl FormDecoder {
             }
             self.open = Some(name);
         }
-        if self.decoded + self.buffer.len() > MAX_FIELDS {
-            return Err(Code::MaxMessageLengthExceeded.into());
-        }
+        within_limit(self.decoded + self.buffer.len())?;
         Ok(None)
     }
 
@@ -180,6 +187,13 @@ impl FormDecoder {
             FormState::Fields(_) => Err(malformed("it has no file")),
         }
     }
+}
+
+fn within_limit(bytes: usize) -> Result<()> {
+    if bytes > MAX_FIELDS {
+        return Err(Code::MaxMessageLengthExceeded.into());
+    }
+    Ok(())
 }
 
 /// Returns where the content of the next part begins. Returns `None` if its head is not complete.
@@ -213,17 +227,42 @@ fn names(head: &str) -> Result<(String, String)> {
     let line = lines
         .find(is_wanted)
         .ok_or_else(|| malformed("a field has no name"))?;
-    let parameter = |name: &str| {
-        // A file name can contain a semicolon, so the value ends with its quote.
-        let start = line.find(&format!("; {name}=\""))? + name.len() + 4;
-        let value = &line[start..];
-        Some(value[..value.find('"')?].to_string())
-    };
-    let name = parameter("name").ok_or_else(|| malformed("a field has no name"))?;
-    Ok((
-        name.to_ascii_lowercase(),
-        parameter("filename").unwrap_or_default(),
-    ))
+    let name = parameter(line, "name").ok_or_else(|| malformed("a field has no name"))?;
+    // `filename*=utf-8''caf%C3%A9.png` is the exact name, if there is one (RFC 8187).
+    let exact = parameter(line, "filename*").and_then(|text| {
+        let (_, encoded) = text.rsplit_once('\'')?;
+        Some(percent_decode_str(encoded).decode_utf8().ok()?.into_owned())
+    });
+    let path = exact.or(parameter(line, "filename")).unwrap_or_default();
+    let file_name = path.rsplit(['/', '\\']).next().unwrap_or_default();
+    Ok((name.to_ascii_lowercase(), file_name.into()))
+}
+
+/// Returns a parameter of a header such as `form-data; name=key; filename="a;b"`.
+///
+/// A backslash only escapes a quote, because browsers write paths of Windows as they are.
+fn parameter(header: &str, name: &str) -> Option<String> {
+    let (_, mut rest) = header.split_once(';')?;
+    loop {
+        let (found, text) = rest.split_once('=')?;
+        let text = text.trim_start();
+        let (value, after) = match text.strip_prefix('"') {
+            Some(quoted) => {
+                let mut quotes = quoted.match_indices('"').map(|(at, _)| at);
+                let end = quotes.find(|at| !quoted[..*at].ends_with('\\'));
+                let end = end.or(quoted.rfind('"'))?;
+                (quoted[..end].replace("\\\"", "\""), &quoted[end + 1..])
+            }
+            None => {
+                let end = text.find(';').unwrap_or(text.len());
+                (text[..end].trim_end().into(), &text[end..])
+            }
+        };
+        if found.rsplit(';').next()?.trim().eq_ignore_ascii_case(name) {
+            return Some(value);
+        }
+        rest = after;
+    }
 }
 
 fn malformed(what: &str) -> S3Error {
@@ -236,6 +275,24 @@ fn malformed(what: &str) -> S3Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn names_have_many_spellings() {
+        for (parameters, file_name) in [
+            (r#"name="file"; filename="a;b.png""#, "a;b.png"),
+            (r#"filename="name=x.png";NAME=file"#, "name=x.png"),
+            ("name=file; filename=cat.png", "cat.png"),
+            (
+                "name=file; filename=x; filename*=utf-8''caf%C3%A9.png",
+                "café.png",
+            ),
+            (r#"name="file"; filename="C:\Users\kim\cat.png""#, "cat.png"),
+            (r#"name="file"; filename="../a \"b\".png""#, r#"a "b".png"#),
+        ] {
+            let head = format!("content-disposition: form-data; {parameters}");
+            assert_eq!(names(&head), Ok(("file".into(), file_name.into())));
+        }
+    }
 
     const TYPE: &str = "multipart/form-data; boundary=xyz";
 

@@ -11,15 +11,13 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use domain::id::hex;
 use domain::sigv4::{hmac, signing_key};
-use hmac::{Hmac, KeyInit, Mac};
+use domain::timestamp::{parse_rfc3339, parse_stamp};
 use serde_json::Value;
-use sha1::Sha1;
 use subtle::ConstantTimeEq;
 
 use super::error::{Code, Result, S3Error};
 use super::form::Fields;
 use super::sigv4::{MAX_EXPIRES, MAX_SKEW, check_scope, split_credential};
-use super::time::{parse_rfc3339, parse_stamp};
 
 /// Fields that no condition has to cover: the signature, and what is only about the response.
 const FREE: [&str; 8] = [
@@ -56,21 +54,16 @@ pub fn access_key(fields: &Fields) -> Result<Option<String>> {
 ///
 /// Form libraries still use the old signature, an HMAC-SHA-1. It covers only the policy, so there
 /// are no headers that could be added. `now` is in Unix seconds.
-pub fn verify(fields: &Fields, secret: &[u8], region: &str, now: i64) -> Result<()> {
+pub fn verify(fields: &Fields, secret: &[u8], region: Option<&str>, now: i64) -> Result<()> {
     let policy = fields.get("policy").unwrap_or_default().as_bytes();
     let (expected, found) = match (fields.get("signature"), fields.get("x-amz-signature")) {
-        (Some(found), None) => {
-            let mut mac = Hmac::<Sha1>::new_from_slice(secret)
-                .unwrap_or_else(|_| unreachable!("HMAC takes any key length"));
-            mac.update(policy);
-            (STANDARD.encode(mac.finalize().into_bytes()), found)
-        }
+        (Some(found), None) => (super::sigv2::sign(secret, policy), found),
         (None, Some(found)) => {
             let credential = fields.get("x-amz-credential").unwrap_or_default();
             let (_, scope) = split_credential(credential.into())?;
             let stamp = fields.get("x-amz-date").unwrap_or_default();
             let time = parse_stamp(stamp).ok_or_else(|| invalid("x-amz-date is not a date"))?;
-            check_scope(&scope, stamp, Some(region))?;
+            check_scope(&scope, stamp, region)?;
             // The key of a day is valid for a week, as in URLs.
             if !(-MAX_SKEW..=MAX_EXPIRES).contains(&(now - time)) {
                 return Err(Code::RequestTimeTooSkewed.into());
@@ -89,10 +82,12 @@ pub fn verify(fields: &Fields, secret: &[u8], region: &str, now: i64) -> Result<
 /// Checks the conditions of the policy. `now` is in Unix seconds. Returns the lengths that the file
 /// can have.
 pub fn check(fields: &Fields, bucket: &str, now: i64) -> Result<Lengths> {
-    let policy = STANDARD
-        .decode(fields.get("policy").unwrap_or_default())
-        .ok();
-    let policy: Option<Value> = policy.and_then(|text| serde_json::from_slice(&text).ok());
+    // Some libraries break base64 into lines.
+    let lines = fields.get("policy").unwrap_or_default().split_whitespace();
+    let policy = STANDARD.decode(lines.collect::<String>()).ok();
+    let policy: Option<Value> = policy.and_then(|text| {
+        serde_json::from_slice(text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&text)).ok()
+    });
     let policy = policy.ok_or_else(|| invalid("the policy is not JSON in base64"))?;
     let expiration = policy
         .get("expiration")
@@ -178,19 +173,19 @@ fn parse(condition: &Value) -> Result<Condition> {
             let mut pairs = pairs.iter();
             let pair = pairs
                 .next()
-                .and_then(|(name, value)| Some((name, value.as_str()?)));
-            pair.map(|(name, value)| field(Operator::Equals, name, value))
+                .and_then(|(name, value)| Some((name, text_of(value)?)));
+            pair.map(|(name, value)| field(Operator::Equals, name, &value))
         }
         Value::Array(parts) => match &parts[..] {
-            [Value::String(operator), from, to] if operator == "content-length-range" => {
-                let range = from.as_u64().zip(to.as_u64());
+            [Value::String(operator), from, to]
+                if operator.eq_ignore_ascii_case("content-length-range") =>
+            {
+                let range = length_of(from).zip(length_of(to));
                 range.map(|(from, to)| Condition::Length(from..=to))
             }
-            [
-                Value::String(operator),
-                Value::String(name),
-                Value::String(value),
-            ] => {
+            [Value::String(operator), Value::String(name), value]
+                if let Some(value) = &text_of(value) =>
+            {
                 let name = name.strip_prefix('$').unwrap_or(name);
                 match operator.to_ascii_lowercase().as_str() {
                     "eq" => Some(field(Operator::Equals, name, value)),
@@ -205,6 +200,21 @@ fn parse(condition: &Value) -> Result<Condition> {
     parsed.ok_or_else(|| invalid(&format!("the policy has an invalid condition {condition}")))
 }
 
+/// Returns a value as the text of a field. Authors write `"success_action_status": 201`.
+fn text_of(value: &Value) -> Option<String> {
+    match value {
+        Value::String(text) => Some(text.clone()),
+        Value::Number(_) | Value::Bool(_) => Some(value.to_string()),
+        Value::Null | Value::Array(_) | Value::Object(_) => None,
+    }
+}
+
+/// Returns the number of bytes in `1048576`, `"1048576"` or `1e6`.
+fn length_of(value: &Value) -> Option<u64> {
+    let number: f64 = text_of(value)?.trim().parse().ok()?;
+    (number >= 0.0 && number.fract() == 0.0).then_some(number as u64)
+}
+
 fn invalid(what: &str) -> S3Error {
     S3Error::new(
         Code::InvalidArgument,
@@ -214,6 +224,9 @@ fn invalid(what: &str) -> S3Error {
 
 #[cfg(test)]
 mod tests {
+    use hmac::{Hmac, KeyInit, Mac};
+    use sha1::Sha1;
+
     use super::*;
     use crate::wire::sigv4::tests::{NOW, SECRET};
 
@@ -298,7 +311,7 @@ mod tests {
             ],
         );
         let verify = |fields: &Fields, secret: &[u8], region: &str, now| {
-            verify(fields, secret, region, now).map_err(|error| error.code)
+            verify(fields, secret, Some(region), now).map_err(|error| error.code)
         };
         let week = 7 * 86_400;
         for (now, expected) in [

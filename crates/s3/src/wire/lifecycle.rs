@@ -7,10 +7,10 @@
 //! The time is rounded up to the next midnight (UTC), as S3 does. The length of a day is an
 //! argument, so that tests and demos can use a short one.
 
+use domain::timestamp::parse_rfc3339;
 use serde::{Deserialize, Serialize};
 
 use super::error::{Code, Result, S3Error};
-use super::time::parse_rfc3339;
 use super::xml::{Element, XmlWriter, malformed};
 
 /// A day in milliseconds.
@@ -122,7 +122,7 @@ fn rule(element: &Element<'_>) -> Result<Rule> {
     ];
     element.only(&[&known[..], &transitions].concat())?;
     let id = element.text_of("ID")?.unwrap_or_default().to_string();
-    if id.len() > MAX_ID {
+    if id.chars().count() > MAX_ID {
         let message = format!("The id of a rule has at most {MAX_ID} characters.");
         return Err(S3Error::new(Code::InvalidArgument, message));
     }
@@ -151,13 +151,13 @@ fn rule(element: &Element<'_>) -> Result<Rule> {
         is_enabled,
         filter: filter(element)?,
         is_old_form: element.child("Filter")?.is_none(),
-        expire: element.child("Expiration")?.map(expire).transpose()?,
+        expire: element.child("Expiration")?.map_or(Ok(None), expire)?,
         old_versions: old.map(|old| days(old, "NoncurrentDays")).transpose()?,
         keep_versions: match old
             .map(|old| old.text_of("NewerNoncurrentVersions"))
             .transpose()?
         {
-            Some(Some(text)) => text.trim().parse().map_err(|_| Code::MalformedXML)?,
+            Some(Some(text)) => number("NewerNoncurrentVersions", text)?,
             _ => 0,
         },
         uploads: uploads
@@ -201,8 +201,8 @@ fn filter(rule: &Element<'_>) -> Result<Filter> {
         Ok((tag.required("Key")?.into(), tag.required("Value")?.into()))
     };
     let size = |name: &str| -> Result<Option<u64>> {
-        let size = all.text_of(name)?.map(|text| text.trim().parse());
-        size.transpose().map_err(|_| Code::MalformedXML.into())
+        let size = all.text_of(name)?.map(|text| number(name, text));
+        size.transpose()
     };
     Ok(Filter {
         prefix: prefix(all)?,
@@ -212,7 +212,12 @@ fn filter(rule: &Element<'_>) -> Result<Filter> {
     })
 }
 
-fn expire(element: &Element<'_>) -> Result<Expire> {
+fn number<T: std::str::FromStr>(name: &str, text: &str) -> Result<T> {
+    let found = text.trim().parse();
+    found.map_err(|_| malformed(format!("{name} is {text}; expected a whole number")))
+}
+
+fn expire(element: &Element<'_>) -> Result<Option<Expire>> {
     element.only(&["Days", "Date", "ExpiredObjectDeleteMarker"])?;
     let found = (
         element.text_of("Days")?,
@@ -220,9 +225,10 @@ fn expire(element: &Element<'_>) -> Result<Expire> {
         element.flag("ExpiredObjectDeleteMarker")?,
     );
     match found {
-        (Some(_), None, false) => days(element, "Days").map(Expire::Days),
-        (None, Some(text), false) => date(text).map(Expire::Date),
-        (None, None, true) => Ok(Expire::OnlyMarkers),
+        (Some(_), None, false) => days(element, "Days").map(|days| Some(Expire::Days(days))),
+        (None, Some(text), false) => date(text).map(|date| Some(Expire::Date(date))),
+        (None, None, true) => Ok(Some(Expire::OnlyMarkers)),
+        (None, None, false) if !element.children.is_empty() => Ok(None),
         _ => Err(malformed(
             "an expiration needs either Days, Date or ExpiredObjectDeleteMarker",
         )),
@@ -404,19 +410,28 @@ pub fn due(
     due
 }
 
-/// Returns whether the rules abort an upload now.
-pub fn aborts(rules: &[Rule], key: &[u8], begun_ms: u64, now_ms: u64, day_ms: u64) -> bool {
+/// Returns when an upload will be aborted, and by which rule.
+pub fn abortion<'r>(
+    rules: &'r [Rule],
+    key: &[u8],
+    begun_ms: u64,
+    day_ms: u64,
+) -> Option<(u64, &'r Rule)> {
     let seen = Seen {
         modified_ms: begun_ms,
         size: None,
         tags: &[],
     };
-    rules.iter().any(|rule| {
-        let days = rule
-            .uploads
-            .filter(|_| rule.is_enabled && rule.filter.holds(key, &seen));
-        days.is_some_and(|days| after(begun_ms, days, day_ms) <= now_ms)
-    })
+    let rules = rules
+        .iter()
+        .filter(|rule| rule.is_enabled && rule.filter.holds(key, &seen));
+    let dates = rules.filter_map(|rule| Some((after(begun_ms, rule.uploads?, day_ms), rule)));
+    dates.min_by_key(|(date, _)| *date)
+}
+
+/// Returns whether the rules abort an upload now.
+pub fn aborts(rules: &[Rule], key: &[u8], begun_ms: u64, now_ms: u64, day_ms: u64) -> bool {
+    abortion(rules, key, begun_ms, day_ms).is_some_and(|(date, _)| date <= now_ms)
 }
 
 #[cfg(test)]

@@ -1,15 +1,19 @@
 //! Decides which operation a request asks for.
 //!
 //! S3 has few paths and many parameters: `PUT /bucket` creates a bucket, and `PUT /bucket?acl`
-//! changes who can read it. A server that ignores parameters that it does not know would create a
-//! bucket for `PUT /bucket?new-feature`, and report success. So each operation has a list of its
-//! parameters in the table [`ROUTES`], and requests with any other get `501 NotImplemented`.
+//! changes who can read it. Most parameters select nothing, such as the `?v=3` behind the name of a
+//! style sheet, and are ignored. But a server that ignored all others too would delete a bucket for
+//! `DELETE /bucket?website`, and report success. So these get `501 NotImplemented`:
+//!
+//! - a *subresource*, which is a parameter that selects an operation, unless [`ROUTES`] has it;
+//! - in a request that changes something, a parameter without a value, because the subresources
+//!   that S3 gets in future will have that form.
 
 use http::{HeaderMap, Method};
 
 use super::address::Address;
 use super::error::{Code, Result, S3Error};
-use super::{old_url, query};
+use super::query;
 
 /// Declares the operations, so that each name is written once.
 macro_rules! operations {
@@ -107,19 +111,35 @@ enum On {
 /// the other parameters that it takes.
 type Route = (Method, On, &'static str, Operation, &'static [&'static str]);
 
-/// After an upload with a form, the browser can return to a page with the last three.
+/// Subresources of buckets that this store lacks. The last four are MinIO's.
 #[rustfmt::skip]
-const PAGE: &[&str] = &[
-    "prefix", "delimiter", "marker", "max-keys", "encoding-type", "bucket", "key", "etag",
+const LACKING_ON_BUCKETS: &[&str] = &[
+    "abac", "accelerate", "analytics", "default-storage-class", "intelligent-tiering", "inventory",
+    "logging", "metadataAnnotationTable", "metadataConfiguration", "metadataInventoryTable",
+    "metadataJournalTable", "metadataTable", "metrics", "notification", "replication",
+    "requestPayment", "session", "website",
+    "events", "replication-check", "replication-metrics", "replication-reset-status",
 ];
+
+/// Subresources of objects that this store lacks.
+#[rustfmt::skip]
+const LACKING_ON_OBJECTS: &[&str] = &[
+    "annotation", "encryption", "part", "renameObject", "restore", "select", "torrent",
+];
+
+/// Subresources that narrow an operation to a part of an object.
+const NARROWING: &[&str] = &["partNumber", "versionId"];
+
+const PAGE: &[&str] = &["prefix", "delimiter", "marker", "max-keys", "encoding-type"];
 #[rustfmt::skip]
 const PAGE_V2: &[&str] = &[
     "prefix", "delimiter", "continuation-token", "start-after", "max-keys", "encoding-type",
-    "fetch-owner",
+    "fetch-owner", "metadata",
 ];
 #[rustfmt::skip]
 const PAGE_VERSIONS: &[&str] = &[
     "prefix", "delimiter", "key-marker", "version-id-marker", "max-keys", "encoding-type",
+    "metadata",
 ];
 #[rustfmt::skip]
 const PAGE_UPLOADS: &[&str] = &[
@@ -219,9 +239,9 @@ pub fn identify(
         Address::Bucket(_) => On::Bucket,
         Address::Object(..) => On::Object,
     };
-    let names: Vec<String> = query::pairs(query)
-        .map(|(name, _)| String::from_utf8_lossy(&name).into_owned())
-        .filter(|name| !is_of_signature(name))
+    let pairs: Vec<(String, bool)> = query::pairs(query)
+        .map(|(name, value)| (String::from_utf8_lossy(&name).into(), value.is_empty()))
+        .filter(|(name, _): &(String, bool)| !is_header(name))
         .collect();
 
     let routes = || {
@@ -229,17 +249,26 @@ pub fn identify(
             .iter()
             .filter(|route| route.0 == *method && route.1 == on)
     };
-    let selected = routes().find(|route| names.iter().any(|name| name == route.2));
+    let selected = routes().find(|route| pairs.iter().any(|(name, _)| name == route.2));
     let Some(route) = selected.or_else(|| routes().find(|route| route.2.is_empty())) else {
-        return Err(match names.first() {
-            Some(name) => unknown(method, name),
+        return Err(match pairs.first() {
+            Some((name, _)) => unknown(method, name),
             None => Code::MethodNotAllowed.into(),
         });
     };
     let (_, _, selecting, operation, parameters) = route;
-    let mut others = names.iter().map(String::as_str);
-    if let Some(other) = others.find(|name| name != selecting && !parameters.contains(name)) {
-        return Err(unknown(method, other));
+    let could_select = |name: &str, is_empty: bool| {
+        if method.is_safe() {
+            subresources(on).any(|known| known == name)
+        } else {
+            is_empty || all_subresources().any(|known| known.eq_ignore_ascii_case(name))
+        }
+    };
+    for (name, is_empty) in &pairs {
+        let is_taken = name == selecting || parameters.contains(&name.as_str());
+        if !is_taken && could_select(name, *is_empty) {
+            return Err(unknown(method, name));
+        }
     }
 
     let copies = headers.contains_key("x-amz-copy-source");
@@ -250,14 +279,30 @@ pub fn identify(
     })
 }
 
-/// Returns whether a parameter belongs to the signature. SDKs also add the name of the operation,
-/// so that people can read their logs.
-fn is_of_signature(name: &str) -> bool {
-    name == "x-id"
-        || old_url::PARAMETERS.contains(&name)
-        || name
-            .get(..6)
-            .is_some_and(|start| start.eq_ignore_ascii_case("X-Amz-"))
+/// Returns whether a parameter selects an operation, or what it applies to.
+pub(super) fn is_subresource(name: &str) -> bool {
+    all_subresources().any(|known| known == name)
+}
+
+fn all_subresources() -> impl Iterator<Item = &'static str> {
+    subresources(On::Bucket).chain(subresources(On::Object))
+}
+
+fn subresources(on: On) -> impl Iterator<Item = &'static str> {
+    let others = match on {
+        On::Service => [&["events"], &[][..]],
+        On::Bucket => [LACKING_ON_BUCKETS, &[]],
+        On::Object => [LACKING_ON_OBJECTS, NARROWING],
+    };
+    let routes = ROUTES.iter().filter(move |route| route.1 == on);
+    let selecting = routes.map(|route| route.2).filter(|name| !name.is_empty());
+    selecting.chain(others.into_iter().flatten().copied())
+}
+
+/// Returns whether a parameter stands for a header, or belongs to the signature.
+fn is_header(name: &str) -> bool {
+    let name = name.to_ascii_lowercase();
+    name.starts_with("x-amz-") || name.starts_with("content-")
 }
 
 fn unknown(method: &Method, parameter: &str) -> S3Error {
@@ -282,6 +327,14 @@ mod tests {
             ("PUT /b acl=", Ok(Operation::PutBucketAcl)),
             ("PUT /b new-feature", Err(Code::NotImplemented)),
             ("PUT /b website", Err(Code::NotImplemented)),
+            ("DELETE /b website=1", Err(Code::NotImplemented)),
+            ("DELETE /b/k versionid=1", Err(Code::NotImplemented)),
+            ("PUT /b/k policy=1", Err(Code::NotImplemented)),
+            ("GET /b website", Err(Code::NotImplemented)),
+            ("GET /b acl&tagging", Err(Code::NotImplemented)),
+            ("GET /b lifecycle&withUpdatedAt=true", Ok(Operation::GetBucketLifecycleConfiguration)),
+            ("GET /b/k v=3&1700000000&location=top", Ok(Operation::GetObject)),
+            ("PUT /b/k trace=7", Ok(Operation::PutObject)),
             ("PUT /b/k ", Ok(Operation::PutObject)),
             ("PUT /b/k x-id=PutObject&X-Amz-Signature=1&x-amz-acl=private", Ok(Operation::PutObject)),
             ("PUT /b/k partNumber=1&uploadId=2", Ok(Operation::UploadPart)),

@@ -10,7 +10,7 @@
 //! signed. Otherwise, the user of a URL could add `x-amz-acl: public-read` to it.
 //!
 //! Everybody who has seen a presigned URL knows the id of a key, and can make the server compute a
-//! canonical form. So each byte of a request appears in that form at most once.
+//! canonical form. So each byte of a request appears in that form at most twice.
 //!
 //! Long bodies are signed in parts: see [`super::chunked`].
 //!
@@ -21,6 +21,7 @@ use std::collections::HashSet;
 
 use domain::id::{hex, unhex};
 use domain::sigv4::{hmac, signing_key};
+use domain::timestamp as time;
 use http::HeaderMap;
 use percent_encoding::{percent_decode_str, percent_encode};
 use sha2::{Digest, Sha256};
@@ -28,7 +29,6 @@ use subtle::ConstantTimeEq;
 
 use super::error::{Code, REGION, Result, S3Error};
 use super::query::{self, ENCODED, ENCODED_PATH};
-use super::time;
 
 /// The largest difference between the clocks of the client and the server, in seconds.
 pub(super) const MAX_SKEW: i64 = 15 * 60;
@@ -114,7 +114,7 @@ pub struct Seed {
 
 /// The encoding of the path and the query.
 #[derive(Clone, Copy)]
-enum Spelling {
+pub(super) enum Spelling {
     /// Decode once, and encode in the uniform way.
     Uniform,
     /// As received. Some clients sign characters such as `*` and `=` without encoding them.
@@ -145,7 +145,7 @@ impl<'a> Signature<'a> {
 
     fn from_header(request: &Request<'a>, value: &'a str) -> Result<Self> {
         let fields = value.strip_prefix(ALGORITHM).ok_or_else(|| {
-            let message = format!("The signature is not supported; expected {ALGORITHM}.");
+            let message = format!("The signature is not supported; expected {ALGORITHM} or AWS.");
             S3Error::new(Code::AccessDenied, message)
         })?;
         let field = |name: &str| {
@@ -199,19 +199,28 @@ impl<'a> Signature<'a> {
             let message = format!("X-Amz-Expires must be between 1 and {MAX_EXPIRES} seconds.");
             return Err(S3Error::new(Code::AccessDenied, message));
         }
-        let content = text(request.headers, "x-amz-content-sha256")
-            .map(|content| content.to_string())
+        let signed_headers = required("X-Amz-SignedHeaders")?;
+        let is_signed = signed_headers.contains("x-amz-content-sha256");
+        let header = text(request.headers, "x-amz-content-sha256");
+        let content = header
+            .filter(|_| is_signed)
+            .map(str::to_string)
             .or_else(|| parameter("X-Amz-Content-Sha256"))
             .unwrap_or_else(|| "UNSIGNED-PAYLOAD".into());
+        let payload = match parse_payload(&content)? {
+            // The user of the URL can promise more than its author.
+            Payload::Unsigned => Payload::of_anonymous(request.headers)?,
+            payload => payload,
+        };
         Ok(Self {
             access_key,
             scope,
-            signed_headers: required("X-Amz-SignedHeaders")?.into(),
+            signed_headers: signed_headers.into(),
             signature: parse_signature(&required("X-Amz-Signature")?)?,
             stamp,
             time,
             expires: Some(expires),
-            payload: parse_payload(&content)?,
+            payload,
             content: content.into(),
         })
     }
@@ -242,17 +251,18 @@ impl<'a> Signature<'a> {
     ) -> Result<Seed> {
         self.check_time(now)?;
         check_scope(&self.scope, &self.stamp, region)?;
-        self.check_headers(request.headers)?;
+        self.check_headers(request)?;
 
         let key = signing_key(secret, &self.scope);
         let is_right = |spelling| {
-            let canonical = self.canonical(request, spelling);
-            let hash = hex(&Sha256::digest(canonical));
-            let lines = [ALGORITHM, &self.stamp, &self.scope, &hash].join("\n");
+            let lines = self.string_to_sign(request, spelling);
             bool::from(hmac(&key, lines.as_bytes()).ct_eq(&self.signature))
         };
         if !is_right(Spelling::Uniform) && !is_right(Spelling::AsSent) {
-            return Err(Code::SignatureDoesNotMatch.into());
+            let canonical = self.canonical(request, Spelling::Uniform);
+            let lines = self.string_to_sign(request, Spelling::Uniform);
+            let error = mismatch(request, lines);
+            return Err(error.detail("CanonicalRequest", without_secrets(&canonical)));
         }
         Ok(Seed {
             key,
@@ -262,13 +272,18 @@ impl<'a> Signature<'a> {
         })
     }
 
+    fn string_to_sign(&self, request: &Request<'_>, spelling: Spelling) -> String {
+        let hash = hex(&Sha256::digest(self.canonical(request, spelling)));
+        [ALGORITHM, &self.stamp, &self.scope, &hash].join("\n")
+    }
+
     fn check_time(&self, now: i64) -> Result<()> {
         let skewed = match self.expires {
             None => (now - self.time).abs() > MAX_SKEW,
             Some(_) => self.time - now > MAX_SKEW,
         };
         if skewed {
-            return Err(Code::RequestTimeTooSkewed.into());
+            return Err(skewed_clock(self.time, now));
         }
         match self.expires {
             Some(expires) if now > self.time + expires => {
@@ -278,7 +293,8 @@ impl<'a> Signature<'a> {
         }
     }
 
-    fn check_headers(&self, headers: &HeaderMap) -> Result<()> {
+    fn check_headers(&self, request: &Request<'_>) -> Result<()> {
+        let headers = request.headers;
         // Each repetition of a name would copy the value of the header into the canonical form.
         // Headers are looked up without regard to case.
         let mut seen = HashSet::new();
@@ -295,9 +311,15 @@ impl<'a> Signature<'a> {
 
         let signed: HashSet<&str> = self.signed_headers.split(';').collect();
         let is_signed = |name: &str| signed.contains(name);
-        let must_be_signed = |name: &&str| *name == "host" || name.starts_with("x-amz-");
+        // The hash of the body is the last line of the canonical form. A header that repeats a
+        // parameter adds nothing to what was signed.
+        let is_covered = |name: &str| {
+            name == "x-amz-content-sha256"
+                || in_query(request.query, name) == Some(canonical_values(headers, name))
+        };
+        let must_be_signed = |name: &str| *name == *"host" || name.starts_with("x-amz-");
         let mut names = headers.keys().map(|name| name.as_str());
-        match names.find(|name| must_be_signed(name) && !is_signed(name)) {
+        match names.find(|name| must_be_signed(name) && !is_signed(name) && !is_covered(name)) {
             None if is_signed("host") => Ok(()),
             unsigned => {
                 let name = unsigned.unwrap_or("host");
@@ -319,17 +341,66 @@ impl<'a> Signature<'a> {
         line(&[canonical_path(request.path, spelling).as_bytes()]);
         line(&[canonical_query(request.query, spelling).as_bytes()]);
         for name in self.signed_headers.split(';') {
-            line(&[
-                name.as_bytes(),
-                b":",
-                &canonical_values(request.headers, name),
-            ]);
+            let value = if request.headers.contains_key(name) {
+                canonical_values(request.headers, name)
+            } else {
+                // The user of a URL need not repeat a header that is in it.
+                in_query(request.query, name).unwrap_or_default()
+            };
+            line(&[name.as_bytes(), b":", &value]);
         }
         line(&[]);
         line(&[self.signed_headers.as_bytes()]);
         out.extend_from_slice(self.content.as_bytes());
         out
     }
+}
+
+/// Returns the error for a wrong signature. Its usual causes are the secret and a proxy.
+pub(super) fn mismatch(request: &Request<'_>, string_to_sign: String) -> S3Error {
+    let host = text(request.headers, "host").unwrap_or_default();
+    let message = format!(
+        "The signature does not match the request that arrived for the host {host}. Check the \
+         secret key. A proxy must pass on the Host header and the path unchanged."
+    );
+    S3Error::new(Code::SignatureDoesNotMatch, message).detail("StringToSign", string_to_sign)
+}
+
+/// Returns the error for a request from another time, with both clocks.
+pub(super) fn skewed_clock(request_time: i64, now: i64) -> S3Error {
+    let shown = |seconds: i64| time::rfc3339(seconds.max(0) as u64 * 1000);
+    S3Error::from(Code::RequestTimeTooSkewed)
+        .detail("RequestTime", shown(request_time))
+        .detail("ServerTime", shown(now))
+}
+
+/// Returns a canonical request without the values that a browser or a proxy may have added. A
+/// script could otherwise list `cookie` as signed, and read it in the error.
+fn without_secrets(canonical: &[u8]) -> String {
+    #[rustfmt::skip]
+    const SHOWN: [&str; 10] = [
+        "accept", "amz-sdk-", "cache-control", "content-", "date", "expect", "host", "if-", "range",
+        "x-amz-",
+    ];
+    let text = String::from_utf8_lossy(canonical);
+    // The method, the path and the query come before the headers.
+    let lines = text.split('\n').enumerate().map(|(at, line)| {
+        let is_shown = |name: &str| {
+            SHOWN.iter().any(|start| name.starts_with(start)) && !name.ends_with("-key")
+        };
+        match line.split_once(':') {
+            Some((name, _)) if at >= 3 && !is_shown(name) => format!("{name}:(hidden)"),
+            _ => line.to_string(),
+        }
+    });
+    lines.collect::<Vec<_>>().join("\n")
+}
+
+/// Returns the value of a parameter that stands for the header `name`.
+fn in_query(query: &str, name: &str) -> Option<Vec<u8>> {
+    let pairs = query::raw_pairs(query).filter(|_| name.starts_with("x-amz-"));
+    let mut found = pairs.filter(|(found, _)| found.eq_ignore_ascii_case(name));
+    found.next().map(|(_, value)| query::decode(value))
 }
 
 /// Returns the error if a signature is for another day, region or service.
@@ -346,13 +417,15 @@ pub(super) fn check_scope(scope: &str, stamp: &str, region: Option<&str>) -> Res
     match region {
         Some(region) if region != found => {
             let message = format!("The region \"{found}\" is wrong; expected \"{region}\".");
-            Err(malformed(message).with(REGION, region))
+            // Clients sign the request again, with this region.
+            let error = malformed(message).with(REGION, region);
+            Err(error.detail("Region", region))
         }
         _ => Ok(()),
     }
 }
 
-fn canonical_path(path: &str, spelling: Spelling) -> String {
+pub(super) fn canonical_path(path: &str, spelling: Spelling) -> String {
     match spelling {
         Spelling::AsSent => path.to_string(),
         Spelling::Uniform => {
@@ -445,9 +518,8 @@ fn parse_payload(content: &str) -> Result<Payload> {
 fn time_of(headers: &HeaderMap) -> Result<(String, i64)> {
     let stamp = text(headers, "x-amz-date").map(str::to_string);
     let stamp = stamp.or_else(|| {
-        let date = httpdate::parse_http_date(text(headers, "date")?).ok()?;
-        let since = date.duration_since(std::time::UNIX_EPOCH).ok()?;
-        Some(domain::timestamp::stamp(since.as_secs() * 1000))
+        let seconds = time::parse_http_date(text(headers, "date")?)?;
+        Some(time::stamp(u64::try_from(seconds).ok()? * 1000))
     });
     let time = stamp.and_then(|stamp| time::parse_stamp(&stamp).map(|time| (stamp, time)));
     time.ok_or_else(|| {
@@ -456,7 +528,7 @@ fn time_of(headers: &HeaderMap) -> Result<(String, i64)> {
     })
 }
 
-fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+pub(super) fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     headers.get(name)?.to_str().ok()
 }
 

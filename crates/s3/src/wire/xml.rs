@@ -29,9 +29,23 @@ const MAX_ATTRIBUTES: usize = 16;
 /// Elements with a keyword, a number, a date or an id, which people may put on a line of its own.
 /// The text of all others is exact: a key or a prefix can begin or end with any character.
 #[rustfmt::skip]
-const WORDS: [&str; 14] = [
-    "Days", "ETag", "EmailAddress", "LocationConstraint", "MfaDelete", "Mode", "ObjectLockEnabled",
-    "ObjectOwnership", "Permission", "RetainUntilDate", "Status", "URI", "VersionId", "Years",
+const WORDS: [&str; 16] = [
+    "Days", "ETag", "EmailAddress", "LastModifiedTime", "LocationConstraint", "MfaDelete", "Mode",
+    "ObjectLockEnabled", "ObjectOwnership", "Permission", "RetainUntilDate", "Size", "Status",
+    "URI", "VersionId", "Years",
+];
+
+/// Other names of roots. Some SDKs write the name of the type or of the member in their model.
+const ALIASES: [(&str, &str); 9] = [
+    ("BucketLifecycleConfiguration", "LifecycleConfiguration"),
+    ("CompleteMultipartUploadRequest", "CompleteMultipartUpload"),
+    ("CompletedMultipartUpload", "CompleteMultipartUpload"),
+    ("CreateBucketConstraint", "CreateBucketConfiguration"),
+    ("GetBucketVersioningResponse", "VersioningConfiguration"),
+    ("MultipartUpload", "CompleteMultipartUpload"),
+    ("ObjectLockLegalHold", "LegalHold"),
+    ("ObjectLockRetention", "Retention"),
+    ("PublicAccessBlock", "PublicAccessBlockConfiguration"),
 ];
 
 /// An element of a request document.
@@ -50,12 +64,12 @@ pub struct Element<'a> {
 impl<'a> Element<'a> {
     /// Parses a document whose root must have the name `root`.
     pub fn parse(document: &'a [u8], root: &str) -> Result<Self> {
-        let text = std::str::from_utf8(document).map_err(|_| malformed("it is not UTF-8"))?;
+        let text = std::str::from_utf8(document).map_err(|_| not_utf8())?;
         if text.contains('\0') {
             return Err(malformed("it contains a zero byte"));
         }
-        let element = parse(text)?;
-        if element.name == root {
+        let element = parse(text.strip_prefix('\u{feff}').unwrap_or(text))?;
+        if element.name == root || ALIASES.contains(&(&element.name, root)) {
             Ok(element)
         } else {
             Err(malformed(format!(
@@ -171,7 +185,8 @@ fn parse(text: &str) -> Result<Element<'_>> {
     let mut open = vec![Element::default()];
     let mut elements = 0;
     loop {
-        let event = reader.read_event().map_err(malformed)?;
+        let event = reader.read_event();
+        let event = event.map_err(|error| broken(text, reader.error_position(), &error))?;
         let depth = open.len();
         let Some(current) = open.last_mut() else {
             return Err(malformed("an element ends twice"));
@@ -191,8 +206,8 @@ fn parse(text: &str) -> Result<Element<'_>> {
                 };
                 parent.children.push(ended);
             }
-            Event::Text(part) => current.add(part.xml10_content().map_err(malformed)?),
-            Event::CData(part) => current.add(part.xml10_content().map_err(malformed)?),
+            Event::Text(part) => current.add(part.xml10_content().map_err(|_| not_utf8())?),
+            Event::CData(part) => current.add(part.xml10_content().map_err(|_| not_utf8())?),
             Event::GeneralRef(reference) => current.add(resolve(&reference)?),
             Event::DocType(_) => return Err(malformed("it contains a document type")),
             Event::Eof => break,
@@ -209,6 +224,26 @@ fn parse(text: &str) -> Result<Element<'_>> {
     }
 }
 
+fn not_utf8() -> S3Error {
+    malformed("it is not UTF-8")
+}
+
+/// Describes an error of the reader, which it has found at the byte `position` of `text`.
+fn broken(text: &str, position: u64, error: &quick_xml::Error) -> S3Error {
+    use quick_xml::errors::IllFormedError::*;
+    let before = text.bytes().take(position as usize);
+    let line = 1 + before.filter(|byte| *byte == b'\n').count();
+    let what = match error {
+        quick_xml::Error::IllFormed(MismatchedEndTag { expected, found }) => {
+            format!("expected </{expected}>, found </{found}>")
+        }
+        quick_xml::Error::IllFormed(UnmatchedEndTag(name)) => format!("</{name}> ends nothing"),
+        quick_xml::Error::IllFormed(UnclosedReference) => "write & as &amp;".into(),
+        _ => "a tag or a comment is incomplete".into(),
+    };
+    malformed(format!("{what}, in line {line}"))
+}
+
 fn begin<'a>(start: &BytesStart<'_>) -> Result<Element<'a>> {
     let mut element = Element {
         name: String::from_utf8_lossy(start.local_name().as_ref()).into_owned(),
@@ -218,7 +253,12 @@ fn begin<'a>(start: &BytesStart<'_>) -> Result<Element<'a>> {
         if at == MAX_ATTRIBUTES {
             return Err(malformed("an element has too many attributes"));
         }
-        let attribute = attribute.map_err(malformed)?;
+        let attribute = attribute.map_err(|_| {
+            let name = &element.name;
+            malformed(format!(
+                "an attribute of {name} has no quotes, or appears twice"
+            ))
+        })?;
         if attribute.key.local_name().as_ref() == b"type" {
             element.kind = Some(String::from_utf8_lossy(&attribute.value).into_owned());
         }
@@ -228,10 +268,10 @@ fn begin<'a>(start: &BytesStart<'_>) -> Result<Element<'a>> {
 
 /// Returns the character of `&#10;` or `&amp;`. No other entities exist.
 fn resolve(reference: &BytesRef<'_>) -> Result<Cow<'static, str>> {
-    if let Some(character) = reference.resolve_char_ref().map_err(malformed)? {
+    if let Ok(Some(character)) = reference.resolve_char_ref() {
         return Ok(character.to_string().into());
     }
-    let name = reference.decode().map_err(malformed)?;
+    let name = reference.decode().map_err(|_| not_utf8())?;
     match resolve_xml_entity(&name) {
         Some(text) => Ok(text.into()),
         None => Err(malformed(format!("unknown entity &{name};"))),

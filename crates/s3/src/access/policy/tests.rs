@@ -176,7 +176,7 @@ fn errors_name_the_element() {
         ("Action", "NotAction", "NotAction is not supported"),
         ("Principal", "NotPrincipal", "NotPrincipal is not supported"),
         ("Resource", "NotResource", "NotResource is not supported"),
-        ("Resource", "Resources", "unknown field `Resources`"),
+        ("Resource", "Resources", "unknown field Resources"),
     ] {
         let wrong = good.replace(old, new);
         for statements in [format!("[{good},{wrong}]"), wrong] {

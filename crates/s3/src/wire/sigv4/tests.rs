@@ -256,7 +256,7 @@ fn a_wrong_region_is_corrected() {
         Some("us"),
     );
     assert_eq!(
-        refused.unwrap_err().header,
+        refused.unwrap_err().headers.pop(),
         Some((REGION, "us".to_string()))
     );
 }

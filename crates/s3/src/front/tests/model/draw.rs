@@ -52,6 +52,7 @@ pub fn removal(name: Name, bucket: &Bucket) -> Vec<Step> {
     let deletes = bucket.versions().map(|(key, version)| {
         let delete = Action::Delete {
             version: Some(version.id()),
+            if_size: None,
             bypass: true,
             in_batch: false,
         };
@@ -90,6 +91,7 @@ fn on_key(random: &mut Random, state: &State, now_ms: u64) -> Action {
         4..6 if state.contains_key(source.0) => Action::Copy(source),
         6..8 => Action::Delete {
             version: None,
+            if_size: None,
             bypass: random.chance(300),
             in_batch: random.chance(700),
         },
@@ -111,6 +113,9 @@ fn on_version(random: &mut Random, bucket: &Bucket, key: &mut Name, now_ms: u64)
         4 => Action::Hold(version, random.chance(400)),
         _ => Action::Delete {
             version: Some(version),
+            if_size: random
+                .chance(300)
+                .then(|| noise(random).bytes().len() as u64),
             bypass,
             in_batch: random.chance(500),
         },

@@ -87,10 +87,14 @@ impl Step {
                 ..
             } => format!("POST /{}?delete{}", self.bucket, bypassing(bypass)),
             Action::Delete {
-                version, bypass, ..
+                version,
+                if_size,
+                bypass,
+                ..
             } => {
                 let query = version.map_or(String::new(), |it| format!("?versionId={it}"));
-                format!("DELETE {path}{query}{}", bypassing(bypass))
+                let size = if_size.map_or(String::new(), |it| format!(" x-amz-if-match-size:{it}"));
+                format!("DELETE {path}{query}{size}{}", bypassing(bypass))
             }
             Action::Tag(version, _) => of(version, "tagging"),
             Action::Retain {
@@ -117,10 +121,12 @@ impl Step {
         match &self.action {
             Action::Delete {
                 version,
+                if_size,
                 in_batch: true,
                 ..
             } => {
-                let version = version.map_or(String::new(), |it| element("VersionId", it));
+                let version = version.map_or(String::new(), |it| element("VersionId", it))
+                    + &if_size.map_or(String::new(), |it| element("Size", it));
                 element(
                     "Delete",
                     element("Object", element("Key", self.key) + &version),

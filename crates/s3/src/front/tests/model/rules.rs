@@ -38,6 +38,8 @@ pub enum Action {
     Copy(Source),
     Delete {
         version: Option<VersionId>,
+        /// The size that this version must have.
+        if_size: Option<u64>,
         bypass: bool,
         in_batch: bool,
     },
@@ -229,9 +231,16 @@ impl Step {
                 bucket.write(key, None, None)?;
             }
             Action::Delete {
-                version, bypass, ..
+                version,
+                if_size,
+                bypass,
+                ..
             } => match version {
-                Some(id) => bucket.remove(key, *id, *bypass)?,
+                Some(id) => {
+                    let size = bucket.version(key, *id).map(|it| it.size);
+                    require(if_size.is_none() || size.is_none_or(|size| size == *if_size))?;
+                    bucket.remove(key, *id, *bypass)?;
+                }
                 None => bucket.write(key, None, None)?,
             },
             Action::Tag(id, _) | Action::Hold(id, _) | Action::Retain { version: id, .. } => {

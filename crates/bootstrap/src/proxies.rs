@@ -1,0 +1,231 @@
+//! Finds the client of a request behind reverse proxies.
+//!
+//! A proxy names its client in `Forwarded` (RFC 7239) or in `X-Forwarded-For`, `-Proto`, `-Host`
+//! and `-Port`. Any client can send these headers too, so they count only on connections from a
+//! trusted proxy. Each proxy appends to the list of addresses. So the list is read from its end, up
+//! to the first address that is not trusted: that client could have written everything before it.
+//!
+//! A proxy that sets one family of headers may pass on the other from its client. So a request in
+//! which they disagree is refused.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::{ConnectInfo, Request, State};
+use axum::middleware::map_request_with_state;
+use domain::network::Network;
+use http::{HeaderMap, HeaderValue, StatusCode, header};
+
+/// The networks of the proxies whose headers count.
+#[derive(Clone, Debug, Default)]
+pub struct TrustedProxies(Arc<[Network]>);
+
+/// In the extensions of a request: whether the client has reached the proxy over TLS.
+#[derive(Clone, Copy, Debug)]
+pub struct ForwardedTls(pub bool);
+
+/// The claims of one family of headers.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Claims {
+    client: Option<Client>,
+    is_tls: Option<bool>,
+    host: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Client {
+    At(IpAddr),
+    /// The proxy writes `unknown`, or a name in place of the address.
+    Hidden,
+}
+
+impl TrustedProxies {
+    /// Parses addresses and networks that are separated by commas. Returns `None` if one of them is
+    /// invalid.
+    pub fn parse(list: &str) -> Option<Self> {
+        let entries = list.split(',').map(str::trim).filter(|it| !it.is_empty());
+        entries.map(Network::parse).collect::<Option<_>>().map(Self)
+    }
+
+    /// Gives `router` the client's address, scheme and host in place of the proxy's.
+    pub(crate) fn in_front_of(&self, router: Router) -> Router {
+        if self.0.is_empty() {
+            return router;
+        }
+        router.layer(map_request_with_state(self.clone(), rewrite))
+    }
+
+    fn contains(&self, address: IpAddr) -> bool {
+        self.0.iter().any(|network| network.contains(address))
+    }
+
+    fn claims(&self, headers: &HeaderMap) -> Result<Claims, &'static str> {
+        let (standard, old) = (self.in_forwarded(headers), self.in_x_forwarded(headers));
+        Ok(Claims {
+            client: agreed(standard.client, old.client).ok_or("address")?,
+            is_tls: agreed(standard.is_tls, old.is_tls).ok_or("scheme")?,
+            host: agreed(standard.host, old.host).ok_or("host")?,
+        })
+    }
+
+    fn in_forwarded(&self, headers: &HeaderMap) -> Claims {
+        let elements = list(headers, "forwarded");
+        let parameter = |element: &str, name: &str| {
+            let mut pairs = element.split(';').filter_map(|pair| pair.split_once('='));
+            let (_, value) = pairs.find(|(found, _)| found.trim().eq_ignore_ascii_case(name))?;
+            Some(value.trim().trim_matches('"').to_string())
+        };
+        let client = |element: &str| parameter(element, "for").map(|text| Client::parse(&text));
+        let Some(element) = self.outermost(&elements, client) else {
+            return Claims::default();
+        };
+        Claims {
+            client: client(element),
+            is_tls: parameter(element, "proto").map(|it| it.eq_ignore_ascii_case("https")),
+            host: parameter(element, "host"),
+        }
+    }
+
+    fn in_x_forwarded(&self, headers: &HeaderMap) -> Claims {
+        let addresses = list(headers, "x-forwarded-for");
+        let client = self.outermost(&addresses, |text| Some(Client::parse(text)));
+        // Only the last value is surely that of a proxy.
+        let last = |name: &str| list(headers, name).pop();
+        let is_tls = last("x-forwarded-proto").map(|it| it.eq_ignore_ascii_case("https"));
+        let host = last("x-forwarded-host").map(|host| {
+            let has_port = host.rsplit_once(':').is_some_and(|it| !it.1.ends_with(']'));
+            match last("x-forwarded-port") {
+                Some(port) if !has_port && port != "80" && port != "443" => {
+                    format!("{host}:{port}")
+                }
+                _ => host,
+            }
+        });
+        Claims {
+            client: client.map(Client::parse),
+            is_tls,
+            host,
+        }
+    }
+
+    /// Returns the last entry that is not about a trusted proxy, or else the first one.
+    fn outermost<'l>(
+        &self,
+        entries: &'l [String],
+        client: impl Fn(&str) -> Option<Client>,
+    ) -> Option<&'l str> {
+        let is_proxy = |entry| matches!(client(entry), Some(Client::At(ip)) if self.contains(ip));
+        let found = entries.iter().rfind(|entry| !is_proxy(entry));
+        found.or(entries.first()).map(String::as_str)
+    }
+}
+
+impl Client {
+    /// Parses an address, which may have brackets and a port.
+    fn parse(text: &str) -> Self {
+        let with_port = text.parse().map(|address: SocketAddr| address.ip());
+        let found = with_port.or_else(|_| text.trim_matches(['[', ']']).parse());
+        found.map_or(Self::Hidden, Self::At)
+    }
+}
+
+async fn rewrite(
+    State(proxies): State<TrustedProxies>,
+    mut request: Request,
+) -> Result<Request, (StatusCode, String)> {
+    let peer = request.extensions().get::<ConnectInfo<SocketAddr>>();
+    if !peer.is_some_and(|peer| proxies.contains(peer.0.ip())) {
+        return Ok(request);
+    }
+    let claims = proxies.claims(request.headers()).map_err(|what| {
+        let text = format!(
+            "Forwarded and X-Forwarded-* disagree about the client's {what}: let the proxy remove \
+             the headers that it does not set\n"
+        );
+        (StatusCode::BAD_REQUEST, text)
+    })?;
+
+    let extensions = request.extensions_mut();
+    match claims.client {
+        Some(Client::At(ip)) => extensions.insert(ConnectInfo(SocketAddr::new(ip, 0))),
+        Some(Client::Hidden) => extensions.remove(),
+        None => None,
+    };
+    if let Some(is_tls) = claims.is_tls {
+        extensions.insert(ForwardedTls(is_tls));
+    }
+    if let Some(host) = claims.host.and_then(|it| HeaderValue::try_from(it).ok()) {
+        request.headers_mut().insert(header::HOST, host);
+    }
+    Ok(request)
+}
+
+/// Returns the entries of all headers with this name, in order.
+fn list(headers: &HeaderMap, name: &str) -> Vec<String> {
+    let values = headers.get_all(name).iter();
+    let entries = values.flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
+    let entries = entries.map(<[u8]>::trim_ascii).filter(|it| !it.is_empty());
+    entries
+        .map(|it| String::from_utf8_lossy(it).into())
+        .collect()
+}
+
+/// Returns the claim that either family makes. `None` if they make different ones.
+#[expect(clippy::option_option, reason = "no claim is not a disagreement")]
+fn agreed<T: PartialEq>(one: Option<T>, other: Option<T>) -> Option<Option<T>> {
+    match (one, other) {
+        (Some(one), Some(other)) if one != other => None,
+        (one, other) => Some(one.or(other)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    async fn seen(peer: &str, headers: &str) -> String {
+        let mut request = Request::builder().header("host", "inner");
+        for (name, value) in headers.lines().filter_map(|line| line.split_once(": ")) {
+            request = request.header(name, value);
+        }
+        let peer = ConnectInfo(SocketAddr::new(peer.parse().unwrap(), 1));
+        let request = request.extension(peer).body(().into()).unwrap();
+        let proxies = TrustedProxies::parse("10.0.0.0/8, ::1").unwrap();
+        let Ok(request) = rewrite(State(proxies), request).await else {
+            return "refused".into();
+        };
+        let client = request.extensions().get::<ConnectInfo<SocketAddr>>();
+        let client = client.map_or("?".into(), |it| it.0.ip().to_string());
+        let tls = request.extensions().get::<ForwardedTls>();
+        let scheme = tls.map_or("-", |it| if it.0 { "https" } else { "http" });
+        let host = request.headers()["host"].to_str().unwrap();
+        format!("{client} {scheme} {host}")
+    }
+
+    #[tokio::test]
+    async fn only_the_words_of_trusted_proxies_count() {
+        let all = "x-forwarded-for: 192.0.2.7\nx-forwarded-proto: https\nx-forwarded-host: a";
+        #[rustfmt::skip]
+        let table = [
+            ("192.0.2.1", all, "192.0.2.1 - inner"),
+            ("10.0.0.1", all, "192.0.2.7 https a"),
+            ("::ffff:10.0.0.1", all, "192.0.2.7 https a"),
+            ("10.0.0.1", "", "10.0.0.1 - inner"),
+            ("10.0.0.1", "x-forwarded-for: 10.9.9.9, 192.0.2.7:5, 10.0.0.2", "192.0.2.7 - inner"),
+            ("10.0.0.1", "x-forwarded-for: 10.9.9.9\nx-forwarded-for: unknown", "? - inner"),
+            ("10.0.0.1", "x-forwarded-for: 10.0.0.3, 10.0.0.2", "10.0.0.3 - inner"),
+            ("::1", "x-forwarded-proto: https, http", "::1 http inner"),
+            ("::1", "x-forwarded-host: a\nx-forwarded-port: 8443", "::1 - a:8443"),
+            ("::1", "x-forwarded-host: a\nx-forwarded-port: 443", "::1 - a"),
+            ("::1", "forwarded: proto=http, For=\"[2001:db8::7]:1\";proto=https;host=a, for=10.1.1.1",
+                "2001:db8::7 https a"),
+            ("::1", "forwarded: for=10.9.9.9\nx-forwarded-for: 192.0.2.7", "refused"),
+            ("::1", "forwarded: proto=https\nx-forwarded-proto: http", "refused"),
+        ];
+        for (peer, headers, expected) in table {
+            assert_eq!(seen(peer, headers).await, expected, "{peer} {headers}");
+        }
+        assert!(TrustedProxies::parse("10.0.0.1, proxy").is_none());
+    }
+}

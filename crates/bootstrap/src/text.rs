@@ -1,0 +1,68 @@
+//! Reads text as people save it: with a byte order mark, as UTF-16, or with a line end after a
+//! secret. Servers and commands use the same functions, so that they read the same value.
+
+use std::path::Path;
+use std::{fs, io};
+
+const BYTE_ORDER_MARK: char = '\u{feff}';
+
+/// Returns a value without a byte order mark and without the white space around it.
+pub fn trimmed(value: &str) -> &str {
+    value.strip_prefix(BYTE_ORDER_MARK).unwrap_or(value).trim()
+}
+
+/// Returns the [`trimmed`] value of an environment variable. An empty one counts as unset.
+pub fn variable(name: &str) -> Option<String> {
+    let value = std::env::var(name).ok()?;
+    Some(trimmed(&value).to_string()).filter(|value| !value.is_empty())
+}
+
+/// Reads a text file, without its byte order mark.
+pub fn read(path: &Path) -> io::Result<String> {
+    decode(fs::read(path)?)
+}
+
+/// Decodes UTF-8, or the UTF-16 with a byte order mark that Windows PowerShell writes.
+fn decode(bytes: Vec<u8>) -> io::Result<String> {
+    let invalid = |what: String| {
+        let message = format!("{what}; save the file as UTF-8");
+        io::Error::new(io::ErrorKind::InvalidData, message)
+    };
+    let unit: fn([u8; 2]) -> u16 = match bytes[..] {
+        [0xff, 0xfe, ..] => u16::from_le_bytes,
+        [0xfe, 0xff, ..] => u16::from_be_bytes,
+        _ => {
+            let text = String::from_utf8(bytes).map_err(|error| {
+                let before = &error.as_bytes()[..error.utf8_error().valid_up_to()];
+                let line = before.split(|byte| *byte == b'\n').count();
+                invalid(format!("line {line} is not UTF-8"))
+            })?;
+            return Ok(text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&text).into());
+        }
+    };
+    let (pairs, rest) = bytes[2..].as_chunks();
+    let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
+    let text = String::from_utf16(&units).ok().filter(|_| rest.is_empty());
+    text.ok_or_else(|| invalid("it is not valid UTF-16".into()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_encoding_gives_the_same_text() {
+        let units = || "\u{feff}ü = 1".encode_utf16();
+        for bytes in [
+            "ü = 1".into(),
+            "\u{feff}ü = 1".into(),
+            units().flat_map(u16::to_le_bytes).collect(),
+            units().flat_map(u16::to_be_bytes).collect(),
+        ] {
+            assert_eq!(decode(bytes).unwrap(), "ü = 1");
+        }
+        let error = decode(b"a\n\xfc".to_vec()).unwrap_err().to_string();
+        assert_eq!(error, "line 2 is not UTF-8; save the file as UTF-8");
+        assert_eq!(trimmed("\u{feff}secret\r\n"), "secret");
+    }
+}

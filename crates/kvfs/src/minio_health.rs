@@ -1,0 +1,35 @@
+//! The health checks of MinIO, which compose files, load balancers and `mc ready` use.
+
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::http::{StatusCode, Uri};
+use axum::response::{IntoResponse, Response};
+
+use crate::path_router::forward;
+
+/// The paths, and the gateway's own check for each. A gateway is ready if it can write.
+pub const PATHS: [(&str, &str); 4] = [
+    ("/minio/health/live", "/healthz"),
+    ("/minio/health/ready", "/readyz"),
+    ("/minio/health/cluster", "/readyz"),
+    ("/minio/health/cluster/read", "/readyz"),
+];
+
+/// Returns the router for [`PATHS`]. `edge` is that of the native API.
+pub fn router(edge: Router) -> Router {
+    Router::new().fallback(check).with_state(edge)
+}
+
+async fn check(State(edge): State<Router>, mut request: Request) -> Response {
+    // The caller would take 200 for the promise that this process can be stopped.
+    let query = request.uri().query().unwrap_or_default();
+    if query.split('&').any(|pair| pair == "maintenance=true") {
+        let text = "maintenance=true is not supported; `kvfs status` shows what may fail\n";
+        return (StatusCode::NOT_IMPLEMENTED, text).into_response();
+    }
+    let Some((_, own)) = PATHS.iter().find(|it| it.0 == request.uri().path()) else {
+        return StatusCode::NOT_FOUND.into_response();
+    };
+    *request.uri_mut() = Uri::from_static(own);
+    forward(&edge, request).await
+}

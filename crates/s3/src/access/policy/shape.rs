@@ -1,0 +1,78 @@
+//! Explains why a text is not a policy, with the name of the field.
+
+use serde_json::Value;
+
+/// A field, whether it is required, and its valid values.
+type Field = (&'static str, bool, fn(&Value) -> bool, &'static str);
+
+const TEXTS: &str = "a text or a list of texts";
+
+#[rustfmt::skip]
+const DOCUMENT: &[Field] = &[
+    ("Version", false, Value::is_string, "a text"),
+    ("Id", false, Value::is_string, "a text"),
+    ("Statement", true, |it| each(it).iter().all(Value::is_object), "an object or a list of them"),
+];
+
+#[rustfmt::skip]
+const STATEMENT: &[Field] = &[
+    ("Sid", false, Value::is_string, "a text"),
+    ("Effect", true, |it| it == "Allow" || it == "Deny", "Allow or Deny"),
+    ("Principal", true, |it| it.is_string() || it.is_object(), "\"*\" or {\"AWS\": USERS}"),
+    ("Action", true, |it| each(it).iter().all(Value::is_string), TEXTS),
+    ("Resource", true, |it| each(it).iter().all(Value::is_string), TEXTS),
+    ("Condition", false, is_condition, "{OPERATOR: {KEY: VALUES}}"),
+];
+
+/// Returns what is wrong with a text that cannot be read as a policy.
+pub(super) fn problem(text: &str) -> String {
+    let document: Value = match serde_json::from_str(text) {
+        Ok(document) => document,
+        Err(error) => {
+            let (line, column) = (error.line(), error.column());
+            return format!("it is not valid JSON in line {line}, column {column}");
+        }
+    };
+    let in_statements = || {
+        let mut statements = each(&document["Statement"]).iter().enumerate();
+        statements.find_map(|(at, it)| check(it, STATEMENT, &format!("statement {}", at + 1)))
+    };
+    let found = check(&document, DOCUMENT, "the policy").or_else(in_statements);
+    // A `Value` keeps only the last of two equal names.
+    found.unwrap_or_else(|| "a name appears twice in one object".into())
+}
+
+fn check(value: &Value, fields: &[Field], place: &str) -> Option<String> {
+    let Some(object) = value.as_object() else {
+        return Some(format!("{place} must be a JSON object"));
+    };
+    let field = |name: &str| fields.iter().find(|field| field.0 == name);
+    for (name, value) in object {
+        match (field(name), name.strip_prefix("Not").and_then(field)) {
+            (Some((_, _, is_valid, _)), _) if is_valid(value) => {}
+            (Some((.., valid)), _) => return Some(format!("{name} of {place} must be {valid}")),
+            (None, Some((plain, ..))) => {
+                return Some(format!("{name} is not supported; use {plain}"));
+            }
+            (None, None) => return Some(format!("{place} has the unknown field {name}")),
+        }
+    }
+    let mut required = fields.iter().filter(|field| field.1);
+    let missing = required.find(|field| !object.contains_key(field.0))?;
+    Some(format!(
+        "{place} has no {}; expected {}",
+        missing.0, missing.3
+    ))
+}
+
+/// Returns the elements of a list, or the only one.
+fn each(value: &Value) -> &[Value] {
+    value
+        .as_array()
+        .map_or(std::slice::from_ref(value), |it| it)
+}
+
+fn is_condition(value: &Value) -> bool {
+    let operators = value.as_object();
+    operators.is_some_and(|operators| operators.values().all(Value::is_object))
+}

@@ -1,0 +1,49 @@
+//! Checksums that a client asks for without sending them.
+
+use std::ops::Range;
+
+use axum::body::Body;
+use axum::http::HeaderMap;
+
+use super::body::CheckedBody;
+use super::call::Call;
+use crate::store::{Content, Opened};
+use crate::wire::checksum::Algorithm;
+use crate::wire::digests::Digests;
+use crate::wire::error::{Code, Result, S3Error};
+use crate::wire::sigv4::Payload;
+
+/// Returns the algorithm that a request names for the checksum of its object.
+pub(super) fn wanted(call: &Call<'_>) -> Result<Option<Algorithm>> {
+    let name = call.header("x-amz-checksum-algorithm");
+    let Some(name) = name.or(call.header("x-amz-sdk-checksum-algorithm")) else {
+        return Ok(None);
+    };
+    Algorithm::by_name(name).map(Some).ok_or_else(|| {
+        let names = Algorithm::ALL.map(Algorithm::name).join(", ");
+        let message = format!("The checksum {name} is not supported; expected one of {names}.");
+        S3Error::new(Code::InvalidRequest, message)
+    })
+}
+
+/// Returns the content of a copy that has a checksum of `algorithm`. Unless the source has that
+/// checksum, its bytes are read to compute it.
+pub(super) async fn copy(
+    source: Box<Opened>,
+    range: Option<Range<u64>>,
+    algorithm: Option<Algorithm>,
+) -> Result<Content> {
+    let known = source.object.checksum.as_ref();
+    let known = known.filter(|it| range.is_none() && !it.is_composite);
+    if algorithm.is_none() || algorithm == known.map(|it| it.algorithm) {
+        return Ok(Content::Copy { source, range });
+    }
+
+    let range = range.unwrap_or(0..source.object.size);
+    let mut headers = HeaderMap::new();
+    headers.insert("content-length", (range.end - range.start).into());
+    let bytes = Body::from_stream(source.content.read(range).await?);
+    let digests = Digests::expect(&headers, Payload::Unsigned)?.with(algorithm);
+    let body = CheckedBody::new(bytes, &headers, digests, Payload::Unsigned, None, None)?;
+    Ok(Content::New(body.into_incoming().0))
+}

@@ -1,0 +1,258 @@
+//! The old signature (Signature Version 2), in a URL or in the header `Authorization`.
+//!
+//! `boto3` and `s3cmd` still make such URLs unless their users configure something else, and older
+//! programs sign all requests so. It is an HMAC-SHA-1 over the method, the time, the bucket and the
+//! key, the parameters that select an operation, and the headers that begin with `x-amz-`. Other
+//! parameters, such as the prefix of a list, are not signed.
+//!
+//! Source: "Signing and authenticating REST requests" in the reference of the S3 API.
+
+use std::collections::BTreeMap;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use domain::timestamp::parse_http_date;
+use hmac::{Hmac, KeyInit, Mac};
+use sha1::Sha1;
+use subtle::ConstantTimeEq;
+
+use super::error::{Code, Result, S3Error};
+use super::sigv4::{self, MAX_EXPIRES, MAX_SKEW, Request, Spelling, canonical_path, text};
+use super::{operation, query};
+
+/// A signature that was not checked yet.
+pub struct OldSignature {
+    access_key: String,
+    /// The end of a URL, in Unix seconds. `None` for a signature in the header.
+    expires: Option<i64>,
+    signature: String,
+}
+
+impl OldSignature {
+    /// Finds the signature of a request. Returns `None` if it has none of this version.
+    pub fn find(request: &Request<'_>) -> Result<Option<Self>> {
+        if let Some(header) = request.headers.get("authorization") {
+            let header = header.to_str().unwrap_or_default();
+            let Some(credentials) = header.strip_prefix("AWS ") else {
+                return Ok(None);
+            };
+            let (access_key, signature) = credentials.rsplit_once(':').ok_or_else(|| {
+                let message = "The authorization header must have the form AWS KEY:SIGNATURE.";
+                S3Error::new(Code::InvalidArgument, message)
+            })?;
+            return Ok(Some(Self {
+                access_key: access_key.trim().into(),
+                expires: None,
+                signature: signature.into(),
+            }));
+        }
+
+        let parameter = |name: &str| {
+            let (_, value) = query::raw_pairs(request.query).find(|(found, _)| *found == name)?;
+            Some(String::from_utf8_lossy(&query::decode(value)).into_owned())
+        };
+        let (Some(access_key), None) = (parameter("AWSAccessKeyId"), parameter("X-Amz-Signature"))
+        else {
+            return Ok(None);
+        };
+        let expires = parameter("Expires").and_then(|text| text.parse().ok());
+        let signature =
+            parameter("Signature").ok_or_else(|| denied("The URL has no Signature."))?;
+        Ok(Some(Self {
+            access_key,
+            expires: Some(expires.ok_or_else(|| denied("The URL has no valid Expires."))?),
+            // Some clients do not encode the plus signs of base64.
+            signature: signature.replace(' ', "+"),
+        }))
+    }
+
+    /// Returns the id of the access key.
+    pub fn access_key(&self) -> &str {
+        &self.access_key
+    }
+
+    /// Returns whether the signature is part of the URL.
+    pub fn is_presigned(&self) -> bool {
+        self.expires.is_some()
+    }
+
+    /// Checks the signature with the secret of its access key. `host_bucket` is the bucket that the
+    /// host names, and `now` is in Unix seconds.
+    pub fn verify(
+        &self,
+        request: &Request<'_>,
+        host_bucket: Option<&str>,
+        secret: &[u8],
+        now: i64,
+    ) -> Result<()> {
+        let head = self.head(request, &self.time_line(request, now)?);
+        let tail = subresources(request.query);
+        let bucket = host_bucket.map_or(String::new(), |bucket| format!("/{bucket}"));
+        let sent = format!("{bucket}{}", request.path);
+        let uniform = canonical_path(&sent, Spelling::Uniform);
+        // Clients sign a bucket with or without a slash, whichever they send.
+        let other = match uniform.get(1..).unwrap_or_default().split_once('/') {
+            None => format!("{uniform}/"),
+            Some((bucket, "")) => format!("/{bucket}"),
+            Some(_) => uniform.clone(),
+        };
+
+        let signed = |path: &str| [&head, path.as_bytes(), &tail].concat();
+        let is_right = |path: &String| {
+            let expected = sign(secret, &signed(path));
+            bool::from(expected.as_bytes().ct_eq(self.signature.as_bytes()))
+        };
+        if [&sent, &uniform, &other].into_iter().any(is_right) {
+            return Ok(());
+        }
+        let shown = String::from_utf8_lossy(&signed(&sent)).into_owned();
+        let lines = shown.split('\n').filter(|line| !line.contains("-key:"));
+        Err(sigv4::mismatch(
+            request,
+            lines.collect::<Vec<_>>().join("\n"),
+        ))
+    }
+
+    /// Checks the time, and returns the line with it that is signed.
+    fn time_line(&self, request: &Request<'_>, now: i64) -> Result<String> {
+        if let Some(expires) = self.expires {
+            if now > expires {
+                return Err(denied("The URL has expired."));
+            }
+            if expires - now > MAX_EXPIRES {
+                let message = format!("A URL can be valid for at most {MAX_EXPIRES} seconds.");
+                return Err(S3Error::new(Code::AccessDenied, message));
+            }
+            return Ok(expires.to_string());
+        }
+
+        let own = text(request.headers, "x-amz-date");
+        let date = own.or(text(request.headers, "date")).unwrap_or_default();
+        let time = parse_http_date(date).filter(|time| *time >= 0);
+        let time =
+            time.ok_or_else(|| denied("The request needs a valid header x-amz-date or date."))?;
+        if (now - time).abs() > MAX_SKEW {
+            return Err(sigv4::skewed_clock(time, now));
+        }
+        // `x-amz-date` is signed with the other headers.
+        Ok(if own.is_some() { "" } else { date }.to_string())
+    }
+
+    /// Returns the lines in front of the path. Parameters can stand for headers.
+    fn head(&self, request: &Request<'_>, time: &str) -> Vec<u8> {
+        let mut values: BTreeMap<Vec<u8>, Vec<u8>> = query::pairs(request.query)
+            .map(|(name, value)| (name.to_ascii_lowercase(), value))
+            .collect();
+        for name in request.headers.keys() {
+            let all = request.headers.get_all(name).iter();
+            let all: Vec<&[u8]> = all.map(|value| value.as_bytes()).collect();
+            values.insert(name.as_str().into(), all.join(&b','));
+        }
+
+        let value = |name: &str| values.get(name.as_bytes()).cloned().unwrap_or_default();
+        let mut lines = vec![
+            request.method.into(),
+            value("content-md5"),
+            value("content-type"),
+            time.into(),
+        ];
+        let own = values.iter().filter(|it| it.0.starts_with(b"x-amz-"));
+        lines.extend(own.map(|(name, value)| [name, &b":"[..], value.trim_ascii()].concat()));
+        lines.push(Vec::new());
+        lines.join(&b'\n')
+    }
+}
+
+/// Returns the signed parameters in order, decoded, with the question mark in front of them.
+fn subresources(query: &str) -> Vec<u8> {
+    let is_signed = |name: &str| {
+        operation::is_subresource(name) && name != "list-type" || name.starts_with("response-")
+    };
+    let pairs = query::pairs(query).filter(|it| is_signed(&String::from_utf8_lossy(&it.0)));
+    let mut pairs: Vec<_> = pairs.collect();
+    // The first of two values counts, so their order is signed too.
+    pairs.sort_by(|one, other| one.0.cmp(&other.0));
+    let mut out = Vec::new();
+    for (name, value) in pairs {
+        out.push(if out.is_empty() { b'?' } else { b'&' });
+        out.extend(name);
+        if !value.is_empty() {
+            out.push(b'=');
+            out.extend(value);
+        }
+    }
+    out
+}
+
+/// Returns the HMAC-SHA-1 of a message, in base64.
+pub(super) fn sign(secret: &[u8], message: &[u8]) -> String {
+    let mut mac = Hmac::<Sha1>::new_from_slice(secret)
+        .unwrap_or_else(|_| unreachable!("HMAC takes any key length"));
+    mac.update(message);
+    STANDARD.encode(mac.finalize().into_bytes())
+}
+
+fn denied(message: &'static str) -> S3Error {
+    S3Error::new(Code::AccessDenied, message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::sigv4::tests::{SECRET, headers};
+
+    /// `target` is on the host of the bucket in the examples of the reference.
+    fn check(line: &str, pairs: &[(&'static str, &str)], now: i64) -> Option<Code> {
+        let (method, target) = line.split_once(' ').unwrap();
+        let (path, query) = target.split_once('?').unwrap_or((target, ""));
+        let request = Request {
+            method,
+            path,
+            query,
+            headers: &headers(pairs),
+        };
+        let found = OldSignature::find(&request).unwrap().unwrap();
+        let verified = found.verify(&request, Some("johnsmith"), SECRET, now);
+        verified.err().map(|error| error.code)
+    }
+
+    #[test]
+    fn urls_are_valid_for_what_was_signed() {
+        let query = "AWSAccessKeyId=AKIAIOSFODNN7EXAMPLE&Expires=1175139620\
+            &Signature=NpgCjnDzrM%2BWFzoENXmpNDUsSn8%3D";
+        let url = format!("GET /photos/puppy.jpg?{query}");
+        assert_eq!(check(&url, &[], 1_175_139_000), None);
+        assert_eq!(check(&format!("{url}&v=3"), &[], 1_175_139_000), None);
+        assert_eq!(check(&url, &[], 1_175_139_621), Some(Code::AccessDenied));
+        assert_eq!(check(&url, &[], 0), Some(Code::AccessDenied));
+        for changed in [
+            url.replace("GET", "PUT"),
+            url.replace("puppy", "kitten"),
+            format!("{url}&x-amz-acl=public-read"),
+            format!("{url}&%61cl"),
+            format!("{url}&retention"),
+            format!("{url}&versionId=1"),
+            format!("{url}&response-content-type=text/html"),
+        ] {
+            let refused = check(&changed, &[], 1_175_139_000);
+            assert_eq!(refused, Some(Code::SignatureDoesNotMatch), "{changed}");
+        }
+    }
+
+    #[test]
+    fn headers_are_valid_for_a_quarter_of_an_hour() {
+        let signed = [
+            ("date", "Tue, 27 Mar 2007 19:36:42 +0000"),
+            (
+                "authorization",
+                "AWS AKIAIOSFODNN7EXAMPLE:bWq2s1WEIj+Ydj0vQ697zp+IXMU=",
+            ),
+        ];
+        let (line, time) = ("GET /photos/puppy.jpg", 1_175_024_202);
+        assert_eq!(check(line, &signed, time), None);
+        let late = check(line, &signed, time + MAX_SKEW + 1);
+        assert_eq!(late, Some(Code::RequestTimeTooSkewed));
+        let more = [signed[0], signed[1], ("x-amz-acl", "public-read")];
+        assert_eq!(check(line, &more, time), Some(Code::SignatureDoesNotMatch));
+    }
+}

@@ -1,9 +1,9 @@
 //! Timeout for the header of a request.
 //!
-//! A connection that waits for its next request can be idle for over a minute, because the connection
-//! pools of S3 clients expect that. But once the first byte of a header has arrived, the rest must
-//! follow soon, and a new connection must send its first request at once. Hyper has only one
-//! timeout for all of this. So it limits the idle time, and this module limits the others.
+//! A connection that waits for its next request can be idle for over a minute, because the
+//! connection pools of S3 clients expect that. But once the first byte of a header has arrived, the
+//! rest must follow soon, and a new connection must send its first request at once. Hyper has only
+//! one timeout for all of this. So it limits the idle time, and this module limits the others.
 
 use std::pin::Pin;
 use std::sync::Arc;

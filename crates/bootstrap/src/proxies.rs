@@ -72,7 +72,9 @@ impl TrustedProxies {
     fn in_forwarded(&self, headers: &HeaderMap) -> Claims {
         let elements = list(headers, "forwarded");
         let parameter = |element: &str, name: &str| {
-            let mut pairs = element.split(';').filter_map(|pair| pair.split_once('='));
+            let mut pairs = unquoted_split(element, ';')
+                .into_iter()
+                .filter_map(|pair| pair.split_once('='));
             let (_, value) = pairs.find(|(found, _)| found.trim().eq_ignore_ascii_case(name))?;
             Some(value.trim().trim_matches('"').to_string())
         };
@@ -163,12 +165,42 @@ async fn rewrite(
 
 /// Returns the entries of all headers with this name, in order.
 fn list(headers: &HeaderMap, name: &str) -> Vec<String> {
-    let values = headers.get_all(name).iter();
-    let entries = values.flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
-    let entries = entries.map(<[u8]>::trim_ascii).filter(|it| !it.is_empty());
-    entries
-        .map(|it| String::from_utf8_lossy(it).into())
-        .collect()
+    let mut found = Vec::new();
+    for value in headers.get_all(name) {
+        let text = String::from_utf8_lossy(value.as_bytes());
+        // Only `Forwarded` has quoted strings.
+        let entries = if name == "forwarded" {
+            unquoted_split(&text, ',')
+        } else {
+            text.split(',').collect()
+        };
+        found.extend(
+            entries
+                .into_iter()
+                .map(str::trim)
+                .filter(|it| !it.is_empty())
+                .map(String::from),
+        );
+    }
+    found
+}
+
+/// Splits text at the separators outside of quoted strings. It reads from the end, so that an open
+/// quote of the client cannot swallow what a proxy has appended.
+fn unquoted_split(text: &str, separator: char) -> Vec<&str> {
+    let (mut parts, mut end, mut is_quoted) = (Vec::new(), text.len(), false);
+    for (at, character) in text.char_indices().rev() {
+        if character == '"' {
+            let backslashes = text[..at].bytes().rev().take_while(|byte| *byte == b'\\');
+            is_quoted ^= backslashes.count() % 2 == 0;
+        } else if character == separator && !is_quoted {
+            parts.push(&text[at + 1..end]);
+            end = at;
+        }
+    }
+    parts.push(&text[..end]);
+    parts.reverse();
+    parts
 }
 
 /// Returns the claim that either family makes. `None` if they make different ones.
@@ -220,6 +252,9 @@ mod tests {
             ("::1", "x-forwarded-host: a\nx-forwarded-port: 443", "::1 - a"),
             ("::1", "forwarded: proto=http, For=\"[2001:db8::7]:1\";proto=https;host=a, for=10.1.1.1",
                 "2001:db8::7 https a"),
+            ("::1", "forwarded: for=192.0.2.7;by=\"a,for=10.1.1.1\"", "192.0.2.7 - inner"),
+            ("::1", "forwarded: by=\"a\\\";for=10.1.1.1;\";for=192.0.2.7", "192.0.2.7 - inner"),
+            ("::1", "forwarded: for=10.1.1.1;by=\", for=192.0.2.7", "192.0.2.7 - inner"),
             ("::1", "forwarded: for=10.9.9.9\nx-forwarded-for: 192.0.2.7", "refused"),
             ("::1", "forwarded: proto=https\nx-forwarded-proto: http", "refused"),
         ];

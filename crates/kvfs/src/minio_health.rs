@@ -4,8 +4,7 @@ use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
-
-use crate::path_router::forward;
+use tower::ServiceExt;
 
 /// The paths, and the gateway's own check for each. A gateway is ready if it can write.
 pub const PATHS: [(&str, &str); 4] = [
@@ -23,7 +22,8 @@ pub fn router(edge: Router) -> Router {
 async fn check(State(edge): State<Router>, mut request: Request) -> Response {
     // The caller would take 200 for the promise that this process can be stopped.
     let query = request.uri().query().unwrap_or_default();
-    if query.split('&').any(|pair| pair == "maintenance=true") {
+    let is_asked = |pair: &str| pair.starts_with("maintenance") && pair != "maintenance=false";
+    if query.split('&').any(is_asked) {
         let text = "maintenance=true is not supported; `kvfs status` shows what may fail\n";
         return (StatusCode::NOT_IMPLEMENTED, text).into_response();
     }
@@ -31,5 +31,5 @@ async fn check(State(edge): State<Router>, mut request: Request) -> Response {
         return StatusCode::NOT_FOUND.into_response();
     };
     *request.uri_mut() = Uri::from_static(own);
-    forward(&edge, request).await
+    edge.oneshot(request).await.into_response()
 }

@@ -85,6 +85,7 @@ impl OldSignature {
         secret: &[u8],
         now: i64,
     ) -> Result<()> {
+        check_separators(request.query)?;
         let head = self.head(request, &self.time_line(request, now)?);
         let tail = subresources(request.query);
         let bucket = host_bucket.map_or(String::new(), |bucket| format!("/{bucket}"));
@@ -107,10 +108,13 @@ impl OldSignature {
         }
         let shown = String::from_utf8_lossy(&signed(&sent)).into_owned();
         let lines = shown.split('\n').filter(|line| !line.contains("-key:"));
-        Err(sigv4::mismatch(
-            request,
-            lines.collect::<Vec<_>>().join("\n"),
-        ))
+        let mut error = sigv4::mismatch(request, lines.collect::<Vec<_>>().join("\n"));
+        if !tail.is_empty() {
+            let hint =
+                "Some clients leave newer parameters out of Signature Version 2: use Version 4.";
+            error.message = format!("{} {hint}", error.message).into();
+        }
+        Err(error)
     }
 
     /// Checks the time, and returns the line with it that is signed.
@@ -163,11 +167,34 @@ impl OldSignature {
     }
 }
 
+fn is_signed(name: &str) -> bool {
+    operation::is_subresource(name) && name != "list-type" || name.starts_with("response-")
+}
+
+/// Refuses a parameter that could pass for several. The signed text contains decoded values, so
+/// the holder of a URL could otherwise hide one signed parameter in another.
+fn check_separators(query: &str) -> Result<()> {
+    for (name, value) in query::pairs(query) {
+        let (name, value) = (
+            String::from_utf8_lossy(&name),
+            String::from_utf8_lossy(&value),
+        );
+        let mut later = value.split('&').skip(1);
+        let hides_subresource = is_signed(&name)
+            && (name.contains(['&', '='])
+                || later.any(|it| is_signed(it.split('=').next().unwrap_or(it))));
+        let hides_header = operation::is_header(&name) && value.contains('\n');
+        if hides_subresource || hides_header {
+            return Err(denied(
+                "A parameter contains another one, which Signature Version 2 cannot tell apart.",
+            ));
+        }
+    }
+    Ok(())
+}
+
 /// Returns the signed parameters in order, decoded, with the question mark in front of them.
 fn subresources(query: &str) -> Vec<u8> {
-    let is_signed = |name: &str| {
-        operation::is_subresource(name) && name != "list-type" || name.starts_with("response-")
-    };
     let pairs = query::pairs(query).filter(|it| is_signed(&String::from_utf8_lossy(&it.0)));
     let mut pairs: Vec<_> = pairs.collect();
     // The first of two values counts, so their order is signed too.
@@ -236,6 +263,36 @@ mod tests {
         ] {
             let refused = check(&changed, &[], 1_175_139_000);
             assert_eq!(refused, Some(Code::SignatureDoesNotMatch), "{changed}");
+        }
+    }
+
+    #[test]
+    fn parameters_cannot_hide_in_others() {
+        for (signed, honest, folded) in [
+            (
+                "/johnsmith/k?response-expires=0&versionId=1",
+                "versionId=1&response-expires=0",
+                &[
+                    "response-expires=0%26versionId%3D1",
+                    "response-expires%3D0%26versionId=1",
+                ][..],
+            ),
+            (
+                "x-amz-checksum-sha1:a\nx-amz-tagging:b\n/johnsmith/k",
+                "x-amz-checksum-sha1=a&x-amz-tagging=b",
+                &["x-amz-checksum-sha1=a%0Ax-amz-tagging:b"],
+            ),
+        ] {
+            let signature = sign(SECRET, format!("GET\n\n\n9\n{signed}").as_bytes());
+            let signature = query::encode(signature.as_bytes());
+            let url = format!("GET /k?AWSAccessKeyId=A&Expires=9&Signature={signature}");
+            assert_eq!(check(&format!("{url}&{honest}"), &[], 1), None);
+            for query in folded {
+                assert_eq!(
+                    check(&format!("{url}&{query}"), &[], 1),
+                    Some(Code::AccessDenied)
+                );
+            }
         }
     }
 

@@ -8,6 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::AdminError;
 
+/// The shortest secret access key. MinIO has this limit, and its users bring their keys.
+const MIN_ACCESS_SECRET_BYTES: usize = 8;
+
 /// A URL key without its secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UrlKeyInfo {
@@ -118,8 +121,8 @@ impl NewAccessKey {
             ));
         }
         let length = self.secret.len();
-        (!(MIN_SECRET_BYTES..=1024).contains(&length)).then(|| {
-            format!("a secret access key has {MIN_SECRET_BYTES} to 1024 bytes, not {length}")
+        (!(MIN_ACCESS_SECRET_BYTES..=1024).contains(&length)).then(|| {
+            format!("a secret access key has {MIN_ACCESS_SECRET_BYTES} to 1024 bytes, not {length}")
         })
     }
 }

@@ -75,9 +75,9 @@ impl Incomplete {
     }
 }
 
-/// Versions of another store are missing in this one, or different.
+/// This store differs from the source of an import.
 #[derive(Debug, thiserror::Error)]
-#[error("{0} versions are missing here, or different; another import copies missing ones")]
+#[error("{0} differences from the other store remain")]
 pub(crate) struct DifferentCopies(pub u64);
 
 /// The data of a running store is not known to be safe.
@@ -141,6 +141,10 @@ pub fn exit_code(error: &anyhow::Error) -> u8 {
     }
     if error.is::<DifferentCopies>() {
         return 10;
+    }
+    if let Some(failed) = error.downcast_ref::<transfer::TransferError>() {
+        let other = failed.status().map_or(1, of_status);
+        return if failed.is_transient() { 5 } else { other };
     }
     if let Some(not_safe) = error.downcast_ref::<NotSafe>() {
         return not_safe.exit_code();

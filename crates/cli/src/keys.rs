@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
+use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use api::keys::{AccessKeyInfo, NewAccessKey, access_key_id};
 use api::{AdminError, KeyAdmin};
-use bootstrap::{Secret, SystemEntropy};
-use clap::Subcommand;
+use bootstrap::{Secret, SystemEntropy, text};
+use clap::{Args, Subcommand};
 use serde_json::json;
 
 use crate::client_file::{ClientFile, DEFAULT_REGION};
@@ -22,11 +23,14 @@ pub enum Keys {
 Examples:
   kvfs keys create alice           a key for alice, who owns the buckets that she creates
   kvfs keys create admin           a key that also sees buckets from `kvfs mb` and `kvfs put`
+  kvfs keys create app --id ID --secret-file FILE      a key from another store
 
 `kvfs bucket access BUCKET --read NAME` lets the user read a bucket of another user.")]
     Create {
         /// Name of the user. A new name creates a user.
         user: String,
+        #[command(flatten)]
+        existing: Existing,
     },
     /// Create another key for the user of a key, and print its secret. Both work until you remove
     /// the old one.
@@ -60,16 +64,56 @@ Example:
     Env,
 }
 
+/// A key that applications have already.
+#[derive(Args, Default)]
+pub struct Existing {
+    /// Use this access key id. It needs the secret that belongs to it.
+    #[arg(long, requires = "secret")]
+    id: Option<String>,
+    /// Read the secret from this file; `-` is standard input. It has at least 8 bytes.
+    #[arg(long, value_name = "FILE", group = "secret")]
+    secret_file: Option<PathBuf>,
+    /// Read the secret from the environment variable with this name.
+    #[arg(long, value_name = "NAME", group = "secret")]
+    secret_env: Option<String>,
+}
+
+impl Existing {
+    fn secret(&self) -> Result<Option<String>> {
+        if let Some(name) = &self.secret_env {
+            return Ok(Some(
+                text::variable(name).with_context(|| format!("{name} is not set"))?,
+            ));
+        }
+        let Some(path) = &self.secret_file else {
+            return Ok(None);
+        };
+        let file = if path == Path::new("-") {
+            Path::new("/dev/stdin")
+        } else {
+            path
+        };
+        let content = text::read(file).with_context(|| format!("reading {}", path.display()))?;
+        let secret = text::trimmed(&content);
+        ensure!(
+            !secret.contains('\n'),
+            "{} must contain only the secret, in one line",
+            path.display()
+        );
+        Ok(Some(secret.into()))
+    }
+}
+
 impl Keys {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         match self {
-            Self::Create { user } => create(session, user).await,
+            Self::Create { user, existing } => create(session, user, existing).await,
             Self::Rotate { id } => {
                 let keys = session.admin()?.access_keys().await?;
                 let old = keys.into_iter().find(|key| key.id == id);
                 let missing = || AdminError::NotFound(format!("there is no access key {id:?}"));
-                create(session, old.ok_or_else(missing)?.user).await
+                create(session, old.ok_or_else(missing)?.user, Existing::default()).await
             }
             Self::List => {
                 let keys = session.admin()?.access_keys().await?;
@@ -83,17 +127,40 @@ impl Keys {
     }
 }
 
-async fn create(session: &mut Session<'_>, user: String) -> Result<()> {
-    let secret = String::from_utf8(Secret::draw(&SystemEntropy).expose().to_vec())?;
+async fn create(session: &mut Session<'_>, user: String, existing: Existing) -> Result<()> {
+    let given = existing.secret()?;
+    let is_given = given.is_some();
+    let drawn = || String::from_utf8(Secret::draw(&SystemEntropy).expose().to_vec());
+    let secret = given.map_or_else(drawn, Ok)?;
     let key = NewAccessKey {
-        id: access_key_id(&secret),
+        id: existing.id.unwrap_or_else(|| access_key_id(&secret)),
         secret,
         user,
     };
+    if is_given
+        && session
+            .admin()?
+            .access_keys()
+            .await?
+            .iter()
+            .any(|it| it.id == key.id)
+    {
+        let message = format!(
+            "the access key {:?} exists; `kvfs keys remove` removes it",
+            key.id
+        );
+        return Err(AdminError::Conflict(message).into());
+    }
     let keys = session.admin()?.put_access_key(&key).await?;
     let is_new_user = keys.iter().filter(|it| it.user == key.user).count() == 1;
     if is_new_user {
         users::warn_about_earlier_rights(session, &key.user).await;
+    }
+    if is_given {
+        let shown = json!({ "id": key.id, "user": key.user });
+        return session.show(&shown, |out, _| {
+            writeln!(out, "access key id:      {}", key.id)
+        });
     }
     session.show(&key, |out, key| {
         writeln!(out, "access key id:      {}", key.id)?;

@@ -100,15 +100,6 @@ impl Progress {
         shared.print_line();
     }
 
-    /// Adds files and bytes to the total, if it was not known at the start.
-    pub fn expect(&self, files: u64, bytes: u64) {
-        let Some(shared) = &self.0 else { return };
-        let mut state = shared.state.lock();
-        state.all_files += files;
-        state.all_bytes += bytes;
-        shared.bar.set_length(state.all_bytes);
-    }
-
     /// Subtracts `bytes` from the total, because they need not be transferred.
     pub fn spared(&self, bytes: u64) {
         let Some(shared) = &self.0 else { return };

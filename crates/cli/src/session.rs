@@ -117,7 +117,7 @@ impl Session<'_> {
     }
 
     /// Returns the access key for the S3 API of the store: that of `KVFS_SECRET_ACCESS_KEY` or of
-    /// the client file.
+    /// the client file. A key that was brought from another store also needs `KVFS_ACCESS_KEY_ID`.
     pub fn access_key(&self) -> Result<AccessKey> {
         let file = self.store.client_file()?;
         let region = file.as_ref().and_then(|file| file.region.clone());
@@ -125,7 +125,7 @@ impl Session<'_> {
         let secret = secret.or(file.and_then(|file| file.access_secret));
         let secret = secret.ok_or_else(|| anyhow!(NoAccessKey))?;
         Ok(AccessKey {
-            id: access_key_id(&secret),
+            id: variable("KVFS_ACCESS_KEY_ID").unwrap_or_else(|| access_key_id(&secret)),
             secret: secret.into_bytes(),
             region: region.unwrap_or_else(|| DEFAULT_REGION.into()),
         })
@@ -217,15 +217,6 @@ impl Session<'_> {
         let http = Http::new(connector, Arc::new(SystemClock::new()), secret);
         Ok(HttpChunkStore::new(http, addresses.swap_remove(0)))
     }
-}
-
-/// Returns the access key in the variables that all S3 tools use.
-pub(crate) fn aws_key(region: &str) -> Option<AccessKey> {
-    Some(AccessKey {
-        id: variable("AWS_ACCESS_KEY_ID")?,
-        secret: variable("AWS_SECRET_ACCESS_KEY")?.into_bytes(),
-        region: region.into(),
-    })
 }
 
 /// Returns the `host:port` of each address in a list, and the connector: TLS if `KVFS_TLS_CA` is

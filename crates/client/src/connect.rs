@@ -54,7 +54,7 @@ impl Connector for TcpConnector {
 
 /// Adapts a [`Connector`] to the trait that hyper requires.
 #[derive(Clone)]
-pub(crate) struct Connecting(pub Arc<dyn Connector>);
+pub struct Connecting(pub Arc<dyn Connector>);
 
 impl tower::Service<Uri> for Connecting {
     type Response = Line;
@@ -75,7 +75,7 @@ impl tower::Service<Uri> for Connecting {
 }
 
 /// Adapts a [`Stream`] to the traits that hyper requires.
-pub(crate) struct Line(TokioIo<Box<dyn Stream>>);
+pub struct Line(TokioIo<Box<dyn Stream>>);
 
 impl Connection for Line {
     fn connected(&self) -> Connected {

@@ -23,7 +23,7 @@ mod tls;
 pub use admin::HttpAdmin;
 pub use ask::{Ask, HttpError, Reply};
 pub use chunk_store::HttpChunkStore;
-pub use connect::{Connector, Stream, TcpConnector};
+pub use connect::{Connecting, Connector, Stream, TcpConnector};
 pub use download::Download;
 pub use http::Http;
 pub use metadata::{HttpMetadata, http_metadata};

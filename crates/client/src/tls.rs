@@ -29,21 +29,30 @@ impl TlsConnector {
             config: Arc::new(config),
         }
     }
+
+    /// Begins TLS on a connection to `address`, without a timeout.
+    pub async fn handshake(
+        &self,
+        address: &str,
+        stream: Box<dyn Stream>,
+    ) -> io::Result<Box<dyn Stream>> {
+        let connector = tokio_rustls::TlsConnector::from((self.config)());
+        let handshake = connector.connect(server_name(address)?, stream);
+        Ok(Box::new(handshake.await.map_err(explain)?))
+    }
 }
 
 #[async_trait]
 impl Connector for TlsConnector {
     async fn connect(&self, address: &str) -> io::Result<Box<dyn Stream>> {
-        let name = server_name(address)?;
         let stream = TcpConnector.connect(address).await?;
-        let handshake = tokio_rustls::TlsConnector::from((self.config)()).connect(name, stream);
+        let handshake = self.handshake(address, stream);
         match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await {
             Err(_) => Err(io::Error::new(
                 io::ErrorKind::TimedOut,
                 "no TLS handshake within 2 s",
             )),
-            Ok(Err(error)) => Err(explain(error)),
-            Ok(Ok(stream)) => Ok(Box::new(stream)),
+            Ok(stream) => stream,
         }
     }
 }

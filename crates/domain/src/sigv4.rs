@@ -1,4 +1,4 @@
-//! Signs URLs for S3 (AWS Signature Version 4).
+//! Signs URLs and requests for S3 (AWS Signature Version 4).
 //!
 //! The client and the server write the request in the same *canonical* form, and both compute its
 //! HMAC. The key of the HMAC is derived from the secret, the day, the region and the service, so it
@@ -46,54 +46,103 @@ pub struct Unsigned<'a> {
 impl AccessKey {
     /// Returns the query of a URL that allows the request for `valid_s` seconds.
     pub fn presign(&self, request: &Unsigned<'_>, now_ms: u64, valid_s: u32) -> String {
-        let time = stamp(now_ms);
-        let scope = format!("{}/{}/s3/aws4_request", &time[..8], self.region);
-        let mut headers = request.headers.to_vec();
-        headers.push(("host", request.host.to_string()));
-        headers.sort();
-        let names: Vec<&str> = headers.iter().map(|(name, _)| *name).collect();
-        let lines: String = headers
-            .iter()
-            .map(|(name, value)| format!("{name}:{}\n", single_spaces(value)))
-            .collect();
-
+        let scope = self.scope(now_ms);
+        let headers = request.headers.iter();
+        let headers = headers.map(|(name, value)| (*name, value.as_bytes()));
+        let mut headers: Vec<_> = headers.chain([("host", request.host.as_bytes())]).collect();
+        let names = sorted_names(&mut headers);
+        let credential = format!("{}/{scope}", self.id);
         let mut pairs = request.query.to_vec();
         pairs.extend([
             "X-Amz-Algorithm=AWS4-HMAC-SHA256".to_string(),
-            format!(
-                "X-Amz-Credential={}%2F{}",
-                self.id,
-                scope.replace('/', "%2F")
-            ),
-            format!("X-Amz-Date={time}"),
+            format!("X-Amz-Credential={}", encode(&credential)),
+            format!("X-Amz-Date={}", stamp(now_ms)),
             format!("X-Amz-Expires={valid_s}"),
-            format!("X-Amz-SignedHeaders={}", names.join("%3B")),
+            format!("X-Amz-SignedHeaders={}", encode(&names)),
         ]);
-        pairs.extend(
-            request
-                .payload
-                .map(|hash| format!("X-Amz-Content-Sha256={hash}")),
-        );
-        pairs.sort();
-        let query = pairs.join("&");
+        let hash = request.payload;
+        pairs.extend(hash.map(|hash| format!("X-Amz-Content-Sha256={hash}")));
+        let query = sorted_query(&pairs);
+        let signature = self.signature(request, &query, &headers, now_ms);
+        format!("{query}&X-Amz-Signature={signature}")
+    }
 
-        let canonical = format!(
-            "{}\n{}\n{query}\n{lines}\n{}\n{}",
-            request.method,
-            request.path,
-            names.join(";"),
-            request.payload.unwrap_or("UNSIGNED-PAYLOAD")
-        );
-        let hash = hex(&Sha256::digest(canonical));
-        let text = format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{hash}");
-        let signature = hmac(&signing_key(&self.secret, &scope), text.as_bytes());
-        format!("{query}&X-Amz-Signature={}", hex(&signature))
+    /// Returns the header `Authorization` for a request. It signs `headers` in place of those in
+    /// `request`, because values need not be text. They must include `x-amz-date` with `now_ms`,
+    /// and `x-amz-content-sha256`.
+    pub fn authorize(
+        &self,
+        request: &Unsigned<'_>,
+        headers: &[(&str, &[u8])],
+        now_ms: u64,
+    ) -> String {
+        let mut headers = [headers, &[("host", request.host.as_bytes())]].concat();
+        let names = sorted_names(&mut headers);
+        let signature = self.signature(request, &sorted_query(request.query), &headers, now_ms);
+        let credential = format!("{}/{}", self.id, self.scope(now_ms));
+        format!(
+            "AWS4-HMAC-SHA256 Credential={credential}, SignedHeaders={names}, Signature={signature}"
+        )
+    }
+
+    fn scope(&self, now_ms: u64) -> String {
+        format!("{}/{}/s3/aws4_request", &stamp(now_ms)[..8], self.region)
+    }
+
+    /// Signs the canonical form. `headers` are in order.
+    fn signature(
+        &self,
+        request: &Unsigned<'_>,
+        query: &str,
+        headers: &[(&str, &[u8])],
+        now_ms: u64,
+    ) -> String {
+        let mut canonical = format!("{}\n{}\n{query}\n", request.method, request.path).into_bytes();
+        let mut names = Vec::new();
+        for same in headers.chunk_by(|one, next| one.0 == next.0) {
+            let values: Vec<Vec<u8>> = same.iter().map(|it| single_spaces(it.1)).collect();
+            canonical.extend([same[0].0.as_bytes(), b":", &values.join(&b','), b"\n"].concat());
+            names.push(same[0].0);
+        }
+        let payload = request.payload.unwrap_or("UNSIGNED-PAYLOAD");
+        canonical.extend(format!("\n{}\n{payload}", names.join(";")).bytes());
+
+        let (scope, hash) = (self.scope(now_ms), hex(&Sha256::digest(canonical)));
+        let text = format!("AWS4-HMAC-SHA256\n{}\n{scope}\n{hash}", stamp(now_ms));
+        hex(&hmac(&signing_key(&self.secret, &scope), text.as_bytes()))
     }
 }
 
-fn single_spaces(value: &str) -> String {
-    let words: Vec<&str> = value.split(' ').filter(|word| !word.is_empty()).collect();
-    words.join(" ")
+/// Sorts headers by their names, and returns the list of these.
+fn sorted_names(headers: &mut [(&str, &[u8])]) -> String {
+    headers.sort_by_key(|(name, _)| *name);
+    let mut names: Vec<&str> = headers.iter().map(|(name, _)| *name).collect();
+    names.dedup();
+    names.join(";")
+}
+
+fn sorted_query(pairs: &[String]) -> String {
+    let mut pairs: Vec<&str> = pairs.iter().map(String::as_str).collect();
+    pairs.sort_by_key(|pair| pair.split_once('=').unwrap_or((pair, "")));
+    pairs.join("&")
+}
+
+/// Percent-encodes all but letters, digits and `-_.~`.
+fn encode(text: &str) -> String {
+    let encoded = text.bytes().map(|byte| match byte {
+        b'-' | b'_' | b'.' | b'~' => char::from(byte).to_string(),
+        _ if byte.is_ascii_alphanumeric() => char::from(byte).to_string(),
+        _ => format!("%{byte:02X}"),
+    });
+    encoded.collect()
+}
+
+fn single_spaces(value: &[u8]) -> Vec<u8> {
+    let words = value.split(|byte| *byte == b' ');
+    words
+        .filter(|word| !word.is_empty())
+        .collect::<Vec<_>>()
+        .join(&b' ')
 }
 
 /// Derives the key that signs requests of one day. `scope` is `day/region/service/aws4_request`.

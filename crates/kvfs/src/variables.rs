@@ -16,7 +16,8 @@ use crate::{demo, settings};
 const PREFIXES: [&str; 5] = ["KVFS_", "UP_", "DN_", "COORD_", "EDGE_"];
 
 /// Variables that are read directly, and are neither a setting of a role nor that of a flag.
-const OTHERS: [&str; 4] = [
+const OTHERS: [&str; 5] = [
+    "KVFS_ACCESS_KEY_ID",
     "KVFS_SECRET_ACCESS_KEY",
     "KVFS_BIN",
     bootstrap::shutdown::SUPERVISED,

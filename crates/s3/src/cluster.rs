@@ -34,8 +34,8 @@ use tokio::sync::watch;
 use self::attributes::Outline;
 use crate::store::{
     AccessKey, Attribute, Attributes, Body, Browse, Bucket, Completion, Content, DecidedAt,
-    Deleted, Deletion, Listed, ListedBucket, Object, ObjectLookup, ObjectPart, Page, Part,
-    Readable, Setting, Store, Stored, Upload, VersionId,
+    Deleted, Deletion, Listed, ListedBucket, NewMarker, Object, ObjectLookup, ObjectPart, Page,
+    Part, Readable, Setting, Store, Stored, Upload, VersionId,
 };
 use crate::wire::checksum::Algorithm;
 use crate::wire::error::{Code, Result, S3Error};
@@ -431,11 +431,11 @@ impl Store for Cluster {
     async fn delete(
         &self,
         bucket: &BucketName,
-        user: &str,
+        marker: NewMarker,
         deletions: Vec<Deletion>,
         decided_at: DecidedAt,
     ) -> Result<Vec<Result<Deleted>>> {
-        self.delete_objects(bucket, user, deletions, decided_at)
+        self.delete_objects(bucket, marker, deletions, decided_at)
             .await
     }
 

@@ -24,6 +24,7 @@ mod objects;
 mod properties;
 mod refusal;
 mod rights;
+mod source_marks;
 #[cfg(test)]
 mod tests;
 mod uploads;
@@ -252,6 +253,7 @@ async fn carry_out(
         | DeleteBucketLifecycle => buckets::lifecycle(call).await,
         GetObjectLockConfiguration | PutObjectLockConfiguration => buckets::lock(call).await,
         GetObjectRetention | PutObjectRetention => properties::retention(call).await,
+        PutObjectSource => properties::source(call).await,
         GetObjectLegalHold | PutObjectLegalHold => properties::legal_hold(call).await,
     }
 }

@@ -18,8 +18,8 @@ use futures_util::StreamExt;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::store::{
-    AccessKey, Attributes, Body, Bucket, Content, Deleted, Deletion, Entry, Listed, Object,
-    ObjectPart, Part, Readable, Stored, Summary, Upload, VersionId, Versioning,
+    AccessKey, Attributes, Body, Bucket, Content, Deleted, Deletion, Entry, Listed, NewMarker,
+    Object, ObjectPart, Part, Readable, SourceMark, Stored, Summary, Upload, VersionId, Versioning,
 };
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::lifecycle::{self, Due, Seen};
@@ -90,6 +90,8 @@ struct Held {
     modified_ms: u64,
     /// The user who wrote it.
     owner: String,
+    /// The source mark of a delete marker.
+    source: Option<SourceMark>,
     /// `None` for a delete marker.
     object: Option<(Object, HeldBytes)>,
 }
@@ -262,7 +264,7 @@ impl Contents {
         &mut self,
         number: u64,
         now_ms: u64,
-        user: &str,
+        marker: &NewMarker,
         deletion: &Deletion,
     ) -> Result<Deleted> {
         self.check_deletion(deletion)?;
@@ -287,7 +289,8 @@ impl Contents {
                 version,
                 number,
                 modified_ms: now_ms,
-                owner: user.to_string(),
+                owner: marker.owner.clone(),
+                source: marker.source.clone(),
                 object: None,
             };
             versions.retain(|held| held.number != number);
@@ -368,7 +371,8 @@ impl Contents {
                     bypass: false,
                 };
                 // A locked version stays until its lock ends.
-                self.delete(number, now_ms, "", &deletion).ok();
+                self.delete(number, now_ms, &NewMarker::default(), &deletion)
+                    .ok();
             }
         }
         self.uploads.retain(|(key, _), held| {
@@ -409,6 +413,7 @@ impl Contents {
                         number: held.number,
                         modified_ms: held.modified_ms,
                         owner: held.owner.clone(),
+                        source: held.source.clone(),
                         is_latest,
                     }),
                 }
@@ -444,6 +449,7 @@ impl Memory {
             attributes,
         };
         let held = Held {
+            source: None,
             version: VersionId::Null,
             number: 0,
             modified_ms,

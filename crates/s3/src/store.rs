@@ -136,6 +136,28 @@ pub struct Attributes {
     pub request: Option<String>,
     /// The settings that have allowed the write.
     pub decided_at: DecidedAt,
+    /// Its source mark, if an import has written it. An upload gets one when it is completed.
+    #[serde(skip)]
+    pub source: Option<SourceMark>,
+}
+
+/// Names the version in another store from which a version was copied.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SourceMark {
+    /// The identity of that version, in the words of the import.
+    pub id: String,
+    /// Whether a client has changed the tags or the lock of the copy.
+    pub is_changed: bool,
+}
+
+impl SourceMark {
+    /// Returns the mark of an unchanged copy.
+    pub fn new(id: impl Into<String>) -> Self {
+        Self {
+            id: id.into(),
+            is_changed: false,
+        }
+    }
 }
 
 /// A change of an existing version.
@@ -154,7 +176,16 @@ pub enum Attribute {
     },
     /// Adds or removes a legal hold.
     LegalHold(bool),
+    /// Sets the id of the source mark, together with a change that the import makes.
+    Source(String, Option<Box<Attribute>>),
 }
+
+/// The storage classes whose objects can be read at once. Others are refused.
+#[rustfmt::skip]
+pub const STORAGE_CLASSES: [&str; 7] = [
+    "STANDARD", "REDUCED_REDUNDANCY", "STANDARD_IA", "ONEZONE_IA", "INTELLIGENT_TIERING",
+    "GLACIER_IR", "EXPRESS_ONEZONE",
+];
 
 /// The stored header with the storage class, unless that is `STANDARD`.
 pub const STORAGE_CLASS: &str = "x-amz-storage-class";
@@ -168,7 +199,15 @@ impl Attributes {
 
     /// Changes an attribute, if the lock allows it.
     pub fn set(&mut self, attribute: Attribute, now_ms: u64) -> Result<()> {
+        if let Some(source) = &mut self.source {
+            // An import does not copy ACLs, so it cannot undo a change of one.
+            source.is_changed |= !matches!(attribute, Attribute::Acl(_));
+        }
         match attribute {
+            Attribute::Source(id, change) => {
+                change.map_or(Ok(()), |change| self.set(*change, now_ms))?;
+                self.source = Some(SourceMark::new(id));
+            }
             Attribute::Acl(acl) => self.acl = acl,
             Attribute::Tags(tags) => self.tags = tags,
             Attribute::Retention { retention, bypass } => {
@@ -330,6 +369,8 @@ pub enum Entry {
         modified_ms: u64,
         /// The user who deleted the object.
         owner: String,
+        /// Its source mark.
+        source: Option<SourceMark>,
         /// `true` for the newest version.
         is_latest: bool,
     },
@@ -439,10 +480,21 @@ pub struct Completion {
     pub parts: Vec<(u16, String)>,
     /// Its entity tag and its checksum.
     pub summary: Summary,
+    /// Its source mark.
+    pub source: Option<SourceMark>,
     /// The object is written only if this holds.
     pub when: Precondition,
     /// The settings that have allowed it.
     pub decided_at: DecidedAt,
+}
+
+/// The attributes of new delete markers.
+#[derive(Clone, Debug, Default)]
+pub struct NewMarker {
+    /// The user who deletes the objects.
+    pub owner: String,
+    /// Their source mark.
+    pub source: Option<SourceMark>,
 }
 
 /// A secret key and its user.
@@ -513,7 +565,7 @@ pub trait Store: Send + Sync + 'static {
     async fn delete(
         &self,
         bucket: &BucketName,
-        user: &str,
+        marker: NewMarker,
         deletions: Vec<Deletion>,
         decided_at: DecidedAt,
     ) -> Result<Vec<Result<Deleted>>>;

@@ -3,7 +3,6 @@
 mod clients;
 mod conformance;
 mod first_minute;
-mod import;
 mod lists;
 mod programs;
 mod speed;
@@ -16,6 +15,8 @@ use crate::hostile_input::fuzz;
 use crate::needs::Need;
 use crate::report::run;
 use crate::section::Section;
+
+const MINIO: Need = Need::Variable("MINIO", "the server of MinIO");
 
 /// Returns the sections of this suite.
 pub fn sections() -> Vec<Section> {
@@ -65,17 +66,45 @@ pub fn sections() -> Vec<Section> {
         Section::long("differences", "the same requests to MinIO", |_| {
             run(programs::differences())
         })
-        .needs(&[Need::Variable("MINIO", "the server of MinIO")]),
+        .needs(&[MINIO]),
         Section::test(
             "import",
-            "buckets of another store, from a `kvfs up` or from the server in MINIO",
-            |quick| {
-                run(import::run(
-                    std::env::var_os("MINIO").map(PathBuf::from),
-                    quick,
-                ))
-            },
-        ),
+            "from another kvfs, killed while a client writes",
+            |_| run(programs::import("import_live.py kvfs")),
+        )
+        .needs(&[Need::Python("boto3")]),
+        Section::test(
+            "import-faults",
+            "from a mock that throttles, redirects and stalls",
+            |_| run(programs::import("import_mock.py")),
+        )
+        .needs(&[Need::Python("boto3")]),
+        Section::long(
+            "import-minio",
+            "from MinIO, killed while a client writes",
+            |_| run(programs::import("import_live.py minio")),
+        )
+        .needs(&[Need::Python("boto3"), Need::Program("mc"), MINIO]),
+        Section::long(
+            "import-garage",
+            "from Garage, killed while a client writes",
+            |_| run(programs::import("import_live.py garage")),
+        )
+        .needs(&[
+            Need::Python("boto3"),
+            Need::Variable("GARAGE", "the program of Garage"),
+        ]),
+        Section::bench(
+            "import-speed",
+            "compared with `rclone sync`, and its memory",
+            |_| run(programs::import("import_speed.py")),
+        )
+        .needs(&[
+            Need::Python("boto3"),
+            Need::Program("rclone"),
+            Need::Program("time"),
+            MINIO,
+        ]),
         Section::long("races", "fifty conditional writers, one winner", |quick| {
             run(race::over_s3(quick))
         }),

@@ -15,10 +15,10 @@ use super::conformance::install;
 use crate::report::number;
 
 /// Time limit of a script.
-const WITHIN: Duration = Duration::from_secs(900);
+const WITHIN: Duration = Duration::from_secs(1800);
 
 /// Variables that scripts inherit: the places of programs.
-const INHERITED: [&str; 3] = ["PATH", "MINIO", "TOFU_PLUGINS"];
+const INHERITED: [&str; 4] = ["PATH", "GARAGE", "MINIO", "TOFU_PLUGINS"];
 
 /// Compares the store with the model of S3 in botocore: Debian's, or else the newest.
 pub async fn members(quick: bool) -> Result<()> {
@@ -69,6 +69,12 @@ pub async fn differences() -> Result<()> {
     run(&python, "differences.py", home.path(), &[]).await
 }
 
+/// Runs one of the scripts about `kvfs import`.
+pub async fn import(script: &str) -> Result<()> {
+    let home = tempfile::tempdir()?;
+    run(Path::new("/usr/bin/python3"), script, home.path(), &[]).await
+}
+
 /// Returns a Python with these packages.
 pub(super) async fn python_with(home: &Path, packages: &[&str]) -> Result<PathBuf> {
     let tools = home.join("python/bin");
@@ -76,13 +82,15 @@ pub(super) async fn python_with(home: &Path, packages: &[&str]) -> Result<PathBu
     Ok(tools.join("python"))
 }
 
-/// Runs a script in a new directory below `home`, in which the store has these settings.
+/// Runs a script in a new directory below `home`, in which the store has these settings. Arguments
+/// can follow the name of the script.
 pub(super) async fn run(
     program: &Path,
     script: &str,
     home: &Path,
     settings: &[(&str, &str)],
 ) -> Result<()> {
+    let (script, arguments) = script.split_once(' ').unwrap_or((script, ""));
     let place = home.join(script.replace('.', "-"));
     std::fs::create_dir(&place)?;
     let up = Cluster::up().variables(Role::Up, settings);
@@ -94,6 +102,7 @@ pub(super) async fn run(
     let inherited = std::env::vars().filter(|(name, _)| INHERITED.contains(&name.as_str()));
     let running = Command::new(program)
         .arg(own.join("src/s3/programs").join(script))
+        .args(arguments.split_whitespace())
         .current_dir(&place)
         .env_clear()
         .envs(inherited.chain(access))

@@ -184,6 +184,13 @@ impl BucketLock {
 }
 
 impl Retention {
+    /// Stands for "no retention" where a missing one would get the default of the bucket. It ended
+    /// in 1970, and a cluster does not show it.
+    pub const NONE: Self = Self {
+        mode: Mode::Governance,
+        until_ms: 1,
+    };
+
     /// Parses the document of `PutObjectRetention`. An empty one removes the retention.
     pub fn parse(document: &[u8]) -> Result<Option<Self>> {
         let root = Element::parse(document, "Retention")?;

@@ -42,7 +42,7 @@ const ACTIONS: &[&str] = &[
     "s3:PutBucketOwnershipControls", "s3:PutBucketPolicy", "s3:PutBucketPublicAccessBlock",
     "s3:PutBucketTagging", "s3:PutBucketVersioning", "s3:PutLifecycleConfiguration", "s3:PutObject",
     "s3:PutObjectAcl", "s3:PutObjectLegalHold", "s3:PutObjectRetention", "s3:PutObjectTagging",
-    "s3:PutObjectVersionAcl", "s3:PutObjectVersionTagging",
+    "s3:PutObjectVersionAcl", "s3:PutObjectVersionTagging", "s3:ReplicateObject",
 ];
 
 /// Returns the action of a request that names a version, if it has one of its own.

@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 use crate::access::acl::Acl;
 use crate::access::lock::{Mode, ObjectLock, Retention};
 use crate::store::{
-    Attributes, Bucket, Entry, Object, ObjectPart, Page, Part, StoredChecksum, Tags, Upload,
-    place_text,
+    Attributes, Bucket, Entry, NewMarker, Object, ObjectPart, Page, Part, SourceMark,
+    StoredChecksum, Tags, Upload, place_text,
 };
 use crate::wire::checksum::Algorithm;
 use crate::wire::error::{Code, Result, S3Error};
@@ -34,7 +34,9 @@ pub(super) struct StoredAttributes {
     tags: Tags,
     lock: ObjectLock,
     checksum: Option<StoredChecksum>,
-    /// See [`Attributes::request`].
+    /// [`Attributes::request`], and the source mark in a second line: `=` or, if it is changed,
+    /// `!`, and then its id. Older gateways keep this field and never show it, so marks need no
+    /// level. No header can contain a line break.
     request: Option<String>,
     /// The upload in parts that has written it.
     pub upload: Option<LogPosition>,
@@ -51,13 +53,31 @@ impl StoredAttributes {
             tags: attributes.tags.clone(),
             lock: attributes.lock,
             checksum,
-            request: attributes.request.clone(),
+            request: match &attributes.source {
+                None => attributes.request.clone(),
+                Some(SourceMark { id, is_changed }) => {
+                    let request = attributes.request.as_deref().unwrap_or_default();
+                    let state = if *is_changed { '!' } else { '=' };
+                    Some(format!("{request}\n{state}{id}"))
+                }
+            },
             upload,
         }
     }
 
     pub fn encode(&self) -> Vec<u8> {
         codec::encode(self)
+    }
+
+    fn request_and_source(&self) -> (Option<String>, Option<SourceMark>) {
+        let Some((request, mark)) = self.request.as_ref().and_then(|it| it.split_once('\n')) else {
+            return (self.request.clone(), None);
+        };
+        let source = mark.split_at_checked(1).map(|(state, id)| SourceMark {
+            id: id.into(),
+            is_changed: state != "=",
+        });
+        ((!request.is_empty()).then(|| request.into()), source)
     }
 
     /// Returns what is stored with a version. Nothing is stored by the native API.
@@ -151,7 +171,7 @@ fn retention(lock: &Lock) -> Option<Retention> {
         Mode::Compliance
     };
     let until_ms = lock.until_ms;
-    (until_ms > 0).then_some(Retention { mode, until_ms })
+    (until_ms > Retention::NONE.until_ms).then_some(Retention { mode, until_ms })
 }
 
 /// Divides headers into the media type, which has a field of its own, and the others.
@@ -166,6 +186,7 @@ pub(super) fn divide(headers: &[(String, String)]) -> (String, Vec<(String, Stri
 /// Returns the version at this position.
 pub(super) fn object(at: LogPosition, row: &VersionRow) -> Result<Object> {
     let stored = StoredAttributes::of(row)?;
+    let (request, source) = stored.request_and_source();
     let ObjectRow {
         size,
         content_type,
@@ -190,7 +211,8 @@ pub(super) fn object(at: LogPosition, row: &VersionRow) -> Result<Object> {
                 retention: retention(&row.info.lock),
                 ..stored.lock
             },
-            request: stored.request,
+            request,
+            source,
             decided_at: None,
         },
     })
@@ -298,6 +320,7 @@ pub(super) fn page(listing: Listing) -> Result<Page> {
                 number: at.0,
                 modified_ms: row.object.created_ms,
                 owner: StoredAttributes::of(&row)?.acl.owner,
+                source: StoredAttributes::of(&row)?.request_and_source().1,
                 is_latest,
             },
             FoundEntry::Version {
@@ -322,16 +345,17 @@ pub(super) fn page(listing: Listing) -> Result<Page> {
     })
 }
 
-/// Returns what is stored with the delete markers of a user.
-pub(super) fn of_marker(user: &str) -> Vec<u8> {
-    let stored = StoredAttributes {
+/// Returns what is stored with a delete marker.
+pub(super) fn of_marker(marker: NewMarker) -> Vec<u8> {
+    let attributes = Attributes {
         acl: Acl {
-            owner: user.to_string(),
+            owner: marker.owner,
             grants: Vec::new(),
         },
-        ..StoredAttributes::default()
+        source: marker.source,
+        ..Attributes::default()
     };
-    stored.encode()
+    StoredAttributes::new(&attributes, None, None).encode()
 }
 
 /// Returns the request for a body of an object in `bucket`.

@@ -22,7 +22,7 @@ use tokio::time::Instant;
 
 use super::Cluster;
 use super::attributes::{self, Outline};
-use crate::store::{Bucket, Entry, Store, Tags};
+use crate::store::{Bucket, Entry, NewMarker, Store, Tags};
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::lifecycle::{self, Due, Now, Seen};
 
@@ -222,7 +222,9 @@ impl Cluster {
             });
             let mut keys: Vec<NamedKey> = keys.collect();
             let line = reserve(pass.audit.as_ref(), &self.clock)?;
-            let outcome = self.delete(name, "", first, bucket.changed_at).await;
+            let outcome = self
+                .delete(name, NewMarker::default(), first, bucket.changed_at)
+                .await;
             if let Ok(results) = &outcome {
                 // A locked version stays until its lock ends, and a new one until the next pass.
                 let mut results = results.iter();

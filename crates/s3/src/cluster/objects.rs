@@ -17,8 +17,8 @@ use parking_lot::Mutex;
 use super::attributes::{self, StoredAttributes, body_request, divide, lock, stored_etag};
 use super::{Cluster, Reader, refused, refused_condition, unexpected};
 use crate::store::{
-    Attribute, Attributes, Bucket, Content, DecidedAt, Deleted, Deletion, Incoming, Object,
-    ObjectLookup, Opened, Store, Stored, Summary, VersionId,
+    Attribute, Attributes, Bucket, Content, DecidedAt, Deleted, Deletion, Incoming, NewMarker,
+    Object, ObjectLookup, Opened, Store, Stored, Summary, VersionId,
 };
 use crate::wire::error::{Code, Result};
 
@@ -169,7 +169,7 @@ impl Cluster {
     pub(super) async fn delete_objects(
         &self,
         bucket: &BucketName,
-        user: &str,
+        marker: NewMarker,
         mut deletions: Vec<Deletion>,
         decided_at: DecidedAt,
     ) -> Result<Vec<Result<Deleted>>> {
@@ -183,7 +183,7 @@ impl Cluster {
         let change = BucketChange::DeleteVersions {
             bucket: bucket.clone(),
             deletions,
-            attributes: attributes::of_marker(user),
+            attributes: attributes::of_marker(marker),
         };
         let results = match self.commit(change, decided_at).await? {
             Outcome::Deleted(results) => results,

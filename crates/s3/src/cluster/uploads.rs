@@ -125,12 +125,14 @@ impl Cluster {
             id,
             parts,
             summary,
+            source,
             when,
             decided_at,
         } = completion;
         let mut upload = self.find_upload(&name, &id).await?;
         // The decision to complete it is new, and based on the present settings.
         upload.attributes.decided_at = decided_at;
+        upload.attributes.source = source;
         self.add_default_retention(&name.bucket, &mut upload.attributes)
             .await?;
         let found = self.found_parts(&id).await?;

@@ -2,6 +2,7 @@
 
 use super::call::Call;
 use super::headers::{sorted, stored};
+use super::source_marks;
 use crate::access::Ownership;
 use crate::access::acl::{Acl, Permission};
 use crate::access::lock::{ObjectLock, Retention};
@@ -19,11 +20,13 @@ pub(super) fn attributes(call: &Call<'_>, bucket: &Bucket) -> Result<Attributes>
         return Err(Code::AccessDenied.into());
     }
     let request = call.header("amz-sdk-invocation-id");
+    let source = source_marks::sent(call, bucket)?;
     Ok(Attributes {
         headers: stored(call.headers)?,
         tags: sorted(tags),
         acl: new_acl(call, bucket)?,
-        lock: new_lock(call, bucket)?,
+        lock: new_lock(call, bucket, source.is_some())?,
+        source,
         request: request
             .filter(|id| id.len() <= MAX_REQUEST_ID)
             .map(str::to_string),
@@ -31,14 +34,17 @@ pub(super) fn attributes(call: &Call<'_>, bucket: &Bucket) -> Result<Attributes>
     })
 }
 
-/// Returns the protection that the client wants for a new version.
-fn new_lock(call: &Call<'_>, bucket: &Bucket) -> Result<ObjectLock> {
+/// Returns the protection that the client wants for a new version. An imported one gets exactly
+/// the retention of its source: also one that has ended, and none in place of the default.
+fn new_lock(call: &Call<'_>, bucket: &Bucket, is_imported: bool) -> Result<ObjectLock> {
+    let has_default = bucket.lock.is_some_and(|lock| lock.default.is_some());
     let mode = call.header("x-amz-object-lock-mode");
     let until = call.header("x-amz-object-lock-retain-until-date");
     let hold = call.header("x-amz-object-lock-legal-hold");
     let lock = ObjectLock {
         retention: match (mode, until) {
-            (None, None) => None,
+            (None, None) => (is_imported && has_default).then_some(Retention::NONE),
+            (Some(mode), Some(until)) if is_imported => Some(Retention::new(mode, until)?),
             (Some(mode), Some(until)) => {
                 Some(Retention::new(mode, until)?.must_last(call.front.clock.wall_ms())?)
             }

@@ -142,6 +142,7 @@ impl<'a> Call<'a> {
             call.payload = Payload::of_anonymous(headers)?;
         }
         headers::check(headers)?;
+        headers::check_limits(operation, headers)?;
         Ok(call)
     }
 
@@ -172,6 +173,13 @@ impl<'a> Call<'a> {
         let key = key.ok_or(Code::InvalidAccessKeyId)?;
         let now = (self.front.clock.wall_ms() / 1000) as i64;
         signature.verify(request, self.host_bucket(), &key.secret, now)?;
+        // The holder of a URL could add `metadata`. And botocore does not sign newer subresources,
+        // so its URL that deletes a setting is also valid for the bucket.
+        let is_unsafe = self.operation == Operation::DeleteBucket || self.asks_for("metadata");
+        if signature.is_presigned() && is_unsafe {
+            let message = "A URL for this request needs Signature Version 4.";
+            return Err(S3Error::new(Code::AccessDenied, message));
+        }
         let kind = if signature.is_presigned() {
             "old url"
         } else {

@@ -10,7 +10,7 @@ use domain::{BucketName, LogPosition, ObjectKey};
 use super::call::{Call, Target};
 use super::{document, empty, set};
 use crate::access::acl::Permission;
-use crate::store::{Bucket, Deleted, Deletion, ObjectLookup, VersionId, Versioning};
+use crate::store::{Bucket, Deleted, Deletion, NewMarker, ObjectLookup, VersionId, Versioning};
 use crate::wire::documents;
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::xml::{NAMESPACE, XmlWriter};
@@ -40,10 +40,14 @@ pub(super) async fn delete(call: &Call<'_>) -> Result<Response> {
     let Some(deletion) = pinned(call, &name.bucket, deletion, size, time).await? else {
         return Ok(empty(StatusCode::NO_CONTENT));
     };
-    let user = call.caller.name();
     let mut results = call
         .store()
-        .delete(&name.bucket, user, vec![deletion], bucket.changed_at)
+        .delete(
+            &name.bucket,
+            marker(call, &bucket)?,
+            vec![deletion],
+            bucket.changed_at,
+        )
         .await?;
     let deleted = results.pop().ok_or(Code::InternalError)??;
 
@@ -87,7 +91,7 @@ pub(super) async fn delete_many(call: &Call<'_>) -> Result<Response> {
     *call.seen.keys.lock() = named.collect();
     let done = call
         .store()
-        .delete(&name, call.caller.name(), deletions, bucket.changed_at)
+        .delete(&name, marker(call, &bucket)?, deletions, bucket.changed_at)
         .await?;
     for (named, result) in call.seen.keys.lock().iter_mut().zip(&done) {
         named.error = result.as_ref().err().map(|error| error.code.name());
@@ -109,6 +113,13 @@ pub(super) async fn delete_many(call: &Call<'_>) -> Result<Response> {
         }
     });
     Ok(document(text))
+}
+
+fn marker(call: &Call<'_>, bucket: &Bucket) -> Result<NewMarker> {
+    Ok(NewMarker {
+        owner: call.caller.name().into(),
+        source: super::source_marks::sent(call, bucket)?,
+    })
 }
 
 /// Returns the error if the caller cannot delete an object. An ACL only gives the right to hide it
@@ -136,7 +147,7 @@ async fn allowed_deletion(
     name: &BucketName,
     wanted: &documents::Deletion,
 ) -> Result<Option<Deletion>> {
-    let version = match wanted.version.as_ref().filter(|text| !text.is_empty()) {
+    let version = match &wanted.version {
         None => None,
         Some(text) => Some(text.parse().map_err(|()| Code::NoSuchVersion)?),
     };

@@ -26,9 +26,10 @@ use crate::wire::xml::XmlWriter;
 
 /// Beginnings of fields that have no effect in a form. As headers, they would satisfy the
 /// conditions that a bucket's policy has for copies and signed bodies.
-const WITHOUT_EFFECT: [&str; 3] = [
+const WITHOUT_EFFECT: [&str; 4] = [
     "x-amz-content-sha256",
     "x-amz-copy-source",
+    "x-amz-kvfs-source",
     "x-amz-metadata-directive",
 ];
 

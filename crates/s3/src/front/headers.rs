@@ -8,10 +8,13 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use axum::response::Response;
 
 use super::set;
-use crate::store::{Bucket, Object, STORAGE_CLASS, StoredChecksum, VersionId, Versioning};
+use crate::store::{
+    Bucket, Object, STORAGE_CLASS, STORAGE_CLASSES, StoredChecksum, VersionId, Versioning,
+};
 use crate::wire::checksum::Algorithm;
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::lifecycle::{self, DAY_MS, Seen};
+use crate::wire::operation::Operation;
 use crate::wire::query;
 
 /// The most bytes of the headers and the query of a request. AWS allows 8 KiB of headers. Twice
@@ -51,13 +54,6 @@ const REFUSED: [&str; 6] = [
     "x-amz-write-offset-bytes",
 ];
 
-/// The storage classes whose objects can be read at once.
-#[rustfmt::skip]
-const CLASSES: [&str; 7] = [
-    "STANDARD", "REDUCED_REDUNDANCY", "STANDARD_IA", "ONEZONE_IA", "INTELLIGENT_TIERING",
-    "GLACIER_IR", "EXPRESS_ONEZONE",
-];
-
 /// Beginnings of headers whose empty value is not the same as no header.
 const NEVER_DROPPED: [&str; 3] = ["x-amz-copy-source", "x-amz-if-", "x-amz-meta-"];
 
@@ -82,16 +78,17 @@ pub(super) fn with_query<'h>(headers: &'h HeaderMap, query: &str) -> Result<Cow<
     admit(headers, query)?;
     let sent = headers;
     let mut headers = Cow::Borrowed(sent);
+    let is_old_url = query::raw_pairs(query).any(|(name, _)| name == "AWSAccessKeyId");
     for (name, value) in query::pairs(query) {
         let name = name.to_ascii_lowercase();
         let is_one_of = |names: &[&str]| names.iter().any(|known| known.as_bytes() == name);
         // The JavaScript SDK signs the checksum of an empty body there, and AWS ignores it.
-        let is_checksum = is_one_of(&Algorithm::ALL.map(Algorithm::header));
+        let is_checksum = is_one_of(&Algorithm::ALL.map(Algorithm::header)) && !is_old_url;
         // botocore moves these to the query of a URL with the old signature.
         let is_moved = ["content-md5", "content-type"]
             .iter()
             .any(|it| it.as_bytes() == name && !sent.contains_key(*it))
-            && query.contains("AWSAccessKeyId=");
+            && is_old_url;
         if !(name.starts_with(b"x-amz-") || is_moved) || is_one_of(&OF_SIGNATURE) || is_checksum {
             continue;
         }
@@ -182,12 +179,49 @@ pub(super) fn check(headers: &HeaderMap) -> Result<()> {
         return Err(S3Error::new(Code::NotImplemented, message));
     }
     let class = headers.get(STORAGE_CLASS);
-    if class.is_some_and(|class| !CLASSES.iter().any(|known| class == known)) {
-        let message = format!("{STORAGE_CLASS} must be one of {}.", CLASSES.join(", "));
+    if class.is_some_and(|class| !STORAGE_CLASSES.iter().any(|known| class == known)) {
+        let message = format!(
+            "{STORAGE_CLASS} must be one of {}.",
+            STORAGE_CLASSES.join(", ")
+        );
         return Err(S3Error::new(Code::InvalidStorageClass, message));
     }
     let dates = api::conditions::check_dates(headers);
     dates.map_err(|problem| S3Error::new(Code::InvalidArgument, problem + "."))
+}
+
+/// Refuses a condition or a range that the operation would not apply to its change.
+pub(super) fn check_limits(operation: Operation, headers: &HeaderMap) -> Result<()> {
+    let is_ignored = |name: &str, value: &HeaderValue| match name {
+        "x-amz-if-match-size" | "x-amz-if-match-last-modified-time" => {
+            operation != Operation::DeleteObject
+        }
+        "x-amz-if-match-initiated-time" => operation != Operation::AbortMultipartUpload,
+        "if-match" | "if-none-match" => operation == Operation::DeleteObjects,
+        "content-range" => operation == Operation::PutObject && !is_whole(value),
+        _ => name.starts_with("x-amz-if-"),
+    };
+    match headers
+        .iter()
+        .find(|(name, value)| is_ignored(name.as_str(), value))
+    {
+        Some((name, _)) => {
+            let message = format!("This store does not support {name} in {operation:?}.");
+            Err(S3Error::new(Code::NotImplemented, message))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Returns whether a `Content-Range` reaches from the first byte to the last.
+fn is_whole(range: &HeaderValue) -> bool {
+    let rest = range
+        .to_str()
+        .ok()
+        .and_then(|it| it.strip_prefix("bytes 0-"));
+    let numbers = rest.and_then(|it| it.split_once('/'));
+    let numbers = numbers.and_then(|(last, length)| last.parse().ok().zip(length.parse().ok()));
+    numbers.is_some_and(|(last, length): (u64, u64)| length.checked_sub(1) == Some(last))
 }
 
 /// Returns the headers that readers get back.

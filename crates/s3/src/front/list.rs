@@ -12,7 +12,7 @@ use percent_encoding::percent_encode;
 
 use super::call::Call;
 use super::headers::checksum_type;
-use super::{document, list_metadata};
+use super::{document, list_metadata, source_marks};
 use crate::access::acl::{Permission, write_user};
 use crate::store::{
     Browse, Bucket, Entry, Listed, Object, Page, parse_place, place_text, upload_place,
@@ -291,6 +291,7 @@ fn versions(
                         version,
                         modified_ms,
                         owner,
+                        source,
                         is_latest,
                         ..
                     } => xml.element("DeleteMarker", |xml| {
@@ -299,6 +300,10 @@ fn versions(
                         xml.text("IsLatest", is_latest);
                         xml.text("LastModified", rfc3339(modified_ms / 1000 * 1000));
                         write_user(xml, "Owner", owner);
+                        source_marks::write(
+                            source.as_ref().filter(|_| call.asks_for("metadata")),
+                            xml,
+                        );
                     }),
                     Entry::Upload { .. } | Entry::Group(_) => {}
                 }

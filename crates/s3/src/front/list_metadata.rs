@@ -1,12 +1,13 @@
-//! The metadata and the tags of objects in a list, for `?metadata=true`.
+//! The metadata, locks, tags and source marks of objects in a list, for `?metadata=true`.
 //!
 //! This is an extension of MinIO, which `mc find` and `mc mirror` use. The right to list shows
-//! neither, so each object has only what the caller could get with a request of its own.
+//! none of them, so each object has only what the caller could get with a request of its own.
 
 use domain::ObjectKey;
+use domain::timestamp::rfc3339;
 
 use super::call::{Call, Target};
-use super::headers;
+use super::{headers, source_marks};
 use crate::access::acl::Permission;
 use crate::store::{Bucket, Object};
 use crate::wire::operation::Operation;
@@ -43,7 +44,18 @@ pub(super) fn write(
                     xml.text(&name, String::from_utf8_lossy(&headers::bytes(value)));
                 }
             }
+            let may = |action| call.may(bucket, action, None, target);
+            let lock = attributes.lock;
+            if let Some(retention) = lock.retention.filter(|_| may("s3:GetObjectRetention")) {
+                xml.text("x-amz-object-lock-mode", retention.mode.name());
+                let until = rfc3339(retention.until_ms);
+                xml.text("x-amz-object-lock-retain-until-date", until);
+            }
+            if lock.legal_hold == Some(true) && may("s3:GetObjectLegalHold") {
+                xml.text("x-amz-object-lock-legal-hold", "ON");
+            }
         });
+        source_marks::write(attributes.source.as_ref(), xml);
     }
     if call.may(bucket, "s3:GetObjectTagging", None, target) {
         let pair = |(key, value): &(String, String)| {

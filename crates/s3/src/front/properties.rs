@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use api::conditions::{self, ConditionResult};
 use axum::http::StatusCode;
 use axum::response::Response;
 
@@ -9,7 +10,7 @@ use super::buckets::{sent_acl, tags_document};
 use super::call::Call;
 use super::headers::{MAX_TAGS, describe_version, sorted};
 use super::objects::find;
-use super::{document, empty};
+use super::{document, empty, source_marks};
 use crate::access::Ownership;
 use crate::access::acl::Permission;
 use crate::access::lock::Retention;
@@ -58,6 +59,7 @@ pub(super) async fn tagging(call: &Call<'_>) -> Result<Response> {
         tags_document(&object.attributes.tags)
     } else {
         let tags = Attribute::Tags(sorted(call.new_tags()?));
+        let tags = source_marks::change(call, &bucket, &object, tags)?;
         let name = call.object_name()?;
         call.store()
             .set_object(&name, &object, tags, bucket.changed_at)
@@ -96,11 +98,12 @@ pub(super) async fn retention(call: &Call<'_>) -> Result<Response> {
     }
     let (bucket, object) = find_lockable(call, "s3:PutObjectRetention").await?;
     let retention = Retention::parse(call.document(MAX_DOCUMENT).await?)?;
-    let now_ms = call.front.clock.wall_ms();
-    let attribute = Attribute::Retention {
-        retention: retention.map(|it| it.must_last(now_ms)).transpose()?,
-        bypass: call.bypasses_retention(&bucket, call.target()?),
-    };
+    if let (Some(retention), None) = (retention, source_marks::sent(call, &bucket)?) {
+        retention.must_last(call.front.clock.wall_ms())?;
+    }
+    let bypass = call.bypasses_retention(&bucket, call.target()?);
+    let attribute = Attribute::Retention { retention, bypass };
+    let attribute = source_marks::change(call, &bucket, &object, attribute)?;
     call.store()
         .set_object(&call.object_name()?, &object, attribute, bucket.changed_at)
         .await?;
@@ -128,9 +131,37 @@ pub(super) async fn legal_hold(call: &Call<'_>) -> Result<Response> {
             )));
         }
     };
-    let attribute = Attribute::LegalHold(is_held);
+    let attribute = source_marks::change(call, &bucket, &object, Attribute::LegalHold(is_held))?;
     call.store()
         .set_object(&call.object_name()?, &object, attribute, bucket.changed_at)
+        .await?;
+    Ok(empty(StatusCode::OK))
+}
+
+/// Marks an existing version, which the import has found equal to its source.
+pub(super) async fn source(call: &Call<'_>) -> Result<Response> {
+    let (bucket, opened) = find(call, "s3:PutObject", None).await?;
+    let (name, object) = (call.object_name()?, opened.object);
+    let missing = || {
+        S3Error::new(
+            Code::InvalidArgument,
+            format!("{} is missing.", source_marks::HEADER),
+        )
+    };
+    let mark = source_marks::sent(call, &bucket)?.ok_or_else(missing)?;
+    call.precondition().await?;
+    let found = conditions::evaluate(
+        call.headers,
+        conditions::OBJECT,
+        &object.etag,
+        object.modified_ms,
+    );
+    if found != ConditionResult::Holds {
+        return Err(Code::PreconditionFailed.into());
+    }
+    let change = Attribute::Source(mark.id, None);
+    call.store()
+        .set_object(&name, &object, change, bucket.changed_at)
         .await?;
     Ok(empty(StatusCode::OK))
 }

@@ -309,6 +309,7 @@ scripts! {
     other_sites
     responses
     rights
+    source_marks
     spellings
     uploads
     versions
@@ -408,6 +409,7 @@ mod simulated {
         other_sites
         responses
         rights
+        source_marks
         spellings
         uploads
         versions

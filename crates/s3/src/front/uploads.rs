@@ -212,6 +212,7 @@ pub(super) async fn complete(call: &Call<'_>) -> Result<Response> {
                     .map(|part| (part.number, part.etag))
                     .collect(),
                 summary,
+                source: super::source_marks::sent(call, &bucket)?,
                 when: call.precondition().await?,
                 decided_at: bucket.changed_at,
             };

@@ -12,8 +12,8 @@ use domain::record::ObjectName;
 
 use crate::store::{
     AccessKey, Attribute, Attributes, Browse, Bucket, Completion, Content, DecidedAt, Deleted,
-    Deletion, Entry, Listed, ListedBucket, Object, ObjectLookup, ObjectPart, Opened, Page, Part,
-    Setting, Store, Stored, Upload, VersionId,
+    Deletion, Entry, Listed, ListedBucket, NewMarker, Object, ObjectLookup, ObjectPart, Opened,
+    Page, Part, Setting, Store, Stored, Upload, VersionId,
 };
 use crate::wire::checksum::Algorithm;
 use crate::wire::error::{Code, Result};
@@ -157,7 +157,7 @@ impl Store for Memory {
     async fn delete(
         &self,
         bucket: &BucketName,
-        user: &str,
+        marker: NewMarker,
         deletions: Vec<Deletion>,
         _: DecidedAt,
     ) -> Result<Vec<Result<Deleted>>> {
@@ -167,7 +167,7 @@ impl Store for Memory {
         let number = state.next();
         let delete = |deletion: &Deletion| {
             let contents = state.contents_mut(bucket)?;
-            contents.delete(number, now_ms, user, deletion)
+            contents.delete(number, now_ms, &marker, deletion)
         };
         Ok(deletions.iter().map(delete).collect())
     }
@@ -289,7 +289,8 @@ impl Store for Memory {
                 checksum: part.checksum.clone(),
             });
         }
-        let attributes = held.upload.attributes.clone();
+        let mut attributes = held.upload.attributes.clone();
+        attributes.source.clone_from(&completion.source);
         contents.check(&name.key, &completion.when)?;
         contents.uploads.remove(&key);
         let summary = completion.summary.clone();

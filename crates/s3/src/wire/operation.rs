@@ -93,6 +93,8 @@ operations! {
     PutObjectLegalHold,
     PutObjectLockConfiguration,
     PutObjectRetention,
+    /// Gives an object a source mark. Only kvfs has this operation.
+    PutObjectSource,
     PutObjectTagging,
     PutPublicAccessBlock,
     UploadPart,
@@ -124,7 +126,7 @@ const LACKING_ON_BUCKETS: &[&str] = &[
 /// Subresources of objects that this store lacks.
 #[rustfmt::skip]
 const LACKING_ON_OBJECTS: &[&str] = &[
-    "annotation", "encryption", "part", "renameObject", "restore", "select", "torrent",
+    "annotation", "append", "encryption", "part", "renameObject", "restore", "select", "torrent",
 ];
 
 /// Subresources that narrow an operation to a part of an object.
@@ -215,6 +217,7 @@ const ROUTES: &[Route] = &[
     (Method::GET, On::Object, "acl", Operation::GetObjectAcl, VERSION),
     (Method::PUT, On::Object, "acl", Operation::PutObjectAcl, VERSION),
     (Method::GET, On::Object, "attributes", Operation::GetObjectAttributes, VERSION),
+    (Method::PUT, On::Object, "kvfs-source", Operation::PutObjectSource, VERSION),
     (Method::GET, On::Object, "legal-hold", Operation::GetObjectLegalHold, VERSION),
     (Method::PUT, On::Object, "legal-hold", Operation::PutObjectLegalHold, VERSION),
     (Method::GET, On::Object, "retention", Operation::GetObjectRetention, VERSION),
@@ -300,7 +303,7 @@ fn subresources(on: On) -> impl Iterator<Item = &'static str> {
 }
 
 /// Returns whether a parameter stands for a header, or belongs to the signature.
-fn is_header(name: &str) -> bool {
+pub(super) fn is_header(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
     name.starts_with("x-amz-") || name.starts_with("content-")
 }
@@ -329,6 +332,7 @@ mod tests {
             ("PUT /b website", Err(Code::NotImplemented)),
             ("DELETE /b website=1", Err(Code::NotImplemented)),
             ("DELETE /b/k versionid=1", Err(Code::NotImplemented)),
+            ("PUT /b/k append=true&position=4", Err(Code::NotImplemented)),
             ("PUT /b/k policy=1", Err(Code::NotImplemented)),
             ("GET /b website", Err(Code::NotImplemented)),
             ("GET /b acl&tagging", Err(Code::NotImplemented)),

@@ -22,7 +22,8 @@ const TABLE: &[(&str, &[&str])] = &[
     ("objects", &["datapath"]),
     ("consensus", &["meta", "api"]),
     ("fsck", &["consensus", "erasure"]),
-    ("cli", &["client", "bootstrap", "fsck", "dn", "s3"]),
+    ("transfer", &["client", "bootstrap", "s3"]),
+    ("cli", &["transfer", "fsck", "dn"]),
     ("demos", &["client", "bootstrap"]),
     ("bootstrap", &["api"]),
     // Processes.

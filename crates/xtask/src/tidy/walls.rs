@@ -74,6 +74,7 @@ const REAL: &[&str] = &[
     "bootstrap",
     "kvfs",
     "cli",
+    "transfer",
     "demos",
     "fsck",
     "testkit",

@@ -215,8 +215,22 @@ fn write_s3(store: &Cluster) -> Vec<Request> {
         "Resource":"arn:aws:s3:::versions/k"}]}"#;
     owner.send("PUT versions?policy", &[], policy);
 
+    // Source marks, of a version that a client has changed and of a delete marker.
+    let copy = [
+        ("x-amz-kvfs-source", "one"),
+        ("x-amz-storage-class", "STANDARD_IA"),
+    ];
+    owner.send("PUT versions/imported", &copy, "copied");
+    owner.send("DELETE versions/imported?tagging", &[], "");
+    owner.send(
+        "DELETE versions/imported",
+        &[("x-amz-kvfs-source", "two")],
+        "",
+    );
+
     vec![
         command("keys list"),
+        owner.later("GET versions?versions&metadata=true&prefix=imported"),
         owner.later("GET versions?versions"),
         owner.later("GET versions/k"),
         owner.later(&format!("GET versions/k?versionId={first}")),

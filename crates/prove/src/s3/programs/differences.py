@@ -6,12 +6,11 @@ import json
 import os
 import re
 import socket
-import subprocess
 import sys
-import time
 import urllib.parse
 
 import boto3
+import stores
 from botocore.auth import HmacV1Auth, S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.config import Config
@@ -174,23 +173,8 @@ def compare(ours, theirs):
         yield from (f"{operation}.{leaf}: only MinIO" for leaf in sorted(other - mine))
 
 
-with socket.create_server(("127.0.0.1", 0)) as probe:
-    address = f"127.0.0.1:{probe.getsockname()[1]}"
-settings = dict(MINIO_ROOT_USER=KEY.access_key, MINIO_ROOT_PASSWORD=KEY.secret_key, MINIO_UPDATE="off", MINIO_BROWSER="off", MINIO_CALLHOME_ENABLE="off")
-command = [os.environ["MINIO"], "server", "--quiet", "--address", address, "minio-data"]
-with subprocess.Popen(command, env={**os.environ, **settings}, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as server:
-    try:
-        minio, deadline = Store(f"http://{address}"), time.monotonic() + 60
-        while True:
-            try:
-                minio.s3.list_buckets()
-                break
-            except Exception:
-                assert time.monotonic() < deadline, "MinIO does not start"
-                time.sleep(0.2)
-        differences = list(compare(Store(os.environ["AWS_ENDPOINT_URL"]), minio))
-    finally:
-        server.terminate()
+with stores.minio(KEY.access_key, KEY.secret_key) as minio:
+    differences = list(compare(Store(os.environ["AWS_ENDPOINT_URL"]), Store(minio.url)))
 
 unexplained = [it for it in differences if not any(re.search(pattern, it) for pattern in EXPLAINED)]
 print(f"{len(CASES)} inputs and {len(supported())} operations: {len(differences)} differences, {len(unexplained)} without a source")

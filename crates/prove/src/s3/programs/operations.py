@@ -34,7 +34,7 @@ def supported():
     """Returns the names of the operations in the manual."""
     manual = (pathlib.Path(os.environ["MANUAL"]) / "s3.md").read_text()
     names = re.findall(r"^\| `[A-Z]+ /[^|]*\| (\w+) \|", manual, re.M)
-    return sorted({*names, "CopyObject", "UploadPartCopy"} - {"PostObject"})
+    return sorted({*names, "CopyObject", "UploadPartCopy"} - {"PostObject", "PutObjectSource"})
 
 
 def lock(**period):

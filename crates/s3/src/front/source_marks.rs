@@ -1,0 +1,57 @@
+//! Source marks: the versions in another store from which an import has copied objects.
+//!
+//! An import sends the header [`HEADER`] with each change. A version without a mark was written by
+//! a client, and so was a change of tags or locks without the header. So an import can tell its own
+//! copies from the work of clients without a clock. Lists show the marks with `?metadata=true`.
+
+use super::call::Call;
+use crate::store::{Attribute, Bucket, Object, SourceMark};
+use crate::wire::error::{Code, Result, S3Error};
+use crate::wire::xml::XmlWriter;
+
+pub(super) const HEADER: &str = "x-amz-kvfs-source";
+
+/// The longest mark, in bytes. A version id of AWS can have 1,024.
+const MAX_BYTES: usize = 1200;
+
+/// Returns the mark in a request. An import deletes what has a mark, so the right to write is not
+/// enough to set one.
+pub(super) fn sent(call: &Call<'_>, bucket: &Bucket) -> Result<Option<SourceMark>> {
+    let Some(id) = call.header(HEADER) else {
+        return Ok(None);
+    };
+    if id.len() > MAX_BYTES {
+        let message = format!("{HEADER} has more than {MAX_BYTES} bytes.");
+        return Err(S3Error::new(Code::InvalidArgument, message));
+    }
+    if !call.may(bucket, "s3:ReplicateObject", None, call.target()?) {
+        let message = "An import needs the right s3:ReplicateObject, which the bucket's owner has.";
+        return Err(S3Error::new(Code::AccessDenied, message));
+    }
+    Ok(Some(SourceMark::new(id)))
+}
+
+/// Returns the change that a request makes to `object`. That of an import only applies to an
+/// unchanged copy with the same mark, and leaves it so.
+pub(super) fn change(
+    call: &Call<'_>,
+    bucket: &Bucket,
+    object: &Object,
+    change: Attribute,
+) -> Result<Attribute> {
+    match sent(call, bucket)? {
+        None => Ok(change),
+        Some(mark) if object.attributes.source.as_ref() == Some(&mark) => {
+            Ok(Attribute::Source(mark.id, Some(Box::new(change))))
+        }
+        Some(_) => Err(Code::PreconditionFailed.into()),
+    }
+}
+
+/// Writes a mark into an entry of a list.
+pub(super) fn write(mark: Option<&SourceMark>, xml: &mut XmlWriter) {
+    if let Some(mark) = mark {
+        xml.text("KvfsSource", &mark.id);
+        xml.text("KvfsSourceChanged", mark.is_changed);
+    }
+}

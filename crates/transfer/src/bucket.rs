@@ -1,0 +1,272 @@
+//! Transfers a bucket in rounds. Each lists both sides, and works on several keys at a time.
+
+use std::cmp::Ordering;
+use std::sync::Arc;
+
+use http::Method;
+use s3::wire::xml::Element;
+use tokio::task::JoinSet;
+
+use crate::error::{Result, TransferError};
+use crate::job::{Job, Skipped, Transfer};
+use crate::key::KeyWork;
+use crate::listing::{Entry, Listing};
+use crate::remote::{Remote, Request};
+use crate::report::{Amount, Report};
+use crate::settings;
+
+/// Rounds that change something. If clients of the source still write, one more only compares.
+const MAX_ROUNDS: usize = 3;
+
+/// The keys of a bucket in which a source mark is looked for.
+const KEYS_TO_RECOGNIZE: usize = 500;
+
+/// Returns the names of all buckets in a store.
+pub async fn buckets(store: &Remote) -> Result<Vec<String>> {
+    let page = |root: &Element<'_>| {
+        let found = root
+            .child("Buckets")?
+            .into_iter()
+            .flat_map(|it| it.all("Bucket"));
+        let names = found.map(|it| it.required("Name").map(str::to_string));
+        let token = root
+            .text_of("ContinuationToken")?
+            .filter(|it| !it.is_empty());
+        Ok((
+            names.collect::<std::result::Result<Vec<_>, _>>()?,
+            token.map(str::to_string),
+        ))
+    };
+    let first = Request::new(Method::GET, "", "");
+    let (mut all, mut request) = (Vec::new(), first.clone());
+    loop {
+        let (names, token) = store
+            .ask(&request, b"", "ListAllMyBucketsResult", page)
+            .await?;
+        if names.first().is_some_and(|name| all.contains(name)) {
+            return Err(TransferError::Invalid(
+                "the list of buckets repeats a page".into(),
+            ));
+        }
+        all.extend(names);
+        match token {
+            Some(token) => request = first.clone().with("continuation-token", token),
+            None => return Ok(all),
+        }
+    }
+}
+
+/// Returns the number and the size of the versions below `prefix` in the source.
+pub async fn count(transfer: &Transfer, bucket: &str, prefix: &str) -> Result<Amount> {
+    let has_versions = !transfer.options.skipped.contains(&Skipped::Versions)
+        && !settings::versioning(&transfer.source, bucket)
+            .await?
+            .is_empty();
+    let mut listing = Listing::new(&transfer.source, bucket, prefix, has_versions);
+    listing.wants_metadata = false;
+    let mut amount = Amount::default();
+    while let Some((_, versions)) = listing.next().await? {
+        versions.iter().for_each(|it| amount.add(1, it.bytes));
+    }
+    Ok(amount)
+}
+
+/// Returns a report for each bucket here that was imported from the source, and is not in
+/// `present`.
+pub async fn surplus_buckets(transfer: &Transfer, present: &[&str]) -> Result<Vec<Report>> {
+    let (origin, mut reports) = (transfer.source.origin(), Vec::new());
+    let ours = buckets(&transfer.target).await?;
+    for bucket in ours
+        .into_iter()
+        .filter(|it| !present.contains(&it.as_str()))
+    {
+        let mut listing = Listing::new(&transfer.target, &bucket, "", false);
+        for _ in 0..KEYS_TO_RECOGNIZE {
+            let Some((_, versions)) = listing.next().await? else {
+                break;
+            };
+            if versions.iter().any(|it| it.origin == origin) {
+                let mut report = Report {
+                    bucket: bucket.clone(),
+                    ..Report::default()
+                };
+                report.differ(format!(
+                    "{bucket}: the source no longer lists this bucket; \
+                    keep it, or delete it yourself"
+                ));
+                reports.push(report);
+                break;
+            }
+        }
+    }
+    Ok(reports)
+}
+
+/// Makes the keys below `prefix`, and the settings of their bucket, equal to those in the source.
+pub async fn transfer(transfer: &Transfer, bucket: &str, prefix: &str) -> Report {
+    let mut report = Report {
+        bucket: bucket.into(),
+        ..Report::default()
+    };
+    if let Err(error) = rounds(transfer, bucket, prefix, &mut report).await {
+        report.problems.push(format!("{bucket}: {error}"));
+        report.failure = Some(error);
+    }
+    report
+}
+
+async fn rounds(
+    transfer: &Transfer,
+    bucket: &str,
+    prefix: &str,
+    report: &mut Report,
+) -> Result<()> {
+    let (job, versioning) = settings::begin(transfer, bucket, report).await?;
+    let job = Arc::new(job);
+    for nth in 0.. {
+        let mut round = Round {
+            job: &job,
+            repairs: !transfer.options.only_compares && nth < MAX_ROUNDS,
+            is_first: nth == 0,
+            working: JoinSet::new(),
+            failures: 0,
+            report: Report::default(),
+        };
+        let ended = round.run(prefix).await;
+        let Round {
+            repairs,
+            report: found,
+            ..
+        } = round;
+        if ended.is_ok() && repairs && (found.has_changed() || found.has_raced) {
+            report.add_work(&found);
+        } else {
+            report.add(found);
+            ended?;
+            break;
+        }
+    }
+    job.finish(&versioning, report).await
+}
+
+/// One pass over both lists.
+struct Round<'a> {
+    job: &'a Arc<Job>,
+    repairs: bool,
+    is_first: bool,
+    working: JoinSet<Report>,
+    /// The keys in a row for which a store has not responded.
+    failures: usize,
+    report: Report,
+}
+
+impl Round<'_> {
+    async fn run(&mut self, prefix: &str) -> Result<()> {
+        let listed = self.list(prefix).await;
+        // The keys that are under way end first, even if a list has failed.
+        let finished = self.finish_until(0).await;
+        listed.and(finished)
+    }
+
+    async fn list(&mut self, prefix: &str) -> Result<()> {
+        let (job, transfer) = (self.job, &self.job.transfer);
+        let mut source = Listing::new(&transfer.source, &job.bucket, prefix, job.has_versions);
+        let mut target = Listing::new(&transfer.target, &job.bucket, prefix, job.has_versions);
+        let mut theirs = match source.next().await {
+            // Some stores refuse the parameter that they do not know.
+            Err(error) if error.is_unsupported() || error.status().is_some_and(|it| it == 400) => {
+                source.wants_metadata = false;
+                source.next().await?
+            }
+            first => first?,
+        };
+        let mut ours = match target.next().await {
+            Err(error) if error.is_not_found() && transfer.options.only_compares => None,
+            Err(error) if error.is_unsupported() => {
+                let message = "this gateway does not know source marks; upgrade it";
+                return Err(TransferError::Invalid(message.into()));
+            }
+            first => first?,
+        };
+
+        loop {
+            let order = match (&theirs, &ours) {
+                (None, None) => return Ok(()),
+                (Some(theirs), Some(ours)) => theirs.0.cmp(&ours.0),
+                (Some(_), None) => Ordering::Less,
+                (None, Some(_)) => Ordering::Greater,
+            };
+            let (mut there, mut here) = (None, None);
+            if order.is_le() {
+                there = std::mem::replace(&mut theirs, source.next().await?);
+            }
+            if order.is_ge() {
+                here = std::mem::replace(&mut ours, target.next().await?);
+            }
+            self.finish_until(transfer.options.jobs - 1).await?;
+            self.begin(there, here);
+        }
+    }
+
+    /// Begins the work on a key that at least one side has.
+    fn begin(&mut self, there: Option<Entry>, here: Option<Entry>) {
+        let ((their_key, source), (our_key, here)) =
+            (there.unwrap_or_default(), here.unwrap_or_default());
+        let key = their_key.max(our_key);
+        let (job, repairs, is_first) = (self.job.clone(), self.repairs, self.is_first);
+        self.working.spawn(async move {
+            let (versions, bytes) = (
+                source.len() as u64,
+                source.iter().map(|it| it.bytes).sum::<u64>(),
+            );
+            let work = KeyWork {
+                job: &job,
+                key: &key,
+                source,
+                here,
+                repairs,
+                report: Report::default(),
+            };
+            let report = work.run().await;
+            if is_first {
+                // A comparison of the content has counted the bytes that it has read.
+                let is_read = job.transfer.options.compares_content;
+                let bytes = if is_read {
+                    0
+                } else {
+                    bytes.saturating_sub(report.copied_bytes)
+                };
+                job.transfer
+                    .tally
+                    .passed
+                    .lock()
+                    .add(versions.saturating_sub(report.copied), bytes);
+            }
+            report
+        });
+    }
+
+    /// Waits until at most `most` keys are under way. Fails if a store seems to be down.
+    async fn finish_until(&mut self, most: usize) -> Result<()> {
+        while self.working.len() > most {
+            let Some(done) = self.working.join_next().await else {
+                break;
+            };
+            let mut report = done.map_err(|error| TransferError::Invalid(error.to_string()))?;
+            let failure = report.failure.take();
+            self.report.add(report);
+            self.failures = if failure.is_some() {
+                self.failures + 1
+            } else {
+                0
+            };
+            // Otherwise, each further key would wait for all of its attempts.
+            if let Some(error) =
+                failure.filter(|_| self.failures > 2 * self.job.transfer.options.jobs)
+            {
+                return Err(error);
+            }
+        }
+        Ok(())
+    }
+}

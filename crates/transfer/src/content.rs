@@ -1,0 +1,474 @@
+//! Copies and compares the bytes and the headers of a version.
+//!
+//! An object in parts is copied in the same parts, so that it keeps its entity tag. Where that tag
+//! is a hash of the content, it is checked before the copy becomes visible. If it does not fit, the
+//! source is read again: a tag can be something else, but two reads must agree.
+
+use std::ops::Range;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use domain::id::{hex, unhex};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use http::{HeaderMap, Method, StatusCode, header};
+use http_body_util::{BodyExt, Empty, StreamBody};
+use hyper::body::Frame;
+use md5::{Digest, Md5};
+use parking_lot::Mutex;
+use s3::wire::checksum::Algorithm;
+use s3::wire::xml::{Element, NAMESPACE, XmlWriter};
+use tokio::time::Instant;
+
+use crate::error::{Result, TransferError};
+use crate::job::{Job, MARK};
+use crate::plan::Version;
+use crate::properties::Properties;
+use crate::remote::{Download, Remote, Request, text};
+
+/// Parts of an object that are copied at the same time.
+const PARTS_AT_ONCE: usize = 4;
+
+/// The shortest part that S3 accepts, and the most parts.
+const MIN_PART: u64 = 5 << 20;
+const MAX_PARTS: u64 = 10_000;
+
+/// The length of parts where those of the source cannot be kept.
+const USUAL_PART: u64 = 64 << 20;
+
+/// The longest object that is copied in one request. An error repeats all of it.
+const MAX_WHOLE: u64 = 5 << 30;
+
+/// Headers of an object that are copied, besides `x-amz-meta-…`.
+#[rustfmt::skip]
+const COPIED: [&str; 6] = [
+    "cache-control", "content-disposition", "content-encoding", "content-language", "content-type",
+    "expires",
+];
+
+/// A copy to make.
+pub(crate) struct NewCopy<'a> {
+    pub key: &'a str,
+    pub version: &'a Version,
+    pub mark: String,
+    pub properties: Properties,
+    /// The newest version here. The copy fails if a client has written another one.
+    pub newest: Option<&'a Version>,
+}
+
+/// The id and the entity tag of a new version.
+pub(crate) struct Written {
+    pub id: Option<String>,
+    pub etag: String,
+}
+
+impl NewCopy<'_> {
+    /// Adds the mark and the condition to the request that makes the copy visible.
+    fn commit<'r>(&self, request: Request<'r>) -> Result<Request<'r>> {
+        let request = request.header(MARK, &self.mark)?;
+        match self.newest.filter(|it| !it.is_marker) {
+            Some(newest) => request.header("if-match", &format!("\"{}\"", newest.etag)),
+            None => request.header("if-none-match", "*"),
+        }
+    }
+}
+
+impl Job {
+    /// Copies a version. It becomes the newest one here.
+    pub async fn copy(&self, new: &NewCopy<'_>) -> Result<Written> {
+        self.before_a_write().await?;
+        let (source, version) = (&self.transfer.source, new.version);
+        if version.is_marker {
+            let request = new.commit(self.request(Method::DELETE, new.key))?;
+            return Ok(written(&self.transfer.target.call(&request, b"").await?));
+        }
+        let count = version
+            .etag
+            .rsplit_once('-')
+            .and_then(|it| it.1.parse().ok());
+        if count.is_some() && version.bytes > 0 || version.bytes > MAX_WHOLE {
+            return self.copy_parts(new, count.unwrap_or(0)).await;
+        }
+        match source.retrying(|| self.copy_whole(new, None)).await {
+            Err(error) if error.is_one_of(&["BadDigest"]) => {
+                let md5 = self.hash::<Md5>(source, new.key, version, None).await?;
+                source.retrying(|| self.copy_whole(new, Some(&md5))).await
+            }
+            copied => copied,
+        }
+    }
+
+    /// `md5` is that of an earlier read. Without it, the digests of the source are checked.
+    async fn copy_whole(&self, new: &NewCopy<'_>, md5: Option<&[u8]>) -> Result<Written> {
+        let found = self
+            .read(&self.transfer.source, new.key, new.version, None)
+            .await?;
+        let mut request = new.commit(self.describe(Method::PUT, new, &found.headers)?)?;
+        let mut tag = [0; 16];
+        let has_md5 = is_hashed(&found.headers) && unhex(&new.version.etag, &mut tag);
+        if let Some(md5) = md5.or(has_md5.then_some(&tag)) {
+            request = request.header("content-md5", &STANDARD.encode(md5))?;
+        }
+        if let Some((algorithm, value)) = checksum(&found.headers)
+            && md5.is_none()
+            && !value.contains('-')
+        {
+            request = request.header(algorithm.header(), value)?;
+        }
+        self.write(request, found, new.version.bytes).await
+    }
+
+    /// Returns a request with the headers of the new object. `found` are those in the source.
+    fn describe<'r>(
+        &'r self,
+        method: Method,
+        new: &NewCopy<'r>,
+        found: &HeaderMap,
+    ) -> Result<Request<'r>> {
+        let mut request = self.request(method, new.key);
+        request.headers = own_headers(found);
+        let class = text(found, s3::store::STORAGE_CLASS);
+        if let Some(class) = class.filter(|it| s3::store::STORAGE_CLASSES.contains(it)) {
+            request = request.header(s3::store::STORAGE_CLASS, class)?;
+        }
+        if let Some((algorithm, _)) = checksum(found) {
+            request = request.header("x-amz-checksum-algorithm", algorithm.name())?;
+        }
+        new.properties.add_to(request.header(MARK, &new.mark)?)
+    }
+
+    async fn copy_parts(&self, new: &NewCopy<'_>, count: u64) -> Result<Written> {
+        let (source, target) = (&self.transfer.source, &self.transfer.target);
+        let found = self.head(source, new.key, new.version).await?;
+        let sizes = self.part_sizes(new, count).await?;
+        let mut request = self
+            .describe(Method::POST, new, &found)?
+            .with("uploads", "");
+        if let Some((algorithm, value)) = checksum(&found) {
+            let is_full = text(&found, "x-amz-checksum-type")
+                .map_or(!value.contains('-'), |it| it == "FULL_OBJECT");
+            if is_full && !matches!(algorithm, Algorithm::Sha1 | Algorithm::Sha256) {
+                request = request.header("x-amz-checksum-type", "FULL_OBJECT")?;
+            }
+        }
+        let id = |root: &Element<'_>| root.required("UploadId").map(str::to_string);
+        let upload = target
+            .ask(&request, b"", "InitiateMultipartUploadResult", id)
+            .await?;
+
+        let is_checkable = is_hashed(&found) && sizes.len() as u64 == count;
+        let copied = self.fill(new, &upload, &sizes, is_checkable).await;
+        if copied.is_err() {
+            let abort = self
+                .request(Method::DELETE, new.key)
+                .with("uploadId", upload);
+            // If this fails too, the upload stays until a lifecycle rule removes it.
+            target.call(&abort, b"").await.ok();
+        }
+        copied
+    }
+
+    /// Returns the lengths of the parts for the copy: those in the source, if it tells them and S3
+    /// allows them.
+    async fn part_sizes(&self, new: &NewCopy<'_>, count: u64) -> Result<Vec<u64>> {
+        let size = |number: u64| async move {
+            let request = self.about(Method::HEAD, new.key, new.version, "");
+            let request = request.with("partNumber", number.to_string());
+            match self.transfer.source.call(&request, b"").await {
+                Ok(found) => Ok(text(&found, "content-length").and_then(|it| it.parse().ok())),
+                Err(error) if error.is_transient() => Err(error),
+                Err(_) => Ok(None),
+            }
+        };
+        let bytes = new.version.bytes;
+        // A store without `partNumber` describes the whole object.
+        if (2..=MAX_PARTS).contains(&count)
+            && size(1)
+                .await?
+                .is_some_and(|it| (MIN_PART..bytes).contains(&it))
+        {
+            let sizes = stream::iter(1..=count).map(size).buffered(PARTS_AT_ONCE);
+            let sizes: Vec<u64> = sizes.map_ok(|it| it.unwrap_or(0)).try_collect().await?;
+            let is_allowed =
+                sizes.iter().rev().skip(1).all(|it| *it >= MIN_PART) && !sizes.contains(&0);
+            if is_allowed
+                && sizes
+                    .iter()
+                    .try_fold(0, |sum: u64, it| sum.checked_add(*it))
+                    == Some(bytes)
+            {
+                return Ok(sizes);
+            }
+        }
+        Ok(even_parts(bytes, count))
+    }
+
+    /// Copies the parts of an upload, and completes it.
+    async fn fill(
+        &self,
+        new: &NewCopy<'_>,
+        upload: &str,
+        sizes: &[u64],
+        is_checkable: bool,
+    ) -> Result<Written> {
+        let (source, target) = (&self.transfer.source, &self.transfer.target);
+        let range = |at: usize| {
+            let start: u64 = sizes[..at].iter().sum();
+            start..start + sizes[at]
+        };
+        let part = |at: usize| {
+            source.retrying(move || async move {
+                let found = self
+                    .read(source, new.key, new.version, Some(range(at)))
+                    .await?;
+                let request = self.request(Method::PUT, new.key).with("uploadId", upload);
+                let request = request.with("partNumber", (at + 1).to_string());
+                Ok(self.write(request, found, sizes[at]).await?.etag)
+            })
+        };
+        let parts = stream::iter(0..sizes.len())
+            .map(part)
+            .buffered(PARTS_AT_ONCE);
+        let tags: Vec<String> = parts.try_collect().await?;
+
+        if is_checkable && tag_of_parts(&tags) != new.version.etag {
+            for (at, tag) in tags.iter().enumerate() {
+                let again = self.hash::<Md5>(source, new.key, new.version, Some(range(at)));
+                if hex(&again.await?) != *tag {
+                    return Err(source.broken(format!("two reads of part {} differ", at + 1)));
+                }
+            }
+        }
+
+        let document = XmlWriter::document("CompleteMultipartUpload", NAMESPACE, |xml| {
+            for (at, tag) in tags.iter().enumerate() {
+                xml.element("Part", |xml| {
+                    xml.text("PartNumber", at + 1);
+                    xml.text("ETag", tag);
+                });
+            }
+        });
+        let request = new.commit(self.request(Method::POST, new.key).with("uploadId", upload))?;
+        Ok(Written {
+            etag: tag_of_parts(&tags),
+            ..written(&target.call(&request, document.as_bytes()).await?)
+        })
+    }
+
+    /// Sends the `length` bytes of a download as the body of a request.
+    async fn write(
+        &self,
+        mut request: Request<'_>,
+        found: Download,
+        length: u64,
+    ) -> Result<Written> {
+        request
+            .headers
+            .insert(header::CONTENT_LENGTH, length.into());
+        let moved = std::sync::Arc::new(Mutex::new(Instant::now()));
+        let state = (found, moved.clone(), self.transfer.tally.clone());
+        let frames = stream::try_unfold(state, |(mut found, moved, tally)| async move {
+            let Some(bytes) = found.next().await? else {
+                return Ok(None);
+            };
+            *moved.lock() = Instant::now();
+            tally.moved.lock().add(0, bytes.len() as u64);
+            Ok(Some((Frame::data(bytes), (found, moved, tally))))
+        });
+        let body = BodyExt::boxed(StreamBody::new(frames));
+        let response = self
+            .transfer
+            .target
+            .send(&request, body, Some(&moved))
+            .await?;
+        Ok(written(&response.headers))
+    }
+
+    /// Begins to read a version, or a range of it, as it is stored.
+    async fn read(
+        &self,
+        store: &Remote,
+        key: &str,
+        version: &Version,
+        range: Option<Range<u64>>,
+    ) -> Result<Download> {
+        let mut request = self.unchanged(Method::GET, key, version)?;
+        let range = range.unwrap_or(0..version.bytes);
+        let expected = range.end - range.start;
+        if expected != version.bytes {
+            request =
+                request.header("range", &format!("bytes={}-{}", range.start, range.end - 1))?;
+        }
+
+        // Some stores unpack a compressed object unless gzip is accepted. Others would then pack
+        // it.
+        let mut length = None;
+        for encoding in ["identity", "gzip"] {
+            let request = request.clone().header("accept-encoding", encoding)?;
+            let nothing = Empty::new().map_err(|never| match never {}).boxed();
+            let mut found = store.send(&request, nothing, None).await?;
+            let tag = text(&found.headers, "etag")
+                .map(|it| it.trim_start_matches("W/").trim_matches('"'));
+            match tag {
+                // Not every store evaluates If-Match.
+                Some(tag) if tag != version.etag => return Err(TransferError::Changed),
+                None if !version.etag.is_empty() => {
+                    let body = found.all(1 << 16).await.unwrap_or_default();
+                    return Err(store.refusal(&request, StatusCode::OK, &body));
+                }
+                _ if found.length() == Some(expected) => return Ok(found),
+                _ => length = found.length(),
+            }
+        }
+        let length = length.map_or("an unknown number of".into(), |it| it.to_string());
+        Err(TransferError::Invalid(format!(
+            "the store sends {length} bytes instead of {expected}"
+        )))
+    }
+
+    /// Returns a request for a version that fails if it was replaced since it was listed.
+    fn unchanged<'r>(
+        &'r self,
+        method: Method,
+        key: &'r str,
+        version: &Version,
+    ) -> Result<Request<'r>> {
+        let request = self
+            .about(method, key, version, "")
+            .header("x-amz-checksum-mode", "ENABLED")?;
+        if version.etag.is_empty() {
+            return Ok(request);
+        }
+        request.header("if-match", &format!("\"{}\"", version.etag))
+    }
+
+    async fn head(&self, store: &Remote, key: &str, version: &Version) -> Result<HeaderMap> {
+        let request = self.unchanged(Method::HEAD, key, version)?;
+        store
+            .call(&request.header("accept-encoding", "gzip")?, b"")
+            .await
+    }
+
+    async fn hash<D: Digest + Send>(
+        &self,
+        store: &Remote,
+        key: &str,
+        version: &Version,
+        range: Option<Range<u64>>,
+    ) -> Result<Vec<u8>> {
+        let attempt = || async {
+            let mut found = self.read(store, key, version, range.clone()).await?;
+            let mut digest = D::new();
+            while let Some(bytes) = found.next().await? {
+                self.transfer.tally.moved.lock().add(0, bytes.len() as u64);
+                digest.update(bytes);
+            }
+            Ok(digest.finalize().to_vec())
+        };
+        store.retrying(attempt).await
+    }
+
+    /// Returns whether a version in the source and one here have the same headers and bytes. With
+    /// `trusts_tags`, equal entity tags stand for equal bytes.
+    pub async fn is_same_content(
+        &self,
+        key: &str,
+        theirs: &Version,
+        ours: &Version,
+        trusts_tags: bool,
+    ) -> Result<bool> {
+        let (source, target) = (&self.transfer.source, &self.transfer.target);
+        let heads = tokio::try_join!(self.head(source, key, theirs), self.head(target, key, ours))?;
+        let (mut their_headers, our_headers) = (own_headers(&heads.0), own_headers(&heads.1));
+        if let Some(default) = our_headers.get(header::CONTENT_TYPE) {
+            their_headers
+                .entry(header::CONTENT_TYPE)
+                .or_insert(default.clone());
+        }
+        if theirs.bytes != ours.bytes || their_headers != our_headers {
+            return Ok(false);
+        }
+        if trusts_tags && theirs.etag == ours.etag {
+            return Ok(true);
+        }
+        let hash = |store, version| self.hash::<sha2::Sha256>(store, key, version, None);
+        let (theirs, ours) = tokio::try_join!(hash(source, theirs), hash(target, ours))?;
+        Ok(theirs == ours)
+    }
+}
+
+/// Returns the headers that the author of an object has chosen.
+fn own_headers(found: &HeaderMap) -> HeaderMap {
+    let mut own = HeaderMap::new();
+    for (name, value) in found {
+        let is_framing =
+            name == header::CONTENT_ENCODING && (value.is_empty() || value == "aws-chunked");
+        if COPIED.contains(&name.as_str()) && !is_framing
+            || name.as_str().starts_with("x-amz-meta-")
+        {
+            own.append(name, value.clone());
+        }
+    }
+    own
+}
+
+/// Returns whether the entity tag can be a hash of the content. With some encryption it is not.
+fn is_hashed(headers: &HeaderMap) -> bool {
+    text(headers, "x-amz-server-side-encryption").is_none_or(|it| it == "AES256")
+}
+
+fn checksum(headers: &HeaderMap) -> Option<(Algorithm, &str)> {
+    Algorithm::ALL
+        .into_iter()
+        .find_map(|it| Some((it, text(headers, it.header())?)))
+}
+
+fn written(headers: &HeaderMap) -> Written {
+    Written {
+        id: text(headers, "x-amz-version-id").map(str::to_string),
+        etag: text(headers, "etag")
+            .unwrap_or_default()
+            .trim_matches('"')
+            .into(),
+    }
+}
+
+/// Returns the entity tag of an object whose parts have these.
+fn tag_of_parts(tags: &[String]) -> String {
+    let mut all = Md5::new();
+    for tag in tags {
+        let mut bytes = [0; 16];
+        unhex(tag, &mut bytes);
+        all.update(bytes);
+    }
+    format!("{}-{}", hex(&all.finalize()), tags.len())
+}
+
+/// Returns lengths of parts for an object that had `count`. Most clients use the smallest number of
+/// MiB that leads to this count.
+fn even_parts(bytes: u64, count: u64) -> Vec<u64> {
+    let guess = bytes.div_ceil(count.max(1)).next_multiple_of(1 << 20);
+    let is_possible =
+        (1..=MAX_PARTS).contains(&count) && guess <= MAX_WHOLE && (count == 1 || guess >= MIN_PART);
+    let size = if is_possible {
+        guess
+    } else {
+        USUAL_PART.max(bytes.div_ceil(MAX_PARTS))
+    };
+    (0..bytes.div_ceil(size))
+        .map(|at| size.min(bytes - at * size))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parts_are_as_long_as_s3_requires() {
+        const MIB: u64 = 1 << 20;
+        assert_eq!(even_parts(13 * MIB, 3), [5 * MIB, 5 * MIB, 3 * MIB]);
+        assert_eq!(even_parts(11 * MIB, 3), [11 * MIB]);
+        assert_eq!(even_parts(10, 1), [10]);
+        assert_eq!(even_parts(5 << 40, 0).len() as u64, MAX_PARTS);
+    }
+}

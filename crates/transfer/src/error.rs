@@ -1,0 +1,79 @@
+//! Why a request to one of the two stores has failed.
+
+use http::StatusCode;
+
+/// An error of a transfer.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum TransferError {
+    /// No valid response has arrived. Another attempt may succeed.
+    #[error("{store}: {reason}")]
+    Broken {
+        /// The store, as users know it.
+        store: String,
+        /// The cause.
+        reason: String,
+    },
+    /// The store has answered with an error.
+    #[error(
+        "{store} answers {request} with {code}{}{message}",
+        if message.is_empty() { "" } else { ": " }
+    )]
+    Refused {
+        /// The store, as users know it.
+        store: String,
+        /// The method and the subresource, such as `GET ?tagging`.
+        request: String,
+        /// The status. It can be 200.
+        status: StatusCode,
+        /// The code of S3, or else the status.
+        code: String,
+        /// The store's explanation.
+        message: String,
+    },
+    /// The version has changed since it was listed.
+    #[error("it has changed during the copy")]
+    Changed,
+    /// Another attempt would fail in the same way.
+    #[error("{0}")]
+    Invalid(String),
+}
+
+pub(crate) type Result<T> = std::result::Result<T, TransferError>;
+
+impl TransferError {
+    /// Returns the status of a refusal.
+    pub fn status(&self) -> Option<StatusCode> {
+        match self {
+            Self::Refused { status, .. } => Some(*status),
+            _ => None,
+        }
+    }
+
+    /// Returns whether another attempt may succeed.
+    pub fn is_transient(&self) -> bool {
+        let status = self.status().map(|status| status.as_u16());
+        matches!(self, Self::Broken { .. })
+            || matches!(status, Some(200 | 408 | 429 | 500 | 502..=504))
+            || self.is_one_of(&["ExpiredToken", "OperationAborted", "RequestTimeout"])
+    }
+
+    pub(crate) fn is_one_of(&self, codes: &[&str]) -> bool {
+        matches!(self, Self::Refused { code, .. } if codes.contains(&code.as_str()))
+    }
+
+    pub(crate) fn is_not_found(&self) -> bool {
+        self.status() == Some(StatusCode::NOT_FOUND)
+    }
+
+    /// Returns whether the store lacks the operation.
+    pub(crate) fn is_unsupported(&self) -> bool {
+        self.status() == Some(StatusCode::NOT_IMPLEMENTED) || self.is_one_of(&["NotImplemented"])
+    }
+
+    /// Returns whether a client was faster, on either side. The next round sees its change.
+    pub(crate) fn is_race(&self) -> bool {
+        matches!(self, Self::Changed)
+            || self.status() == Some(StatusCode::PRECONDITION_FAILED)
+            || self.is_one_of(&["NoSuchKey", "NoSuchVersion", "404"])
+    }
+}

@@ -1,0 +1,138 @@
+//! The two stores of a transfer, its options, and what it knows about one bucket.
+
+use std::sync::Arc;
+
+use http::Method;
+use tokio::sync::OnceCell;
+
+use crate::error::Result;
+use crate::plan::Version;
+use crate::properties::Access;
+use crate::remote::{Remote, Request};
+use crate::report::Tally;
+
+/// The header with the source mark of a copy.
+pub(crate) const MARK: &str = "x-amz-kvfs-source";
+
+/// Two stores, and what to do with them.
+#[derive(Clone)]
+pub struct Transfer {
+    /// The store that is read.
+    pub source: Remote,
+    /// The kvfs that is changed.
+    pub target: Remote,
+    /// The options.
+    pub options: Options,
+    /// Counts the work, for a display of the progress.
+    pub tally: Arc<Tally>,
+}
+
+/// The options of a transfer.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// The number of keys that are worked on at the same time.
+    pub jobs: usize,
+    /// Whether differences are only reported.
+    pub only_compares: bool,
+    /// Whether each version is read on both sides, and compared by its hash.
+    pub compares_content: bool,
+    /// Whether copies of versions that are gone from the source are deleted.
+    pub deletes: bool,
+    /// Whether the source replaces what clients have written or set here.
+    pub overwrites: bool,
+    /// The things that are neither copied nor compared.
+    pub skipped: Vec<Skipped>,
+}
+
+/// Something that a transfer can leave out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Skipped {
+    /// Versions that cannot be read before a restore.
+    Archived,
+    /// All but the current version of each key.
+    Versions,
+    /// Tags of objects and buckets.
+    Tags,
+    /// Retentions, legal holds, and the default retention.
+    Locks,
+    /// The policy of the bucket.
+    Policy,
+    /// Lifecycle rules.
+    Lifecycle,
+    /// CORS rules.
+    Cors,
+}
+
+/// The transfer of one bucket.
+pub(crate) struct Job {
+    pub transfer: Transfer,
+    pub bucket: String,
+    /// Whether all versions are compared, and not only the current ones.
+    pub has_versions: bool,
+    /// Whether the bucket in the source is known to have object lock.
+    pub has_lock: bool,
+    /// The name of the source in marks.
+    pub origin: String,
+    /// The versioning here before the transfer: `Enabled`, `Suspended`, or empty.
+    pub earlier_versioning: String,
+    /// Set once versioning is enabled here.
+    pub versioning: OnceCell<()>,
+    /// How the source tells each kind of property.
+    pub access: [OnceCell<Access>; 3],
+}
+
+impl Job {
+    pub fn skips(&self, what: Skipped) -> bool {
+        self.transfer.options.skipped.contains(&what)
+    }
+
+    /// Returns the mark for a copy of the version with this identity.
+    pub fn mark(&self, identity: &str) -> String {
+        format!("{identity}@{}", self.origin)
+    }
+
+    /// Returns a request about the bucket, or about a key in it.
+    pub fn request<'a>(&'a self, method: Method, key: &'a str) -> Request<'a> {
+        Request::new(method, &self.bucket, key)
+    }
+
+    /// Returns a request about a version, in either store. `subresource` may be empty.
+    pub fn about<'a>(
+        &'a self,
+        method: Method,
+        key: &'a str,
+        version: &Version,
+        subresource: &'a str,
+    ) -> Request<'a> {
+        let mut request = self.request(method, key);
+        if !subresource.is_empty() {
+            request = request.with(subresource, "");
+        }
+        if self.has_versions {
+            request = request.with("versionId", &version.id);
+        }
+        request
+    }
+
+    /// Sets the versioning here to `Enabled` or `Suspended`.
+    pub async fn set_versioning(&self, status: &str) -> Result<()> {
+        let request = self.request(Method::PUT, "").with("versioning", "");
+        let text =
+            format!("<VersioningConfiguration><Status>{status}</Status></VersioningConfiguration>");
+        self.transfer
+            .target
+            .call(&request, text.as_bytes())
+            .await
+            .map(drop)
+    }
+
+    /// Enables versioning here if versions are copied. Otherwise, each would replace the last.
+    pub async fn before_a_write(&self) -> Result<()> {
+        if self.has_versions {
+            self.versioning
+                .get_or_try_init(|| self.set_versioning("Enabled"))
+                .await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,393 @@
+//! Makes the versions of one key equal to those in the source, and reports what stays different.
+
+mod adoption;
+
+use std::fmt::Display;
+
+use http::Method;
+use s3::store::SourceMark;
+
+use crate::content::NewCopy;
+use crate::error::{Result, TransferError};
+use crate::job::{Job, MARK, Skipped};
+use crate::listing::Listing;
+use crate::plan::{NULL, Plan, Version, plan};
+use crate::properties::{BYPASS, Kind, Properties};
+use crate::report::{Report, push};
+
+/// Why a version here is kept.
+const NOT_OURS: &str = "a client or another import has changed it here";
+
+/// The work on one key.
+pub(crate) struct KeyWork<'a> {
+    pub job: &'a Job,
+    pub key: &'a str,
+    /// The versions on both sides, the oldest first.
+    pub source: Vec<Version>,
+    pub here: Vec<Version>,
+    /// Whether differences are repaired.
+    pub repairs: bool,
+    pub report: Report,
+}
+
+impl KeyWork<'_> {
+    /// Returns the report. Its `failure` is set if a store does not respond.
+    pub async fn run(mut self) -> Report {
+        if let Err(error) = self.steps().await {
+            self.report.has_raced |= error.is_race();
+            if self.report.differences() == 0 {
+                self.differ(format_args!("could not be compared: {error}"));
+            }
+            self.report.failure = Some(error).filter(TransferError::is_transient);
+        }
+        self.report.equal = u64::from(self.report.differences() == 0);
+        self.report
+    }
+
+    async fn steps(&mut self) -> Result<()> {
+        self.protect_other_imports();
+        self.adopt().await?;
+        let mut plan = self.plan();
+        let pairs = plan
+            .pairs
+            .iter()
+            .map(|(at, copy)| (self.source[*at].clone(), self.here[*copy].clone()));
+        let pairs: Vec<(Version, Version)> = pairs.collect();
+
+        // A copy would hide the client's version, or replace its tags.
+        let is_clients = |it: &Version| {
+            it.mark
+                .as_ref()
+                .is_none_or(|mark| mark.is_changed && !self.job.has_versions)
+        };
+        let is_blocked = !self.job.transfer.options.overwrites
+            && (self.here.last().is_some_and(is_clients) || self.is_deleted_here().await?);
+        if is_blocked && !plan.missing.is_empty() {
+            self.written_here(format_args!(
+                "{NOT_OURS}, and the source has another version; --overwrite copies that"
+            ));
+            return Ok(());
+        }
+        if !self.repairs {
+            self.miss(plan.missing.len(), "not copied yet");
+        } else if !plan.missing.is_empty() {
+            self.copy_missing(plan).await?;
+            plan = self.plan();
+        }
+
+        self.miss(
+            plan.gaps.len(),
+            "older than a version that is here; --delete copies them in order",
+        );
+        if self.job.has_versions || self.source.is_empty() || self.report.missing == 0 {
+            for at in &plan.foreign {
+                let id = self.here[*at].id.clone();
+                self.written_here(format_args!(
+                    "its version {id} is not from this source; keep it, or delete it yourself"
+                ));
+            }
+        }
+        for (version, copy) in pairs.iter().filter(|pair| !pair.0.is_marker) {
+            self.compare(version, copy).await?;
+        }
+        // Without versions, the copy of the old object is replaced and not deleted.
+        if self.job.has_versions
+            || self.source.is_empty() && self.report.missing + self.report.skipped == 0
+        {
+            for at in &plan.surplus {
+                self.remove(*at, &plan).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Treats copies from another address like those that a client has changed, unless this source
+    /// has the same version.
+    fn protect_other_imports(&mut self) {
+        for copy in self
+            .here
+            .iter_mut()
+            .filter(|it| it.origin != self.job.origin)
+        {
+            if let Some(mark) = &mut copy.mark {
+                mark.is_changed |= !self.source.iter().any(|it| it.identity() == mark.id);
+            }
+        }
+    }
+
+    /// Returns whether a client's delete marker hides the key here, in a list without versions.
+    async fn is_deleted_here(&self) -> Result<bool> {
+        let job = self.job;
+        if job.has_versions || job.earlier_versioning.is_empty() || !self.here.is_empty() {
+            return Ok(false);
+        }
+        let mut listing = Listing::new(&job.transfer.target, &job.bucket, self.key, true);
+        let found = listing.next().await?.filter(|(key, _)| key == self.key);
+        let newest = found.and_then(|(_, mut versions)| versions.pop());
+        Ok(newest.is_some_and(|it| it.is_marker && it.mark.is_none()))
+    }
+
+    fn plan(&self) -> Plan {
+        plan(
+            &self.source,
+            &self.here,
+            self.repairs && self.job.transfer.options.deletes,
+        )
+    }
+
+    async fn set_mark(&self, copy: &Version, id: &str) -> Result<()> {
+        let request = self
+            .job
+            .about(Method::PUT, self.key, copy, "kvfs-source")
+            .header(MARK, &self.job.mark(id))?;
+        let request = request.header("if-match", &format!("\"{}\"", copy.etag))?;
+        self.job.transfer.target.call(&request, b"").await.map(drop)
+    }
+
+    /// Copies the missing versions. One that the source refuses is left out, so that it does not
+    /// keep the later ones away.
+    async fn copy_missing(&mut self, mut plan: Plan) -> Result<()> {
+        let mut missing = plan.missing.into_iter();
+        while let Some(at) = missing.next() {
+            let Err(error) = self.copy(at).await else {
+                continue;
+            };
+            if !error.is_one_of(&["InvalidObjectState"]) {
+                let ends = error.is_race() || error.is_transient();
+                self.miss(1 + if ends { missing.len() } else { 0 }, &error);
+                if ends {
+                    return Err(error);
+                }
+            } else if self.job.skips(Skipped::Archived) {
+                self.report.skipped += 1;
+            } else {
+                self.miss(
+                    1,
+                    "archived; restore it in the source, or pass --skip archived",
+                );
+            }
+            self.source.remove(at);
+            plan = self.plan();
+            missing = plan.missing.into_iter();
+        }
+        Ok(())
+    }
+
+    async fn copy(&mut self, at: usize) -> Result<()> {
+        let (job, version) = (self.job, &self.source[at]);
+        let mut properties = Properties::default();
+        for kind in job.kinds().filter(|_| !version.is_marker) {
+            properties.0[kind as usize] = match job.property(kind, self.key, version, true).await {
+                Err(error) if error.is_race() || error.is_transient() => return Err(error),
+                // The content is worth more than none. The next round reports this error.
+                Err(_) => version.shown(kind).into(),
+                Ok(value) => value,
+            };
+        }
+        let new = NewCopy {
+            key: self.key,
+            version,
+            mark: job.mark(&version.identity()),
+            properties,
+            newest: self.here.last(),
+        };
+        let written = job.copy(&new).await?;
+
+        self.report.copied += 1;
+        self.report.copied_bytes += version.bytes;
+        job.transfer.tally.moved.lock().add(1, 0);
+        if written.etag != version.etag {
+            let message = format!("the entity tag {} is {} here", version.etag, written.etag);
+            push(
+                &mut self.report.not_carried,
+                format!("{}/{}: {message}", job.bucket, self.key),
+            );
+        }
+        let copy = Version {
+            id: written.id.unwrap_or(NULL.into()),
+            etag: written.etag,
+            mark: Some(SourceMark::new(version.identity())),
+            origin: job.origin.clone(),
+            listed: Some(new.properties),
+            ..version.clone()
+        };
+        if !job.has_versions {
+            self.here.clear();
+        }
+        self.here.push(copy);
+        Ok(())
+    }
+
+    /// Compares a version with its copy, and gives the copy its properties.
+    async fn compare(&mut self, version: &Version, copy: &Version) -> Result<()> {
+        let (job, options) = (self.job, &self.job.transfer.options);
+        if options.compares_content && !job.is_same_content(self.key, version, copy, false).await? {
+            self.differ("has other bytes or metadata here; delete it here, and import again");
+        }
+        let mut copy = copy.clone();
+        let mut is_changed = copy.mark.as_ref().is_some_and(|mark| mark.is_changed);
+        for kind in job.kinds() {
+            // A list does not show what the key may not read. So it is no reason to remove
+            // anything.
+            let would_remove = version.shown(kind).is_empty() && !copy.shown(kind).is_empty();
+            let trusts_list = !would_remove && !options.compares_content;
+            let value = match job.property(kind, self.key, version, trusts_list).await {
+                Ok(value) if self.is_same(kind, &value, &copy) => continue,
+                Ok(value) => value,
+                Err(error) if error.is_race() || error.is_transient() => return Err(error),
+                Err(error) => {
+                    self.differ(format_args!("its {} cannot be read: {error}", kind.name()));
+                    continue;
+                }
+            };
+
+            let name = kind.name();
+            if is_changed && !options.overwrites {
+                self.written_here(format_args!(
+                    "other {name}; a client has changed it here, and --overwrite undoes that"
+                ));
+                continue;
+            }
+            if !self.repairs {
+                self.differ(format_args!("other {name}"));
+                continue;
+            }
+            if std::mem::take(&mut is_changed) {
+                self.set_mark(&copy, &version.identity()).await?;
+                copy.origin.clone_from(&job.origin);
+            }
+            match job.set_property(kind, self.key, &copy, &value).await {
+                Ok(()) => self.report.updated += 1,
+                Err(error) if error.is_race() || error.is_transient() => return Err(error),
+                Err(error) => self.differ(format_args!("other {name}: {error}")),
+            }
+        }
+        Ok(())
+    }
+
+    fn is_same(&self, kind: Kind, value: &str, copy: &Version) -> bool {
+        kind.is_same(value, copy.shown(kind), self.job.transfer.target.now_ms())
+    }
+
+    /// Deletes a surplus copy, or reports it.
+    async fn remove(&mut self, at: usize, plan: &Plan) -> Result<()> {
+        let (copy, options) = (&self.here[at], &self.job.transfer.options);
+        let Some(mark) = &copy.mark else {
+            return Ok(());
+        };
+        let has_twin = plan
+            .pairs
+            .iter()
+            .any(|pair| self.source[pair.0].identity() == mark.id);
+        let obstacle = if mark.is_changed && !options.overwrites {
+            format!("{NOT_OURS}, so only --delete --overwrite removes it")
+        } else if !(self.repairs && options.deletes) {
+            "--delete removes it here".into()
+        } else {
+            let deleted = async {
+                if !has_twin && !self.is_gone(&mark.id).await? {
+                    return Err(TransferError::Changed);
+                }
+                self.delete(copy).await
+            };
+            match deleted.await {
+                Ok(()) => {
+                    self.report.deleted += 1;
+                    return Ok(());
+                }
+                Err(error) => {
+                    self.report.has_raced |= error.is_race();
+                    format!("it stays here: {error}")
+                }
+            }
+        };
+        self.report.surplus += 1;
+        let state = if has_twin {
+            "copied twice"
+        } else {
+            "not in the source"
+        };
+        let message = self.named(format_args!(
+            "its version {} is {state}; {obstacle}",
+            copy.id
+        ));
+        push(&mut self.report.differences, message);
+        Ok(())
+    }
+
+    /// Asks the source for the version with this mark. A list can miss it while clients write.
+    async fn is_gone(&self, mark: &str) -> Result<bool> {
+        let id = s3::wire::query::decode(mark.split('/').nth(1).unwrap_or(NULL));
+        let version = Version {
+            id: String::from_utf8_lossy(&id).into(),
+            ..Version::default()
+        };
+        // There is only one version without an id, so another one has replaced it.
+        if version.id == NULL
+            && self
+                .source
+                .iter()
+                .any(|it| it.id == NULL && it.identity() != mark)
+        {
+            return Ok(true);
+        }
+        let request = self.job.about(Method::HEAD, self.key, &version, "");
+        match self.job.transfer.source.call(&request, b"").await {
+            Ok(_) => Ok(false),
+            Err(error) if error.is_not_found() => {
+                // The same status means a missing bucket, and that is no delete of this key.
+                let bucket = self.job.request(Method::HEAD, "");
+                self.job
+                    .transfer
+                    .source
+                    .call(&bucket, b"")
+                    .await
+                    .map(|_| true)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn delete(&self, copy: &Version) -> Result<()> {
+        if !copy.shown(Kind::Hold).is_empty() {
+            self.job
+                .set_property(Kind::Hold, self.key, copy, "")
+                .await?;
+        }
+        let mut request = self
+            .job
+            .about(Method::DELETE, self.key, copy, "")
+            .header(BYPASS, "true")?;
+        if !self.job.has_versions {
+            // If this creates a delete marker, it is not that of a client.
+            request = request.header(MARK, &self.job.mark(NULL))?;
+        }
+        if !copy.is_marker {
+            request = request.header("if-match", &format!("\"{}\"", copy.etag))?;
+        }
+        self.job.transfer.target.call(&request, b"").await.map(drop)
+    }
+
+    fn named(&self, what: impl Display) -> String {
+        format!("{}/{}: {what}", self.job.bucket, self.key)
+    }
+
+    fn differ(&mut self, what: impl Display) {
+        let message = self.named(what);
+        self.report.differ(message);
+    }
+
+    fn written_here(&mut self, what: impl Display) {
+        self.report.newer_here = 1;
+        let message = self.named(what);
+        push(&mut self.report.differences, message);
+    }
+
+    fn miss(&mut self, versions: usize, why: impl Display) {
+        if versions > 0 {
+            self.report.missing += versions as u64;
+            let message = self.named(why);
+            push(&mut self.report.problems, message);
+        }
+    }
+}

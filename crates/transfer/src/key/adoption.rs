@@ -1,0 +1,78 @@
+//! Recognizes copies without a mark by their content.
+
+use std::collections::HashMap;
+
+use s3::store::SourceMark;
+
+use super::KeyWork;
+use crate::error::Result;
+use crate::plan::Version;
+
+impl KeyWork<'_> {
+    /// Marks versions here that have no mark, but the content of one in the source. Earlier
+    /// releases have made such copies.
+    pub(super) async fn adopt(&mut self) -> Result<()> {
+        if self.here.iter().all(|it| it.mark.is_some()) {
+            return Ok(());
+        }
+        let places = self
+            .source
+            .iter()
+            .enumerate()
+            .map(|(at, it)| (it.identity(), at));
+        let places: HashMap<String, usize> = places.collect();
+        let place_of = |it: &Version| places.get(&it.mark.as_ref()?.id).copied();
+        let mut next = 0;
+        for at in 0..self.here.len() {
+            let ours = self.here[at].clone();
+            if ours.mark.is_some() {
+                next = place_of(&ours).map_or(next, |place| next.max(place + 1));
+                continue;
+            }
+            // The order of the copies must stay that of the source.
+            let end = self.here[at..]
+                .iter()
+                .find_map(place_of)
+                .unwrap_or(self.source.len());
+            let fits = |place: &usize| {
+                let theirs = &self.source[*place];
+                (theirs.is_marker, theirs.bytes) == (ours.is_marker, ours.bytes)
+            };
+            let mut candidates = (next..end).filter(fits);
+            let same_tag = candidates
+                .clone()
+                .find(|it| self.source[*it].etag == ours.etag);
+            let Some(place) = same_tag.or(candidates.next()) else {
+                continue;
+            };
+
+            let theirs = &self.source[place];
+            let mut mark = SourceMark::new(theirs.identity());
+            if !ours.is_marker {
+                if !self
+                    .job
+                    .is_same_content(self.key, theirs, &ours, true)
+                    .await?
+                {
+                    continue;
+                }
+                // Tags or locks that the source does not have may be those of a client.
+                for kind in self
+                    .job
+                    .kinds()
+                    .filter(|kind| !ours.shown(*kind).is_empty())
+                {
+                    let value = self.job.property(kind, self.key, theirs, true).await?;
+                    mark.is_changed |= !self.is_same(kind, &value, &ours);
+                }
+                if self.repairs && !mark.is_changed {
+                    self.set_mark(&ours, &mark.id).await?;
+                }
+            }
+            self.here[at].mark = Some(mark);
+            self.here[at].origin.clone_from(&self.job.origin);
+            next = place + 1;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,33 @@
+//! Makes a bucket equal to one in another S3 store.
+//!
+//! There is no list of what was copied, and no clock decides anything. Each copy has a *source
+//! mark*, which names the version that it was made from. A round lists both buckets side by side,
+//! and compares the versions of each key with these marks (`plan`). So a transfer can be killed and
+//! repeated at any time, while clients write on both sides:
+//!
+//! - A version of the source without a marked copy is missing, and is copied.
+//! - A marked copy whose version is gone from the source is surplus. It is deleted on request.
+//! - A version without a mark was written by a client here. It is kept, and reported.
+//!
+//! Rounds repeat until one changes nothing. [`Report::is_equal`] describes that last round.
+//!
+//! Cost: a round lists both buckets, and holds one page of each. A source that does not list tags
+//! and locks is asked for those of each version.
+
+mod bucket;
+mod content;
+mod error;
+mod job;
+mod key;
+mod listing;
+mod plan;
+mod properties;
+mod property_requests;
+pub mod remote;
+mod report;
+mod settings;
+
+pub use bucket::{buckets, count, surplus_buckets, transfer};
+pub use error::TransferError;
+pub use job::{Options, Skipped, Transfer};
+pub use report::{Amount, Report, Tally};

@@ -1,0 +1,176 @@
+//! Compares the versions of a key in the source with the marks of those here.
+//!
+//! A store can only add a version as the newest one. So the plan looks for the longest beginning of
+//! the source's versions whose copies are here in the same order, and copies the rest. With the
+//! versions 1, 2, 3 and copies of 1 and 3, it copies 2 and 3, and the first copy of 3 is surplus.
+//!
+//! Invariant: after any part of a plan, the next plan leads to the same end: the copies of the
+//! source's versions, in their order.
+
+use std::collections::HashMap;
+
+use s3::store::SourceMark;
+use s3::wire::query::encode;
+
+use crate::properties::{Kind, Properties};
+
+/// The id of a version that was written without versioning.
+pub(crate) const NULL: &str = "null";
+
+/// A version of a key, as a list shows it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Version {
+    pub id: String,
+    /// Without quotes. Empty for a delete marker.
+    pub etag: String,
+    pub bytes: u64,
+    /// The store's time for it, in Unix milliseconds. It is never compared with another clock.
+    pub modified_ms: i64,
+    pub is_marker: bool,
+    pub is_latest: bool,
+    /// Its mark, without the store.
+    pub mark: Option<SourceMark>,
+    /// The store that its mark names.
+    pub origin: String,
+    /// Its tags and locks, if the list has them.
+    pub listed: Option<Properties>,
+}
+
+impl Version {
+    /// Returns a property as the list shows it.
+    pub fn shown(&self, kind: Kind) -> &str {
+        self.listed.as_ref().map_or("", |it| &it.0[kind as usize])
+    }
+
+    /// Returns the mark for copies of this version. Without an id, only the time tells a version
+    /// from a later one with the same content and other metadata.
+    pub fn identity(&self) -> String {
+        let (etag, id) = (encode(self.etag.as_bytes()), encode(self.id.as_bytes()));
+        if self.id == NULL {
+            format!("{etag}/{id}/{}", self.modified_ms)
+        } else {
+            format!("{etag}/{id}")
+        }
+    }
+}
+
+/// The result of a comparison, as indexes into the two lists.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Plan {
+    /// Versions of the source, each with its copy.
+    pub pairs: Vec<(usize, usize)>,
+    /// Versions of the source to copy, in this order.
+    pub missing: Vec<usize>,
+    /// Versions of the source that are missing between two copies.
+    pub gaps: Vec<usize>,
+    /// Copies that belong to no pair.
+    pub surplus: Vec<usize>,
+    /// Versions here that have no mark.
+    pub foreign: Vec<usize>,
+}
+
+/// Compares two lists, each with the oldest version first. With `fills_gaps`, the versions after a
+/// gap are copied again.
+pub(crate) fn plan(source: &[Version], here: &[Version], fills_gaps: bool) -> Plan {
+    let mut plan = Plan::default();
+    let mut copies: HashMap<&str, Vec<usize>> = HashMap::new();
+    for (at, version) in here.iter().enumerate() {
+        match &version.mark {
+            Some(mark) => copies.entry(&mark.id).or_default().push(at),
+            None => plan.foreign.push(at),
+        }
+    }
+    let copies_of = |version: &Version| copies.get(&*version.identity()).into_iter().flatten();
+    let last_copied = source.iter().rposition(|it| copies_of(it).next().is_some());
+
+    let mut next = 0;
+    for (at, version) in source.iter().enumerate() {
+        match copies_of(version).find(|copy| **copy >= next) {
+            Some(&copy) => {
+                plan.pairs.push((at, copy));
+                next = copy + 1;
+            }
+            None if !fills_gaps && Some(at) < last_copied => plan.gaps.push(at),
+            None => {
+                plan.missing.extend(at..source.len());
+                break;
+            }
+        }
+    }
+    let is_paired = |at: &usize| plan.pairs.binary_search_by_key(at, |pair| pair.1).is_ok();
+    let marked = (0..here.len()).filter(|at| here[*at].mark.is_some());
+    plan.surplus = marked.filter(|at| !is_paired(at)).collect();
+    plan
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn version(id: char) -> Version {
+        Version {
+            id: id.into(),
+            ..Version::default()
+        }
+    }
+
+    /// Returns the copy of a version, or a client's version for `c`.
+    fn copy(id: char) -> Version {
+        Version {
+            mark: (id != 'c').then(|| SourceMark::new(version(id).identity())),
+            ..Version::default()
+        }
+    }
+
+    fn planned(source: &str, here: &str, fills_gaps: bool) -> Plan {
+        let source: Vec<_> = source.chars().map(version).collect();
+        plan(
+            &source,
+            &here.chars().map(copy).collect::<Vec<_>>(),
+            fills_gaps,
+        )
+    }
+
+    #[test]
+    fn marks_decide() {
+        #[rustfmt::skip]
+        let table = [
+            // source, here, fills gaps: missing, gaps, surplus, foreign
+            ("123", "123", false, "[] [] [] []"),
+            ("123", "1",   false, "[1, 2] [] [] []"),
+            ("23",  "12",  false, "[1] [] [0] []"),
+            ("12",  "123", false, "[] [] [2] []"),
+            ("123", "13",  false, "[] [1] [] []"),
+            ("123", "13",  true,  "[1, 2] [] [1] []"),
+            ("123", "132", false, "[2] [] [1] []"),
+            ("12",  "1c",  false, "[1] [] [] [1]"),
+        ];
+        for (source, here, fills_gaps, expected) in table {
+            let Plan {
+                missing,
+                gaps,
+                surplus,
+                foreign,
+                ..
+            } = planned(source, here, fills_gaps);
+            let found = format!("{missing:?} {gaps:?} {surplus:?} {foreign:?}");
+            assert_eq!(found, expected, "{source} {here}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn an_interrupted_plan_ends_like_a_whole_one(mut here in "[1-6]{0,8}", done in 0..5usize) {
+            let source = "1245";
+            let name = |at: &usize| &source[*at..=*at];
+            here.extend(planned(source, &here, true).missing.iter().take(done).map(name));
+            here.extend(planned(source, &here, true).missing.iter().map(name));
+            for at in planned(source, &here, true).surplus.into_iter().rev() {
+                here.remove(at);
+            }
+            prop_assert_eq!(here, source);
+        }
+    }
+}

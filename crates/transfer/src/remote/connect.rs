@@ -1,0 +1,155 @@
+//! Addresses of other stores, and connections to them.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bootstrap::tls::{ClientFiles, ClientTls};
+use client::{Connector, Stream, TlsConnector};
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use tokio::net::TcpStream;
+
+use crate::error::{Result, TransferError};
+
+/// Files in which Linux distributions keep the certificates of public authorities.
+const SYSTEM_CAS: [&str; 4] = [
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/ca-bundle.pem",
+    "/etc/ssl/cert.pem",
+];
+
+/// The delay before the next address of a name is tried as well (RFC 8305).
+const NEXT_ADDRESS: Duration = Duration::from_millis(250);
+
+/// The scheme, host and port of a store.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Endpoint {
+    pub(super) host: String,
+    port: u16,
+    pub(super) is_tls: bool,
+}
+
+impl Endpoint {
+    /// Parses `http://HOST:PORT` or `https://HOST:PORT`. The port is optional.
+    pub fn parse(url: &str) -> Option<Self> {
+        match url.trim().trim_end_matches('/').split_once("://")? {
+            ("http", authority) => Self::at(authority, false),
+            ("https", authority) => Self::at(authority, true),
+            _ => None,
+        }
+    }
+
+    /// Parses `HOST:PORT`. The port is optional.
+    pub fn at(authority: &str, is_tls: bool) -> Option<Self> {
+        let parsed: http::uri::Authority = authority.parse().ok()?;
+        let port = match authority.strip_prefix(parsed.host())? {
+            "" => usual_port(is_tls),
+            port => port.strip_prefix(':')?.parse().ok()?,
+        };
+        let host = parsed.host().to_ascii_lowercase();
+        Some(Self { host, port, is_tls })
+    }
+
+    /// Returns whether the store is Amazon's.
+    pub fn is_aws(&self) -> bool {
+        self.host.ends_with(".amazonaws.com")
+    }
+
+    /// Returns `HOST:PORT`.
+    pub fn address(&self) -> String {
+        format!("{}:{}", self.host, self.port)
+    }
+
+    /// Returns the value of the header `Host`.
+    pub(super) fn authority(&self) -> String {
+        if self.port == usual_port(self.is_tls) {
+            self.host.clone()
+        } else {
+            self.address()
+        }
+    }
+}
+
+fn usual_port(is_tls: bool) -> u16 {
+    if is_tls { 443 } else { 80 }
+}
+
+/// Connects to a store outside of the cluster. It has no timeouts of its own, because a name or a
+/// handshake can take seconds there. That of the request applies.
+pub struct FarConnector(Option<TlsConnector>);
+
+impl FarConnector {
+    /// Returns the connector for an endpoint. Without `ca`, TLS trusts what this system trusts.
+    pub fn to(endpoint: &Endpoint, ca: Option<&Path>) -> Result<Self> {
+        if !endpoint.is_tls {
+            return Ok(Self(None));
+        }
+        let named = ["AWS_CA_BUNDLE", "SSL_CERT_FILE"].map(bootstrap::text::variable);
+        let named = named.into_iter().flatten().map(PathBuf::from);
+        let system = SYSTEM_CAS
+            .iter()
+            .map(PathBuf::from)
+            .filter(|it| it.exists());
+        let ca = ca
+            .map(Path::to_path_buf)
+            .into_iter()
+            .chain(named)
+            .chain(system)
+            .next();
+        let missing = "found no certificates of public authorities; name --ca FILE";
+        let ca = ca.ok_or_else(|| TransferError::Invalid(missing.into()))?;
+        let tls = ClientTls::open(ClientFiles { ca, pair: None });
+        let tls = tls.map_err(|error| TransferError::Invalid(error.to_string()))?;
+        Ok(Self(Some(TlsConnector::new(move || tls.current()))))
+    }
+}
+
+#[async_trait]
+impl Connector for FarConnector {
+    async fn connect(&self, address: &str) -> io::Result<Box<dyn Stream>> {
+        // These names always mean this machine (RFC 6761), but not every resolver knows that.
+        let name = match address.rsplit_once(".localhost:") {
+            Some((_, port)) => format!("localhost:{port}"),
+            None => address.into(),
+        };
+        let attempts = tokio::net::lookup_host(name).await?.zip(0..);
+        let attempts = attempts.map(|(address, nth)| async move {
+            tokio::time::sleep(NEXT_ADDRESS * nth).await;
+            TcpStream::connect(address).await
+        });
+        let mut attempts: FuturesUnordered<_> = attempts.collect();
+        let mut result = Err(io::ErrorKind::NotFound.into());
+        while let (Err(_), false) = (&result, attempts.is_empty()) {
+            result = attempts.next().await.unwrap_or(result);
+        }
+        let stream = result?;
+        stream.set_nodelay(true)?;
+        match &self.0 {
+            None => Ok(Box::new(stream)),
+            Some(tls) => tls.handshake(address, Box::new(stream)).await,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn urls_name_a_host_and_nothing_else() {
+        for (url, expected) in [
+            ("https://S3.example.org/", Some("s3.example.org")),
+            ("https://a:443", Some("a")),
+            ("http://[::1]:9000", Some("[::1]:9000")),
+            ("minio:9000", None),
+            ("http://a/bucket", None),
+            ("http://key:secret@a", None),
+            ("http://a:port", None),
+        ] {
+            let found = Endpoint::parse(url).map(|it| it.authority());
+            assert_eq!(found.as_deref(), expected, "{url}");
+        }
+    }
+}

@@ -1,0 +1,207 @@
+//! Finds the access key for another store, as the tools of AWS do.
+//!
+//! The library `reqsign` knows the variables, profiles, roles, single sign-on and
+//! `credential_process`. This module gives it files, programs, hashes and HTTP.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use client::Connecting;
+use http_body_util::{BodyExt, Full, Limited};
+use hyper_util::client::legacy::Client;
+use hyper_util::rt::TokioExecutor;
+use reqsign_aws_core::{Credential, DefaultCredentialProvider, SharedConfig};
+use reqsign_core::{
+    CommandExecute, CommandOutput, Context, Env, Error, FileRead, HttpSend, OsEnv,
+    ProvideCredential, SigningCredential, StaticEnv,
+};
+use sha2::Digest;
+use tokio::sync::Mutex;
+
+use super::{Endpoint, FarConnector};
+use crate::error::{Result, TransferError};
+
+/// Limits of a request for temporary credentials.
+const TIMEOUT: Duration = Duration::from_secs(20);
+const MAX_RESPONSE: usize = 1 << 20;
+
+/// An access key, which is renewed before it expires.
+pub struct Credentials {
+    provider: Option<(DefaultCredentialProvider, Context)>,
+    current: Mutex<Option<Credential>>,
+}
+
+impl Credentials {
+    /// Returns a key that never changes.
+    pub fn fixed(id: String, secret: String) -> Self {
+        let key = Credential {
+            access_key_id: id,
+            secret_access_key: secret,
+            ..Credential::default()
+        };
+        Self {
+            provider: None,
+            current: Mutex::new(Some(key)),
+        }
+    }
+
+    /// Returns the key of this user for `endpoint`, and the region that belongs to it. A `profile`
+    /// replaces the variables.
+    pub async fn discover(
+        endpoint: &Endpoint,
+        profile: Option<&str>,
+    ) -> Result<(Self, Option<String>)> {
+        let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
+        let names = names.filter(|name| name.starts_with("AWS_"));
+        let variables =
+            names.filter_map(|name| Some((name.clone(), bootstrap::text::variable(&name)?)));
+        let environment = StaticEnv {
+            home_dir: OsEnv.home_dir(),
+            envs: variables.collect(),
+        };
+        let context = Context::new().with_env(environment).with_file_read(System);
+        let context = context
+            .with_http_send(System)
+            .with_command_execute(System)
+            .with_crypto(System);
+
+        let (mut provider, mut config) =
+            (DefaultCredentialProvider::builder(), SharedConfig::new());
+        if let Some(profile) = profile {
+            provider = provider.no_env().no_ecs().no_imds().with_profile(profile);
+            config = config.with_profile(profile);
+        } else if !endpoint.is_aws() {
+            // The role of a machine is only valid at AWS, and asking for it elsewhere takes long.
+            provider = provider.no_imds();
+        }
+        let region = config
+            .load(&context)
+            .await
+            .map_err(unusable)?
+            .region()
+            .map(str::to_string);
+        let credentials = Self {
+            provider: Some((provider.build(), context)),
+            current: Mutex::default(),
+        };
+        credentials.get().await?;
+        Ok((credentials, region))
+    }
+
+    pub(super) async fn get(&self) -> Result<Credential> {
+        let mut current = self.current.lock().await;
+        if let (Some((provider, context)), false) = (
+            &self.provider,
+            current.as_ref().is_some_and(Credential::is_valid),
+        ) {
+            *current = provider
+                .provide_credential(context)
+                .await
+                .map_err(unusable)?;
+        }
+        current.clone().ok_or_else(|| {
+            let message = "found no access key for the other store: set AWS_ACCESS_KEY_ID and \
+                           AWS_SECRET_ACCESS_KEY, or name a profile of ~/.aws with --profile";
+            TransferError::Invalid(message.into())
+        })
+    }
+
+    /// Looks for the key again at the next request. Another program may have renewed it.
+    pub(super) async fn forget(&self) {
+        if self.provider.is_some() {
+            *self.current.lock().await = None;
+        }
+    }
+}
+
+fn unusable(error: Error) -> TransferError {
+    TransferError::Invalid(format!(
+        "the AWS settings for the other store cannot be used: {error}"
+    ))
+}
+
+/// This machine, as `reqsign` needs it.
+#[derive(Debug)]
+struct System;
+
+fn failed(error: impl std::error::Error + Send + Sync + 'static) -> Error {
+    Error::unexpected(error.to_string()).with_source(error)
+}
+
+impl FileRead for System {
+    async fn file_read(&self, path: &str) -> reqsign_core::Result<Vec<u8>> {
+        Ok(bootstrap::text::read(path.as_ref())
+            .map_err(failed)?
+            .into_bytes())
+    }
+}
+
+impl CommandExecute for System {
+    async fn command_execute<'a>(
+        &'a self,
+        program: &'a str,
+        arguments: &'a [&'a str],
+    ) -> reqsign_core::Result<CommandOutput> {
+        let output = tokio::process::Command::new(program)
+            .args(arguments)
+            .output()
+            .await;
+        let output = output.map_err(failed)?;
+        Ok(CommandOutput {
+            status: output.status.code().unwrap_or(-1),
+            stdout: output.stdout,
+            stderr: output.stderr,
+        })
+    }
+}
+
+impl HttpSend for System {
+    async fn http_send(
+        &self,
+        request: http::Request<Bytes>,
+    ) -> reqsign_core::Result<http::Response<Bytes>> {
+        let (mut head, body) = request.into_parts();
+        let authority = head.uri.authority().map_or("", |it| it.as_str());
+        let endpoint = Endpoint::at(authority, head.uri.scheme_str() == Some("https"));
+        let endpoint =
+            endpoint.ok_or_else(|| Error::config_invalid(format!("invalid URL {}", head.uri)))?;
+        let path = head.uri.path_and_query().map_or("/", |it| it.as_str());
+        head.uri = format!("http://{}{path}", endpoint.address())
+            .parse()
+            .map_err(failed)?;
+        let host = endpoint.authority().parse().map_err(failed)?;
+        head.headers.entry("host").or_insert(host);
+
+        let connector = Arc::new(FarConnector::to(&endpoint, None).map_err(failed)?);
+        let client = Client::builder(TokioExecutor::new()).build(Connecting(connector));
+        let exchange = async {
+            let response = client.request(http::Request::from_parts(head, Full::new(body)));
+            let (head, body) = response.await.map_err(failed)?.into_parts();
+            let body = Limited::new(body, MAX_RESPONSE).collect().await;
+            let body = body.map_err(|error| Error::unexpected(error.to_string()))?;
+            Ok(http::Response::from_parts(head, body.to_bytes()))
+        };
+        tokio::time::timeout(TIMEOUT, exchange)
+            .await
+            .map_err(failed)?
+    }
+}
+
+impl reqsign_core::crypto::CryptoProvider for System {
+    fn sha1(&self, input: &[u8]) -> reqsign_core::Result<[u8; 20]> {
+        Ok(sha1::Sha1::digest(input).into())
+    }
+
+    fn sha256(&self, input: &[u8]) -> reqsign_core::Result<[u8; 32]> {
+        Ok(sha2::Sha256::digest(input).into())
+    }
+
+    fn hmac_sha1(&self, _: &[u8], _: &[u8]) -> reqsign_core::Result<[u8; 20]> {
+        Err(Error::config_invalid("AWS credentials need no HMAC-SHA-1"))
+    }
+
+    fn hmac_sha256(&self, key: &[u8], input: &[u8]) -> reqsign_core::Result<[u8; 32]> {
+        Ok(domain::sigv4::hmac(key, input))
+    }
+}

@@ -1,0 +1,134 @@
+//! The result of a transfer, and its progress.
+
+use std::fmt::Display;
+
+use parking_lot::Mutex;
+use serde::Serialize;
+
+use crate::error::TransferError;
+
+/// The most messages in a list of a report. Further ones are only counted.
+const MAX_MESSAGES: usize = 1000;
+
+/// The result for a bucket. Differences are those that the last round has found.
+#[derive(Debug, Default, Serialize)]
+pub struct Report {
+    /// The name of the bucket.
+    pub bucket: String,
+    /// Versions that were copied.
+    pub copied: u64,
+    /// Their size.
+    pub copied_bytes: u64,
+    /// Tags, retentions and legal holds that were changed to those of the source.
+    pub updated: u64,
+    /// Copies that were deleted.
+    pub deleted: u64,
+    /// Keys that are equal on both sides.
+    pub equal: u64,
+    /// Keys that a client has written or changed here.
+    pub newer_here: u64,
+    /// Versions that are missing here.
+    pub missing: u64,
+    /// Copies of versions that are gone from the source.
+    pub surplus: u64,
+    /// Contents, properties and settings that differ, or cannot be read.
+    pub different: u64,
+    /// Archived versions that were left out on request.
+    pub skipped: u64,
+    /// Why versions are missing, and why the transfer has ended early.
+    pub problems: Vec<String>,
+    /// The other differences.
+    pub differences: Vec<String>,
+    /// Features of the source that kvfs lacks, and copies with another entity tag.
+    pub not_carried: Vec<String>,
+    /// The error that has ended the transfer of this bucket early.
+    #[serde(skip)]
+    pub failure: Option<TransferError>,
+    /// Whether a client was faster, so that another round can do more.
+    #[serde(skip)]
+    pub(crate) has_raced: bool,
+}
+
+impl Report {
+    /// Returns the number of differences.
+    pub fn differences(&self) -> u64 {
+        self.newer_here + self.missing + self.surplus + self.different
+    }
+
+    /// Returns whether both buckets were compared to the end, and are equal.
+    pub fn is_equal(&self) -> bool {
+        self.failure.is_none() && self.differences() == 0
+    }
+
+    pub(crate) fn has_changed(&self) -> bool {
+        self.copied + self.updated + self.deleted > 0
+    }
+
+    pub(crate) fn differ(&mut self, message: impl Display) {
+        self.different += 1;
+        push(&mut self.differences, message);
+    }
+
+    /// Adds the work of another report, without its findings.
+    pub(crate) fn add_work(&mut self, other: &Self) {
+        self.copied += other.copied;
+        self.copied_bytes += other.copied_bytes;
+        self.updated += other.updated;
+        self.deleted += other.deleted;
+        other
+            .not_carried
+            .iter()
+            .for_each(|it| push(&mut self.not_carried, it));
+    }
+
+    /// Adds all of another report.
+    pub(crate) fn add(&mut self, other: Self) {
+        self.add_work(&other);
+        self.equal += other.equal;
+        self.newer_here += other.newer_here;
+        self.missing += other.missing;
+        self.surplus += other.surplus;
+        self.different += other.different;
+        self.skipped += other.skipped;
+        self.has_raced |= other.has_raced;
+        other
+            .problems
+            .iter()
+            .for_each(|it| push(&mut self.problems, it));
+        other
+            .differences
+            .iter()
+            .for_each(|it| push(&mut self.differences, it));
+    }
+}
+
+pub(crate) fn push(messages: &mut Vec<String>, message: impl Display) {
+    if messages.len() < MAX_MESSAGES {
+        messages.push(message.to_string());
+    }
+}
+
+/// A number of versions, and their size.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Amount {
+    /// The number of versions.
+    pub versions: u64,
+    /// Their size.
+    pub bytes: u64,
+}
+
+impl Amount {
+    pub(crate) fn add(&mut self, versions: u64, bytes: u64) {
+        self.versions += versions;
+        self.bytes += bytes;
+    }
+}
+
+/// The progress of a transfer.
+#[derive(Debug, Default)]
+pub struct Tally {
+    /// The versions that were copied, and the bytes that were moved.
+    pub moved: Mutex<Amount>,
+    /// The versions of the source that were looked at, and not copied.
+    pub passed: Mutex<Amount>,
+}

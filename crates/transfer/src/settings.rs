@@ -1,0 +1,305 @@
+//! Creates a bucket here, and gives it the settings that it has in the source.
+//!
+//! A setting has no source mark. So it is copied if the bucket here has none, and otherwise only on
+//! request.
+
+use bytes::Bytes;
+use http::Method;
+use s3::access::lock::BucketLock;
+use s3::wire::xml::Element;
+use s3::wire::{cors, documents, lifecycle};
+use serde_json::Value;
+
+use crate::error::{Result, TransferError};
+use crate::job::{Job, Skipped, Transfer};
+use crate::remote::{Remote, Request};
+use crate::report::{Report, push};
+
+/// The key of an upload that is never completed.
+const PROBE: &str = "kvfs-import-probe";
+
+/// A setting that is copied.
+struct Setting {
+    name: &'static str,
+    subresource: &'static str,
+    skipped: (Skipped, &'static str),
+    /// Returns what a document means, whatever its spelling. Empty if it sets nothing.
+    meaning: fn(&[u8]) -> s3::wire::error::Result<String>,
+}
+
+const LOCK: Setting = Setting {
+    name: "object lock",
+    subresource: "object-lock",
+    skipped: (Skipped::Locks, "locks"),
+    meaning: |text| Ok(format!("{:?}", BucketLock::parse(text)?.default)),
+};
+
+/// These follow the objects, because a policy or a rule could stop their copy.
+#[rustfmt::skip]
+const LATER: [Setting; 4] = [
+    Setting { name: "tags", subresource: "tagging", skipped: (Skipped::Tags, "tags"), meaning: tags },
+    Setting { name: "CORS rules", subresource: "cors", skipped: (Skipped::Cors, "cors"),
+        meaning: |text| Ok(format!("{:?}", cors::parse(text)?)) },
+    Setting { name: "lifecycle rules", subresource: "lifecycle",
+        skipped: (Skipped::Lifecycle, "lifecycle"),
+        meaning: |text| Ok(format!("{:?}", lifecycle::parse(text)?)) },
+    Setting { name: "policy", subresource: "policy", skipped: (Skipped::Policy, "policy"),
+        meaning: policy },
+];
+
+/// Features that are not copied: their names, subresources, and text in a document that uses them.
+const LEFT_BEHIND: [(&str, &str, &str); 7] = [
+    ("exceptions from versioning", "versioning", "<Exclude"),
+    ("server-side encryption", "encryption", "<Rule"),
+    ("event notifications", "notification", "<Event"),
+    ("replication", "replication", "<Rule"),
+    ("website settings", "website", "<WebsiteConfiguration"),
+    ("public ACL", "acl", "/groups/"),
+    ("public access block", "publicAccessBlock", ">true<"),
+];
+
+/// Returns the versioning of a bucket: `Enabled`, `Suspended`, or empty.
+pub(crate) async fn versioning(store: &Remote, bucket: &str) -> Result<String> {
+    let request = Request::new(Method::GET, bucket, "").with("versioning", "");
+    let status = |root: &Element<'_>| Ok(root.text_of("Status")?.unwrap_or_default().to_string());
+    match store
+        .ask(&request, b"", "VersioningConfiguration", status)
+        .await
+    {
+        Err(error) if error.is_unsupported() => Ok(String::new()),
+        status => status,
+    }
+}
+
+/// Prepares the transfer of a bucket. Returns it, and the versioning that the bucket must end with.
+pub(crate) async fn begin(
+    transfer: &Transfer,
+    bucket: &str,
+    report: &mut Report,
+) -> Result<(Job, String)> {
+    let mut job = Job {
+        transfer: transfer.clone(),
+        bucket: bucket.into(),
+        has_versions: false,
+        has_lock: false,
+        origin: transfer.source.origin(),
+        earlier_versioning: String::new(),
+        versioning: Default::default(),
+        access: Default::default(),
+    };
+    // This fails for a wrong key or name, before anything is created here.
+    let probe = job
+        .request(Method::GET, "")
+        .with("list-type", "2")
+        .with("max-keys", "1");
+    match transfer.source.fetch(&probe).await {
+        // The key may be allowed to list only a prefix.
+        Err(error) if error.is_one_of(&["AccessDenied"]) => {}
+        found => drop(found?),
+    }
+    let status = match versioning(&transfer.source, bucket).await {
+        _ if job.skips(Skipped::Versions) => String::new(),
+        Err(error) if !error.is_transient() => {
+            report.differ(format!(
+                "{bucket}: its versioning cannot be read: {error}; --skip versions accepts that"
+            ));
+            String::new()
+        }
+        status => status?,
+    };
+    job.has_versions = !status.is_empty();
+
+    match versioning(&transfer.target, bucket).await {
+        Err(error) if error.is_not_found() && transfer.options.only_compares => {
+            report.differ(format!("{bucket}: the bucket does not exist here"));
+        }
+        Err(error) if error.is_not_found() => {
+            let create = job
+                .request(Method::PUT, "")
+                .header("x-amz-kvfs-owns-objects", "true")?;
+            transfer.target.call(&create, b"").await?;
+        }
+        ours => {
+            job.earlier_versioning = ours?;
+            job.refuse_itself().await?;
+        }
+    }
+    if job.earlier_versioning == "Enabled" {
+        job.versioning = ().into();
+    }
+    job.has_lock = job.carry(&LOCK, report).await?;
+    Ok((job, status))
+}
+
+impl Job {
+    /// Fails if the source is this store under another name: it then sees an upload that begins
+    /// here.
+    async fn refuse_itself(&self) -> Result<()> {
+        let (source, target) = (&self.transfer.source, &self.transfer.target);
+        let begin = self.request(Method::POST, PROBE).with("uploads", "");
+        let id = |root: &Element<'_>| root.required("UploadId").map(str::to_string);
+        let id = match target
+            .ask(&begin, b"", "InitiateMultipartUploadResult", id)
+            .await
+        {
+            // A comparison needs no right to write.
+            Err(_) if self.transfer.options.only_compares => return Ok(()),
+            id => id?,
+        };
+        let about = |method| self.request(method, PROBE).with("uploadId", &id);
+        let seen = source.fetch(&about(Method::GET)).await;
+        target.call(&about(Method::DELETE), b"").await?;
+        if seen.is_ok_and(|it| Element::parse(&it, "ListPartsResult").is_ok()) {
+            return Err(TransferError::Invalid(
+                "--from names this store itself".into(),
+            ));
+        }
+        Ok(())
+    }
+
+    /// Copies the settings that follow the objects. `status` is the versioning in the source.
+    pub async fn finish(&self, status: &str, report: &mut Report) -> Result<()> {
+        let ours = match versioning(&self.transfer.target, &self.bucket).await {
+            Err(error) if error.is_not_found() && self.transfer.options.only_compares => {
+                return Ok(());
+            }
+            ours => ours?,
+        };
+        if self.has_versions && ours != status {
+            if self.transfer.options.only_compares {
+                report.differ(format!(
+                    "{}: its versioning is not {status} here",
+                    self.bucket
+                ));
+            } else if self.earlier_versioning == "Enabled" && !self.transfer.options.overwrites {
+                report.differ(format!(
+                    "{}: its versioning is enabled here, and --overwrite suspends it",
+                    self.bucket
+                ));
+            } else {
+                self.set_versioning(status).await?;
+            }
+        }
+        for setting in &LATER {
+            self.carry(setting, report).await?;
+        }
+        for (name, subresource, sign) in LEFT_BEHIND {
+            let message = match self.setting(&self.transfer.source, subresource).await {
+                Ok(Some(text)) if String::from_utf8_lossy(&text).contains(sign) => name.into(),
+                Err(error) if error.is_one_of(&["AccessDenied"]) => {
+                    format!("{name}, if any: the key may not read that")
+                }
+                _ => continue,
+            };
+            push(
+                &mut report.not_carried,
+                format!("{}: {message}", self.bucket),
+            );
+        }
+        Ok(())
+    }
+
+    /// Copies a setting, or reports why not. Returns whether the source is known to have it.
+    async fn carry(&self, setting: &Setting, report: &mut Report) -> Result<bool> {
+        let (skipped, option) = setting.skipped;
+        if self.skips(skipped) {
+            return Ok(false);
+        }
+        let request = self.request(Method::GET, "").with(setting.subresource, "");
+        let (has_it, problem) = match document(self.transfer.source.fetch(&request).await) {
+            Err(error) if error.is_unsupported() => return Ok(false),
+            // An object lock cannot be removed.
+            Ok(None) if setting.subresource == LOCK.subresource => return Ok(false),
+            Ok(theirs) => (theirs.is_some(), self.set(setting, theirs.as_deref()).await),
+            Err(error) => (false, Err(error)),
+        };
+        match problem {
+            Err(error) if error.is_transient() => return Err(error),
+            Err(error) => {
+                let (bucket, name) = (&self.bucket, setting.name);
+                report.differ(format!(
+                    "{bucket}: its {name}: {error}; --skip {option} accepts that"
+                ));
+            }
+            Ok(()) => {}
+        }
+        Ok(has_it)
+    }
+
+    async fn set(&self, setting: &Setting, document: Option<&[u8]>) -> Result<()> {
+        let invalid = |text: &str| Err(TransferError::Invalid(text.into()));
+        let meaning = |text: &[u8]| {
+            let found = (setting.meaning)(text);
+            found.map_err(|error| TransferError::Invalid(error.message.into()))
+        };
+        let (target, options) = (&self.transfer.target, &self.transfer.options);
+        let theirs = document.map(meaning).transpose()?.unwrap_or_default();
+        let ours = match self.setting(target, setting.subresource).await {
+            Err(error) if error.is_not_found() => None,
+            ours => ours?,
+        };
+        match ours.map(|text| meaning(&text)).transpose()? {
+            None if theirs.is_empty() => return Ok(()),
+            Some(ours) if ours == theirs => return Ok(()),
+            _ if options.only_compares => return invalid("not the same here"),
+            // An object lock without a default retention can get one.
+            Some(ours) if ours != "None" && !options.overwrites => {
+                return invalid("not the same here, and --overwrite replaces it");
+            }
+            _ => {}
+        }
+        if setting.subresource == LOCK.subresource {
+            self.set_versioning("Enabled").await?;
+        }
+        let document = document.filter(|_| !theirs.is_empty());
+        let method = document.map_or(Method::DELETE, |_| Method::PUT);
+        let request = self.request(method, "").with(setting.subresource, "");
+        target
+            .call(&request, document.unwrap_or_default())
+            .await
+            .map(drop)
+    }
+
+    /// Returns the document of a setting. `None` if the bucket has none, or the store cannot.
+    async fn setting(&self, store: &Remote, subresource: &str) -> Result<Option<Bytes>> {
+        let request = self.request(Method::GET, "").with(subresource, "");
+        match document(store.fetch(&request).await) {
+            Err(error) if error.is_unsupported() => Ok(None),
+            found => found,
+        }
+    }
+}
+
+/// Returns the document in the response for a setting. `None` if the bucket has none.
+fn document(response: Result<Bytes>) -> Result<Option<Bytes>> {
+    match response {
+        Err(error) if error.is_not_found() && !error.is_one_of(&["NoSuchBucket"]) => Ok(None),
+        // A store that ignores the subresource sends a list.
+        found => Ok(Some(found?)
+            .filter(|it| !it.is_empty() && Element::parse(it, "ListBucketResult").is_err())),
+    }
+}
+
+fn tags(text: &[u8]) -> s3::wire::error::Result<String> {
+    let mut tags = documents::tags(text, usize::MAX)?;
+    tags.sort();
+    Ok(tags.iter().map(|tag| format!("{tag:?}")).collect())
+}
+
+fn policy(text: &[u8]) -> s3::wire::error::Result<String> {
+    // MinIO returns each list in another order.
+    fn sort(value: &mut Value) {
+        match value {
+            Value::Array(items) => {
+                items.iter_mut().for_each(sort);
+                items.sort_by_key(Value::to_string);
+            }
+            Value::Object(fields) => fields.values_mut().for_each(sort),
+            _ => {}
+        }
+    }
+    let value = serde_json::from_slice(text);
+    let mut value = value.map_err(|_| s3::wire::error::Code::MalformedPolicy)?;
+    sort(&mut value);
+    Ok(value.to_string())
+}

@@ -121,7 +121,9 @@ pub(crate) async fn begin(
         }
         ours => {
             job.earlier_versioning = ours?;
-            job.refuse_itself().await?;
+            if !transfer.options.only_compares {
+                job.refuse_itself().await?;
+            }
         }
     }
     if job.earlier_versioning == "Enabled" {
@@ -138,14 +140,9 @@ impl Job {
         let (source, target) = (&self.transfer.source, &self.transfer.target);
         let begin = self.request(Method::POST, PROBE).with("uploads", "");
         let id = |root: &Element<'_>| root.required("UploadId").map(str::to_string);
-        let id = match target
+        let id = target
             .ask(&begin, b"", "InitiateMultipartUploadResult", id)
-            .await
-        {
-            // A comparison needs no right to write.
-            Err(_) if self.transfer.options.only_compares => return Ok(()),
-            id => id?,
-        };
+            .await?;
         let about = |method| self.request(method, PROBE).with("uploadId", &id);
         let seen = source.fetch(&about(Method::GET)).await;
         target.call(&about(Method::DELETE), b"").await?;

@@ -19,9 +19,10 @@ groups:
           description: All copies, or too many shards, are gone. `kvfs status` lists the objects.
           runbook_url: docs/operations/repair.md#objects-cannot-be-read
 
+      # This alert and the next are quiet for a server with one disk, which has one copy of everything.
       # A store whose nodes share one disk always fulfils the second condition. Remove it there.
       - alert: KvfsDataCritical
-        expr: max(kvfs_repair_units{rank="critical"}) > 0 or max(kvfs_data_disks_may_fail) == 0
+        expr: (max(kvfs_repair_units{rank="critical"}) > 0 or max(kvfs_data_disks_may_fail) == 0) unless max(kvfs_dns_runtime) == 1
         for: 5m
         labels:
           severity: critical
@@ -31,7 +32,7 @@ groups:
           runbook_url: docs/operations/repair.md#the-next-disk-failure-can-destroy-data
 
       - alert: KvfsDataNotSafe
-        expr: max(kvfs_data_safe) == 0
+        expr: max(kvfs_data_safe) == 0 unless max(kvfs_dns_runtime) == 1
         for: 30m
         labels:
           severity: warning

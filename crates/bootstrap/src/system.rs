@@ -86,6 +86,22 @@ pub fn resident_bytes() -> Option<u64> {
     Some(kib << 10)
 }
 
+/// Returns the memory limit of this process's container in bytes, if it has one.
+pub fn memory_limit() -> Option<u64> {
+    let files = [
+        "/sys/fs/cgroup/memory.max",
+        "/sys/fs/cgroup/memory/memory.limit_in_bytes",
+    ];
+    let read = |path| std::fs::read_to_string(path).ok()?.trim().parse().ok();
+    files.into_iter().find_map(read)
+}
+
+/// Returns the name of this machine.
+pub fn host_name() -> String {
+    let name = std::fs::read_to_string("/proc/sys/kernel/hostname");
+    name.map_or("localhost".into(), |name| name.trim().into())
+}
+
 /// Returns the number of open files and sockets, or `None` if the system does not provide it.
 pub fn open_files() -> Option<u64> {
     Some(std::fs::read_dir("/proc/self/fd").ok()?.count() as u64)

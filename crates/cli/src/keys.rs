@@ -244,7 +244,7 @@ fn env(session: &mut Session<'_>) -> Result<()> {
 
 /// Returns a value as one word of a shell. The client file can come from anybody who has written
 /// to the current directory.
-fn quoted(value: &str) -> String {
+pub(crate) fn quoted(value: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"+,-./:_".contains(&byte);
     if value.bytes().all(is_plain) {
         return value.to_string();

@@ -7,6 +7,7 @@
 pub mod bench;
 mod bucket;
 pub mod client_file;
+mod cluster;
 mod cp;
 mod errors;
 mod files;
@@ -28,6 +29,7 @@ pub mod output;
 mod placement_sim;
 pub mod progress;
 mod put;
+mod ready;
 mod repair;
 mod restore;
 mod rm;
@@ -62,7 +64,7 @@ pub enum Command {
     Get(get::Get),
     /// Copy files and directories into the store, or out of it.
     Cp(cp::Cp),
-    /// Copy buckets from another S3 store, such as MinIO, Garage or Ceph.
+    /// Copy buckets from another S3 store, such as MinIO, AWS, Garage or Ceph.
     Import(import::Import),
     /// List buckets, or a bucket's objects.
     Ls(ls::Ls),
@@ -77,6 +79,11 @@ pub enum Command {
     Rb(bucket::Rb),
     /// Sign a URL: prints `path?query`, which permits METHOD on PATH without other credentials.
     Sign(sign::Sign),
+    /// Servers: list, token, replace, remove.
+    #[command(subcommand)]
+    Cluster(cluster::Cluster),
+    /// Check whether the store accepts writes. The exit code is 0 if it does, and 5 if not.
+    Ready(ready::Ready),
     /// Data nodes: add, remove, replace, relabel, move, list.
     #[command(subcommand)]
     Node(node::Node),
@@ -157,6 +164,8 @@ impl Command {
                 Command::Mb(mb) => mb.run(session).await,
                 Command::Rb(rb) => rb.run(session).await,
                 Command::Sign(sign) => sign.run(session),
+                Command::Cluster(cluster) => cluster.run(session).await,
+                Command::Ready(ready) => ready.run(session).await,
                 Command::Node(node) => node.run(session).await,
                 Command::Dns(dns) => dns.run(session).await,
                 Command::Bucket(bucket) => bucket.run(session).await,

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use anyhow::Result;
 use api::Admin;
 use api::admin::{ClusterStatus, NodeInfo};
-use api::repair::{DataReport, DataState};
+use api::repair::{DataReport, DataState, Reason};
 use clap::Args;
 use domain::record::Paused;
 
@@ -20,6 +20,7 @@ use crate::terminal::OneLine;
 The first line answers the question \"is my data safe?\":
   safe        every chunk has all its copies, and all nodes were compared with the metadata
   reduced     everything can be read, but copies are missing
+  unprotected the store has one disk, so each chunk has one copy; --check calls this reduced
   unreadable  some objects cannot be read at present
   checking    nothing is known to be missing, but not everything was compared yet
 
@@ -37,7 +38,14 @@ impl Status {
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let status = session.admin()?.status().await?;
         session.show(&status, |out, status| {
-            data(out, &status.data)?;
+            if has_one_disk(status) {
+                writeln!(
+                    out,
+                    "data      unprotected: one disk. Add a disk or a server"
+                )?;
+            } else {
+                data(out, &status.data)?;
+            }
             metadata(out, status)?;
             for warning in &status.warnings {
                 writeln!(out, "warning   {}", OneLine(&warning.text))?;
@@ -50,6 +58,14 @@ impl Status {
         }
         Ok(())
     }
+}
+
+/// Returns whether the store is one server with one disk, and has no other problem.
+fn has_one_disk(status: &ClusterStatus) -> bool {
+    let is_expected = |it: &Reason| matches!(it, Reason::Critical | Reason::TooFewNodes);
+    let is_server =
+        matches!(&status.nodes[..], [only] if servers::names::server(&only.addr).is_some());
+    is_server && status.data.reason_codes.iter().all(is_expected)
 }
 
 /// Writes whether the data is safe, and what is done about it.

@@ -62,7 +62,7 @@ impl HttpAdmin {
     }
 
     /// Sends a request to the leader. During an election, waits for its end.
-    pub(crate) async fn ask<T: DeserializeOwned>(&self, ask: Ask) -> Result<T, AdminError> {
+    pub async fn ask<T: DeserializeOwned>(&self, ask: Ask) -> Result<T, AdminError> {
         let ask = self.signed(ask);
         let mut rounds = 1;
         loop {

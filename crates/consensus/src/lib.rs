@@ -63,6 +63,7 @@ mod formation;
 #[cfg(test)]
 mod fuzz;
 mod group;
+mod growth;
 mod identity;
 mod log;
 pub mod migration;
@@ -79,6 +80,7 @@ mod wire;
 pub use error::{ConsensusError, ProposeError, ReadError};
 pub use formation::{Formation, FormationConfig, init};
 pub use group::{Group, MemberStatus, MembersError, Proposed, Status};
+pub use growth::grow;
 pub use identity::Identity;
 pub use log::Commits;
 pub use raft::{Alone, Leadership, Transport, Unreachable};

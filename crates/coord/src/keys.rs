@@ -241,6 +241,34 @@ impl Core {
         Ok(())
     }
 
+    /// Does the same for access keys. A leader changes no key before this has ended.
+    pub async fn reseal_access_keys(&self) -> Result<(), MetaError> {
+        let sealer = &self.settings.sealer;
+        let rows = query::credentials(&self.read().await?, None, usize::MAX)?;
+        for (id, row) in rows
+            .into_iter()
+            .filter(|(_, row)| !sealer.is_current(&row.secret))
+        {
+            let opened = sealer.open(Purpose::Credential, &id, &row.secret);
+            match opened.and_then(|it| sealer.seal(&*self.entropy, Purpose::Credential, &id, &it)) {
+                Ok(secret) => {
+                    let (user, state) = (row.user, row.state);
+                    self.propose(Command::PutCredential {
+                        access_key: id,
+                        secret,
+                        user,
+                        state,
+                    })
+                    .await?;
+                }
+                Err(error) => {
+                    tracing::error!(id, %error, "an access key needs KVFS_OLD_CLUSTER_SECRET")
+                }
+            }
+        }
+        Ok(())
+    }
+
     fn seal_url_key(&self, kid: &str, secret: &[u8]) -> Result<Sealed, SealError> {
         self.settings
             .sealer

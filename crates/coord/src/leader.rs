@@ -154,6 +154,7 @@ async fn begin(core: &Arc<Core>, term: u64) -> Result<(), MetaError> {
     record_level(core).await.ok();
     core.init_cluster().await?;
     core.reseal_url_keys().await?;
+    core.reseal_access_keys().await?;
     leases::close_those_of_earlier_leaders(core).await?;
 
     // Probes of an earlier term say nothing about the nodes now.

@@ -114,6 +114,12 @@ impl Coordinator {
         query::cluster(&tables).ok()??.outdated
     }
 
+    /// Returns the addresses of the registered nodes.
+    pub async fn node_addresses(&self) -> Result<Vec<String>, MetaError> {
+        let nodes = query::nodes(&self.core.read().await?)?;
+        Ok(nodes.into_iter().map(|(_, row)| row.addr).collect())
+    }
+
     /// Collects garbage now, and returns what was done.
     pub fn delete_garbage(&self) -> BoxFuture<'_, GcReport> {
         Box::pin(async move {

@@ -5,12 +5,9 @@ use std::path::PathBuf;
 use clap::{Parser, Subcommand, ValueEnum};
 use cli::ClientOptions;
 
-use crate::declared::{CoordCommand, DnCommand, EdgeCommand, Flags, UpCommand};
+use crate::declared::{CoordCommand, DnCommand, EdgeCommand, Flags, ServerCommand, UpCommand};
 
-/// A distributed object store: replicated, durable when it says so, one binary.
-///
-/// `kvfs up` runs a whole store in this directory; `kvfs put FILE BUCKET/KEY` and `kvfs get
-/// BUCKET/KEY FILE` use it.
+/// An S3-compatible object store in one binary: from one container to a cluster that heals itself.
 #[derive(Parser)]
 #[command(
     name = "kvfs",
@@ -18,7 +15,8 @@ use crate::declared::{CoordCommand, DnCommand, EdgeCommand, Flags, UpCommand};
     max_term_width = 110,
     after_help = "\
 Examples:
-  kvfs up                                run a store in ./kvfs-data, on 127.0.0.1:8000
+  kvfs server                            run a store in ./kvfs-data, with S3 on port 9000
+  kvfs up                                run a cluster to learn with, on 127.0.0.1:8000
   kvfs put cat.jpg photos/cat.jpg        store a file
   kvfs get photos/cat.jpg copy.jpg       fetch it
   kvfs ls photos                         list a bucket
@@ -67,6 +65,29 @@ pub enum LogFormat {
 /// The commands.
 #[derive(Subcommand)]
 pub enum Verb {
+    /// Run a server, alone or as part of a cluster.
+    #[command(after_help = "\
+Examples:
+  kvfs server                                    one disk: ./kvfs-data
+  kvfs server /mnt/d1 /mnt/d2                    two disks, and the metadata in ./kvfs-data
+  kvfs server --join a:9002 /mnt/d1 /mnt/d2      with the secret from `kvfs cluster token`
+
+KVFS_ROOT_USER and KVFS_ROOT_PASSWORD set the administrator's access key. Without them, `kvfs keys \
+env` prints a key for S3, and `kvfs ui` a link to the console.")]
+    Server {
+        /// Mount points of the disks.
+        #[arg(value_name = "DISK")]
+        disks: Vec<String>,
+        /// Settings.
+        #[command(flatten)]
+        flags: Flags<ServerCommand>,
+        /// MinIO's name for --addr.
+        #[arg(long, hide = true, conflicts_with = "ADDR")]
+        address: Option<String>,
+        /// MinIO's flag. The console is at /ui/ on the S3 port.
+        #[arg(long, hide = true)]
+        console_address: Option<String>,
+    },
     /// Run a whole store: data nodes, coordinator and gateway, in one process.
     #[command(after_help = "\
 Examples:
@@ -208,6 +229,8 @@ pub enum ConfigVerb {
 /// The role of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Role {
+    /// A server.
+    Server,
     /// Everything in one process.
     Up,
     /// Data node.

@@ -131,7 +131,12 @@ async fn start_serving(
         .url_secret
         .as_ref()
         .map(|secret| first_key(secret, &*platform.clock));
-    let sealer = sealer(platform, &settings.data_dir, common.cluster_secret.as_ref())?;
+    let sealer = sealer(
+        platform,
+        &settings.data_dir,
+        common.cluster_secret.as_ref(),
+        common.old_secret.as_ref(),
+    )?;
     let loops = coord::Settings {
         url_key,
         sealer,
@@ -140,15 +145,9 @@ async fn start_serving(
     };
 
     let coordinator = start_coordinator(platform, group, connect, loops).await?;
-    measure::coordinator(
+    measure::all_of_coordinator(
         metrics,
-        Arc::new(coordinator.clone()),
-        coordinator.group().clone(),
-    );
-    measure::log(metrics, coordinator.group().clone());
-    measure::backups(
-        metrics,
-        coordinator.group().clone(),
+        &coordinator,
         &settings.coord,
         platform.clock.clone(),
     );

@@ -34,6 +34,10 @@ impl CoordinatorMode {
         let Some(member) = member else {
             return Ok(Self::Alone(open_group(platform, dir, log).await?));
         };
+        // With other peers, this may be the wrong directory, or one that has lost its identity.
+        if member.peers.iter().all(|peer| *peer == member.own) {
+            grow(platform, (dir, log), &member.own).await?;
+        }
         let config = FormationConfig {
             settings: consensus::Settings {
                 timers: member.timers,
@@ -133,4 +137,11 @@ impl CoordinatorMode {
             tracing::warn!(%error, "failed to save the metadata during shutdown");
         }
     }
+}
+
+/// Lets others join the group in `dir`, if its coordinator was started alone.
+pub async fn grow(platform: &Platform, (dir, log): (&Path, &GroupLog), own: &str) -> Result<()> {
+    let (disk, clock) = (platform.disk.clone(), platform.clock.clone());
+    let grown = consensus::grow(group_settings(dir, log), disk, clock, own).await;
+    grown.with_context(|| format!("opening the metadata in {}", dir.display()))
 }

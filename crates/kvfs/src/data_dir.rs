@@ -1,15 +1,15 @@
-//! The directory of `kvfs up`: nodes, metadata, secrets, and the client file.
+//! The directory of `kvfs up` and `kvfs server`: nodes, metadata, secrets, and the client file.
 
 use std::path::PathBuf;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use api::{Disk, Entropy};
 use bootstrap::{RealDisk, Secret, secrets};
 use cli::client_file::secret_text;
 use cli::{ClientFile, FIRST_KID};
 
 /// The file in `secrets` with the first access key.
-const ACCESS_KEY: &str = "access-key";
+pub const ACCESS_KEY: &str = "access-key";
 
 /// An empty file in `secrets` that exists until the first access key is registered.
 const UNREGISTERED: &str = "access-key-unregistered";
@@ -60,6 +60,23 @@ impl DataDir {
 
     /// Creates the directory and missing secrets.
     pub fn prepare(&self, entropy: &dyn Entropy) -> Result<Secrets> {
+        let path = self.0.display();
+        ensure!(
+            !self.server_file().exists(),
+            "{path} belongs to `kvfs server`; start it so, or choose another --data-dir"
+        );
+        self.create()?;
+        let secret = |name: &str| self.secret(name, entropy);
+        Ok(Secrets {
+            url_key: secret("urlkey")?,
+            admin: secret("admin-token")?,
+            cluster: secret("cluster")?,
+            access: secret(ACCESS_KEY)?,
+        })
+    }
+
+    /// Creates the directory.
+    pub fn create(&self) -> Result<()> {
         cli::migrate::refuse_first_format(&self.0)?;
         let dir = self.secrets();
         std::fs::create_dir_all(&dir).with_context(|| format!("making {}", dir.display()))?;
@@ -69,18 +86,19 @@ impl DataDir {
             api::disk::replace(&RealDisk, &mark, b"")
                 .with_context(|| format!("writing {}", mark.display()))?;
         }
+        Ok(())
+    }
 
-        let secret = |name: &str| {
-            let path = dir.join(name);
-            secrets::read_or_draw(&path, entropy)
-                .with_context(|| format!("the secret in {}", path.display()))
-        };
-        Ok(Secrets {
-            url_key: secret("urlkey")?,
-            admin: secret("admin-token")?,
-            cluster: secret("cluster")?,
-            access: secret(ACCESS_KEY)?,
-        })
+    /// Returns the secret in the file `name`, which is created if it is missing.
+    pub fn secret(&self, name: &str, entropy: &dyn Entropy) -> Result<Secret> {
+        let path = self.secrets().join(name);
+        secrets::read_or_draw(&path, entropy)
+            .with_context(|| format!("the secret in {}", path.display()))
+    }
+
+    /// Returns the file with the name and the disks of a server.
+    pub fn server_file(&self) -> PathBuf {
+        self.0.join("server.toml")
     }
 
     /// Returns whether the metadata has never had the access key of this directory.
@@ -97,7 +115,8 @@ impl DataDir {
             .with_context(|| format!("removing {}", mark.display()))
     }
 
-    fn secrets(&self) -> PathBuf {
+    /// Returns the directory of the secrets.
+    pub fn secrets(&self) -> PathBuf {
         self.0.join("secrets")
     }
 

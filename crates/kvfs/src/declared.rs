@@ -157,8 +157,55 @@ const S3: &[Setting] = &[
     setting("IDLE_TIMEOUT", "", "75s",
         "Time after which an idle connection is closed, 1s to 24h. Keep it above that of a load \
         balancer"),
+    setting("CORS_ORIGINS", "", "",
+        "Sites whose pages can use buckets without CORS rules, separated by commas; * for all"),
     setting("UI", "", "true", "Whether the console is served at /ui/"),
 ];
+
+/// `kvfs server`.
+#[rustfmt::skip]
+pub const SERVER: Role = Role {
+    prefix: "KVFS",
+    settings: &[&[
+        setting("ADDR", "addr", ":9000", "Where to listen for S3, the console and administration"),
+        setting("DATA_DIR", "data-dir", "./kvfs-data",
+            "Directory for metadata and secrets. Without disks, it also holds the objects"),
+        setting("DISKS", "", "",
+            "Mount points of the disks, separated by commas. The same as the arguments"),
+        setting("JOIN", "join", "",
+            "Cluster ports of other servers, host:port, separated by commas. All servers can have \
+            the same list"),
+        setting("NAME", "name", "",
+            "Name of this server, which never changes. Default: the host name at the first start"),
+        setting("CLUSTER_ADDR", "cluster-addr", ":9002", "Where to listen for other servers"),
+        setting("ADVERTISE", "advertise", "",
+            "Address at which other servers reach the cluster port, if it is not the one that \
+            this server connects from"),
+        setting("DOMAIN", "domain", "", "Failure domain, such as a rack. Default: this server"),
+        setting("VOTERS", "voters", "3", "Servers that vote on the metadata: 1, 3, 5 or 7"),
+        setting("ROOT_USER", "", "",
+            "Access key id of the administrator. MINIO_ROOT_USER and MINIO_ACCESS_KEY work too"),
+        setting("BUCKETS", "", "",
+            "Buckets to create, separated by commas. NAME:public allows anonymous reads. \
+            MINIO_DEFAULT_BUCKETS works too"),
+        setting("REDUNDANCY", "", "",
+            "Erasure coding for buckets without a policy, such as 4+2. Default: copies"),
+        setting("TLS_DIR", "tls-dir", "",
+            "Directory with the certificate of the S3 port: public.crt and private.key, or tls.crt \
+            and tls.key"),
+        setting("ALLOW_SHARED_DISK", "", "false",
+            "Whether two new disks can be on the same file system"),
+        setting("DROP_ROOT", "", "false",
+            "Whether root becomes the owner of the data directory. The image sets this"),
+        READY_FILE,
+        RESERVE,
+        SEGMENTS,
+        METRICS,
+        setting("GC_DELAY", "", "1h", GC_DELAY),
+        setting("REPAIR_AFTER", "", "15m", REPAIR_AFTER),
+        setting("NODE_BACKUPS", "", "5m", NODE_BACKUPS),
+    ], OBJECTS, S3, COORDINATOR, ELECTION],
+};
 
 /// `kvfs up`.
 #[rustfmt::skip]
@@ -300,6 +347,7 @@ macro_rules! roles {
 }
 
 roles!(
+    ServerCommand = SERVER,
     UpCommand = UP,
     DnCommand = DN,
     CoordCommand = COORD,
@@ -419,7 +467,7 @@ mod tests {
     fn settings_page_contains_the_declared_settings() {
         let before = std::fs::read_to_string(PAGE).unwrap();
         let mut page = before.clone();
-        for role in [UP, DN, COORD, EDGE] {
+        for role in [SERVER, UP, DN, COORD, EDGE] {
             let begin = format!("<!-- settings of {} -->\n", role.prefix);
             let start = page.find(&begin).unwrap() + begin.len();
             let end = start + page[start..].find("<!-- end -->").unwrap();
@@ -436,7 +484,7 @@ mod tests {
 
     #[test]
     fn names_and_flags_are_unique() {
-        for role in [UP, DN, COORD, EDGE] {
+        for role in [SERVER, UP, DN, COORD, EDGE] {
             let flags = role.all().filter(|setting| !setting.flag.is_empty());
             let mut all: Vec<_> = role.all().map(|setting| setting.name).collect();
             all.extend(flags.map(|setting| setting.flag));

@@ -52,7 +52,8 @@ pub async fn run(sources: Sources) -> Result<ExitCode> {
         platform.clock.clone(),
     );
     let metrics = Metrics::new();
-    measure::nodes(&metrics, vec![node.clone()]);
+    let measured = node.clone();
+    measure::nodes(&metrics, move || vec![measured.clone()]);
     let router = metrics_route::serve(
         &metrics,
         access_log::log(

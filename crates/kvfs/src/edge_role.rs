@@ -9,7 +9,7 @@ use api::Metadata;
 use bootstrap::metrics::Metrics;
 use bootstrap::server::{Server, ServerOptions, max_connections};
 use bootstrap::settings::Sources;
-use bootstrap::{BackupKey, access_log, shutdown};
+use bootstrap::{BackupKey, shutdown};
 use client::{HttpAdmin, http_metadata};
 use consensus::Group;
 use coord::Coordinator;
@@ -19,13 +19,11 @@ use objects::Objects;
 
 use crate::coordinator_mode::CoordinatorMode;
 use crate::deferred_router::DeferredRouter;
+use crate::gateway::{Gateway, Parts};
 use crate::measure;
-use crate::metrics_route;
 use crate::path_router::{PathRouter, admin_auth, coordinator_admin};
-use crate::s3_front;
 use crate::settings::{self, Edge};
 use crate::tls::Tls;
-use crate::user_rights;
 use crate::wiring::{
     HttpNodes, Platform, exit_code, first_key, gateway_options, sealer, start_coordinator,
     write_ready_file,
@@ -59,63 +57,20 @@ pub async fn run(sources: Sources) -> Result<ExitCode> {
     };
 
     let metrics = Metrics::new();
-    measure::gateway(&metrics, &objects);
-    let counts = edge::Counts::register(&metrics);
-    let audit = s3_front::audit_log(&settings.s3);
-    let edge = edge::router(edge::Edge {
-        objects: objects.clone(),
+    let parts = Parts {
+        platform: &platform,
+        objects: &objects,
+        meta: plane.meta.clone(),
         auth,
-        clock: platform.clock.clone(),
-        counts,
-        audit: audit.clone(),
+        settings: &settings.s3,
         writes_go_to: settings.writes_go_to.clone(),
-    });
-
-    let buckets = s3_front::store(
-        &objects,
-        plane.meta.clone(),
-        &settings.s3,
-        audit.clone(),
-        &platform,
-    );
-    let s3 = s3_front::router(buckets.clone(), &settings.s3, audit, &platform);
-    let s3 = match &settings.writes_go_to {
-        Some(primary) => s3_front::read_only(s3, primary.clone()),
-        None => s3,
+        metrics: &metrics,
     };
-
-    let deferred = DeferredRouter::new({
-        let objects = objects.clone();
-        move || {
-            objects
-                .not_ready()
-                .unwrap_or_else(|| "no URL key is known yet".into())
-        }
+    let gateway = Gateway::new(parts, "no URL key is known yet");
+    let common = &settings.common;
+    let router = gateway.router(common.admin_token.as_ref(), &common.metrics, |front| {
+        plane.with_routes(front, &settings, &platform)
     });
-
-    // The health endpoints work from the start.
-    let deferred_s3 = deferred.twin();
-    let domain = settings.s3.front.domain.as_deref();
-    let admin_token = settings.common.admin_token.as_ref();
-    let front = PathRouter::gateway(deferred_s3.router(), domain);
-    let front = user_rights::add(front, buckets.clone(), admin_token).with_gateway_health(&edge);
-    let front = plane
-        .with_routes(front, &settings, &platform)
-        .with("/v1/", deferred.router());
-    let router = s3_front::with_console(
-        front.router(),
-        &buckets,
-        &settings.s3,
-        admin_token,
-        &platform,
-    );
-    let router = access_log::log(
-        router,
-        metrics.clone(),
-        platform.clock.clone(),
-        platform.entropy.clone(),
-    );
-    let router = metrics_route::serve(&metrics, router, &settings.common.metrics, domain);
     let address = server.address();
     tracing::info!(%address, "gateway listens");
     let serve = async {
@@ -124,8 +79,7 @@ pub async fn run(sources: Sources) -> Result<ExitCode> {
         if !settings.skip_auth {
             keys.until_ready().await;
         }
-        deferred.set(edge);
-        deferred_s3.set(s3);
+        gateway.serve();
         tracing::info!(%address, "gateway serves");
         write_ready_file(settings.ready_file.as_deref(), &format!("{address}\n"))?;
         Ok::<_, anyhow::Error>(plane.failed().await)
@@ -292,15 +246,12 @@ impl ControlPlane {
             }
         };
 
-        measure::log(metrics, coordinator.group().clone());
-        measure::backups(
+        measure::all_of_coordinator(
             metrics,
-            coordinator.group().clone(),
+            &coordinator,
             &settings.coord,
             platform.clock.clone(),
         );
-        let group = coordinator.group().clone();
-        measure::coordinator(metrics, Arc::new(coordinator), group);
         Ok(())
     }
 
@@ -340,7 +291,12 @@ async fn coordinator(platform: &Platform, settings: &Edge, group: Group) -> Resu
         .as_ref()
         .map(|secret| first_key(secret, &*platform.clock));
     let secret = settings.common.cluster_secret.as_ref();
-    let sealer = sealer(platform, &settings.data_dir, secret)?;
+    let sealer = sealer(
+        platform,
+        &settings.data_dir,
+        secret,
+        settings.common.old_secret.as_ref(),
+    )?;
     let loops = coord::Settings {
         url_key,
         sealer,

@@ -3,6 +3,7 @@
 mod args;
 mod bearer;
 mod certs;
+mod config_show;
 mod coord_role;
 mod coordinator_mode;
 mod data_dir;
@@ -12,7 +13,9 @@ mod demo;
 mod dn_role;
 mod edge_role;
 mod election;
+mod gateway;
 mod go_settings;
+mod help;
 #[cfg(test)]
 mod interface;
 mod lab;
@@ -25,6 +28,7 @@ mod processes;
 mod role_reader;
 mod s3_front;
 mod s3_settings;
+mod server;
 mod settings;
 mod tls;
 mod up;
@@ -35,7 +39,7 @@ mod wiring;
 use std::io::Write;
 use std::process::ExitCode;
 
-use clap::Parser;
+use clap::FromArgMatches;
 use cli::terminal::Filter;
 
 use crate::args::{CertsVerb, Cli, ConfigVerb, LogFormat, Verb};
@@ -49,7 +53,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const BLOCKING_THREADS: usize = 64;
 
 fn main() -> ExitCode {
-    let cli = Cli::parse();
+    let cli = Cli::from_arg_matches(&help::command().get_matches());
+    let cli = cli.unwrap_or_else(|error| error.exit());
     bootstrap::system::raise_file_limit();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .max_blocking_threads(BLOCKING_THREADS)
@@ -91,6 +96,24 @@ async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         std::process::exit(api::poison::EXIT_TRY_AGAIN.into());
     });
     let outcome = match cli.verb {
+        Verb::Server {
+            disks,
+            flags,
+            address,
+            console_address,
+        } => {
+            if console_address.is_some() {
+                tracing::warn!(
+                    "--console-address does nothing: the console is at /ui/ on the S3 port"
+                );
+            }
+            let mut sources = flags.sources(config)?;
+            let disks = Some(disks.join(",")).filter(|it| !it.is_empty());
+            for (name, value) in [("KVFS_DISKS", disks), ("KVFS_ADDR", address)] {
+                sources.flags.extend(value.map(|it| (name.to_string(), it)));
+            }
+            server::run(sources).await
+        }
         Verb::Up {
             flags,
             processes: false,
@@ -135,11 +158,15 @@ async fn command(cli: Cli) -> anyhow::Result<ExitCode> {
             let json = cli.log_format == LogFormat::Json;
             bootstrap::logging::start(Some("warn"), json, "config").map_err(anyhow::Error::msg)?;
             variables::warn_about_unknown();
-            settings::show(session, role, cli.config.as_deref())
+            config_show::show(session, role, cli.config.as_deref())
         }
         Verb::Completions { shell } => manual::completions(shell, session.out),
         Verb::Man { directory } => manual::pages(&directory, session.out),
-        Verb::Up { .. } | Verb::Dn(_) | Verb::Coord { .. } | Verb::Edge(_) => Ok(()),
+        Verb::Server { .. }
+        | Verb::Up { .. }
+        | Verb::Dn(_)
+        | Verb::Coord { .. }
+        | Verb::Edge(_) => Ok(()),
     };
 
     // It is not an error if the reader of the output has closed the pipe.
@@ -157,6 +184,7 @@ fn is_broken_pipe(error: &anyhow::Error) -> bool {
 /// Returns the name of a command that runs a server.
 fn role(verb: &Verb) -> Option<&'static str> {
     match verb {
+        Verb::Server { .. } => Some("server"),
         Verb::Up { .. } => Some("up"),
         Verb::Dn(_) => Some("dn"),
         Verb::Coord { verb: None, .. } => Some("coord"),

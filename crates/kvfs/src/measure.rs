@@ -59,7 +59,7 @@ pub fn gateway(metrics: &Metrics, objects: &Objects) {
 }
 
 /// Adds the metrics of a coordinator: its tables and queues.
-pub fn coordinator(metrics: &Metrics, admin: Arc<dyn Admin>, group: Group) {
+fn coordinator(metrics: &Metrics, admin: Arc<dyn Admin>, group: Group) {
     let gauge = |name: &str, help: &str| metrics.gauge(name, help);
     let rows = [
         gauge("kvfs_objects", "Objects"),
@@ -260,7 +260,7 @@ impl HealthMetrics {
 }
 
 /// Adds the metrics of a coordinator's log.
-pub fn log(metrics: &Metrics, group: Group) {
+fn log(metrics: &Metrics, group: Group) {
     let last = metrics.gauge("kvfs_wal_last_seq", "Last entry of the metadata's log");
     let batch = metrics.gauge(
         "kvfs_wal_batch_size",
@@ -305,7 +305,7 @@ pub fn log(metrics: &Metrics, group: Group) {
 
 /// Adds the age of the newest backup on the data nodes. It is unknown if these backups are switched
 /// off, if there is none yet, or if its time is ahead of the clock.
-pub fn backups(metrics: &Metrics, group: Group, settings: &coord::Settings, clock: Arc<dyn Clock>) {
+fn backups(metrics: &Metrics, group: Group, settings: &coord::Settings, clock: Arc<dyn Clock>) {
     let age = [metrics.gauge(
         "kvfs_node_backup_age_seconds",
         "Time since the newest backup of the metadata on the data nodes",
@@ -322,7 +322,7 @@ pub fn backups(metrics: &Metrics, group: Group, settings: &coord::Settings, cloc
 
 /// Adds the metrics of the data nodes in this process: chunks and free space. Of several nodes,
 /// these are the numbers of the one in the worst state.
-pub fn nodes(metrics: &Metrics, nodes: Vec<dn::Node>) {
+pub fn nodes(metrics: &Metrics, nodes: impl Fn() -> Vec<dn::Node> + Send + Sync + 'static) {
     let failed = metrics.gauge(
         "kvfs_dn_disk_failed",
         "1 while its disk fails the check of reads and writes",
@@ -349,7 +349,7 @@ pub fn nodes(metrics: &Metrics, nodes: Vec<dn::Node>) {
         ),
     ];
     metrics.before_each_scrape(move || {
-        let (nodes, gauges, failed) = (nodes.clone(), gauges.clone(), failed.clone());
+        let (nodes, gauges, failed) = (nodes(), gauges.clone(), failed.clone());
         async move {
             let all = futures_util::future::join_all(nodes.iter().map(|it| it.status())).await;
             let all = all.into_iter().flatten();
@@ -370,6 +370,18 @@ pub fn nodes(metrics: &Metrics, nodes: Vec<dn::Node>) {
             set(&gauges, numbers);
         }
     });
+}
+
+/// Adds all metrics of a coordinator in this process.
+pub fn all_of_coordinator(
+    metrics: &Metrics,
+    own: &coord::Coordinator,
+    settings: &coord::Settings,
+    clock: Arc<dyn Clock>,
+) {
+    coordinator(metrics, Arc::new(own.clone()), own.group().clone());
+    log(metrics, own.group().clone());
+    backups(metrics, own.group().clone(), settings, clock);
 }
 
 fn set<const N: usize>(gauges: &[Gauge; N], values: Option<[u64; N]>) {

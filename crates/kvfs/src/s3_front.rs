@@ -72,6 +72,7 @@ pub fn with_console(
     let console = Console {
         admin_token: token,
         admin_user: ADMIN,
+        root_key: settings.root_key.clone(),
         access_keys: store.access_keys(),
         region: settings.front.own_region().into(),
         domain: settings.front.domain.clone(),

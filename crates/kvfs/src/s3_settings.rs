@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bootstrap::proxies::TrustedProxies;
 use s3::wire::address::is_region;
+use s3::wire::cors;
 
 use crate::role_reader::RoleReader;
 
@@ -21,6 +22,8 @@ pub struct S3 {
     pub is_audit_required: bool,
     /// Whether the console is served.
     pub has_console: bool,
+    /// The id of an access key that signs in to the console as the administrator.
+    pub root_key: Option<String>,
     /// The proxies whose headers about the client count.
     pub proxies: TrustedProxies,
     /// Time after which an idle connection is closed.
@@ -50,15 +53,22 @@ pub fn s3_api(reader: &mut RoleReader, is_tls: bool) -> S3 {
     let domain = reader.optional("S3_DOMAIN", "one name such as s3.example.org", domain_of);
     let networks = "addresses or networks such as 10.0.0.7,10.1.0.0/16";
     let proxies = reader.optional("TRUSTED_PROXIES", networks, TrustedProxies::parse);
+    let sites = "* or origins such as https://app.example.org, separated by commas";
+    let cors = reader.optional("CORS_ORIGINS", sites, |text| {
+        let origins = text.split(',').map(|it| it.trim().trim_end_matches('/'));
+        cors::Rule::for_sites(&origins.filter(|it| !it.is_empty()).collect::<Vec<_>>())
+    });
     S3 {
         front: s3::front::Settings {
             region,
             domain,
             is_tls,
+            cors: cors.into_iter().collect(),
         },
         day,
         audit_log: audit_log.map(PathBuf::from),
         is_audit_required,
+        root_key: None,
         has_console: reader.switch("UI"),
         proxies: proxies.unwrap_or_default(),
         idle_timeout,

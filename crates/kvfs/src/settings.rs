@@ -1,13 +1,13 @@
 //! The settings of each role. All errors are reported together.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Result;
 use bootstrap::Secret;
 use bootstrap::server::is_loopback;
 use bootstrap::settings::{Resolved, Sources};
-use cli::{Session, link};
+use cli::link;
 use domain::chunking::ChunkMode;
 use domain::quorum;
 use http::HeaderValue;
@@ -15,13 +15,18 @@ use http::HeaderValue;
 use crate::role_reader::RoleReader;
 use crate::s3_settings::{S3, s3_api};
 use crate::tls::{self, TlsFiles};
-use crate::{args, declared, election, go_settings};
+use crate::{declared, election, go_settings};
+
+/// The variable with the cluster secret before the last change.
+pub const OLD_SECRET: &str = "KVFS_OLD_CLUSTER_SECRET";
 
 /// Settings of all servers.
 #[derive(Clone, Debug)]
 pub struct Common {
     /// Secret that the processes of a cluster share.
     pub cluster_secret: Option<Secret>,
+    /// The cluster secret before the last change.
+    pub old_secret: Option<Secret>,
     /// Token for administration.
     pub admin_token: Option<Secret>,
     /// `true` if administration needs no token.
@@ -66,6 +71,8 @@ pub struct Up {
     pub segments: Option<dn::SegmentSizes>,
     /// Who may read `/metrics`.
     pub metrics: MetricsAccess,
+    /// The cluster secret before the last change.
+    pub old_secret: Option<Secret>,
 }
 
 /// Settings of a data node.
@@ -165,7 +172,7 @@ pub type Read<T> = Result<(T, Vec<Resolved>)>;
 /// Reads the settings of `up`.
 pub fn up(sources: Sources) -> Read<Up> {
     let mut reader = RoleReader::new(declared::UP, sources);
-    let addr = listener(&mut reader);
+    let addr = listener(&mut reader, "ADDR");
     let data_dir = directory(&mut reader);
     let nodes: u32 = reader.number("NODES", "a number of data nodes, 1 to 100");
     let ready_file = reader.path("READY_FILE");
@@ -203,6 +210,7 @@ pub fn up(sources: Sources) -> Read<Up> {
         reserve_bytes,
         segments,
         metrics,
+        old_secret: reader.reader.secret(OLD_SECRET),
     };
 
     finish(reader, settings)
@@ -217,7 +225,7 @@ pub fn node_name(number: u32) -> String {
 pub fn dn(sources: Sources) -> Read<Dn> {
     let mut reader = RoleReader::new(declared::DN, sources);
     let id = reader.text("ID");
-    let addr = listener(&mut reader);
+    let addr = listener(&mut reader, "ADDR");
     let data_dir = directory(&mut reader);
     let ready_file = reader.path("READY_FILE");
     let queue: u64 = reader.number("QUEUE_BYTES", "a number of bytes");
@@ -265,7 +273,7 @@ pub fn dn(sources: Sources) -> Read<Dn> {
 pub fn coord(sources: Sources) -> Read<Coord> {
     let mut reader = RoleReader::new(declared::COORD, sources);
     go_settings::apply(&mut reader, true);
-    let addr = listener(&mut reader);
+    let addr = listener(&mut reader, "ADDR");
     let data_dir = directory(&mut reader);
     let ready_file = reader.path("READY_FILE");
     let mut coord = coord_loops(&mut reader);
@@ -301,7 +309,7 @@ pub fn coord(sources: Sources) -> Read<Coord> {
 /// Reads the settings of a gateway.
 pub fn edge(sources: Sources) -> Read<Edge> {
     let mut reader = RoleReader::new(declared::EDGE, sources);
-    let addr = listener(&mut reader);
+    let addr = listener(&mut reader, "ADDR");
     let mut common = common(&mut reader, &addr);
     common.tls.nodes = link::link_files(&mut reader.reader, "EDGE_DN");
     common.tls.coords = link::link_files(&mut reader.reader, "EDGE_COORD");
@@ -401,7 +409,7 @@ fn writes_go_to(reader: &mut RoleReader) -> Option<HeaderValue> {
     url
 }
 
-fn finish<T>(reader: RoleReader, settings: T) -> Read<T> {
+pub fn finish<T>(reader: RoleReader, settings: T) -> Read<T> {
     Ok((settings, reader.reader.finish()?))
 }
 
@@ -431,6 +439,7 @@ fn common(reader: &mut RoleReader, addr: &str) -> Common {
 
     Common {
         cluster_secret,
+        old_secret: reader.reader.secret(OLD_SECRET),
         admin_token,
         insecure_admin,
         metrics,
@@ -438,14 +447,14 @@ fn common(reader: &mut RoleReader, addr: &str) -> Common {
     }
 }
 
-fn metrics_access(reader: &mut RoleReader) -> MetricsAccess {
+pub fn metrics_access(reader: &mut RoleReader) -> MetricsAccess {
     MetricsAccess {
         is_served: reader.switch("METRICS"),
         token: reader.reader.secret("KVFS_METRICS_TOKEN"),
     }
 }
 
-fn objects(reader: &mut RoleReader) -> objects::Settings {
+pub fn objects(reader: &mut RoleReader) -> objects::Settings {
     let copies: u8 = reader.number("REPLICAS", "a number of copies, 1 to 16");
     let quorum: u8 = reader.number(
         "QUORUM_WRITE",
@@ -512,7 +521,7 @@ fn objects(reader: &mut RoleReader) -> objects::Settings {
     }
 }
 
-fn coord_loops(reader: &mut RoleReader) -> coord::Settings {
+pub fn coord_loops(reader: &mut RoleReader) -> coord::Settings {
     let defaults = coord::Settings::default();
     let backups = backups(reader);
     coord::Settings {
@@ -598,7 +607,7 @@ fn backups(reader: &mut RoleReader) -> Option<coord::BackupSchedule> {
     Some(coord::BackupSchedule { dir, every, keep })
 }
 
-fn group_log(reader: &mut RoleReader) -> GroupLog {
+pub fn group_log(reader: &mut RoleReader) -> GroupLog {
     let path = reader.path("WAL_PATH");
     GroupLog {
         audit: path.and_then(|path| std::path::absolute(path).ok()),
@@ -606,26 +615,26 @@ fn group_log(reader: &mut RoleReader) -> GroupLog {
     }
 }
 
-/// Reads the address to listen on: `host:port`, or `:port` for all interfaces.
-fn listener(reader: &mut RoleReader) -> String {
-    let address = reader.text("ADDR");
+/// Reads an address to listen on: `host:port`, or `:port` for all interfaces.
+pub fn listener(reader: &mut RoleReader, name: &str) -> String {
+    let address = reader.text(name);
     let port = address
         .rsplit_once(':')
         .map(|(_, port)| port.parse::<u16>());
     if !matches!(port, Some(Ok(_))) {
         let expected = "an address such as 127.0.0.1:8080, or :8080 for all interfaces";
-        reader.problem("ADDR", &address, expected);
+        reader.problem(name, &address, expected);
     }
     address
 }
 
 /// Reads the data directory and returns its absolute path, or an empty path if it is not set.
-fn directory(reader: &mut RoleReader) -> PathBuf {
+pub fn directory(reader: &mut RoleReader) -> PathBuf {
     let text = reader.text("DATA_DIR");
     std::path::absolute(&text).unwrap_or_else(|_| text.into())
 }
 
-fn reserve_bytes(reader: &mut RoleReader) -> Option<u64> {
+pub fn reserve_bytes(reader: &mut RoleReader) -> Option<u64> {
     let expected = "a number of bytes, or -1 for 1 GiB or 2 % of the disk";
     let bytes: i64 = reader.number("RESERVE_BYTES", expected);
     u64::try_from(bytes).ok()
@@ -663,28 +672,4 @@ fn addresses(reader: &mut RoleReader, name: &str, (ca_name, secure): (&str, bool
     }
 
     list
-}
-
-/// Prints each setting of a role and its source.
-pub fn show(session: &mut Session<'_>, role: args::Role, config: Option<&Path>) -> Result<()> {
-    let sources = declared::sources(config)?;
-    let resolved = match role {
-        args::Role::Up => up(sources)?.1,
-        args::Role::Dn => dn(sources)?.1,
-        args::Role::Coord => coord(sources)?.1,
-        args::Role::Edge => edge(sources)?.1,
-    };
-
-    let json: Vec<_> = resolved
-        .iter()
-        .map(|one| {
-            let source = one.origin.to_string();
-            serde_json::json!({ "name": one.name, "value": one.value, "source": source })
-        })
-        .collect();
-    session.show(&json, |out, _| {
-        resolved
-            .iter()
-            .try_for_each(|one| writeln!(out, "{:<26} {:<32} {}", one.name, one.value, one.origin))
-    })
 }

@@ -63,10 +63,7 @@ impl Tls {
     }
 
     fn reload_on_hangup(self) -> Result<()> {
-        // Without TLS there are no files, so SIGHUP keeps its default effect.
-        if self.server.is_none() && self.links.nodes.0.is_none() && self.links.coords.0.is_none() {
-            return Ok(());
-        }
+        // Also without files: a supervisor sends the signal without knowing the settings.
         let mut hangup = signal(SignalKind::hangup())?;
         tokio::spawn(async move {
             while hangup.recv().await.is_some() {

@@ -17,7 +17,7 @@ use api::poison::EXIT_POISONED;
 use bootstrap::metrics::Metrics;
 use bootstrap::server::Server;
 use bootstrap::settings::Sources;
-use bootstrap::{BackupKey, access_log, shutdown};
+use bootstrap::{BackupKey, shutdown};
 use bytes::Bytes;
 use cli::ClientFile;
 use cli::client_file::secret_text;
@@ -25,21 +25,19 @@ use client::{Native, TcpConnector};
 use coord::Coordinator;
 use coord::http::health_router;
 use domain::urlkey::UrlKey;
-use edge::{Auth, Counts, Edge, UrlKeys};
+use edge::{Auth, UrlKeys};
 use futures_util::future::{join_all, try_join_all};
 use objects::Objects;
 use tokio_util::sync::CancellationToken;
 
 use crate::coordinator_mode::CoordinatorMode;
 use crate::data_dir::{DataDir, Secrets};
-use crate::deferred_router::DeferredRouter;
+use crate::gateway::{Gateway, Parts};
 use crate::measure;
-use crate::metrics_route;
-use crate::path_router::{PathRouter, coordinator_admin};
+use crate::path_router::coordinator_admin;
 use crate::s3_front;
 use crate::s3_settings::S3;
 use crate::settings::{self, Up};
-use crate::user_rights;
 use crate::wiring::{
     HttpNodes, LocalNodes, Platform, exit_code, first_key, gateway_options, open_group, sealer,
     start_coordinator, write_ready_file,
@@ -148,7 +146,12 @@ impl Store {
         let loops = coord::Settings {
             nodes: names,
             url_key: Some(first_key(&secrets.url_key, &*platform.clock)),
-            sealer: sealer(platform, &home.meta(), Some(&secrets.cluster))?,
+            sealer: sealer(
+                platform,
+                &home.meta(),
+                Some(&secrets.cluster),
+                settings.old_secret.as_ref(),
+            )?,
             backup_key: Some(BackupKey::derive(&secrets.cluster)),
             ..settings.coord.clone()
         };
@@ -181,77 +184,35 @@ impl Store {
     ) -> Result<ExitCode> {
         let address = server.address();
         let metrics = Metrics::new();
-        measure::gateway(&metrics, &self.objects);
-        measure::nodes(&metrics, self.nodes.values().cloned().collect());
-        measure::coordinator(
+        let nodes: Vec<_> = self.nodes.values().cloned().collect();
+        measure::nodes(&metrics, move || nodes.clone());
+        measure::all_of_coordinator(
             &metrics,
-            Arc::new(self.coordinator.clone()),
-            self.coordinator.group().clone(),
-        );
-        measure::log(&metrics, self.coordinator.group().clone());
-        measure::backups(
-            &metrics,
-            self.coordinator.group().clone(),
+            &self.coordinator,
             &settings.coord,
             platform.clock.clone(),
         );
-        let (auth, clock) = (Auth::UrlKey(self.keys.clone()), platform.clock.clone());
-        let counts = Counts::register(&metrics);
-        let audit = s3_front::audit_log(&settings.s3);
-        let edge = edge::router(Edge {
-            objects: self.objects.clone(),
-            auth,
-            clock,
-            counts,
-            audit: audit.clone(),
-            writes_go_to: None,
-        });
-
-        let objects = self.objects.clone();
-        let deferred = DeferredRouter::new(move || {
-            objects
-                .not_ready()
-                .unwrap_or_else(|| "the store starts".into())
-        });
-
         let meta = Arc::new(self.coordinator.clone());
-        let buckets = s3_front::store(
-            &self.objects,
-            meta.clone(),
-            &settings.s3,
-            audit.clone(),
+        let parts = Parts {
             platform,
-        );
-        let s3 = s3_front::router(buckets.clone(), &settings.s3, audit, platform);
-        let deferred_s3 = deferred.twin();
+            objects: &self.objects,
+            meta: meta.clone(),
+            auth: Auth::UrlKey(self.keys.clone()),
+            settings: &settings.s3,
+            writes_go_to: None,
+            metrics: &metrics,
+        };
+        let gateway = Gateway::new(parts, "the store starts");
         let token =
             coord::http::AdminAuth::Token(String::from_utf8_lossy(secrets.admin.expose()).into());
-        let domain = settings.s3.front.domain.as_deref();
-        let admin_token = Some(&secrets.admin);
-        let front = PathRouter::gateway(deferred_s3.router(), domain);
-        let front = user_rights::add(front, buckets.clone(), admin_token)
-            .with_admin(coordinator_admin(self.coordinator.clone(), token))
-            .with_gateway_health(&edge)
-            .with(
-                "/v1/coord/healthz",
-                health_router(CoordinatorMode::Alone(self.coordinator.group().clone()).health()),
-            )
-            .with_coordinator(meta, Some(secrets.cluster.clone()), platform)
-            .with("/v1/", deferred.router());
-        let router = s3_front::with_console(
-            front.router(),
-            &buckets,
-            &settings.s3,
-            admin_token,
-            platform,
-        );
-        let router = access_log::log(
-            router,
-            metrics.clone(),
-            platform.clock.clone(),
-            platform.entropy.clone(),
-        );
-        let router = metrics_route::serve(&metrics, router, &settings.metrics, domain);
+        let health =
+            health_router(CoordinatorMode::Alone(self.coordinator.group().clone()).health());
+        let router = gateway.router(Some(&secrets.admin), &settings.metrics, |front| {
+            front
+                .with_admin(coordinator_admin(self.coordinator.clone(), token))
+                .with("/v1/coord/healthz", health)
+                .with_coordinator(meta, Some(secrets.cluster.clone()), platform)
+        });
         let failed = self.coordinator.group().failed();
         let serving = tokio::spawn(server.run(
             router,
@@ -278,8 +239,7 @@ impl Store {
             client.write(&home.client_file())?;
 
             self.until_ready().await;
-            deferred.set(edge);
-            deferred_s3.set(s3);
+            gateway.serve();
             if let Some(reason) = self.coordinator.outdated() {
                 println!("kvfs only serves reads and administration on http://{address}: {reason}");
                 return Ok(());

@@ -10,7 +10,7 @@ use bootstrap::settings::Sources;
 use clap::{Command, CommandFactory};
 
 use crate::args::Cli;
-use crate::{demo, settings};
+use crate::{demo, server, settings};
 
 /// Variables with other prefixes belong to other programs.
 const PREFIXES: [&str; 5] = ["KVFS_", "UP_", "DN_", "COORD_", "EDGE_"];
@@ -63,6 +63,7 @@ pub fn known() -> BTreeSet<String> {
     };
 
     // A role looks up all of its settings, even if required ones are missing.
+    server::settings::read(sources()).ok();
     settings::up(sources()).ok();
     settings::dn(sources()).ok();
     settings::coord(sources()).ok();

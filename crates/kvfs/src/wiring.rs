@@ -12,7 +12,7 @@ use bootstrap::paced::Slowest;
 use bootstrap::server::ServerOptions;
 use bootstrap::{RealDisk, Secret, SystemClock, SystemEntropy, secrets};
 use cli::FIRST_KID;
-use client::{Http, HttpChunkStore};
+use client::{Connector, Http, HttpChunkStore};
 use consensus::Group;
 use coord::Coordinator;
 use coord::seal::Sealer;
@@ -34,8 +34,10 @@ pub struct Platform {
     pub clock: Arc<dyn Clock>,
     /// Randomness.
     pub entropy: Arc<dyn api::Entropy>,
-    /// Connections to other processes.
-    pub links: Links,
+    /// Connects to data nodes.
+    pub to_nodes: Arc<dyn Connector>,
+    /// Connects to coordinators.
+    pub to_coords: Arc<dyn Connector>,
 }
 
 impl Platform {
@@ -50,14 +52,15 @@ impl Platform {
             disk: Arc::new(RealDisk),
             clock: Arc::new(SystemClock::new()),
             entropy: Arc::new(SystemEntropy),
-            links,
+            to_nodes: links.nodes.connector(),
+            to_coords: links.coords.connector(),
         }
     }
 
     /// Returns a client for data nodes that signs with the cluster secret.
     pub fn http_to_nodes(&self, secret: Option<&Secret>) -> Http {
         Http::new(
-            self.links.nodes.connector(),
+            self.to_nodes.clone(),
             self.clock.clone(),
             secret.map(Secret::share),
         )
@@ -66,7 +69,7 @@ impl Platform {
     /// Returns a client for coordinators that signs with the cluster secret.
     pub fn http_to_coords(&self, secret: Option<&Secret>) -> Http {
         Http::new(
-            self.links.coords.connector(),
+            self.to_coords.clone(),
             self.clock.clone(),
             secret.map(Secret::share),
         )
@@ -140,8 +143,13 @@ pub async fn open_group(platform: &Platform, dir: &Path, log: &GroupLog) -> Resu
 /// faster while others wait for it.
 pub fn gateway_options(objects: &Objects, settings: &S3) -> ServerOptions {
     let objects = objects.clone();
+    public_options(Slowest::new(move || objects.slowest()), settings)
+}
+
+/// Returns the limits of a listener for other people's programs.
+pub fn public_options(slowest: Slowest, settings: &S3) -> ServerOptions {
     ServerOptions {
-        slowest: Slowest::new(move || objects.slowest()),
+        slowest,
         idle_timeout: settings.idle_timeout,
         proxies: settings.proxies.clone(),
         is_public: true,
@@ -181,8 +189,13 @@ pub async fn start_coordinator(
 /// `cluster.key` in `dir` if there is none.
 ///
 /// If an earlier start without a cluster secret has created that file, it can still be used for
-/// decryption.
-pub fn sealer(platform: &Platform, dir: &Path, secret: Option<&Secret>) -> Result<Sealer> {
+/// decryption, like the `old` secret.
+pub fn sealer(
+    platform: &Platform,
+    dir: &Path,
+    secret: Option<&Secret>,
+    old: Option<&Secret>,
+) -> Result<Sealer> {
     let path = dir.join("cluster.key");
     let file = match secret {
         None => Some(secrets::read_or_draw(&path, &*platform.entropy)),
@@ -195,7 +208,11 @@ pub fn sealer(platform: &Platform, dir: &Path, secret: Option<&Secret>) -> Resul
         .transpose()
         .with_context(|| format!("the key in {}", path.display()))?;
     Ok(Sealer::new(
-        secret.into_iter().chain(&file).map(Secret::expose),
+        secret
+            .into_iter()
+            .chain(&file)
+            .chain(old)
+            .map(Secret::expose),
     ))
 }
 

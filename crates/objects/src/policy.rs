@@ -49,11 +49,10 @@ impl Objects {
         write_quorum: Option<u8>,
     ) -> Result<ResolvedPolicy, ObjectError> {
         let (policy, settings) = (self.policy(bucket), self.settings());
-        let keep = if keep == Redundancy::AsConfigured {
-            policy.keep
-        } else {
-            keep
-        };
+        let mut choices = [keep, policy.keep, settings.keep].into_iter();
+        let keep = choices
+            .find(|it| *it != Redundancy::AsConfigured)
+            .unwrap_or(keep);
 
         let (scheme, copies) = match keep {
             Redundancy::AsConfigured => (None, settings.copies),
@@ -67,6 +66,7 @@ impl Objects {
             quorum::default_write(copies)
         };
 
+        let usual = settings.possible(usual, &self.view().nodes);
         let quorum = match (scheme, write_quorum) {
             (None, None) => policy.write_quorum.unwrap_or(usual),
             (None, Some(wanted)) => wanted,

@@ -11,6 +11,7 @@ use api::{MetaError, Metadata, pace};
 use datapath::{Connect, LateAck, Nodes};
 use domain::change::{Change, Outcome, Precondition, Refusal};
 use domain::chunking::ChunkMode;
+use domain::policy::Redundancy;
 use domain::record::{BucketRow, ObjectName};
 use domain::view::{ClusterView, Health, NodeView};
 use domain::{BucketName, ClassId, quorum};
@@ -44,6 +45,11 @@ pub struct Settings {
     pub copies: u8,
     /// Number of durable copies before a write succeeds: W.
     pub write_quorum: u8,
+    /// Whether W is at most the number of nodes that the cluster has, so that it can begin with
+    /// one.
+    pub begins_small: bool,
+    /// The redundancy of buckets without a policy.
+    pub keep: Redundancy,
     /// Length of a fixed chunk, in bytes.
     pub chunk_bytes: u32,
     /// Default chunking.
@@ -68,6 +74,8 @@ impl Default for Settings {
             holder: "edge".into(),
             copies: 3,
             write_quorum: quorum::default_write(3),
+            begins_small: false,
+            keep: Redundancy::AsConfigured,
             chunk_bytes: domain::chunking::DEFAULT_CHUNK_BYTES,
             chunk_mode: ChunkMode::Fixed,
             prefer: None,
@@ -77,6 +85,20 @@ impl Default for Settings {
             stall_timeout: Duration::from_secs(30),
             lookup_ttl: Duration::ZERO,
         }
+    }
+}
+
+impl Settings {
+    /// Returns the quorum that a write needs in place of `wanted`. Nodes that are down or lost
+    /// count too: a failure must not lower the quorum. A new node counts once it has a stamp.
+    pub(crate) fn possible(&self, wanted: u8, nodes: &[NodeView]) -> u8 {
+        if !self.begins_small {
+            return wanted;
+        }
+        let used = nodes
+            .iter()
+            .filter(|it| it.incarnation.is_some() || it.boot > 0);
+        used.take(wanted.into()).count().max(1) as u8
     }
 }
 
@@ -168,7 +190,11 @@ impl Objects {
         }
         let takes = |node: &&NodeView| node.incarnation.is_some() && node.health != Health::Down;
         let takers = view.nodes.iter().filter(takes).count();
-        let wanted = usize::from(self.inner.settings.write_quorum);
+        let wanted = usize::from(
+            self.inner
+                .settings
+                .possible(self.inner.settings.write_quorum, &view.nodes),
+        );
         if takers < wanted {
             return Some(format!(
                 "{takers} data nodes are known, formatted and up, {wanted} are needed"
@@ -182,8 +208,14 @@ impl Objects {
     pub fn until_ready(&self, all: bool) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let (mut view, mut lease) = (self.inner.view.clone(), self.inner.keeper.ready());
-            let quorum = self.inner.settings.write_quorum;
-            let enough = |view: &Arc<ClusterView>| can_begin(&view.nodes, quorum, all);
+            let settings = &self.inner.settings;
+            let enough = |view: &Arc<ClusterView>| {
+                can_begin(
+                    &view.nodes,
+                    settings.possible(settings.write_quorum, &view.nodes),
+                    all,
+                )
+            };
 
             // `self` owns the senders, so this only ends when the condition is met.
             view.wait_for(enough).await.ok();
@@ -450,6 +482,37 @@ fn can_begin(nodes: &[NodeView], quorum: u8, all: bool) -> bool {
 mod tests {
     use super::*;
     use crate::fake_metadata::{FakeMetadata, Fault, NoNodes};
+
+    #[test]
+    fn only_the_size_of_the_cluster_lowers_the_quorum() {
+        // `s` is stamped, `d` is down, `l` is lost, and `n` is new.
+        let node = |kind| NodeView {
+            incarnation: "sd".contains(kind).then_some(domain::Incarnation(1)),
+            boot: (kind == 'l').into(),
+            health: if kind == 's' {
+                Health::Up
+            } else {
+                Health::Down
+            },
+            ..NodeView::unregistered("dn1:8080")
+        };
+        let settings = Settings {
+            begins_small: true,
+            ..Settings::default()
+        };
+        for (kinds, expected) in [
+            ("", 1),
+            ("s", 1),
+            ("sn", 1),
+            ("sd", 2),
+            ("sl", 2),
+            ("sss", 2),
+        ] {
+            let nodes: Vec<_> = kinds.chars().map(node).collect();
+            assert_eq!(settings.possible(2, &nodes), expected, "{kinds}");
+            assert_eq!(Settings::default().possible(2, &nodes), 2);
+        }
+    }
 
     #[test]
     fn a_start_waits_for_new_nodes_unless_they_are_down() {

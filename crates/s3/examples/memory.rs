@@ -54,6 +54,7 @@ async fn main() -> std::io::Result<()> {
     let front = Front {
         store: Arc::new(Memory::new(keys, now_ms).with_day(day_ms)),
         settings: Arc::new(Settings {
+            cors: Vec::new(),
             region: None,
             domain: None,
             is_tls: false,

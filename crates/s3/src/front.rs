@@ -60,6 +60,8 @@ pub struct Settings {
     pub domain: Option<String>,
     /// Whether clients reach the listener through TLS.
     pub is_tls: bool,
+    /// The CORS rules of buckets that have none.
+    pub cors: Vec<cors::Rule>,
 }
 
 impl Settings {
@@ -279,7 +281,12 @@ async fn allowed_sites(
     let bucket = front.store.bucket(&bucket).await.ok()?;
     let method = header("access-control-request-method").unwrap_or(parts.method.as_str());
     let headers = header("access-control-request-headers").unwrap_or_default();
-    cors::allow(&bucket.cors, origin, method, headers)
+    let rules = if bucket.cors.is_empty() {
+        &front.settings.cors[..]
+    } else {
+        &bucket.cors[..]
+    };
+    cors::allow(rules, origin, method, headers)
 }
 
 /// Answers the question of a browser whether a site may send a request.

@@ -158,6 +158,16 @@ const add = () => ask({
   }),
 });
 
+const addServer = async () => {
+  const { join } = await admin('GET', 'servers');
+  ask({
+    title: 'Add a server',
+    body: html`<p>Run this on the new machine, with the mount points of its disks:</p>
+      <p><code>KVFS_CLUSTER_SECRET=… kvfs server --join ${join} DISK...</code></p>
+      <p class="soft"><code>kvfs cluster token</code> prints it with the secret, on a server of this cluster.</p>`,
+  });
+};
+
 /** Returns what is wrong with a node, and what to do. The row has buttons for the commands that the store names. */
 function explain(node) {
   if (hasNewDisk(node)) {
@@ -200,10 +210,12 @@ export function view() {
   const domains = byDomain(state.status.nodes);
   // Then the main button of the page is the one that uses the new disk.
   const isRepair = state.status.nodes.some(hasNewDisk);
+  const hasServers = state.status.nodes.some(node => node.addr.endsWith('.kvfs:9002'));
+  const [addMore, addName] = hasServers ? [addServer, 'Add a server'] : [add, 'Add a node'];
   const heading = name => html`<tr class="group"><th colspan="6" scope="rowgroup">${name}</th></tr>`;
   return html`<header class="head">
       <h1>${summary(state.status.nodes)}</h1>
-      <button class=${isRepair ? '' : 'main'} @click=${add}>Add a node</button>
+      <button class=${isRepair ? '' : 'main'} @click=${addMore}>${addName}</button>
     </header>
     ${repair.notice(state.status)}
     <table class="list">

@@ -51,6 +51,8 @@ pub struct Console {
     pub admin_token: Option<Arc<str>>,
     /// The S3 user as whom administrators act.
     pub admin_user: &'static str,
+    /// The id of an access key that signs in as the administrator.
+    pub root_key: Option<String>,
     /// The access keys for S3.
     pub access_keys: watch::Receiver<Arc<Vec<Credential>>>,
     /// The region for S3.
@@ -239,6 +241,12 @@ impl Server {
         let secret = self.secret_of(&subject).zip(sent);
         let secret = secret.filter(|(secret, sent)| secret.ct_eq(sent).into());
         let (secret, _) = secret.ok_or_else(|| Refusal::new(ErrorCode::Unsigned, wrong))?;
+        let is_root =
+            matches!(&subject, Subject::Key(id) if Some(id) == self.console.root_key.as_ref());
+        let (subject, secret) = match self.secret_of(&Subject::Admin).filter(|_| is_root) {
+            Some(token) => (Subject::Admin, token),
+            None => (subject, secret),
+        };
         let kind = if wants_link {
             Kind::Link
         } else {
@@ -435,6 +443,7 @@ mod tests {
         let console = Console {
             admin_token: Some("the admin token".into()),
             admin_user: "admin",
+            root_key: None,
             access_keys: watch::channel(Arc::new(keys)).1,
             region: "us-east-1".into(),
             domain: Some("s3.example.org".into()),

@@ -13,7 +13,7 @@ use crate::needs::is_there;
 use crate::steps::{self, command};
 
 /// Files of the package, and their sources below `target/dist/NAME`.
-const FILES: [(&str, &str); 7] = [
+const FILES: [(&str, &str); 6] = [
     ("usr/bin/kvfs", "kvfs"),
     (
         "usr/share/bash-completion/completions/kvfs",
@@ -29,7 +29,6 @@ const FILES: [(&str, &str); 7] = [
     ),
     ("usr/share/doc/kvfs/README.md", "README.md"),
     ("usr/share/doc/kvfs/CHANGELOG.md", "CHANGELOG.md"),
-    ("usr/share/doc/kvfs/copyright", "LICENSE"),
 ];
 
 /// Packs the files in `dist`, next to that directory. Returns `None` if there is no `dpkg-deb`.
@@ -48,6 +47,21 @@ pub fn pack(root: &Path, dist: &Path, version: &str) -> Result<Option<PathBuf>> 
     }
 
     let packaging = root.join("packaging");
+    let texts = tree.join("usr/share/doc/kvfs");
+    copy(
+        &packaging.join("debian/copyright"),
+        &texts.join("copyright"),
+    )?;
+    let changelog = fs::read_to_string(packaging.join("debian/changelog"))?;
+    fs::write(
+        texts.join("changelog"),
+        changelog.replace("VERSION", version),
+    )?;
+    let packed = ["-9nr", "usr/share/man", "usr/share/doc/kvfs/changelog"];
+    steps::run(command(&tree, "gzip", &packed))?;
+    if fs::read(tree.join("usr/bin/kvfs"))?.starts_with(b"\x7fELF") {
+        steps::run(command(&tree, "strip", &["usr/bin/kvfs"]))?;
+    }
     let unit = "kvfs@.service";
     copy(
         &packaging.join(unit),
@@ -141,7 +155,10 @@ mod tests {
                 lines.any(|line| line.starts_with(mode) && line.ends_with(path))
             };
             assert!(has("-rwxr-xr-x root/root", "./usr/bin/kvfs"), "{contents}");
-            assert!(has("-rw-r--r-- root/root", "./usr/share/man/man1/kvfs.1"));
+            assert!(has(
+                "-rw-r--r-- root/root",
+                "./usr/share/man/man1/kvfs.1.gz"
+            ));
             assert!(has("-rw------- root/root", "./etc/kvfs/dn.env"));
 
             let conffiles = output(&root, "dpkg-deb", &["--info", &package, "conffiles"]).unwrap();

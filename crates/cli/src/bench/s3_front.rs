@@ -60,6 +60,7 @@ fn measure(effort: Effort) -> Result<Vec<S3FrontResult>> {
     let router = router(Front {
         store: Arc::new(store),
         settings: Arc::new(Settings {
+            cors: Vec::new(),
             region: None,
             domain: None,
             is_tls: false,

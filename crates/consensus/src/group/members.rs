@@ -228,6 +228,14 @@ impl Group {
         })
     }
 
+    /// Gives the member of a group of one an address.
+    pub(crate) async fn set_own_address(&self, address: &str) -> Result<(), MembersError> {
+        self.change(ChangeMembers::SetNodes(
+            [(self.node(), Node::new(address))].into(),
+        ))
+        .await
+    }
+
     fn member(&self, node: u64) -> Result<MemberStatus, MembersError> {
         let found = self
             .members()

@@ -27,8 +27,9 @@ pub(crate) async fn change(
 ) -> Result<Vec<CoordInfo>, AdminError> {
     if group.is_alone() {
         return Err(AdminError::Conflict(
-            "this coordinator was started alone: a group that others can join needs COORD_SELF_URL \
-            (or EDGE_SELF_URL) from its first start".into(),
+            "this coordinator was started alone: start it again with COORD_SELF_URL (or \
+            EDGE_SELF_URL), so that others can join it"
+                .into(),
         ));
     }
 

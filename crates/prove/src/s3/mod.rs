@@ -70,25 +70,25 @@ pub fn sections() -> Vec<Section> {
         Section::test(
             "import",
             "from another kvfs, killed while a client writes",
-            |_| run(programs::import("import_live.py kvfs")),
+            |_| run(programs::script("import_live.py kvfs")),
         )
         .needs(&[Need::Python("boto3")]),
         Section::test(
             "import-faults",
             "from a mock that throttles, redirects and stalls",
-            |_| run(programs::import("import_mock.py")),
+            |_| run(programs::script("import_mock.py")),
         )
         .needs(&[Need::Python("boto3")]),
         Section::long(
             "import-minio",
             "from MinIO, killed while a client writes",
-            |_| run(programs::import("import_live.py minio")),
+            |_| run(programs::script("import_live.py minio")),
         )
         .needs(&[Need::Python("boto3"), Need::Program("mc"), MINIO]),
         Section::long(
             "import-garage",
             "from Garage, killed while a client writes",
-            |_| run(programs::import("import_live.py garage")),
+            |_| run(programs::script("import_live.py garage")),
         )
         .needs(&[
             Need::Python("boto3"),
@@ -97,13 +97,43 @@ pub fn sections() -> Vec<Section> {
         Section::bench(
             "import-speed",
             "compared with `rclone sync`, and its memory",
-            |_| run(programs::import("import_speed.py")),
+            |_| run(programs::script("import_speed.py")),
         )
         .needs(&[
             Need::Python("boto3"),
             Need::Program("rclone"),
             Need::Program("time"),
             MINIO,
+        ]),
+        Section::test(
+            "one-server",
+            "`kvfs server` with the variables of MinIO",
+            |_| run(programs::script("one_server.py")),
+        )
+        .needs(&[Need::Python("boto3")]),
+        Section::test(
+            "three-servers",
+            "servers join, fail, move and leave under load",
+            |_| run(programs::script("three_servers.py")),
+        )
+        .needs(&[Need::Python("boto3")]),
+        Section::long(
+            "machines",
+            "the same in network namespaces, as root",
+            |_| run(programs::script("three_servers.py namespaces")),
+        )
+        .needs(&[Need::Python("boto3"), Need::Namespaces, Need::Program("ip")]),
+        Section::long(
+            "helm",
+            "the chart in an API server, and its pods as processes, as root",
+            |_| run(programs::script("helm.py namespaces")),
+        )
+        .needs(&[
+            Need::Python("boto3"),
+            Need::Namespaces,
+            Need::Program("helm"),
+            Need::Program("etcd"),
+            Need::Program("kube-apiserver"),
         ]),
         Section::long("races", "fifty conditional writers, one winner", |quick| {
             run(race::over_s3(quick))

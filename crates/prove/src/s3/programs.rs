@@ -69,8 +69,8 @@ pub async fn differences() -> Result<()> {
     run(&python, "differences.py", home.path(), &[]).await
 }
 
-/// Runs one of the scripts about `kvfs import`.
-pub async fn import(script: &str) -> Result<()> {
+/// Runs a script that needs no other package than boto3.
+pub async fn script(script: &str) -> Result<()> {
     let home = tempfile::tempdir()?;
     run(Path::new("/usr/bin/python3"), script, home.path(), &[]).await
 }

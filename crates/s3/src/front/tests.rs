@@ -153,6 +153,7 @@ impl Run {
         let front = Front {
             store,
             settings: Arc::new(Settings {
+                cors: Vec::new(),
                 region: None,
                 domain: None,
                 is_tls: false,

@@ -34,6 +34,24 @@ pub struct Rule {
     pub max_age: Option<u32>,
 }
 
+impl Rule {
+    /// Returns a rule that allows everything to these sites. `None` if a pattern is no origin.
+    pub fn for_sites(origins: &[&str]) -> Option<Self> {
+        let is_origin = |it: &&str| {
+            let host = it.split_once("://").map(|(_, host)| host);
+            *it == "*" || it.matches('*').count() <= 1 && host.is_some_and(|it| !it.contains('/'))
+        };
+        let owned = |texts: &[&str]| texts.iter().map(|it| it.to_string()).collect();
+        origins.iter().all(is_origin).then(|| Self {
+            methods: owned(&METHODS),
+            origins: owned(origins),
+            headers: owned(&["*"]),
+            exposed: owned(&["ETag", "Content-Range", "x-amz-version-id", "*"]),
+            ..Self::default()
+        })
+    }
+}
+
 /// Parses the document of `PutBucketCors`.
 pub fn parse(document: &[u8]) -> Result<Vec<Rule>> {
     let root = Element::parse(document, "CORSConfiguration")?;

@@ -23,7 +23,8 @@ const TABLE: &[(&str, &[&str])] = &[
     ("consensus", &["meta", "api"]),
     ("fsck", &["consensus", "erasure"]),
     ("transfer", &["client", "bootstrap", "s3"]),
-    ("cli", &["transfer", "fsck", "dn"]),
+    ("servers", &["client", "bootstrap"]),
+    ("cli", &["servers", "transfer", "fsck", "dn"]),
     ("demos", &["client", "bootstrap"]),
     ("bootstrap", &["api"]),
     // Processes.

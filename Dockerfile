@@ -1,0 +1,23 @@
+# The image of `kvfs server`: docker build --tag kvfs .
+# The base needs Rust, a C compiler and the CA bundle of Debian.
+ARG BASE=rust:1.95-bookworm
+FROM ${BASE} AS build
+WORKDIR /source
+COPY . .
+RUN cargo build --release --locked --package kvfs \
+ && install -D --strip target/release/kvfs /image/usr/bin/kvfs \
+ && ldd /image/usr/bin/kvfs | grep -o '/[^ ]*' | xargs cp --parents --dereference --target-directory /image \
+ && cp --parents /etc/ssl/certs/ca-certificates.crt /image \
+ && install -d -o 10001 -g 10001 /image/data \
+ && install -d -m 1777 /image/tmp \
+ && rm -rf target
+
+FROM scratch
+COPY --from=build /image /
+# The server begins as root, and becomes the owner of /data.
+ENV PATH=/usr/bin KVFS_DATA_DIR=/data KVFS_CLIENT=/data/client.toml KVFS_DROP_ROOT=true
+VOLUME /data
+EXPOSE 9000 9002
+HEALTHCHECK --interval=5s --start-period=1m CMD ["kvfs", "ready"]
+ENTRYPOINT ["kvfs"]
+CMD ["server"]

@@ -1,0 +1,60 @@
+//! `kvfs ready`: a health check for containers, which have no `curl`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Result;
+use api::AdminError;
+use bootstrap::SystemClock;
+use clap::Args;
+use client::{Ask, Http};
+use http::Method;
+use serde_json::{Value, json};
+
+use crate::session::Session;
+
+const ASK_EVERY: Duration = Duration::from_millis(100);
+
+/// Check whether the store accepts writes.
+#[derive(Args)]
+pub struct Ready {
+    /// Ask again for up to this time, such as 30s.
+    #[arg(long, default_value = "0s", value_name = "DURATION", value_parser = duration)]
+    wait: Duration,
+}
+
+fn duration(text: &str) -> Result<Duration, &'static str> {
+    bootstrap::durations::parse(text).map_err(|_| bootstrap::durations::EXPECTATION)
+}
+
+impl Ready {
+    /// Runs the command.
+    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        let begun = tokio::time::Instant::now();
+        // A server that has just begun has not written its client file yet.
+        while let Err(error) = ask(session).await {
+            if begun.elapsed() >= self.wait {
+                return Err(error);
+            }
+            tokio::time::sleep(ASK_EVERY).await;
+        }
+        session.show(&json!({ "status": "ready" }), |out, _| {
+            writeln!(out, "ready")
+        })
+    }
+}
+
+async fn ask(session: &Session<'_>) -> Result<()> {
+    let (address, connector) = session.gateway()?;
+    let http = Http::new(connector, Arc::new(SystemClock::new()), None);
+    let reply = http.send(&address, &Ask::new(Method::GET, "/readyz")).await;
+    let reply = reply.map_err(|error| AdminError::Unavailable(error.to_string()))?;
+    if reply.status.is_success() {
+        return Ok(());
+    }
+    let body: Value = serde_json::from_slice(&reply.body).unwrap_or_default();
+    let reason = body["error"]
+        .as_str()
+        .map_or_else(|| reply.text(), str::to_string);
+    Err(AdminError::Unavailable(reason).into())
+}

@@ -1,0 +1,34 @@
+//! `kvfs config show`.
+
+use std::path::Path;
+
+use anyhow::Result;
+use cli::Session;
+
+use crate::settings::{coord, dn, edge, up};
+use crate::{args, declared, server};
+
+/// Prints each setting of a role and its source.
+pub fn show(session: &mut Session<'_>, role: args::Role, config: Option<&Path>) -> Result<()> {
+    let sources = declared::sources(config)?;
+    let resolved = match role {
+        args::Role::Server => server::settings::read(sources)?.1,
+        args::Role::Up => up(sources)?.1,
+        args::Role::Dn => dn(sources)?.1,
+        args::Role::Coord => coord(sources)?.1,
+        args::Role::Edge => edge(sources)?.1,
+    };
+
+    let json: Vec<_> = resolved
+        .iter()
+        .map(|one| {
+            let source = one.origin.to_string();
+            serde_json::json!({ "name": one.name, "value": one.value, "source": source })
+        })
+        .collect();
+    session.show(&json, |out, _| {
+        resolved
+            .iter()
+            .try_for_each(|one| writeln!(out, "{:<26} {:<32} {}", one.name, one.value, one.origin))
+    })
+}

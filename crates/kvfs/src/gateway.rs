@@ -1,0 +1,130 @@
+//! The routes of a gateway: S3, the native API, the console and the metrics.
+
+use std::sync::Arc;
+
+use api::Metadata;
+use axum::Router;
+use bootstrap::metrics::Metrics;
+use bootstrap::{Secret, access_log};
+use edge::{Auth, Counts, Edge};
+use http::HeaderValue;
+use objects::Objects;
+use s3::cluster::Cluster;
+
+use crate::deferred_router::DeferredRouter;
+use crate::path_router::PathRouter;
+use crate::s3_settings::S3;
+use crate::settings::MetricsAccess;
+use crate::wiring::Platform;
+use crate::{measure, metrics_route, s3_front, user_rights};
+
+/// The parts that a gateway is made of.
+pub struct Parts<'a> {
+    pub platform: &'a Platform,
+    pub objects: &'a Objects,
+    pub meta: Arc<dyn Metadata>,
+    pub auth: Auth,
+    pub settings: &'a S3,
+    /// The URL of the gateway that accepts writes, if this one refuses them.
+    pub writes_go_to: Option<HeaderValue>,
+    pub metrics: &'a Metrics,
+}
+
+/// A gateway. It answers requests about objects with 503 until [`Self::serve`] is called.
+pub struct Gateway<'a> {
+    parts: Parts<'a>,
+    buckets: Arc<Cluster>,
+    /// The native API, which also has the health checks.
+    pub native: Router,
+    /// The S3 API.
+    pub s3: Router,
+    deferred_native: DeferredRouter,
+    deferred_s3: DeferredRouter,
+}
+
+impl<'a> Gateway<'a> {
+    /// Creates the gateway. `waits` is the reason in refusals while its objects name none.
+    pub fn new(parts: Parts<'a>, waits: &'static str) -> Self {
+        let Parts {
+            platform,
+            objects,
+            settings,
+            metrics,
+            ..
+        } = parts;
+        measure::gateway(metrics, objects);
+        let audit = s3_front::audit_log(settings);
+        let native = edge::router(Edge {
+            objects: objects.clone(),
+            auth: parts.auth.clone(),
+            clock: platform.clock.clone(),
+            counts: Counts::register(metrics),
+            audit: audit.clone(),
+            writes_go_to: parts.writes_go_to.clone(),
+        });
+        let buckets = s3_front::store(
+            objects,
+            parts.meta.clone(),
+            settings,
+            audit.clone(),
+            platform,
+        );
+        let s3 = s3_front::router(buckets.clone(), settings, audit, platform);
+        let s3 = match &parts.writes_go_to {
+            Some(primary) => s3_front::read_only(s3, primary.clone()),
+            None => s3,
+        };
+        let objects = objects.clone();
+        let deferred_native =
+            DeferredRouter::new(move || objects.not_ready().unwrap_or_else(|| waits.into()));
+        Self {
+            parts,
+            buckets,
+            native,
+            s3,
+            deferred_s3: deferred_native.twin(),
+            deferred_native,
+        }
+    }
+
+    /// Returns the router of the listener. `add` adds the paths of the role.
+    pub fn router(
+        &self,
+        admin_token: Option<&Secret>,
+        metrics_access: &MetricsAccess,
+        add: impl FnOnce(PathRouter) -> PathRouter,
+    ) -> Router {
+        let Parts {
+            platform,
+            settings,
+            metrics,
+            ..
+        } = self.parts;
+        let domain = settings.front.domain.as_deref();
+        let front = PathRouter::gateway(self.deferred_s3.router(), domain);
+        let front = add(user_rights::add(front, self.buckets.clone(), admin_token));
+        let front = front
+            .with_gateway_health(&self.native)
+            .with("/v1/", self.deferred_native.router());
+        let router = s3_front::with_console(
+            front.router(),
+            &self.buckets,
+            settings,
+            admin_token,
+            platform,
+        );
+        let router = access_log::log(
+            router,
+            metrics.clone(),
+            platform.clock.clone(),
+            platform.entropy.clone(),
+        );
+        metrics_route::serve(metrics, router, metrics_access, domain)
+    }
+
+    /// Begins to serve objects.
+    pub fn serve(&self) {
+        self.deferred_native.set(self.native.clone());
+        self.deferred_s3.set(self.s3.clone());
+    }
+}

@@ -1,0 +1,245 @@
+//! The name of a server and the slots of its disks, which `server.toml` keeps.
+//!
+//! A *slot* is the number of a disk in its server. The disk has a label with it too. So disks can
+//! change their paths, and a server that has lost its data directory still finds out who it was. A
+//! known path without a label keeps its slot: its disk is new, or not mounted.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, bail, ensure};
+use bootstrap::{RealDisk, system, text};
+use serde::{Deserialize, Serialize};
+use servers::names;
+
+use super::settings::Settings;
+use crate::data_dir::DataDir;
+use crate::settings::node_name;
+
+/// The file on a disk that contains `SERVER/SLOT`.
+const LABEL: &str = "kvfs.label";
+
+/// The contents of `server.toml`.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Layout {
+    pub name: String,
+    /// The id of its cluster.
+    pub cluster: Option<String>,
+    /// The id of the access key that the last start took from the settings.
+    pub root_key: Option<String>,
+    /// The last addresses of the other servers.
+    pub servers: BTreeMap<String, String>,
+    pub disks: Vec<Disk>,
+}
+
+/// A disk that the server has, or had.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Disk {
+    pub slot: u32,
+    /// Its mount point. `None` for the node of this number in the data directory.
+    pub path: Option<PathBuf>,
+    /// Whether it was added to the cluster. After an operator has removed it, it stays out.
+    pub is_registered: bool,
+    /// Whether this start uses it.
+    #[serde(skip)]
+    pub is_used: bool,
+}
+
+impl Disk {
+    /// Returns the directory of its node.
+    pub fn directory(&self, home: &DataDir) -> PathBuf {
+        let own = || home.node(&node_name(self.slot));
+        self.path
+            .as_ref()
+            .map_or_else(own, |path| path.join("kvfs"))
+    }
+}
+
+impl Layout {
+    /// Reads the file, and adds the disks of the settings. Changes nothing.
+    pub fn find(home: &DataDir, settings: &Settings) -> Result<Self> {
+        let path = home.server_file();
+        let mut layout: Self = match text::read(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Self::default(),
+            read => {
+                toml::from_str(&read?).with_context(|| format!("reading {}", path.display()))?
+            }
+        };
+        for path in settings.disks.iter().chain([&home.0]) {
+            ensure!(
+                !path.join(".minio.sys").exists(),
+                "{} has the data of MinIO, which kvfs cannot read. Use an empty directory, and \
+                 copy the buckets from the running MinIO: kvfs import --from http://minio:9000 s3://",
+                path.display()
+            );
+        }
+
+        // The nodes of `kvfs up` are registered already.
+        for slot in 1..=home.nodes() {
+            layout.slot(slot, None, true);
+        }
+        // A disk that is left out of the arguments may have the only copies.
+        let given = settings.disks.iter().filter(|path| **path != home.0);
+        let known = layout.disks.iter().filter_map(|it| it.path.clone());
+        let mut paths: Vec<PathBuf> = given.cloned().collect();
+        let labels: Vec<_> = paths.iter().filter_map(|it| label_on(it)).collect();
+        paths.extend(known.filter(|it| label_on(it).is_some_and(|it| !labels.contains(&it))));
+        let mut seen = BTreeSet::new();
+        paths.retain(|it| seen.insert(it.clone()));
+        layout.add(paths, settings)?;
+
+        let is_in_home = |it: &Disk| it.path.is_none();
+        if (layout.disks.is_empty() || settings.disks.contains(&home.0))
+            && !layout.disks.iter().any(is_in_home)
+        {
+            layout.slot(layout.next_slot(), None, false);
+        }
+        layout
+            .disks
+            .iter_mut()
+            .for_each(|it| it.is_used |= is_in_home(it));
+        layout.name_itself(settings)?;
+        Ok(layout)
+    }
+
+    /// Writes the file, and then the missing labels.
+    pub fn save_with_labels(&self, home: &DataDir) -> Result<()> {
+        self.save(home)?;
+        for disk in self.disks.iter().filter(|it| it.is_used) {
+            let Some(path) = disk
+                .path
+                .as_ref()
+                .map(|it| it.join(LABEL))
+                .filter(|it| !it.exists())
+            else {
+                continue;
+            };
+            // An empty directory can be the mount point of a disk that is not mounted.
+            if disk.is_registered && !disk.directory(home).join(dn::stamp::NAME).exists() {
+                continue;
+            }
+            let label = format!("{}/{}\n", self.name, disk.slot);
+            let written = api::disk::replace(&RealDisk, &path, label.as_bytes());
+            // A known disk that fails takes only its own node down.
+            if !disk.is_registered {
+                written.with_context(|| format!("writing {}", path.display()))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes the file.
+    pub fn save(&self, home: &DataDir) -> Result<()> {
+        let (path, text) = (home.server_file(), toml::to_string(self)?);
+        api::disk::replace(&RealDisk, &path, text.as_bytes())
+            .with_context(|| format!("writing {}", path.display()))
+    }
+
+    fn add(&mut self, paths: Vec<PathBuf>, settings: &Settings) -> Result<()> {
+        let mut unlabelled = Vec::new();
+        for path in paths {
+            let Some((name, slot)) = label_on(&path) else {
+                unlabelled.push(path);
+                continue;
+            };
+            if self.name.is_empty() {
+                self.name.clone_from(&name);
+            }
+            ensure!(
+                name == self.name,
+                "{} belongs to the server {name}, and this is {}",
+                path.display(),
+                self.name
+            );
+            let is_taken = self
+                .disks
+                .iter()
+                .any(|it| it.slot == slot && (it.is_used || it.path.is_none()));
+            ensure!(
+                !is_taken,
+                "{} is disk {slot} once more; name each disk once",
+                path.display()
+            );
+            self.slot(slot, Some(path), true);
+        }
+        for path in unlabelled {
+            let known = self
+                .disks
+                .iter()
+                .find(|it| !it.is_used && it.path.as_ref() == Some(&path));
+            let slot = match known {
+                Some(disk) => disk.slot,
+                None => self.new_slot(&path, settings.allows_shared_disk)?,
+            };
+            self.slot(slot, Some(path), false);
+        }
+        Ok(())
+    }
+
+    /// Returns the slot for a new disk, unless it cannot be used.
+    fn new_slot(&self, path: &Path, allows_shared: bool) -> Result<u32> {
+        let found = std::fs::metadata(path);
+        let device = found
+            .with_context(|| format!("the disk {} must be an existing directory", path.display()))?
+            .dev();
+        let mut used = self
+            .disks
+            .iter()
+            .filter(|it| it.is_used)
+            .filter_map(|it| it.path.as_ref());
+        match used.find(|it| std::fs::metadata(it).is_ok_and(|it| it.dev() == device)) {
+            Some(other) if !allows_shared => bail!(
+                "{} and {} are on the same file system, so their copies would be lost together: \
+                 mount both disks, or set KVFS_ALLOW_SHARED_DISK=true",
+                other.display(),
+                path.display()
+            ),
+            _ => Ok(self.next_slot()),
+        }
+    }
+
+    fn next_slot(&self) -> u32 {
+        self.disks.iter().map(|it| it.slot).max().unwrap_or(0) + 1
+    }
+
+    /// Uses a slot. `is_registered` counts only if the slot is not known.
+    fn slot(&mut self, slot: u32, path: Option<PathBuf>, is_registered: bool) {
+        match self.disks.iter_mut().find(|it| it.slot == slot) {
+            Some(known) if known.path.is_some() && path.is_none() => {}
+            Some(known) => (known.path, known.is_used) = (path, true),
+            None => self.disks.push(Disk {
+                slot,
+                path,
+                is_registered,
+                is_used: true,
+            }),
+        }
+    }
+
+    fn name_itself(&mut self, settings: &Settings) -> Result<()> {
+        if self.name.is_empty() {
+            let host = system::host_name().to_ascii_lowercase().replace('_', "-");
+            let first = || host.split('.').next().unwrap_or_default().to_string();
+            self.name = settings.name.clone().unwrap_or_else(first);
+        }
+        let name = &self.name;
+        ensure!(
+            names::is_name(name),
+            "{name:?} cannot be the name of a server; set KVFS_NAME"
+        );
+        ensure!(
+            settings.name.as_ref().is_none_or(|it| it == name),
+            "this server has the name {name}, and KVFS_NAME cannot change it"
+        );
+        Ok(())
+    }
+}
+
+fn label_on(path: &Path) -> Option<(String, u32)> {
+    let text = text::read(&path.join(LABEL)).ok()?;
+    let (name, slot) = text.trim().split_once('/')?;
+    Some((name.into(), slot.parse().ok()?))
+}

@@ -1,0 +1,161 @@
+//! The way from a server to the leader of the coordinators, whichever servers have one.
+
+use std::sync::{Arc, OnceLock};
+
+use api::Admin;
+use api::MetaError;
+use api::rpc::{self, Carry, MetaReply, MetaRequest};
+use async_trait::async_trait;
+use axum::extract::{Request, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use axum::{Json, Router};
+use bootstrap::Secret;
+use client::{HttpAdmin, HttpMetadata, http_metadata};
+use coord::http::{AdminAuth, admin_router};
+use coord::{Coordinator, Leader};
+use parking_lot::Mutex;
+use serde_json::json;
+use servers::listing::{self, Listing};
+use servers::{AddressBook, names};
+
+use super::keys::{self, Keys};
+use crate::bearer;
+use crate::path_router::forward;
+use crate::wiring::Platform;
+
+/// Finds the leader. Clones share their state.
+#[derive(Clone)]
+pub struct ToLeader(Arc<Shared>);
+
+struct Shared {
+    book: Arc<AddressBook>,
+    platform: Platform,
+    admin_token: Secret,
+    cluster_secret: Secret,
+    /// The address that `kvfs cluster token` prints.
+    join: String,
+    own: OnceLock<Coordinator>,
+    clients: Mutex<Option<Arc<Clients>>>,
+}
+
+/// Clients for one list of coordinators.
+struct Clients {
+    addresses: Vec<String>,
+    meta: HttpMetadata,
+    admin: HttpAdmin,
+    router: Router,
+}
+
+impl ToLeader {
+    pub fn new(book: Arc<AddressBook>, platform: Platform, keys: &Keys, join: String) -> Self {
+        Self(Arc::new(Shared {
+            book,
+            platform,
+            admin_token: keys.admin.clone(),
+            cluster_secret: keys.cluster.clone(),
+            join,
+            own: OnceLock::new(),
+            clients: Mutex::default(),
+        }))
+    }
+
+    /// Sets the coordinator of this server.
+    pub fn set_own(&self, coordinator: Coordinator) {
+        self.0.own.get_or_init(|| coordinator);
+    }
+
+    /// Returns the coordinator of this server, while it leads.
+    pub fn own_leader(&self) -> Option<&Coordinator> {
+        self.0
+            .own
+            .get()
+            .filter(|it| matches!(it.leader(), Leader::Local))
+    }
+
+    /// Returns a client for administration.
+    pub fn admin(&self) -> HttpAdmin {
+        self.clients().admin.clone()
+    }
+
+    /// Returns the administration on the S3 port. It passes requests on to the leader.
+    pub fn admin_router(&self) -> Router {
+        Router::new()
+            .route(listing::PATH, get(list))
+            .fallback(pass_on)
+            .with_state(self.clone())
+    }
+
+    /// Returns clients for the coordinators that answer. This server must know its cluster.
+    fn clients(&self) -> Arc<Clients> {
+        let Shared { book, platform, .. } = &*self.0;
+        let members = book
+            .all()
+            .into_iter()
+            .filter(|it| it.is_up && it.profile.member.is_some());
+        let mut addresses: Vec<_> = members
+            .map(|it| names::of_server(&it.profile.name))
+            .collect();
+        if addresses.is_empty() {
+            addresses.push(names::of_server(&book.own().name));
+        }
+        let mut cached = self.0.clients.lock();
+        if let Some(clients) = cached.as_ref().filter(|it| it.addresses == addresses) {
+            return clients.clone();
+        }
+        let secret = keys::for_coordinators(
+            &self.0.cluster_secret,
+            &book.own().cluster.unwrap_or_default(),
+        );
+        let http = platform.http_to_coords(Some(&secret));
+        let admin = HttpAdmin::new(http.clone(), addresses.clone(), keys::text(&secret));
+        let auth = AdminAuth::Token(keys::text(&self.0.admin_token).into());
+        let clients = Clients {
+            meta: http_metadata(http.clone(), addresses.clone()),
+            router: admin_router(Arc::new(admin.clone()), auth),
+            admin,
+            addresses,
+        };
+        cached.insert(Arc::new(clients)).clone()
+    }
+}
+
+#[async_trait]
+impl Carry for ToLeader {
+    async fn carry(&self, request: MetaRequest) -> Result<MetaReply, MetaError> {
+        match self.own_leader() {
+            Some(own) => rpc::answer(own, request).await,
+            None => self.clients().meta.0.carry(request).await,
+        }
+    }
+}
+
+async fn pass_on(State(leader): State<ToLeader>, request: Request) -> Response {
+    forward(&leader.clients().router, request).await
+}
+
+async fn list(State(leader): State<ToLeader>, request: Request) -> Response {
+    // The refusal is the same as for all other paths.
+    if !bearer::has_token(request.headers(), &leader.0.admin_token) {
+        return pass_on(State(leader), request).await;
+    }
+    let admin = leader.admin();
+    match tokio::try_join!(admin.status(), admin.coordinators()) {
+        Ok((status, members)) => {
+            let mut seen = leader.0.book.all();
+            seen[0].address.clone_from(&leader.0.join);
+            let servers = listing::group(status.nodes, members, &seen);
+            Json(Listing {
+                join: leader.0.join.clone(),
+                servers,
+            })
+            .into_response()
+        }
+        Err(error) => (
+            StatusCode::SERVICE_UNAVAILABLE,
+            Json(json!({ "error": error.to_string() })),
+        )
+            .into_response(),
+    }
+}

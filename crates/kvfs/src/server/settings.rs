@@ -1,0 +1,290 @@
+//! The settings of `kvfs server`, also under the names that MinIO gives them.
+
+use std::path::{Path, PathBuf};
+
+use api::keys::NewAccessKey;
+use bootstrap::settings::Sources;
+use bootstrap::tls::{Pair, ServerFiles};
+use bootstrap::{Secret, system, text};
+use domain::policy::Redundancy;
+use domain::registry::NodeLabels;
+use s3::cluster::ADMIN;
+use s3::wire::address::problem_with_name;
+
+use crate::role_reader::RoleReader;
+use crate::s3_settings::{S3, s3_api};
+use crate::settings::{self, GroupLog, MetricsAccess, OLD_SECRET, Read};
+use crate::{declared, election};
+
+/// Other names of settings. The first one that is set counts.
+#[rustfmt::skip]
+const ALIASES: [(&str, &[&str]); 6] = [
+    ("KVFS_ROOT_USER", &["MINIO_ROOT_USER", "MINIO_ACCESS_KEY"]),
+    (ROOT_PASSWORD, &["MINIO_ROOT_PASSWORD", "MINIO_SECRET_KEY"]),
+    ("KVFS_BUCKETS", &["MINIO_DEFAULT_BUCKETS"]),
+    ("KVFS_CORS_ORIGINS", &["MINIO_API_CORS_ALLOW_ORIGIN"]),
+    ("KVFS_S3_REGION", &["MINIO_SITE_REGION", "MINIO_REGION", "MINIO_REGION_NAME"]),
+    ("KVFS_S3_DOMAIN", &["MINIO_DOMAIN"]),
+];
+
+const ROOT_PASSWORD: &str = "KVFS_ROOT_PASSWORD";
+
+/// Settings whose value can be in the file that `…_FILE` names.
+#[rustfmt::skip]
+const IN_FILES: [&str; 10] = [
+    "KVFS_ROOT_USER", ROOT_PASSWORD, "KVFS_CLUSTER_SECRET", OLD_SECRET, "KVFS_ADMIN_TOKEN",
+    "KVFS_METRICS_TOKEN", "MINIO_ROOT_USER", "MINIO_ROOT_PASSWORD", "MINIO_ACCESS_KEY",
+    "MINIO_SECRET_KEY",
+];
+
+/// The settings.
+pub struct Settings {
+    pub addr: String,
+    pub cluster_addr: String,
+    pub advertise: Option<String>,
+    pub join: Vec<String>,
+    pub name: Option<String>,
+    pub domain: Option<String>,
+    pub voters: usize,
+    pub data_dir: PathBuf,
+    pub disks: Vec<PathBuf>,
+    pub allows_shared_disk: bool,
+    pub drops_root: bool,
+    pub ready_file: Option<PathBuf>,
+    pub cluster_secret: Option<Secret>,
+    pub old_secret: Option<Secret>,
+    pub admin_token: Option<Secret>,
+    pub root: Option<NewAccessKey>,
+    /// The buckets to create, and whether everybody can read each.
+    pub buckets: Vec<(String, bool)>,
+    pub tls: Option<ServerFiles>,
+    pub nodes: dn::Options,
+    pub objects: objects::Settings,
+    pub s3: S3,
+    pub coord: coord::Settings,
+    pub log: GroupLog,
+    pub timers: consensus::Timers,
+    pub metrics: MetricsAccess,
+}
+
+/// Reads the settings.
+pub fn read(sources: Sources) -> Read<Settings> {
+    let mut reader = RoleReader::new(declared::SERVER, sources);
+    read_files(&mut reader);
+    let names = read_aliases(&mut reader);
+    fit_memory(&mut reader);
+    let settings = read_all(&mut reader, names);
+    settings::finish(reader, settings)
+}
+
+fn read_all(reader: &mut RoleReader, root_names: [&str; 2]) -> Settings {
+    let tls = reader.optional(
+        "TLS_DIR",
+        "a directory with public.crt and private.key, or tls.crt and tls.key",
+        tls_files,
+    );
+    let root = root_key(reader, root_names);
+    let scheme = reader.optional("REDUNDANCY", "data and parity shards, such as 4+2", |it| {
+        it.parse().ok()
+    });
+    let objects = objects::Settings {
+        begins_small: true,
+        keep: scheme.map_or(Redundancy::AsConfigured, Redundancy::Stripes),
+        ..settings::objects(reader)
+    };
+    let is_label = |text: &str| {
+        NodeLabels {
+            domain: Some(text.into()),
+            ..NodeLabels::default()
+        }
+        .problem()
+        .is_none()
+    };
+    let voters = reader.number("VOTERS", "1, 3, 5 or 7");
+    if ![1, 3, 5, 7].contains(&voters) {
+        reader.problem("VOTERS", &voters.to_string(), "1, 3, 5 or 7");
+    }
+    let disks = list(&reader.text("DISKS"));
+    Settings {
+        addr: settings::listener(reader, "ADDR"),
+        cluster_addr: settings::listener(reader, "CLUSTER_ADDR"),
+        advertise: reader.optional("ADVERTISE", "host:port", cluster_port),
+        join: reader
+            .optional(
+                "JOIN",
+                "host:port of cluster ports, separated by commas",
+                |text| list(text).iter().map(|it| cluster_port(it)).collect(),
+            )
+            .unwrap_or_default(),
+        name: reader.optional("NAME", "up to 63 letters, digits and dashes", |text| {
+            Some(text.to_ascii_lowercase()).filter(|it| servers::names::is_name(it))
+        }),
+        domain: reader.optional("DOMAIN", "a label such as rack-1", |it| {
+            is_label(it).then(|| it.into())
+        }),
+        voters,
+        data_dir: settings::directory(reader),
+        disks: disks
+            .iter()
+            .map(|it| std::path::absolute(it).unwrap_or(it.into()))
+            .collect(),
+        allows_shared_disk: reader.switch("ALLOW_SHARED_DISK"),
+        drops_root: reader.switch("DROP_ROOT"),
+        ready_file: reader.path("READY_FILE"),
+        cluster_secret: reader.reader.secret("KVFS_CLUSTER_SECRET"),
+        old_secret: reader.reader.secret(OLD_SECRET),
+        admin_token: reader.reader.secret("KVFS_ADMIN_TOKEN"),
+        buckets: buckets(reader),
+        nodes: dn::Options {
+            reserve_bytes: settings::reserve_bytes(reader),
+            write_budget_bytes: objects.budget_bytes as u64,
+            read_budget_bytes: objects.budget_bytes as u64,
+            segments: reader.switch("SEGMENTS").then(dn::SegmentSizes::default),
+        },
+        s3: S3 {
+            root_key: root.as_ref().map(|it| it.id.clone()),
+            ..s3_api(reader, tls.is_some())
+        },
+        coord: coord::Settings {
+            copies: objects.copies,
+            ..settings::coord_loops(reader)
+        },
+        log: settings::group_log(reader),
+        timers: election::timers(reader, true),
+        metrics: settings::metrics_access(reader),
+        root,
+        tls,
+        objects,
+    }
+}
+
+fn read_files(RoleReader { reader, .. }: &mut RoleReader) {
+    for name in IN_FILES {
+        let of_file = format!("{name}_FILE");
+        let Some(path) = reader.optional_unlisted(&of_file) else {
+            continue;
+        };
+        match text::read(Path::new(&path)) {
+            _ if reader.optional_unlisted(name).is_some() => {
+                reader.problem(&of_file, &path, &format!("either this or {name}"))
+            }
+            Ok(value) if !text::trimmed(&value).is_empty() => {
+                reader.inherit(name, text::trimmed(&value).into(), &of_file)
+            }
+            Ok(_) => reader.problem(&of_file, &path, "a file that is not empty"),
+            Err(error) => reader.problem(
+                &of_file,
+                &path,
+                &format!("a file that can be read: {error}"),
+            ),
+        }
+    }
+}
+
+/// Returns the names under which the root user and the password were found.
+fn read_aliases(RoleReader { reader, .. }: &mut RoleReader) -> [&'static str; 2] {
+    let used = ALIASES.map(|(name, others)| {
+        let names = std::iter::once(&name).chain(others);
+        let found: Vec<_> = names
+            .filter_map(|it| Some((*it, reader.optional_unlisted(it)?)))
+            .collect();
+        let Some((used, value)) = found.into_iter().next() else {
+            return name;
+        };
+        reader.inherit(name, value, used);
+        used
+    });
+    [used[0], used[1]]
+}
+
+/// Lowers the default budget for bodies to a quarter of a container's memory.
+fn fit_memory(reader: &mut RoleReader) {
+    let usual: u64 = reader
+        .role
+        .default("BODY_BUDGET")
+        .parse()
+        .unwrap_or_default();
+    let fitting = system::memory_limit().map(|limit| (limit / 4).clamp(32 << 20, usual));
+    if let (Some(bytes), None) = (fitting, reader.given("BODY_BUDGET")) {
+        let name = reader.role.variable("BODY_BUDGET");
+        reader.reader.inherit(&name, bytes.to_string(), &name);
+    }
+}
+
+fn root_key(
+    reader: &mut RoleReader,
+    [user_name, password_name]: [&str; 2],
+) -> Option<NewAccessKey> {
+    let (id, reader) = (reader.text("ROOT_USER"), &mut reader.reader);
+    let secret = reader.optional_unlisted(ROOT_PASSWORD).unwrap_or_default();
+    if id.is_empty() && secret.is_empty() {
+        return None;
+    }
+    let key = NewAccessKey {
+        id,
+        secret: text::trimmed(&secret).into(),
+        user: ADMIN.into(),
+    };
+    if !domain::secret::is_key_name(&key.id) {
+        reader.problem(
+            user_name,
+            &key.id,
+            "1 to 64 letters, digits, '.', '_' or '-'",
+        );
+    } else if let Some(problem) = key.problem() {
+        reader.problem(password_name, "(secret)", &format!("a password: {problem}"));
+    }
+    Some(key)
+}
+
+fn buckets(reader: &mut RoleReader) -> Vec<(String, bool)> {
+    let mut buckets = Vec::new();
+    for entry in reader
+        .text("BUCKETS")
+        .split([',', ';', ' '])
+        .filter(|it| !it.is_empty())
+    {
+        let (name, access) = entry.split_once(':').unwrap_or((entry, "private"));
+        if let Some(problem) = problem_with_name(name) {
+            reader.problem(
+                "BUCKETS",
+                entry,
+                &format!("the name of a bucket. {problem}"),
+            );
+        } else if !["private", "none", "public", "download"].contains(&access) {
+            reader.problem("BUCKETS", entry, "NAME, or NAME:public for anonymous reads");
+        }
+        buckets.push((name.into(), ["public", "download"].contains(&access)));
+    }
+    buckets
+}
+
+fn tls_files(directory: &str) -> Option<ServerFiles> {
+    let pair = |(cert, key)| Pair {
+        cert: Path::new(directory).join(cert),
+        key: Path::new(directory).join(key),
+    };
+    let pairs = [("public.crt", "private.key"), ("tls.crt", "tls.key")].map(pair);
+    let pair = pairs.into_iter().find(|it| it.cert.exists())?;
+    Some(ServerFiles {
+        pair,
+        client_ca: None,
+    })
+}
+
+/// Returns `host:port`. The port can be left out.
+fn cluster_port(text: &str) -> Option<String> {
+    let authority: http::uri::Authority = text.parse().ok()?;
+    let has_port = authority.host().len() < text.len();
+    let port = if has_port {
+        authority.port_u16()?
+    } else {
+        9002
+    };
+    (!authority.host().is_empty()).then(|| format!("{}:{port}", authority.host()))
+}
+
+fn list(text: &str) -> Vec<String> {
+    let entries = text.split(',').map(str::trim).filter(|it| !it.is_empty());
+    entries.map(String::from).collect()
+}

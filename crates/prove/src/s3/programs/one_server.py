@@ -1,0 +1,98 @@
+"""One server, as a compose file for MinIO starts it, and as it grows out of `kvfs up`."""
+import atexit
+import json
+import os
+import subprocess
+import urllib.error
+import urllib.request
+
+import machines
+from botocore.exceptions import ClientError
+from machines import ROOT, Machine
+from stores import KVFS, running, until
+
+atexit.register(machines.end_all)
+
+
+def http(machine, path, data=None, method=None, **headers):
+    request = urllib.request.Request(f"http://{machine.place.s3}{path}", data, {name.replace("_", "-"): it for name, it in headers.items()}, method=method)
+    try:
+        with urllib.request.urlopen(request) as response:
+            return response.status, response.read(), response.headers
+    except urllib.error.HTTPError as error:
+        return error.code, error.read(), error.headers
+
+
+def is_refused(store):
+    try:
+        return not store.s3.list_buckets()
+    except ClientError as error:
+        return error.response["Error"]["Code"] == "InvalidAccessKeyId"
+
+
+with open("password", "w") as file:
+    file.write("\ufeffminioadmin\r\n")
+one = Machine("one", MINIO_ROOT_USER="minioadmin", MINIO_ROOT_PASSWORD_FILE=os.path.abspath("password"))
+one.settings |= dict(KVFS_BUCKETS="uploads, assets:public", KVFS_CORS_ORIGINS="https://app.test/")
+s3 = one.start().ready().store("minioadmin", "minioadmin").s3
+for bucket in "uploads", "assets":
+    s3.put_object(Bucket=bucket, Key="a", Body=b"hello")
+assert [http(one, path)[0] for path in ["/assets/a", "/uploads/a", "/assets", "/minio/health/ready", "/metrics"]] == [200, 403, 403, 200, 401]
+assert http(one, "/assets/a", origin="https://app.test")[2]["access-control-allow-origin"] == "https://app.test"
+assert not http(one, "/assets/a", origin="https://other.test")[2]["access-control-allow-origin"]
+session = json.loads(http(one, "/v1/session", b'{"id": "minioadmin", "secret": "minioadmin"}')[1])["session"]
+assert http(one, "/v1/admin/servers", authorization=f"Bearer {session}")[0] == 200
+assert http(one, "/v1/admin/servers")[0] == 401
+until(lambda: b"unprotected: one disk" in subprocess.check_output([KVFS, "status"], cwd="one"))
+one.kvfs("status", "--check", code=10)
+
+# A new root key replaces the old one, and a new cluster secret keeps all keys.
+one.stop()
+one.settings = dict(ROOT, KVFS_CLUSTER_SECRET="another secret of the cluster")
+assert one.start().ready().store().s3.get_object(Bucket="uploads", Key="a")["Body"].read() == b"hello"
+until(lambda: is_refused(one.store("minioadmin", "minioadmin")))
+other = one.kvfs("keys", "create", "admin")
+one.stop()
+one.settings = dict(KVFS_CLUSTER_SECRET="a third secret of the cluster", KVFS_OLD_CLUSTER_SECRET="another secret of the cluster")
+one.start().ready().stop()
+del one.settings["KVFS_OLD_CLUSTER_SECRET"]
+until(one.start().ready().store(other["id"], other["secret"]).s3.list_buckets)
+one.stop()
+
+# Without its metadata, it does not say that the store is empty.
+os.rename("one/kvfs-data/meta", "meta")
+one.start()
+until(lambda: b"no server with its metadata" in http(one, "/readyz")[1])
+one.stop()
+
+for nth, (settings, named) in enumerate([
+    (dict(MINIO_ROOT_USER="a", MINIO_ROOT_PASSWORD="short"), "MINIO_ROOT_PASSWORD"),
+    (dict(KVFS_ROOT_USER="a"), "KVFS_ROOT_PASSWORD"),
+    (dict(KVFS_BUCKETS="a_b"), "KVFS_BUCKETS"),
+    (dict(KVFS_JOIN="127.0.0.1:1"), "KVFS_CLUSTER_SECRET"),
+    (dict(KVFS_ALLOW_SHARED_DISK="false"), "same file system"),
+]):
+    assert named in Machine(f"wrong{nth}", 2, **settings).refusal(), settings
+os.makedirs("old/disk0/.minio.sys")
+assert "kvfs import" in Machine("old", 1).refusal()
+
+grown = Machine("grown", **ROOT)
+with running([KVFS, "up", "--addr", "127.0.0.1:0"], cwd="grown"):
+    grown.kvfs("ready", "--wait", "60s")
+    grown.kvfs("put", "../password", "demo/a")
+secret = grown.start().ready().kvfs("cluster", "token")
+second = Machine("second", KVFS_JOIN=secret["join"], KVFS_CLUSTER_SECRET=secret["secret"]).start().ready()
+assert b"minioadmin" in second.store().s3.get_object(Bucket="demo", Key="a")["Body"].read()
+second.until("a learner", lambda it: [(len(one["disks"]), bool(one["coordinator"])) for one in it] == [(3, True), (1, True)], "cluster", "list")
+second.until_safe()
+
+# Another cluster with the same secret stays apart, also while this one has no leader.
+other = Machine("other", KVFS_CLUSTER_SECRET=secret["secret"], KVFS_BUCKETS="other", **ROOT).start().ready()
+other.stop()
+other.settings["KVFS_JOIN"] = second.place.cluster
+other.start().ready()
+until(lambda: "another cluster" in second.log())
+grown.stop()
+second.kvfs("cluster", "list", code=5)
+assert "kvfs server" in grown.kvfs("up", code=1)
+print("one server works with the variables of MinIO, and grows out of `kvfs up`")

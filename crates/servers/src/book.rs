@@ -1,0 +1,216 @@
+//! The address book: which server has last answered at which address.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+/// The most servers in a book. The one that has been silent for the longest time makes room.
+pub const MAX_SERVERS: usize = 256;
+
+/// A server that has not answered for this time is down, and another process can take its name.
+const DOWN_AFTER: Duration = Duration::from_secs(4);
+
+/// What a server says about itself.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Profile {
+    /// Its name.
+    pub name: String,
+    /// A random number for this process. It tells a server from its clone.
+    pub run: u64,
+    /// The id of its coordinator, if that belongs to a group.
+    pub member: Option<u64>,
+    /// Whether it has ever been part of a cluster.
+    pub has_cluster: bool,
+    /// The id of its cluster, once it knows that.
+    pub cluster: Option<String>,
+}
+
+impl Profile {
+    /// Returns whether the two belong to different clusters. Those can have the same secret.
+    pub fn is_foreign_to(&self, other: &Self) -> bool {
+        self.cluster.is_some() && other.cluster.is_some() && self.cluster != other.cluster
+    }
+}
+
+/// A server, as another one has seen it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sighting {
+    /// Its last answer.
+    pub profile: Profile,
+    /// The address of its cluster port.
+    pub address: String,
+    /// Whether it answers.
+    pub is_up: bool,
+}
+
+struct Entry {
+    profile: Profile,
+    address: String,
+    /// `None` if only an earlier process has seen it.
+    seen: Option<Instant>,
+}
+
+impl Entry {
+    fn is_up(&self) -> bool {
+        self.seen.is_some_and(|seen| seen.elapsed() < DOWN_AFTER)
+    }
+}
+
+/// The servers that this one knows, including itself.
+pub struct AddressBook {
+    own: Mutex<Sighting>,
+    others: Mutex<BTreeMap<String, Entry>>,
+    /// Addresses to try once.
+    hints: Mutex<BTreeSet<String>>,
+}
+
+impl AddressBook {
+    /// Creates the book of a server that reaches itself at `address`. `saved` is an earlier result
+    /// of [`Self::addresses`].
+    pub fn new(profile: Profile, address: String, saved: BTreeMap<String, String>) -> Self {
+        let entry = |(name, address): (String, String)| {
+            let profile = Profile {
+                name: name.clone(),
+                has_cluster: true,
+                ..Profile::default()
+            };
+            (
+                name,
+                Entry {
+                    profile,
+                    address,
+                    seen: None,
+                },
+            )
+        };
+        Self {
+            own: Mutex::new(Sighting {
+                profile,
+                address,
+                is_up: true,
+            }),
+            others: Mutex::new(saved.into_iter().map(entry).collect()),
+            hints: Mutex::default(),
+        }
+    }
+
+    /// Returns what this server says about itself.
+    pub fn own(&self) -> Profile {
+        self.own.lock().profile.clone()
+    }
+
+    /// Changes what this server says about itself.
+    pub fn change_own(&self, change: impl FnOnce(&mut Profile)) {
+        change(&mut self.own.lock().profile);
+        let own = self.own();
+        self.others
+            .lock()
+            .retain(|_, it| !it.profile.is_foreign_to(&own));
+    }
+
+    /// Returns the other servers, by name.
+    pub fn others(&self) -> Vec<Sighting> {
+        let sighting = |entry: &Entry| Sighting {
+            profile: entry.profile.clone(),
+            address: entry.address.clone(),
+            is_up: entry.is_up(),
+        };
+        self.others.lock().values().map(sighting).collect()
+    }
+
+    /// Returns all servers, this one first.
+    pub fn all(&self) -> Vec<Sighting> {
+        let own = self.own.lock().clone();
+        [own].into_iter().chain(self.others()).collect()
+    }
+
+    /// Returns the addresses of the other servers, by name.
+    pub fn addresses(&self) -> BTreeMap<String, String> {
+        let others = self.others().into_iter();
+        others.map(|it| (it.profile.name, it.address)).collect()
+    }
+
+    /// Returns the address of a server.
+    pub fn address_of(&self, name: &str) -> Option<String> {
+        let own = self.own.lock().clone();
+        let other = || Some(self.others.lock().get(name)?.address.clone());
+        (own.profile.name == name)
+            .then_some(own.address)
+            .or_else(other)
+    }
+
+    /// Records an answer. While a server answers at its address, that stays.
+    pub(crate) fn note(&self, profile: Profile, address: &str) {
+        if profile.name == self.own().name {
+            return;
+        }
+        let mut others = self.others.lock();
+        match others.get(&profile.name) {
+            Some(known) if known.address == address => {}
+            Some(known) if known.is_up() => return,
+            _ => tracing::info!(name = profile.name, address, "found a server"),
+        }
+        let (address, seen) = (address.into(), Some(Instant::now()));
+        others.insert(
+            profile.name.clone(),
+            Entry {
+                profile,
+                address,
+                seen,
+            },
+        );
+        let silent = others.iter().min_by_key(|(_, entry)| entry.seen);
+        if let Some(name) = silent
+            .map(|it| it.0.clone())
+            .filter(|_| others.len() > MAX_SERVERS)
+        {
+            others.remove(&name);
+        }
+    }
+
+    /// Records that a server may have this address.
+    pub(crate) fn hint(&self, name: &str, address: &str) {
+        let is_known = self.others.lock().get(name).is_some_and(Entry::is_up);
+        let mut hints = self.hints.lock();
+        if !is_known && name != self.own().name && hints.len() < MAX_SERVERS {
+            hints.insert(address.into());
+        }
+    }
+
+    /// Returns the addresses to greet next.
+    pub(crate) fn take_addresses(&self) -> BTreeSet<String> {
+        let mut addresses = std::mem::take(&mut *self.hints.lock());
+        addresses.extend(self.addresses().into_values());
+        addresses
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_name_moves_only_when_its_address_is_silent() {
+        let profile = |name: &str| Profile {
+            name: name.into(),
+            ..Profile::default()
+        };
+        let book = AddressBook::new(
+            profile("a"),
+            "a:1".into(),
+            [("b".into(), "old:1".into())].into(),
+        );
+        assert_eq!(book.address_of("b").unwrap(), "old:1");
+        for (name, address) in [("b", "new:1"), ("b", "clone:1"), ("a", "clone:2")] {
+            book.note(profile(name), address);
+        }
+        assert_eq!(book.address_of("a").unwrap(), "a:1");
+        assert_eq!(book.address_of("b").unwrap(), "new:1");
+        tokio::time::advance(DOWN_AFTER).await;
+        book.note(profile("b"), "later:1");
+        assert_eq!(book.address_of("b").unwrap(), "later:1");
+    }
+}

@@ -1,0 +1,138 @@
+//! Servers greet each other, to learn who has which address.
+//!
+//! A greeting and its answer both contain the sender, and the servers that it has seen. Those are
+//! only hints. A book gets an address when its own server has had an answer there. So one address
+//! of one running server is enough to find all others, and for all others to find the caller.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::{ConnectInfo, State};
+use axum::routing::post;
+use axum::{Json, Router};
+use client::{Ask, Http};
+use futures_util::future::join_all;
+use http::Method;
+use serde::{Deserialize, Serialize};
+
+use crate::{AddressBook, Profile, Sighting, names};
+
+/// The path on the cluster port.
+pub const PATH: &str = "/v1/servers/greeting";
+
+/// Time between two rounds of greetings.
+pub const EVERY: Duration = Duration::from_secs(1);
+
+/// Time in which a server must answer.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A greeting, or its answer.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Greeting {
+    /// The sender.
+    pub profile: Profile,
+    /// Its cluster port.
+    pub port: u16,
+    /// The address that it wants to be reached at, in place of the one that it calls from.
+    pub advertised: Option<String>,
+    /// The other servers that it has seen.
+    pub others: Vec<Sighting>,
+}
+
+/// The answers of a round, or why there was none, by address.
+pub type Answers = BTreeMap<String, Result<Greeting, String>>;
+
+/// Greets other servers, and answers them.
+#[derive(Clone)]
+pub struct Greeter {
+    /// Gets what is learned.
+    pub book: Arc<AddressBook>,
+    /// Connects to cluster ports.
+    pub http: Http,
+    /// The addresses of `--join`.
+    pub join: Vec<String>,
+    /// See [`Greeting::port`].
+    pub port: u16,
+    /// See [`Greeting::advertised`].
+    pub advertised: Option<String>,
+}
+
+impl Greeter {
+    /// Returns the router for [`PATH`]. The caller must check the signatures of its requests.
+    pub fn router(&self) -> Router {
+        Router::new()
+            .route(PATH, post(answer))
+            .with_state(self.clone())
+    }
+
+    /// Greets all known addresses once.
+    pub async fn round(&self) -> Answers {
+        let mut addresses = self.book.take_addresses();
+        addresses.extend(self.join.iter().cloned());
+        let body = serde_json::to_vec(&self.greeting()).unwrap_or_default();
+        let ask = Ask::new(Method::POST, PATH)
+            .header("content-type", "application/json")
+            .body(body);
+        let answers = join_all(addresses.iter().map(|address| self.greet(address, &ask))).await;
+        addresses.into_iter().zip(answers).collect()
+    }
+
+    async fn greet(&self, address: &str, ask: &Ask) -> Result<Greeting, String> {
+        let reply = tokio::time::timeout(TIMEOUT, self.http.send(address, ask)).await;
+        let reply = reply.map_err(|_| format!("{address} does not answer"))?;
+        let reply = reply.map_err(|error| error.to_string())?;
+        let answer = serde_json::from_slice::<Greeting>(&reply.body).ok();
+        let answer = answer.filter(|it| names::is_name(&it.profile.name));
+        let answer = answer.ok_or_else(|| format!("{address}: {}", reply.text()))?;
+        if answer.profile.is_foreign_to(&self.book.own()) {
+            return Err(format!(
+                "{address} belongs to another cluster with the same secret"
+            ));
+        }
+        self.book.note(answer.profile.clone(), address);
+        self.take_hints(&answer);
+        Ok(answer)
+    }
+
+    fn greeting(&self) -> Greeting {
+        let mut others = self.book.others();
+        others.retain(|it| it.is_up);
+        Greeting {
+            profile: self.book.own(),
+            port: self.port,
+            advertised: self.advertised.clone(),
+            others,
+        }
+    }
+
+    fn take_hints(&self, greeting: &Greeting) {
+        for other in &greeting.others {
+            self.book.hint(&other.profile.name, &other.address);
+        }
+    }
+}
+
+async fn answer(
+    State(greeter): State<Greeter>,
+    ConnectInfo(caller): ConnectInfo<SocketAddr>,
+    Json(greeting): Json<Greeting>,
+) -> Json<Greeting> {
+    let seen = SocketAddr::new(caller.ip().to_canonical(), greeting.port).to_string();
+    if greeting.profile.is_foreign_to(&greeter.book.own()) {
+        let name = &greeting.profile.name;
+        tracing::warn!(
+            name,
+            seen,
+            "a server of another cluster has the same secret"
+        );
+    } else {
+        greeter.book.hint(
+            &greeting.profile.name,
+            greeting.advertised.as_ref().unwrap_or(&seen),
+        );
+        greeter.take_hints(&greeting);
+    }
+    Json(greeter.greeting())
+}

@@ -1,0 +1,24 @@
+//! How the servers of a cluster find and trust each other, and which of them vote.
+//!
+//! The metadata contains no network address of a server, only its name ([`names`]). Servers greet
+//! each other every second ([`greeting`]), and note who answers where in an [`AddressBook`]. Each
+//! connection looks its name up there, and checks it against the certificate of the other side
+//! ([`trust`]). So addresses can change, even all at once, without a change of the metadata, and a
+//! request never reaches the wrong server.
+//!
+//! Every server has a coordinator, which waits until the leader adds it to the group ([`votes`]).
+//!
+//! Cost: each server sends each other one a small request per second. A book has room for
+//! [`MAX_SERVERS`].
+
+mod book;
+mod connector;
+pub mod greeting;
+pub mod listing;
+pub mod names;
+pub mod start;
+pub mod trust;
+pub mod votes;
+
+pub use book::{AddressBook, MAX_SERVERS, Profile, Sighting};
+pub use connector::ByName;

@@ -1,0 +1,111 @@
+//! Decides whether a server without metadata creates a cluster, joins one, or waits.
+//!
+//! A second cluster would say that no object exists. So a server that has ever been part of one
+//! never creates another, and a list in `--join` leads to a new cluster only if all of its servers
+//! answer and are empty.
+
+use std::collections::BTreeSet;
+
+use crate::Profile;
+use crate::greeting::{Answers, Greeting};
+
+/// The next step of a server.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Start {
+    /// It creates a cluster.
+    Create,
+    /// It registers with the cluster that has this id.
+    Join(String),
+    /// It asks again later, for this reason.
+    Wait(String),
+}
+
+/// Returns the next step, after a round of greetings. `join` are the addresses of `--join`.
+pub fn decide(own: &Profile, join: &[String], answers: &Answers) -> Start {
+    let answered = || answers.values().flatten();
+    let is_twin = |it: &Profile| it.name == own.name && it.run != own.run;
+    let has_twin =
+        |it: &Greeting| is_twin(&it.profile) || it.others.iter().any(|it| is_twin(&it.profile));
+    if answered().any(has_twin) {
+        return Start::Wait(format!(
+            "another server has the name {}; stop it, or set KVFS_NAME",
+            own.name
+        ));
+    }
+    let profiles = answered().map(|it| &it.profile).chain([own]);
+    let members = profiles.filter(|it| it.member.is_some() && !it.is_foreign_to(own));
+    let mut clusters: BTreeSet<_> = members.filter_map(|it| it.cluster.clone()).collect();
+    match clusters.pop_first() {
+        Some(cluster) if clusters.is_empty() => return Start::Join(cluster),
+        Some(_) => return Start::Wait("the servers that answer belong to several clusters".into()),
+        None => {}
+    }
+
+    let problems = answers.values().filter_map(|it| it.as_ref().err());
+    let problems = problems.cloned().collect::<Vec<_>>().join("; ");
+    if !problems.is_empty() {
+        return Start::Wait(problems);
+    }
+    if own.has_cluster || answered().any(|it| it.profile.has_cluster) {
+        let reason = "there are disks of a cluster, but no server with its metadata was found: \
+                      name one with --join, mount the data directory, or restore it with \
+                      `kvfs meta restore --from-nodes DISK/kvfs`";
+        return Start::Wait(reason.into());
+    }
+    match founders(own, join, answers).first() {
+        _ if join.is_empty() => Start::Create,
+        Some(first) if *first == own.name => Start::Create,
+        Some(first) => Start::Wait(format!("the server {first} creates the cluster")),
+        None => Start::Wait("no server in --join has a cluster yet".into()),
+    }
+}
+
+/// Returns the names of the servers in `join`, if this server is one of them.
+pub fn founders(own: &Profile, join: &[String], answers: &Answers) -> BTreeSet<String> {
+    let listed = join.iter().filter_map(|it| answers.get(it)?.as_ref().ok());
+    let names: BTreeSet<_> = listed.map(|it| it.profile.name.clone()).collect();
+    Some(names)
+        .filter(|it| it.contains(&own.name))
+        .unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A name, and `+` for a member, `*` for one with disks of a cluster, `'` for another process.
+    fn profile(word: &str) -> Profile {
+        Profile {
+            name: word[..1].into(),
+            run: word.ends_with('\'').into(),
+            member: word.ends_with('+').then_some(1),
+            has_cluster: word.ends_with(['+', '*']),
+            cluster: word.ends_with('+').then(|| word.contains('x').to_string()),
+        }
+    }
+
+    #[test]
+    fn no_second_cluster_is_created() {
+        #[rustfmt::skip]
+        let table = [
+            ("a", "", "Create"), ("a*", "", "Wait"), ("a+", "?", "Join"),
+            ("a", "a b c", "Create"), ("b", "a b c", "Wait"), ("a", "b c", "Wait"),
+            ("a", "a b ?", "Wait"), ("a", "a b* c", "Wait"), ("a*", "a* b c", "Wait"),
+            ("a", "a b+ ?", "Join"), ("d*", "b+", "Join"), ("a", "b+ x+", "Wait"),
+            ("a+", "x+", "Join(\"false"), ("a", "a' b+", "Wait"),
+        ];
+        for (own, listed, expected) in table {
+            let join: Vec<String> = listed.split_whitespace().map(Into::into).collect();
+            let answer = |word: &String| match &**word {
+                "?" => Err("silent".into()),
+                word => Ok(Greeting {
+                    profile: profile(word),
+                    ..Greeting::default()
+                }),
+            };
+            let answers = join.iter().map(|it| (it.clone(), answer(it))).collect();
+            let found = format!("{:?}", decide(&profile(own), &join, &answers));
+            assert!(found.starts_with(expected), "{own} with {listed}: {found}");
+        }
+    }
+}

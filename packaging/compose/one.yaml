@@ -1,0 +1,15 @@
+# One server: KVFS_ROOT_PASSWORD=... docker compose --file packaging/compose/one.yaml up
+name: kvfs
+services:
+  kvfs:
+    build: ../..
+    image: kvfs
+    restart: unless-stopped
+    ports: ["9000:9000"]
+    volumes: ["data:/data"]
+    environment:
+      KVFS_ROOT_USER: app
+      KVFS_ROOT_PASSWORD: ${KVFS_ROOT_PASSWORD:?at least 8 characters}
+      KVFS_BUCKETS: uploads,assets:public
+volumes:
+  data:

@@ -1,0 +1,101 @@
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ .Release.Name }}
+  labels: {{- include "kvfs.selector" . | nindent 4 }}
+spec:
+  replicas: {{ .Values.replicas }}
+  serviceName: {{ .Release.Name }}-servers
+  # No pod is ready before the others run.
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels: {{- include "kvfs.selector" . | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- include "kvfs.selector" . | nindent 8 }}
+    spec:
+      # A Service named kvfs would set variables that begin with KVFS_.
+      enableServiceLinks: false
+      automountServiceAccountToken: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile:
+          type: RuntimeDefault
+      imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
+      nodeSelector: {{ toJson .Values.nodeSelector }}
+      tolerations: {{ toJson .Values.tolerations }}
+      {{- if .Values.onePerHost }}
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {{- include "kvfs.selector" . | nindent 18 }}
+      {{- end }}
+      containers:
+        - name: kvfs
+          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          args:
+            - server
+            {{- range until (int .Values.disks.count) }}
+            - /disks/{{ . }}
+            {{- end }}
+          envFrom:
+            - secretRef:
+                name: {{ include "kvfs.secret" . }}
+          env:
+            - name: KVFS_JOIN
+              value: {{ include "kvfs.join" . | quote }}
+            - name: KVFS_BUCKETS
+              value: {{ join "," .Values.buckets | quote }}
+            {{- range $name, $value := .Values.env }}
+            - name: {{ $name }}
+              value: {{ $value | quote }}
+            {{- end }}
+          ports:
+            - { name: s3, containerPort: 9000 }
+            - { name: cluster, containerPort: 9002 }
+          startupProbe:
+            httpGet: { path: /healthz, port: s3 }
+            periodSeconds: 2
+            failureThreshold: 300
+          livenessProbe:
+            httpGet: { path: /healthz, port: s3 }
+            timeoutSeconds: 5
+          readinessProbe:
+            httpGet: { path: /readyz, port: s3 }
+            periodSeconds: 3
+          resources: {{ toJson .Values.resources }}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+          volumeMounts:
+            - { name: metadata, mountPath: /data }
+            {{- range until (int .Values.disks.count) }}
+            - { name: disk-{{ . }}, mountPath: /disks/{{ . }} }
+            {{- end }}
+  volumeClaimTemplates:
+    - metadata:
+        name: metadata
+      spec: {{- include "kvfs.claim" .Values.metadata | nindent 8 }}
+    {{- range until (int .Values.disks.count) }}
+    - metadata:
+        name: disk-{{ . }}
+      spec: {{- include "kvfs.claim" $.Values.disks | nindent 8 }}
+    {{- end }}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: {{ .Release.Name }}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {{- include "kvfs.selector" . | nindent 6 }}

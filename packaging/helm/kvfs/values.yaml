@@ -1,0 +1,48 @@
+# Number of servers. Before you lower it, run `kvfs cluster remove` for the last ones.
+replicas: 3
+
+image:
+  repository: kvfs
+  # Default: the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# Required: a Secret with the key KVFS_CLUSTER_SECRET. Each of its keys becomes a variable, so it can
+# also have KVFS_ROOT_USER, KVFS_ROOT_PASSWORD and KVFS_METRICS_TOKEN.
+existingSecret: ""
+
+# Buckets to create. NAME:public allows anonymous reads.
+buckets: []
+# Further settings, such as KVFS_REDUNDANCY: 4+2.
+env: {}
+
+# An empty storageClass means the default one.
+metadata:
+  size: 10Gi
+  storageClass: ""
+disks:
+  count: 1
+  size: 100Gi
+  storageClass: ""
+
+resources:
+  requests:
+    memory: 1Gi
+# Whether two servers must be on different hosts. They count as different failure domains.
+onePerHost: true
+nodeSelector: {}
+tolerations: []
+
+service:
+  type: ClusterIP
+  port: 9000
+ingress:
+  enabled: false
+  host: ""
+  className: ""
+  tlsSecret: ""
+  annotations: {}
+# For the Prometheus operator. It needs KVFS_METRICS_TOKEN in the Secret.
+serviceMonitor:
+  enabled: false

@@ -16,6 +16,7 @@ mod devices;
 pub mod durations;
 #[cfg(test)]
 mod fuzz;
+mod half_close;
 mod heads;
 mod interim;
 pub mod logging;

@@ -12,6 +12,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -34,6 +35,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tower::ServiceExt;
 
+use crate::half_close::HalfClose;
 use crate::heads::{HeadWatch, Turns};
 use crate::paced::{PacedBody, PacedStream, Slowest};
 use crate::proxies::TrustedProxies;
@@ -67,9 +69,9 @@ pub struct ServerOptions {
     /// above about twice this size, the response is 431. Bodies of responses are sent without
     /// copying them.
     pub buffer_bytes: usize,
-    /// Whether the clients are other people's programs. They must send a `Host`, and get their
-    /// response after they have closed their sending side. Processes of the cluster close a
-    /// connection to cancel a request.
+    /// Whether the clients are other people's programs. They must send a `Host`, and get a prompt
+    /// response also after they have closed their sending side. Processes of the cluster close a
+    /// connection to cancel a request at once.
     pub is_public: bool,
     /// The proxies whose headers about the client count.
     pub proxies: TrustedProxies,
@@ -293,6 +295,8 @@ pub async fn serve_stream<S>(
     };
     let next = takeover.next.clone();
     let (interim, unread) = (reader.interim.clone(), reader.unread.clone());
+    let is_handling = Arc::new(AtomicBool::new(false));
+    let handling = is_handling.clone();
     let service = service_fn(move |mut request: Request<hyper::body::Incoming>| {
         if request.headers().contains_key(header::UPGRADE) {
             request.extensions_mut().insert(takeover.clone());
@@ -303,8 +307,11 @@ pub async fn serve_stream<S>(
         let request =
             request.map(|body| PacedBody::body(body, window, slowest.clone(), unread.clone()));
         let answering = answer(router.clone(), request, options.is_public);
+        let handling = handling.clone();
+        handling.store(options.is_public, Ordering::Relaxed);
         async move {
             let mut response = answering.await?;
+            handling.store(false, Ordering::Relaxed);
             if lacks_interim || unread.get() && response.status().as_u16() >= 400 {
                 let close = HeaderValue::from_static("close");
                 response.headers_mut().insert(header::CONNECTION, close);
@@ -321,9 +328,8 @@ pub async fn serve_stream<S>(
         .timer(TokioTimer::new())
         .header_read_timeout(options.idle_timeout)
         .max_buf_size(options.buffer_bytes.max(8 << 10)) // Hyper panics below 8 KiB.
-        .half_close(options.is_public)
         .writev(true)
-        .serve_connection(TokioIo::new(reader), service)
+        .serve_connection(TokioIo::new(HalfClose::new(reader, is_handling)), service)
         .with_upgrades();
     // The connection is dropped at the end of this block. Otherwise `next` would never end if the
     // response 101 could not be sent.

@@ -63,8 +63,8 @@ fn names(native: &Native) -> Vec<Case> {
     let table: [(&str, &str, &str, u16, &str); 30] = [
         ("an unknown path", "GET", "/v1/nothing", 404, "no such path"),
         // Paths that do not begin with `/v1/` belong to S3, which does not know our signature.
-        ("the root", "GET", "/", 501, "NotImplemented"),
-        ("a version that is not there", "GET", "/v2/o/b/k", 501, "NotImplemented"),
+        ("the root", "GET", "/", 403, "AccessDenied"),
+        ("a version that is not there", "GET", "/v2/o/b/k", 404, "NoSuchBucket"),
         ("a bucket without a key", "GET", "/v1/o/b", 400, "bucket and key required"),
         ("an empty key", "GET", "/v1/o/b/", 400, "bucket and key required"),
         ("an empty bucket", "GET", "/v1/o//k", 400, "bucket name"),

@@ -112,7 +112,19 @@ pub fn with_bucket() -> Cluster {
 #[test]
 fn a_header_cannot_be_signed_twice() {
     let store = with_bucket();
-    let response = User::admin(&store).ask("GET /docs", &[("a", "1"), ("a", "1")], "");
+    let unsigned = Unsigned {
+        method: "GET",
+        host: "kvfs",
+        path: "/docs",
+        query: &[],
+        headers: &[("a", "1".into())],
+        payload: None,
+    };
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
+    let key = User::admin(&store).key;
+    let query = key.presign(&unsigned, now.as_millis() as u64, 600);
+    let target = format!("/docs?{}", query.replace("=a%3B", "=a%3Ba%3B"));
+    let response = store.raw("GET", &target, &[("a", "1")], b"");
     expect(&response, 400, "contains a twice");
 }
 

@@ -1,8 +1,8 @@
 //! Gives a client that has closed its sending side a moment to get its response.
 //!
-//! A server cannot tell such a client from one that has given up. The request of that one must be
-//! cancelled, or its put could overwrite a much later one. So the end of the stream is only
-//! delayed: until [`GRACE`] has passed without a byte of the response.
+//! A server cannot tell such a client from one that has given up. So this is only for reads: a put
+//! must be cancelled at once, or it could overwrite a later one. The end of the stream is delayed
+//! until [`GRACE`] has passed without a byte of the response.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;

@@ -69,9 +69,9 @@ pub struct ServerOptions {
     /// above about twice this size, the response is 431. Bodies of responses are sent without
     /// copying them.
     pub buffer_bytes: usize,
-    /// Whether the clients are other people's programs. They must send a `Host`, and get a prompt
-    /// response also after they have closed their sending side. Processes of the cluster close a
-    /// connection to cancel a request at once.
+    /// Whether the clients are other people's programs. They must send a `Host`, and get the
+    /// response to a read also after they have closed their sending side. Processes of the cluster
+    /// close a connection to cancel a request at once.
     pub is_public: bool,
     /// The proxies whose headers about the client count.
     pub proxies: TrustedProxies,
@@ -306,9 +306,10 @@ pub async fn serve_stream<S>(
         let lacks_interim = expects_continue_without_body(&request) && !interim.queue();
         let request =
             request.map(|body| PacedBody::body(body, window, slowest.clone(), unread.clone()));
+        let may_half_close = options.is_public && request.method().is_safe();
         let answering = answer(router.clone(), request, options.is_public);
         let handling = handling.clone();
-        handling.store(options.is_public, Ordering::Relaxed);
+        handling.store(may_half_close, Ordering::Relaxed);
         async move {
             let mut response = answering.await?;
             handling.store(false, Ordering::Relaxed);

@@ -42,12 +42,16 @@ fn each_request_gets_its_response() {
 
     share(&store, &json!({}));
     let put = "PUT /docs/a HTTP/1.1\r\nhost: x\r\nexpect: 100-continue\r\n";
-    let empty = format!("{put}connection: close\r\ncontent-length: 0\r\n\r\n");
+    let empty = format!("{put}content-length: 0\r\n\r\n");
     // A put is cancelled if its client closes the sending side.
     let mut stream = TcpStream::connect(&store.edge().address).unwrap();
     stream.write_all(empty.as_bytes()).unwrap();
     let mut stored = String::new();
-    stream.read_to_string(&mut stored).unwrap();
+    let mut reader = std::io::BufReader::new(stream);
+    while stored.matches("\r\n\r\n").count() < 2 {
+        let read = std::io::BufRead::read_line(&mut reader, &mut stored).unwrap();
+        assert!(read > 0, "{stored}");
+    }
     let expected = "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200";
     assert!(stored.starts_with(expected), "{stored}");
     assert!(!stored.contains("connection: close"), "{stored}");

@@ -93,7 +93,7 @@ impl Watch {
 pub(crate) struct PacedBody {
     inner: hyper::body::Incoming,
     watch: Watch,
-    /// Whether it has ended or failed.
+    /// Whether the body has ended or failed.
     is_over: bool,
     unread: Unread,
 }

@@ -13,7 +13,7 @@ pub const MAX_SERVERS: usize = 256;
 /// A server that has not answered for this time is down, and another process can take its name.
 const DOWN_AFTER: Duration = Duration::from_secs(4);
 
-/// What a server says about itself.
+/// The description that a server gives of itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Profile {
     /// Its name.
@@ -22,7 +22,7 @@ pub struct Profile {
     pub run: u64,
     /// The id of its coordinator, if that belongs to a group.
     pub member: Option<u64>,
-    /// Whether it has ever been part of a cluster.
+    /// Whether the server has ever been part of a cluster.
     pub has_cluster: bool,
     /// The id of its cluster, once it knows that.
     pub cluster: Option<String>,

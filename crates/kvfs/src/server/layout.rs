@@ -41,7 +41,7 @@ pub struct Disk {
     pub slot: u32,
     /// Its mount point. `None` for the node of this number in the data directory.
     pub path: Option<PathBuf>,
-    /// Whether it was added to the cluster. After an operator has removed it, it stays out.
+    /// Whether the disk was added to the cluster. After an operator removes it, it stays out.
     pub is_registered: bool,
     /// Whether this start uses it.
     #[serde(skip)]

@@ -22,7 +22,7 @@ use super::leader::ToLeader;
 use crate::data_dir::DataDir;
 use crate::settings::node_name;
 
-/// What the loops share.
+/// The state that the loops share.
 pub struct Membership {
     pub home: DataDir,
     pub layout: Mutex<Layout>,
@@ -41,7 +41,7 @@ impl Membership {
         layout.save(&self.home)
     }
 
-    /// Greets the other servers for ever, and saves their addresses for the next start.
+    /// Greets the other servers every second, and saves their addresses for the next start.
     pub async fn greet(self: Arc<Self>, greeter: Greeter, answers: watch::Sender<Answers>) {
         let mut ticks = tokio::time::interval(greeting::EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -37,7 +37,7 @@ const EXCLUDED: [&str; 15] = [
 /// The core tests at commit 8f0ae7b.
 const CORE_TESTS: u32 = 485;
 
-/// Further tests, by their names: those of the old signature, and of conditional deletes.
+/// Further tests, by their names: those of Signature Version 2, and of conditional deletes.
 const FURTHER: &str = "aws2 or (test_delete_object and if_match)";
 const FURTHER_TESTS: u32 = 39;
 

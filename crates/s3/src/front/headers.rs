@@ -84,7 +84,7 @@ pub(super) fn with_query<'h>(headers: &'h HeaderMap, query: &str) -> Result<Cow<
         let is_one_of = |names: &[&str]| names.iter().any(|known| known.as_bytes() == name);
         // The JavaScript SDK signs the checksum of an empty body there, and AWS ignores it.
         let is_checksum = is_one_of(&Algorithm::ALL.map(Algorithm::header)) && !is_old_url;
-        // botocore moves these to the query of a URL with the old signature.
+        // botocore moves these to the query of a URL with Signature Version 2.
         let is_moved = ["content-md5", "content-type"]
             .iter()
             .any(|it| it.as_bytes() == name && !sent.contains_key(*it))

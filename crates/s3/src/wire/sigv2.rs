@@ -1,4 +1,4 @@
-//! The old signature (Signature Version 2), in a URL or in the header `Authorization`.
+//! Signature Version 2, in a URL or in the header `Authorization`.
 //!
 //! `boto3` and `s3cmd` still make such URLs unless their users configure something else, and older
 //! programs sign all requests so. It is an HMAC-SHA-1 over the method, the time, the bucket and the

@@ -58,17 +58,19 @@ async fn a_file_without_a_record_stays_if_the_recorded_ones_are_damaged() {
     let is_in = |node: &api::admin::NodeInfo| node.incarnation.is_some();
     cluster.until("it has a directory", &addr(4), is_in).await;
 
-    let view = cluster.coordinator.view(0).await.unwrap();
-    let fourth = view.nodes.iter().find(|node| node.addr == addr(4)).unwrap();
-    let store = cluster.machines.connect(fourth);
-    for (id, bytes) in contents() {
-        store.put(id, Crc32c::of(&bytes), bytes).await.unwrap();
-    }
+    // The damage comes first. The new node's first audit may still run, and it rightly deletes a
+    // file without a record while the recorded ones are good.
     for name in ["1", "2", "3"] {
         each_file(&cluster, name, |file| {
             let length = fs::metadata(file).unwrap().len() as usize;
             fs::write(file, vec![b'x'; length]).unwrap();
         });
+    }
+    let view = cluster.coordinator.view(0).await.unwrap();
+    let fourth = view.nodes.iter().find(|node| node.addr == addr(4)).unwrap();
+    let store = cluster.machines.connect(fourth);
+    for (id, bytes) in contents() {
+        store.put(id, Crc32c::of(&bytes), bytes).await.unwrap();
     }
 
     // The second one would delete what the first one has found.

@@ -37,10 +37,15 @@ impl Ids {
             .get(HEADER_REQUEST_ID)
             .and_then(|value| value.to_str().ok())
             .filter(sane);
-        given.map_or_else(
-            || format!("{:016x}", self.0.fetch_add(ID_STEP, Ordering::Relaxed)).into(),
-            Arc::from,
-        )
+        if let Some(given) = given {
+            return given.into();
+        }
+        let number = self.0.fetch_add(ID_STEP, Ordering::Relaxed);
+        #[cfg(feature = "otlp")]
+        if let Some(parent) = crate::traces::traceparent(headers) {
+            return format!("{parent}-{:08x}", number as u32).into();
+        }
+        format!("{number:016x}").into()
     }
 }
 

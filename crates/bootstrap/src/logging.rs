@@ -55,6 +55,7 @@ pub fn start(filter: Option<&str>, json: bool, role: &str) -> Result<Logging, St
         let requests =
             tracing_subscriber::filter::Targets::new().with_target(REQUESTS, tracing::Level::INFO);
         registry.with(layer.with_filter(requests)).try_init().ok();
+        crate::traces::warn_about_protocol();
         Ok(Logging { traces })
     }
     #[cfg(not(feature = "otlp"))]

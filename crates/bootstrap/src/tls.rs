@@ -209,6 +209,19 @@ impl Pair {
     }
 }
 
+/// Returns the file with the certificates of public authorities: `SSL_CERT_FILE`, or where Linux
+/// distributions keep it.
+pub fn system_cas() -> Option<PathBuf> {
+    let usual = [
+        "/etc/ssl/certs/ca-certificates.crt",
+        "/etc/pki/tls/certs/ca-bundle.crt",
+        "/etc/ssl/ca-bundle.pem",
+        "/etc/ssl/cert.pem",
+    ];
+    let named = crate::text::variable("SSL_CERT_FILE").map(PathBuf::from);
+    named.or_else(|| usual.into_iter().map(PathBuf::from).find(|it| it.exists()))
+}
+
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(aws_lc_rs::default_provider())
 }

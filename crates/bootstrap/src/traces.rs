@@ -1,28 +1,26 @@
 //! Traces for a collector that supports OTLP. Each process adds a span for each request.
 //!
-//! Traces are only sent if `OTEL_EXPORTER_OTLP_ENDPOINT` contains the address of a collector
-//! (`http://127.0.0.1:4318`). Without the cargo feature `otlp`, this module is not compiled. Spans
-//! are sent in batches as protobuf over HTTP. If the collector does not accept them, the library
-//! drops and counts them, so that tracing cannot slow down the process.
+//! Traces are only sent if a variable names a collector (`http://127.0.0.1:4318`). Without the cargo
+//! feature `otlp`, this module is not compiled. Spans are sent in batches as protobuf over HTTP. If
+//! the collector does not accept them, they are dropped, so that tracing cannot slow down the
+//! process.
 //!
 //! Processes need not exchange trace ids, because the trace id is derived from the request id
 //! ([`adopt`]), which is sent anyway. So a put through a gateway, three nodes and a coordinator is
-//! one trace, and its log lines contain the same id.
+//! one trace, and its log lines contain the same id. The id of a request with the header
+//! `traceparent` begins with its value, so its spans join the trace of the caller.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+mod poster;
+
+use std::sync::OnceLock;
 use std::time::Duration;
 
-use async_trait::async_trait;
-use bytes::Bytes;
-use http_body_util::{BodyExt, Full};
-use hyper_util::client::legacy::{Client, connect::HttpConnector};
-use hyper_util::rt::TokioExecutor;
+use http::HeaderMap;
 use opentelemetry::Context;
 use opentelemetry::trace::{
     SpanContext, SpanId, TraceContextExt, TraceFlags, TraceId, TraceState, TracerProvider as _,
 };
-use opentelemetry_http::{HttpClient, HttpError, Request, Response};
-use opentelemetry_otlp::{SpanExporter, WithHttpConfig};
+use opentelemetry_otlp::{Protocol, SpanExporter, WithExportConfig, WithHttpConfig};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::trace::{SdkTracerProvider, Tracer};
 use sha2::{Digest, Sha256};
@@ -30,11 +28,15 @@ use tracing::Span;
 use tracing_opentelemetry::{OpenTelemetryLayer, OpenTelemetrySpanExt};
 use tracing_subscriber::registry::LookupSpan;
 
-/// Environment variable with the collector's address, as defined by OpenTelemetry.
-pub const ENDPOINT: &str = "OTEL_EXPORTER_OTLP_ENDPOINT";
+use self::poster::Poster;
+use crate::text::variable;
 
-/// Whether this process sends traces.
-static SENDS_TRACES: AtomicBool = AtomicBool::new(false);
+/// The length of a `traceparent` of version 00.
+const TRACEPARENT_BYTES: usize = 55;
+
+/// The share of requests without a `traceparent` that count as sampled. Unset if this process sends
+/// no traces.
+static SAMPLED_SHARE: OnceLock<f64> = OnceLock::new();
 
 /// Timeout for sending the last batch when the process ends.
 const LAST_WORDS: Duration = Duration::from_secs(2);
@@ -62,78 +64,112 @@ pub fn layer<S>(service: &str) -> Result<Option<Tracing<S>>, String>
 where
     S: tracing::Subscriber + for<'span> LookupSpan<'span>,
 {
-    let Some(endpoint) = std::env::var(ENDPOINT).ok().filter(|text| !text.is_empty()) else {
+    let is_disabled =
+        variable("OTEL_SDK_DISABLED").is_some_and(|it| it.eq_ignore_ascii_case("true"));
+    let Some((name, endpoint)) = exporter_setting("ENDPOINT").filter(|_| !is_disabled) else {
         return Ok(None);
     };
-    let poster = Poster {
-        runtime: tokio::runtime::Handle::current(),
-        client: Client::builder(TokioExecutor::new()).build_http(),
+    let invalid = |why: String| {
+        format!(
+            "invalid {name}={endpoint:?}: expected an address such as http://127.0.0.1:4318: {why}"
+        )
     };
 
+    let ca = exporter_setting("CERTIFICATE").map(|(_, file)| file.into());
     let exporter = SpanExporter::builder()
         .with_http()
-        .with_http_client(poster)
-        .build();
-    let exporter = exporter.map_err(|error| {
-        format!(
-            "invalid {ENDPOINT}={endpoint:?}: \
-             expected an address such as http://127.0.0.1:4318: {error}"
-        )
-    })?;
-    let resource = Resource::builder()
-        .with_service_name(format!("kvfs-{service}"))
-        .build();
+        .with_protocol(Protocol::HttpBinary)
+        .with_http_client(Poster::to(&endpoint, ca).map_err(invalid)?)
+        .build()
+        .map_err(|error| invalid(error.to_string()))?;
+    let service = variable("OTEL_SERVICE_NAME").unwrap_or_else(|| format!("kvfs-{service}"));
     let provider = SdkTracerProvider::builder()
         .with_batch_exporter(exporter)
-        .with_resource(resource)
+        .with_resource(Resource::builder().with_service_name(service).build())
         .build();
-    SENDS_TRACES.store(true, Ordering::Relaxed);
+    SAMPLED_SHARE.get_or_init(sampled_share);
     let layer = tracing_opentelemetry::layer().with_tracer(provider.tracer("kvfs"));
     Ok(Some((layer, Traces(provider))))
 }
 
-/// Makes `span` part of the trace of the request `id`, if this process sends traces. The trace id
-/// is the beginning of the SHA-256 of `id`.
-pub fn adopt(span: &Span, id: &str) {
-    if !SENDS_TRACES.load(Ordering::Relaxed) {
-        return;
+/// Warns if the settings ask for a protocol that is not supported. Call it when the log runs.
+pub fn warn_about_protocol() {
+    let other = exporter_setting("PROTOCOL").filter(|(_, protocol)| protocol != "http/protobuf");
+    if let Some((name, protocol)) = other.filter(|_| SAMPLED_SHARE.get().is_some()) {
+        tracing::warn!(
+            "{name}={protocol} is not supported: traces are sent as http/protobuf, which \
+            collectors usually accept on port 4318"
+        );
     }
-    let digest = Sha256::digest(id.as_bytes());
-    let mut trace = [0; 16];
-    let mut parent = [0; 8];
-    trace.copy_from_slice(&digest[..16]);
-    parent.copy_from_slice(&digest[16..24]);
-    let trace = TraceId::from_bytes(trace);
-    let parent = SpanId::from_bytes(parent);
-    let context = SpanContext::new(
-        trace,
-        parent,
-        TraceFlags::SAMPLED,
-        true,
-        TraceState::default(),
-    );
+}
+
+/// Returns the `traceparent` of a request, if it is valid and this process sends traces.
+pub fn traceparent(headers: &HeaderMap) -> Option<&str> {
+    SAMPLED_SHARE.get()?;
+    let value = headers.get("traceparent")?.to_str().ok()?;
+    (value.len() == TRACEPARENT_BYTES && caller(value).is_some()).then_some(value)
+}
+
+/// Makes `span` part of the trace of the request `id`, if this process sends traces.
+pub fn adopt(span: &Span, id: &str) {
+    let Some(share) = SAMPLED_SHARE.get() else {
+        return;
+    };
+    let parent = caller(id).unwrap_or_else(|| derived(id, *share));
     // This fails only without a tracing layer, and then there is no trace.
-    span.set_parent(Context::new().with_remote_span_context(context))
+    span.set_parent(Context::new().with_remote_span_context(parent))
         .ok();
 }
 
-/// Sends batches on the runtime of the process, because the library calls this from a thread
-/// without one.
-#[derive(Debug)]
-struct Poster {
-    runtime: tokio::runtime::Handle,
-    client: Client<HttpConnector, Full<Bytes>>,
+/// Returns the name and the value of a setting for traces, or else of that for all signals.
+fn exporter_setting(name: &str) -> Option<(String, String)> {
+    let names = ["TRACES_", ""].map(|signal| format!("OTEL_EXPORTER_OTLP_{signal}{name}"));
+    names
+        .into_iter()
+        .find_map(|name| variable(&name).map(|value| (name, value)))
 }
 
-#[async_trait]
-impl HttpClient for Poster {
-    async fn send_bytes(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
-        let client = self.client.clone();
-        let sending = self.runtime.spawn(async move {
-            let (head, body) = client.request(request.map(Full::new)).await?.into_parts();
-            let body = body.collect().await?.to_bytes();
-            Ok::<_, HttpError>(Response::from_parts(head, body))
-        });
-        sending.await?
+/// Every span has a parent, so the library never asks the root sampler of a parent-based one.
+fn sampled_share() -> f64 {
+    let ratio = || variable("OTEL_TRACES_SAMPLER_ARG")?.parse().ok();
+    match variable("OTEL_TRACES_SAMPLER").as_deref() {
+        Some("parentbased_always_off") => 0.0,
+        Some("parentbased_traceidratio") => ratio().unwrap_or(1.0),
+        _ => 1.0,
     }
+}
+
+/// Parses the `traceparent` at the beginning of `text`.
+fn caller(text: &str) -> Option<SpanContext> {
+    let fields: Vec<_> = text.get(..TRACEPARENT_BYTES)?.split('-').collect();
+    let ["00", trace, span, flags] = fields[..] else {
+        return None;
+    };
+    let is_hex = fields
+        .iter()
+        .all(|it| it.bytes().all(|byte| byte.is_ascii_hexdigit()));
+    let context = remote(
+        TraceId::from_hex(trace).ok()?,
+        SpanId::from_hex(span).ok()?,
+        u8::from_str_radix(flags, 16).ok()? & 1 == 1,
+    );
+    (is_hex && (trace.len(), span.len()) == (32, 16) && context.is_valid()).then_some(context)
+}
+
+/// Returns a parent from the SHA-256 of `id`, so that all processes find the same one.
+fn derived(id: &str, sampled_share: f64) -> SpanContext {
+    let digest = Sha256::digest(id.as_bytes());
+    let trace = TraceId::from_bytes(digest[..16].try_into().expect("16 bytes"));
+    let span = SpanId::from_bytes(digest[16..24].try_into().expect("8 bytes"));
+    let draw = u32::from_be_bytes(digest[24..28].try_into().expect("4 bytes"));
+    remote(
+        trace,
+        span,
+        f64::from(draw) < sampled_share * 2_f64.powi(32),
+    )
+}
+
+fn remote(trace: TraceId, span: SpanId, is_sampled: bool) -> SpanContext {
+    let flags = TraceFlags::default().with_sampled(is_sampled);
+    SpanContext::new(trace, span, flags, true, TraceState::default())
 }

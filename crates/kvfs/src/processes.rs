@@ -266,18 +266,18 @@ impl Plan<'_> {
             ("KVFS_ADMIN_TOKEN", text(&self.secrets.admin)),
             ("EDGE_URLKEY_SECRET", text(&self.secrets.url_key)),
         ];
-        let inherited = [
-            "KVFS_LOG",
-            "KVFS_LOG_FORMAT",
-            "OTEL_EXPORTER_OTLP_ENDPOINT",
-            "PATH",
-        ];
-        let inherited = inherited.map(|name| Some((name, std::env::var(name).ok()?)));
+        let is_inherited = |name: &str| {
+            ["KVFS_LOG", "KVFS_LOG_FORMAT", "PATH"].contains(&name) || name.starts_with("OTEL_")
+        };
+        let inherited = std::env::vars_os().filter_map(|(name, value)| {
+            let name = name.into_string().ok().filter(|name| is_inherited(name))?;
+            Some((name, value.into_string().ok()?))
+        });
         let metrics = self.settings.metrics.token.iter();
         let metrics = metrics.map(|token| ("KVFS_METRICS_TOKEN", text(token)));
         let secrets = secrets.into_iter().chain(metrics);
-        let further = secrets.chain(inherited.into_iter().flatten());
-        variables.extend(further.map(|(name, value)| (name.to_string(), value)));
+        variables.extend(secrets.map(|(name, value)| (name.to_string(), value)));
+        variables.extend(inherited);
         Launch {
             name: name.to_string(),
             binary: self.binary.clone(),

@@ -118,3 +118,36 @@ fn a_request_is_one_trace_in_all_processes() {
         }
     }
 }
+
+#[test]
+fn the_standard_variables_and_traceparent_decide_what_is_sent() {
+    let (collector, spans) = collector();
+    let home = tempfile::tempdir().unwrap();
+    let endpoint = format!("{collector}/v1/traces");
+    let variables = [
+        ("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", endpoint.as_str()),
+        ("OTEL_SERVICE_NAME", "my-store"),
+        ("OTEL_TRACES_SAMPLER", "parentbased_traceidratio"),
+        ("OTEL_TRACES_SAMPLER_ARG", "0"),
+        ("DN_ID", "dn"),
+        ("DN_ADDR", "127.0.0.1:0"),
+        ("DN_DATA_DIR", "dn"),
+    ];
+    let node = support::start(home.path(), "dn", &["dn"], &variables);
+    let sampled = format!("00-{}-{}-01", "41".repeat(16), "42".repeat(8));
+    let unsampled = format!("00-{}-{}-00", "43".repeat(16), "42".repeat(8));
+    for header in [
+        ("X-Request-Id", "unsampled"),
+        ("traceparent", &unsampled),
+        ("traceparent", &sampled),
+    ] {
+        exchange(&node.address, "GET", "/node", &[header], b"");
+    }
+    support::stop(node);
+
+    // The last request is in the last batch, which the node has sent before it ended.
+    let sent: Vec<u8> = spans.try_iter().flatten().collect();
+    let has = |what: &[u8]| sent.windows(what.len()).any(|part| part == what);
+    assert!(has(b"my-store") && has(&[0x41; 16]));
+    assert!(!has(b"unsampled") && !has(&[0x43; 16]));
+}

@@ -12,14 +12,6 @@ use tokio::net::TcpStream;
 
 use crate::error::{Result, TransferError};
 
-/// Files in which Linux distributions keep the certificates of public authorities.
-const SYSTEM_CAS: [&str; 4] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-    "/etc/ssl/cert.pem",
-];
-
 /// The delay before the next address of a name is tried as well (RFC 8305).
 const NEXT_ADDRESS: Duration = Duration::from_millis(250);
 
@@ -86,18 +78,11 @@ impl FarConnector {
         if !endpoint.is_tls {
             return Ok(Self(None));
         }
-        let named = ["AWS_CA_BUNDLE", "SSL_CERT_FILE"].map(bootstrap::text::variable);
-        let named = named.into_iter().flatten().map(PathBuf::from);
-        let system = SYSTEM_CAS
-            .iter()
-            .map(PathBuf::from)
-            .filter(|it| it.exists());
+        let named = bootstrap::text::variable("AWS_CA_BUNDLE").map(PathBuf::from);
         let ca = ca
             .map(Path::to_path_buf)
-            .into_iter()
-            .chain(named)
-            .chain(system)
-            .next();
+            .or(named)
+            .or_else(bootstrap::tls::system_cas);
         let missing = "found no certificates of public authorities; name --ca FILE";
         let ca = ca.ok_or_else(|| TransferError::Invalid(missing.into()))?;
         let tls = ClientTls::open(ClientFiles { ca, pair: None });

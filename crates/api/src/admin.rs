@@ -16,6 +16,7 @@ use crate::warning::Warning;
 
 /// A node, as an operator sees it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct NodeInfo {
     /// Its number.
     pub id: NodeId,
@@ -62,6 +63,7 @@ pub struct NodeInfo {
 
 /// A directory that is not the one that the registry expects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum WrongDirectory {
     /// It is empty, and the node had data: the disk is new, or the old one is not mounted.
@@ -75,6 +77,7 @@ pub enum WrongDirectory {
 
 /// The cluster on one screen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct ClusterStatus {
     /// The cluster's id, as 32 hex digits.
     pub cluster_id: String,
@@ -119,6 +122,7 @@ pub struct ClusterStatus {
 
 /// The state of the replicated log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct ConsensusInfo {
     /// Raft term.
     pub term: u64,
@@ -136,6 +140,7 @@ pub struct ConsensusInfo {
 
 /// A coordinator, as its group sees it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct CoordInfo {
     /// Its id in the group. An id is never used twice.
     pub node: u64,
@@ -154,6 +159,7 @@ pub struct CoordInfo {
 
 /// A change of the coordinators.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(tag = "action", rename_all = "lowercase")]
 pub enum CoordChange {
     /// Adds an empty coordinator as a learner.
@@ -182,6 +188,7 @@ pub enum CoordChange {
 
 /// Results of repair since this leader was elected.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct RepairReport {
     /// Number of replicas and shards that were created.
     pub replicas: u64,
@@ -205,6 +212,7 @@ impl RepairReport {
 
 /// Row counts for operators.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct MetaInfo {
     /// Buckets.
     pub buckets: u64,

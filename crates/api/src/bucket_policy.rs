@@ -10,6 +10,7 @@ use crate::error::AdminError;
 /// The JSON of a policy. The gateway's configuration decides about fields that are absent. An empty
 /// object removes the policy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct PolicyJson {
     /// Erasure coding with K data and M parity shards, as in `4+2`. Cannot be combined with

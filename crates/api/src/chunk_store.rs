@@ -340,6 +340,10 @@ pub trait ChunkStore: Send + Sync + 'static {
     async fn verify(&self, id: ChunkId, from_disk: bool) -> Result<(), ChunkError>;
     /// Returns the identity and state of the node.
     async fn status(&self) -> Result<NodeStatus, ChunkError>;
+    /// Returns the failure domain in the settings of the node, if it has one.
+    async fn domain(&self) -> Result<Option<String>, ChunkError> {
+        Ok(None)
+    }
     /// Stamps an empty directory as `node` of this cluster. Repeating the call returns the same
     /// identity. A directory that contains chunk files but no stamp is refused, because they may
     /// belong to another store.

@@ -11,6 +11,7 @@ use crate::error::AdminError;
 
 /// The probes of all nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct Heartbeat {
     /// Always `true`: nodes are always probed.
     pub enabled: bool,
@@ -20,6 +21,7 @@ pub struct Heartbeat {
 
 /// The probes of one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct NodeHeartbeat {
     /// Address of the node.
     pub addr: String,
@@ -46,6 +48,7 @@ pub struct NodeHeartbeat {
 
 /// The role of a process, with the fields of the Go version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct RoleInfo {
     /// `primary` if the process accepts changes, else `follower`.
     pub role: String,
@@ -90,6 +93,7 @@ pub const NEVER: &str = "0001-01-01T00:00:00Z";
 
 /// The record of an object, with the fields of the Go version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct ObjectRecord {
     /// Its bucket.
     pub bucket: String,
@@ -122,6 +126,7 @@ pub struct ObjectRecord {
 
 /// The erasure coding of an object, with the fields of the Go version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct SchemeRecord {
     /// Data shards.
     pub k: usize,
@@ -135,6 +140,7 @@ pub struct SchemeRecord {
 
 /// One stripe of an object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct StripeRecord {
     /// Its id: SHA-256 over K, M and the ids of its shards.
     pub stripe_id: String,
@@ -146,6 +152,7 @@ pub struct StripeRecord {
 
 /// One chunk of an object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct ChunkRecord {
     /// SHA-256 of its bytes.
     pub chunk_id: String,
@@ -166,6 +173,7 @@ pub const MAX_PAGE_EVENTS: u64 = 1000;
 
 /// What has happened to the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct Events {
     /// Number of the newest event of all. 0 if there is none.
     pub newest: u64,
@@ -175,6 +183,7 @@ pub struct Events {
 
 /// One event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct EventInfo {
     /// Its number.
     pub id: u64,

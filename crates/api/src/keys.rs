@@ -13,6 +13,7 @@ const MIN_ACCESS_SECRET_BYTES: usize = 8;
 
 /// A URL key without its secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct UrlKeyInfo {
     /// Its name.
     pub kid: String,
@@ -24,6 +25,7 @@ pub struct UrlKeyInfo {
 
 /// A request to add a URL key or to change its secret.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct Rotation {
     /// Its name.
     #[serde(default)]
@@ -73,6 +75,7 @@ impl Rotation {
 
 /// An access key without its secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct AccessKeyInfo {
     /// The access key id.
     pub id: String,
@@ -86,6 +89,7 @@ pub struct AccessKeyInfo {
 
 /// A new access key.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct NewAccessKey {
     /// The access key id.
     pub id: String,

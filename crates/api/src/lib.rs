@@ -12,6 +12,7 @@ pub mod chunk_store;
 pub mod clock;
 pub mod conditions;
 pub mod disk;
+pub mod endpoints;
 pub mod entropy;
 pub mod error;
 pub mod frames;

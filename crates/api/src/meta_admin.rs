@@ -16,6 +16,7 @@ pub trait BackupStream: Send {
 
 /// A file of a scheduled backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct BackupFile {
     /// Its full path, on the coordinator.
     pub path: String,
@@ -29,6 +30,7 @@ pub struct BackupFile {
 
 /// A backup of the metadata on the data nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct NodeBackup {
     /// Time at its start, RFC 3339.
     pub time: String,
@@ -46,6 +48,7 @@ pub struct NodeBackup {
 
 /// The backups of the metadata on the data nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct NodeBackups {
     /// Time between two backups, as in `5m`. `None` if they are switched off.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -60,6 +63,7 @@ pub struct NodeBackups {
 
 /// The scheduled backups of the coordinator that was asked.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct BackupHistory {
     /// `true` if backups to a directory are scheduled. If not, the fields about them are absent.
     pub enabled: bool,
@@ -97,6 +101,7 @@ pub struct BackupHistory {
 
 /// A hash of the whole state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct StateHash {
     /// The log index of the state.
     pub index: u64,
@@ -106,6 +111,7 @@ pub struct StateHash {
 
 /// An object with lost chunks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct DamagedObject {
     /// `BUCKET/KEY`, for display. An old version or a part of an upload is named behind it.
     pub name: String,
@@ -117,6 +123,7 @@ pub struct DamagedObject {
 
 /// State of the audit. It must be complete before deletes are allowed again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum AuditState {
     /// There was no audit since this coordinator became leader.
@@ -132,6 +139,7 @@ pub enum AuditState {
 
 /// Results of an audit that compares all records with all nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct HoldAudit {
     /// The reason why deletes are on hold; `None` if they are not.
     pub hold: Option<String>,

@@ -8,6 +8,7 @@ use crate::error::AdminError;
 
 /// Whether all data is complete.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum DataState {
     /// Every chunk and stripe has all its replicas and shards, and all nodes were compared with the
@@ -24,6 +25,7 @@ pub enum DataState {
 
 /// A reason why the data is not `safe`, for programs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum Reason {
     /// Chunks cannot be read.
@@ -59,6 +61,7 @@ pub enum Reason {
 
 /// The answer to the question "is my data safe?".
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct DataReport {
     /// The answer.
     pub state: DataState,
@@ -123,6 +126,7 @@ pub struct DataReport {
 
 /// The state of a complete check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum CheckState {
     /// There was none since this coordinator became the leader.
@@ -142,6 +146,7 @@ pub enum CheckState {
 
 /// The progress of a complete check.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct CheckReport {
     /// Its state.
     pub state: CheckState,
@@ -155,6 +160,7 @@ pub struct CheckReport {
 
 /// Changes of the nodes to plan for, without making them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct WhatIf {
     /// Nodes that are drained.
@@ -167,6 +173,7 @@ pub struct WhatIf {
 
 /// The work that repairs and moves would do.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct RepairPlan {
     /// Chunks and stripes for which files are created.
     pub units: u64,
@@ -188,6 +195,7 @@ pub struct RepairPlan {
 
 /// The changes of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct NodePlan {
     /// Its address.
     pub addr: String,
@@ -201,6 +209,7 @@ pub struct NodePlan {
 
 /// A file that is created or released.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct PlannedStep {
     /// `copy` or `release`.
     pub action: String,
@@ -219,6 +228,7 @@ pub const MAX_STEPS: usize = 1000;
 
 /// Changes of the repairs. `None` changes nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct RepairChange {
     /// The repairs that do not run.
@@ -229,6 +239,7 @@ pub struct RepairChange {
 
 /// The result of repairs that an operator has started.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct RepairRun {
     /// Number of chunks and stripes for which files were created or released.
     pub units: u64,
@@ -240,6 +251,7 @@ pub struct RepairRun {
 
 /// Results of garbage collection since the coordinator started.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct GcReport {
     /// Passes done.
     pub passes: u64,

@@ -1,4 +1,4 @@
-//! Paths and headers of all requests.
+//! Paths and headers of all requests, apart from those of the admin API.
 
 /// The name of an operation in metrics, such as `s3.GetObject`. A handler adds it to the extensions
 /// of its response if the path does not show it.
@@ -18,81 +18,10 @@ pub const BUCKETS: &str = "/v1/b";
 pub const COORD_RPC: &str = "/v1/coord/rpc";
 /// Messages between coordinators.
 pub const COORD_RAFT: &str = "/v1/coord/raft";
-/// The coordinators: list, add, promote, remove, replace.
-pub const ADMIN_MEMBERS: &str = "/v1/admin/members";
-/// In a query: ask this coordinator for its own list of members, not the leader.
-pub const ASK_HERE: &str = "here=1";
-/// The cluster on one screen.
-pub const ADMIN_STATUS: &str = "/v1/admin/status";
-/// Row counts.
-pub const ADMIN_META_INFO: &str = "/v1/admin/meta/info";
-/// All metadata, as a snapshot stream.
-pub const ADMIN_META_SNAPSHOT: &str = "/v1/admin/meta/snapshot";
-/// The state's hash.
-pub const ADMIN_META_HASH: &str = "/v1/admin/meta/hash";
-/// The hold on deletes, and the audit before its end.
-pub const ADMIN_META_HOLD: &str = "/v1/admin/meta/hold";
-/// Starts that audit.
-pub const ADMIN_META_HOLD_AUDIT: &str = "/v1/admin/meta/hold/audit";
-/// Ends the hold; `?force=1` ends it even if the audit found errors.
-pub const ADMIN_META_HOLD_RELEASE: &str = "/v1/admin/meta/hold/release";
-/// Scheduled backups.
-pub const ADMIN_SNAPSHOT_HISTORY: &str = "/v1/admin/snapshot/history";
-/// Data nodes: list, add, remove.
-pub const ADMIN_NODES: &str = "/v1/admin/dns";
-/// A data node's storage class.
-pub const ADMIN_NODE_CLASS: &str = "/v1/admin/dns/class";
-/// A data node's labels.
-pub const ADMIN_NODE_LABELS: &str = "/v1/admin/dns/labels";
-/// Accepts the new directory of a data node.
-pub const ADMIN_NODE_REPLACE: &str = "/v1/admin/dns/replace";
-/// Changes the address of a data node.
-pub const ADMIN_NODE_MOVE: &str = "/v1/admin/dns/move";
-/// Moves everything away from a node, or stops that.
-pub const ADMIN_NODE_DRAIN: &str = "/v1/admin/dns/drain";
-/// Gives up a node that does not answer.
-pub const ADMIN_NODE_LOSE: &str = "/v1/admin/dns/lose";
-/// What repairs would do (`?drain=`, `?lose=`, `?add=`, each with a list of addresses).
-pub const ADMIN_REPAIR_PLAN: &str = "/v1/admin/repair/plan";
-/// Pauses repairs, or changes their speed.
-pub const ADMIN_REPAIR: &str = "/v1/admin/repair";
-/// Repairs at most `?max=` chunks and stripes now.
-pub const ADMIN_REPAIR_RUN: &str = "/v1/admin/repair/run";
-/// Deletes everything that nothing refers to.
-pub const ADMIN_GC_RUN: &str = "/v1/admin/gc/run";
-/// Starts a complete check of all files.
-pub const ADMIN_REPAIR_CHECK: &str = "/v1/admin/repair/check";
-/// The probes of all nodes.
-pub const ADMIN_HEARTBEAT: &str = "/v1/admin/heartbeat";
-/// What has happened to the cluster: at most `?limit=` events after number `?after=`.
-pub const ADMIN_EVENTS: &str = "/v1/admin/events";
-/// The role of this process.
-pub const ADMIN_ROLE: &str = "/v1/admin/role";
-/// A bucket's policy (`?bucket=`): GET shows it, PUT sets it.
-pub const ADMIN_BUCKET_POLICY: &str = "/v1/admin/bucket/policy";
-/// One object's record.
-pub const ADMIN_OBJECT: &str = "/v1/admin/object";
-/// URL keys: list, remove.
-pub const ADMIN_URLKEYS: &str = "/v1/admin/urlkey";
-/// Adds a URL key and makes it primary.
-pub const ADMIN_URLKEY_ROTATE: &str = "/v1/admin/urlkey/rotate";
-
-/// Access keys for S3: GET lists them, POST adds one, PUT enables or disables one, DELETE removes
-/// one.
-pub const ADMIN_ACCESS_KEYS: &str = "/v1/admin/keys";
-
+/// Prefix of the admin API. [`crate::endpoints`] has its paths.
+pub const ADMIN_PREFIX: &str = "/v1/admin/";
 /// Prefix of the coordinator's administration in the Go version.
 pub const COORD_ADMIN_PREFIX: &str = "/v1/coord/admin/";
-/// Like [`ADMIN_NODES`], with the fields of the Go version's coordinator.
-pub const COORD_NODES: &str = "/v1/coord/admin/dns";
-/// A data node's storage class.
-pub const COORD_NODE_CLASS: &str = "/v1/coord/admin/dns/class";
-/// A data node's failure domain.
-pub const COORD_NODE_DOMAIN: &str = "/v1/coord/admin/dns/domain";
-/// Like [`ADMIN_URLKEYS`].
-pub const COORD_URLKEYS: &str = "/v1/coord/admin/urlkey";
-/// Like [`ADMIN_URLKEY_ROTATE`], but the key becomes primary only if the request says so.
-pub const COORD_URLKEY_ROTATE: &str = "/v1/coord/admin/urlkey/rotate";
 
 /// Write quorum of one request.
 pub const HEADER_W: &str = "x-kvfs-w";
@@ -134,6 +63,8 @@ pub const QUERY_BACKGROUND: &str = "background";
 pub const HEADER_TOKEN: &str = "x-kvfs-token";
 /// The incarnation of the node's directory.
 pub const HEADER_INCARNATION: &str = "x-kvfs-incarnation";
+/// The failure domain in the settings of a node.
+pub const HEADER_DOMAIN: &str = "x-kvfs-domain";
 /// Sender's Unix milliseconds, on requests between processes.
 pub const HEADER_TIME: &str = "x-kvfs-time";
 /// Signature under the cluster secret.

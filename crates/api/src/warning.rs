@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// A problem that needs an operator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct Warning {
     /// Its kind.
     pub code: WarningCode,
@@ -15,6 +16,7 @@ pub struct Warning {
 
 /// The kind of a [`Warning`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum WarningCode {
     /// A coordinator does not answer the leader, or takes no part.
@@ -31,6 +33,8 @@ pub enum WarningCode {
     DrainWaits,
     /// Missing copies cannot be created.
     RepairWaits,
+    /// Nodes on one of several hosts have no failure domain.
+    SharedHost,
     /// A kind that only a later version knows.
     #[serde(other)]
     Unknown,
@@ -38,7 +42,7 @@ pub enum WarningCode {
 
 impl WarningCode {
     /// All kinds that this version reports, with their names in JSON and metrics.
-    pub const ALL: [(Self, &str); 7] = [
+    pub const ALL: [(Self, &str); 8] = [
         (Self::CoordinatorDown, "coordinator-down"),
         (Self::CoordinatorFull, "coordinator-full"),
         (Self::CoordinatorDiffers, "coordinator-differs"),
@@ -46,5 +50,6 @@ impl WarningCode {
         (Self::NodeFull, "node-full"),
         (Self::DrainWaits, "drain-waits"),
         (Self::RepairWaits, "repair-waits"),
+        (Self::SharedHost, "shared-host"),
     ];
 }

@@ -5,13 +5,15 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use api::admin::NodeInfo;
+use api::endpoints::{
+    self,
+    responses::{Listing, Server},
+};
 use api::{Admin, AdminError, NodeAdmin, RepairAdmin};
 use clap::Subcommand;
-use client::{Ask, HttpAdmin};
+use client::HttpAdmin;
 use domain::view::Health;
-use http::Method;
 use serde_json::json;
-use servers::listing::{self, Listing, Server};
 
 use crate::output::human;
 use crate::repair::progress_line;
@@ -66,7 +68,7 @@ impl Cluster {
 }
 
 async fn list(admin: &HttpAdmin) -> Result<Listing, AdminError> {
-    match admin.ask(Ask::new(Method::GET, listing::PATH)).await {
+    match admin.fetch(&endpoints::SERVERS).await {
         Err(AdminError::NotFound(_)) => Err(AdminError::NotFound(
             "this store does not run with `kvfs server`; `kvfs node list` shows its nodes".into(),
         )),

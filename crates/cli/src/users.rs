@@ -9,10 +9,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use api::KeyAdmin;
+use api::endpoints::{
+    self,
+    requests::{Nothing, WhichUser},
+};
 use bootstrap::SystemClock;
-use client::{Ask, Http};
-use http::Method;
-use serde::Deserialize;
+use client::{Http, HttpAdmin};
 
 use crate::session::Session;
 
@@ -21,12 +23,6 @@ const WITHIN: Duration = Duration::from_secs(5);
 
 /// The most buckets that a warning names.
 const MAX_SHOWN: usize = 10;
-
-/// The response of `GET /v1/admin/rights`.
-#[derive(Deserialize)]
-struct Rights {
-    buckets: Vec<String>,
-}
 
 /// Returns the names of all users, or `None` if the caller cannot list them.
 pub(crate) async fn all(session: &Session<'_>) -> Option<Vec<String>> {
@@ -59,9 +55,10 @@ async fn buckets_of(session: &Session<'_>, user: &str) -> Result<Vec<String>> {
     let token = session.admin_token()?.context("no admin token")?;
     let (address, connector) = session.gateway()?;
     let http = Http::new(connector, Arc::new(SystemClock::new()), None);
-    // The store has accepted the name, so it needs no encoding.
-    let ask = Ask::new(Method::GET, format!("/v1/admin/rights?user={user}"))
-        .header("authorization", format!("Bearer {token}"));
-    let reply = http.send(&address, &ask).await?;
-    Ok(serde_json::from_slice::<Rights>(&reply.body)?.buckets)
+    let gateway = HttpAdmin::new(http, vec![address], token);
+    let which = WhichUser { user: user.into() };
+    Ok(gateway
+        .call(&endpoints::RIGHTS, &which, &Nothing {})
+        .await?
+        .buckets)
 }

@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use ::http::{Method, StatusCode};
+use ::http::StatusCode;
 use api::admin::{Admin, ClusterStatus, CoordChange, CoordInfo, MetaInfo, NodeAdmin, NodeInfo};
 use api::bucket_policy::{BucketAdmin, PolicyJson};
+use api::endpoints::requests::*;
+use api::endpoints::{self, Endpoint, Route};
 use api::insight::{Events, Heartbeat, Insight, ObjectRecord, RoleInfo};
 use api::keys::{AccessKeyInfo, KeyAdmin, NewAccessKey, Rotation, UrlKeyInfo};
 use api::repair::{DataReport, GcReport, RepairAdmin, RepairChange, RepairPlan, RepairRun, WhatIf};
@@ -14,20 +16,13 @@ use domain::BucketName;
 use domain::policy::BucketPolicy;
 use domain::record::ObjectName;
 use domain::registry::NodeLabels;
-use serde::Deserialize;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::ask::{Ask, HttpError, Reply};
 use crate::download::Download;
 use crate::http::Http;
 use crate::metadata::leader_named;
-
-/// Timeout for requests. Generous, because the coordinator commits to a log and contacts nodes,
-/// perhaps on busy machines.
-const TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Timeout for requests that read all metadata or copy data.
-const LONG_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Number of searches for the leader during an election, which takes about two seconds.
 const ROUNDS: u32 = 50;
@@ -61,8 +56,30 @@ impl HttpAdmin {
         }
     }
 
-    /// Sends a request to the leader. During an election, waits for its end.
-    pub async fn ask<T: DeserializeOwned>(&self, ask: Ask) -> Result<T, AdminError> {
+    /// Calls an endpoint at the leader. During an election, waits for its end.
+    pub async fn call<Q: Serialize, B: Serialize, R: DeserializeOwned>(
+        &self,
+        endpoint: &Endpoint<Q, B, R>,
+        query: &Q,
+        body: &B,
+    ) -> Result<R, AdminError> {
+        let query = serde_urlencoded::to_string(query).expect("queries are flat");
+        let mut ask = request(&endpoint.route, &query);
+        if !endpoint.route.example.is_empty() {
+            ask = ask.body(serde_json::to_vec(body).expect("bodies are JSON"));
+        }
+        self.ask(ask).await
+    }
+
+    /// Calls an endpoint that has neither a query nor a body.
+    pub async fn fetch<R: DeserializeOwned>(
+        &self,
+        endpoint: &Endpoint<Nothing, Nothing, R>,
+    ) -> Result<R, AdminError> {
+        self.call(endpoint, NOTHING, NOTHING).await
+    }
+
+    async fn ask<T: DeserializeOwned>(&self, ask: Ask) -> Result<T, AdminError> {
         let ask = self.signed(ask);
         let mut rounds = 1;
         loop {
@@ -137,10 +154,18 @@ impl HttpAdmin {
     }
 
     fn signed(&self, ask: Ask) -> Ask {
-        let timeout = ask.timeout.max(TIMEOUT);
         ask.header("authorization", format!("Bearer {}", self.token))
-            .timeout(timeout)
     }
+}
+
+/// The query or body of an endpoint that has none.
+pub(crate) const NOTHING: &Nothing = &Nothing {};
+
+/// Returns a request without a body. `query` is percent-encoded.
+pub(crate) fn request(route: &Route, query: &str) -> Ask {
+    let separator = if query.is_empty() { "" } else { "?" };
+    let target = format!("{}{separator}{query}", route.path);
+    Ask::new(route.method.clone(), target).timeout(route.timeout)
 }
 
 /// Returns the error message of a response.
@@ -181,26 +206,25 @@ fn refusal(status: StatusCode, body: &[u8]) -> AdminError {
 #[async_trait]
 impl Admin for HttpAdmin {
     async fn status(&self) -> Result<ClusterStatus, AdminError> {
-        self.ask(Ask::new(Method::GET, routes::ADMIN_STATUS)).await
+        self.fetch(&endpoints::STATUS).await
     }
 
     async fn meta_info(&self) -> Result<MetaInfo, AdminError> {
-        self.ask(Ask::new(Method::GET, routes::ADMIN_META_INFO))
-            .await
+        Ok(self.fetch(&endpoints::META_INFO).await?.info)
     }
 
     async fn role(&self) -> Result<RoleInfo, AdminError> {
-        self.ask(Ask::new(Method::GET, routes::ADMIN_ROLE)).await
+        self.fetch(&endpoints::ROLE).await
     }
 
     /// Returns the leader's list. If there is no leader, returns the list of any coordinator.
     async fn coordinators(&self) -> Result<Vec<CoordInfo>, AdminError> {
-        let ask = self.signed(Ask::new(Method::GET, routes::ADMIN_MEMBERS));
+        let ask = self.signed(request(&endpoints::MEMBERS.route, ""));
         match self.find_leader(&ask).await {
             Ok((address, reply)) => read(&address, &reply),
             Err(NoLeader::Election(_) | NoLeader::Unreachable(_)) => {
-                let path = format!("{}?{}", routes::ADMIN_MEMBERS, routes::ASK_HERE);
-                self.ask(Ask::new(Method::GET, path)).await
+                self.call(&endpoints::MEMBERS, &Here { here: Some(1) }, NOTHING)
+                    .await
             }
         }
     }
@@ -209,130 +233,107 @@ impl Admin for HttpAdmin {
         &self,
         change: &CoordChange,
     ) -> Result<Vec<CoordInfo>, AdminError> {
-        let body = serde_json::json!(change).to_string();
-        self.ask(Ask::new(Method::POST, routes::ADMIN_MEMBERS).body(body))
-            .await
+        self.call(&endpoints::CHANGE_MEMBERS, NOTHING, change).await
     }
 }
 
 #[async_trait]
 impl NodeAdmin for HttpAdmin {
     async fn add_node(&self, addr: &str) -> Result<NodeInfo, AdminError> {
-        let body = serde_json::json!({ "addr": addr }).to_string();
-        self.ask(Ask::new(Method::POST, routes::ADMIN_NODES).body(body))
-            .await
+        let added = self
+            .call(&endpoints::ADD_NODE, NOTHING, &node(addr))
+            .await?;
+        Ok(added.node)
     }
 
     async fn remove_node(&self, addr: &str) -> Result<(), AdminError> {
-        let ask = Ask::new(
-            Method::DELETE,
-            format!("{}?addr={}", routes::ADMIN_NODES, escape(addr)),
-        );
-        self.ask::<serde_json::Value>(ask).await.map(drop)
+        self.call(&endpoints::REMOVE_NODE, &node(addr), NOTHING)
+            .await?;
+        Ok(())
     }
 
     async fn replace_node(&self, addr: &str) -> Result<NodeInfo, AdminError> {
-        let body = serde_json::json!({ "addr": addr }).to_string();
-        // This takes longer than other requests, because the node creates and syncs 256
-        // directories.
-        self.ask(Ask::new(Method::POST, routes::ADMIN_NODE_REPLACE).body(body))
+        self.call(&endpoints::REPLACE_NODE, NOTHING, &node(addr))
             .await
     }
 
     async fn label_node(&self, addr: &str, labels: &NodeLabels) -> Result<NodeInfo, AdminError> {
-        let path = format!("{}?addr={}", routes::ADMIN_NODE_LABELS, escape(addr));
-        self.ask(Ask::new(Method::PUT, path).body(serde_json::json!(labels).to_string()))
-            .await
+        self.call(&endpoints::LABEL_NODE, &node(addr), labels).await
     }
 
     async fn drain_node(&self, addr: &str, drain: bool) -> Result<NodeInfo, AdminError> {
-        let body = serde_json::json!({ "addr": addr, "drain": drain }).to_string();
-        self.ask(Ask::new(Method::POST, routes::ADMIN_NODE_DRAIN).body(body))
+        let addr = addr.into();
+        self.call(&endpoints::DRAIN_NODE, NOTHING, &NodeDrain { addr, drain })
             .await
     }
 
     async fn move_node(&self, addr: &str, to: &str) -> Result<NodeInfo, AdminError> {
-        let body = serde_json::json!({ "addr": addr, "to": to }).to_string();
-        self.ask(Ask::new(Method::POST, routes::ADMIN_NODE_MOVE).body(body))
-            .await
+        let body = NodeMove {
+            addr: addr.into(),
+            to: to.into(),
+        };
+        self.call(&endpoints::MOVE_NODE, NOTHING, &body).await
     }
 }
 
 #[async_trait]
 impl RepairAdmin for HttpAdmin {
     async fn plan_repairs(&self, what_if: &WhatIf) -> Result<RepairPlan, AdminError> {
-        let body = serde_json::json!(what_if).to_string();
-        // A large store takes some seconds for each million chunks.
-        let ask = Ask::new(Method::POST, routes::ADMIN_REPAIR_PLAN).timeout(LONG_TIMEOUT);
-        self.ask(ask.body(body)).await
-    }
-
-    async fn change_repairs(&self, change: &RepairChange) -> Result<DataReport, AdminError> {
-        let body = serde_json::json!(change).to_string();
-        self.ask(Ask::new(Method::POST, routes::ADMIN_REPAIR).body(body))
+        self.call(&endpoints::PLAN_REPAIRS, NOTHING, &Some(what_if.clone()))
             .await
     }
 
+    async fn change_repairs(&self, change: &RepairChange) -> Result<DataReport, AdminError> {
+        self.call(&endpoints::CHANGE_REPAIRS, NOTHING, change).await
+    }
+
     async fn run_repairs(&self, max: Option<u64>) -> Result<RepairRun, AdminError> {
-        let query = max.map_or_else(String::new, |max| format!("?max={max}"));
-        let path = format!("{}{query}", routes::ADMIN_REPAIR_RUN);
-        self.ask(Ask::new(Method::POST, path).timeout(LONG_TIMEOUT))
+        self.call(&endpoints::RUN_REPAIRS, &Most { max }, NOTHING)
             .await
     }
 
     async fn check_data(&self) -> Result<DataReport, AdminError> {
-        self.ask(Ask::new(Method::POST, routes::ADMIN_REPAIR_CHECK))
-            .await
+        self.fetch(&endpoints::CHECK_DATA).await
     }
 
     async fn collect_garbage(&self) -> Result<GcReport, AdminError> {
-        self.ask(Ask::new(Method::POST, routes::ADMIN_GC_RUN).timeout(LONG_TIMEOUT))
-            .await
+        self.fetch(&endpoints::COLLECT_GARBAGE).await
     }
 
     async fn lose_node(&self, addr: &str, force: bool) -> Result<(), AdminError> {
-        let body = serde_json::json!({ "addr": addr, "force": force }).to_string();
-        let ask = Ask::new(Method::POST, routes::ADMIN_NODE_LOSE).body(body);
-        self.ask::<serde_json::Value>(ask).await.map(drop)
+        let addr = addr.into();
+        self.call(&endpoints::LOSE_NODE, NOTHING, &NodeLoss { addr, force })
+            .await?;
+        Ok(())
     }
 }
 
 #[async_trait]
 impl Insight for HttpAdmin {
     async fn heartbeat(&self) -> Result<Heartbeat, AdminError> {
-        self.ask(Ask::new(Method::GET, routes::ADMIN_HEARTBEAT))
-            .await
+        self.fetch(&endpoints::HEARTBEAT).await
     }
 
     async fn events(&self, after: Option<u64>, limit: u64) -> Result<Events, AdminError> {
-        let after = after.map_or_else(String::new, |after| format!("&after={after}"));
-        let path = format!("{}?limit={limit}{after}", routes::ADMIN_EVENTS);
-        self.ask(Ask::new(Method::GET, path)).await
+        let limit = Some(limit);
+        self.call(&endpoints::EVENTS, &EventPage { after, limit }, NOTHING)
+            .await
     }
 
     async fn inspect(&self, name: &ObjectName) -> Result<ObjectRecord, AdminError> {
-        let key = percent_encoding::percent_encode(
-            name.key.as_bytes(),
-            percent_encoding::NON_ALPHANUMERIC,
-        );
-        let path = format!(
-            "{}?bucket={}&key={key}",
-            routes::ADMIN_OBJECT,
-            escape(name.bucket.as_str())
-        );
-        self.ask(Ask::new(Method::GET, path)).await
+        let bucket = escape(name.bucket.as_str().as_bytes());
+        let query = format!("bucket={bucket}&key={}", escape(name.key.as_bytes()));
+        self.ask(request(&endpoints::OBJECT.route, &query)).await
     }
 }
 
 #[async_trait]
 impl BucketAdmin for HttpAdmin {
     async fn bucket_policy(&self, bucket: &BucketName) -> Result<BucketPolicy, AdminError> {
-        let path = format!(
-            "{}?bucket={}",
-            routes::ADMIN_BUCKET_POLICY,
-            escape(bucket.as_str())
-        );
-        let found: PolicyJson = self.ask(Ask::new(Method::GET, path)).await?;
+        let bucket = bucket.as_str().into();
+        let found = self
+            .call(&endpoints::BUCKET_POLICY, &WhichBucket { bucket }, NOTHING)
+            .await?;
         found.policy().map_err(AdminError::Unavailable)
     }
 
@@ -341,81 +342,74 @@ impl BucketAdmin for HttpAdmin {
         bucket: &BucketName,
         policy: &BucketPolicy,
     ) -> Result<(), AdminError> {
-        let path = format!(
-            "{}?bucket={}",
-            routes::ADMIN_BUCKET_POLICY,
-            escape(bucket.as_str())
-        );
-        let body = serde_json::json!(PolicyJson::from(*policy)).to_string();
-        self.ask::<PolicyJson>(Ask::new(Method::PUT, path).body(body))
-            .await
-            .map(drop)
+        let bucket = bucket.as_str().into();
+        let json = PolicyJson::from(*policy);
+        self.call(
+            &endpoints::SET_BUCKET_POLICY,
+            &WhichBucket { bucket },
+            &json,
+        )
+        .await?;
+        Ok(())
     }
 }
 
 #[async_trait]
 impl KeyAdmin for HttpAdmin {
     async fn list_url_keys(&self) -> Result<Vec<UrlKeyInfo>, AdminError> {
-        self.ask::<KeyList>(Ask::new(Method::GET, routes::ADMIN_URLKEYS))
-            .await
-            .map(|list| list.kids)
+        Ok(self.fetch(&endpoints::URL_KEYS).await?.kids)
     }
 
     async fn rotate_url_key(&self, rotation: &Rotation) -> Result<Vec<UrlKeyInfo>, AdminError> {
-        let ask = Ask::new(Method::POST, routes::ADMIN_URLKEY_ROTATE)
-            .body(serde_json::json!(rotation).to_string());
-        self.ask::<Keys>(ask).await.map(|answer| answer.keys)
+        let changed = self
+            .call(&endpoints::ROTATE_URL_KEY, NOTHING, rotation)
+            .await?;
+        Ok(changed.keys)
     }
 
     async fn remove_url_key(&self, kid: &str) -> Result<Vec<UrlKeyInfo>, AdminError> {
-        let ask = Ask::new(
-            Method::DELETE,
-            format!("{}?kid={}", routes::ADMIN_URLKEYS, escape(kid)),
-        );
-        self.ask::<Keys>(ask).await.map(|answer| answer.keys)
+        let which = WhichUrlKey { kid: kid.into() };
+        let changed = self
+            .call(&endpoints::REMOVE_URL_KEY, &which, NOTHING)
+            .await?;
+        Ok(changed.keys)
     }
 
     async fn access_keys(&self) -> Result<Vec<AccessKeyInfo>, AdminError> {
-        self.ask(Ask::new(Method::GET, routes::ADMIN_ACCESS_KEYS))
-            .await
+        self.fetch(&endpoints::ACCESS_KEYS).await
     }
 
     async fn put_access_key(&self, key: &NewAccessKey) -> Result<Vec<AccessKeyInfo>, AdminError> {
-        let ask = Ask::new(Method::POST, routes::ADMIN_ACCESS_KEYS);
-        self.ask(ask.body(serde_json::json!(key).to_string())).await
+        self.call(&endpoints::PUT_ACCESS_KEY, NOTHING, key).await
     }
 
     async fn enable_access_key(
         &self,
         id: &str,
-        is_enabled: bool,
+        enabled: bool,
     ) -> Result<Vec<AccessKeyInfo>, AdminError> {
-        let path = format!(
-            "{}?id={}&enabled={is_enabled}",
-            routes::ADMIN_ACCESS_KEYS,
-            escape(id)
-        );
-        self.ask(Ask::new(Method::PUT, path)).await
+        let id = id.into();
+        self.call(
+            &endpoints::SWITCH_ACCESS_KEY,
+            &AccessKeySwitch { id, enabled },
+            NOTHING,
+        )
+        .await
     }
 
     async fn remove_access_key(&self, id: &str) -> Result<Vec<AccessKeyInfo>, AdminError> {
-        let path = format!("{}?id={}", routes::ADMIN_ACCESS_KEYS, escape(id));
-        self.ask(Ask::new(Method::DELETE, path)).await
+        let which = WhichAccessKey { id: id.into() };
+        self.call(&endpoints::REMOVE_ACCESS_KEY, &which, NOTHING)
+            .await
     }
 }
 
-#[derive(Deserialize)]
-struct KeyList {
-    kids: Vec<UrlKeyInfo>,
+fn node(addr: &str) -> WhichNode {
+    WhichNode { addr: addr.into() }
 }
 
-#[derive(Deserialize)]
-struct Keys {
-    keys: Vec<UrlKeyInfo>,
-}
-
-fn escape(text: &str) -> String {
-    percent_encoding::utf8_percent_encode(text, percent_encoding::NON_ALPHANUMERIC).to_string()
+fn escape(bytes: &[u8]) -> String {
+    percent_encoding::percent_encode(bytes, percent_encoding::NON_ALPHANUMERIC).to_string()
 }
 
 #[cfg(test)]

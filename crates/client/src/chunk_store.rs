@@ -375,6 +375,13 @@ impl ChunkStore for HttpChunkStore {
         self.record(Ask::new(Method::GET, "/node")).await
     }
 
+    async fn domain(&self) -> Result<Option<String>, ChunkError> {
+        // A header of the status, because its record cannot get another field.
+        let reply = self.send(Ask::new(Method::GET, "/node")).await?;
+        let domain = reply.header(api::routes::HEADER_DOMAIN);
+        Ok((!domain.is_empty()).then(|| domain.to_string()))
+    }
+
     async fn format(
         &self,
         cluster_id: u128,

@@ -1,19 +1,13 @@
 //! Access to backups over HTTP.
 
-use std::time::Duration;
-
-use ::http::Method;
+use api::endpoints::requests::Force;
 use api::meta_admin::{BackupHistory, BackupStream, HoldAudit, MetaAdmin, StateHash};
-use api::{AdminError, routes};
+use api::{AdminError, endpoints};
 use async_trait::async_trait;
 use bytes::Bytes;
 
-use crate::admin::HttpAdmin;
-use crate::ask::Ask;
+use crate::admin::{HttpAdmin, NOTHING, request};
 use crate::download::Download;
-
-/// Timeout for requests that read all metadata.
-const LONG: Duration = Duration::from_secs(600);
 
 #[async_trait]
 impl BackupStream for Download {
@@ -27,37 +21,29 @@ impl BackupStream for Download {
 #[async_trait]
 impl MetaAdmin for HttpAdmin {
     async fn backup(&self) -> Result<Box<dyn BackupStream>, AdminError> {
-        let ask =
-            Ask::new(Method::GET, routes::ADMIN_META_SNAPSHOT).timeout(Duration::from_secs(60));
+        let ask = request(&endpoints::BACKUP.route, "");
         Ok(Box::new(self.download(ask).await?))
     }
 
     async fn backup_history(&self) -> Result<BackupHistory, AdminError> {
-        self.ask(Ask::new(Method::GET, routes::ADMIN_SNAPSHOT_HISTORY))
-            .await
+        self.fetch(&endpoints::BACKUP_HISTORY).await
     }
 
     async fn hold(&self) -> Result<HoldAudit, AdminError> {
-        self.ask(Ask::new(Method::GET, routes::ADMIN_META_HOLD))
-            .await
+        self.fetch(&endpoints::HOLD).await
     }
 
     async fn audit_hold(&self) -> Result<HoldAudit, AdminError> {
-        self.ask(Ask::new(Method::POST, routes::ADMIN_META_HOLD_AUDIT))
-            .await
+        self.fetch(&endpoints::AUDIT_HOLD).await
     }
 
     async fn release_hold(&self, force: bool) -> Result<HoldAudit, AdminError> {
-        let force = u8::from(force);
-        self.ask(Ask::new(
-            Method::POST,
-            format!("{}?force={force}", routes::ADMIN_META_HOLD_RELEASE),
-        ))
-        .await
+        let force = u8::from(force).to_string();
+        self.call(&endpoints::RELEASE_HOLD, &Force { force }, NOTHING)
+            .await
     }
 
     async fn state_hash(&self) -> Result<StateHash, AdminError> {
-        self.ask(Ask::new(Method::GET, routes::ADMIN_META_HASH).timeout(LONG))
-            .await
+        self.fetch(&endpoints::STATE_HASH).await
     }
 }

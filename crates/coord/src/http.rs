@@ -1,8 +1,8 @@
 //! The HTTP interface of the coordinator: the metadata seam for gateways, and the admin API for
 //! operators.
 //!
-//! Every path has a row in [`ROUTES`], which says who may use it. Authentication comes before the
-//! path is looked up, so an unknown path and a forbidden one look the same to a stranger.
+//! [`ROUTES`] and `api::endpoints` list the paths. Authentication comes before the path is looked
+//! up, so an unknown path and a forbidden one look the same to a stranger.
 //!
 //! The admin API answers under `/v1/admin/`. It also answers under `/v1/coord/admin/`, in the
 //! format of the Go version.
@@ -13,12 +13,14 @@ mod insight;
 mod keys;
 mod nodes;
 mod repair;
+mod routing;
 
 use std::sync::Arc;
 
-use api::admin::{Admin, CoordChange};
+use api::admin::Admin;
+use api::endpoints::{self, ServedBy};
 use api::rpc::{self, MetaReply, MetaRequest};
-use api::{AdminError, ErrorCode, MetaError, Metadata, routes};
+use api::{ErrorCode, MetaError, Metadata, routes};
 use axum::body::{Body, Bytes};
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
@@ -30,71 +32,19 @@ use bootstrap::checked_body::OtherBody;
 use bootstrap::rebinding;
 use bootstrap::server::OverTls;
 use consensus::Formation;
-use serde::Serialize;
 use subtle::ConstantTimeEq;
 
+use self::routing::{Routes, failure};
 use crate::{Coordinator, Leader};
 
-/// The credentials that a route needs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Access {
-    /// None.
-    Open,
-    /// A signature with the cluster secret.
-    Peer,
-    /// The admin token.
-    Admin,
-}
-
-/// All routes: method, path and access.
-pub const ROUTES: &[(&str, &str, Access)] = &[
-    ("GET", "/healthz", Access::Open),
-    ("GET", "/v1/coord/healthz", Access::Open),
-    ("GET", "/readyz", Access::Open),
-    ("POST", routes::COORD_RPC, Access::Peer),
-    ("POST", routes::COORD_RAFT, Access::Peer),
-    ("GET", routes::ADMIN_MEMBERS, Access::Admin),
-    ("POST", routes::ADMIN_MEMBERS, Access::Admin),
-    ("GET", routes::ADMIN_STATUS, Access::Admin),
-    ("GET", routes::ADMIN_META_INFO, Access::Admin),
-    ("GET", routes::ADMIN_META_SNAPSHOT, Access::Admin),
-    ("GET", routes::ADMIN_META_HASH, Access::Admin),
-    ("GET", routes::ADMIN_META_HOLD, Access::Admin),
-    ("POST", routes::ADMIN_META_HOLD_AUDIT, Access::Admin),
-    ("POST", routes::ADMIN_META_HOLD_RELEASE, Access::Admin),
-    ("GET", routes::ADMIN_SNAPSHOT_HISTORY, Access::Admin),
-    ("GET", routes::ADMIN_NODES, Access::Admin),
-    ("POST", routes::ADMIN_NODES, Access::Admin),
-    ("DELETE", routes::ADMIN_NODES, Access::Admin),
-    ("PUT", routes::ADMIN_NODE_CLASS, Access::Admin),
-    ("PUT", routes::ADMIN_NODE_LABELS, Access::Admin),
-    ("POST", routes::ADMIN_NODE_REPLACE, Access::Admin),
-    ("POST", routes::ADMIN_NODE_MOVE, Access::Admin),
-    ("POST", routes::ADMIN_NODE_DRAIN, Access::Admin),
-    ("POST", routes::ADMIN_NODE_LOSE, Access::Admin),
-    ("POST", routes::ADMIN_REPAIR_PLAN, Access::Admin),
-    ("GET", routes::ADMIN_REPAIR, Access::Admin),
-    ("POST", routes::ADMIN_REPAIR, Access::Admin),
-    ("POST", routes::ADMIN_REPAIR_RUN, Access::Admin),
-    ("POST", routes::ADMIN_REPAIR_CHECK, Access::Admin),
-    ("POST", routes::ADMIN_GC_RUN, Access::Admin),
-    ("GET", routes::ADMIN_HEARTBEAT, Access::Admin),
-    ("GET", routes::ADMIN_EVENTS, Access::Admin),
-    ("GET", routes::ADMIN_ROLE, Access::Admin),
-    ("GET", routes::ADMIN_OBJECT, Access::Admin),
-    ("GET", routes::ADMIN_BUCKET_POLICY, Access::Admin),
-    ("PUT", routes::ADMIN_BUCKET_POLICY, Access::Admin),
-    ("GET", routes::ADMIN_URLKEYS, Access::Admin),
-    ("DELETE", routes::ADMIN_URLKEYS, Access::Admin),
-    ("POST", routes::ADMIN_URLKEY_ROTATE, Access::Admin),
-    ("GET", routes::COORD_NODES, Access::Admin),
-    ("POST", routes::COORD_NODES, Access::Admin),
-    ("DELETE", routes::COORD_NODES, Access::Admin),
-    ("PUT", routes::COORD_NODE_CLASS, Access::Admin),
-    ("PUT", routes::COORD_NODE_DOMAIN, Access::Admin),
-    ("GET", routes::COORD_URLKEYS, Access::Admin),
-    ("DELETE", routes::COORD_URLKEYS, Access::Admin),
-    ("POST", routes::COORD_URLKEY_ROTATE, Access::Admin),
+/// The paths apart from the admin API. Those below `/v1/coord/` that do not report the health need
+/// a signature with the cluster secret.
+pub const ROUTES: [&str; 5] = [
+    "/healthz",
+    "/readyz",
+    "/v1/coord/healthz",
+    routes::COORD_RPC,
+    routes::COORD_RAFT,
 ];
 
 /// The largest request of a gateway. A command with a full extent is much smaller.
@@ -188,23 +138,17 @@ fn unread(error: axum::Error, bound: &'static str) -> Response {
     }
 }
 
-/// Requests that every coordinator answers. All others need the leader.
-const ANYWHERE: [&str; 4] = [
-    routes::ADMIN_ROLE,
-    routes::ADMIN_META_SNAPSHOT,
-    routes::ADMIN_META_HASH,
-    routes::ADMIN_SNAPSHOT_HISTORY,
-];
-
 async fn at_the_leader(
     State(coordinator): State<Coordinator>,
     request: Request,
     next: Next,
 ) -> Response {
     let path = request.uri().path();
-    let here = path == routes::ADMIN_MEMBERS && request.uri().query() == Some(routes::ASK_HERE);
-    let anywhere =
-        request.method() == axum::http::Method::GET && (here || ANYWHERE.contains(&path));
+    let here = path == endpoints::MEMBERS.route.path && request.uri().query() == Some("here=1");
+    let is_for_any =
+        |route: &&endpoints::Route| route.path == path && route.by == ServedBy::AnyCoordinator;
+    let anywhere = request.method() == axum::http::Method::GET
+        && (here || endpoints::ALL.iter().any(is_for_any));
     let over_tls = request.extensions().get::<OverTls>().is_some();
     if let Some(reason) = coordinator.refusal() {
         return failure(ErrorCode::Unavailable, &reason);
@@ -291,18 +235,23 @@ pub fn member_admin_router(coordinator: Coordinator, auth: AdminAuth) -> Router 
 }
 
 fn admin_paths(admin: Arc<dyn Admin>) -> Router {
-    Router::new()
-        .route(routes::ADMIN_STATUS, get(status))
-        .route(
-            routes::ADMIN_MEMBERS,
-            get(list_members).post(change_members),
-        )
-        .merge(backup::router())
-        .merge(buckets::router())
-        .merge(insight::router())
-        .merge(nodes::router())
-        .merge(repair::router())
-        .merge(keys::router())
+    let members = Routes::default()
+        .serve(&endpoints::MEMBERS, |admin, _, _| async move {
+            admin.coordinators().await
+        })
+        .serve(&endpoints::CHANGE_MEMBERS, |admin, _, change| async move {
+            admin.change_coordinators(&change).await
+        });
+    let parts = [
+        backup::add_to,
+        buckets::add_to,
+        insight::add_to,
+        keys::add_to,
+        nodes::add_to,
+        repair::add_to,
+    ];
+    let Routes(router) = parts.into_iter().fold(members, |routes, add| add(routes));
+    router
         .fallback(|| async { failure(ErrorCode::NoSuchRoute, "there is no such admin path") })
         .with_state(admin)
 }
@@ -351,46 +300,4 @@ fn permitted(auth: &AdminAuth, headers: &HeaderMap) -> Result<(), (ErrorCode, &'
             "the admin token is missing or wrong: send `Authorization: Bearer TOKEN`",
         ))
     }
-}
-
-async fn status(State(admin): State<Arc<dyn Admin>>) -> Response {
-    render(admin.status().await)
-}
-
-async fn list_members(State(admin): State<Arc<dyn Admin>>) -> Response {
-    render(admin.coordinators().await)
-}
-
-async fn change_members(State(admin): State<Arc<dyn Admin>>, body: Bytes) -> Response {
-    match serde_json::from_slice::<CoordChange>(&body) {
-        Ok(change) => render(admin.change_coordinators(&change).await),
-        Err(error) => {
-            let expected = "{\"action\": \"add\", \"addr\": \"host:port\"}, or promote, remove \
-                            (with \"node\"), replace (with \"old\", \"new\")";
-            failure(
-                ErrorCode::BadRequest,
-                &format!("{error}; expected a JSON body like {expected}"),
-            )
-        }
-    }
-}
-
-pub(crate) fn render<T: Serialize>(outcome: Result<T, AdminError>) -> Response {
-    let (situation, error) = match outcome {
-        Ok(value) => return Json(value).into_response(),
-        Err(error @ AdminError::Invalid(_)) => (ErrorCode::BadRequest, error),
-        Err(error @ AdminError::NotFound(_)) => (ErrorCode::NoSuchKey, error),
-        Err(error @ AdminError::Conflict(_)) => (ErrorCode::Conflict, error),
-        Err(error @ AdminError::Refused(_)) => (ErrorCode::Forbidden, error),
-        Err(error @ AdminError::Unavailable(_)) => (ErrorCode::Unavailable, error),
-    };
-    failure(situation, &error.to_string())
-}
-
-pub(crate) fn failure(situation: ErrorCode, message: &str) -> Response {
-    (
-        situation.answer().0,
-        Json(serde_json::json!({ "error": message })),
-    )
-        .into_response()
 }

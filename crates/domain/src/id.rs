@@ -196,6 +196,7 @@ impl fmt::Debug for LogPosition {
 
 /// The number of a data node in the registry. No number is used twice.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct NodeId(pub u32);
 
 impl fmt::Display for NodeId {

@@ -515,6 +515,7 @@ pub struct RepairSettings {
 
 /// The part of the repairs that is paused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Paused {
     /// Nothing.

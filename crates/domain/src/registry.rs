@@ -37,6 +37,7 @@ pub const MAX_WEIGHT: u32 = 1_000_000;
 
 /// New labels of a node. `None` does not change a label.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NodeLabels {
     /// Storage class. Empty for the default class.
@@ -302,6 +303,7 @@ fn older(known: Incarnation, row: &NodeRow, stamp: &Stamp) -> Option<LossCause> 
 
 /// The state of a node in the registry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub enum NodeState {
     /// It accepts new chunks.
     In,

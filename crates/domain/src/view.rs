@@ -10,6 +10,7 @@ use crate::{BucketName, ChunkId, ClassId, Incarnation, NodeId, StripeId};
 
 /// The health of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub enum Health {
     /// It answers, with the right directory.
     Up,

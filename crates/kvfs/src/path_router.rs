@@ -72,7 +72,7 @@ impl PathRouter {
 
     /// Adds the administration, with our paths and those of the Go version.
     pub fn with_admin(self, admin: Router) -> Self {
-        self.with("/v1/admin/", admin.clone())
+        self.with(routes::ADMIN_PREFIX, admin.clone())
             .with(routes::COORD_ADMIN_PREFIX, admin)
     }
 

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use api::endpoints::{self, responses::Rights};
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
@@ -19,8 +20,6 @@ use serde_json::json;
 use crate::bearer;
 use crate::path_router::PathRouter;
 
-const PATH: &str = "/v1/admin/rights";
-
 /// All paths of the administration give this response, so it does not show which of them exist.
 const NO_TOKEN: &str = "the admin token is missing or wrong: send `Authorization: Bearer TOKEN`";
 
@@ -30,8 +29,9 @@ pub fn add(front: PathRouter, store: Arc<Cluster>, token: Option<&Secret>) -> Pa
     let Some(token) = token.cloned() else {
         return front;
     };
-    let router = Router::new().route(PATH, get(list));
-    front.with(PATH, router.with_state(Service { store, token }))
+    let path = endpoints::RIGHTS.route.path;
+    let router = Router::new().route(path, get(list));
+    front.with(path, router.with_state(Service { store, token }))
 }
 
 #[derive(Clone)]
@@ -51,7 +51,7 @@ async fn list(State(service): State<Service>, request: Request) -> Response {
     };
 
     match service.store.buckets_naming(&user).await {
-        Ok(buckets) => Json(json!({ "buckets": buckets })).into_response(),
+        Ok(buckets) => Json(Rights { buckets }).into_response(),
         Err(error) => refusal(error.code.status(), &error.message),
     }
 }

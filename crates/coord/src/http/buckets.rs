@@ -1,58 +1,30 @@
 //! Policies of buckets over HTTP.
 
-use std::sync::Arc;
-
-use api::admin::Admin;
 use api::bucket_policy::PolicyJson;
-use api::{AdminError, routes};
-use axum::Router;
-use axum::body::Bytes;
-use axum::extract::{Query, State};
-use axum::response::Response;
-use axum::routing::get;
+use api::endpoints::requests::{Nothing, WhichBucket};
+use api::{AdminError, endpoints};
 use domain::BucketName;
-use serde::Deserialize;
 
-use super::nodes::parse;
-use super::render;
+use super::routing::{Outcome, Routes, Shared};
 
-type Shared = State<Arc<dyn Admin>>;
-
-/// The routes.
-pub(super) fn router() -> Router<Arc<dyn Admin>> {
-    Router::new().route(routes::ADMIN_BUCKET_POLICY, get(show).put(set))
+/// Adds the routes.
+pub(super) fn add_to(routes: Routes) -> Routes {
+    routes
+        .serve(&endpoints::BUCKET_POLICY, show)
+        .serve(&endpoints::SET_BUCKET_POLICY, set)
 }
 
-/// The query of a request about a bucket.
-#[derive(Deserialize)]
-struct Which {
-    #[serde(default)]
-    bucket: String,
+async fn show(admin: Shared, which: WhichBucket, _: Nothing) -> Outcome<PolicyJson> {
+    Ok(admin.bucket_policy(&name(&which)?).await?.into())
 }
 
-impl Which {
-    fn name(&self) -> Result<BucketName, AdminError> {
-        BucketName::parse(&self.bucket)
-            .map_err(|error| AdminError::Invalid(format!("bucket: {error}")))
-    }
+async fn set(admin: Shared, which: WhichBucket, json: PolicyJson) -> Outcome<PolicyJson> {
+    let policy = json.policy().map_err(AdminError::Invalid)?;
+    admin.set_bucket_policy(&name(&which)?, &policy).await?;
+    Ok(policy.into())
 }
 
-async fn show(State(admin): Shared, Query(which): Query<Which>) -> Response {
-    let show = async {
-        admin
-            .bucket_policy(&which.name()?)
-            .await
-            .map(PolicyJson::from)
-    };
-    render(show.await)
-}
-
-async fn set(State(admin): Shared, Query(which): Query<Which>, body: Bytes) -> Response {
-    let set = async {
-        let json: PolicyJson = parse(&body, "{\"ec\": \"4+2\", \"write_quorum\": 2}")?;
-        let policy = json.policy().map_err(AdminError::Invalid)?;
-        admin.set_bucket_policy(&which.name()?, &policy).await?;
-        Ok(PolicyJson::from(policy))
-    };
-    render(set.await)
+fn name(which: &WhichBucket) -> Outcome<BucketName> {
+    BucketName::parse(&which.bucket)
+        .map_err(|error| AdminError::Invalid(format!("bucket: {error}")))
 }

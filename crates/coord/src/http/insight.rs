@@ -1,78 +1,54 @@
 //! Details for operators over HTTP.
 
-use std::sync::Arc;
-
-use api::admin::{Admin, MetaInfo};
+use api::endpoints::requests::Nothing;
+use api::endpoints::responses::Counts;
 use api::insight::PAGE_EVENTS;
-use api::{AdminError, routes};
-use axum::Router;
-use axum::extract::{Query, RawQuery, State};
+use api::{AdminError, endpoints};
+use axum::extract::{RawQuery, State};
 use axum::response::Response;
-use axum::routing::get;
 use domain::record::ObjectName;
 use domain::{BucketName, ObjectKey};
 use percent_encoding::percent_decode_str;
-use serde::Deserialize;
-use serde_json::{Value, json};
 
-use super::render;
+use super::routing::{Outcome, Routes, Shared, render};
 
-type Shared = State<Arc<dyn Admin>>;
-
-/// The routes.
-pub(super) fn router() -> Router<Arc<dyn Admin>> {
-    Router::new()
-        .route(routes::ADMIN_META_INFO, get(meta_info))
-        .route(routes::ADMIN_HEARTBEAT, get(heartbeat))
-        .route(routes::ADMIN_EVENTS, get(events))
-        .route(routes::ADMIN_ROLE, get(role))
-        .route(routes::ADMIN_OBJECT, get(object))
+/// Adds the routes.
+pub(super) fn add_to(routes: Routes) -> Routes {
+    routes
+        .serve(&endpoints::STATUS, |admin, _, _| async move {
+            admin.status().await
+        })
+        .serve(&endpoints::HEARTBEAT, |admin, _, _| async move {
+            admin.heartbeat().await
+        })
+        .serve(
+            &endpoints::ROLE,
+            |admin, _, _| async move { admin.role().await },
+        )
+        .serve(&endpoints::EVENTS, |admin, page, _| async move {
+            admin
+                .events(page.after, page.limit.unwrap_or(PAGE_EVENTS))
+                .await
+        })
+        .serve(&endpoints::META_INFO, counts)
+        .raw(&endpoints::OBJECT.route, object)
 }
 
-/// Returns our counts, and those of the Go version under its names.
-async fn meta_info(State(admin): Shared) -> Response {
-    let both = |info: MetaInfo| {
-        let mut reply = serde_json::to_value(&info).unwrap_or_default();
-        let names: [(&str, Value); 8] = [
-            ("objects", json!(info.objects)),
-            // Not known without reading all bodies.
-            ("ec_objects", Value::Null),
-            ("chunk_count", json!(info.chunks)),
-            ("stripe_count", json!(info.stripes)),
-            ("shard_count", json!(info.shards)),
-            ("dns", json!(info.nodes)),
-            ("runtime_dns", json!(info.nodes)),
-            ("bbolt_size_bytes", json!(info.file_bytes)),
-        ];
-        names
-            .into_iter()
-            .for_each(|(name, value)| reply[name] = value);
-        reply
-    };
-
-    render(admin.meta_info().await.map(both))
+async fn counts(admin: Shared, _: Nothing, _: Nothing) -> Outcome<Counts> {
+    let info = admin.meta_info().await?;
+    Ok(Counts {
+        ec_objects: None,
+        chunk_count: info.chunks,
+        stripe_count: info.stripes,
+        shard_count: info.shards,
+        dns: info.nodes,
+        runtime_dns: info.nodes,
+        bbolt_size_bytes: info.file_bytes,
+        info,
+    })
 }
 
-async fn heartbeat(State(admin): Shared) -> Response {
-    render(admin.heartbeat().await)
-}
-
-#[derive(Deserialize)]
-struct EventPage {
-    after: Option<u64>,
-    limit: Option<u64>,
-}
-
-async fn events(State(admin): Shared, Query(page): Query<EventPage>) -> Response {
-    let limit = page.limit.unwrap_or(PAGE_EVENTS);
-    render(admin.events(page.after, limit).await)
-}
-
-async fn role(State(admin): Shared) -> Response {
-    render(admin.role().await)
-}
-
-async fn object(State(admin): Shared, RawQuery(query): RawQuery) -> Response {
+async fn object(State(admin): State<Shared>, RawQuery(query): RawQuery) -> Response {
     let object = async {
         let name = parse_name(&query.unwrap_or_default()).map_err(AdminError::Invalid)?;
         admin.inspect(&name).await

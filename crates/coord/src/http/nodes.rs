@@ -1,213 +1,130 @@
 //! Data nodes over HTTP.
 
-use std::sync::Arc;
-
-use api::admin::{Admin, NodeInfo};
-use api::{AdminError, routes};
-use axum::Router;
-use axum::body::Bytes;
-use axum::extract::{Query, State};
-use axum::response::Response;
-use axum::routing::{get, post, put};
+use api::admin::NodeInfo;
+use api::endpoints::requests::{
+    Detail, NodeClass, NodeDomain, NodeDrain, NodeLoss, NodeMove, Nothing, WhichNode,
+};
+use api::endpoints::responses::{
+    Added, ListedNode, Lost, NodeAdded, NodeList, NodeRemoved, Removed,
+};
+use api::{AdminError, endpoints};
 use domain::registry::NodeLabels;
-use serde::Deserialize;
-use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
 
-use super::render;
+use super::routing::{Outcome, Routes, Shared, required};
 
-type Shared = State<Arc<dyn Admin>>;
-
-/// Returns the routes about nodes, in our format and in that of the Go version.
-pub(super) fn router() -> Router<Arc<dyn Admin>> {
-    Router::new()
-        .route(routes::ADMIN_NODES, get(list).post(add).delete(remove))
-        .route(routes::ADMIN_NODE_CLASS, put(class))
-        .route(routes::ADMIN_NODE_LABELS, put(label))
-        .route(routes::ADMIN_NODE_REPLACE, post(replace))
-        .route(routes::ADMIN_NODE_MOVE, post(relocate))
-        .route(routes::ADMIN_NODE_DRAIN, post(drain))
-        .route(
-            routes::COORD_NODES,
-            get(coord_list).post(coord_add).delete(coord_remove),
-        )
-        .route(routes::COORD_NODE_CLASS, put(class))
-        .route(routes::COORD_NODE_DOMAIN, put(domain))
+/// Adds the routes about nodes, in our format and in that of the Go version.
+pub(super) fn add_to(routes: Routes) -> Routes {
+    routes
+        .serve(&endpoints::NODES, list)
+        .serve(&endpoints::ADD_NODE, add)
+        .serve(&endpoints::REMOVE_NODE, remove)
+        .serve(&endpoints::SET_CLASS, set_class)
+        .serve(&endpoints::LABEL_NODE, label)
+        .serve(&endpoints::REPLACE_NODE, replace)
+        .serve(&endpoints::MOVE_NODE, relocate)
+        .serve(&endpoints::DRAIN_NODE, drain)
+        .serve(&endpoints::LOSE_NODE, lose)
+        .serve(&endpoints::GO_NODES, go_list)
+        .serve(&endpoints::GO_ADD_NODE, go_add)
+        .serve(&endpoints::GO_REMOVE_NODE, go_remove)
+        .serve(&endpoints::GO_SET_CLASS, set_class)
+        .serve(&endpoints::GO_SET_DOMAIN, set_domain)
 }
 
-/// The query of a request about a node.
-#[derive(Deserialize)]
-pub(super) struct NodeQuery {
-    #[serde(default)]
-    addr: String,
-    #[serde(default)]
-    to: String,
-    #[serde(default)]
-    class: String,
-    #[serde(default)]
-    domain: String,
-    #[serde(default)]
-    detailed: String,
+async fn list(admin: Shared, _: Nothing, _: Nothing) -> Outcome<NodeList> {
+    let nodes = admin.status().await?.nodes;
+    let dns = nodes.iter().map(|node| node.addr.clone()).collect();
+    Ok(NodeList { dns, nodes })
 }
 
-impl NodeQuery {
-    /// Returns the address, or an error if the request has none.
-    pub fn addr(&self) -> Result<&str, AdminError> {
-        if self.addr.is_empty() {
-            Err(AdminError::Invalid("missing addr".into()))
-        } else {
-            Ok(&self.addr)
-        }
-    }
-}
-
-/// Parses a JSON body. The error says what was expected.
-pub(super) fn parse<T: DeserializeOwned>(body: &Bytes, expected: &str) -> Result<T, AdminError> {
-    serde_json::from_slice(body).map_err(|error| {
-        AdminError::Invalid(format!("expected a JSON body like {expected}: {error}"))
+async fn add(admin: Shared, _: Nothing, which: WhichNode) -> Outcome<NodeAdded> {
+    Ok(NodeAdded {
+        node: admin.add_node(required("addr", &which.addr)?).await?,
+        action: "add".into(),
+        dns: list(admin, Nothing {}, Nothing {}).await?.dns,
     })
 }
 
-async fn list(State(admin): Shared) -> Response {
-    render(
-        admin
-            .status()
-            .await
-            .map(|status| json!({ "dns": addresses(&status.nodes), "nodes": status.nodes })),
-    )
+async fn remove(admin: Shared, which: WhichNode, _: Nothing) -> Outcome<NodeRemoved> {
+    admin.remove_node(required("addr", &which.addr)?).await?;
+    Ok(NodeRemoved {
+        action: "remove".into(),
+        addr: which.addr,
+        dns: list(admin, Nothing {}, Nothing {}).await?.dns,
+    })
 }
 
-async fn add(State(admin): Shared, body: Bytes) -> Response {
-    let add = async {
-        let query: NodeQuery = parse(&body, "{\"addr\": \"host:port\"}")?;
-        let node = admin.add_node(query.addr()?).await?;
-        acted(&*admin, "add", &node).await
-    };
-    render(add.await)
-}
-
-async fn remove(State(admin): Shared, Query(query): Query<NodeQuery>) -> Response {
-    let remove = async {
-        admin.remove_node(query.addr()?).await?;
-        let status = admin.status().await?;
-        Ok(json!({ "action": "remove", "addr": query.addr, "dns": addresses(&status.nodes) }))
-    };
-    render(remove.await)
-}
-
-async fn class(State(admin): Shared, Query(query): Query<NodeQuery>) -> Response {
+async fn set_class(admin: Shared, asked: NodeClass, _: Nothing) -> Outcome<NodeClass> {
     let labels = NodeLabels {
-        class: Some(query.class.clone()),
+        class: Some(asked.class.clone()),
         ..NodeLabels::default()
     };
-    let label = async {
-        admin.label_node(query.addr()?, &labels).await?;
-        Ok(json!({ "addr": query.addr, "class": query.class }))
-    };
-    render(label.await)
+    admin
+        .label_node(required("addr", &asked.addr)?, &labels)
+        .await?;
+    Ok(asked)
 }
 
-async fn domain(State(admin): Shared, Query(query): Query<NodeQuery>) -> Response {
+async fn set_domain(admin: Shared, asked: NodeDomain, _: Nothing) -> Outcome<NodeDomain> {
     let labels = NodeLabels {
-        domain: Some(query.domain.clone()),
+        domain: Some(asked.domain.clone()),
         ..NodeLabels::default()
     };
-    let label = async {
-        admin.label_node(query.addr()?, &labels).await?;
-        Ok(json!({ "addr": query.addr, "domain": query.domain }))
-    };
-    render(label.await)
+    admin
+        .label_node(required("addr", &asked.addr)?, &labels)
+        .await?;
+    Ok(asked)
 }
 
-async fn label(State(admin): Shared, Query(query): Query<NodeQuery>, body: Bytes) -> Response {
-    let label = async {
-        let labels: NodeLabels = parse(
-            &body,
-            "{\"class\": \"ssd\", \"domain\": \"rack-1\", \"weight\": 2}",
-        )?;
-        admin.label_node(query.addr()?, &labels).await
-    };
-    render(label.await)
+async fn label(admin: Shared, which: WhichNode, labels: NodeLabels) -> Outcome<NodeInfo> {
+    admin
+        .label_node(required("addr", &which.addr)?, &labels)
+        .await
 }
 
-async fn replace(State(admin): Shared, body: Bytes) -> Response {
-    let replace = async {
-        let query: NodeQuery = parse(&body, "{\"addr\": \"host:port\"}")?;
-        admin.replace_node(query.addr()?).await
-    };
-    render(replace.await)
+async fn replace(admin: Shared, _: Nothing, which: WhichNode) -> Outcome<NodeInfo> {
+    admin.replace_node(required("addr", &which.addr)?).await
 }
 
-async fn relocate(State(admin): Shared, body: Bytes) -> Response {
-    let relocate = async {
-        let query: NodeQuery = parse(&body, "{\"addr\": \"host:port\", \"to\": \"host:port\"}")?;
-        if query.to.is_empty() {
-            return Err(AdminError::Invalid(
-                "missing to: where the node is now".into(),
-            ));
-        }
-        admin.move_node(query.addr()?, &query.to).await
-    };
-    render(relocate.await)
+async fn relocate(admin: Shared, _: Nothing, asked: NodeMove) -> Outcome<NodeInfo> {
+    let to = required("to: where the node is now", &asked.to)?;
+    admin.move_node(required("addr", &asked.addr)?, to).await
 }
 
-async fn drain(State(admin): Shared, body: Bytes) -> Response {
-    #[derive(Deserialize)]
-    struct Drain {
-        addr: String,
-        drain: bool,
-    }
-    let drain = async {
-        let Drain { addr, drain } = parse(&body, "{\"addr\": \"host:port\", \"drain\": true}")?;
-        admin.drain_node(&addr, drain).await
-    };
-    render(drain.await)
+async fn drain(admin: Shared, _: Nothing, asked: NodeDrain) -> Outcome<NodeInfo> {
+    admin.drain_node(&asked.addr, asked.drain).await
 }
 
-async fn coord_list(State(admin): Shared, Query(query): Query<NodeQuery>) -> Response {
-    let list = admin.status().await.map(|mut status| {
-        status.nodes.sort_by(|a, b| a.addr.cmp(&b.addr));
-        if query.detailed == "1" {
-            status
-                .nodes
-                .iter()
-                .map(|node| json!({ "addr": node.addr, "domain": node.domain }))
-                .collect()
+async fn lose(admin: Shared, _: Nothing, asked: NodeLoss) -> Outcome<Lost> {
+    admin
+        .lose_node(required("addr", &asked.addr)?, asked.force)
+        .await?;
+    Ok(Lost { lost: asked.addr })
+}
+
+async fn go_list(admin: Shared, form: Detail, _: Nothing) -> Outcome<Vec<ListedNode>> {
+    let mut nodes = admin.status().await?.nodes;
+    nodes.sort_by(|a, b| a.addr.cmp(&b.addr));
+    let listed = |NodeInfo { addr, domain, .. }| {
+        if form.detailed == "1" {
+            ListedNode::Detailed(NodeDomain { addr, domain })
         } else {
-            json!(addresses(&status.nodes))
-        }
-    });
-    render::<Value>(list)
-}
-
-async fn coord_add(State(admin): Shared, Query(query): Query<NodeQuery>) -> Response {
-    let add = async {
-        admin.add_node(query.addr()?).await?;
-        Ok(json!({ "added": query.addr }))
-    };
-    render(add.await)
-}
-
-/// Succeeds also if no node is registered there.
-async fn coord_remove(State(admin): Shared, Query(query): Query<NodeQuery>) -> Response {
-    let remove = async {
-        match admin.remove_node(query.addr()?).await {
-            Ok(()) | Err(AdminError::NotFound(_)) => Ok(json!({ "removed": query.addr })),
-            Err(error) => Err(error),
+            ListedNode::Address(addr)
         }
     };
-    render(remove.await)
+    Ok(nodes.into_iter().map(listed).collect())
 }
 
-/// Returns the action, the node, and all nodes after it.
-async fn acted(admin: &dyn Admin, action: &str, node: &NodeInfo) -> Result<Value, AdminError> {
-    let mut reply =
-        serde_json::to_value(node).map_err(|error| AdminError::Unavailable(error.to_string()))?;
-    reply["action"] = json!(action);
-    reply["dns"] = json!(addresses(&admin.status().await?.nodes));
-    Ok(reply)
+async fn go_add(admin: Shared, which: WhichNode, _: Nothing) -> Outcome<Added> {
+    admin.add_node(required("addr", &which.addr)?).await?;
+    Ok(Added { added: which.addr })
 }
 
-fn addresses(nodes: &[NodeInfo]) -> Vec<&str> {
-    nodes.iter().map(|node| node.addr.as_str()).collect()
+async fn go_remove(admin: Shared, which: WhichNode, _: Nothing) -> Outcome<Removed> {
+    match admin.remove_node(required("addr", &which.addr)?).await {
+        Ok(()) | Err(AdminError::NotFound(_)) => Ok(Removed {
+            removed: which.addr,
+        }),
+        Err(error) => Err(error),
+    }
 }

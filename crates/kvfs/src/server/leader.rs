@@ -4,6 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use api::Admin;
 use api::MetaError;
+use api::endpoints::{self, responses::Listing};
 use api::rpc::{self, Carry, MetaReply, MetaRequest};
 use async_trait::async_trait;
 use axum::extract::{Request, State};
@@ -17,7 +18,7 @@ use coord::http::{AdminAuth, admin_router};
 use coord::{Coordinator, Leader};
 use parking_lot::Mutex;
 use serde_json::json;
-use servers::listing::{self, Listing};
+use servers::listing;
 use servers::{AddressBook, names};
 
 use super::keys::{self, Keys};
@@ -82,7 +83,7 @@ impl ToLeader {
     /// Returns the administration on the S3 port. It passes requests on to the leader.
     pub fn admin_router(&self) -> Router {
         Router::new()
-            .route(listing::PATH, get(list))
+            .route(endpoints::SERVERS.route.path, get(list))
             .fallback(pass_on)
             .with_state(self.clone())
     }

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use coord::http::{Access, ROUTES};
+use api::endpoints::{self, ServedBy};
 use harness::Cluster;
 use serde_json::{Value, json};
 
@@ -371,12 +371,8 @@ fn paths_of_the_go_version_work() {
 #[test]
 fn admin_paths_reveal_nothing_without_a_token() {
     let store = support::up();
-    let admin: Vec<_> = ROUTES
-        .iter()
-        .filter(|(_, _, access)| *access == Access::Admin)
-        .collect();
-    assert!(admin.len() > 20);
-    for (method, path, _) in admin {
+    for route in endpoints::ALL {
+        let (method, path) = (route.method.as_str(), route.path);
         let without = exchange(&store.edge().address, method, path, &[], b"{}");
         let wrong = exchange(
             &store.edge().address,
@@ -391,15 +387,35 @@ fn admin_paths_reveal_nothing_without_a_token() {
         ];
         let page = exchange(&store.edge().address, method, path, &foreign, b"{}");
         assert_eq!(
-            (without.status, wrong.status, page.status),
-            (401, 401, 403),
+            (without.status, wrong.status),
+            (401, 401),
             "{method} {path}"
         );
+        if route.by == ServedBy::Gateway {
+            continue;
+        }
+        assert_eq!(page.status, 403, "{method} {path}");
+
+        // Each declared endpoint has a handler.
         let right = store.ask_admin(method, path, b"{}");
         assert!(
-            ![401, 403, 404, 405].contains(&right.status)
-                || right.error().starts_with("no data node"),
+            ![401, 403, 405].contains(&right.status)
+                && (right.status != 404 || !right.error().contains("no such admin path")),
             "{method} {path}: {right:?}"
         );
     }
+}
+
+/// With `KVFS_UPDATE=1`, writes the file.
+#[test]
+fn the_openapi_file_describes_the_declared_endpoints() {
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/openapi.json");
+    let described = format!("{:#}\n", endpoints::openapi());
+    if std::env::var_os("KVFS_UPDATE").is_some() {
+        std::fs::write(file, &described).unwrap();
+    }
+    assert!(
+        std::fs::read_to_string(file).unwrap() == described,
+        "docs/openapi.json is outdated: run this test again with KVFS_UPDATE=1"
+    );
 }

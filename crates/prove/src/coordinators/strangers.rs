@@ -187,7 +187,10 @@ async fn hosting_edge(dir: &Path) -> Result<(Process, Process)> {
 /// Every path of every table, and the likely ones.
 fn paths() -> BTreeSet<String> {
     let node = dn::http::ENDPOINTS.iter().map(|endpoint| endpoint.path);
-    let coordinator = ROUTES.iter().map(|(_, path, _)| *path);
+    let coordinator = api::endpoints::ALL
+        .iter()
+        .map(|route| route.path)
+        .chain(ROUTES);
     let edge = edge::ROUTES.iter().map(|(path, _)| *path);
     let id = ChunkId::of(b"a chunk that nobody holds").to_hex();
     let all = node

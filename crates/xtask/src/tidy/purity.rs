@@ -16,6 +16,7 @@ const LIBRARIES: &[&str] = &[
     "bytes",
     "thiserror",
     "subtle",
+    "schemars",
 ];
 
 /// Names that must not occur in their code outside of tests, and what to do instead.

@@ -41,11 +41,11 @@ fn methods(cluster: &Cluster, role: &str, path: &str) -> Vec<&'static str> {
 /// Returns the paths that any role might serve.
 fn paths() -> BTreeSet<&'static str> {
     let mut paths = BTreeSet::from(["/metrics", "/ui/", web::SESSION, web::LINK]);
-    paths.insert("/v1/admin/rights");
     paths.extend(["/minio/health/live", "/minio/health/ready"]);
     paths.extend(["/minio/health/cluster", "/minio/health/cluster/read"]);
     paths.extend(edge::ROUTES.iter().map(|(path, _)| *path));
-    paths.extend(coord::http::ROUTES.iter().map(|(_, path, _)| *path));
+    paths.extend(coord::http::ROUTES);
+    paths.extend(api::endpoints::ALL.iter().map(|route| route.path));
     paths.extend(dn::http::ENDPOINTS.iter().map(|endpoint| endpoint.path));
 
     // A router can use a constant that is in none of these tables. Prefixes end with a slash.

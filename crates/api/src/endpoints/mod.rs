@@ -1,0 +1,17 @@
+//! The admin API. Each endpoint is declared once, with its method, path and types.
+//!
+//! The coordinator's router and the client take an [`Endpoint`], so the compiler checks that both
+//! use its types. `docs/openapi.json` and the test for missing credentials follow from [`ALL`].
+//!
+//! Every endpoint needs the admin token. It is checked before the path is looked up, so a new
+//! endpoint cannot be open by mistake.
+
+mod declaration;
+#[cfg(feature = "openapi")]
+mod openapi;
+pub mod requests;
+pub mod responses;
+mod table;
+
+pub use declaration::{Endpoint, Route, ServedBy};
+pub use table::*;

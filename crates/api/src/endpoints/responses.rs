@@ -1,0 +1,187 @@
+//! Responses that only the admin API uses. Many repeat fields under the names of the Go version.
+
+use serde::{Deserialize, Serialize};
+
+use crate::admin::{CoordInfo, MetaInfo, NodeInfo};
+use crate::keys::UrlKeyInfo;
+
+/// All data nodes.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct NodeList {
+    /// The addresses of all nodes.
+    pub dns: Vec<String>,
+    /// Their details.
+    pub nodes: Vec<NodeInfo>,
+}
+
+/// A node that was added.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct NodeAdded {
+    /// The node.
+    #[serde(flatten)]
+    pub node: NodeInfo,
+    /// Always `add`.
+    pub action: String,
+    /// The addresses of all nodes.
+    pub dns: Vec<String>,
+}
+
+/// A node that was removed.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct NodeRemoved {
+    /// Always `remove`.
+    pub action: String,
+    /// The address of the node, as `host:port`.
+    pub addr: String,
+    /// The addresses of all nodes.
+    pub dns: Vec<String>,
+}
+
+/// A node in the list of the Go version.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[serde(untagged)]
+pub enum ListedNode {
+    /// Its address.
+    Address(String),
+    /// Its address and its failure domain.
+    Detailed(super::requests::NodeDomain),
+}
+
+/// Confirms an addition.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct Added {
+    /// The address of the node.
+    pub added: String,
+}
+
+/// Confirms a removal.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct Removed {
+    /// The address of the node, or the name of the key.
+    pub removed: String,
+}
+
+/// Confirms that a node was given up.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct Lost {
+    /// Its address.
+    pub lost: String,
+}
+
+/// Row counts.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct Counts {
+    /// The counts.
+    #[serde(flatten)]
+    pub info: MetaInfo,
+    /// Always `null`, because it is not known without reading all bodies.
+    pub ec_objects: Option<u64>,
+    /// The same as `chunks`.
+    pub chunk_count: u64,
+    /// The same as `stripes`.
+    pub stripe_count: u64,
+    /// The same as `shards`.
+    pub shard_count: u64,
+    /// The same as `nodes`.
+    pub dns: u64,
+    /// The same as `nodes`.
+    pub runtime_dns: u64,
+    /// The same as `file_bytes`.
+    pub bbolt_size_bytes: u64,
+}
+
+/// All URL keys.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct UrlKeyList {
+    /// The keys, without their secrets.
+    pub kids: Vec<UrlKeyInfo>,
+    /// The name of the key that signs new URLs.
+    #[serde(default)]
+    pub primary: String,
+}
+
+/// The URL keys after a change.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct UrlKeysChanged {
+    /// `rotate` or `remove`.
+    pub action: String,
+    /// After a rotation, the name of the key that signs new URLs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub primary: Option<String>,
+    /// After a removal, the name of the removed key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kid: Option<String>,
+    /// The names of all keys.
+    pub kids: Vec<String>,
+    /// All keys, without their secrets.
+    pub keys: Vec<UrlKeyInfo>,
+}
+
+/// A URL key that was added.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct UrlKeyAdded {
+    /// Its name.
+    pub kid: String,
+    /// Whether it signs new URLs.
+    pub is_primary: bool,
+}
+
+/// The rights of a name.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct Rights {
+    /// The buckets that belong to it, or name it in their policy or ACL.
+    pub buckets: Vec<String>,
+}
+
+/// The servers of a cluster.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Listing {
+    /// The address for `--join` of the server that responds.
+    pub join: String,
+    /// The servers that have a disk or a coordinator in the cluster, by name.
+    pub servers: Vec<Server>,
+}
+
+/// A server.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Server {
+    /// Its name.
+    pub name: String,
+    /// The address at which it was last seen.
+    pub address: Option<String>,
+    /// Whether it answers.
+    pub is_up: bool,
+    /// Its coordinator, if that belongs to the group.
+    pub coordinator: Option<CoordInfo>,
+    /// Its data nodes.
+    pub disks: Vec<NodeInfo>,
+}
+
+/// The body of each error.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct Failure {
+    /// What is wrong.
+    pub error: String,
+}
+
+/// A stream of bytes that is no JSON.
+#[derive(Clone, Copy, Debug)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct Stream;

@@ -1,0 +1,190 @@
+//! All endpoints of the admin API.
+//!
+//! A line reads `NAME: METHOD "path" (query, body) -> response`. Fields of [`Route`] that differ
+//! from their default follow it.
+
+use std::marker::PhantomData;
+use std::time::Duration;
+
+use http::Method;
+
+use super::declaration::ServedBy::{AnyCoordinator, Gateway, Leader};
+use super::declaration::{Endpoint, Route};
+use super::requests::*;
+use super::responses::*;
+use crate::admin::{ClusterStatus, CoordChange, CoordInfo, NodeInfo};
+use crate::bucket_policy::PolicyJson;
+use crate::insight::{Events, Heartbeat, ObjectRecord, RoleInfo};
+use crate::keys::{AccessKeyInfo, NewAccessKey, Rotation, UrlKeyInfo};
+use crate::meta_admin::{BackupHistory, HoldAudit, StateHash};
+use crate::repair::{DataReport, GcReport, RepairChange, RepairPlan, RepairRun, WhatIf};
+use domain::registry::NodeLabels;
+
+/// Generous, because the coordinator commits to a log and contacts nodes, perhaps on busy machines.
+const USUAL: Duration = Duration::from_secs(10);
+
+/// For requests that read all metadata or copy data.
+const LONG: Duration = Duration::from_secs(600);
+
+const ADDRESS: &str = r#"{"addr": "host:port"}"#;
+const ROTATION: &str = r#"{"kid": "v2", "secret_hex": "..."}"#;
+
+macro_rules! endpoints {
+    ($(
+        #[doc = $summary:literal]
+        $name:ident: $method:ident $path:literal ($query:ty, $body:ty) -> $response:ty
+        $(, $field:ident: $value:expr)*;
+    )*) => {
+        $(
+            #[doc = $summary]
+            pub static $name: Endpoint<$query, $body, $response> = Endpoint {
+                route: {
+                    #[allow(unused_mut, reason = "only some lines change a default")]
+                    let mut route = Route {
+                        name: stringify!($name),
+                        summary: $summary,
+                        method: Method::$method,
+                        path: $path,
+                        by: Leader,
+                        example: "",
+                        timeout: USUAL,
+                    };
+                    $(route.$field = $value;)*
+                    route
+                },
+                types: PhantomData,
+            };
+        )*
+
+        /// All endpoints, without their types.
+        pub static ALL: &[&Route] = &[$(&$name.route),*];
+
+        /// Returns the description of the admin API in OpenAPI 3.1.
+        #[cfg(feature = "openapi")]
+        pub fn openapi() -> serde_json::Value {
+            let mut document = super::openapi::Document::default();
+            $(document.add(&$name);)*
+            document.finish()
+        }
+    };
+}
+
+endpoints! {
+    /// Returns the state of the data, the nodes and the log.
+    STATUS: GET "/v1/admin/status" (Nothing, Nothing) -> ClusterStatus;
+    /// Returns the role of the process that responds.
+    ROLE: GET "/v1/admin/role" (Nothing, Nothing) -> RoleInfo,
+        by: AnyCoordinator;
+    /// Returns the results of the probes of all nodes.
+    HEARTBEAT: GET "/v1/admin/heartbeat" (Nothing, Nothing) -> Heartbeat;
+    /// Returns what has happened to the cluster.
+    EVENTS: GET "/v1/admin/events" (EventPage, Nothing) -> Events;
+    /// Returns an object's record, with the nodes of its chunks.
+    OBJECT: GET "/v1/admin/object" (WhichObject, Nothing) -> ObjectRecord;
+    /// Lists the servers with their disks. Only `kvfs server` has this endpoint.
+    SERVERS: GET "/v1/admin/servers" (Nothing, Nothing) -> Listing,
+        by: Gateway;
+    /// Lists the coordinators.
+    MEMBERS: GET "/v1/admin/members" (Here, Nothing) -> Vec<CoordInfo>;
+    /// Adds, promotes, removes or replaces a coordinator.
+    CHANGE_MEMBERS: POST "/v1/admin/members" (Nothing, CoordChange) -> Vec<CoordInfo>,
+        example: r#"{"action": "add", "addr": "host:port"}"#;
+    /// Lists the data nodes.
+    NODES: GET "/v1/admin/dns" (Nothing, Nothing) -> NodeList;
+    /// Registers a data node.
+    ADD_NODE: POST "/v1/admin/dns" (Nothing, WhichNode) -> NodeAdded,
+        example: ADDRESS;
+    /// Removes a node that holds no data.
+    REMOVE_NODE: DELETE "/v1/admin/dns" (WhichNode, Nothing) -> NodeRemoved;
+    /// Sets a node's storage class.
+    SET_CLASS: PUT "/v1/admin/dns/class" (NodeClass, Nothing) -> NodeClass;
+    /// Changes a node's class, failure domain or weight.
+    LABEL_NODE: PUT "/v1/admin/dns/labels" (WhichNode, NodeLabels) -> NodeInfo,
+        example: r#"{"class": "ssd", "domain": "rack-1", "weight": 2}"#;
+    /// Accepts the new directory of a node.
+    REPLACE_NODE: POST "/v1/admin/dns/replace" (Nothing, WhichNode) -> NodeInfo,
+        example: ADDRESS;
+    /// Changes the address of a node.
+    MOVE_NODE: POST "/v1/admin/dns/move" (Nothing, NodeMove) -> NodeInfo,
+        example: r#"{"addr": "host:port", "to": "host:port"}"#;
+    /// Moves everything away from a node, or stops that.
+    DRAIN_NODE: POST "/v1/admin/dns/drain" (Nothing, NodeDrain) -> NodeInfo,
+        example: r#"{"addr": "host:port", "drain": true}"#;
+    /// Gives up a node that does not answer.
+    LOSE_NODE: POST "/v1/admin/dns/lose" (Nothing, NodeLoss) -> Lost,
+        example: ADDRESS;
+    /// Returns whether the data is safe, and the progress of repairs.
+    REPAIRS: GET "/v1/admin/repair" (Nothing, Nothing) -> DataReport;
+    /// Pauses repairs, or changes their speed.
+    CHANGE_REPAIRS: POST "/v1/admin/repair" (Nothing, RepairChange) -> DataReport,
+        example: r#"{"paused": "most", "rate": 1048576}"#;
+    /// Returns what repairs would do, also after a change of the nodes.
+    PLAN_REPAIRS: POST "/v1/admin/repair/plan" (Nothing, Option<WhatIf>) -> RepairPlan,
+        example: r#"{"drain": ["host:port"], "lose": [], "add": []}"#, timeout: LONG;
+    /// Repairs chunks and stripes now.
+    RUN_REPAIRS: POST "/v1/admin/repair/run" (Most, Nothing) -> RepairRun,
+        timeout: LONG;
+    /// Starts a check of all files.
+    CHECK_DATA: POST "/v1/admin/repair/check" (Nothing, Nothing) -> DataReport;
+    /// Deletes everything that nothing refers to.
+    COLLECT_GARBAGE: POST "/v1/admin/gc/run" (Nothing, Nothing) -> GcReport,
+        timeout: LONG;
+    /// Returns row counts of the metadata.
+    META_INFO: GET "/v1/admin/meta/info" (Nothing, Nothing) -> Counts;
+    /// Returns a backup of all metadata. One that breaks off lacks its trailer, and is refused.
+    BACKUP: GET "/v1/admin/meta/snapshot" (Nothing, Nothing) -> Stream,
+        by: AnyCoordinator, timeout: Duration::from_secs(60);
+    /// Returns the hash of the metadata of the coordinator that responds.
+    STATE_HASH: GET "/v1/admin/meta/hash" (Nothing, Nothing) -> StateHash,
+        by: AnyCoordinator, timeout: LONG;
+    /// Lists the scheduled backups.
+    BACKUP_HISTORY: GET "/v1/admin/snapshot/history" (Nothing, Nothing) -> BackupHistory,
+        by: AnyCoordinator;
+    /// Returns the hold on deletes after a restore, and its audit.
+    HOLD: GET "/v1/admin/meta/hold" (Nothing, Nothing) -> HoldAudit;
+    /// Starts the audit before the end of the hold.
+    AUDIT_HOLD: POST "/v1/admin/meta/hold/audit" (Nothing, Nothing) -> HoldAudit;
+    /// Ends the hold on deletes.
+    RELEASE_HOLD: POST "/v1/admin/meta/hold/release" (Force, Nothing) -> HoldAudit;
+    /// Returns a bucket's redundancy.
+    BUCKET_POLICY: GET "/v1/admin/bucket/policy" (WhichBucket, Nothing) -> PolicyJson;
+    /// Sets the redundancy of a bucket's new objects.
+    SET_BUCKET_POLICY: PUT "/v1/admin/bucket/policy" (WhichBucket, PolicyJson) -> PolicyJson,
+        example: r#"{"ec": "4+2", "write_quorum": 2}"#;
+    /// Lists the access keys for S3, without their secrets.
+    ACCESS_KEYS: GET "/v1/admin/keys" (Nothing, Nothing) -> Vec<AccessKeyInfo>;
+    /// Adds an access key.
+    PUT_ACCESS_KEY: POST "/v1/admin/keys" (Nothing, NewAccessKey) -> Vec<AccessKeyInfo>,
+        example: r#"{"id": "...", "secret": "...", "user": "alice"}"#;
+    /// Enables or disables an access key.
+    SWITCH_ACCESS_KEY: PUT "/v1/admin/keys" (AccessKeySwitch, Nothing) -> Vec<AccessKeyInfo>;
+    /// Removes an access key.
+    REMOVE_ACCESS_KEY: DELETE "/v1/admin/keys" (WhichAccessKey, Nothing) -> Vec<AccessKeyInfo>;
+    /// Returns the buckets in which a user has rights.
+    RIGHTS: GET "/v1/admin/rights" (WhichUser, Nothing) -> Rights,
+        by: Gateway;
+    /// Lists the URL keys.
+    URL_KEYS: GET "/v1/admin/urlkey" (Nothing, Nothing) -> UrlKeyList;
+    /// Adds a URL key, and makes it primary.
+    ROTATE_URL_KEY: POST "/v1/admin/urlkey/rotate" (Nothing, Rotation) -> UrlKeysChanged,
+        example: ROTATION;
+    /// Removes a URL key.
+    REMOVE_URL_KEY: DELETE "/v1/admin/urlkey" (WhichUrlKey, Nothing) -> UrlKeysChanged;
+    /// Lists the data nodes, as the Go version does.
+    GO_NODES: GET "/v1/coord/admin/dns" (Detail, Nothing) -> Vec<ListedNode>;
+    /// Registers a data node, as the Go version does.
+    GO_ADD_NODE: POST "/v1/coord/admin/dns" (WhichNode, Nothing) -> Added;
+    /// Removes a node, as the Go version does. Succeeds if there is none.
+    GO_REMOVE_NODE: DELETE "/v1/coord/admin/dns" (WhichNode, Nothing) -> Removed;
+    /// Sets a node's storage class, as the Go version does.
+    GO_SET_CLASS: PUT "/v1/coord/admin/dns/class" (NodeClass, Nothing) -> NodeClass;
+    /// Sets a node's failure domain, as the Go version does.
+    GO_SET_DOMAIN: PUT "/v1/coord/admin/dns/domain" (NodeDomain, Nothing) -> NodeDomain;
+    /// Lists the URL keys, as the Go version does.
+    GO_URL_KEYS: GET "/v1/coord/admin/urlkey" (Nothing, Nothing) -> Vec<UrlKeyInfo>;
+    /// Adds a URL key, which becomes primary only if the body says so.
+    GO_ROTATE_URL_KEY: POST "/v1/coord/admin/urlkey/rotate" (Nothing, Rotation) -> UrlKeyAdded,
+        example: ROTATION;
+    /// Removes a URL key, as the Go version does.
+    GO_REMOVE_URL_KEY: DELETE "/v1/coord/admin/urlkey" (WhichUrlKey, Nothing) -> Removed;
+}

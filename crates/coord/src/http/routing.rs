@@ -1,0 +1,102 @@
+//! Connects declared endpoints with their handlers: parses queries and bodies, and writes JSON.
+
+use std::sync::Arc;
+
+use api::admin::Admin;
+use api::endpoints::responses::Failure;
+use api::endpoints::{Endpoint, Route};
+use api::{AdminError, ErrorCode};
+use axum::body::Bytes;
+use axum::extract::{RawQuery, State};
+use axum::handler::Handler;
+use axum::response::{IntoResponse, Response};
+use axum::routing::{MethodFilter, on};
+use axum::{Json, Router};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+/// What handlers administer.
+pub(super) type Shared = Arc<dyn Admin>;
+
+/// The result of a handler.
+pub(super) type Outcome<T> = Result<T, AdminError>;
+
+/// A router that takes declared endpoints.
+#[derive(Default)]
+pub(super) struct Routes(pub Router<Shared>);
+
+impl Routes {
+    /// Serves an endpoint with a function of its query and its body.
+    pub fn serve<Q, B, R, F>(
+        self,
+        endpoint: &'static Endpoint<Q, B, R>,
+        handler: fn(Shared, Q, B) -> F,
+    ) -> Self
+    where
+        Q: DeserializeOwned + Send + 'static,
+        B: DeserializeOwned + Send + 'static,
+        R: Serialize + 'static,
+        F: Future<Output = Outcome<R>> + Send + 'static,
+    {
+        let route = &endpoint.route;
+        let typed = move |State(admin): State<Shared>, RawQuery(query), body: Bytes| async move {
+            let outcome = async {
+                let query = parse_query(query)?;
+                handler(admin, query, parse_body(route, &body)?).await
+            };
+            render(outcome.await)
+        };
+        self.raw(route, typed)
+    }
+
+    /// Serves an endpoint whose query or response is not what serde makes of it.
+    pub fn raw<T: 'static>(self, route: &Route, handler: impl Handler<T, Shared>) -> Self {
+        let method = MethodFilter::try_from(route.method.clone()).expect("a standard method");
+        Self(self.0.route(route.path, on(method, handler)))
+    }
+}
+
+/// Returns the JSON of a result.
+pub(super) fn render<T: Serialize>(outcome: Outcome<T>) -> Response {
+    let (situation, error) = match outcome {
+        Ok(value) => return Json(value).into_response(),
+        Err(error @ AdminError::Invalid(_)) => (ErrorCode::BadRequest, error),
+        Err(error @ AdminError::NotFound(_)) => (ErrorCode::NoSuchKey, error),
+        Err(error @ AdminError::Conflict(_)) => (ErrorCode::Conflict, error),
+        Err(error @ AdminError::Refused(_)) => (ErrorCode::Forbidden, error),
+        Err(error @ AdminError::Unavailable(_)) => (ErrorCode::Unavailable, error),
+    };
+    failure(situation, &error.to_string())
+}
+
+/// Returns the response for an error.
+pub(super) fn failure(situation: ErrorCode, message: &str) -> Response {
+    let error = message.to_string();
+    (situation.answer().0, Json(Failure { error })).into_response()
+}
+
+/// Returns a parameter, or an error if it is empty.
+pub(super) fn required<'a>(name: &str, value: &'a str) -> Outcome<&'a str> {
+    if value.is_empty() {
+        return Err(AdminError::Invalid(format!("missing {name}")));
+    }
+    Ok(value)
+}
+
+fn parse_query<Q: DeserializeOwned>(query: Option<String>) -> Outcome<Q> {
+    serde_urlencoded::from_str(&query.unwrap_or_default())
+        .map_err(|error| AdminError::Invalid(format!("invalid query: {error}")))
+}
+
+fn parse_body<B: DeserializeOwned>(route: &Route, body: &[u8]) -> Outcome<B> {
+    let example = route.example;
+    let json: &[u8] = match body {
+        _ if example.is_empty() => b"{}",
+        // Only an optional body accepts this.
+        [] => b"null",
+        body => body,
+    };
+    serde_json::from_slice(json).map_err(|error| {
+        AdminError::Invalid(format!("expected a JSON body like {example}: {error}"))
+    })
+}

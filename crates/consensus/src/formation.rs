@@ -31,6 +31,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+use crate::discovery::Discovery;
 use crate::error::ConsensusError;
 use crate::failure::Failure;
 use crate::group::opening;
@@ -116,7 +117,9 @@ struct Inner {
     state: watch::Sender<FormationState>,
     /// Held while the state changes.
     turn: tokio::sync::Mutex<()>,
-    initializer: Mutex<Option<JoinHandle<()>>>,
+    discovery: Arc<Discovery>,
+    /// Initializes the group if that is needed, and then runs the discovery.
+    task: Mutex<Option<JoinHandle<()>>>,
 }
 
 #[derive(Clone)]
@@ -139,31 +142,21 @@ impl Formation {
                 .map_err(ConsensusError::storage("reading who this coordinator is"))?;
             let waiting =
                 FormationState::Waiting("it has not heard from the other coordinators yet".into());
-            let (state, turn, initializer) = (
-                watch::Sender::new(waiting),
-                tokio::sync::Mutex::default(),
-                Mutex::default(),
-            );
             let formation = Self {
                 inner: Arc::new(Inner {
+                    discovery: Arc::new(Discovery::new(config.transport.clone())),
                     config,
-                    state,
-                    turn,
-                    initializer,
+                    state: watch::Sender::new(waiting),
+                    turn: tokio::sync::Mutex::default(),
+                    task: Mutex::default(),
                 }),
             };
 
             if let Some(identity) = identity {
                 formation.open(identity).await?;
             }
-            if formation
-                .group()
-                .is_none_or(|group| !group.is_initialized())
-            {
-                let initializer = tokio::spawn(formation.clone().initialize());
-                formation.inner.initializer.lock().replace(initializer);
-            }
-
+            let task = tokio::spawn(formation.clone().run());
+            formation.inner.task.lock().replace(task);
             Ok(formation)
         })
     }
@@ -324,7 +317,7 @@ impl Formation {
         let config = &self.inner.config;
         let member = Member {
             identity: identity.clone(),
-            transport: config.transport.clone(),
+            transport: self.inner.discovery.clone(),
         };
 
         let opened = Group::open_member(
@@ -343,8 +336,17 @@ impl Formation {
         opened.map(drop)
     }
 
+    async fn run(self) {
+        self.initialize().await;
+        if let Some(group) = self.group() {
+            let config = &self.inner.config;
+            let configured = [&config.peers[..], std::slice::from_ref(&config.own)].concat();
+            self.inner.discovery.run(group, &configured).await;
+        }
+    }
+
     /// Asks the others until this coordinator is a member.
-    async fn initialize(self) {
+    async fn initialize(&self) {
         loop {
             let initialized = match self.group() {
                 Some(group) if group.is_initialized() => return,
@@ -485,8 +487,8 @@ impl Formation {
     /// Shuts the group down.
     pub fn shutdown(&self) -> BoxFuture<'_, Result<(), ConsensusError>> {
         Box::pin(async move {
-            if let Some(initializer) = self.inner.initializer.lock().take() {
-                initializer.abort();
+            if let Some(task) = self.inner.task.lock().take() {
+                task.abort();
             }
             match self.group() {
                 Some(group) => group.shutdown().await,

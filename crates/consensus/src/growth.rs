@@ -50,7 +50,7 @@ async fn grow_once(
             .ok_or("it has no cluster; choose an empty directory");
         let row = row.map_err(ConsensusError::raft(DOING))?;
         group
-            .set_own_address(own)
+            .set_address(group.node(), own)
             .await
             .map_err(ConsensusError::raft(DOING))?;
         Ok(ClusterKey {

@@ -56,6 +56,7 @@
 //! read index: Ongaro's dissertation, §6.4.
 
 mod ballast;
+mod discovery;
 mod error;
 mod failure;
 mod failure_tracking_disk;

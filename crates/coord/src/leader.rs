@@ -202,7 +202,14 @@ impl Core {
         }
 
         commands.extend(self.first_url_key()?);
-        let nodes = self.unregistered.lock().clone();
+        // The first address of a node that has moved is not a new node.
+        let known = query::nodes(&self.read_any().await?)?;
+        let mut nodes = self.unregistered.lock().clone();
+        nodes.retain(|addr| {
+            !known
+                .iter()
+                .any(|(_, row)| row.name == *addr && row.addr != *addr)
+        });
         commands.extend(nodes.into_iter().map(|addr| Command::AddNode { addr }));
         if commands.is_empty() {
             return Ok(());

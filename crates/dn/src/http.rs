@@ -342,7 +342,11 @@ async fn tally(
 /// `GET /node`: returns identity and state of the node.
 async fn status(NodeForCaller(node): NodeForCaller, form: Form) -> Result<Response, Failure> {
     let status = node.status().await?;
-    Ok(form.reply(&status, || {
+    let domain = node
+        .domain()
+        .await?
+        .map(|it| [(api::routes::HEADER_DOMAIN, it)]);
+    let reply = form.reply(&status, || {
         let who = status.identity.map(|who| {
             json!({
                 "cluster": format!("{:032x}", who.cluster_id),
@@ -362,7 +366,8 @@ async fn status(NodeForCaller(node): NodeForCaller, form: Form) -> Result<Respon
             "total_bytes": status.total_bytes,
             "reserve_bytes": status.reserve_bytes,
         })
-    }))
+    });
+    Ok((domain, reply).into_response())
 }
 
 /// `POST /node/format`: stamps the directory; the body is a record of cluster id, generation and

@@ -70,6 +70,8 @@ pub struct Options {
     /// Sizes of the files that new small chunks share (see [`crate::segments`]). `None` if each
     /// chunk gets its own file.
     pub segments: Option<SegmentSizes>,
+    /// The failure domain that the node asks for.
+    pub domain: Option<String>,
 }
 
 impl Default for Options {
@@ -79,6 +81,7 @@ impl Default for Options {
             write_budget_bytes: 64 << 20,
             read_budget_bytes: 256 << 20,
             segments: None,
+            domain: None,
         }
     }
 }
@@ -103,6 +106,7 @@ struct Shared {
     reads: Arc<Budget>,
     locks: Vec<Arc<Mutex<()>>>,
     blocks: Blocks,
+    domain: Option<String>,
     jobs: Arc<Jobs>,
     /// The last status that the disk returned.
     last_status: parking_lot::Mutex<Option<NodeStatus>>,
@@ -147,6 +151,7 @@ impl Node {
                 reads: Budget::new(options.read_budget_bytes),
                 locks: (0..LOCKS).map(|_| Arc::default()).collect(),
                 blocks: Blocks::default(),
+                domain: options.domain,
                 jobs,
                 last_status: parking_lot::Mutex::default(),
                 slots: Arc::new(Semaphore::new(MAX_JOBS)),
@@ -683,6 +688,10 @@ impl ChunkStore for Node {
         let generation = self.generation;
         self.job(move |store| store.set_backups(generation, &list))
             .await
+    }
+
+    async fn domain(&self) -> Result<Option<String>, ChunkError> {
+        Ok(self.shared.domain.clone())
     }
 
     async fn backups(&self) -> Result<Option<Bytes>, ChunkError> {

@@ -238,6 +238,8 @@ pub const DN: Role = Role {
         READY_FILE,
         setting("QUEUE_BYTES", "", "67108864",
             "Memory for puts between their arrival and the disk, in bytes; at least 16 MiB"),
+        setting("DOMAIN", "", "",
+            "The node's failure domain, such as the name of its machine or rack"),
         RESERVE,
         SEGMENTS,
         METRICS,

@@ -249,7 +249,23 @@ pub fn dn(sources: Sources) -> Read<Dn> {
             "no value: coordinators verify all nodes, see COORD_SCRUB_PERIOD",
         );
     }
+    let labels = domain::registry::NodeLabels {
+        domain: Some(reader.text("DOMAIN")).filter(|it| !it.is_empty()),
+        ..Default::default()
+    };
+    if let Some(domain) = labels
+        .domain
+        .as_ref()
+        .filter(|_| labels.problem().is_some())
+    {
+        reader.problem(
+            "DOMAIN",
+            domain,
+            "at most 64 letters, digits, '.', '_', '-', '/' or ':'",
+        );
+    }
     let options = dn::Options {
+        domain: labels.domain,
         reserve_bytes,
         write_budget_bytes: queue,
         segments,

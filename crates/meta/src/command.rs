@@ -312,6 +312,14 @@ pub enum Command {
         /// The number in the stamp. A node with this number that was never stamped gets the other.
         to: NodeId,
     },
+    /// Gives a node the address at which its directory has answered. Another node that has this
+    /// address gets the former one. If that node never had a directory, it is removed.
+    FoundNode {
+        /// Number of the node.
+        node: NodeId,
+        /// The address.
+        addr: String,
+    },
 }
 
 impl Command {
@@ -334,7 +342,7 @@ impl Command {
             Self::RaiseLevelTo { level } | Self::RequireGateways { level } => {
                 NAMED_LEVEL.max(*level)
             }
-            Self::RenumberNode { .. } => NAMED_LEVEL,
+            Self::RenumberNode { .. } | Self::FoundNode { .. } => NAMED_LEVEL,
             _ => LOWEST_LEVEL,
         }
     }

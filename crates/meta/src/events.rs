@@ -55,6 +55,10 @@ impl Machine<'_> {
             Command::MoveNode { addr, to } => {
                 Event::new(Kind::NodeMoved, to).with(format_args!("it was {addr}"))
             }
+            Command::FoundNode { node, addr } => {
+                let before = self.address(*node)?;
+                Event::new(Kind::NodeMoved, addr).with(format_args!("it was {before}"))
+            }
             Command::LabelNode { addr, .. } => Event::new(Kind::NodeLabelled, addr),
             Command::LoseNode { node, cause, .. } => {
                 Event::new(Kind::NodeLost, self.address(*node)?).with(cause)

@@ -7,7 +7,7 @@
 use domain::registry::{NodeLabels, NodeRow, NodeState, Witness};
 use domain::{ClassId, Incarnation, NodeId};
 
-use crate::command::Reply;
+use crate::command::{NAMED_LEVEL, Reply};
 use crate::keys;
 use crate::machine::{CommandError, Machine};
 use crate::query;
@@ -22,16 +22,20 @@ impl Machine<'_> {
         if let Some(id) = self.node_at(addr)? {
             return Ok(Reply::Node(id));
         }
-        if self.nodes()?.iter().any(|(_, row)| row.name == addr) {
+        let id = NodeId(self.cluster.next_node);
+        let name = if !self.nodes()?.iter().any(|(_, row)| row.name == addr) {
+            addr.to_string()
+        } else if self.names_are_free()? {
+            // No address contains a space.
+            format!("{addr} ({id})")
+        } else {
             return Ok(Reply::Refused(format!(
                 "{addr} was the first address of another node and still names it"
             )));
-        }
-
-        let id = NodeId(self.cluster.next_node);
+        };
         self.cluster.next_node += 1;
         let row = NodeRow {
-            name: addr.to_string(),
+            name,
             addr: addr.to_string(),
             incarnation: None,
             boot: 0,
@@ -133,8 +137,10 @@ impl Machine<'_> {
         let Some((id, row)) = self.find_node(addr)? else {
             return Ok(nobody(addr));
         };
-        let taken =
-            |(other, row): &&(NodeId, NodeRow)| *other != id && (row.addr == to || row.name == to);
+        let is_free = self.names_are_free()?;
+        let taken = |(other, row): &&(NodeId, NodeRow)| {
+            *other != id && (row.addr == to || (row.name == to && !is_free))
+        };
         if let Some((other, row)) = self.nodes()?.iter().find(taken) {
             let how = if row.addr == to {
                 "is the address of"
@@ -154,6 +160,34 @@ impl Machine<'_> {
         }
 
         Ok(Reply::Node(id))
+    }
+
+    /// Carries out [`Command::FoundNode`](crate::Command::FoundNode). Any order of addresses can be
+    /// reached by such exchanges.
+    pub fn found_node(&mut self, id: NodeId, addr: &str) -> Result<Reply, CommandError> {
+        let Some(mut row) = self.node(id)? else {
+            return Ok(Reply::NoSuch(format!("there is no node {id}")));
+        };
+        let former = std::mem::replace(&mut row.addr, addr.to_string());
+        match self.find_node(addr)?.filter(|(other, _)| *other != id) {
+            Some((other, row)) if row.incarnation.is_none() && row.lost.is_none() => {
+                self.delete(Table::Nodes, &keys::node(other))?;
+                self.layout_changed()?;
+            }
+            Some((other, mut row)) => {
+                row.addr = former;
+                self.put(Table::Nodes, &keys::node(other), &row)?;
+            }
+            None => {}
+        }
+        self.put(Table::Nodes, &keys::node(id), &row)?;
+        self.nodes = None;
+        Ok(Reply::Node(id))
+    }
+
+    /// Returns whether a node may have an address that is the name of another one.
+    fn names_are_free(&self) -> Result<bool, CommandError> {
+        Ok(query::level(&*self.tables)? >= NAMED_LEVEL)
     }
 
     /// Lets placement choose other nodes for everything on a node, or undoes that.

@@ -228,12 +228,10 @@ impl Group {
         })
     }
 
-    /// Gives the member of a group of one an address.
-    pub(crate) async fn set_own_address(&self, address: &str) -> Result<(), MembersError> {
-        self.change(ChangeMembers::SetNodes(
-            [(self.node(), Node::new(address))].into(),
-        ))
-        .await
+    /// Records the address of a member.
+    pub(crate) async fn set_address(&self, node: u64, address: &str) -> Result<(), MembersError> {
+        self.change(ChangeMembers::SetNodes([(node, Node::new(address))].into()))
+            .await
     }
 
     fn member(&self, node: u64) -> Result<MemberStatus, MembersError> {

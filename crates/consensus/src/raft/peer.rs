@@ -33,7 +33,9 @@ impl Peer {
             ask,
         };
 
-        let answer = transport::ask(&*self.transport, &self.address, &message, timeout).await?;
+        let found = self.transport.address_of(self.id);
+        let address = found.as_ref().unwrap_or(&self.address);
+        let answer = transport::ask(&*self.transport, address, &message, timeout).await?;
         if let PeerResponse::RolledBack(why) = answer {
             self.followers.lost(self.id, why.clone());
             return Err(Unreachable {

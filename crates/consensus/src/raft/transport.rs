@@ -29,6 +29,11 @@ pub trait Transport: Send + Sync + 'static {
         request: Bytes,
         timeout: Duration,
     ) -> Result<Bytes, Unreachable>;
+
+    /// Returns where a member answers, if that is known better than from the membership.
+    fn address_of(&self, _member: u64) -> Option<String> {
+        None
+    }
 }
 
 /// The transport of a group of one. It reaches no other member.

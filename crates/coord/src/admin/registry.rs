@@ -17,8 +17,8 @@ use meta::{Command, Reply, StorageError, Tables, query};
 use crate::core::Core;
 use crate::core::probes::PROBE_TIMEOUT;
 use crate::nodes::check_address;
-use crate::nodes::heartbeat;
 use crate::nodes::identity::{self, Known};
+use crate::nodes::{domains, heartbeat};
 use crate::service::Coordinator;
 
 /// A new directory gets 256 directories, each synced. That takes up to some seconds on a busy hard
@@ -55,6 +55,14 @@ impl NodeAdmin for Coordinator {
         }
         if let Some(problem) = labels.problem() {
             return Err(AdminError::Invalid(problem));
+        }
+        let (_, nodes) = self.core.registered().await?;
+        if let Some(own) = domains::configured(&self.core, find(&nodes, addr)?.0)
+            && labels.domain.as_ref().is_some_and(|domain| *domain != own)
+        {
+            return Err(AdminError::Conflict(format!(
+                "{addr} runs with DN_DOMAIN={own}; change that setting, and restart the node"
+            )));
         }
         let command = Command::LabelNode {
             addr: addr.to_string(),

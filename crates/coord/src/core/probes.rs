@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use api::NodeStatus;
 use api::admin::WrongDirectory;
+use domain::Incarnation;
 use domain::view::Health;
 
 /// A probe without an answer after this long is a miss.
@@ -42,6 +43,10 @@ pub(crate) struct Probe {
     pub witnessed: Option<Duration>,
     /// Whether a task writes its stamp at present. The task may wait for the node's disk.
     pub stamping: bool,
+    /// The failure domain in the node's settings.
+    pub domain: Option<String>,
+    /// The incarnation and the boot counter of the start that was asked for `domain`.
+    pub domain_of: Option<(Incarnation, u64)>,
 }
 
 impl Probe {
@@ -60,6 +65,8 @@ impl Probe {
             health: Some(Health::Up),
             witnessed: self.witnessed,
             stamping: self.stamping,
+            domain: self.domain.take(),
+            domain_of: self.domain_of,
         };
     }
 

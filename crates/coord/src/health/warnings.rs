@@ -15,6 +15,7 @@ use meta::{Tables, backups, query};
 
 use crate::core::Core;
 use crate::core::probes::DOWN_AFTER;
+use crate::nodes::domains;
 
 /// Backups are overdue after this many intervals, and at the earliest after [`MIN_OVERDUE`].
 const OVERDUE_INTERVALS: u32 = 3;
@@ -51,6 +52,16 @@ pub(crate) fn all(
     }
     if let Some(problem) = of_backups(core, tables)? {
         warn(Code::BackupFails, "", problem);
+    }
+
+    for (host, sharing) in domains::shared_hosts(nodes) {
+        let first = &sharing[0].1.addr;
+        let text = format!(
+            "the nodes on {host} can hold several copies of a chunk, so the loss of this machine \
+            can lose data: give them one failure domain, as with `kvfs node label {first} \
+            --domain {host}` or DN_DOMAIN"
+        );
+        warn(Code::SharedHost, host, text);
     }
 
     let awaited = awaited(core, nodes);

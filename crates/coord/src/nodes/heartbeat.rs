@@ -22,6 +22,7 @@ use meta::{Command, query};
 use crate::core::Core;
 use crate::core::probes::PROBE_TIMEOUT;
 use crate::nodes::identity::{self, Known, ProbeError};
+use crate::nodes::{domains, moves};
 
 /// Probes all nodes until it is dropped.
 pub(crate) async fn run(core: Arc<Core>) {
@@ -56,6 +57,10 @@ pub(crate) async fn round(core: &Arc<Core>) -> Result<(), MetaError> {
         mark_outdated(core, known, witness).await?;
     }
     let settled = ahead.is_none() && cluster.outdated.is_none();
+    if settled && follow_moves(core, &probed).await {
+        // The responses belong to other nodes than those that were asked.
+        return core.refresh_view().await;
+    }
     join_all(
         probed
             .into_iter()
@@ -65,6 +70,7 @@ pub(crate) async fn round(core: &Arc<Core>) -> Result<(), MetaError> {
 
     if settled {
         lose_silent(core, &cluster, &nodes).await;
+        domains::label(core).await?;
     }
 
     // A node with a later number was added while this round ran, and another round may have asked
@@ -73,6 +79,50 @@ pub(crate) async fn round(core: &Arc<Core>) -> Result<(), MetaError> {
         |id: &NodeId| id.0 < cluster.next_node && !nodes.iter().any(|(known, _)| known == id);
     core.probes.lock().retain(|id, _| !gone(id));
     core.refresh_view().await
+}
+
+/// Records the new addresses of nodes: see [`moves`]. Returns whether there was one.
+async fn follow_moves(core: &Core, probed: &[Probed]) -> bool {
+    let is_present = |it: &&Probed| {
+        it.status
+            .as_ref()
+            .is_ok_and(|status| moves::is_itself(&it.known, status))
+    };
+    let absent: Vec<_> = probed.iter().filter(|it| !is_present(it)).collect();
+    if absent.is_empty() {
+        return false;
+    }
+
+    let is_unregistered = |addr: &&String| probed.iter().all(|it| it.known.row.addr != **addr);
+    let ask = |addr: &String| {
+        let store = core.connect.connect(&NodeView::unregistered(addr));
+        async move { probe(&*store).await }
+    };
+    let others: Vec<_> = core.settings.nodes.iter().filter(is_unregistered).collect();
+    let statuses = join_all(others.iter().copied().map(ask)).await;
+    let registered = absent.iter().map(|it| (&it.known.row.addr, &it.status));
+    let answers: Vec<_> = registered
+        .chain(others.into_iter().zip(&statuses))
+        .filter_map(|(addr, status)| Some((addr.as_str(), status.as_ref().ok()?)))
+        .collect();
+
+    let absent: Vec<_> = absent.iter().map(|it| &it.known).collect();
+    let mut has_moved = false;
+    for (node, addr) in moves::find(&absent, &answers) {
+        let found = Command::FoundNode {
+            node,
+            addr: addr.clone(),
+        };
+        match core.decide(found).await {
+            Ok(_) => {
+                tracing::warn!(%node, addr, "a data node answers at a new address");
+                has_moved = true;
+            }
+            // An older coordinator does not know the command.
+            Err(error) => tracing::debug!(%node, addr, %error, "a new address was not recorded"),
+        }
+    }
+    has_moved
 }
 
 /// Records nodes as lost that did not answer for too long, so that their replicas are created again
@@ -196,6 +246,9 @@ async fn judge(core: &Arc<Core>, probed: Probed, settled: bool) {
             .map(|()| status),
         failed => failed,
     };
+    if let Ok(status) = &verdict {
+        domains::ask(core, known.id, &*store, status).await;
+    }
     note(core, known.id, verdict, latency);
 }
 

@@ -56,7 +56,7 @@ impl Known {
     }
 
     /// Returns whether a node that did not answer for too long is back with its own directory.
-    fn has_returned(&self, status: &NodeStatus) -> bool {
+    pub fn has_returned(&self, status: &NodeStatus) -> bool {
         let stamp = status.identity.map(|identity| identity.stamp());
         stamp.is_some_and(|stamp| {
             registry::has_returned(self.cluster_id, self.id, &self.row, &stamp)

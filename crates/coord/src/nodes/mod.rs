@@ -1,7 +1,9 @@
 //! The data nodes: whether they answer, and with the right directory.
 
+pub(crate) mod domains;
 pub(crate) mod heartbeat;
 pub(crate) mod identity;
+mod moves;
 
 use api::AdminError;
 

@@ -109,31 +109,24 @@ async fn empty_directory_is_down_until_the_right_one_returns() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn swapped_addresses_do_no_harm() {
+async fn nodes_are_found_at_exchanged_addresses() {
     let cluster = cluster().await;
-    cluster.stop(&addr(2));
-    cluster.stop(&addr(3));
-    cluster.run(&addr(2), "3").await;
-    cluster.run(&addr(3), "2").await;
-    for nth in [2, 3] {
-        let node = cluster
-            .until("it is down", &addr(nth), |node| node.health == Health::Down)
-            .await;
-        says(&node, "its directory belongs to node");
-        assert!(!node.lost, "{node:?}");
+    for directories in [["2", "3", "1"], ["1", "3", "2"], ["1", "2", "3"]] {
+        for nth in 1..=3 {
+            cluster.stop(&addr(nth));
+        }
+        for (nth, directory) in (1..).zip(directories) {
+            cluster.until_unused(directory).await;
+            cluster.run(&addr(nth), directory).await;
+        }
+        for (nth, directory) in (1..).zip(directories) {
+            let name = addr(directory.parse().unwrap());
+            let is_there =
+                |node: &api::admin::NodeInfo| node.health == Health::Up && node.name == name;
+            cluster.until("it is found", &addr(nth), is_there).await;
+        }
+        cluster.until_degraded(0).await;
     }
-
-    cluster.stop(&addr(2));
-    cluster.stop(&addr(3));
-    cluster.run(&addr(2), "2").await;
-    cluster.run(&addr(3), "3").await;
-    for nth in [2, 3] {
-        cluster
-            .until("it is back", &addr(nth), |node| node.health == Health::Up)
-            .await;
-    }
-
-    cluster.until_degraded(0).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

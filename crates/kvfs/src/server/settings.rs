@@ -140,6 +140,7 @@ fn read_all(reader: &mut RoleReader, root_names: [&str; 2]) -> Settings {
             write_budget_bytes: objects.budget_bytes as u64,
             read_budget_bytes: objects.budget_bytes as u64,
             segments: reader.switch("SEGMENTS").then(dn::SegmentSizes::default),
+            domain: None,
         },
         s3: S3 {
             root_key: root.as_ref().map(|it| it.id.clone()),

@@ -717,3 +717,39 @@ proptest! {
         prop_assert_eq!(audit::audit(&cluster.tables).unwrap(), Vec::<String>::new());
     }
 }
+
+#[test]
+fn a_found_node_exchanges_its_address_or_replaces_an_empty_entry() {
+    let mut cluster = Cluster::new();
+    cluster.run(Command::RaiseLevelTo { level: 4 });
+    let found = |node, addr: &str| Command::FoundNode {
+        node: NodeId(node),
+        addr: addr.into(),
+    };
+
+    cluster.run(found(1, &addr(2)));
+    assert_eq!(
+        (row(&cluster, 1).addr, row(&cluster, 2).addr),
+        (addr(2), addr(1))
+    );
+    assert_eq!(row(&cluster, 1).name, addr(1));
+
+    // The settings have registered the new address as another node.
+    let add = |addr: String| Command::AddNode { addr };
+    let Reply::Node(empty) = cluster.run(add("new:1".into())) else {
+        panic!("refused")
+    };
+    cluster.run(found(2, "new:1"));
+    assert_eq!(row(&cluster, 2).addr, "new:1");
+    assert!(matches!(
+        cluster.run(found(empty.0, "x:1")),
+        Reply::NoSuch(_)
+    ));
+
+    // The address that still names node 1 is free for a new node.
+    let Reply::Node(new) = cluster.run(add(addr(1))) else {
+        panic!("refused")
+    };
+    assert_eq!(row(&cluster, new.0).addr, addr(1));
+    assert_ne!(row(&cluster, new.0).name, row(&cluster, 1).name);
+}

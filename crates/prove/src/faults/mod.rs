@@ -51,7 +51,7 @@ pub fn sections() -> Vec<Section> {
         ),
         Section::test(
             "swapped_addresses",
-            "nodes that answer at each other's address",
+            "addresses that change, and nodes that share a host",
             |quick| run(swapped_addresses::run(quick)),
         )
         .with_goals(),

@@ -1,14 +1,17 @@
-//! Two data nodes whose addresses are swapped for a moment, and a node directory that is missing at
-//! a start.
+//! Addresses that change as those of containers do, nodes that share a host, and a node directory
+//! that is missing at a start.
 //!
 //! A wrong answer says who answered. It is no evidence that the right directory is lost.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use api::admin::ClusterStatus;
+use api::warning::WarningCode;
+use api::{Admin, NodeAdmin};
+use domain::registry::NodeLabels;
 use domain::view::Health;
-use harness::Cluster;
+use harness::{Cluster, Role, Shape};
 
 use crate::coordinators::objects::{is_there, put};
 use crate::report::{number, within};
@@ -17,54 +20,131 @@ const OBJECTS: u64 = 20;
 
 /// Runs the section.
 pub async fn run(_quick: bool) -> Result<()> {
-    swapped().await.context("two swapped addresses")?;
+    changed_addresses().await.context("changed addresses")?;
+    shared_hosts().await.context("nodes on two hosts")?;
     missing_directory()
         .await
         .context("a missing directory under `kvfs up`")
 }
 
-async fn swapped() -> Result<()> {
+async fn changed_addresses() -> Result<()> {
     let home = tempfile::tempdir()?;
-    let mut fleet = Cluster::hosted(3).start(home.path()).await?;
-    let operator = fleet.operator();
+    let shape = Shape {
+        coords: 3,
+        edges: 1,
+        nodes: 3,
+    };
+    let mut fleet = Cluster::of(shape).start(home.path()).await?;
     for nth in 0..OBJECTS {
         put(fleet.native(), nth).await?;
     }
+    // Addresses are recorded with a command that needs the level of this version.
+    until_complete(&fleet).await?;
 
-    swap(&mut fleet, [1, 0]).await?;
-    for index in [0, 1] {
-        let addr = fleet.node_addrs[index].clone();
-        let node = operator
-            .until_node("it is down", &addr, |node| node.health == Health::Down)
-            .await?;
-        ensure!(!node.lost, "{addr} counts as lost: {:?}", node.problem);
+    fleet.stop_everything().await?;
+    fleet.coord_addrs.rotate_left(1);
+    fleet.node_addrs.rotate_left(1);
+    fleet.start_everything().await?;
+    until_complete(&fleet)
+        .await
+        .context("exchanged addresses")?;
+
+    fleet.stop_everything().await?;
+    for address in fleet.coord_addrs.iter_mut().chain(&mut fleet.node_addrs) {
+        *address = on_host(address, "127.0.0.2");
     }
+    fleet.start_everything().await?;
+    until_complete(&fleet).await.context("new addresses")?;
 
-    swap(&mut fleet, [0, 1]).await?;
-    let begun = Instant::now();
-    for index in [0, 1] {
-        let addr = fleet.node_addrs[index].clone();
-        operator
-            .until_node("it is up again", &addr, |node| node.health == Health::Up)
-            .await?;
-    }
-
-    number(
-        "both nodes are used again after",
-        format!("{:.1} s", begun.elapsed().as_secs_f64()),
-    );
     for nth in 0..OBJECTS {
         ensure!(is_there(fleet.native(), nth).await?, "object {nth} is gone");
     }
     put(fleet.native(), OBJECTS).await
 }
 
-/// Restarts nodes 0 and 1 on these directories.
-async fn swap(fleet: &mut Cluster, directories: [usize; 2]) -> Result<()> {
-    fleet.kill_node(0).await?;
-    fleet.kill_node(1).await?;
-    fleet.start_node_on(0, directories[0]).await?;
-    fleet.start_node_on(1, directories[1]).await
+/// Waits until the cluster has exactly its present addresses, and all nodes are up.
+async fn until_complete(fleet: &Cluster) -> Result<()> {
+    let operator = fleet.operator();
+    let is_complete = |status: &ClusterStatus| {
+        let nodes = status.nodes.iter().filter(|it| it.health == Health::Up);
+        status.nodes.len() == 3 && nodes.map(|it| &it.addr).eq(&fleet.node_addrs)
+    };
+    operator
+        .until("the nodes are up at their addresses", is_complete)
+        .await?;
+    let mut present = fleet.coord_addrs.clone();
+    present.sort();
+    let is_recorded = async {
+        loop {
+            let members = operator.admin.coordinators().await.unwrap_or_default();
+            let members = members.into_iter().filter(|it| it.lag.is_some());
+            let mut recorded: Vec<_> = members.map(|it| it.addr).collect();
+            recorded.sort();
+            if recorded == present {
+                return;
+            }
+            // waits: between two looks
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    let waited = tokio::time::timeout(Duration::from_secs(120), is_recorded).await;
+    waited.context("the coordinators are not recorded at their addresses")
+}
+
+fn on_host(address: &str, host: &str) -> String {
+    let port = address.rsplit(':').next().unwrap_or_default();
+    format!("{host}:{port}")
+}
+
+async fn shared_hosts() -> Result<()> {
+    let home = tempfile::tempdir()?;
+    let builder = Cluster::hosted(3).variables_of(Role::Node, 2, &[("DN_DOMAIN", "rack-2")]);
+    let mut fleet = builder.start(home.path()).await?;
+    let operator = fleet.operator();
+    let has_domains = |wanted: [&'static str; 3]| {
+        move |status: &ClusterStatus| status.nodes.iter().map(|it| &it.domain).eq(wanted)
+    };
+    operator
+        .until("DN_DOMAIN applies", has_domains(["", "", "rack-2"]))
+        .await?;
+    let other = NodeLabels {
+        domain: Some("other".into()),
+        ..NodeLabels::default()
+    };
+    let labelled = operator
+        .admin
+        .label_node(&fleet.node_addrs[2], &other)
+        .await;
+    ensure!(labelled.is_err(), "a label has replaced DN_DOMAIN");
+
+    // With a second host, the two nodes on the first one need a domain. They have data by then.
+    put(fleet.native(), 0).await?;
+    let all_have_data = |status: &ClusterStatus| status.nodes.iter().all(|it| it.copies > 0);
+    operator.until("all nodes have data", all_have_data).await?;
+    fleet.stop_node(2).await?;
+    let before = fleet.node_addrs[2].clone();
+    fleet.node_addrs[2] = on_host(&before, "127.0.0.2");
+    fleet.restart_node(2).await?;
+    operator
+        .admin
+        .move_node(&before, &fleet.node_addrs[2])
+        .await?;
+    let warns = |status: &ClusterStatus| {
+        status
+            .warnings
+            .iter()
+            .any(|it| it.code == WarningCode::SharedHost)
+    };
+    operator.until("the status warns", warns).await?;
+
+    let new = fleet.start_another().await?;
+    let new = &fleet.node_addrs[new];
+    operator.admin.add_node(new).await?;
+    let has_its_host = |node: &api::admin::NodeInfo| new.starts_with(&format!("{}:", node.domain));
+    operator
+        .until_node("an empty node gets its host", new, has_its_host)
+        .await
+        .map(drop)
 }
 
 async fn missing_directory() -> Result<()> {

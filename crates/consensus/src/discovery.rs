@@ -1,0 +1,140 @@
+//! Finds members whose addresses have changed.
+//!
+//! The membership in the log has an address for each member. If most of them change at once, there
+//! is no leader that could record the new ones. So while a member misses others, it asks the
+//! addresses of its settings and of the membership who they are, and sends its messages where they
+//! answer. The leader then records these addresses.
+//!
+//! A wrong address does no harm, because each message names its cluster and its receiver.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+
+use crate::group::Group;
+use crate::raft::transport::{self, Transport, Unreachable};
+use crate::wire::{MemberState, Message, PeerResponse};
+
+/// Time between two searches, and the timeout of each request.
+const EVERY: Duration = Duration::from_secs(1);
+
+/// A transport that knows where the members answer.
+pub(crate) struct Discovery {
+    transport: Arc<dyn Transport>,
+    /// Has all members, because openraft keeps the address with which it has first connected.
+    book: Mutex<BTreeMap<u64, Entry>>,
+}
+
+struct Entry {
+    /// The address in the membership. When it changes, `found` is outdated.
+    recorded: String,
+    found: String,
+}
+
+impl Discovery {
+    pub(crate) fn new(transport: Arc<dyn Transport>) -> Self {
+        Self {
+            transport,
+            book: Mutex::default(),
+        }
+    }
+
+    /// Runs until it is dropped. `configured` are the addresses of the settings.
+    pub(crate) async fn run(&self, group: Group, configured: &[String]) {
+        loop {
+            tokio::time::sleep(EVERY).await;
+            let members = group.members();
+            let recorded = members.iter().map(|it| (it.node, it.address.clone()));
+            self.follow(recorded.collect());
+
+            let leadership = group.leadership();
+            let misses_one = members
+                .iter()
+                .any(|it| it.silent_for.is_none_or(|time| time > EVERY));
+            let is_listed = |address: &String| members.iter().any(|it| it.address == *address);
+            let is_unsure = misses_one || !configured.iter().all(is_listed);
+            if leadership.leader.is_none() || (leadership.mine && is_unsure) {
+                self.search(&group, configured).await;
+            }
+            if leadership.mine {
+                self.record(&group).await;
+            }
+        }
+    }
+
+    /// Takes the addresses of the membership, where they are new.
+    fn follow(&self, recorded: BTreeMap<u64, String>) {
+        let mut book = self.book.lock();
+        book.retain(|id, entry| recorded.get(id) == Some(&entry.recorded));
+        for (id, recorded) in recorded {
+            let found = recorded.clone();
+            book.entry(id).or_insert(Entry { recorded, found });
+        }
+    }
+
+    async fn search(&self, group: &Group, configured: &[String]) {
+        let members = group.members();
+        let addresses = members.iter().map(|it| &it.address).chain(configured);
+        let addresses: BTreeSet<&String> = addresses.collect();
+        let asked = addresses
+            .iter()
+            .map(|address| transport::ask(self, address, &Message::GetState, EVERY));
+        let responses = join_all(asked.collect::<Vec<_>>()).await;
+
+        let mut answering = BTreeMap::<u64, Vec<&String>>::new();
+        for (address, response) in addresses.into_iter().zip(responses) {
+            if let Ok(PeerResponse::State(MemberState::Member(key, id))) = response
+                && key == group.key()
+            {
+                answering.entry(id).or_default().push(address);
+            }
+        }
+        for (id, entry) in self.book.lock().iter_mut() {
+            // A member that answers at its recorded address stays there, whatever else has its id.
+            let Some(addresses) = answering.get(id) else {
+                continue;
+            };
+            let stays = addresses.contains(&&entry.recorded);
+            entry
+                .found
+                .clone_from(if stays { &entry.recorded } else { addresses[0] });
+        }
+    }
+
+    async fn record(&self, group: &Group) {
+        let moved: Vec<_> = {
+            let book = self.book.lock();
+            let moved = book.iter().filter(|(_, it)| it.found != it.recorded);
+            moved.map(|(id, it)| (*id, it.found.clone())).collect()
+        };
+        for (member, address) in moved {
+            match group.set_address(member, &address).await {
+                Ok(()) => tracing::warn!(member, address, "a coordinator answers at a new address"),
+                Err(error) => {
+                    tracing::info!(member, %error, "a new address was not recorded, will retry")
+                }
+            }
+        }
+    }
+}
+
+#[async_trait]
+impl Transport for Discovery {
+    async fn call(
+        &self,
+        address: &str,
+        request: Bytes,
+        timeout: Duration,
+    ) -> Result<Bytes, Unreachable> {
+        self.transport.call(address, request, timeout).await
+    }
+
+    fn address_of(&self, member: u64) -> Option<String> {
+        self.book.lock().get(&member).map(|it| it.found.clone())
+    }
+}

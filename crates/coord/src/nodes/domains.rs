@@ -1,0 +1,88 @@
+//! Gives data nodes their failure domains.
+//!
+//! A node that runs with `DN_DOMAIN` gets this domain. Without one, nodes on the same host get its
+//! name while they are empty, if the cluster has several hosts. Nodes with data keep their labels,
+//! because a new domain moves chunks, and the other hosts may lack the room. The status warns about
+//! them.
+
+use std::collections::BTreeMap;
+
+use api::{ChunkStore, MetaError, NodeStatus};
+use domain::NodeId;
+use domain::registry::{NodeLabels, NodeRow};
+use meta::{Command, query};
+
+use crate::core::Core;
+use crate::core::probes::PROBE_TIMEOUT;
+
+/// Asks a node for the domain in its settings, once after each of its starts.
+pub(super) async fn ask(core: &Core, id: NodeId, store: &dyn ChunkStore, status: &NodeStatus) {
+    let start = status.identity.map(|it| (it.incarnation, it.boot));
+    let asked = core.probes.lock().get(&id).and_then(|it| it.domain_of);
+    if asked == start {
+        return;
+    }
+    // After a failure, the next probe asks again.
+    if let Ok(Ok(domain)) = tokio::time::timeout(PROBE_TIMEOUT, store.domain()).await {
+        let mut probes = core.probes.lock();
+        let probe = probes.entry(id).or_default();
+        probe.domain_of = start;
+        probe.domain = domain;
+    }
+}
+
+/// Returns the domain in the settings of a node, if it has one.
+pub(crate) fn configured(core: &Core, id: NodeId) -> Option<String> {
+    core.probes.lock().get(&id)?.domain.clone()
+}
+
+/// Labels the nodes whose domains differ from what they should be.
+pub(super) async fn label(core: &Core) -> Result<(), MetaError> {
+    let tables = core.read_any().await?;
+    let nodes = query::nodes(&tables)?;
+    let mut wanted = BTreeMap::new();
+    for (host, sharing) in shared_hosts(&nodes) {
+        for (id, _) in sharing {
+            if query::files_on(&tables, *id)?.files == 0 {
+                wanted.insert(*id, host.to_string());
+            }
+        }
+    }
+    drop(tables);
+
+    for (id, row) in &nodes {
+        let domain = configured(core, *id).or_else(|| wanted.remove(id));
+        let labels = NodeLabels {
+            domain: domain.filter(|domain| *domain != row.domain),
+            ..NodeLabels::default()
+        };
+        if labels.domain.is_some() && labels.problem().is_none() {
+            let addr = row.addr.clone();
+            core.propose(Command::LabelNode { addr, labels }).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the nodes without a domain that share their host with another node, by host. With a
+/// single host there are none, because no placement survives its loss.
+pub(crate) fn shared_hosts(nodes: &[(NodeId, NodeRow)]) -> BTreeMap<&str, Vec<&(NodeId, NodeRow)>> {
+    let mut hosts = BTreeMap::<&str, Vec<_>>::new();
+    for node in nodes {
+        let addr = &node.1.addr;
+        let host = addr.rsplit_once(':').map_or(&**addr, |(host, _)| host);
+        hosts
+            .entry(host.trim_matches(['[', ']']))
+            .or_default()
+            .push(node);
+    }
+    if hosts.len() < 2 {
+        return BTreeMap::new();
+    }
+    hosts.retain(|_, nodes| {
+        let is_shared = nodes.len() > 1;
+        nodes.retain(|(_, row)| row.domain.is_empty());
+        is_shared && !nodes.is_empty()
+    });
+    hosts
+}

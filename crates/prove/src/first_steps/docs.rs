@@ -2,8 +2,12 @@
 //! directory.
 //!
 //! A block marked `sh server` runs in the background. The next block starts when the gateway is
-//! ready. The comment `<!-- in a new directory -->` starts a new directory. Other blocks (`text`,
-//! `ini`, `toml`) are not run.
+//! ready. Other blocks (`text`, `ini`, `toml`) are not run.
+//!
+//! | Comment between blocks | Effect |
+//! |---|---|
+//! | `<!-- in a new directory -->` | stops all processes, and starts a new directory |
+//! | `<!-- wait: COMMAND -->` | repeats the command until it succeeds, for up to two minutes |
 
 use std::path::{Path, PathBuf};
 
@@ -15,9 +19,16 @@ use crate::report::number;
 /// Files of the repository that the commands use.
 const READER_HAS: [&str; 1] = ["README.md"];
 
-/// Waits until `kvfs up` or a gateway serves.
-const WAIT: &str = "curl -s --retry 120 --retry-delay 1 --retry-connrefused \
-http://127.0.0.1:8000/readyz > /dev/null\n";
+/// Waits until the `kvfs up` or `kvfs server` of this directory serves.
+const WAIT: &str = "kvfs ready --wait 120s\n";
+
+/// Repeats `CONDITION` until it succeeds. Ends the script after two minutes.
+const POLL: &str = r#"SECONDS=0
+until { CONDITION; } > wait.log 2>&1; do
+  [ $SECONDS -lt 120 ] || { sed -n "$((LINENO - 1))p" "$0"; cat wait.log; exit 1; }
+  sleep 0.2
+done
+"#;
 
 /// Runs all pages of the repository.
 pub async fn run() -> Result<()> {
@@ -109,13 +120,22 @@ fn scripts(page: &str) -> Vec<String> {
                 script += line;
                 script += "\n";
             }
-            (None, _) => {}
+            (None, line) => {
+                if let Some(condition) = condition(line) {
+                    script += &POLL.replace("CONDITION", condition);
+                }
+            }
         }
     }
 
     all.push(script);
     all.retain(|script| !script.trim().is_empty());
     all
+}
+
+/// Returns the command of a comment `<!-- wait: COMMAND -->`.
+fn condition(line: &str) -> Option<&str> {
+    line.strip_prefix("<!-- wait: ")?.strip_suffix(" -->")
 }
 
 #[cfg(test)]
@@ -148,5 +168,12 @@ b
             ]
         );
         assert!(scripts("nothing").is_empty());
+    }
+
+    #[test]
+    fn wait_comment_polls_before_the_next_block() {
+        let page = "<!-- other -->\n<!-- wait: test -e a -->\n```sh\nb\n```\n";
+        let poll = POLL.replace("CONDITION", "test -e a");
+        assert_eq!(scripts(page), [format!("{poll}b\n")]);
     }
 }

@@ -42,6 +42,11 @@ pub fn run(root: &Path) -> Result<bool> {
         fs::create_dir_all(path.parent().context("a file has a directory")?)?;
         fs::write(&path, text).with_context(|| format!("writing {}", path.display()))?;
     }
+    // `files` has only the names of pictures.
+    for path in files.keys().filter(|path| path.ends_with(".png")) {
+        let copy = source.join(pages::place(path));
+        fs::copy(root.join(path), copy).with_context(|| format!("copying {path}"))?;
+    }
     let site = target.join("book");
     let mut build = command(root, mdbook, &["build", "--dest-dir"]);
     build.args([&site, &source]);

@@ -80,12 +80,15 @@ pub fn convert(files: &Files) -> Files {
 }
 
 /// Returns where a file of the repository is in the site.
-fn place(path: &str) -> String {
+pub fn place(path: &str) -> String {
     if let Some(file) = path.strip_prefix(BOOK) {
         return match file {
             "SUMMARY.md" => CONTENTS.into(),
             file => file.replace("README", "index"),
         };
+    }
+    if path.ends_with(".png") {
+        return path.into();
     }
     if !path.ends_with(".md") {
         return format!("{path}.html");

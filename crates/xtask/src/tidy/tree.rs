@@ -129,10 +129,17 @@ fn parse_package(root: &str, package: &Value) -> Result<(String, Package)> {
     ))
 }
 
-/// Returns the path and text of each text file that git tracks, and of new ones.
+/// Returns the path and text of each text file that git tracks, and of new ones. A PNG picture has
+/// an empty text, so that pages can link to it.
 pub fn files(root: &Path) -> Result<BTreeMap<String, String>> {
     // Skip deleted files, which git still lists, and files that are not text.
-    let text = |path: String| Some((path.clone(), std::fs::read_to_string(root.join(path)).ok()?));
+    let text = |path: String| {
+        let file = root.join(&path);
+        if path.ends_with(".png") && file.exists() {
+            return Some((path, String::new()));
+        }
+        Some((path, std::fs::read_to_string(file).ok()?))
+    };
     Ok(paths(root)?.into_iter().filter_map(text).collect())
 }
 

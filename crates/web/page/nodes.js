@@ -4,17 +4,21 @@ import { ask, field } from './dialog.js';
 import { bar, byDomain, hasNewDisk, hasOtherDisk, isAway, stateOf, summary } from './node.js';
 import * as repair from './repair.js';
 import { admin } from './requests.js';
+import * as servers from './servers.js';
 import { state } from './state.js';
 import { count, number, sentence, size } from './text.js';
 
 /** Address of the node to which a link on another page leads. */
 let chosen;
 
-export function load(addr) {
+export async function load(addr) {
   chosen = addr;
+  await servers.load();
   // The row exists once the page is drawn.
   if (addr) setTimeout(() => document.querySelector('.list .chosen')?.scrollIntoView({ block: 'center' }));
 }
+
+export const { follow } = servers;
 
 const refresh = async () => {
   state.status = await admin('GET', 'status');
@@ -158,16 +162,6 @@ const add = () => ask({
   }),
 });
 
-const addServer = async () => {
-  const { join } = await admin('GET', 'servers');
-  ask({
-    title: 'Add a server',
-    body: html`<p>Run this on the new machine, with the mount points of its disks:</p>
-      <p><code>KVFS_CLUSTER_SECRET=… kvfs server --join ${join} DISK...</code></p>
-      <p class="soft"><code>kvfs cluster token</code> prints it with the secret, on a server of this cluster.</p>`,
-  });
-};
-
 /** Returns what is wrong with a node, and what to do. The row has buttons for the commands that the store names. */
 function explain(node) {
   if (hasNewDisk(node)) {
@@ -207,14 +201,14 @@ const row = node => html`<tr class=${node.addr === chosen ? 'chosen' : ''}>
 </tr>`;
 
 export function view() {
-  const domains = byDomain(state.status.nodes);
+  const hasServers = servers.areServers(state.status.nodes);
+  const domains = (hasServers ? servers.byServer : byDomain)(state.status.nodes);
   // Then the main button of the page is the one that uses the new disk.
   const isRepair = state.status.nodes.some(hasNewDisk);
-  const hasServers = state.status.nodes.some(node => node.addr.endsWith('.kvfs:9002'));
-  const [addMore, addName] = hasServers ? [addServer, 'Add a server'] : [add, 'Add a node'];
+  const [addMore, addName] = hasServers ? [servers.add, 'Add a server'] : [add, 'Add a node'];
   const heading = name => html`<tr class="group"><th colspan="6" scope="rowgroup">${name}</th></tr>`;
   return html`<header class="head">
-      <h1>${summary(state.status.nodes)}</h1>
+      <h1>${(hasServers ? servers.summary : summary)(state.status.nodes)}</h1>
       <button class=${isRepair ? '' : 'main'} @click=${addMore}>${addName}</button>
     </header>
     ${repair.notice(state.status)}
@@ -224,6 +218,6 @@ export function view() {
         <th class="wide">Class</th><th><span class="hidden">Actions</span></th>
       </tr></thead>
       ${domains.map(([name, members]) => html`<tbody>
-        ${domains.length > 1 ? heading(name) : nothing}${members.map(row)}</tbody>`)}
+        ${hasServers || domains.length > 1 ? heading(name) : nothing}${members.map(row)}</tbody>`)}
     </table>`;
 }

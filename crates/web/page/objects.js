@@ -3,6 +3,8 @@ import { html, nothing } from './view.js';
 import * as access from './access.js';
 import * as details from './details.js';
 import { address, folder, list, nameOf, reload } from './folder.js';
+import * as lifecycle from './lifecycle.js';
+import * as redundancy from './redundancy.js';
 import { attempt, state } from './state.js';
 import { moment, size } from './text.js';
 import { upload, uploads } from './uploads.js';
@@ -21,7 +23,7 @@ export async function load(bucket, key) {
   if (key === prefix || loaded !== place) {
     loaded = undefined;
     Object.assign(folder, { bucket, prefix, find: '', problem: undefined });
-    await Promise.all([list(), access.load()]);
+    await Promise.all([list(), access.load(), lifecycle.load(), redundancy.load()]);
     loaded = place;
   }
   folder.chosen = undefined;
@@ -117,6 +119,6 @@ export function view() {
           @dragover=${hover(true)} @dragleave=${hover(false)} @drop=${drop}>
         ${tools()}${uploads()}${entries()}
       </section>
-      <aside>${chosen ? details.view() : access.view()}</aside>
+      <aside>${chosen ? details.view() : [access.view(), lifecycle.view(), redundancy.view()]}</aside>
     </div>`;
 }

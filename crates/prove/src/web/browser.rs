@@ -34,9 +34,11 @@ const ARGUMENTS: [&str; 9] = [
     "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost",
 ];
 
-/// Part of the message about a bucket without a policy. S3 has no other answer than 404 for it.
-const NO_POLICY: &str =
-    "?policy= - Failed to load resource: the server responded with a status of 404";
+/// Parts of the messages about a bucket without a policy or lifecycle rules. S3 responds with 404.
+const NOT_SET: [&str; 2] = [
+    "?policy= - Failed to load resource: the server responded with a status of 404",
+    "?lifecycle= - Failed to load resource: the server responded with a status of 404",
+];
 
 /// A process that ends when this is dropped.
 pub struct Running(Child);
@@ -196,7 +198,7 @@ impl Browser {
             "{view} is {width} pixels wide"
         );
         let mut errors = self.errors().await?;
-        errors.retain(|error| !error.contains(NO_POLICY));
+        errors.retain(|error| !NOT_SET.iter().any(|part| error.contains(part)));
         ensure!(errors.is_empty(), "{view}: {errors:?}");
         Ok(())
     }

@@ -1,0 +1,122 @@
+// The storage policy of a bucket: whether new objects get copies or erasure coding. Only administrators have access.
+import { html, nothing } from './view.js';
+import { ask, field } from './dialog.js';
+import { folder } from './folder.js';
+import { admin, encode, isAdmin } from './requests.js';
+import { state } from './state.js';
+import { count } from './text.js';
+
+/**
+ * @typedef {object} Policy The settings of the gateway apply to fields that are absent.
+ * @property {string} [ec] Data and parity shards, such as `4+2`.
+ * @property {number} [copies]
+ * @property {number} [write_quorum]
+ * @property {number} [read_quorum]
+ */
+
+/**
+ * The policy of the bucket that is shown, or why it is unknown.
+ * @type {{ policy?: Policy, problem?: string }}
+ */
+let shown = {};
+
+/** @param {string} bucket */
+const route = bucket => `bucket/policy?bucket=${encode(bucket)}`;
+
+/** Fetches the policy. If that fails, the rest of the page still works. */
+export async function load() {
+  if (!isAdmin()) return;
+  const { bucket } = folder;
+  const found = await admin('GET', route(bucket)).then(policy => ({ policy }), error => ({ problem: error.message }));
+  if (bucket === folder.bucket) shown = found;
+}
+
+export function view() {
+  if (!isAdmin()) return nothing;
+  const { bucket } = folder;
+  const { policy, problem } = shown;
+  if (!policy) return html`<h3>Redundancy</h3><p class="soft">The policy is not available. ${problem}</p>`;
+  return html`<h3>Redundancy</h3>
+    <p>${describe(policy)}</p>
+    <p><button class="quiet" @click=${() => edit(bucket, policy)}>Change the redundancy</button></p>`;
+}
+
+/** @param {Policy} policy */
+function describe({ ec, copies, write_quorum, read_quorum }) {
+  const kind = ec ? `erasure coding ${ec}` : copies && count(copies, 'copy', 'copies');
+  return [
+    `New objects get ${kind ?? 'the default of the store'}.`,
+    write_quorum && `The write quorum is ${write_quorum}.`,
+    read_quorum && `The read quorum is ${read_quorum}.`,
+  ].filter(Boolean).join(' ');
+}
+
+/** Returns the number of disks that can get new data. */
+function disks() {
+  const status = /** @type {{ nodes: { state: string }[] } | undefined} */ (state.status);
+  return status?.nodes.filter(node => node.state === 'In').length ?? 0;
+}
+
+/**
+ * @param {string} bucket
+ * @param {Policy} policy
+ */
+function edit(bucket, policy) {
+  let kind = policy.ec ? 'ec' : policy.copies ? 'copies' : 'default';
+  /** @param {Event} event */
+  const choose = event => {
+    kind = /** @type {HTMLSelectElement} */ (event.target).value;
+    state.draw();
+  };
+  /** @type {(value: string, text: string) => unknown} */
+  const option = (value, text) => html`<option value=${value} ?selected=${kind === value}>${text}</option>`;
+
+  ask({
+    title: `Redundancy of ${bucket}`,
+    body: () => html`<p>This applies to new objects. Existing objects stay as they are.</p>
+      <label class="field"><span>Store new objects with</span><select name="kind" @change=${choose}>
+        ${option('default', 'the default of the store')}${option('copies', 'copies')}${option('ec', 'erasure coding')}
+      </select></label>
+      ${kind === 'copies' ? html`${field('copies', 'Copies', { value: policy.copies, example: '3' })}
+        <p class="soft small">Each copy needs its own disk. The store has ${count(disks(), 'disk')}.</p>` : nothing}
+      ${kind === 'ec' ? html`${field('ec', 'Data and parity shards', { value: policy.ec, example: '4+2' })}
+        <p class="soft small">4+2 needs 6 disks, and any 2 of them may fail. The store has
+          ${count(disks(), 'disk')}.</p>` : nothing}
+      <div class="pair">
+        ${field('write', 'Write quorum of copies', { value: policy.write_quorum, example: 'default', isOptional: true })}
+        ${field('read', 'Read quorum of copies', { value: policy.read_quorum, example: 'default', isOptional: true })}
+      </div>`,
+    action: 'Save',
+    /** @param {Record<string, string>} fields */
+    run: async fields => {
+      await admin('PUT', route(bucket), parse(fields));
+      await load();
+    },
+  });
+}
+
+/**
+ * Returns the policy of a submitted form. Throws if it is invalid, or would make uploads fail.
+ * @param {Record<string, string | undefined>} fields
+ * @returns {Policy}
+ */
+function parse(fields) {
+  /** @param {string | undefined} text */
+  const whole = text => {
+    if (!text) return undefined;
+    if (!/^\s*\d{1,2}\s*$/.test(text)) throw new Error(`“${text}” is not a whole number from 1 to 16.`);
+    return Number(text);
+  };
+
+  const ec = fields.ec?.replaceAll(' ', '');
+  if (ec !== undefined) {
+    const [, data, parity] = /^(\d+)\+(\d+)$/.exec(ec) ?? [];
+    if (!data) throw new Error(`“${fields.ec}” is not a number of data and parity shards, such as 4+2.`);
+    // The store accepts such a policy, and then refuses the uploads.
+    const needed = Number(data) + Number(parity);
+    if (needed > disks()) {
+      throw new Error(`${ec} needs ${needed} disks, and the store has ${disks()}. Add disks, or choose fewer shards.`);
+    }
+  }
+  return { ec, copies: whole(fields.copies), write_quorum: whole(fields.write), read_quorum: whole(fields.read) };
+}

@@ -1,0 +1,116 @@
+// The servers of a store that runs `kvfs server`: their state, their disks, and the command that adds one.
+import { html, nothing } from './view.js';
+import { ask } from './dialog.js';
+import { isAway } from './node.js';
+import { admin } from './requests.js';
+import { state } from './state.js';
+import { count } from './text.js';
+
+/** @typedef {{ addr: string, domain: string }} Disk A data node in the status. */
+
+/**
+ * @typedef {object} Server An entry of `/v1/admin/servers`.
+ * @property {string} name
+ * @property {string | null} address Where it was last seen.
+ * @property {boolean} is_up
+ * @property {{ voter: boolean, leader: boolean } | null} coordinator
+ */
+
+/** @type {Server[]} */
+let servers = [];
+
+/**
+ * Returns the name of the server in an address such as `2.alpha.kvfs:9002`, or `undefined` for other nodes.
+ * @param {Disk} node
+ */
+const serverOf = node => /^\d+\.([a-z0-9-]+)\.kvfs:9002$/.exec(node.addr)?.[1];
+
+/**
+ * Returns whether the store consists of servers. Other stores do not have the list of servers.
+ * @param {Disk[]} nodes
+ */
+export const areServers = nodes => nodes.some(serverOf);
+
+/** Fetches the list of servers, if the store has one. */
+export async function follow() {
+  const { nodes } = state.status ?? await admin('GET', 'status');
+  servers = areServers(nodes) ? (await admin('GET', 'servers')).servers : [];
+}
+
+/** Fetches the list for the first time. The page can show the disks without it, and `follow` reports errors. */
+export const load = () => follow().catch(() => {});
+
+/**
+ * Returns how many servers and disks are up, as a headline.
+ * @param {Disk[]} nodes
+ */
+export function summary(nodes) {
+  /** @type {(up: number, all: number, noun: string) => string} */
+  const some = (up, all, noun) => (up === all ? count(all, noun) : `${up} of ${count(all, noun)}`);
+  const disks = some(nodes.filter(node => !isAway(node)).length, nodes.length, 'disk');
+  if (servers.length === 0) return `${disks} up`;
+  return `${some(servers.filter(server => server.is_up).length, servers.length, 'server')} and ${disks} are up`;
+}
+
+/**
+ * Returns a heading and the disks for each server. Nodes that belong to no server come last.
+ * @param {Disk[]} nodes
+ */
+export function byServer(nodes) {
+  // The status and the list come from two requests, so each can have a server that the other lacks.
+  const names = new Set([...servers.map(server => server.name), ...nodes.flatMap(node => serverOf(node) ?? [])]);
+  const groups = [...names].sort((a, b) => a.localeCompare(b, 'en', { numeric: true })).map(name => {
+    const disks = nodes.filter(node => serverOf(node) === name);
+    return [heading(name, disks), disks];
+  });
+  const others = nodes.filter(node => !serverOf(node));
+  return others.length ? [...groups, ['Other nodes', others]] : groups;
+}
+
+/**
+ * @param {string} name
+ * @param {Disk[]} disks
+ */
+function heading(name, disks) {
+  const server = servers.find(it => it.name === name);
+  const domains = new Set(disks.map(disk => disk.domain).filter(domain => domain && domain !== name));
+  const facts = [
+    server?.address,
+    count(disks.length, 'disk'),
+    server && roleOf(server),
+    domains.size > 0 && `domain ${[...domains].join(', ')}`,
+  ];
+  return html`<span class="server"><strong>${name}</strong>
+    ${server ? html`<span class=${server.is_up ? '' : 'risk'}>${server.is_up ? 'up' : 'down'}</span>` : nothing}
+    ${facts.filter(Boolean).map(fact => html`<span>${fact}</span>`)}</span>`;
+}
+
+/**
+ * Returns the role of a server for the metadata, in the words of `kvfs cluster list`.
+ * @param {Server} server
+ */
+function roleOf({ coordinator }) {
+  if (!coordinator) return undefined;
+  if (coordinator.leader) return 'metadata leader';
+  return coordinator.voter ? 'metadata voter' : 'metadata learner';
+}
+
+/** Shows the command that adds a server. The console never gets the cluster secret. */
+export async function add() {
+  const title = 'Add a server';
+  try {
+    const { join } = await admin('GET', 'servers');
+    const isLoopback = /^(127\.|localhost:|\[::1\]:)/.test(join);
+    ask({
+      title,
+      body: html`<p>Run this on the new machine, with the mount points of its disks:</p>
+        <pre class="command">KVFS_CLUSTER_SECRET=… kvfs server --join ${join} DISK...</pre>
+        <p>To get the command with the secret, run <code>kvfs cluster token</code> on a server of this cluster.</p>
+        ${isLoopback ? html`<p class="risk">Other machines cannot reach ${join}. For them, restart this server with
+          another <code>--cluster-addr</code>.</p>` : nothing}
+        <p class="soft">The server appears on this page when it has joined. Chunks move to its disks by themselves.</p>`,
+    });
+  } catch (error) {
+    ask({ title, body: html`<p class="risk" role="alert">${/** @type {Error} */ (error).message}</p>` });
+  }
+}

@@ -62,7 +62,7 @@ pub async fn run() -> Result<()> {
 }
 
 /// Follows the link that `kvfs ui` prints, and returns the address of the console.
-async fn sign_in(browser: &Browser, home: &Path) -> Result<String> {
+pub async fn sign_in(browser: &Browser, home: &Path) -> Result<String> {
     browser.look(SIZES[0], SCHEMES[0]).await?;
     let link = link(home)?;
     browser.open(&link).await?;

@@ -4,6 +4,7 @@ mod browser;
 mod console;
 mod page;
 mod recordings;
+mod servers;
 
 use anyhow::Result;
 
@@ -26,6 +27,12 @@ pub fn sections() -> Vec<Section> {
             "visit",
             "sign in, upload files, and play a step of the lab",
             |_| run(visit()),
+        )
+        .needs(BROWSER),
+        Section::test(
+            "servers",
+            "two servers and the settings of a bucket in the console",
+            |_| run(servers::run()),
         )
         .needs(BROWSER),
         Section::long("lab", "all views of the lab", |_| run(page::run()))

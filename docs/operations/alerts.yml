@@ -4,6 +4,8 @@
 # use the largest value of all coordinators. If one Prometheus watches several stores, add a label to
 # each, and `by (label)` to each `max`.
 #
+# The name of the scrape job must contain `kvfs`, or KvfsProcessDown does not fire.
+#
 # `runbook_url` is a path in the repository.
 
 groups:
@@ -84,6 +86,31 @@ groups:
           description: Deletes are on hold, or garbage collection fails. `kvfs status` shows the reason.
           runbook_url: docs/operations/troubleshooting.md#space-does-not-come-back
 
+  - name: kvfs-processes
+    rules:
+      # A dead process has no metrics. Prometheus sets `up` to 0 when a scrape fails.
+      - alert: KvfsProcessDown
+        expr: up{job=~".*kvfs.*"} == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} does not respond to Prometheus"
+          description: The server, gateway, coordinator or data node is down, or it refuses the metrics token.
+          runbook_url: docs/operations/metrics-and-logs.md#a-process-is-down
+
+      # If the coordinators are down too, KvfsNoLeader fires instead.
+      - alert: KvfsNoGateway
+        expr: absent(kvfs_ready) and on () count(kvfs_data_safe)
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: No gateway responds
+          description: Objects can be neither read nor written until a gateway runs.
+          runbook_url: docs/operations/metrics-and-logs.md#a-process-is-down
+
+  # `kvfs server` and `kvfs up` report the space of their disk with the fewest free bytes.
   - name: kvfs-nodes
     rules:
       - alert: KvfsNodeDown

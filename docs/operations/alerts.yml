@@ -78,6 +78,7 @@ groups:
         expr: >-
           max(min_over_time(kvfs_garbage_chunks[3h])) > 0
           and max(changes(kvfs_gc_deleted_copies[3h])) == 0
+          and max(kvfs_garbage_chunks offset 3h) > 0
         for: 10m
         labels:
           severity: warning

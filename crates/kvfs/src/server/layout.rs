@@ -243,3 +243,36 @@ fn label_on(path: &Path) -> Option<(String, u32)> {
     let (name, slot) = text.trim().split_once('/')?;
     Some((name.into(), slot.parse().ok()?))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// These texts never change, because later versions must read them.
+    #[test]
+    fn the_first_format_of_the_file_and_the_label_is_read() {
+        let file = r#"
+            name = "a"
+            cluster = "0123"
+            root_key = "app"
+            servers = { b = "10.0.0.2:9002" }
+            disks = [
+                { slot = 1, is_registered = true },
+                { slot = 4, path = "/mnt/d", is_registered = false },
+            ]
+        "#;
+        let layout: Layout = toml::from_str(file).unwrap();
+        let ids = [layout.cluster.as_deref(), layout.root_key.as_deref()];
+        assert_eq!((&*layout.name, ids), ("a", [Some("0123"), Some("app")]));
+        assert_eq!(layout.servers["b"], "10.0.0.2:9002");
+        let disks = layout
+            .disks
+            .iter()
+            .map(|it| (it.slot, it.path.as_deref(), it.is_registered));
+        assert!(disks.eq([(1, None, true), (4, Some(Path::new("/mnt/d")), false)]));
+
+        let disk = tempfile::tempdir().unwrap();
+        std::fs::write(disk.path().join("kvfs.label"), "a/4\n").unwrap();
+        assert_eq!(label_on(disk.path()), Some(("a".into(), 4)));
+    }
+}

@@ -238,12 +238,16 @@ async fn directories_of_others_cannot_replace() {
     let (cluster, other) = (cluster().await, Cluster::start().await);
     cluster.stop(&addr(2));
     cluster.stop(&addr(3));
-    cluster.run(&addr(2), "3").await;
-    cluster
-        .until("it is another's", &addr(2), |node| {
-            node.health == Health::Down
-        })
-        .await;
+    cluster.until_unused("3").await;
+    cluster.copy("3", "old copy");
+    cluster.run(&addr(3), "3").await;
+    cluster.witnessed(&addr(3)).await;
+    // The node is away, but an old copy of its directory does not move it.
+    cluster.stop(&addr(3));
+    cluster.run(&addr(2), "old copy").await;
+    let is_another = |node: &api::admin::NodeInfo| node.directory.is_some();
+    let node = cluster.until("it is another's", &addr(2), is_another).await;
+    assert_eq!(node.name, addr(2));
     let taken = cluster.coordinator.replace_node(&addr(2)).await;
     assert!(
         matches!(&taken, Err(AdminError::Conflict(why)) if why.contains("belongs to node")),

@@ -95,6 +95,9 @@ pub const NEVER: &str = "0001-01-01T00:00:00Z";
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct ObjectRecord {
+    /// Its envelope, if it is encrypted. Its chunks then have ciphertext.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub encryption: Option<EnvelopeRecord>,
     /// Its bucket.
     pub bucket: String,
     /// Its key. Bytes that are not valid UTF-8 are shown as U+FFFD.
@@ -122,6 +125,16 @@ pub struct ObjectRecord {
     pub stripes: Vec<StripeRecord>,
     /// `true` if it has more chunks or stripes than are shown.
     pub more: bool,
+}
+
+/// The envelope of an encrypted object.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct EnvelopeRecord {
+    /// The named key and its version, as in `default/1`. `None` for the key of a client.
+    pub key: Option<String>,
+    /// The salt, in hex. Each part of a multipart upload has another one.
+    pub salt: String,
 }
 
 /// The erasure coding of an object, with the fields of the Go version.

@@ -18,6 +18,7 @@ pub mod error;
 pub mod frames;
 pub mod insight;
 pub mod keys;
+pub mod kms;
 pub mod meta_admin;
 pub mod metadata;
 pub mod node_directory;

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use domain::change::{Change, Outcome, Refusal, Renewal, Session};
+use domain::config::Value;
+use domain::encryption::Envelope;
 use domain::located::LocatedExtent;
 use domain::record::{BucketRow, ObjectName, ObjectRow, StorageError};
 use domain::urlkey::UrlKey;
@@ -55,6 +57,9 @@ pub struct LookupResult {
     pub class: ClassId,
     /// The first extent.
     pub first: LocatedExtent,
+    /// The envelope of the body, if it is encrypted. It is sent beside this record.
+    #[serde(skip)]
+    pub envelope: Option<Envelope>,
 }
 
 impl From<FoundVersion> for LookupResult {
@@ -66,6 +71,7 @@ impl From<FoundVersion> for LookupResult {
             extents: found.extents,
             class: found.class,
             first: found.first,
+            envelope: found.envelope,
         }
     }
 }
@@ -75,6 +81,12 @@ impl ReadResponse {
     pub fn into_object(self) -> Result<FoundObject, MetaError> {
         match self {
             Self::Version(found) => Ok(*found),
+            Self::EncryptedVersion(mut found, envelope) => {
+                if let Some(version) = &mut found.version {
+                    version.envelope = Some(envelope);
+                }
+                Ok(*found)
+            }
             other => Err(MetaError::Failed {
                 reason: format!("a version was answered with {other:?}"),
             }),
@@ -228,6 +240,8 @@ pub trait Metadata: Send + Sync + 'static {
     async fn url_keys(&self) -> Result<Vec<UrlKey>, MetaError>;
     /// Reads versions, settings, lists or uploads.
     async fn read(&self, read: &Read) -> Result<ReadResponse, MetaError>;
+    /// Writes rows of the configuration. Returns `false` if its revision is no longer `seen`.
+    async fn set_config(&self, seen: u64, rows: Vec<(String, Value)>) -> Result<bool, MetaError>;
 }
 
 /// The state of a node, as seen by a gateway that used it recently.

@@ -1,6 +1,8 @@
 //! Reads of versions, settings, lists and uploads, for S3.
 
 use domain::clock_history::ClockHistory;
+use domain::config::Config;
+use domain::encryption::{BucketEncryption, Envelope};
 use domain::located::LocatedExtent;
 use domain::record::{BucketRow, ObjectName};
 use domain::version::{
@@ -45,6 +47,10 @@ pub enum Read {
     Cluster,
     /// How the content of a body is stored. Coordinators before level 4 do not know this read.
     Redundancy(LogPosition),
+    /// All configuration. Coordinators before level 5 do not know this read.
+    Config,
+    /// The default encryption of a bucket. Coordinators before level 5 do not know this read.
+    BucketEncryption(BucketName),
 }
 
 /// Stands for the known settings of a reader who needs none.
@@ -67,6 +73,14 @@ pub enum ReadResponse {
     Credentials(Vec<Credential>),
     Cluster(ClusterFacts),
     Redundancy(BodyRedundancy),
+    Config(Config),
+    /// `None` if there is no such bucket.
+    BucketEncryption(Option<Option<BucketEncryption>>),
+    /// In place of `Version`, for an encrypted body. Older gateways cannot decode this, so they
+    /// never serve ciphertext.
+    EncryptedVersion(Box<FoundObject>, Envelope),
+    /// In place of `PartsOfBody`, for an encrypted body.
+    EncryptedParts(Vec<(PartRef, Envelope)>),
 }
 
 /// The answer to [`Read::Redundancy`].
@@ -129,6 +143,9 @@ pub struct FoundVersion {
     pub class: ClassId,
     /// The first extent. It is empty if the body consists of other bodies.
     pub first: LocatedExtent,
+    /// The envelope of the body, if it is encrypted. It is sent beside this record.
+    #[serde(skip)]
+    pub envelope: Option<Envelope>,
 }
 
 /// An access key with its secret.

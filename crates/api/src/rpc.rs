@@ -5,6 +5,7 @@
 
 use async_trait::async_trait;
 use domain::change::{Change, Renewal, Session};
+use domain::config::Value;
 use domain::record::{BucketRow, ObjectName};
 use domain::urlkey::UrlKey;
 use domain::view::ClusterView;
@@ -43,6 +44,8 @@ pub enum MetaRequest {
     ReportNodes(LogPosition, Vec<(NodeId, Seen)>),
     /// [`Metadata::read`].
     Read(Read),
+    /// [`Metadata::set_config`].
+    SetConfig(u64, Vec<(String, Value)>),
 }
 
 impl MetaRequest {
@@ -50,7 +53,11 @@ impl MetaRequest {
     pub fn changes(&self) -> bool {
         matches!(
             self,
-            Self::OpenLease(_) | Self::RenewLease(..) | Self::CloseLease(_) | Self::Change(..)
+            Self::OpenLease(_)
+                | Self::RenewLease(..)
+                | Self::CloseLease(_)
+                | Self::Change(..)
+                | Self::SetConfig(..)
         )
     }
 
@@ -88,6 +95,8 @@ pub enum MetaReply {
     Noted,
     /// To [`MetaRequest::Read`].
     Answer(ReadResponse),
+    /// To [`MetaRequest::SetConfig`].
+    ConfigSet(bool),
 }
 
 /// Calls `meta` with a request.
@@ -103,7 +112,15 @@ pub async fn answer(meta: &dyn Metadata, request: MetaRequest) -> Result<MetaRep
             MetaReply::Closed
         }
         Ask::Change(session, change) => MetaReply::Changed(meta.change(session, *change).await?),
-        Ask::Lookup(name) => MetaReply::Found(Box::new(meta.lookup(&name).await?)),
+        Ask::Lookup(name) => {
+            let found = meta.lookup(&name).await?;
+            if found.envelope.is_some() {
+                let reason = "the object is encrypted: upgrade this gateway".into();
+                return Err(MetaError::Refused { reason });
+            }
+            MetaReply::Found(Box::new(found))
+        }
+        Ask::SetConfig(seen, rows) => MetaReply::ConfigSet(meta.set_config(seen, rows).await?),
         Ask::Extent(body, extent) => MetaReply::Extent(meta.extent(body, extent).await?),
         Ask::List(query) => MetaReply::List(meta.list(&query).await?),
         Ask::Buckets(after, limit) => {
@@ -199,5 +216,9 @@ impl<C: Carry> Metadata for Remote<C> {
 
     async fn read(&self, read: &Read) -> Result<ReadResponse, MetaError> {
         ask!(self, MetaRequest::Read(read.clone()), MetaReply::Answer(answer) => answer)
+    }
+
+    async fn set_config(&self, seen: u64, rows: Vec<(String, Value)>) -> Result<bool, MetaError> {
+        ask!(self, MetaRequest::SetConfig(seen, rows), MetaReply::ConfigSet(is_set) => is_set)
     }
 }

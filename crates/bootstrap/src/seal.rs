@@ -33,6 +33,8 @@ pub enum Purpose {
     UrlKey,
     /// An S3 credential.
     Credential,
+    /// The secret of a row of the configuration.
+    Config,
 }
 
 /// The reason why a secret could not be sealed or opened. Contains nothing of the secret.
@@ -160,6 +162,7 @@ fn about(purpose: Purpose, name: &str) -> Vec<u8> {
     let purpose = match purpose {
         Purpose::UrlKey => "url key",
         Purpose::Credential => "credential",
+        Purpose::Config => "config",
     };
     [purpose.as_bytes(), &[0], name.as_bytes()].concat()
 }

@@ -1,6 +1,7 @@
 //! `kvfs mb`, `kvfs rb` and `kvfs bucket`.
 
 mod access;
+mod encrypt;
 mod lifecycle;
 mod settings;
 pub(crate) mod versions;
@@ -52,7 +53,7 @@ impl Rb {
     }
 }
 
-/// Buckets: storage policy, access, versions, lifecycle.
+/// Buckets: storage policy, access, versions, lifecycle, encryption.
 #[derive(Subcommand)]
 pub enum Bucket {
     /// Show how a bucket's objects are stored. With options, change it.
@@ -63,6 +64,8 @@ pub enum Bucket {
     Versions(versions::Versions),
     /// Show the rules that delete objects of a bucket. With options, add or replace a rule.
     Lifecycle(lifecycle::Lifecycle),
+    /// Encrypt all new objects of a bucket.
+    Encrypt(encrypt::Encrypt),
 }
 
 impl Bucket {
@@ -70,6 +73,7 @@ impl Bucket {
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         match self {
             Bucket::Policy(policy) => policy.run(session).await,
+            Bucket::Encrypt(encrypt) => encrypt.run(session).await,
             Bucket::Access(access) => access.run(session).await,
             Bucket::Versions(versions) => versions.run(session).await,
             Bucket::Lifecycle(lifecycle) => lifecycle.run(session).await,

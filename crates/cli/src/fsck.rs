@@ -15,6 +15,7 @@ use fsck::{Nodes, Records, RecordsReader, Report, Verdict};
 use crate::errors::Incomplete;
 use crate::node_backups::{Backups, DataNode, Receiver};
 use crate::output::human;
+use crate::recovery_keys::RecoveryKeys;
 use crate::session::Session;
 use crate::terminal::OneLine;
 
@@ -59,13 +60,21 @@ Examples:
   kvfs recover --meta backup.kvfs --node /disk1/dn /disk2/dn --to saved
   kvfs recover --node /disk1/dn /disk2/dn --to saved       with the newest backup on these disks
 
-Exit code 11 means that some objects cannot be read. They are listed.")]
+Encrypted objects need the root of their keys: KVFS_CLUSTER_SECRET or --master-key-file.
+Exit code 11 means that some objects are lost, or locked because their key is missing. They are \
+listed.")]
 pub struct Recover {
     #[command(flatten)]
     store: Stopped,
     /// An empty directory for the files.
     #[arg(long, value_name = "DIR")]
     to: PathBuf,
+    /// Decrypt objects whose keys have their root in this file.
+    #[arg(long, value_name = "FILE")]
+    master_key_file: Option<PathBuf>,
+    /// Decrypt objects of SSE-C with this key: 32 bytes, raw or in base64. Can be repeated.
+    #[arg(long = "client-key-file", value_name = "FILE")]
+    client_key_files: Vec<PathBuf>,
 }
 
 /// The opened files of a store. The directories of its nodes are locked.
@@ -197,8 +206,22 @@ impl Recover {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let store = self.store.open(session).await?;
-        let recovered = fsck::recover(&store.records, &store.nodes, &self.to)?;
+        let keys = RecoveryKeys::read(
+            session,
+            &store.records,
+            self.master_key_file.as_deref(),
+            &self.client_key_files,
+        )?;
+        let recovered = fsck::recover(
+            &store.records,
+            &store.nodes,
+            &|it| keys.parent(it),
+            &self.to,
+        )?;
         session.show(&recovered, |out, recovered| {
+            for object in &recovered.locked {
+                writeln!(out, "locked: {}", OneLine(object))?;
+            }
             for object in &recovered.lost {
                 writeln!(out, "lost: {}", OneLine(object))?;
             }
@@ -224,7 +247,7 @@ impl Recover {
             }
             Ok(())
         })?;
-        if recovered.lost.is_empty() {
+        if recovered.lost.is_empty() && recovered.locked.is_empty() {
             Ok(())
         } else {
             Err(Incomplete(Verdict::Unreadable).into())

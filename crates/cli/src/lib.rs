@@ -9,6 +9,7 @@ mod bucket;
 pub mod client_file;
 mod cluster;
 mod cp;
+mod encrypted_backup;
 mod errors;
 mod files;
 mod fsck;
@@ -17,6 +18,7 @@ mod go_commands;
 mod import;
 mod insight;
 mod keys;
+mod kms;
 pub mod link;
 mod ls;
 mod members;
@@ -30,6 +32,7 @@ mod placement_sim;
 pub mod progress;
 mod put;
 mod ready;
+mod recovery_keys;
 mod repair;
 mod restore;
 mod rm;
@@ -51,6 +54,7 @@ use futures_util::future::LocalBoxFuture;
 
 pub use client_file::ClientFile;
 pub use errors::{exit_code, hint};
+pub use kms::read_master_keys;
 pub use output::Output;
 pub use session::{ClientOptions, FIRST_KID, Session};
 pub use target::Target;
@@ -90,7 +94,7 @@ pub enum Command {
     /// Data nodes: list, add, remove, class, domain.
     #[command(subcommand)]
     Dns(node::Dns),
-    /// Buckets: storage policy, access, versions, lifecycle.
+    /// Buckets: storage policy, access, versions, lifecycle, encryption.
     #[command(subcommand)]
     Bucket(bucket::Bucket),
     /// URL keys: list, rotate, remove.
@@ -99,6 +103,9 @@ pub enum Command {
     /// Access keys for S3: create, rotate, list, disable, enable, remove, env.
     #[command(subcommand)]
     Keys(keys::Keys),
+    /// Keys for server-side encryption: create, rotate, list, disable, enable, rewrap.
+    #[command(subcommand)]
+    Kms(kms::Kms),
     /// Show the probes of each data node.
     Heartbeat,
     /// Show whether this gateway accepts changes, or which one does.
@@ -170,6 +177,7 @@ impl Command {
                 Command::Dns(dns) => dns.run(session).await,
                 Command::Bucket(bucket) => bucket.run(session).await,
                 Command::Urlkey(urlkey) => urlkey.run(session).await,
+                Command::Kms(kms) => kms.run(session).await,
                 Command::Keys(keys) => keys.run(session).await,
                 Command::Heartbeat => insight::heartbeat(session).await,
                 Command::Role => insight::role(session).await,

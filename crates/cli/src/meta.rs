@@ -30,6 +30,20 @@ pub enum Meta {
         /// The file; default: kvfs-meta-snapshot-TIME.kvfs, here.
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
+        /// Encrypt the file with the first key in this one, such as the master key file.
+        #[arg(long, value_name = "FILE")]
+        key_file: Option<PathBuf>,
+    },
+    /// Decrypt and verify a backup, for the commands that read one. Needs no cluster.
+    Decrypt {
+        /// The encrypted backup.
+        file: PathBuf,
+        /// A file with the key that has encrypted it.
+        #[arg(long, value_name = "FILE")]
+        key_file: PathBuf,
+        /// The file for the plain backup.
+        #[arg(long, value_name = "FILE")]
+        out: PathBuf,
     },
     /// Verify a backup and show its contents. Needs no cluster.
     Verify {
@@ -71,7 +85,14 @@ impl Meta {
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         match self {
             Meta::Info => info(session).await,
-            Meta::Backup { out } => offline::backup(session, out).await,
+            Meta::Backup { out, key_file } => {
+                offline::backup(session, out, key_file.as_deref()).await
+            }
+            Meta::Decrypt {
+                file,
+                key_file,
+                out,
+            } => offline::decrypt(session, &file, &key_file, &out).await,
             Meta::Verify { file } => offline::verify(session, &file),
             Meta::Hash { file: Some(file) } => offline::hash(session, &file),
             Meta::Hash { file: None } => hash(session).await,

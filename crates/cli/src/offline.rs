@@ -1,7 +1,7 @@
 //! Commands that read and write backups, and directories of coordinators that do not run.
 
 use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,8 +13,11 @@ use consensus::Settings;
 use consensus::snapshot::{Block, Reader, SnapshotError, StateHash, Summary};
 use domain::id::hex;
 use domain::timestamp;
+use objects::encryption::MasterKeys;
 use serde_json::json;
 
+use crate::encrypted_backup::{Decrypted, Writer};
+use crate::kms::read_master_keys;
 use crate::output::human;
 use crate::progress::Progress;
 use crate::session::Session;
@@ -24,44 +27,79 @@ const PIECE_BYTES: usize = 1 << 20;
 
 /// Writes a backup of a running cluster to `file`. An existing file is replaced only when the
 /// backup is complete, verified and synced.
-pub async fn backup(session: &mut Session<'_>, file: Option<PathBuf>) -> Result<()> {
+pub async fn backup(
+    session: &mut Session<'_>,
+    file: Option<PathBuf>,
+    key_file: Option<&Path>,
+) -> Result<()> {
+    let keys = key_file.map(read_master_keys).transpose()?;
     let now = timestamp::stamp(SystemClock::new().wall_ms());
     let file = file.unwrap_or_else(|| format!("kvfs-meta-snapshot-{now}.kvfs").into());
-    let temporary = PathBuf::from(format!("{}.tmp", file.display()));
-    let received = receive(&session.admin()?, &temporary).await;
-    if received.is_err() {
-        let _ = std::fs::remove_file(&temporary);
-    }
-    let (summary, hash) = received?;
-    let renamed = std::fs::rename(&temporary, &file).and_then(|()| sync_parent(&file));
-    renamed.with_context(|| format!("putting {} in place", file.display()))?;
+    let mut stream = session.admin()?.backup().await?;
+    let early = "the coordinator ended the backup early: ask again, and see its log";
+    let next = async || Ok(stream.next().await?);
+    let (summary, hash) = save(&file, keys.as_ref(), next, early).await?;
     show(session, &file, &summary, hash)
 }
 
-async fn receive(admin: &dyn MetaAdmin, path: &Path) -> Result<(Summary, [u8; 32])> {
-    let mut stream = admin.backup().await?;
-    let writing = || format!("writing {}", path.display());
-    let options = File::options()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(path);
-    let mut file = options.with_context(writing)?;
-    let (mut reader, mut hash, progress) =
-        (Reader::new(), StateHash::new(), Progress::of_one(None));
-    while let Some(piece) = stream.next().await? {
-        reader.push(&piece, &mut |block| hashing(&mut hash, &block))?;
-        file.write_all(&piece).with_context(writing)?;
-        progress.moved(piece.len() as u64);
-    }
+/// Writes the plaintext of an encrypted backup to `out`, like [`backup`].
+pub async fn decrypt(
+    session: &mut Session<'_>,
+    file: &Path,
+    key_file: &Path,
+    out: &Path,
+) -> Result<()> {
+    let keys = read_master_keys(key_file)?;
+    let reading = || format!("reading {}", file.display());
+    let opened = File::open(file).with_context(reading)?;
+    let mut plain = Decrypted::open(opened, &keys).with_context(reading)?;
+    let next = async || Ok(plain.next().with_context(reading)?.map(Into::into));
+    let (summary, hash) = save(out, None, next, "the encrypted backup is cut short").await?;
+    show(session, out, &summary, hash)
+}
 
-    progress.end();
-    let summary = reader
-        .finish()
-        .context("the coordinator ended the backup early: ask again, and see its log")?;
-    file.sync_all().with_context(writing)?;
-    Ok((summary, hash.finish()))
+/// Verifies a backup while it arrives, and puts it in place. `early` is the error if it is short.
+async fn save(
+    file: &Path,
+    keys: Option<&MasterKeys>,
+    mut next: impl AsyncFnMut() -> Result<Option<bytes::Bytes>>,
+    early: &'static str,
+) -> Result<(Summary, [u8; 32])> {
+    let temporary = PathBuf::from(format!("{}.tmp", file.display()));
+    let writing = || format!("writing {}", temporary.display());
+    let receive = async {
+        let mut options = File::options();
+        let opened = options
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(0o600)
+            .open(&temporary);
+        let mut out = opened
+            .and_then(|it| Writer::new(it, keys))
+            .with_context(writing)?;
+        let (mut reader, mut hash, progress) =
+            (Reader::new(), StateHash::new(), Progress::of_one(None));
+        while let Some(piece) = next().await? {
+            reader.push(&piece, &mut |block| hashing(&mut hash, &block))?;
+            out.push(&piece).with_context(writing)?;
+            progress.moved(piece.len() as u64);
+        }
+
+        progress.end();
+        let summary = reader.finish().context(early)?;
+        out.finish()
+            .and_then(|it| it.sync_all())
+            .with_context(writing)?;
+        anyhow::Ok((summary, hash.finish()))
+    };
+    // If the file cannot be removed either, the first error says more.
+    let received = receive
+        .await
+        .inspect_err(|_| _ = std::fs::remove_file(&temporary))?;
+    let renamed = std::fs::rename(&temporary, file).and_then(|()| sync_parent(file));
+    renamed.with_context(|| format!("putting {} in place", file.display()))?;
+    Ok(received)
 }
 
 fn hashing(hash: &mut StateHash, block: &Block<'_>) -> io::Result<()> {

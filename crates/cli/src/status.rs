@@ -37,6 +37,7 @@ impl Status {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let status = session.admin()?.status().await?;
+        let keys = crate::kms::if_any(session).await;
         session.show(&status, |out, status| {
             if has_one_disk(status) {
                 writeln!(
@@ -47,6 +48,9 @@ impl Status {
                 data(out, &status.data)?;
             }
             metadata(out, status)?;
+            if let Some(keys) = &keys {
+                crate::kms::status(out, keys)?;
+            }
             for warning in &status.warnings {
                 writeln!(out, "warning   {}", OneLine(&warning.text))?;
             }

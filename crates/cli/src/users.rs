@@ -4,17 +4,14 @@
 //! name, and after its last. The warnings need the admin token. Without it, or without a response,
 //! there is none, and the command still does its work.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use api::KeyAdmin;
 use api::endpoints::{
     self,
     requests::{Nothing, WhichUser},
 };
-use bootstrap::SystemClock;
-use client::{Http, HttpAdmin};
 
 use crate::session::Session;
 
@@ -52,10 +49,7 @@ pub(crate) async fn warn_about_earlier_rights(session: &Session<'_>, user: &str)
 }
 
 async fn buckets_of(session: &Session<'_>, user: &str) -> Result<Vec<String>> {
-    let token = session.admin_token()?.context("no admin token")?;
-    let (address, connector) = session.gateway()?;
-    let http = Http::new(connector, Arc::new(SystemClock::new()), None);
-    let gateway = HttpAdmin::new(http, vec![address], token);
+    let gateway = crate::kms::gateway_admin(session)?;
     let which = WhichUser { user: user.into() };
     Ok(gateway
         .call(&endpoints::RIGHTS, &which, &Nothing {})

@@ -258,6 +258,13 @@ impl Coordinators {
                 };
                 Ok(MetaReply::Answer(ReadResponse::Cluster(facts)))
             }
+            // A coordinator before level 5 has no configuration, and cannot decode encrypted bodies.
+            StatusCode::BAD_REQUEST if matches!(request, MetaRequest::Read(Read::Config)) => {
+                Ok(MetaReply::Answer(ReadResponse::Config(Default::default())))
+            }
+            StatusCode::BAD_REQUEST if request.changes() => Err(MetaError::Unavailable {
+                reason: format!("the coordinator {address} does not know this request: upgrade it"),
+            }),
             StatusCode::SERVICE_UNAVAILABLE if let Some(leader) = leader_named(&reply) => {
                 Err(MetaError::NotLeader {
                     leader: Some(leader),

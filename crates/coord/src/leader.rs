@@ -155,6 +155,7 @@ async fn begin(core: &Arc<Core>, term: u64) -> Result<(), MetaError> {
     core.init_cluster().await?;
     core.reseal_url_keys().await?;
     core.reseal_access_keys().await?;
+    core.reseal_config().await?;
     leases::close_those_of_earlier_leaders(core).await?;
 
     // Probes of an earlier term say nothing about the nodes now.

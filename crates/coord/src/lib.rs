@@ -21,6 +21,7 @@
 
 mod admin;
 mod backups;
+mod config;
 mod core;
 mod deletion;
 mod events;

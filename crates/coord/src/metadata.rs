@@ -10,6 +10,7 @@ use api::reads::{self, FoundBucket, FoundObject, FoundVersion, Read, ReadRespons
 use async_trait::async_trait;
 use consensus::Snapshot;
 use domain::change::{Change, Renewal, Session};
+use domain::config::Value;
 use domain::level::MAX_HOLDER_CHARS;
 use domain::record::BucketRow;
 use domain::urlkey::UrlKey;
@@ -72,11 +73,16 @@ impl Metadata for Coordinator {
         // A new leader first asks the nodes whether they were used with newer metadata. If it leads
         // again in the next term, its metadata still are the newest.
         self.core.term()?;
-        match self
+        let is_setting = matches!(change, Change::SetBucket { .. });
+        let proposed = self
             .core
             .propose(Command::Change { session, change })
-            .await?
-        {
+            .await?;
+        if is_setting {
+            // Gateways learn of a default encryption at once. Otherwise the next probe tells them.
+            self.core.refresh_view().await.ok();
+        }
+        match proposed {
             (index, Reply::Changed(outcome)) => Ok(Changed { index, outcome }),
             (_, Reply::Refused(reason)) => Err(MetaError::Outdated { reason }),
             (_, other) => Err(unexpected(&other)),
@@ -160,6 +166,14 @@ impl Metadata for Coordinator {
         self.core.open_url_keys().await
     }
 
+    async fn set_config(&self, seen: u64, rows: Vec<(String, Value)>) -> Result<bool, MetaError> {
+        self.core.term()?;
+        let is_set = self.core.set_config(seen, rows).await?;
+        // Otherwise, the next probe publishes the revision.
+        self.core.refresh_view().await.ok();
+        Ok(is_set)
+    }
+
     async fn read(&self, read: &Read) -> Result<ReadResponse, MetaError> {
         let tables = self.core.read().await?;
         Ok(match read {
@@ -173,10 +187,14 @@ impl Metadata for Coordinator {
             Read::Version { name, id, known } => {
                 let found = query::version(&tables, name, *id)?;
                 let version = found.map(|found| self.core.locate(&tables, found));
-                ReadResponse::Version(Box::new(FoundObject {
-                    bucket: find_bucket(&tables, &name.bucket, *known)?,
-                    version: version.transpose()?,
-                }))
+                let mut version = version.transpose()?;
+                let envelope = version.as_mut().and_then(|it| it.envelope.take());
+                let bucket = find_bucket(&tables, &name.bucket, *known)?;
+                let found = Box::new(FoundObject { bucket, version });
+                match envelope {
+                    Some(envelope) => ReadResponse::EncryptedVersion(found, envelope),
+                    None => ReadResponse::Version(found),
+                }
             }
             Read::Browse(bucket, browse) => {
                 let limit = browse.limit.min(MAX_LIST);
@@ -188,9 +206,11 @@ impl Metadata for Coordinator {
             }
             Read::Upload(name, id) => ReadResponse::Upload(query::upload(&tables, name, *id)?),
             Read::Parts(upload) => ReadResponse::Parts(query::parts(&tables, *upload)?),
-            Read::PartsOfBody(id) => {
-                let body = query::body(&tables, *id)?.ok_or(MetaError::NotFound)?;
-                ReadResponse::PartsOfBody(query::parts_of_body(&tables, *id, &body)?)
+            Read::PartsOfBody(id) => parts_of_body(&tables, *id)?,
+            Read::Config => ReadResponse::Config(self.core.open_config(&tables)?),
+            Read::BucketEncryption(name) => {
+                let encryption = query::bucket_encryption(&tables, name)?;
+                ReadResponse::BucketEncryption(query::bucket(&tables, name)?.map(|_| encryption))
             }
             Read::Cluster => ReadResponse::Cluster(reads::ClusterFacts {
                 level: query::level(&tables)?,
@@ -201,6 +221,20 @@ impl Metadata for Coordinator {
             Read::Credentials => ReadResponse::Credentials(self.core.open_credentials(&tables)?),
         })
     }
+}
+
+fn parts_of_body(tables: &dyn Tables, id: LogPosition) -> Result<ReadResponse, MetaError> {
+    let body = query::body(tables, id)?.ok_or(MetaError::NotFound)?;
+    let parts = query::parts_of_body(tables, id, &body)?;
+    if query::envelope(tables, id)?.is_none() {
+        return Ok(ReadResponse::PartsOfBody(parts));
+    }
+    let mut encrypted = Vec::with_capacity(parts.len());
+    for part in parts {
+        let envelope = query::envelope(tables, part.body)?.ok_or(MetaError::NotFound)?;
+        encrypted.push((part, envelope));
+    }
+    Ok(ReadResponse::EncryptedParts(encrypted))
 }
 
 fn redundancy(tables: &dyn Tables, body: LogPosition) -> Result<reads::BodyRedundancy, MetaError> {
@@ -273,6 +307,7 @@ impl Core {
             extents: body.as_ref().map_or(0, |body| body.extents),
             class: body.map_or(ClassId::default(), |body| body.class),
             first: first.unwrap_or_default(),
+            envelope: query::envelope(tables, found.row.object.body)?,
             row: found.row,
         })
     }

@@ -3,14 +3,16 @@
 //! The same values are sent in requests and stored in the log, so they are never translated. Each
 //! change has a lease and a request number, and is carried out only once, even if it is sent twice.
 
+mod body;
 pub mod guarded;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::body::{EncryptedContent, NewBody};
 use self::guarded::BucketChange;
 use crate::backup::BackupInfo;
 pub use crate::condition::Precondition;
-use crate::level::{ENFORCING_LEVEL, LOWEST_LEVEL};
+use crate::level::{ENCRYPTION_LEVEL, ENFORCING_LEVEL, LOWEST_LEVEL};
 use crate::record::{BodyKind, ChunkRef, ObjectName, RepairCause};
 use crate::stripe::{StripeRef, Unit, rows_of};
 use crate::version::{Deleted, Deletion, Lock, VersionId, Versioning};
@@ -167,46 +169,6 @@ pub struct BadCopy {
     pub incarnation: Incarnation,
     /// The result of the read.
     pub cause: RepairCause,
-}
-
-/// The content of a new version.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum NewBody {
-    /// The whole body, at most one extent.
-    Whole {
-        /// Storage class of its chunks or stripes.
-        class: ClassId,
-        /// The chunks or stripes.
-        units: WrittenUnits,
-    },
-    /// A body under construction, which these last chunks or stripes complete.
-    Finish {
-        /// The body.
-        body: LogPosition,
-        /// The chunks or stripes behind its last extent.
-        last: WrittenUnits,
-    },
-    /// The body of another version, which must still exist.
-    Share(LogPosition),
-    /// Parts of an upload. This ends the upload.
-    Parts {
-        /// The id of the upload.
-        upload: LogPosition,
-        /// The numbers and bodies of the parts, in order. They must not have changed since they
-        /// were read.
-        parts: Vec<(u16, LogPosition)>,
-    },
-}
-
-impl NewBody {
-    /// Returns the chunks or stripes in the command. A body that exists has none.
-    pub fn into_units(self) -> Option<WrittenUnits> {
-        match self {
-            Self::Whole { units, .. } => Some(units),
-            Self::Finish { last, .. } => Some(last),
-            Self::Share(_) | Self::Parts { .. } => None,
-        }
-    }
 }
 
 /// A new version of an object.
@@ -427,9 +389,24 @@ impl Change {
         }
     }
 
+    /// Returns the content that the change writes.
+    fn body(&self) -> Option<&NewBody> {
+        match self {
+            Change::PutObject(put) | Change::PutVersion(PutVersion { put, .. }) => Some(&put.body),
+            Change::PutPart(put)
+            | Change::Guarded {
+                change: BucketChange::PutPart(put),
+                ..
+            } => Some(&put.body),
+            Change::PutBackup(put) => Some(&put.body),
+            _ => None,
+        }
+    }
+
     /// Returns the level that a coordinator must have to apply the change.
     pub fn level(&self) -> u32 {
         match self {
+            _ if matches!(self.body(), Some(NewBody::Encrypted { .. })) => ENCRYPTION_LEVEL,
             Change::CreateBucket { .. }
             | Change::DeleteBucket { .. }
             | Change::BeginBody { .. }
@@ -630,6 +607,15 @@ pub enum Refusal {
     /// The version is protected against deletion.
     #[error("the version is locked")]
     Locked,
+    /// The bucket has a default encryption, and the content is not encrypted.
+    #[error("the bucket encrypts its objects by now, and this content was written without that")]
+    NotEncrypted,
+    /// An encrypted body cannot be accepted at present.
+    #[error("the object cannot be encrypted yet: {why}")]
+    CannotEncrypt {
+        /// The reason, and what to do.
+        why: String,
+    },
 }
 
 fn current(etag: Option<&str>) -> String {

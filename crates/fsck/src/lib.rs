@@ -10,6 +10,7 @@
 //! Memory: the references, chunks and stripes of the backup, about 300 bytes for each chunk.
 
 mod check;
+mod decrypt;
 mod records;
 mod recover;
 
@@ -21,7 +22,7 @@ use domain::NodeId;
 
 pub use check::{Report, Verdict, check};
 pub use records::{Records, RecordsReader};
-pub use recover::{Recovered, recover};
+pub use recover::{ParentKeys, Recovered, recover};
 
 /// The directories of nodes, by their numbers.
 pub type Nodes = BTreeMap<NodeId, Box<dyn NodeDirectory>>;

@@ -6,6 +6,8 @@ use std::io::{self, Read};
 use api::NodeDirectory;
 use consensus::snapshot::{Block, Reader};
 use domain::codec;
+use domain::config::ConfigRow;
+use domain::encryption::Envelope;
 use domain::record::{
     BodyKind, BodyRow, ChunkRow, Extent, ObjectName, ObjectRow, StripeExtent, StripeRow,
 };
@@ -28,6 +30,8 @@ pub struct Records {
     pub cluster_id: u128,
     /// The registered nodes.
     pub nodes: BTreeMap<NodeId, NodeRow>,
+    /// The configuration, which has the named keys.
+    pub config: Vec<(String, ConfigRow)>,
     /// The newest version of each object.
     pub(crate) objects: BTreeMap<ObjectName, ObjectRow>,
     /// All other versions with their bodies, except delete markers.
@@ -90,6 +94,8 @@ pub(crate) struct Body {
     pub units: Vec<(Unit, u32)>,
     /// The bodies that it consists of, in order, if it was uploaded in parts.
     pub parts: Vec<LogPosition>,
+    /// Its envelope, if it is encrypted.
+    pub envelope: Option<Envelope>,
 }
 
 impl Records {
@@ -205,6 +211,8 @@ impl Records {
                 Table::Extents => self.extent(key, value),
                 Table::Chunks => self.chunk(key, value),
                 Table::Stripes => self.stripe(key, value),
+                Table::Envelopes => self.envelope(key, value),
+                Table::Config => self.config_row(key, value),
                 _ => Some(()),
             };
             taken.ok_or_else(|| {
@@ -250,6 +258,7 @@ impl Records {
             row,
             units: Vec::new(),
             parts: Vec::new(),
+            envelope: None,
         };
         self.bodies.insert(keys::parse_position(key)?, body);
         Some(())
@@ -274,6 +283,17 @@ impl Records {
                 body.parts.extend(parts.iter().map(|part| part.body));
             }
         }
+        Some(())
+    }
+
+    fn envelope(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
+        self.bodies.get_mut(&keys::parse_position(key)?)?.envelope = Some(decode(value)?);
+        Some(())
+    }
+
+    fn config_row(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
+        self.config
+            .push((String::from_utf8(key.into()).ok()?, decode(value)?));
         Some(())
     }
 

@@ -4,12 +4,14 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Component, Path, PathBuf};
 
+use domain::encryption::Envelope;
 use domain::record::{ObjectName, StripeRow};
 use domain::stripe::Unit;
 use domain::{ChunkId, StripeId};
 use erasure::Codec;
 use serde::Serialize;
 
+use crate::decrypt::Decryptor;
 use crate::records::{Body, Records};
 use crate::{FsckError, Nodes};
 
@@ -35,11 +37,27 @@ pub struct Recovered {
     pub unnamed: u64,
     /// Objects that cannot be read, with the reason.
     pub lost: Vec<String>,
+    /// Encrypted objects whose key was not given, with the reason.
+    pub locked: Vec<String>,
+}
+
+/// Returns the parent key of an encrypted body, or why it is not known.
+pub type ParentKeys<'a> = &'a dyn Fn(&Envelope) -> Result<[u8; 32], String>;
+
+/// Why an object was not saved.
+enum Unsaved {
+    Lost(String),
+    Locked(String),
 }
 
 /// Writes each readable object as the file `to/BUCKET/KEY`, and each old version as
 /// `to/_versions/ID/BUCKET/KEY`. `to` must be empty or absent.
-pub fn recover(records: &Records, nodes: &Nodes, to: &Path) -> Result<Recovered, FsckError> {
+pub fn recover(
+    records: &Records,
+    nodes: &Nodes,
+    keys: ParentKeys<'_>,
+    to: &Path,
+) -> Result<Recovered, FsckError> {
     let doing = || format!("writing to {}", to.display());
     fs::create_dir_all(to).map_err(FsckError::io(doing()))?;
     if fs::read_dir(to)
@@ -74,17 +92,18 @@ pub fn recover(records: &Records, nodes: &Nodes, to: &Path) -> Result<Recovered,
                 (path, made.map_err(FsckError::io(doing()))?)
             }
         };
-        match copy(records, nodes, bodies, file).map_err(FsckError::io(doing()))? {
+        match copy(records, nodes, keys, bodies, file).map_err(FsckError::io(doing()))? {
             Ok(bytes) => {
                 recovered.objects += u64::from(version.old.is_none());
                 recovered.old_versions += u64::from(version.old.is_some());
                 recovered.bytes += bytes;
             }
-            Err(unit) => {
+            Err(unsaved) => {
                 fs::remove_file(&path).map_err(FsckError::io(doing()))?;
-                recovered
-                    .lost
-                    .push(format!("{version}: {unit} cannot be read"));
+                match unsaved {
+                    Unsaved::Lost(why) => recovered.lost.push(format!("{version}: {why}")),
+                    Unsaved::Locked(why) => recovered.locked.push(format!("{version}: {why}")),
+                }
             }
         }
     }
@@ -112,27 +131,42 @@ fn create(to: &Path, name: &ObjectName) -> Option<(PathBuf, File)> {
     Some((path, file))
 }
 
-/// Writes the content of an object to `file`. Returns its size, or the first unit that cannot be
-/// read.
+/// Writes the content of an object to `file`. Returns its size, or why it cannot be read.
 fn copy<'a>(
     records: &Records,
     nodes: &Nodes,
+    keys: ParentKeys<'_>,
     bodies: impl Iterator<Item = &'a Body>,
     mut file: File,
-) -> io::Result<Result<u64, Unit>> {
+) -> io::Result<Result<u64, Unsaved>> {
     let mut size = 0;
-    let units = bodies.flat_map(|body| body.units.iter().map(move |unit| (body, unit)));
-    for (body, (unit, length)) in units {
-        let bytes = match unit {
-            Unit::Chunk(id) => read(nodes, *id),
-            Unit::Stripe(id) => read_stripe(records, nodes, *id, body),
+    for body in bodies {
+        let decryptor = body
+            .envelope
+            .as_ref()
+            .map(|it| Ok(Decryptor::new(&keys(it)?, &it.salt)));
+        let mut decryptor = match decryptor.transpose() {
+            Ok(decryptor) => decryptor,
+            Err(why) => return Ok(Err(Unsaved::Locked(why))),
         };
-        let length = *length as usize;
-        let Some(bytes) = bytes.filter(|bytes| bytes.len() >= length) else {
-            return Ok(Err(*unit));
-        };
-        file.write_all(&bytes[..length])?;
-        size += length as u64;
+        for (nth, (unit, length)) in (1..).zip(&body.units) {
+            let bytes = match unit {
+                Unit::Chunk(id) => read(nodes, *id),
+                Unit::Stripe(id) => read_stripe(records, nodes, *id, body),
+            };
+            let Some(mut bytes) = bytes.filter(|bytes| bytes.len() >= *length as usize) else {
+                return Ok(Err(Unsaved::Lost(format!("{unit} cannot be read"))));
+            };
+            bytes.truncate(*length as usize);
+            if let Some(decryptor) = &mut decryptor {
+                let Some(plain) = decryptor.push(&bytes, nth == body.units.len()) else {
+                    return Ok(Err(Unsaved::Lost(format!("{unit} cannot be decrypted"))));
+                };
+                bytes = plain;
+            }
+            file.write_all(&bytes)?;
+            size += bytes.len() as u64;
+        }
     }
     file.sync_all()?;
     Ok(Ok(size))

@@ -69,6 +69,10 @@ const OBJECTS: &[Setting] = &[
     setting("BODY_BUDGET", "", "268435456",
         "Memory for the bodies of all requests, in bytes: at least 32 MiB, of which 1/16 is kept \
         for small requests"),
+    setting("MASTER_KEY_FILE", "", "",
+        "File with the root of the encryption keys, in place of the cluster secret. Its first key \
+        encrypts, and all decrypt"),
+    setting("ENCRYPT_NEW_BUCKETS", "", "false", "Whether each new bucket encrypts its objects"),
 ];
 
 #[rustfmt::skip]

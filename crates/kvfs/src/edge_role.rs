@@ -65,6 +65,7 @@ pub async fn run(sources: Sources) -> Result<ExitCode> {
         settings: &settings.s3,
         writes_go_to: settings.writes_go_to.clone(),
         metrics: &metrics,
+        is_secret_with_data: settings.common.cluster_secret.is_none(),
     };
     let gateway = Gateway::new(parts, "no URL key is known yet");
     let common = &settings.common;

@@ -16,7 +16,7 @@ use crate::path_router::PathRouter;
 use crate::s3_settings::S3;
 use crate::settings::MetricsAccess;
 use crate::wiring::Platform;
-use crate::{measure, metrics_route, s3_front, user_rights};
+use crate::{gateway_admin, measure, metrics_route, s3_front};
 
 /// The parts that a gateway is made of.
 pub struct Parts<'a> {
@@ -28,6 +28,8 @@ pub struct Parts<'a> {
     /// The URL of the gateway that accepts writes, if this one refuses them.
     pub writes_go_to: Option<HeaderValue>,
     pub metrics: &'a Metrics,
+    /// Whether the cluster secret is in the data directory.
+    pub is_secret_with_data: bool,
 }
 
 /// A gateway. It answers requests about objects with 503 until [`Self::serve`] is called.
@@ -53,6 +55,10 @@ impl<'a> Gateway<'a> {
             ..
         } = parts;
         measure::gateway(metrics, objects);
+        tokio::spawn(api::background::essential(
+            "named keys",
+            objects.follow_named_keys(),
+        ));
         let audit = s3_front::audit_log(settings);
         let native = edge::router(Edge {
             objects: objects.clone(),
@@ -101,8 +107,13 @@ impl<'a> Gateway<'a> {
             ..
         } = self.parts;
         let domain = settings.front.domain.as_deref();
+        let service = gateway_admin::Service {
+            store: self.buckets.clone(),
+            objects: self.parts.objects.clone(),
+            is_secret_with_data: self.parts.is_secret_with_data,
+        };
         let front = PathRouter::gateway(self.deferred_s3.router(), domain);
-        let front = add(user_rights::add(front, self.buckets.clone(), admin_token));
+        let front = add(gateway_admin::add(front, service, admin_token));
         let front = front
             .with_gateway_health(&self.native)
             .with("/v1/", self.deferred_native.router());

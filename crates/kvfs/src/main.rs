@@ -14,6 +14,7 @@ mod dn_role;
 mod edge_role;
 mod election;
 mod gateway;
+mod gateway_admin;
 mod go_settings;
 mod help;
 #[cfg(test)]
@@ -32,7 +33,6 @@ mod server;
 mod settings;
 mod tls;
 mod up;
-mod user_rights;
 mod variables;
 mod wiring;
 

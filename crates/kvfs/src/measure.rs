@@ -34,8 +34,19 @@ pub fn gateway(metrics: &Metrics, objects: &Objects) {
         "Reads of stripes that had to compute missing shards",
         &[],
     );
+    let forged = metrics.counters(
+        "kvfs_decryption_failures",
+        "Reads that found changed bytes in an encrypted object",
+        &[],
+    );
     let (objects, counted) = (objects.clone(), AtomicU64::new(0));
+    let counted_forged = AtomicU64::new(0);
     metrics.before_each_scrape(move || {
+        let reads = objects.forged_reads();
+        forged.add(
+            &[],
+            reads.saturating_sub(counted_forged.fetch_max(reads, Ordering::Relaxed)),
+        );
         let reads = objects.degraded_reads();
         degraded.add(
             &[],

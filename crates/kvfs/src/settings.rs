@@ -533,7 +533,26 @@ pub fn objects(reader: &mut RoleReader) -> objects::Settings {
         prefer,
         shard_bytes: (chunk != 0).then_some(chunk),
         budget_bytes: budget,
+        keys: Some(keys(reader)),
         ..objects::Settings::default()
+    }
+}
+
+fn keys(reader: &mut RoleReader) -> objects::encryption::KeySettings {
+    let mut master_keys = Default::default();
+    if let Some(path) = reader.path("MASTER_KEY_FILE") {
+        match cli::read_master_keys(&path) {
+            Ok(keys) => master_keys = keys,
+            Err(error) => {
+                let expected = format!("a file with master keys: {}", error.root_cause());
+                reader.problem("MASTER_KEY_FILE", &path.display().to_string(), &expected);
+            }
+        }
+    }
+    objects::encryption::KeySettings {
+        entropy: std::sync::Arc::new(bootstrap::SystemEntropy),
+        master_keys,
+        encrypts_new_buckets: reader.switch("ENCRYPT_NEW_BUCKETS"),
     }
 }
 

@@ -200,6 +200,7 @@ impl Store {
             auth: Auth::UrlKey(self.keys.clone()),
             settings: &settings.s3,
             writes_go_to: None,
+            is_secret_with_data: true,
             metrics: &metrics,
         };
         let gateway = Gateway::new(parts, "the store starts");

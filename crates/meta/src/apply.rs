@@ -189,6 +189,7 @@ impl Machine<'_> {
             }
             Command::AddNode { addr } => self.add_node(addr),
             Command::RenumberNode { node, to } => self.renumber_node(*node, *to),
+            Command::SetConfig { seen, rows } => self.set_config(*seen, rows),
             Command::FoundNode { node, addr } => self.found_node(*node, addr),
             Command::StampNode { node, incarnation } => self.stamp_node(*node, *incarnation),
             Command::WitnessNode {

@@ -28,6 +28,12 @@ pub fn audit(tables: &dyn Tables) -> Result<Vec<String>, StorageError> {
         problems.push(format!("{unit} is referenced and has no record"));
     }
     audit_policies(tables, &mut problems)?;
+    for (key, _) in tables.scan(Table::Envelopes, &[], &[], usize::MAX)? {
+        let id = keys::parse_position(&key).ok_or_else(|| damaged_key(Table::Envelopes))?;
+        if !bodies.contains_key(&id) {
+            problems.push(format!("body {id} has an envelope and is not there"));
+        }
+    }
     let (said, found) = (totals::totals(tables)?, totals::count(tables)?);
     if said != found {
         problems.push(format!("the totals say {said:?} and are {found:?}"));

@@ -2,8 +2,9 @@
 
 use domain::change::{Change, Outcome, Refusal, Renewal, Session};
 use domain::codec::{self, CodecError};
+use domain::config::SealedValue;
 use domain::event::Event;
-use domain::level::LOWEST_LEVEL;
+use domain::level::{ENCRYPTION_LEVEL, LOWEST_LEVEL};
 use domain::policy::BucketPolicy;
 use domain::record::{RepairSettings, ScanRow};
 use domain::registry::{LossCause, NodeLabels};
@@ -320,6 +321,13 @@ pub enum Command {
         /// The address.
         addr: String,
     },
+    /// Writes rows of the configuration. It requires gateways of its level.
+    SetConfig {
+        /// Nothing is written if the revision of the keys is another one by now.
+        seen: u64,
+        /// Paths and contents.
+        rows: Vec<(String, SealedValue)>,
+    },
 }
 
 impl Command {
@@ -343,6 +351,7 @@ impl Command {
                 NAMED_LEVEL.max(*level)
             }
             Self::RenumberNode { .. } | Self::FoundNode { .. } => NAMED_LEVEL,
+            Self::SetConfig { .. } => ENCRYPTION_LEVEL,
             _ => LOWEST_LEVEL,
         }
     }

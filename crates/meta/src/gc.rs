@@ -47,6 +47,9 @@ impl Machine<'_> {
         }
 
         self.delete(Table::Bodies, &keys::position(id))?;
+        if crate::encryption::envelope(&*self.tables, id)?.is_some() {
+            self.delete(Table::Envelopes, &keys::position(id))?;
+        }
         self.delete(Table::Trash, &key)?;
         Ok(Reply::Done)
     }

@@ -131,6 +131,11 @@ pub fn bucket_lock(name: &BucketName) -> Vec<u8> {
     [name.as_str().as_bytes(), &[0, 1]].concat()
 }
 
+/// The default encryption of a bucket that has one.
+pub fn bucket_encryption(name: &BucketName) -> Vec<u8> {
+    [name.as_str().as_bytes(), &[0, 2]].concat()
+}
+
 /// An upload in parts. Those of a key are in the order in which they began.
 pub fn upload(name: &ObjectName, id: LogPosition) -> Vec<u8> {
     let mut key = versions_of(&name.bucket, name.key.as_bytes());

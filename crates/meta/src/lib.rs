@@ -28,6 +28,8 @@ pub mod audit;
 pub mod backups;
 pub mod browse;
 pub mod command;
+mod config;
+mod encryption;
 pub mod events;
 pub mod gc;
 pub mod holders;

@@ -6,6 +6,7 @@
 use std::fmt::Display;
 
 use domain::change::{Change, NewBody, Outcome, Precondition, PutObject, Refusal, WrittenUnits};
+use domain::encryption::Envelope;
 use domain::event::EventKind;
 use domain::record::{
     BodyKind, BodyRow, BucketRow, Extent, MAX_EXTENT_CHUNKS, ObjectName, ObjectRow, StripeExtent,
@@ -107,6 +108,7 @@ impl Machine<'_> {
         self.delete(Table::Settings, &keys::bucket_info(bucket))?;
         self.delete(Table::Settings, &keys::bucket_attributes(bucket))?;
         self.delete(Table::Settings, &keys::bucket_lock(bucket))?;
+        self.set_encryption(bucket, &[])?;
         self.delete(Table::Buckets, &keys::bucket(bucket))?;
         self.record_bucket(EventKind::BucketRemoved, bucket)
     }
@@ -192,10 +194,14 @@ impl Machine<'_> {
         let replaced = self.check_precondition(name, &put.when)?;
         self.check_size(put.size)?;
         info.lock = self.with_default(info.lock, self.check_replaced(name)?);
-        let body = match &put.body {
-            NewBody::Parts { upload, parts } => self.join_parts(name, *upload, parts, put.size)?,
-            body => self.complete_body(lease, body, put.size)?,
-        };
+        self.check_encryption(&name.bucket, &put.body)?;
+        let body =
+            self.with_envelope(&put.body, put.size, |machine, body, envelope| match body {
+                NewBody::Parts { upload, parts } => {
+                    machine.join_parts(name, *upload, parts, put.size, envelope)
+                }
+                body => machine.complete_body(lease, body, stored_size(put.size, envelope)),
+            })?;
 
         if !self.bucket_exists(&name.bucket)? {
             self.put_bucket(&name.bucket)?;
@@ -279,6 +285,7 @@ impl Machine<'_> {
             NewBody::Parts { upload, .. } => {
                 return Err(Refusal::BodyKind { body: *upload }.into());
             }
+            NewBody::Encrypted { .. } => return Err(Refusal::BodyKind { body: self.at }.into()),
         };
 
         self.check_extent(id, &row, last)?;
@@ -360,10 +367,12 @@ impl Machine<'_> {
         let complete = |body: &BodyRow| body.uses > 0 && body.builder.is_none();
         let body = self.body(id)?.filter(complete);
         let mut body = body.ok_or(Refusal::BodyGone { body: id })?;
-        if body.size != size {
+        let found =
+            crate::query::envelope(&*self.tables, id)?.map_or(body.size, |it| it.plain_bytes);
+        if found != size {
             return Err(Refusal::BodyDiffers {
                 body: id,
-                found: body.size,
+                found,
                 said: size,
             }
             .into());
@@ -420,6 +429,11 @@ impl Machine<'_> {
         self.put(Table::Buckets, &keys::bucket(bucket), &row)?;
         self.record_bucket(EventKind::BucketCreated, bucket)
     }
+}
+
+/// Returns the length of the chunks or stripes of a body with `size` bytes of plaintext.
+pub(crate) fn stored_size(size: u64, envelope: Option<&Envelope>) -> u64 {
+    envelope.map_or(size, |_| domain::packets::stored_length(size))
 }
 
 /// Converts a size. No store has 2⁶³ bytes.

@@ -26,6 +26,8 @@ use crate::reads::Readers;
 use crate::tables::{StorageError, Table, Tables};
 
 pub use crate::browse::browse;
+pub use crate::config::config;
+pub use crate::encryption::{bucket_encryption, envelope};
 pub use crate::machine::{body, leases, nodes, unit};
 pub use crate::uploads::{parts, parts_of_body, upload};
 pub use crate::versions::{FoundRow, bucket_info, find as version};

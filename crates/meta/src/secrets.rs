@@ -176,7 +176,7 @@ impl Machine<'_> {
         Ok(crate::query::url_keys(&*self.tables)?)
     }
 
-    fn keys_changed(&mut self) -> Result<Reply, CommandError> {
+    pub(crate) fn keys_changed(&mut self) -> Result<Reply, CommandError> {
         self.cluster.keys_revision += 1;
         self.put_cluster()?;
         Ok(Reply::Done)

@@ -55,11 +55,15 @@ pub enum Table {
     Parts,
     /// Events, by number.
     Events,
+    /// The envelopes of encrypted bodies, by body.
+    Envelopes,
+    /// Configuration for gateways, by path.
+    Config,
 }
 
 impl Table {
     /// All tables, in a fixed order.
-    pub const ALL: [Table; 26] = [
+    pub const ALL: [Table; 28] = [
         Table::Cluster,
         Table::Buckets,
         Table::Objects,
@@ -86,6 +90,8 @@ impl Table {
         Table::Multiparts,
         Table::Parts,
         Table::Events,
+        Table::Envelopes,
+        Table::Config,
     ];
 
     /// Returns the table's name on disk and in snapshots.
@@ -117,6 +123,8 @@ impl Table {
             Table::Multiparts => "multiparts",
             Table::Parts => "parts",
             Table::Events => "events",
+            Table::Envelopes => "envelopes",
+            Table::Config => "config",
         }
     }
 }

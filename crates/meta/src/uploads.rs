@@ -13,12 +13,13 @@
 
 use domain::LogPosition;
 use domain::change::{NewBody, Outcome, PutPart, Refusal};
+use domain::encryption::Envelope;
 use domain::record::{BodyKind, BodyRow, MAX_EXTENT_CHUNKS, ObjectName};
 use domain::version::{MAX_ATTRIBUTES, MAX_PARTS, PartExtent, PartRef, PartRow, UploadRow};
 
 use crate::keys;
 use crate::machine::{self, CommandError, Machine, contradiction, damaged_key, decode};
-use crate::objects::within;
+use crate::objects::{stored_size, within};
 use crate::tables::{StorageError, Table, Tables};
 
 /// Returns an upload.
@@ -99,7 +100,10 @@ impl Machine<'_> {
         {
             return Err(Refusal::BodyKind { body }.into());
         }
-        let body = self.complete_body(lease, &put.body, put.size)?;
+        self.check_encryption(&put.name.bucket, &put.body)?;
+        let body = self.with_envelope(&put.body, put.size, |machine, body, envelope| {
+            machine.complete_body(lease, body, stored_size(put.size, envelope))
+        })?;
 
         let key = keys::part(put.upload, put.number);
         if let Some(replaced) = self.get::<PartRow>(Table::Parts, &key)? {
@@ -142,6 +146,7 @@ impl Machine<'_> {
         id: LogPosition,
         chosen: &[(u16, LogPosition)],
         size: u64,
+        envelope: Option<&Envelope>,
     ) -> Result<LogPosition, CommandError> {
         within("parts", chosen.len(), MAX_PARTS)?;
         if upload(&*self.tables, name, id)?.is_none() {
@@ -159,6 +164,13 @@ impl Machine<'_> {
                     _ => return Err(Refusal::PartDiffers { number: *number }.into()),
                 }
             };
+            let fits = match (crate::encryption::envelope(&*self.tables, *body)?, envelope) {
+                (Some(part), Some(whole)) => part.parent.is_like(&whole.parent),
+                (part, whole) => part.is_none() && whole.is_none(),
+            };
+            if !fits {
+                return Err(Refusal::PartDiffers { number: *number }.into());
+            }
             joined.push((*number, row));
         }
         surplus.extend(rows);

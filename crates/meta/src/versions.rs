@@ -148,6 +148,7 @@ impl Machine<'_> {
             versioning,
         };
         self.put(Table::Settings, &keys::bucket_info(bucket), &info)?;
+        self.set_encryption(bucket, attributes)?;
         let key = keys::bucket_attributes(bucket);
         self.put(Table::Settings, &key, attributes)
     }

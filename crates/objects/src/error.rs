@@ -6,6 +6,8 @@ use datapath::{ReadError, WriteError};
 use domain::change::Refusal;
 use domain::quorum::QuorumError;
 
+use crate::encryption::KeyError;
+
 /// The reason why a body ended early.
 #[derive(Clone, Debug, PartialEq)]
 pub enum BodyError {
@@ -89,6 +91,12 @@ pub enum ObjectError {
     /// The service is not ready: it has no lease, or there are too few nodes.
     #[error("the gateway is not ready: {0}; try again")]
     NotReady(String),
+    /// The key of the object cannot be used.
+    #[error("{0}")]
+    Key(#[from] KeyError),
+    /// Encrypted bytes match their checksum, but not their tag.
+    #[error("the object cannot be decrypted: its stored bytes or its envelope were changed")]
+    Forged,
 }
 
 impl From<MetaError> for ObjectError {
@@ -130,7 +138,10 @@ impl ObjectError {
             Self::Meta(error) => code_of_metadata(error),
             Self::Busy { .. } => ErrorCode::Busy,
             Self::Range { .. } => ErrorCode::BadRange,
-            Self::NotReady(_) => ErrorCode::Unavailable,
+            Self::NotReady(_) | Self::Key(KeyError::Locked(..)) => ErrorCode::Unavailable,
+            Self::Key(KeyError::Disabled(_)) => ErrorCode::Forbidden,
+            Self::Key(_) => ErrorCode::BadArgument,
+            Self::Forged => ErrorCode::Internal,
         }
     }
 }
@@ -145,6 +156,8 @@ fn code_of_refusal(refusal: &Refusal) -> ErrorCode {
         Refusal::Changed | Refusal::PartDiffers { .. } => ErrorCode::Conflict,
         Refusal::Locked => ErrorCode::Forbidden,
         Refusal::LeaseGone
+        | Refusal::NotEncrypted
+        | Refusal::CannotEncrypt { .. }
         | Refusal::Forgotten { .. }
         | Refusal::BodyGone { .. }
         | Refusal::QuorumShort { .. }

@@ -56,6 +56,14 @@ fn unavailable() -> MetaError {
 
 #[async_trait]
 impl Metadata for FakeMetadata {
+    async fn set_config(
+        &self,
+        _: u64,
+        _: Vec<(String, domain::config::Value)>,
+    ) -> Result<bool, MetaError> {
+        Err(MetaError::NotFound)
+    }
+
     async fn open_lease(&self, _: &str) -> Result<Grant, MetaError> {
         self.check()?;
         Ok(Grant {

@@ -23,25 +23,25 @@ use api::metadata::{FoundExtent, LookupResult};
 use api::reads::{FoundBucket, FoundObject, Read, ReadResponse};
 use api::request_id;
 use bytes::Bytes;
-use datapath::{Part, ReadError, Reservation, StripePart};
-use domain::change::{BadCopy, Change};
-use domain::located::{LocatedChunk, LocatedExtent, LocatedStripe};
+use domain::encryption::{ClientKey, Encryption, Envelope};
+use domain::located::LocatedExtent;
 use domain::policy::Redundancy;
 use domain::record::{ObjectName, ObjectRow};
-use domain::stripe::Unit;
 use domain::version::{PartRef, VersionId, VersionRow};
-use domain::{BucketName, LogPosition, Scheme};
-use futures_util::Stream;
+use domain::{BucketName, LogPosition, Scheme, packets};
 use futures_util::future::BoxFuture;
+use futures_util::{Stream, StreamExt, stream};
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
+use crate::encryption::{BodyKey, decrypt, plan};
 use crate::error::ObjectError;
 use crate::lease::FloorGuard;
 use crate::memory::{FAST_READ_WITHIN, PIECE_BYTES, SHORT_PIECE_BYTES, SMALL_BYTES};
 use crate::parts::{BodySpan, Wanted, WantedPart, parts_of, spans_of};
 use crate::service::Objects;
+use crate::source::{Buffers, Source};
 
 /// A request to read an object.
 #[derive(Clone, Debug)]
@@ -76,6 +76,8 @@ pub struct ObjectReader {
     found: LookupResult,
     guard: Arc<FloorGuard>,
     request: GetRequest,
+    /// The key in the request, for SSE-C.
+    client_key: Option<ClientKey>,
 }
 
 /// The result of a search for a version.
@@ -108,6 +110,7 @@ impl Objects {
                 found,
                 guard: Arc::new(guard),
                 request,
+                client_key: None,
             })
         })
     }
@@ -144,6 +147,7 @@ impl Objects {
                 objects: self.clone(),
                 found: found.into(),
                 guard: Arc::new(guard),
+                client_key: None,
                 request: GetRequest {
                     name: name.clone(),
                     read_quorum: policy.read_quorum.unwrap_or(1),
@@ -165,6 +169,7 @@ impl Objects {
     async fn parts_of_body(&self, body: LogPosition) -> Result<Vec<PartRef>, ObjectError> {
         match self.read_metadata(&Read::PartsOfBody(body)).await? {
             ReadResponse::PartsOfBody(parts) => Ok(parts),
+            ReadResponse::EncryptedParts(parts) => Ok(parts.into_iter().map(|it| it.0).collect()),
             other => Err(ObjectError::NotReady(format!(
                 "parts were answered with {other:?}"
             ))),
@@ -210,13 +215,38 @@ impl ObjectReader {
         head_of(&self.found)
     }
 
+    /// Returns the envelope of the body, if it is encrypted.
+    pub fn envelope(&self) -> Option<&Envelope> {
+        self.found.envelope.as_ref()
+    }
+
+    /// Returns a reader with the client's key of SSE-C.
+    pub fn with_key(&self, key: ClientKey) -> Self {
+        Self {
+            client_key: Some(key),
+            ..self.clone()
+        }
+    }
+
     /// Returns the body, if it is stored as a new object in `bucket` would be. The policy of its
     /// own bucket does not tell that, because it may have changed.
     pub fn body_for<'a>(
         &'a self,
         bucket: &'a BucketName,
+        encryption: Option<&'a Encryption>,
     ) -> BoxFuture<'a, Result<Option<LogPosition>, ObjectError>> {
         Box::pin(async move {
+            let key = self.client_key.as_ref();
+            match (self.envelope(), encryption) {
+                (None, None) => {}
+                (Some(envelope), Some(_))
+                    if Encryption::of(envelope, key).as_ref() == encryption =>
+                {
+                    // A disabled key allows no copy.
+                    self.objects.parent_key(envelope, key).await?;
+                }
+                _ => return Ok(None),
+            }
             let (objects, body) = (&self.objects, self.found.row.body);
             let wanted = objects.resolve_policy(bucket, Redundancy::AsConfigured, None)?;
             match objects.read_metadata(&Read::Redundancy(body)).await? {
@@ -230,7 +260,7 @@ impl ObjectReader {
     /// Returns the bodies that the object consists of, if it was uploaded in parts.
     pub fn parts(&self) -> BoxFuture<'_, Result<Vec<PartRef>, ObjectError>> {
         Box::pin(async move {
-            if self.found.row.size == 0 || self.found.first.references() > 0 {
+            if !self.has_parts() {
                 return Ok(Vec::new());
             }
             self.objects.parts_of_body(self.found.row.body).await
@@ -240,54 +270,124 @@ impl ObjectReader {
     /// Returns the bytes in `range` as a stream. Reads the first piece before it returns.
     pub fn read(&self, range: Range<u64>) -> BoxFuture<'_, Result<ObjectBody, ObjectError>> {
         Box::pin(async move {
-            let is_small = range.end - range.start <= SMALL_BYTES;
-            let found = &self.found;
-            let spans = spans_of(self.parts().await?, 0, &range).collect();
-            let source = Source {
-                objects: self.objects.clone(),
-                name: self.request.name.clone(),
-                read_quorum: self.request.read_quorum,
-                is_small,
-                _guard: self.guard.clone(),
-                request_id: request_id::current(),
-                moved: Mutex::default(),
-            };
-
-            let mut state = Streaming {
-                source: Arc::new(source),
-                range,
-                parts: VecDeque::new(),
-                next_extent: None,
-                spans,
-                ahead: None,
-                buffers: VecDeque::new(),
-                pace: ReaderPace::default(),
-                is_crowded: false,
-            };
-
-            // An object from a single put has one body, and the lookup contains its first extent.
-            if state.spans.is_empty() {
-                let first = FoundExtent {
-                    index: found.index,
-                    located: found.first.clone(),
-                };
-                let span = BodySpan {
-                    body: found.row.body,
-                    class: found.class,
-                    start: 0,
-                    end: found.row.size,
-                };
-                state.enter(&first, NextExtent::first_of(span));
+            match self.envelope() {
+                None => self.read_stored(self.parts().await?, range).await,
+                Some(envelope) => self.read_encrypted(envelope, range).await,
             }
+        })
+    }
 
-            state.ahead = match state.next_part().await? {
-                Some(part) => Some(Prefetch::Ready(state.fetch(part).await?)),
-                None => None,
+    fn has_parts(&self) -> bool {
+        self.found.row.size > 0 && self.found.first.references() == 0
+    }
+
+    async fn read_encrypted(
+        &self,
+        envelope: &Envelope,
+        range: Range<u64>,
+    ) -> Result<ObjectBody, ObjectError> {
+        let (objects, client) = (&self.objects, self.client_key.as_ref());
+        // An empty range needs the key, too.
+        objects.parent_key(envelope, client).await?;
+        let (mut parts, envelopes): (Vec<PartRef>, Vec<Envelope>) = if self.has_parts() {
+            match objects
+                .read_metadata(&Read::PartsOfBody(self.found.row.body))
+                .await?
+            {
+                ReadResponse::EncryptedParts(parts) => parts.into_iter().unzip(),
+                _ => return Err(ObjectError::Forged),
+            }
+        } else {
+            (Vec::new(), vec![envelope.clone()])
+        };
+        let (stored, runs) = plan(envelopes.iter().map(|it| it.plain_bytes), &range);
+        let mut keys = std::collections::BTreeMap::new();
+        for run in &runs {
+            let envelope = &envelopes[run.index];
+            keys.insert(
+                run.index,
+                (objects.parent_key(envelope, client).await?, envelope.salt),
+            );
+        }
+        if runs.is_empty() {
+            return Ok(ObjectBody {
+                inner: Box::pin(stream::empty()),
+            });
+        }
+        for part in &mut parts {
+            part.size = packets::stored_length(part.size);
+        }
+
+        let (counter, name) = (objects.clone(), self.request.name.clone());
+        let forged = move || {
+            tracing::error!(object = %name, "a packet has a wrong tag");
+            counter.inner.forged.fetch_add(1, Ordering::Relaxed);
+            ObjectError::Forged
+        };
+        let key = move |index| BodyKey::derive(&keys[&index].0, &keys[&index].1);
+        let mut plain = decrypt(self.read_stored(parts, stored).await?, runs, key, forged).boxed();
+        let first = plain.next().await.transpose()?;
+        Ok(ObjectBody {
+            inner: Box::pin(stream::iter(first.map(Ok)).chain(plain)),
+        })
+    }
+
+    /// Returns `range` of the bytes that the nodes have. `parts` have their stored lengths.
+    async fn read_stored(
+        &self,
+        parts: Vec<PartRef>,
+        range: Range<u64>,
+    ) -> Result<ObjectBody, ObjectError> {
+        let is_small = range.end - range.start <= SMALL_BYTES;
+        let found = &self.found;
+        let spans = spans_of(parts, 0, &range).collect();
+        let source = Source {
+            objects: self.objects.clone(),
+            name: self.request.name.clone(),
+            read_quorum: self.request.read_quorum,
+            is_small,
+            _guard: self.guard.clone(),
+            request_id: request_id::current(),
+            moved: Mutex::default(),
+        };
+
+        let mut state = Streaming {
+            source: Arc::new(source),
+            range,
+            parts: VecDeque::new(),
+            next_extent: None,
+            spans,
+            ahead: None,
+            buffers: VecDeque::new(),
+            pace: ReaderPace::default(),
+            is_crowded: false,
+        };
+
+        // An object from a single put has one body, and the lookup contains its first extent.
+        if state.spans.is_empty() {
+            let first = FoundExtent {
+                index: found.index,
+                located: found.first.clone(),
             };
+            let size = found.row.size;
+            let span = BodySpan {
+                body: found.row.body,
+                class: found.class,
+                start: 0,
+                end: self
+                    .envelope()
+                    .map_or(size, |_| packets::stored_length(size)),
+            };
+            state.enter(&first, NextExtent::first_of(span));
+        }
 
-            Ok(ObjectBody {
-                inner: Box::pin(futures_util::stream::try_unfold(state, Streaming::step)),
-            })
+        state.ahead = match state.next_part().await? {
+            Some(part) => Some(Prefetch::Ready(state.fetch(part).await?)),
+            None => None,
+        };
+
+        Ok(ObjectBody {
+            inner: Box::pin(stream::try_unfold(state, Streaming::step)),
         })
     }
 }
@@ -307,9 +407,6 @@ impl Stream for ObjectBody {
         self.inner.as_mut().poll_next(context)
     }
 }
-
-/// The bytes of a piece, divided for the response.
-type Buffers = VecDeque<Bytes>;
 
 enum Prefetch {
     Ready(Buffers),
@@ -539,214 +636,5 @@ impl Streaming {
             offset: end,
         });
         self.parts = parts_of(found, span, index, offset, &self.range);
-    }
-}
-
-/// The nodes and metadata for reading chunks.
-struct Source {
-    objects: Objects,
-    name: ObjectName,
-    read_quorum: u8,
-    /// `true` if at most [`SMALL_BYTES`] are read in total.
-    is_small: bool,
-    /// Protects the body from deletion.
-    _guard: Arc<FloorGuard>,
-    request_id: Option<Arc<str>>,
-    /// The last chunk with bad copies or new nodes, with the good nodes first. So the same copies
-    /// are not requested again for each piece.
-    moved: Mutex<Option<LocatedChunk>>,
-}
-
-impl Source {
-    /// Reads a part. `room` is its reserved memory, which is released when the bytes are sent.
-    /// Small reads release it at once.
-    async fn fetch(
-        self: Arc<Self>,
-        part: WantedPart,
-        room: Reservation,
-    ) -> Result<Buffers, ObjectError> {
-        // The body is read after the request handler has returned, so the request id is set here.
-        let buffers = request_id::scope(self.request_id.clone(), self.fetch_now(part, room)).await;
-        if buffers.is_err() {
-            self.objects.inner.lookups.forget(&self.name);
-        }
-        buffers
-    }
-
-    async fn fetch_now(
-        &self,
-        part: WantedPart,
-        mut room: Reservation,
-    ) -> Result<Buffers, ObjectError> {
-        let buffers = match self.read(&part).await {
-            Ok(buffers) => buffers,
-            Err(error) => self.read_elsewhere(part, error).await?,
-        };
-
-        if self.is_small {
-            return Ok(buffers.into());
-        }
-        // Rebuilding a stripe needs more memory than its result.
-        room.shrink_to(buffers.iter().map(Bytes::len).sum());
-        let room = Arc::new(room);
-        Ok(buffers
-            .into_iter()
-            .map(|bytes| {
-                Bytes::from_owner(InRoom {
-                    bytes,
-                    _room: room.clone(),
-                })
-            })
-            .collect())
-    }
-
-    /// Looks up a part that could not be read, and reads it if it is on other nodes now.
-    async fn read_elsewhere(
-        &self,
-        part: WantedPart,
-        error: ReadError,
-    ) -> Result<Vec<Bytes>, ObjectError> {
-        // Another floor protects the replicas of this lookup until they are read.
-        let Ok(_floor) = self.objects.begin() else {
-            return Err(error.into());
-        };
-        let again = part
-            .clone()
-            .located(&self.extent(part.place.span, part.place.extent).await?);
-        if again.wanted == part.wanted {
-            return Err(error.into());
-        }
-        if let Wanted::Chunk(chunk, _) = &again.wanted {
-            *self.moved.lock() = Some(chunk.clone());
-        }
-        Ok(self.read(&again).await?)
-    }
-
-    async fn read(&self, part: &WantedPart) -> Result<Vec<Bytes>, ReadError> {
-        match &part.wanted {
-            Wanted::Chunk(chunk, range) => self
-                .read_chunk(chunk, range, part)
-                .await
-                .map(|bytes| vec![bytes]),
-            Wanted::Stripe(stripe, range, bytes) => {
-                self.read_stripe(stripe, range, *bytes, part).await
-            }
-        }
-    }
-
-    async fn read_stripe(
-        &self,
-        stripe: &LocatedStripe,
-        range: &StripePart,
-        bytes: usize,
-        part: &WantedPart,
-    ) -> Result<Vec<Bytes>, ReadError> {
-        let mut bad = Vec::new();
-        let outcome = self
-            .objects
-            .inner
-            .nodes
-            .read_stripe(stripe, range, &mut bad)
-            .await;
-        if !bad.is_empty() {
-            self.report(Unit::Stripe(stripe.stripe.id), part, bad);
-        }
-
-        let read = outcome?;
-        if read.rebuilt > 0 {
-            self.objects.inner.degraded.fetch_add(1, Ordering::Relaxed);
-        }
-        let mut left = bytes;
-        let cut = |mut frame: Bytes| {
-            frame.truncate(left);
-            left -= frame.len();
-            frame
-        };
-
-        Ok(read
-            .shards
-            .into_iter()
-            .map(cut)
-            .filter(|frame| !frame.is_empty())
-            .collect())
-    }
-
-    fn report(&self, unit: Unit, part: &WantedPart, copies: Vec<BadCopy>) {
-        tracing::warn!(%unit, ?copies, "found bad copies, used others");
-        let report = Change::Report {
-            class: part.place.span.class,
-            unit,
-            seen: part.seen,
-            copies,
-        };
-        // If the queue is full, the report is lost. The next read or audit finds the copy again.
-        self.objects.inner.bad.try_send(report).ok();
-    }
-
-    async fn read_chunk(
-        &self,
-        chunk: &LocatedChunk,
-        range: &Part,
-        part: &WantedPart,
-    ) -> Result<Bytes, ReadError> {
-        let mut bad = Vec::new();
-        let nodes = &self.objects.inner.nodes;
-        let moved = self.moved.lock().clone();
-        let moved = moved.filter(|moved| moved.chunk == chunk.chunk);
-        let holders = moved.as_ref().map_or(&chunk.nodes, |moved| &moved.nodes);
-        let outcome = match self.read_quorum {
-            0 | 1 => nodes.read(&chunk.chunk, holders, range, &mut bad).await,
-            copies => nodes
-                .read_agreeing(&chunk.chunk, holders, copies, &mut bad)
-                .await
-                .map(|bytes| match range {
-                    Part::Whole => bytes,
-                    // A slice would keep the whole chunk in memory until it is sent.
-                    Part::Range(range) => {
-                        Bytes::copy_from_slice(&bytes[range.start as usize..range.end as usize])
-                    }
-                }),
-        };
-
-        if !bad.is_empty() {
-            let mut nodes = holders.clone();
-            nodes.sort_by_key(|node| bad.iter().any(|copy| copy.node == *node));
-            *self.moved.lock() = Some(LocatedChunk {
-                chunk: chunk.chunk,
-                nodes,
-            });
-            self.report(Unit::Chunk(chunk.chunk.id), part, bad);
-        }
-
-        outcome
-    }
-
-    async fn extent(&self, span: BodySpan, extent: u32) -> Result<FoundExtent, ObjectError> {
-        let meta = &self.objects.inner.meta;
-        let located = self
-            .objects
-            .retrying(|| meta.extent(span.body, extent))
-            .await;
-        match &located {
-            // A body of parts has no extents of chunks.
-            Err(ObjectError::NotFound) if extent == 0 => {}
-            Err(error) => {
-                tracing::warn!(object = %self.name, extent, %error, "failed to fetch an extent");
-            }
-            Ok(_) => {}
-        }
-        located
-    }
-}
-
-/// Bytes with reserved memory, which is released when they are dropped.
-struct InRoom {
-    bytes: Bytes,
-    _room: Arc<Reservation>,
-}
-
-impl AsRef<[u8]> for InRoom {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
     }
 }

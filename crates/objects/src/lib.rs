@@ -9,6 +9,7 @@
 //!
 //! S3 and the native API use this crate. It does not use HTTP itself.
 
+pub mod encryption;
 mod error;
 #[cfg(test)]
 mod fake_metadata;
@@ -20,6 +21,7 @@ mod late;
 pub mod lease;
 mod lookups;
 mod memory;
+mod named_keys;
 mod parts;
 mod policy;
 mod put;
@@ -27,6 +29,7 @@ mod put_stripes;
 #[cfg(test)]
 mod read_faults;
 mod service;
+mod source;
 mod unfinished;
 
 pub use datapath::{Connect, ReadError, WriteError};

@@ -171,6 +171,7 @@ mod tests {
         };
 
         LookupResult {
+            envelope: None,
             index: version,
             version: at,
             row,

@@ -21,18 +21,20 @@ use domain::cdc::{Cutter, Profile};
 use domain::change::{
     Change, NewBody, Outcome, Precondition, PutObject, WrittenChunk, WrittenStripe, WrittenUnits,
 };
-use domain::chunking::ChunkMode;
+use domain::chunking::{ChunkMode, MAX_CHUNK_BYTES};
+use domain::encryption::{Encryption, Envelope};
 use domain::etag::EtagHasher;
 use domain::policy::Redundancy;
 use domain::record::{ChunkRef, MAX_EXTENT_CHUNKS, ObjectName};
 use domain::stripe::{MAX_EXTENT_ROWS, rows_of};
 use domain::version::MAX_OBJECT_BYTES;
-use domain::{BucketName, ClassId, LogPosition, Scheme};
+use domain::{BucketName, ClassId, LogPosition, Scheme, packets};
 use futures_util::future::BoxFuture;
 use futures_util::{Stream, StreamExt};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout, timeout_at};
 
+use crate::encryption::{BodyKey, encrypt};
 use crate::error::{BodyError, ObjectError};
 use crate::incoming::{Frames, Incoming};
 use crate::late::LateAnswers;
@@ -119,6 +121,8 @@ pub struct BodyRequest {
     pub write_quorum: Option<u8>,
     /// Chunking, if it differs from the configuration.
     pub chunk_mode: Option<ChunkMode>,
+    /// Its encryption, if it gets any.
+    pub encryption: Option<Encryption>,
 }
 
 /// A body whose chunks or stripes are durable. The next change makes it visible.
@@ -140,7 +144,9 @@ impl Objects {
         S: Stream<Item = Result<Bytes, E>> + Send + Unpin,
         E: Into<BodyError>,
     {
+        let encryption = self.default_encryption(&request.name.bucket, request.make_bucket);
         let wanted = BodyRequest {
+            encryption: encryption.await?,
             bucket: request.name.bucket.clone(),
             length: request.length,
             keep: request.keep,
@@ -193,7 +199,7 @@ impl Objects {
     /// Does the work of [`Self::put_body`]. It is not generic, so that it is compiled only once.
     fn upload<'a>(
         &'a self,
-        request: BodyRequest,
+        mut request: BodyRequest,
         body: Frames<'a>,
         change: Box<dyn FnOnce(&StoredBody) -> Change + Send + 'a>,
     ) -> BoxFuture<'a, Result<(Outcome, StoredBody), ObjectError>> {
@@ -207,6 +213,14 @@ impl Objects {
                 });
             }
 
+            let mut envelope = None;
+            if let Some(encryption) = &request.encryption {
+                envelope = Some(self.new_envelope(encryption).await?);
+                request.length = request.length.map(packets::stored_length);
+                // Ciphertext never repeats, so boundaries by content would find nothing to share.
+                request.chunk_mode = Some(ChunkMode::Fixed);
+            }
+
             let policy =
                 self.resolve_policy(&request.bucket, request.keep, request.write_quorum)?;
             if let Some(scheme) = policy.scheme {
@@ -215,7 +229,16 @@ impl Objects {
             }
 
             let mut upload = Upload::begin(self, &request, policy)?;
-            upload.receive(body).await?;
+            match envelope {
+                None => upload.receive(body).await?,
+                Some((envelope, parent)) => {
+                    let key = BodyKey::derive(&parent, &envelope.salt);
+                    upload.envelope = Some(envelope);
+                    upload
+                        .receive(&mut encrypt(key, body).boxed().fuse())
+                        .await?;
+                }
+            }
             upload.commit(change).await
         })
     }
@@ -243,6 +266,8 @@ pub(crate) struct Upload<'a> {
     uncommitted_since: Option<Instant>,
     /// The unpublished body, if the upload is long.
     body: Option<LongBody>,
+    /// Its envelope, if the body is encrypted. All lengths here are then those of the ciphertext.
+    pub envelope: Option<Envelope>,
 }
 
 /// An unpublished body.
@@ -276,6 +301,7 @@ impl<'a> Upload<'a> {
             late: LateAnswers::new(),
             uncommitted_since: None,
             body: None,
+            envelope: None,
         })
     }
 
@@ -299,8 +325,8 @@ impl<'a> Upload<'a> {
         while self.next_written().await? {}
         match self.announced {
             Some(said) if said != self.received => Err(ObjectError::BodyLength {
-                found: self.received,
-                said,
+                found: self.plain_length(self.received),
+                said: self.plain_length(said),
             }),
             _ => Ok(()),
         }
@@ -308,7 +334,7 @@ impl<'a> Upload<'a> {
 
     async fn receive_chunks(&mut self, body: &mut Incoming<'_>) -> Result<(), ObjectError> {
         let longest = match self.chunk_mode {
-            ChunkMode::Fixed => self.objects.settings().chunk_bytes,
+            ChunkMode::Fixed => self.scaled(self.objects.settings().chunk_bytes.into()) as u32,
             ChunkMode::ContentDefined => Profile::DEFAULT.max(),
         };
 
@@ -344,6 +370,23 @@ impl<'a> Upload<'a> {
         next.await
     }
 
+    /// Returns the length of a chunk or shard that holds as much of this body as one of `bytes`
+    /// holds of plaintext. Otherwise, the tags of a part of 8 MiB would need a third chunk.
+    pub fn scaled(&self, bytes: u64) -> u64 {
+        match self.envelope {
+            Some(_) => packets::stored_length(bytes)
+                .min(MAX_CHUNK_BYTES.into())
+                .max(bytes),
+            None => bytes,
+        }
+    }
+
+    fn plain_length(&self, stored: u64) -> u64 {
+        self.envelope
+            .as_ref()
+            .map_or(stored, |_| packets::plain_length(stored))
+    }
+
     /// Returns the number of bytes that are still to come, if it is known.
     pub fn left(&self) -> u64 {
         self.announced
@@ -352,7 +395,7 @@ impl<'a> Upload<'a> {
 
     pub fn count_received(&mut self, bytes: usize) -> Result<(), ObjectError> {
         self.received += bytes as u64;
-        if self.received > MAX_OBJECT_BYTES {
+        if self.plain_length(self.received) > MAX_OBJECT_BYTES {
             Err(ObjectError::TooLarge {
                 limit: MAX_OBJECT_BYTES,
             })
@@ -531,18 +574,24 @@ impl<'a> Upload<'a> {
         let _committing = self
             .late
             .add_late_answers(&mut units, &self.objects.inner.late);
-        let stored = StoredBody {
-            body: match &self.body {
-                None => NewBody::Whole {
-                    class: self.class,
-                    units,
-                },
-                Some(long) => NewBody::Finish {
-                    body: long.id,
-                    last: units,
-                },
+        let body = match &self.body {
+            None => NewBody::Whole {
+                class: self.class,
+                units,
             },
-            size: self.received,
+            Some(long) => NewBody::Finish {
+                body: long.id,
+                last: units,
+            },
+        };
+        let size = self.plain_length(self.received);
+        let envelope = self.envelope.take().map(|envelope| Envelope {
+            plain_bytes: size,
+            ..envelope
+        });
+        let stored = StoredBody {
+            body: body.in_envelope(envelope),
+            size,
             etag: std::mem::take(&mut self.etag).finish(),
         };
 

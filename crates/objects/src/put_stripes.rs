@@ -12,7 +12,7 @@ use api::pages::Gathered;
 use datapath::{Reservation, StripeWrite};
 use domain::cdc::Profile;
 use domain::change::WrittenUnits;
-use domain::chunking::ChunkMode;
+use domain::chunking::{ChunkMode, MAX_CHUNK_BYTES};
 use domain::record::ChunkRef;
 use domain::registry::NodeState;
 use domain::stripe::{DEFAULT_PAYLOAD_BYTES, SMALL_BODY_BYTES};
@@ -135,7 +135,14 @@ impl Upload<'_> {
         scheme: Scheme,
         body: &mut Incoming<'_>,
     ) -> Result<(), ObjectError> {
-        let shape = self.objects.shape(scheme, self.chunk_mode);
+        let mut shape = self.objects.shape(scheme, self.chunk_mode);
+        if self.envelope.is_some() {
+            shape.full_shard = scheme.last_shard(
+                self.scaled(shape.full_shard) * scheme.data() as u64,
+                MAX_CHUNK_BYTES.into(),
+            );
+            shape.payload = shape.full_shard * scheme.data() as u64;
+        }
         while self.announced != Some(self.received) {
             let expected = self.left().min(shape.payload);
             let room = scheme.last_shard(expected, shape.full_shard) * scheme.shards() as u64;

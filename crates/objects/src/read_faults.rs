@@ -87,6 +87,7 @@ impl Stored {
             ..ClusterView::default()
         };
         *meta.found.lock() = Some(LookupResult {
+            envelope: None,
             index: 1,
             version: LogPosition(1),
             row: ObjectRow {

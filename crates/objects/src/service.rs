@@ -19,6 +19,7 @@ use futures_util::future::BoxFuture;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
+use crate::encryption::{KeySettings, KnownKeys};
 use crate::error::ObjectError;
 use crate::follow;
 use crate::lease::{ChangeNumber, FloorGuard, LeaseKeeper};
@@ -66,6 +67,8 @@ pub struct Settings {
     pub stall_timeout: Duration,
     /// Longest age of a cached lookup; 0 disables the cache.
     pub lookup_ttl: Duration,
+    /// What encryption needs. Without it, requests that need a key fail.
+    pub keys: Option<KeySettings>,
 }
 
 impl Default for Settings {
@@ -84,6 +87,7 @@ impl Default for Settings {
             deadline: Duration::from_secs(10),
             stall_timeout: Duration::from_secs(30),
             lookup_ttl: Duration::ZERO,
+            keys: None,
         }
     }
 }
@@ -121,6 +125,9 @@ pub(crate) struct Inner {
     pub unfinished: mpsc::Sender<Unfinished>,
     /// Number of reads of stripes that had to rebuild shards.
     pub degraded: AtomicU64,
+    /// Number of packets whose tags were wrong.
+    pub forged: AtomicU64,
+    pub keys: parking_lot::Mutex<Option<KnownKeys>>,
     view: watch::Receiver<Arc<ClusterView>>,
     _background: JoinSet<()>,
 }
@@ -173,6 +180,8 @@ impl Objects {
             bad,
             unfinished,
             degraded,
+            forged: AtomicU64::new(0),
+            keys: parking_lot::Mutex::default(),
             view,
             _background: background,
         };
@@ -200,7 +209,16 @@ impl Objects {
                 "{takers} data nodes are known, formatted and up, {wanted} are needed"
             ));
         }
-        self.inner.keeper.problem()
+        let locked = self
+            .inner
+            .keys
+            .lock()
+            .as_ref()
+            .and_then(|it| it.keyring.problem());
+        self.inner
+            .keeper
+            .problem()
+            .or(locked.map(|error| error.to_string()))
     }
 
     /// Waits until writes are possible. With `all`, also waits until each new node is stamped or
@@ -270,6 +288,11 @@ impl Objects {
         self.inner.degraded.load(Ordering::Relaxed)
     }
 
+    /// Returns the number of reads that have failed because encrypted bytes were changed.
+    pub fn forged_reads(&self) -> u64 {
+        self.inner.forged.load(Ordering::Relaxed)
+    }
+
     /// Ends the lease. Call this last, before the process ends: the background task opens another
     /// lease after a few seconds.
     pub fn close(&self) -> BoxFuture<'_, ()> {
@@ -304,6 +327,9 @@ impl Objects {
         bucket: &'a BucketName,
     ) -> BoxFuture<'a, Result<(), ObjectError>> {
         Box::pin(async move {
+            if self.encrypts_new(bucket) {
+                return self.create_encrypted(bucket).await;
+            }
             let guard = self.begin()?;
             self.change(
                 &guard,

@@ -15,15 +15,17 @@ mod uploads;
 use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use ::objects::encryption::KeyError;
 use ::objects::{ObjectError, ObjectReader, Objects};
 use api::reads::{ClusterFacts, Credential, FoundBucket, Read, ReadResponse};
 use api::{Clock, Entropy, ErrorCode, Metadata};
 use async_trait::async_trait;
 use domain::change::guarded::BucketChange;
 use domain::change::{Change, Outcome, Precondition, Refusal};
+use domain::encryption::{BucketEncryption, ClientKey, Encryption, Envelope};
 use domain::level::ENFORCING_LEVEL;
 use domain::record::ObjectName;
 use domain::{BucketName, LogPosition};
@@ -50,6 +52,8 @@ pub struct Cluster {
     objects: Objects,
     keys: watch::Receiver<Arc<Vec<Credential>>>,
     buckets: RecentBuckets,
+    /// The revision of the keys when `buckets` was last emptied.
+    keys_revision: AtomicU64,
     /// Whether the metadata is known to have [`ENFORCING_LEVEL`].
     is_enforced: AtomicBool,
     /// Whether all gateways were seen to have that level.
@@ -107,6 +111,7 @@ impl Cluster {
             objects,
             keys,
             buckets: RecentBuckets::default(),
+            keys_revision: AtomicU64::new(0),
             is_enforced: AtomicBool::new(false),
             are_gateways_new: AtomicBool::new(false),
             clock,
@@ -138,6 +143,16 @@ impl Cluster {
 
     async fn read(&self, read: Read) -> Result<ReadResponse> {
         self.objects.read_metadata(&read).await.map_err(refused)
+    }
+
+    /// Returns an envelope without a length. Fails if its key cannot be used.
+    async fn new_envelope(&self, encryption: Option<&Encryption>) -> Result<Option<Envelope>> {
+        match encryption {
+            Some(it) => Ok(Some(
+                self.objects.new_envelope(it).await.map_err(refused)?.0,
+            )),
+            None => Ok(None),
+        }
     }
 
     async fn facts(&self) -> Result<ClusterFacts> {
@@ -231,6 +246,11 @@ fn unexpected(answer: &impl std::fmt::Debug) -> S3Error {
 fn refused(error: ObjectError) -> S3Error {
     let code = match &error {
         ObjectError::Refused(Refusal::Changed) => Code::OperationAborted,
+        ObjectError::Refused(Refusal::NotEncrypted) => Code::InvalidRequest,
+        ObjectError::Key(KeyError::Disabled(_)) => {
+            return S3Error::new(Code::AccessDenied, error.to_string());
+        }
+        ObjectError::Key(KeyError::Unknown(_) | KeyError::OfClient) => Code::InvalidArgument,
         ObjectError::Refused(Refusal::NoSuchUpload) => Code::NoSuchUpload,
         ObjectError::Refused(Refusal::PartDiffers { .. }) => Code::InvalidPart,
         error => match error.code() {
@@ -288,8 +308,20 @@ impl Readable for Reader {
         Ok(parts.into_iter().map(attributes::object_part).collect())
     }
 
-    async fn body_for(&self, bucket: &BucketName) -> Result<Option<LogPosition>> {
-        self.0.body_for(bucket).await.map_err(refused)
+    async fn body_for(
+        &self,
+        bucket: &BucketName,
+        encryption: Option<&Encryption>,
+    ) -> Result<Option<LogPosition>> {
+        self.0.body_for(bucket, encryption).await.map_err(refused)
+    }
+
+    fn envelope(&self) -> Option<&Envelope> {
+        self.0.envelope()
+    }
+
+    fn with_key(&self, key: ClientKey) -> Arc<dyn Readable> {
+        Arc::new(Self(self.0.with_key(key)))
     }
 }
 
@@ -333,6 +365,12 @@ impl Store for Cluster {
     }
 
     fn recent_bucket(&self, name: &BucketName) -> Option<Arc<Bucket>> {
+        // A new default encryption raises the revision. The commit of a put with older settings
+        // would be refused, but its plaintext would have reached the disks by then.
+        let revision = self.objects.view().keys_revision;
+        if self.keys_revision.swap(revision, Ordering::Relaxed) != revision {
+            self.buckets.0.lock().clear();
+        }
         self.buckets.get(name)
     }
 
@@ -343,8 +381,12 @@ impl Store for Cluster {
     async fn create_bucket(
         &self,
         name: &BucketName,
-        bucket: Bucket,
+        mut bucket: Bucket,
     ) -> Result<Option<Arc<Bucket>>> {
+        if self.objects.encrypts_new(name) {
+            self.new_envelope(Some(&Encryption::Managed)).await?;
+            bucket.encryption = Some(BucketEncryption::default());
+        }
         let change = Change::SetBucket {
             bucket: name.clone(),
             seen: None,
@@ -361,6 +403,10 @@ impl Store for Cluster {
     }
 
     async fn set_bucket(&self, name: &BucketName, seen: &Bucket, setting: Setting) -> Result<()> {
+        if let Setting::Encryption(Some(default)) = &setting {
+            // Once the key exists, all coordinators and gateways obey the default.
+            self.new_envelope(Some(&default.encryption())).await?;
+        }
         let mut bucket = seen.clone();
         bucket.set(setting);
         let change = Change::SetBucket {
@@ -473,9 +519,11 @@ impl Store for Cluster {
         id: &str,
         number: u16,
         content: Content,
+        encryption: Option<&Encryption>,
         decided_at: DecidedAt,
     ) -> Result<Part> {
-        self.store_part(name, id, number, content, decided_at).await
+        self.store_part(name, id, number, content, encryption, decided_at)
+            .await
     }
 
     async fn complete(&self, completion: Completion) -> Result<Stored> {

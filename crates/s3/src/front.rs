@@ -16,6 +16,7 @@ mod call;
 mod checksums;
 mod copy;
 mod deletes;
+mod encryption;
 mod forms;
 mod headers;
 mod list;
@@ -225,7 +226,9 @@ async fn carry_out(
         GetPublicAccessBlock | PutPublicAccessBlock | DeletePublicAccessBlock => {
             buckets::public_access(call).await
         }
-        GetBucketEncryption => buckets::encryption(call).await,
+        GetBucketEncryption | PutBucketEncryption | DeleteBucketEncryption => {
+            encryption::of_bucket(call).await
+        }
 
         ListObjects | ListObjectsV2 | ListObjectVersions | ListMultipartUploads => {
             list::list(call).await

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use domain::change::Precondition;
+use domain::encryption::{Cipher, ClientKey, DEFAULT_KEY, Encryption, Envelope, Parent};
 use domain::record::ObjectName;
 use domain::{BucketName, LogPosition, ObjectKey};
 use futures_util::StreamExt;
@@ -63,6 +64,7 @@ fn upload_name(name: &ObjectName, id: &str) -> UploadName {
 struct HeldBytes {
     bytes: Bytes,
     parts: Vec<ObjectPart>,
+    envelope: Option<Envelope>,
 }
 
 #[async_trait]
@@ -76,9 +78,47 @@ impl Readable for HeldBytes {
         Ok(self.parts.clone())
     }
 
-    async fn body_for(&self, _: &BucketName) -> Result<Option<LogPosition>> {
+    async fn body_for(
+        &self,
+        _: &BucketName,
+        _: Option<&Encryption>,
+    ) -> Result<Option<LogPosition>> {
         Ok(None)
     }
+
+    fn envelope(&self) -> Option<&Envelope> {
+        self.envelope.as_ref()
+    }
+
+    fn with_key(&self, _: ClientKey) -> Arc<dyn Readable> {
+        Arc::new(self.clone())
+    }
+}
+
+/// Returns an envelope that only tells the kind and checks a client's key. The bytes stay plain,
+/// and the only named key is the default one.
+fn envelope(encryption: Option<&Encryption>) -> Result<Option<Envelope>> {
+    let salt = [0; 32];
+    let named = |is_kms| Parent::Named {
+        name: DEFAULT_KEY.into(),
+        version: 1,
+        is_kms,
+    };
+    let parent = match encryption {
+        None => return Ok(None),
+        Some(Encryption::Managed) => named(false),
+        Some(Encryption::Named(name)) if name == DEFAULT_KEY => named(true),
+        Some(Encryption::Named(_)) => return Err(Code::InvalidArgument.into()),
+        Some(Encryption::Client(key)) => Parent::Client {
+            check: key.check(&salt),
+        },
+    };
+    Ok(Some(Envelope {
+        cipher: Cipher::AesGcmPackets,
+        parent,
+        salt,
+        plain_bytes: 0,
+    }))
 }
 
 /// A version.
@@ -387,7 +427,7 @@ impl Contents {
             return uploads
                 .map(|((key, _), held)| Entry::Upload {
                     key: key.clone(),
-                    upload: held.upload.clone(),
+                    upload: Box::new(held.upload.clone()),
                 })
                 .collect();
         }
@@ -438,6 +478,7 @@ impl Memory {
         let size = bytes.len() as u64;
         let bucket = &state.contents(&name.bucket)?.bucket;
         attributes.lock.add_default(bucket.lock, modified_ms);
+        let envelope = envelope(attributes.encryption.take().as_ref())?;
         // The id and the number follow when it is written.
         let object = Object {
             version: VersionId::Null,
@@ -454,7 +495,14 @@ impl Memory {
             number: 0,
             modified_ms,
             owner: object.attributes.acl.owner.clone(),
-            object: Some((object, HeldBytes { bytes, parts })),
+            object: Some((
+                object,
+                HeldBytes {
+                    bytes,
+                    parts,
+                    envelope,
+                },
+            )),
         };
         Ok(Stored {
             version: state.write(name, held)?,

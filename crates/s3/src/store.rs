@@ -10,6 +10,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use domain::change::Precondition;
+use domain::encryption::{BucketEncryption, ClientKey, Encryption, Envelope};
 use domain::record::ObjectName;
 pub use domain::version::{Browse, Deleted, Deletion, Listed, VersionId, Versioning};
 use domain::{BucketName, LogPosition};
@@ -64,6 +65,9 @@ pub struct Bucket {
     /// Without transitions it has no effect, but Terraform reads it back.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub transition_minimum: Option<String>,
+    /// The encryption of new objects whose requests ask for none. The state machine reads it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub encryption: Option<BucketEncryption>,
     /// The position at which these rules were stored, if that is not `changed_at`.
     pub lifecycle_at: Option<LogPosition>,
     /// The position of its last change. `None` if the store does not compare it.
@@ -95,6 +99,7 @@ pub enum Setting {
     Lock(BucketLock),
     Cors(Vec<cors::Rule>),
     Lifecycle(Vec<lifecycle::Rule>, Option<String>),
+    Encryption(Option<BucketEncryption>),
 }
 
 impl Bucket {
@@ -109,6 +114,7 @@ impl Bucket {
             Setting::Ownership(ownership) => self.ownership = ownership,
             Setting::Tags(tags) => self.tags = tags,
             Setting::Lock(lock) => self.lock = Some(lock),
+            Setting::Encryption(encryption) => self.encryption = encryption,
             Setting::Cors(rules) => self.cors = rules,
             Setting::Lifecycle(rules, minimum) => {
                 self.lifecycle = rules;
@@ -139,6 +145,9 @@ pub struct Attributes {
     /// Its source mark, if an import has written it. An upload gets one when it is completed.
     #[serde(skip)]
     pub source: Option<SourceMark>,
+    /// The encryption that a new object or upload gets. Stored ones have an envelope instead.
+    #[serde(skip)]
+    pub encryption: Option<Encryption>,
 }
 
 /// Names the version in another store from which a version was copied.
@@ -268,8 +277,16 @@ pub trait Readable: Send + Sync {
     async fn read(&self, range: Range<u64>) -> Result<Body>;
     /// Returns its parts, if it was uploaded in parts.
     async fn parts(&self) -> Result<Vec<ObjectPart>>;
-    /// Returns the body, if an object in `bucket` can have the same one.
-    async fn body_for(&self, bucket: &BucketName) -> Result<Option<LogPosition>>;
+    /// Returns the body, if an object in `bucket` with this encryption can have the same one.
+    async fn body_for(
+        &self,
+        bucket: &BucketName,
+        encryption: Option<&Encryption>,
+    ) -> Result<Option<LogPosition>>;
+    /// Returns its envelope, if it is encrypted.
+    fn envelope(&self) -> Option<&Envelope>;
+    /// Returns the same content with the key of SSE-C, without which it cannot be read.
+    fn with_key(&self, key: ClientKey) -> Arc<dyn Readable>;
 }
 
 /// A version that was found.
@@ -305,6 +322,19 @@ pub struct Summary {
     pub etag: String,
     /// Its checksum, if the client has sent one.
     pub checksum: Option<StoredChecksum>,
+}
+
+impl Summary {
+    /// Returns the summary of a body with this encryption. With SSE-C, its MD5 is not shown.
+    pub fn under(self, encryption: Option<&Encryption>) -> Self {
+        match encryption {
+            Some(Encryption::Client(key)) => Self {
+                etag: key.hide_etag(&self.etag),
+                ..self
+            },
+            _ => self,
+        }
+    }
 }
 
 /// A body that is sent by a client.
@@ -379,7 +409,7 @@ pub enum Entry {
         /// The key.
         key: Vec<u8>,
         /// The upload.
-        upload: Upload,
+        upload: Box<Upload>,
     },
     /// A group.
     Group(Vec<u8>),
@@ -451,6 +481,8 @@ pub struct Upload {
     pub checksum: Option<(Algorithm, bool)>,
     /// The attributes of the future object.
     pub attributes: Attributes,
+    /// The envelope of the future object without its length, if it is encrypted.
+    pub envelope: Option<Envelope>,
 }
 
 /// A part of an upload.
@@ -591,6 +623,7 @@ pub trait Store: Send + Sync + 'static {
         id: &str,
         number: u16,
         content: Content,
+        encryption: Option<&Encryption>,
         decided_at: DecidedAt,
     ) -> Result<Part>;
     /// Writes a new version from parts, and ends the upload.

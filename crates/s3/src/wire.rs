@@ -6,6 +6,7 @@ pub mod chunked;
 pub mod cors;
 pub mod digests;
 pub mod documents;
+pub mod encryption;
 pub mod error;
 pub mod form;
 pub mod form_policy;

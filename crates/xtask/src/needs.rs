@@ -42,6 +42,7 @@ const OPTIONAL: &[Need] = &[
     Need { probe: &["rclone", "--version"], package: "rclone" },
     Need { probe: &["restic", "version"], package: "restic" },
     Need { probe: &["/usr/bin/python3", "-c", "import boto3"], package: "python3-boto3" },
+    Need { probe: &["/usr/bin/python3", "-c", "import cryptography"], package: "python3-cryptography" },
     // The console and the lab.
     Need { probe: &["chromedriver", "--version"], package: "chromium-driver" },
     // The linters.

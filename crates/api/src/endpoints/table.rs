@@ -16,6 +16,7 @@ use crate::admin::{ClusterStatus, CoordChange, CoordInfo, NodeInfo};
 use crate::bucket_policy::PolicyJson;
 use crate::insight::{Events, Heartbeat, ObjectRecord, RoleInfo};
 use crate::keys::{AccessKeyInfo, NewAccessKey, Rotation, UrlKeyInfo};
+use crate::kms::{KeyChange, NamedKeys};
 use crate::meta_admin::{BackupHistory, HoldAudit, StateHash};
 use crate::repair::{DataReport, GcReport, RepairChange, RepairPlan, RepairRun, WhatIf};
 use domain::registry::NodeLabels;
@@ -163,6 +164,12 @@ endpoints! {
     /// Returns the buckets in which a user has rights.
     RIGHTS: GET "/v1/admin/rights" (WhichUser, Nothing) -> Rights,
         by: Gateway;
+    /// Lists the named keys of server-side encryption, and whether this gateway can open them.
+    NAMED_KEYS: GET "/v1/admin/kms" (Nothing, Nothing) -> NamedKeys,
+        by: Gateway;
+    /// Creates, rotates, enables or disables a named key, or changes the root of all.
+    CHANGE_NAMED_KEYS: POST "/v1/admin/kms" (Nothing, KeyChange) -> NamedKeys,
+        by: Gateway, example: r#"{"action": "create", "name": "finance"}"#;
     /// Lists the URL keys.
     URL_KEYS: GET "/v1/admin/urlkey" (Nothing, Nothing) -> UrlKeyList;
     /// Adds a URL key, and makes it primary.

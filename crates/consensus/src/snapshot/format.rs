@@ -13,6 +13,9 @@ use crate::record::{Applied, damaged};
 /// The first bytes of every stream.
 pub(crate) const MAGIC: &[u8; 8] = b"kvfsmeta";
 
+/// The first bytes of a backup that `kvfs meta backup` has encrypted.
+pub const ENCRYPTED_MAGIC: &[u8; 8] = b"kvfsenc1";
+
 /// The layout described in [`super`].
 pub(crate) const VERSION: u32 = 1;
 
@@ -120,6 +123,9 @@ pub enum SnapshotError {
     /// The first bytes are wrong.
     #[error("this is not a metadata snapshot of kvfs: it does not begin with `kvfsmeta`")]
     Foreign,
+    /// It must be decrypted first.
+    #[error("this backup is encrypted: run `kvfs meta decrypt FILE --key-file KEY --out PLAIN`")]
+    Encrypted,
     /// It was written by another version of kvfs.
     #[error(
         "the snapshot has format {found}; this build reads format {VERSION}: use the build that \

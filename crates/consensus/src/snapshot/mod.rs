@@ -49,7 +49,7 @@ mod write;
 #[cfg(test)]
 pub(crate) use tests::sample;
 
-pub use format::{Header, SnapshotError, Summary};
+pub use format::{ENCRYPTED_MAGIC, Header, SnapshotError, Summary};
 pub use hash::{StateHash, state_hash};
 pub(crate) use install::Installer;
 pub(crate) use read::first_row;

@@ -354,6 +354,9 @@ impl std::fmt::Debug for Reader {
 }
 
 fn preamble(item: &[u8]) -> Result<Expect, SnapshotError> {
+    if item.starts_with(super::format::ENCRYPTED_MAGIC) {
+        return Err(SnapshotError::Encrypted);
+    }
     let version = item
         .strip_prefix(MAGIC.as_slice())
         .ok_or(SnapshotError::Foreign)?;

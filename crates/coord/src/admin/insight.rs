@@ -7,6 +7,7 @@ use api::insight::{
 use api::metadata::Seen;
 use api::{AdminError, MetaError};
 use async_trait::async_trait;
+use domain::encryption::Parent;
 use domain::located::LocatedExtent;
 use domain::record::ObjectName;
 use domain::timestamp::rfc3339;
@@ -137,7 +138,16 @@ impl Insight for Coordinator {
             }
         }
 
+        let encryption =
+            query::envelope(&tables, row.body)?.map(|envelope| api::insight::EnvelopeRecord {
+                key: match envelope.parent {
+                    Parent::Named { name, version, .. } => Some(format!("{name}/{version}")),
+                    Parent::Client { .. } => None,
+                },
+                salt: domain::id::hex(&envelope.salt),
+            });
         Ok(ObjectRecord {
+            encryption,
             bucket: name.bucket.as_str().to_string(),
             key: name.key.to_string(),
             size: row.size,

@@ -373,6 +373,7 @@ impl Running {
             auth,
             settings: &settings.s3,
             writes_go_to: None,
+            is_secret_with_data: settings.data_dir.join("secrets/cluster").exists(),
             metrics: &self.metrics,
         };
         let gateway = Gateway::new(parts, "the server starts");

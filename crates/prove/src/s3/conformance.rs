@@ -41,6 +41,10 @@ const CORE_TESTS: u32 = 485;
 const FURTHER: &str = "aws2 or (test_delete_object and if_match)";
 const FURTHER_TESTS: u32 = 39;
 
+/// The tests of encryption. Those with storage classes or transitions need more than that.
+const ENCRYPTION: &str = "(encryption or sse_s3 or bucket_encryption) and not lifecycle_transition";
+const ENCRYPTION_TESTS: u32 = 130;
+
 const TENANTS: &str = "needs tenants, which only Ceph has";
 const NOT_SENT: &str = "botocore replaces the header that the test changes; fails on Ceph too";
 const MISSING: &str = "expects 204 for If-Match on a missing object; AWS gives 404";
@@ -99,6 +103,16 @@ pub async fn run(tests: &Path) -> Result<()> {
         };
         admin.put_access_key(&key).await?;
     }
+    for name in ["testkey-1", "testkey-2"] {
+        let create = api::kms::KeyChange::Create { name: name.into() };
+        admin
+            .call(
+                &api::endpoints::CHANGE_NAMED_KEYS,
+                &Default::default(),
+                &create,
+            )
+            .await?;
+    }
     let settings = place.path().join("s3tests.conf");
     std::fs::write(&settings, configuration(&up.edge().address)?)?;
 
@@ -114,7 +128,9 @@ pub async fn run(tests: &Path) -> Result<()> {
     };
     let further = judge(&pytest(["-k", FURTHER]).await?, FURTHER_TESTS);
     let core = judge(&pytest(["-m", &marks]).await?, CORE_TESTS);
+    let encryption = judge(&pytest(["-m", ENCRYPTION]).await?, ENCRYPTION_TESTS);
     up.stop().await?;
+    encryption.map_err(|error| error.context(format!("others: {core:?}, {further:?}")))?;
     further.map_err(|error| error.context(format!("core tests: {core:?}")))?;
     core
 }

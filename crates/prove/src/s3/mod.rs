@@ -106,6 +106,26 @@ pub fn sections() -> Vec<Section> {
             MINIO,
         ]),
         Section::test(
+            "encryption",
+            "no plaintext on disk, keys and their roots, recovery, the format",
+            |_| run(programs::script("encryption.py")),
+        )
+        .needs(&[Need::Python("boto3"), Need::Python("cryptography")]),
+        Section::long(
+            "encrypting-clients",
+            "OpenTofu, the Docker registry, rclone and pyarrow",
+            |_| run(programs::script("encrypting_clients.py")),
+        )
+        .needs(&[
+            Need::Python("boto3"),
+            Need::Program("tofu"),
+            Need::Program("docker-registry"),
+            Need::Program("rclone"),
+        ]),
+        Section::bench("encryption-speed", "compared with plain objects", |_| {
+            run(speed::encrypted())
+        }),
+        Section::test(
             "one-server",
             "`kvfs server` with the variables of MinIO",
             |_| run(programs::script("one_server.py")),

@@ -1,10 +1,11 @@
-//! The speed of the S3 API, as a ratio to the native API of the same process.
+//! The speed of the S3 API, as a ratio to the native API of the same process, and that of
+//! encrypted objects as a ratio to plain ones.
 
 use std::path::Path;
 use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
-use harness::{Cluster, binary};
+use harness::{Cluster, Role, binary};
 use serde::Deserialize;
 use tokio::process::Command;
 
@@ -47,6 +48,32 @@ pub async fn run() -> Result<()> {
                 format!("{s3:.0}/s over S3, {native:.0}/s natively: {ratio:.2}"),
                 limit,
                 ratio >= *limit,
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Compares a store that encrypts each new bucket with one that does not.
+pub async fn encrypted() -> Result<()> {
+    let homes = [tempfile::tempdir()?, tempfile::tempdir()?];
+    let _plain = Cluster::up().start(homes[0].path()).await?;
+    let encrypting = Cluster::up().variables(Role::Up, &[("UP_ENCRYPT_NEW_BUCKETS", "true")]);
+    let _encrypting = encrypting.start(homes[1].path()).await?;
+    for (size, limit) in [("4KiB", 0.9), ("64MiB", 0.8)] {
+        let (mut plain, mut encrypted) = (Vec::new(), Vec::new());
+        for _ in 0..TURNS {
+            plain.push(measure(homes[0].path(), "s3", size).await?);
+            encrypted.push(measure(homes[1].path(), "s3", size).await?);
+        }
+        for operation in ["put", "get"] {
+            let (plain, encrypted) = (median(&plain, operation), median(&encrypted, operation));
+            let ratio = encrypted / plain;
+            goal(
+                &format!("{operation} of {size}"),
+                format!("{encrypted:.1}/s encrypted, {plain:.1}/s plain: {ratio:.2}"),
+                limit,
+                ratio >= limit,
             );
         }
     }

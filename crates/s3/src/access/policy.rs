@@ -40,7 +40,8 @@ const ACTIONS: &[&str] = &[
     "s3:ListBucketMultipartUploads", "s3:ListBucketVersions", "s3:ListMultipartUploadParts",
     "s3:PutBucketAcl", "s3:PutBucketCORS", "s3:PutBucketObjectLockConfiguration",
     "s3:PutBucketOwnershipControls", "s3:PutBucketPolicy", "s3:PutBucketPublicAccessBlock",
-    "s3:PutBucketTagging", "s3:PutBucketVersioning", "s3:PutLifecycleConfiguration", "s3:PutObject",
+    "s3:PutBucketTagging", "s3:PutBucketVersioning", "s3:PutEncryptionConfiguration",
+    "s3:PutLifecycleConfiguration", "s3:PutObject",
     "s3:PutObjectAcl", "s3:PutObjectLegalHold", "s3:PutObjectRetention", "s3:PutObjectTagging",
     "s3:PutObjectVersionAcl", "s3:PutObjectVersionTagging", "s3:ReplicateObject",
 ];
@@ -567,6 +568,9 @@ fn is_known_key(key: &str) -> bool {
         "s3:x-amz-metadata-directive",
         "s3:x-amz-content-sha256",
         "s3:x-amz-storage-class",
+        "s3:x-amz-server-side-encryption",
+        "s3:x-amz-server-side-encryption-aws-kms-key-id",
+        "s3:x-amz-server-side-encryption-customer-algorithm",
         "s3:requestobjecttagkeys",
     ];
     let groups = [

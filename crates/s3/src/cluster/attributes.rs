@@ -105,15 +105,15 @@ fn damaged(error: &dyn std::fmt::Display) -> S3Error {
 /// Returns a bucket.
 pub(super) fn bucket(found: &FoundBucket) -> Result<Bucket> {
     let attributes = found.attributes.as_deref().unwrap_or_default();
-    let stored = if attributes.is_empty() {
-        Bucket {
-            acl: Acl::private(ADMIN),
-            owns_objects: true,
-            ..Bucket::default()
-        }
-    } else {
-        serde_json::from_slice(attributes).map_err(|error| damaged(&error))?
-    };
+    let mut stored = Bucket::default();
+    if !attributes.is_empty() {
+        stored = serde_json::from_slice(attributes).map_err(|error| damaged(&error))?;
+    }
+    // The native API stores no owner.
+    if stored.acl.owner.is_empty() {
+        stored.acl = Acl::private(ADMIN);
+        stored.owns_objects = true;
+    }
     Ok(Bucket {
         created_ms: found.row.created_ms,
         versioning: found.info.versioning,
@@ -138,11 +138,14 @@ impl Outline {
     /// cannot stop the lists of others.
     pub fn of(found: &FoundBucket) -> Self {
         let attributes = found.attributes.as_deref().unwrap_or_default();
-        serde_json::from_slice(attributes).unwrap_or_else(|_| Self {
-            acl: Acl::private(ADMIN),
-            lifecycle: Vec::new(),
-            location: None,
-        })
+        let stored = serde_json::from_slice::<Self>(attributes).ok();
+        stored
+            .filter(|it| !it.acl.owner.is_empty())
+            .unwrap_or_else(|| Self {
+                acl: Acl::private(ADMIN),
+                lifecycle: Vec::new(),
+                location: None,
+            })
     }
 }
 
@@ -214,6 +217,7 @@ pub(super) fn object(at: LogPosition, row: &VersionRow) -> Result<Object> {
             request,
             source,
             decided_at: None,
+            encryption: None,
         },
     })
 }
@@ -239,7 +243,7 @@ pub(super) fn stored_etag(etag: &str) -> String {
     }
 }
 
-/// The attributes of an upload in parts.
+/// The attributes of an upload in parts. The envelope of an encrypted one follows as a record.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct StoredUpload {
     pub initiator: String,
@@ -263,8 +267,12 @@ pub(super) fn id_of(at: LogPosition, attributes: &Attributes) -> String {
 
 /// Returns an upload.
 pub(super) fn upload(id: LogPosition, row: &domain::version::UploadRow) -> Result<Upload> {
-    let stored: StoredUpload = decode(&row.attributes)?;
+    let (stored, envelope): (StoredUpload, _) = match &row.attributes[..] {
+        [] => Default::default(),
+        bytes => codec::decode_first(bytes).map_err(|error| damaged(&error))?,
+    };
     Ok(Upload {
+        envelope: decode(envelope)?,
         id: id_of(id, &stored.attributes),
         begun_ms: row.created_ms,
         initiator: stored.initiator,
@@ -307,7 +315,7 @@ pub(super) fn page(listing: Listing) -> Result<Page> {
             FoundEntry::Group(group) => Entry::Group(group),
             FoundEntry::Upload { key, id, row } => Entry::Upload {
                 key,
-                upload: upload(id, &row)?,
+                upload: Box::new(upload(id, &row)?),
             },
             FoundEntry::Version {
                 key,
@@ -366,5 +374,6 @@ pub(super) fn body_request(bucket: &BucketName, length: Option<u64>) -> objects:
         keep: domain::policy::Redundancy::AsConfigured,
         write_quorum: None,
         chunk_mode: None,
+        encryption: None,
     }
 }

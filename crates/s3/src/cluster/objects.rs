@@ -8,6 +8,7 @@ use domain::change::guarded::BucketChange;
 use domain::change::{
     Change, NewBody, Outcome, Precondition, PutObject, PutVersion, Refusal, SetVersion,
 };
+use domain::encryption::Encryption;
 use domain::id::hex;
 use domain::record::ObjectName;
 use futures_util::StreamExt;
@@ -37,7 +38,9 @@ impl Cluster {
         let put = |body: NewBody, size, summary: &Summary| {
             new_version(name, &attributes, summary, body, size, condition)
         };
-        let (outcome, size, summary) = self.store_content(&name.bucket, content, put).await;
+        let (outcome, size, summary) = self
+            .store_content(&name.bucket, content, attributes.encryption.as_ref(), put)
+            .await?;
         if let Err(ObjectError::Refused(Refusal::Changed)) = outcome {
             self.buckets.forget(&name.bucket);
         }
@@ -59,19 +62,21 @@ impl Cluster {
     }
 
     /// Stores content, and makes the change that refers to it. Returns its length and summary, too.
-    /// They are meaningless after an error.
+    /// They are meaningless after an error of the change. Fails if the source of a copy cannot be
+    /// read.
     pub(super) async fn store_content(
         &self,
         bucket: &BucketName,
         content: Content,
+        encryption: Option<&Encryption>,
         change: impl FnOnce(NewBody, u64, &Summary) -> Change + Send,
-    ) -> (std::result::Result<Outcome, ObjectError>, u64, Summary) {
+    ) -> Result<(std::result::Result<Outcome, ObjectError>, u64, Summary)> {
         let incoming = match content {
             Content::New(incoming) => incoming,
             Content::Copy { source, range } => {
                 // After an error, the content is written again, which reports the cause.
                 if range.is_none()
-                    && let Ok(Some(body)) = source.content.body_for(bucket).await
+                    && let Ok(Some(body)) = source.content.body_for(bucket, encryption).await
                 {
                     let size = source.object.size;
                     let summary = Summary {
@@ -79,30 +84,25 @@ impl Cluster {
                         checksum: source.object.checksum,
                     };
                     let change = change(NewBody::Share(body), size, &summary);
-                    return (self.objects.commit(change).await, size, summary);
+                    return Ok((self.objects.commit(change).await, size, summary));
                 }
-                match copied(*source, range).await {
-                    Ok(incoming) => incoming,
-                    Err(error) => {
-                        let error = ObjectError::BodyBroken(error.to_string());
-                        return (Err(error), 0, Summary::default());
-                    }
-                }
+                copied(*source, range).await?
             }
         };
 
-        let request = body_request(bucket, incoming.length);
+        let mut request = body_request(bucket, incoming.length);
+        request.encryption = encryption.cloned();
         let summary = incoming.summary;
         let mut found = Summary::default();
         let put = |stored: &StoredBody| {
-            found = summary();
+            found = summary().under(encryption);
             change(stored.body.clone(), stored.size, &found)
         };
         let stored = self.objects.put_body(request, incoming.bytes, put).await;
-        match stored {
+        Ok(match stored {
             Ok((outcome, stored)) => (Ok(outcome), stored.size, found),
             Err(error) => (Err(error), 0, found),
-        }
+        })
     }
 
     pub(super) async fn find_object(
@@ -206,10 +206,7 @@ pub(super) fn new_version(
     when: Precondition,
 ) -> Change {
     let (content_type, user_metadata) = divide(&attributes.headers);
-    let upload = match &body {
-        NewBody::Parts { upload, .. } => Some(*upload),
-        _ => None,
-    };
+    let upload = body.upload();
     Change::PutVersion(PutVersion {
         put: PutObject {
             name: name.clone(),

@@ -8,6 +8,7 @@
 use api::reads::{Read, ReadResponse};
 use domain::change::guarded::BucketChange;
 use domain::change::{NewBody, Outcome, PutPart};
+use domain::encryption::{Encryption, Envelope};
 use domain::record::ObjectName;
 use domain::version::PartRow;
 use domain::{BucketName, LogPosition, codec};
@@ -42,14 +43,21 @@ impl Cluster {
         let secret = || format!("{SECRET}-{:032x}", self.entropy.u128());
         attributes.request = self.are_gateways_new().await?.then(secret);
         let decided_at = attributes.decided_at;
+        let envelope = self.new_envelope(attributes.encryption.as_ref()).await?;
         let stored = StoredUpload {
             initiator: initiator.to_string(),
             checksum,
             attributes,
         };
+        let mut encoded = codec::encode(&stored);
+        if envelope.is_some() {
+            // An older gateway could not list this upload.
+            self.objects.require_encryption().await.map_err(refused)?;
+            codec::append(&envelope, &mut encoded);
+        }
         let change = BucketChange::BeginUpload {
             name: name.clone(),
-            attributes: codec::encode(&stored),
+            attributes: encoded,
         };
         match self.commit(change, decided_at).await? {
             Outcome::Upload(at) => Ok(id_of(at, &stored.attributes)),
@@ -81,13 +89,17 @@ impl Cluster {
         id: &str,
         number: u16,
         mut content: Content,
+        encryption: Option<&Encryption>,
         decided_at: DecidedAt,
     ) -> Result<Part> {
         let upload = position(id)?;
         // A part cannot consist of parts. So the bytes of such an object are copied, not shared.
+        // So are encrypted bytes, so that each part has a salt of its own.
         if let Content::Copy { source, range } = &mut content
             && range.is_none()
-            && (source.object.size == 0 || !source.content.parts().await?.is_empty())
+            && (source.object.size == 0
+                || encryption.is_some()
+                || !source.content.parts().await?.is_empty())
         {
             *range = Some(0..source.object.size);
         }
@@ -104,7 +116,9 @@ impl Cluster {
             })
             .guarded_by(settings)
         };
-        let (outcome, size, summary) = self.store_content(&name.bucket, content, put).await;
+        let (outcome, size, summary) = self
+            .store_content(&name.bucket, content, encryption, put)
+            .await?;
         let outcome = outcome.map_err(refused)?;
         let Outcome::Stored { created_ms, .. } = outcome else {
             return Err(unexpected(&outcome));
@@ -152,6 +166,10 @@ impl Cluster {
             upload: position(&id)?,
             parts: chosen,
         };
+        let body = body.in_envelope(upload.envelope.map(|it| Envelope {
+            plain_bytes: size,
+            ..it
+        }));
         let change = new_version(
             &name,
             &upload.attributes,

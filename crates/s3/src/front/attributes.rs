@@ -2,7 +2,7 @@
 
 use super::call::Call;
 use super::headers::{sorted, stored};
-use super::source_marks;
+use super::{encryption, source_marks};
 use crate::access::Ownership;
 use crate::access::acl::{Acl, Permission};
 use crate::access::lock::{ObjectLock, Retention};
@@ -31,6 +31,7 @@ pub(super) fn attributes(call: &Call<'_>, bucket: &Bucket) -> Result<Attributes>
             .filter(|id| id.len() <= MAX_REQUEST_ID)
             .map(str::to_string),
         decided_at: bucket.changed_at,
+        encryption: encryption::of_new(call, bucket)?,
     })
 }
 

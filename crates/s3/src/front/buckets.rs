@@ -520,9 +520,3 @@ pub(super) async fn lifecycle(call: &Call<'_>) -> Result<Response> {
         }
     }
 }
-
-/// No bucket is encrypted. Tools ask before they show the settings of a bucket.
-pub(super) async fn encryption(call: &Call<'_>) -> Result<Response> {
-    call.bucket("s3:GetEncryptionConfiguration", None).await?;
-    Err(Code::ServerSideEncryptionConfigurationNotFoundError.into())
-}

@@ -9,6 +9,7 @@ use axum::http::HeaderMap;
 use axum::http::request::Parts;
 use bootstrap::proxies::ForwardedTls;
 use domain::change::Precondition;
+use domain::encryption::{Envelope, Parent};
 use domain::record::ObjectName;
 use domain::{BucketName, ObjectKey};
 use parking_lot::Mutex;
@@ -77,6 +78,8 @@ pub(super) struct Call<'a> {
     new_tags: OnceLock<Tags>,
     /// Those in the header. A policy can ask for them for each condition and key.
     header_tags: OnceLock<Result<Tags>>,
+    /// That of the upload that the request continues.
+    upload_envelope: OnceLock<Envelope>,
     documents: &'a DocumentBudget,
     /// The body, once it was read as a document.
     document: OnceLock<(Vec<u8>, Option<Room>)>,
@@ -119,6 +122,7 @@ impl<'a> Call<'a> {
             seen,
             new_tags: OnceLock::new(),
             header_tags: OnceLock::new(),
+            upload_envelope: OnceLock::new(),
             documents: &listener.documents,
             document: OnceLock::new(),
         };
@@ -262,6 +266,7 @@ impl<'a> Call<'a> {
             seen: self.seen,
             new_tags: tags.map_or_else(OnceLock::new, OnceLock::from),
             header_tags: OnceLock::new(),
+            upload_envelope: OnceLock::new(),
             documents: self.documents,
             document: OnceLock::new(),
         })
@@ -358,6 +363,21 @@ impl<'a> Call<'a> {
     /// Replaces the tags in the header. Call it before permissions are checked.
     pub fn set_new_tags(&self, tags: Tags) {
         self.new_tags.set(tags).ok();
+    }
+
+    /// Lets conditions on the encryption see that of an upload. Call it before permissions are
+    /// checked.
+    pub fn set_upload_envelope(&self, envelope: Envelope) {
+        // A second attempt finds the same one.
+        self.upload_envelope.set(envelope).ok();
+    }
+
+    /// Returns whether nobody on the network can read the request.
+    pub fn is_private(&self) -> bool {
+        self.is_tls
+            || self
+                .peer
+                .is_none_or(|peer| peer.to_canonical().is_loopback())
     }
 
     /// Returns the bucket as the store has last seen it, if the caller could put into it then. This
@@ -523,7 +543,28 @@ impl<'a> Call<'a> {
                 _ => tag(&self.new_tags().ok()?, key),
             };
         }
+        if let Some(rest) = name.strip_prefix("s3:x-amz-server-side-encryption")
+            && let Some(envelope) = self.upload_envelope.get()
+        {
+            return one(match (rest, &envelope.parent) {
+                ("", Parent::Named { is_kms: true, .. }) => Some("aws:kms"),
+                ("", Parent::Named { .. }) | ("-customer-algorithm", Parent::Client { .. }) => {
+                    Some("AES256")
+                }
+                (
+                    "-aws-kms-key-id",
+                    Parent::Named {
+                        name, is_kms: true, ..
+                    },
+                ) => Some(name),
+                _ => None,
+            });
+        }
         match name {
+            // All spellings of a key are the same key.
+            "s3:x-amz-server-side-encryption-aws-kms-key-id" => {
+                one(self.header(&name[3..]).map(domain::encryption::key_name))
+            }
             "aws:sourceip" => self.peer.map(|peer| vec![peer.to_string()]),
             "aws:username" => one(Some(self.caller.name()).filter(|name| !name.is_empty())),
             "aws:referer" => one(self.header("referer")),

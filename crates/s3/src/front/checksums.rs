@@ -27,15 +27,19 @@ pub(super) fn wanted(call: &Call<'_>) -> Result<Option<Algorithm>> {
 }
 
 /// Returns the content of a copy that has a checksum of `algorithm`. Unless the source has that
-/// checksum, its bytes are read to compute it.
+/// checksum, its bytes are read to compute it. With `is_written`, they are in any case, and the
+/// copy shares neither the body nor the entity tag.
 pub(super) async fn copy(
     source: Box<Opened>,
     range: Option<Range<u64>>,
     algorithm: Option<Algorithm>,
+    is_written: bool,
 ) -> Result<Content> {
     let known = source.object.checksum.as_ref();
     let known = known.filter(|it| range.is_none() && !it.is_composite);
-    if algorithm.is_none() || algorithm == known.map(|it| it.algorithm) {
+    let known = known.map(|it| it.algorithm);
+    let algorithm = algorithm.or(known);
+    if algorithm == known && !is_written {
         return Ok(Content::Copy { source, range });
     }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use api::conditions::{self, ConditionResult, ReadPart};
 use axum::response::Response;
+use domain::encryption::Parent;
 use domain::record::ObjectName;
 
 use super::attributes::attributes;
@@ -11,12 +12,13 @@ use super::call::{Call, Target};
 use super::headers::checksum_type;
 use super::objects::{describe_new_version, write_checksum};
 use super::uploads::part_number;
-use super::{checksums, document, set};
+use super::{checksums, document, encryption, set};
 use crate::access::acl::{Acl, Permission};
 use crate::store::{
     Bucket, ObjectLookup, Opened, STORAGE_CLASS, StoredChecksum, Tags, VersionId, Versioning,
 };
 use crate::wire::address::parse_source;
+use crate::wire::encryption::SOURCE;
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::xml::{NAMESPACE, XmlWriter};
 
@@ -50,7 +52,7 @@ impl Source {
             }
             .into());
         };
-        let source = Self {
+        let mut source = Self {
             bucket,
             name,
             version,
@@ -60,6 +62,7 @@ impl Source {
         if !source.may(call, "s3:GetObject", Some((acl, Permission::Read))) {
             return Err(Code::AccessDenied.into());
         }
+        encryption::unlock(call, &mut source.opened, SOURCE)?;
         let object = &source.opened.object;
         let (etag, modified_ms) = (&object.etag, object.modified_ms);
         match conditions::evaluate(call.headers, conditions::SOURCE, etag, modified_ms) {
@@ -120,7 +123,11 @@ pub(super) async fn object(call: &Call<'_>) -> Result<Response> {
     let name = call.object_name()?;
     let keeps_headers = keeps(call, "x-amz-metadata-directive")?;
     let algorithm = checksums::wanted(call)?;
-    let changes = !keeps_headers || algorithm.is_some() || call.header(STORAGE_CLASS).is_some();
+    let encryption = encryption::of_new(call, &bucket)?;
+    let changes = !keeps_headers
+        || algorithm.is_some()
+        || call.header(STORAGE_CLASS).is_some()
+        || encryption.is_some();
     if source.name == name && !changes && source.version.is_none() {
         let message = "The copy would change nothing. Set x-amz-metadata-directive to REPLACE.";
         return Err(S3Error::new(Code::InvalidRequest, message));
@@ -136,7 +143,15 @@ pub(super) async fn object(call: &Call<'_>) -> Result<Response> {
     }
     let when = call.precondition().await?;
     let (version, tags) = (source.shown_version(), attributes.tags.clone());
-    let content = checksums::copy(source.opened, None, algorithm).await?;
+    // A copy onto itself moves an object to the newest version of its key. And the entity tag of
+    // SSE-C depends on the key.
+    let of_client = source
+        .opened
+        .content
+        .envelope()
+        .is_some_and(|it| matches!(it.parent, Parent::Client { .. }));
+    let is_written = of_client || (source.name == name && encryption.is_some());
+    let content = checksums::copy(source.opened, None, algorithm, is_written).await?;
     let stored = call.store().put(&name, attributes, content, when).await?;
     let text = XmlWriter::document("CopyObjectResult", NAMESPACE, |xml| {
         write_result(
@@ -150,6 +165,7 @@ pub(super) async fn object(call: &Call<'_>) -> Result<Response> {
         }
     });
     let mut response = result(text, version);
+    encryption::describe(&mut response, encryption.as_ref());
     describe_new_version(&mut response, &bucket, &name, &stored, &tags);
     Ok(response)
 }
@@ -167,7 +183,7 @@ fn keeps(call: &Call<'_>, name: &str) -> Result<bool> {
 }
 
 pub(super) async fn part(call: &Call<'_>) -> Result<Response> {
-    let bucket = call.bucket("s3:PutObject", Some(Permission::Write)).await?;
+    let bucket = encryption::bucket_of_upload(call).await?;
     let source = Source::find(call).await?;
     let range = match call.header("x-amz-copy-source-range") {
         None => None,
@@ -190,15 +206,26 @@ pub(super) async fn part(call: &Call<'_>) -> Result<Response> {
     let upload = call.store().upload(&name, id).await?;
     let algorithm = upload.checksum.map(|(algorithm, _)| algorithm);
     let version = source.shown_version();
-    let content = checksums::copy(source.opened, range, algorithm).await?;
+    let encryption = encryption::of_part(call, &bucket, &upload)?;
+    let is_written = source.opened.content.envelope().is_some();
+    let content = checksums::copy(source.opened, range, algorithm, is_written).await?;
     let part = call
         .store()
-        .put_part(&name, id, number, content, bucket.changed_at)
+        .put_part(
+            &name,
+            id,
+            number,
+            content,
+            encryption.as_ref(),
+            bucket.changed_at,
+        )
         .await?;
     let text = XmlWriter::document("CopyPartResult", NAMESPACE, |xml| {
         write_result(xml, part.modified_ms, &part.etag, part.checksum.as_ref());
     });
-    Ok(result(text, version))
+    let mut response = result(text, version);
+    encryption::describe(&mut response, encryption.as_ref());
+    Ok(response)
 }
 
 fn write_result(

@@ -68,13 +68,14 @@ pub(super) async fn post(call: &Call<'_>) -> Result<Response> {
     let attributes = attributes(&put, &bucket)?;
 
     let digests = Digests::expect(&headers, Payload::Unsigned)?.with(checksums::wanted(&put)?);
-    let tags = attributes.tags.clone();
+    let (tags, encryption) = (attributes.tags.clone(), attributes.encryption.clone());
     let body = CheckedBody::in_form(frames, decoder, digests, lengths, signer);
     let name = put.object_name()?;
     let when = put.precondition().await?;
     let store = call.store();
     let stored = receive(body, |content| store.put(&name, attributes, content, when)).await?;
     let mut response = stored_response(&bucket, &name, &stored, &tags);
+    super::encryption::describe(&mut response, encryption.as_ref());
     answer(
         &mut response,
         &fields,

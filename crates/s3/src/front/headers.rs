@@ -45,11 +45,9 @@ pub(super) const STORED: [&str; 6] = [
 
 /// Headers that ask for something that does not exist here. If they were ignored, the client would
 /// rely on it.
-const REFUSED: [&str; 6] = [
-    "x-amz-copy-source-server-side-encryption",
+const REFUSED: [&str; 4] = [
     "x-amz-object-lock-event-hold",
     "x-amz-rename-source",
-    "x-amz-server-side-encryption",
     "x-amz-website-redirect-location",
     "x-amz-write-offset-bytes",
 ];

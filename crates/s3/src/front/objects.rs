@@ -16,12 +16,13 @@ use super::call::{Call, EXPECTED_OWNER, Target};
 use super::headers::{
     STORED, checksum_type, date, describe, describe_checksum, describe_expiration, describe_version,
 };
-use super::{checksums, document, empty, set};
+use super::{checksums, document, empty, encryption, set};
 use crate::access::acl::Permission;
 use crate::store::{
     Attributes, Bucket, Content, Object, ObjectLookup, ObjectPart, Opened, Stored, StoredChecksum,
     Versioning,
 };
+use crate::wire::encryption::TARGET;
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::lifecycle::Seen;
 use crate::wire::operation::Operation;
@@ -44,13 +45,16 @@ pub(super) async fn put(call: &Call<'_>) -> Result<Response> {
     let store = call.store();
     let tags = attributes.tags.clone();
     let request = attributes.request.clone();
+    let encryption = attributes.encryption.clone();
     let stored = match receive(body, |content| store.put(&name, attributes, content, when)).await {
         Err(error) if error.code == Code::PreconditionFailed => {
             written_before(call, &name, request).await?.ok_or(error)?
         }
         stored => stored?,
     };
-    Ok(stored_response(&bucket, &name, &stored, &tags))
+    let mut response = stored_response(&bucket, &name, &stored, &tags);
+    encryption::describe(&mut response, encryption.as_ref());
+    Ok(response)
 }
 
 /// Returns the object if an earlier attempt of the same request has written it. A client that did
@@ -169,13 +173,12 @@ pub(super) async fn find(
 }
 
 pub(super) async fn get(call: &Call<'_>) -> Result<Response> {
-    let (
-        bucket,
-        Opened {
-            mut object,
-            content,
-        },
-    ) = find(call, "s3:GetObject", Some(Permission::Read)).await?;
+    let (bucket, mut opened) = find(call, "s3:GetObject", Some(Permission::Read)).await?;
+    let encryption = encryption::unlock(call, &mut opened, TARGET)?;
+    let Opened {
+        mut object,
+        content,
+    } = opened;
     // Lifecycle rules can depend on tags that the caller may not read.
     let tags = object.attributes.tags.clone();
     hide_attributes(call, &bucket, &mut object.attributes)?;
@@ -213,6 +216,7 @@ pub(super) async fn get(call: &Call<'_>) -> Result<Response> {
     };
 
     describe(&mut response, &bucket, &object);
+    encryption::describe(&mut response, encryption.as_ref());
     if call.version()?.is_none() {
         let seen = Seen {
             modified_ms: object.modified_ms,
@@ -332,7 +336,8 @@ fn wanted<'p>(
 
 pub(super) async fn attributes(call: &Call<'_>) -> Result<Response> {
     let read = Some(Permission::Read);
-    let (bucket, opened) = find(call, "s3:GetObjectAttributes", read).await?;
+    let (bucket, mut opened) = find(call, "s3:GetObjectAttributes", read).await?;
+    encryption::unlock(call, &mut opened, TARGET)?;
     let object = opened.object;
     let target = Target {
         tags: &object.attributes.tags,

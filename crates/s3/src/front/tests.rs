@@ -124,9 +124,9 @@ impl Run {
     }
 
     async fn simulated() -> Self {
-        let cluster = sim::cluster::Cluster::start(sim::options::Options::new(7))
-            .await
-            .unwrap();
+        let mut options = sim::options::Options::new(7);
+        options.objects.keys = Some(key_settings(7));
+        let cluster = sim::cluster::Cluster::start(options).await.unwrap();
         Self::over(cluster).await
     }
 
@@ -302,6 +302,7 @@ scripts! {
     access
     buckets
     copies
+    encryption
     expiry
     lifecycle
     lists
@@ -404,6 +405,7 @@ mod simulated {
         access
         buckets
         copies
+        encryption
         expiry
         lists
         objects
@@ -414,5 +416,13 @@ mod simulated {
         spellings
         uploads
         versions
+    }
+}
+
+fn key_settings(seed: u64) -> objects::encryption::KeySettings {
+    objects::encryption::KeySettings {
+        entropy: Arc::new(testkit::entropy::SeededEntropy::new(seed)),
+        master_keys: Default::default(),
+        encrypts_new_buckets: false,
     }
 }

@@ -13,7 +13,7 @@ use super::attributes::{attributes, refuse_public};
 use super::call::Call;
 use super::headers::{checksum_type, describe_abortion, describe_checksum};
 use super::objects::{describe_new_version, receive, write_checksum};
-use super::{checksums, document, empty, set};
+use super::{checksums, document, empty, encryption, set};
 use crate::access::acl::{Permission, write_user};
 use crate::store::{Bucket, Completion, Part, Stored, StoredChecksum, Summary, Upload};
 use crate::wire::checksum::{Algorithm, Checksum};
@@ -38,6 +38,7 @@ pub(super) async fn begin(call: &Call<'_>) -> Result<Response> {
     let bucket = call.bucket("s3:PutObject", Some(Permission::Write)).await?;
     let checksum = wanted_checksum(call)?;
     let attributes = attributes(call, &bucket)?;
+    let encryption = attributes.encryption.clone();
     let name = call.object_name()?;
     let user = match call.caller.name() {
         "" => &bucket.acl.owner,
@@ -53,6 +54,7 @@ pub(super) async fn begin(call: &Call<'_>) -> Result<Response> {
         xml.text("UploadId", &id);
     });
     let mut response = document(text);
+    encryption::describe(&mut response, encryption.as_ref());
     let now_ms = call.front.clock.wall_ms();
     describe_abortion(&mut response, &bucket, name.key.as_bytes(), now_ms);
     if let Some((algorithm, is_composite)) = checksum {
@@ -103,19 +105,28 @@ pub(super) fn part_number(call: &Call<'_>) -> Result<u16> {
 }
 
 pub(super) async fn part(call: &Call<'_>) -> Result<Response> {
-    let bucket = call.bucket("s3:PutObject", Some(Permission::Write)).await?;
+    let bucket = encryption::bucket_of_upload(call).await?;
     let number = part_number(call)?;
     let name = call.object_name()?;
     let id = upload_id(call);
     let store = call.store();
     // A client with a wrong id learns it before it sends the body.
     let upload = store.upload(&name, &id).await?;
+    let encryption = encryption::of_part(call, &bucket, &upload)?;
     let body = call.take_body(upload.checksum.map(|(algorithm, _)| algorithm))?;
     let part = receive(body, |content| {
-        store.put_part(&name, &id, number, content, bucket.changed_at)
+        store.put_part(
+            &name,
+            &id,
+            number,
+            content,
+            encryption.as_ref(),
+            bucket.changed_at,
+        )
     })
     .await?;
     let mut response = empty(StatusCode::OK);
+    encryption::describe(&mut response, encryption.as_ref());
     set(&mut response, "etag", &format!("\"{}\"", part.etag));
     if let Some(checksum) = &part.checksum {
         set(&mut response, checksum.algorithm.header(), &checksum.value);
@@ -192,15 +203,17 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Response> {
 }
 
 pub(super) async fn complete(call: &Call<'_>) -> Result<Response> {
-    let bucket = call.bucket("s3:PutObject", Some(Permission::Write)).await?;
+    let bucket = encryption::bucket_of_upload(call).await?;
     let name = call.object_name()?;
     let id = upload_id(call);
     let named = documents::parts(call.document(MAX_DOCUMENT).await?)?;
     let store = call.store();
+    let mut encryption = None;
     let (stored, tags) = match store.upload(&name, &id).await {
         Ok(upload) => {
             // The bucket may have forbidden public ACLs since the upload began.
             refuse_public(&bucket, Some(&upload.attributes.acl))?;
+            encryption = encryption::of_completed(call, upload.envelope.as_ref())?;
             let parts = store.parts(&name, &id).await?;
             let chosen = choose(&named, &parts)?;
             let summary = summary(call, &upload, &chosen)?;
@@ -224,6 +237,7 @@ pub(super) async fn complete(call: &Call<'_>) -> Result<Response> {
 
     let mut response = document(completed_document(call, &name, &stored));
     describe_new_version(&mut response, &bucket, &name, &stored, &tags);
+    encryption::describe(&mut response, encryption.as_ref());
     describe_checksum(&mut response, stored.checksum.as_ref());
     Ok(response)
 }

@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use bytes::BytesMut;
 use domain::BucketName;
 use domain::change::Precondition;
+use domain::encryption::Encryption;
 use domain::record::ObjectName;
 
 use crate::store::{
@@ -18,7 +19,7 @@ use crate::store::{
 use crate::wire::checksum::Algorithm;
 use crate::wire::error::{Code, Result};
 
-use super::{Contents, HeldUpload, Memory, collect, upload_name};
+use super::{Contents, HeldUpload, Memory, collect, envelope, upload_name};
 
 #[async_trait]
 impl Store for Memory {
@@ -77,6 +78,9 @@ impl Store for Memory {
     }
 
     async fn set_bucket(&self, name: &BucketName, _: &Bucket, setting: Setting) -> Result<()> {
+        if let Setting::Encryption(Some(default)) = &setting {
+            envelope(Some(&default.encryption()))?;
+        }
         let mut state = self.lock();
         state.contents_mut(name)?.bucket.set(setting);
         Ok(())
@@ -99,6 +103,7 @@ impl Store for Memory {
         when: Precondition,
     ) -> Result<Stored> {
         let (bytes, summary) = collect(content).await?;
+        let summary = summary.under(attributes.encryption.as_ref());
         let mut state = self.lock();
         state.contents(&name.bucket)?.check(&name.key, &when)?;
         self.store(&mut state, name, attributes, bytes, summary, Vec::new())
@@ -221,6 +226,7 @@ impl Store for Memory {
             begun_ms: (self.now_ms)(),
             initiator: initiator.to_string(),
             checksum,
+            envelope: envelope(attributes.encryption.as_ref())?,
             attributes,
         };
         let contents = state.contents_mut(&name.bucket)?;
@@ -250,9 +256,11 @@ impl Store for Memory {
         id: &str,
         number: u16,
         content: Content,
+        encryption: Option<&Encryption>,
         _: DecidedAt,
     ) -> Result<Part> {
         let (bytes, summary) = collect(content).await?;
+        let summary = summary.under(encryption);
         let mut state = self.lock();
         let uploads = &mut state.contents_mut(&name.bucket)?.uploads;
         let held = uploads

@@ -25,6 +25,7 @@ pub fn store(to: &Path) {
     let mut requests = write_native(&store);
     if !is_first {
         requests.extend(write_s3(&store));
+        requests.extend(write_encrypted(&store));
         requests.push(command(&format!("meta replay {AUDIT_LOG}")));
         requests.push(command("meta hash kvfs-data/backup"));
     }
@@ -164,6 +165,61 @@ impl<'a> User<'a> {
         let document = format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>");
         (format!("{name}?uploadId={id}"), document)
     }
+}
+
+/// Writes each kind of encryption, a rotated key, a default of a bucket, and parts.
+fn write_encrypted(store: &Cluster) -> Vec<Request> {
+    let owner = User::create(store, "secretive");
+    const SSE: &str = "x-amz-server-side-encryption";
+    let named = [
+        (SSE, "aws:kms"),
+        ("x-amz-server-side-encryption-aws-kms-key-id", "finance"),
+    ];
+    let of_client = [
+        ("x-amz-server-side-encryption-customer-algorithm", "AES256"),
+        (
+            "x-amz-server-side-encryption-customer-key",
+            "YWFhYWFhYWFhYWFhYWFhYWFhYWFhYWFhYWFhYWFhYWE=",
+        ),
+        (
+            "x-amz-server-side-encryption-customer-key-md5",
+            "Xsqb0+sHwAbNQ65I395/0w==",
+        ),
+    ];
+    owner.send("PUT encrypted", &[], "");
+    owner.send(
+        "PUT encrypted/managed",
+        &[(SSE, "AES256")],
+        &"two packets ".repeat(6000),
+    );
+    owner.send("PUT encrypted/client", &of_client, "under a client's key");
+    run(&store.dir, &["kms", "create", "finance"]);
+    owner.send("PUT encrypted/first", &named, "under the first version");
+    run(&store.dir, &["kms", "rotate", "finance"]);
+    owner.send("PUT encrypted/second", &named, "under the second version");
+    owner.send(
+        "PUT encrypted?encryption",
+        &[],
+        &s3::wire::encryption::document(&Default::default()),
+    );
+    let (upload, document) = owner.upload("encrypted/parts", &["a part".into()]);
+    owner.send(&format!("POST {upload}"), &[], &document);
+    let (open, completion) = owner.upload("encrypted/open", &["an open part".into()]);
+
+    let mut requests = vec![
+        Request::S3(owner.request("GET encrypted/client", &of_client, "")),
+        Request::S3(owner.request(
+            "GET encrypted/managed",
+            &[("range", "bytes=65530-65545")],
+            "",
+        )),
+        Request::S3(owner.request(&format!("POST {open}"), &[], &completion)),
+        owner.later("GET encrypted?encryption"),
+        command("kms list"),
+    ];
+    let keys = ["first", "second", "parts", "client"];
+    requests.extend(keys.map(|key| owner.later(&format!("GET encrypted/{key}"))));
+    requests
 }
 
 /// Writes versions, multipart uploads, a lock, a policy and access keys.

@@ -29,6 +29,7 @@ impl Cluster {
     pub fn start() -> Self {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("file"), CONTENT).unwrap();
+        std::fs::write(dir.path().join("master.key"), "k".repeat(32)).unwrap();
         // Smaller objects are stored as copies, even if a put asks for stripes.
         std::fs::write(dir.path().join("large"), support::noise(1 << 20, 1)).unwrap();
         let id = ChunkId::of(CONTENT.as_bytes()).to_hex();

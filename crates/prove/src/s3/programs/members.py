@@ -19,6 +19,8 @@ from operations import FUTURE, PAST, Fixture, call, leaves, lock, supported
 # Patterns for `Operation.Member`, and why the member changes nothing in AWS either.
 INERT = {
     r"\.RequestPayer$": "only buckets with requester pays need it",
+    r"^\w+\.BucketKeyEnabled$": "it only saves calls of a key service",
+    r"^ListParts\.SSECustomer": "only encrypted checksums need it",
     r"\.MFA$": "only buckets with MFA delete need it, and that is refused",
     r"\.Token$": "AWS no longer needs it to enable object lock",
     r"\.ConfirmRemoveSelfBucketAccess$": "the owner can always change the policy",
@@ -33,7 +35,8 @@ INERT = {
 # The same for members of responses that AWS does not send for such a bucket.
 ABSENT = {
     r"\.RequestCharged$": "requester pays",
-    r"\.(ServerSideEncryption|SSE|BucketKeyEnabled)": "encryption",
+    r"^\w+\.(ServerSideEncryption$|SSE|BucketKeyEnabled)": "encrypted objects, which the scripts of the crate s3 check",
+    r"\.BlockedEncryptionTypes": "they are refused",
     r"\.Checksum(?!CRC32$|Type|Algorithm)\w+$": "the samples use CRC32",
     r"Transitions\.|\.Restore|\.ArchiveStatus$": "archived objects",
     r"\.(ReplicationStatus|WebsiteRedirectLocation|MFADelete|MissingMeta)$|EventHold": "features that are refused",
@@ -68,7 +71,7 @@ TOGETHER = {
 # The reads that show the effect of a change, by a word in the name of its operation.
 EFFECTS = {
     "CreateBucket": "GetBucketAcl GetBucketLocation GetBucketTagging GetBucketVersioning GetBucketOwnershipControls",
-    "BucketAcl": "GetBucketAcl", "Cors": "GetBucketCors", "Lifecycle": "GetBucketLifecycleConfiguration",
+    "BucketAcl": "GetBucketAcl", "Cors": "GetBucketCors", "Encryption": "GetBucketEncryption", "Lifecycle": "GetBucketLifecycleConfiguration",
     "LockConf": "GetObjectLockConfiguration", "Ownership": "GetBucketOwnershipControls", "Policy": "GetBucketPolicy",
     "PublicAccess": "GetPublicAccessBlock", "BucketTagging": "GetBucketTagging", "Versioning": "GetBucketVersioning",
     "DeleteObject": "ListObjectVersions", "Object": "HeadObject GetObjectAcl GetObjectTagging", "Part": "ListParts",
@@ -168,7 +171,7 @@ def ignored_members(operation):
         return request, plain[more]
 
     refusal = base(operation)[1][0].get("Refused")
-    assert refusal is None or operation == "GetBucketEncryption", f"{operation}: {refusal}"
+    assert refusal is None, f"{operation}: {refusal}"
     inputs = s3.meta.service_model.operation_model(operation).input_shape
     for path, shape in members(inputs) if inputs else ():
         name = dotted(operation, path)

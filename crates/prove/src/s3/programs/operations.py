@@ -27,6 +27,7 @@ RULES = [dict(rule, Status="Enabled") for rule in RULES]
 BLOCK = dict(BlockPublicAcls=False, IgnorePublicAcls=False, BlockPublicPolicy=False, RestrictPublicBuckets=False)
 OWNERSHIP = {"Rules": [{"ObjectOwnership": "ObjectWriter"}]}
 HEADERS = dict(CacheControl="no-cache", ContentDisposition="inline", ContentEncoding="br", ContentLanguage="de", ContentType="a/b", Expires=FUTURE)
+ENCRYPTION = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "aws:kms", "KMSMasterKeyID": "default"}}]}
 NUMBERS = itertools.count()
 
 
@@ -69,6 +70,7 @@ class Fixture:
         settings = {
             "Acl": ("put_bucket_acl", {"AccessControlPolicy": acl}),
             "Cors": ("put_bucket_cors", {"CORSConfiguration": {"CORSRules": [CORS]}}),
+            "Encryption": ("put_bucket_encryption", {"ServerSideEncryptionConfiguration": ENCRYPTION}),
             "Lifecycle": ("put_bucket_lifecycle_configuration", {"LifecycleConfiguration": {"Rules": RULES}}),
             "ObjectLock": ("put_object_lock_configuration", {"ObjectLockConfiguration": lock(Days=1)}),
             "Ownership": ("put_bucket_ownership_controls", {"OwnershipControls": OWNERSHIP}),

@@ -19,6 +19,7 @@ pub fn steps(random: &mut Random, state: &State, now_ms: u64) -> Vec<Step> {
         gateway: random.below(GATEWAYS as u64) as usize,
         bucket: name,
         key: random.pick::<Name>(&KEYS),
+        sse: *random.pick(&[None, None, None, None, Some("AES256"), Some("aws:kms")]),
         action: Action::CreateBucket {
             has_lock: random.chance(300),
         },
@@ -63,6 +64,7 @@ pub fn removal(name: Name, bucket: &Bucket) -> Vec<Step> {
         gateway: 0,
         bucket: name,
         key,
+        sse: None,
         action,
     };
     let last = (KEYS[0], Action::DeleteBucket);
@@ -74,10 +76,11 @@ pub fn owner(bucket: &Bucket) -> Name {
 }
 
 fn on_settings(random: &mut Random) -> Action {
-    match random.below(6) {
+    match random.below(8) {
         0..2 => Action::SetVersioning(Versioning::Enabled),
         2 => Action::SetVersioning(Versioning::Suspended),
         3 => Action::SetLock(random.chance(700).then(|| mode(random))),
+        4..6 => Action::Encrypt(random.chance(600)),
         _ => Action::Share(random.chance(500)),
     }
 }

@@ -22,7 +22,15 @@ impl Step {
             Action::Put(noise, _) | Action::Part(_, _, noise) => noise.bytes(),
             _ => body.into_bytes(),
         };
-        let head = format!("{} {head}", self.user);
+        let begins = matches!(
+            self.action,
+            Action::Put(..) | Action::Copy(_) | Action::Begin
+        );
+        let sse = self
+            .sse
+            .filter(|_| begins)
+            .map(|it| format!(" x-amz-server-side-encryption:{it}"));
+        let head = format!("{} {head}{}", self.user, sse.unwrap_or_default());
         Some(Message { head, body })
     }
 
@@ -60,6 +68,11 @@ impl Step {
                 });
                 put("policy", format!(r#"{{"Statement":[{statement}]}}"#))
             }
+            Action::Encrypt(true) => put(
+                "encryption",
+                crate::wire::encryption::document(&Default::default()),
+            ),
+            Action::Encrypt(false) => (format!("DELETE /{bucket}?encryption"), String::new()),
             Action::Share(false) => (format!("DELETE /{bucket}?policy"), String::new()),
             _ => return None,
         })

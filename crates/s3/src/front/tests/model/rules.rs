@@ -13,6 +13,8 @@ pub struct Step {
     pub gateway: usize,
     pub bucket: Name,
     pub key: Name,
+    /// The algorithm that a put, a copy or the beginning of an upload asks for.
+    pub sse: Option<Name>,
     pub action: Action,
 }
 
@@ -32,6 +34,7 @@ pub enum Action {
     SetVersioning(Versioning),
     SetLock(Option<Mode>),
     Share(bool),
+    Encrypt(bool),
     Put(Noise, Option<Retention>),
     NativePut(Noise),
     NativeDelete,
@@ -142,7 +145,13 @@ impl Step {
                 require(bucket.owner == self.user && bucket.keys.is_empty())?;
                 effect.state.remove(self.bucket);
             }
-            (Action::SetVersioning(_) | Action::SetLock(_) | Action::Share(_), Some(bucket)) => {
+            (
+                Action::SetVersioning(_)
+                | Action::SetLock(_)
+                | Action::Share(_)
+                | Action::Encrypt(_),
+                Some(bucket),
+            ) => {
                 self.change_settings(bucket)?;
             }
             (Action::CreateBucket { .. }, Some(_)) | (_, None) => return None,
@@ -198,6 +207,7 @@ impl Step {
         match self.action {
             Action::SetVersioning(versioning) => bucket.versioning = versioning,
             Action::SetLock(default) => (bucket.has_lock, bucket.default) = (true, default),
+            Action::Encrypt(is_encrypted) => bucket.is_encrypted = is_encrypted,
             Action::Share(is_shared) => bucket.is_shared = is_shared,
             _ => unreachable!("{self:?} changes no setting"),
         }
@@ -220,6 +230,15 @@ impl Step {
 
     fn change_objects(&self, bucket: &mut Bucket, size: u64) -> Option<()> {
         let (key, has_lock) = (self.key, bucket.has_lock);
+        let is_encrypted = match &self.action {
+            Action::Part(id, ..) | Action::CopyPart(id, ..) | Action::Complete(id, _) => {
+                let is_encrypted = bucket.uploads.get(id)?.is_encrypted;
+                require(is_encrypted || !bucket.is_encrypted)?;
+                is_encrypted
+            }
+            Action::NativePut(_) => bucket.is_encrypted,
+            _ => bucket.is_encrypted || self.sse.is_some(),
+        };
         match &self.action {
             Action::Put(_, retention) => {
                 require(has_lock || retention.is_none())?;
@@ -255,6 +274,7 @@ impl Step {
                         id,
                         initiator: self.user.into(),
                         key,
+                        is_encrypted,
                         parts,
                     },
                 );
@@ -270,6 +290,10 @@ impl Step {
             }
             Action::Abort(id) => drop(bucket.uploads.remove(id)?),
             _ => unreachable!("{self:?} changes no object"),
+        }
+        let versions = bucket.keys.get_mut(key).into_iter().flatten();
+        for new in versions.filter(|it| it.at == NEW && it.size.is_some()) {
+            new.is_encrypted = is_encrypted;
         }
         Some(())
     }

@@ -1,5 +1,6 @@
 //! Runs a program: sends its requests, causes the faults, and compares the store with the model.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -8,6 +9,7 @@ use api::Clock;
 use axum::body::{Body, Bytes, to_bytes};
 use axum::http::Request;
 use domain::change::Precondition;
+use domain::encryption::{Envelope, Salt};
 use futures_util::{StreamExt, stream};
 use objects::{ObjectError, PutRequest};
 use sim::checks;
@@ -88,6 +90,8 @@ struct World {
     contents: Contents,
     paused: Vec<Paused>,
     is_skewed: bool,
+    /// The key of the envelope that has had each salt.
+    salts: BTreeMap<Salt, Vec<u8>>,
     steps: Vec<String>,
 }
 
@@ -95,7 +99,7 @@ type Checked<T = ()> = Result<T, String>;
 
 /// Runs the program of a seed.
 pub async fn program(seed: u64) -> Result<(), Violation> {
-    let options = Options {
+    let mut options = Options {
         gateways: GATEWAYS,
         coordinators: if seed % 4 < 2 { 1 } else { 3 },
         nodes: 4,
@@ -103,6 +107,7 @@ pub async fn program(seed: u64) -> Result<(), Violation> {
         disk_time: Duration::from_millis(1),
         ..Options::new(seed)
     };
+    options.objects.keys = Some(crate::front::tests::key_settings(seed));
     let cluster = sim::cluster::Cluster::start(options).await.unwrap();
     add_users(&cluster).await;
     let mut gateways = Vec::new();
@@ -117,6 +122,7 @@ pub async fn program(seed: u64) -> Result<(), Violation> {
         contents: Contents::new(),
         paused: Vec::new(),
         is_skewed: false,
+        salts: BTreeMap::new(),
         steps: Vec::new(),
     };
     let outcome = world.run().await;
@@ -323,11 +329,26 @@ impl World {
         }
 
         self.state = observed;
+        self.check_salts().await?;
         if let (Some(owner), Some(effect)) = (created, effect) {
             self.contents.insert(owner, effect.bytes);
             if let Owner::Version(_) = owner {
                 let version = self.state[step.bucket].keys[step.key][0].clone();
                 self.read(step.bucket, step.key, &version).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if two bodies of the run have had the same salt.
+    async fn check_salts(&mut self) -> Checked {
+        use meta::{Table, Tables};
+
+        let tables = checks::tables(&self.cluster).await?;
+        for (body, row) in tables.scan(Table::Envelopes, &[], &[], usize::MAX).unwrap() {
+            let salt = domain::codec::decode::<Envelope>(&row).unwrap().salt;
+            if *self.salts.entry(salt).or_insert(body.clone()) != body {
+                return Err("two bodies have the same salt".into());
             }
         }
         Ok(())

@@ -25,6 +25,8 @@ pub struct Bucket {
     pub is_shared: bool,
     pub versioning: Versioning,
     pub has_lock: bool,
+    /// Whether it has a default encryption.
+    pub is_encrypted: bool,
     /// The mode of the default retention, which lasts one day.
     pub default: Option<Mode>,
     /// The versions of each key that has any, newest first.
@@ -41,6 +43,7 @@ pub struct Version {
     pub size: Option<u64>,
     pub retention: Option<Retention>,
     pub is_held: bool,
+    pub is_encrypted: bool,
     pub tag: Option<String>,
 }
 
@@ -50,6 +53,7 @@ pub struct Upload {
     pub id: String,
     pub initiator: String,
     pub key: Name,
+    pub is_encrypted: bool,
     pub parts: BTreeMap<u16, Part>,
 }
 
@@ -119,6 +123,7 @@ async fn observe_bucket(store: &dyn Store, name: Name, found: &store::Bucket) ->
         is_shared: found.policy.is_some(),
         versioning: found.versioning,
         has_lock: found.lock.is_some(),
+        is_encrypted: found.encryption.is_some(),
         default: found.lock.and_then(|lock| Some(lock.default?.mode)),
         ..Bucket::default()
     };
@@ -141,6 +146,7 @@ async fn observe_bucket(store: &dyn Store, name: Name, found: &store::Bucket) ->
                 bucket.uploads.insert(
                     at,
                     Upload {
+                        is_encrypted: upload.envelope.is_some(),
                         id: upload.id,
                         initiator: upload.initiator,
                         key,
@@ -148,7 +154,12 @@ async fn observe_bucket(store: &dyn Store, name: Name, found: &store::Bucket) ->
                     },
                 );
             } else {
-                bucket.keys.entry(key).or_default().push(version(at, entry));
+                let mut version = version(at, entry);
+                let (_, found) = store
+                    .find(&object_name(name, key), Some(version.id()))
+                    .await?;
+                version.is_encrypted = matches!(found, store::ObjectLookup::Object(it) if it.content.envelope().is_some());
+                bucket.keys.entry(key).or_default().push(version);
             }
         }
     }
@@ -167,6 +178,7 @@ fn version(at: u64, entry: Entry) -> Version {
             has_id: object.version != VersionId::Null,
             size: Some(object.size),
             retention: object.attributes.lock.retention,
+            is_encrypted: false,
             is_held: object.attributes.lock.legal_hold == Some(true),
             tag: object.attributes.tags.first().map(|(_, it)| it.clone()),
         },

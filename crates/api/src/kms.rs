@@ -1,0 +1,76 @@
+//! The named keys of server-side encryption, as operators see them. No type here has a secret.
+
+use serde::{Deserialize, Serialize};
+
+/// All named keys, as one gateway sees them.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct NamedKeys {
+    /// The keys, by name.
+    pub keys: Vec<NamedKeyInfo>,
+    /// Whether this gateway has a file with master keys.
+    pub has_master_key: bool,
+    /// Whether the cluster secret is in the data directory, beside the data.
+    pub is_secret_with_data: bool,
+}
+
+/// A named key.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct NamedKeyInfo {
+    /// Its name.
+    pub name: String,
+    /// Whether requests can use it.
+    pub is_enabled: bool,
+    /// The number of the version for new objects.
+    pub version: u32,
+    /// When that version was created, in RFC 3339.
+    pub created_at: String,
+    /// What protects its versions.
+    pub roots: Vec<Root>,
+    /// Why this gateway cannot open one of its versions.
+    pub problem: Option<String>,
+}
+
+/// What protects a named key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[serde(rename_all = "lowercase")]
+pub enum Root {
+    /// The cluster secret.
+    Cluster,
+    /// A master key in a file.
+    File,
+}
+
+/// A change of the named keys.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[serde(tag = "action", rename_all = "lowercase", deny_unknown_fields)]
+pub enum KeyChange {
+    /// Adds a key.
+    Create {
+        /// The name of the key.
+        name: String,
+    },
+    /// Adds a version to a key.
+    Rotate {
+        /// The name of the key.
+        name: String,
+    },
+    /// Lets requests use a key again.
+    Enable {
+        /// The name of the key.
+        name: String,
+    },
+    /// Refuses all requests that need a key.
+    Disable {
+        /// The name of the key.
+        name: String,
+    },
+    /// Protects all keys with a root.
+    Rewrap {
+        /// The root.
+        root: Root,
+    },
+}

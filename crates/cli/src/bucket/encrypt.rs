@@ -1,0 +1,86 @@
+//! `kvfs bucket encrypt`: the default encryption of a bucket.
+
+use anyhow::Result;
+use clap::Args;
+use domain::encryption::{BucketEncryption, DEFAULT_KEY};
+use http::Method;
+use s3::wire::encryption;
+use serde_json::json;
+
+use super::settings;
+use crate::session::Session;
+use crate::terminal::OneLine;
+
+/// Encrypt all new objects of a bucket.
+#[derive(Args)]
+#[command(after_help = "\
+Existing objects stay as they are; a copy onto itself encrypts one. If the root of the keys is \
+lost, so are the objects: `kvfs kms list` names it.
+Examples:
+  kvfs bucket encrypt docs                  with the key `default`
+  kvfs bucket encrypt docs --key finance    with a key from `kvfs kms create`
+  kvfs bucket encrypt docs --show")]
+pub struct Encrypt {
+    /// Name of the bucket.
+    bucket: String,
+    /// Use this named key (SSE-KMS).
+    #[arg(long, value_name = "NAME", group = "action")]
+    key: Option<String>,
+    /// Stop encrypting new objects whose requests do not ask for it.
+    #[arg(long, group = "action")]
+    off: bool,
+    /// Only show the present setting.
+    #[arg(long, group = "action")]
+    show: bool,
+}
+
+impl Encrypt {
+    /// Runs the command.
+    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        let (s3, bucket) = (session.s3()?, self.bucket);
+        if self.off {
+            settings::change(&s3, Method::DELETE, &bucket, "encryption", "").await?;
+        } else if !self.show {
+            let default = BucketEncryption {
+                is_kms: self.key.is_some(),
+                key_id: self.key,
+                has_bucket_key: false,
+            };
+            settings::change(
+                &s3,
+                Method::PUT,
+                &bucket,
+                "encryption",
+                encryption::document(&default),
+            )
+            .await?;
+        }
+
+        let key = match settings::get(&s3, &bucket, "encryption").await {
+            Err(error)
+                if settings::is_missing(&error, "ServerSideEncryptionConfigurationNotFound") =>
+            {
+                None
+            }
+            document => Some(
+                encryption::parse(&document?)?
+                    .key_id
+                    .unwrap_or(DEFAULT_KEY.into()),
+            ),
+        };
+        session.show(
+            &json!({ "bucket": bucket, "key": key }),
+            |out, _| match &key {
+                Some(key) => writeln!(
+                    out,
+                    "{bucket}: encrypts new objects with the key {}",
+                    OneLine(key)
+                ),
+                None => writeln!(
+                    out,
+                    "{bucket}: encrypts only objects whose requests ask for it"
+                ),
+            },
+        )
+    }
+}

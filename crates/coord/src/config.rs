@@ -1,0 +1,82 @@
+//! The configuration of gateways. Its secrets are sealed in the log and the tables.
+
+use api::MetaError;
+use domain::config::{Config, ConfigRow, MAX_CHANGED_ROWS, SealedValue, Value};
+use meta::{Command, Reply, Tables, query};
+
+use crate::core::Core;
+use crate::seal::Purpose;
+
+impl Core {
+    /// Returns all rows, with the secrets that can be opened.
+    pub fn open_config(&self, tables: &dyn Tables) -> Result<Config, MetaError> {
+        let open = |(path, row): (String, ConfigRow)| {
+            let value = self.open_value(&path, row.value);
+            (path, row.created_ms, value)
+        };
+        Ok(Config {
+            revision: query::cluster(tables)?.map_or(0, |row| row.keys_revision),
+            rows: query::config(tables)?.into_iter().map(open).collect(),
+        })
+    }
+
+    /// Writes rows. Returns `false` if the revision is no longer `seen`.
+    pub async fn set_config(
+        &self,
+        seen: u64,
+        rows: Vec<(String, Value)>,
+    ) -> Result<bool, MetaError> {
+        let mut sealed = Vec::new();
+        for (path, Value { document, secret }) in rows {
+            let sealer = &self.settings.sealer;
+            let secret = secret.map(|it| sealer.seal(&*self.entropy, Purpose::Config, &path, &it));
+            let secret = secret.transpose().map_err(|error| MetaError::Failed {
+                reason: error.to_string(),
+            })?;
+            sealed.push((path, SealedValue { document, secret }));
+        }
+        match self
+            .propose(Command::SetConfig { seen, rows: sealed })
+            .await?
+            .1
+        {
+            Reply::More => Ok(false),
+            Reply::Refused(reason) => Err(MetaError::Outdated { reason }),
+            _ => Ok(true),
+        }
+    }
+
+    /// Seals the secrets of an earlier cluster secret with the present one. Those that cannot be
+    /// opened stay as they are, because their secret may still be found.
+    pub async fn reseal_config(&self) -> Result<(), MetaError> {
+        loop {
+            let tables = self.read().await?;
+            let seen = query::cluster(&tables)?.map_or(0, |row| row.keys_revision);
+            let is_old = |(_, row): &(String, ConfigRow)| {
+                row.value
+                    .secret
+                    .as_ref()
+                    .is_some_and(|it| !self.settings.sealer.is_current(it))
+            };
+            let old = query::config(&tables)?.into_iter().filter(is_old);
+            let opened = old.map(|(path, row)| (path.clone(), self.open_value(&path, row.value)));
+            let opened = opened.filter(|(_, value)| value.secret.is_some());
+            let rows: Vec<_> = opened.take(MAX_CHANGED_ROWS).collect();
+            drop(tables);
+            if rows.is_empty() {
+                return Ok(());
+            }
+            self.set_config(seen, rows).await?;
+        }
+    }
+
+    fn open_value(&self, path: &str, SealedValue { document, secret }: SealedValue) -> Value {
+        let secret = secret.and_then(|sealed| {
+            let opened = self.settings.sealer.open(Purpose::Config, path, &sealed);
+            opened
+                .inspect_err(|error| tracing::error!(path, %error, "a secret cannot be opened"))
+                .ok()
+        });
+        Value { document, secret }
+    }
+}

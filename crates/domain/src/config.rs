@@ -1,0 +1,60 @@
+//! Configuration: small documents that change rarely, and that every gateway needs.
+//!
+//! A row has a path such as `kms/default/1`, a JSON document, and perhaps a secret. The state
+//! machine reads neither. A change names the revision that its author has read, and is refused if
+//! there was another change since then.
+
+use serde::{Deserialize, Serialize};
+
+use crate::secret::Sealed;
+
+/// The most rows. With [`MAX_ROW_BYTES`], the table has at most 16 MiB.
+pub const MAX_ROWS: usize = 4096;
+
+/// The most bytes of the path, the document and the sealed secret of a row.
+pub const MAX_ROW_BYTES: usize = 4096;
+
+/// The most rows in one change.
+pub const MAX_CHANGED_ROWS: usize = 256;
+
+/// A row as it is stored.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConfigRow {
+    /// Wall clock when its path was first written, in milliseconds.
+    pub created_ms: u64,
+    /// Its content.
+    pub value: SealedValue,
+}
+
+/// The content of a row, in the log and the tables.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SealedValue {
+    /// JSON for gateways.
+    pub document: Vec<u8>,
+    /// Its secret, sealed with its path as the name.
+    pub secret: Option<Sealed>,
+}
+
+/// The content of a row, between a gateway and a coordinator. Its debug output hides the secret.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Value {
+    /// JSON for gateways.
+    pub document: Vec<u8>,
+    /// Its secret. In a response, `None` also stands for one that the coordinator cannot open.
+    pub secret: Option<Vec<u8>>,
+}
+
+impl std::fmt::Debug for Value {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&String::from_utf8_lossy(&self.document))
+    }
+}
+
+/// All rows, as a gateway gets them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Config {
+    /// The revision of the keys when they were read.
+    pub revision: u64,
+    /// Path, [`ConfigRow::created_ms`] and content of each row, in the order of the paths.
+    pub rows: Vec<(String, u64, Value)>,
+}

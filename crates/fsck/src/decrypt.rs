@@ -1,0 +1,48 @@
+//! Decrypts a body, as `docs/internals/encryption-format.md` describes it.
+
+use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
+use aws_lc_rs::hmac;
+
+/// A packet with its tag, in bytes.
+const PACKET: usize = 65_536 + 16;
+
+/// Takes the stored bytes of one body, in order.
+pub(crate) struct Decryptor {
+    key: LessSafeKey,
+    number: u128,
+    rest: Vec<u8>,
+}
+
+impl Decryptor {
+    pub fn new(parent: &[u8; 32], salt: &[u8; 32]) -> Self {
+        // These are the two steps of HKDF, for one block.
+        let mac =
+            |key: &[u8], bytes: &[u8]| hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), bytes);
+        let key = mac(mac(salt, parent).as_ref(), b"kvfs body key\x01");
+        let key = UnboundKey::new(&AES_256_GCM, key.as_ref()).expect("32 bytes");
+        Self {
+            key: LessSafeKey::new(key),
+            number: 0,
+            rest: Vec::new(),
+        }
+    }
+
+    /// Returns the plaintext of the packets that are complete with `bytes`. `None` if a tag is
+    /// wrong.
+    pub fn push(&mut self, bytes: &[u8], is_last: bool) -> Option<Vec<u8>> {
+        self.rest.extend_from_slice(bytes);
+        let whole = if is_last {
+            self.rest.len()
+        } else {
+            self.rest.len() / PACKET * PACKET
+        };
+        let mut plain = Vec::with_capacity(whole);
+        for packet in self.rest[..whole].chunks_mut(PACKET) {
+            let nonce = Nonce::try_assume_unique_for_key(&self.number.to_be_bytes()[4..]).ok()?;
+            plain.extend_from_slice(self.key.open_in_place(nonce, Aad::empty(), packet).ok()?);
+            self.number += 1;
+        }
+        self.rest.drain(..whole);
+        Some(plain)
+    }
+}

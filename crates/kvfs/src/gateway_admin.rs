@@ -1,0 +1,137 @@
+//! The endpoints of the admin API that a gateway serves, because coordinators neither decode the
+//! settings of buckets nor have master keys.
+//!
+//! `kvfs keys create` warns with the rights of a name, because a new user gets those of an earlier
+//! one with the same name. The ACLs of single objects are not searched.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use api::endpoints::responses::{Failure, Rights};
+use api::endpoints::{CHANGE_NAMED_KEYS, NAMED_KEYS, RIGHTS};
+use api::kms::{NamedKeyInfo, NamedKeys, Root};
+use axum::body::Bytes;
+use axum::extract::{RawQuery, Request, State};
+use axum::http::StatusCode;
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use bootstrap::Secret;
+use objects::encryption::{Keyring, NamedKey};
+use objects::{ObjectError, Objects};
+use s3::cluster::Cluster;
+use s3::wire::query;
+
+use crate::bearer;
+use crate::path_router::PathRouter;
+
+/// All paths of the administration give this response, so it does not show which of them exist.
+const NO_TOKEN: &str = "the admin token is missing or wrong: send `Authorization: Bearer TOKEN`";
+
+/// What the endpoints use.
+#[derive(Clone)]
+pub struct Service {
+    pub store: Arc<Cluster>,
+    pub objects: Objects,
+    /// Whether the cluster secret is in the data directory.
+    pub is_secret_with_data: bool,
+}
+
+/// Adds the paths to a gateway that has an admin token. Call it before the other paths of the
+/// administration are added.
+pub fn add(front: PathRouter, service: Service, token: Option<&Secret>) -> PathRouter {
+    let Some(token) = token.cloned() else {
+        return front;
+    };
+    let router = Router::new()
+        .route(RIGHTS.route.path, get(rights))
+        .route(NAMED_KEYS.route.path, get(named_keys))
+        .route(CHANGE_NAMED_KEYS.route.path, post(change_named_keys))
+        .layer(from_fn_with_state(token, admin_only))
+        .with_state(service);
+    front
+        .with(RIGHTS.route.path, router.clone())
+        .with(NAMED_KEYS.route.path, router)
+}
+
+async fn admin_only(State(token): State<Secret>, request: Request, next: Next) -> Response {
+    if !bearer::has_token(request.headers(), &token) {
+        return refusal(StatusCode::UNAUTHORIZED, NO_TOKEN);
+    }
+    next.run(request).await
+}
+
+async fn rights(State(service): State<Service>, RawQuery(query): RawQuery) -> Response {
+    let user = query::raw_pairs(query.as_deref().unwrap_or_default())
+        .find_map(|(name, value)| (name == "user").then(|| query::decode(value)));
+    let Some(user) = user.and_then(|user| String::from_utf8(user).ok()) else {
+        return refusal(StatusCode::BAD_REQUEST, "expected ?user=NAME");
+    };
+
+    match service.store.buckets_naming(&user).await {
+        Ok(buckets) => Json(Rights { buckets }).into_response(),
+        Err(error) => refusal(error.code.status(), &error.message),
+    }
+}
+
+async fn named_keys(State(service): State<Service>) -> Response {
+    service.show(service.objects.keyring(true).await)
+}
+
+async fn change_named_keys(State(service): State<Service>, body: Bytes) -> Response {
+    let change = match serde_json::from_slice(&body) {
+        Ok(change) => change,
+        Err(error) => {
+            let example = CHANGE_NAMED_KEYS.route.example;
+            return refusal(
+                StatusCode::BAD_REQUEST,
+                &format!("expected a JSON body like {example}: {error}"),
+            );
+        }
+    };
+    let changed = service.objects.change_keys(&change).await;
+    if changed.is_ok() {
+        tracing::info!(?change, "the named keys were changed");
+    }
+    service.show(changed)
+}
+
+impl Service {
+    fn show(&self, keyring: Result<Arc<Keyring>, ObjectError>) -> Response {
+        let settings = self.objects.settings().keys.as_ref();
+        match keyring {
+            Ok(keyring) => Json(NamedKeys {
+                keys: keyring.keys.iter().filter_map(info).collect(),
+                has_master_key: settings.is_some_and(|it| it.root() == Root::File),
+                is_secret_with_data: self.is_secret_with_data,
+            })
+            .into_response(),
+            // 403 would mean that the token is wrong.
+            Err(error @ ObjectError::Key(_)) => refusal(StatusCode::CONFLICT, &error.to_string()),
+            Err(error) => refusal(error.code().answer().0, &error.to_string()),
+        }
+    }
+}
+
+fn info((name, key): (&String, &NamedKey)) -> Option<NamedKeyInfo> {
+    let (version, newest) = key.versions.last_key_value()?;
+    let roots: BTreeSet<_> = key.versions.values().map(|it| it.root).collect();
+    Some(NamedKeyInfo {
+        name: name.clone(),
+        is_enabled: !key.is_disabled,
+        version: *version,
+        created_at: domain::timestamp::rfc3339(newest.created_ms),
+        roots: roots.into_iter().collect(),
+        problem: key
+            .versions
+            .values()
+            .find_map(|it| it.bytes.err())
+            .map(Into::into),
+    })
+}
+
+fn refusal(status: StatusCode, message: &str) -> Response {
+    let error = message.into();
+    (status, Json(Failure { error })).into_response()
+}

@@ -1,0 +1,124 @@
+//! Encrypted bodies. The state machine has no key, and checks these rules for both APIs:
+//!
+//! - A bucket with a default encryption gets no version and no part in plaintext.
+//! - An envelope names a key that exists, so a restore of the metadata has both or neither.
+//! - No gateway has a lease that would serve ciphertext.
+//!
+//! Like the lock, the default is copied from the JSON of a bucket's settings to a row of its own.
+
+use domain::change::{NewBody, Refusal};
+use domain::encryption::{BucketEncryption, Envelope, Parent, key_path};
+use domain::level::ENCRYPTION_LEVEL;
+use domain::{BucketName, LogPosition};
+use serde::Deserialize;
+
+use crate::command::Reply;
+use crate::machine::{self, CommandError, Machine};
+use crate::tables::{StorageError, Table, Tables};
+use crate::{keys, query};
+
+/// Returns the envelope of a body, if it is encrypted.
+pub fn envelope(tables: &dyn Tables, body: LogPosition) -> Result<Option<Envelope>, StorageError> {
+    machine::get(tables, Table::Envelopes, &keys::position(body))
+}
+
+/// Returns the default encryption of a bucket, if it has one.
+pub fn bucket_encryption(
+    tables: &dyn Tables,
+    bucket: &BucketName,
+) -> Result<Option<BucketEncryption>, StorageError> {
+    machine::get(tables, Table::Settings, &keys::bucket_encryption(bucket))
+}
+
+/// The document of a bucket's settings, without the other fields.
+#[derive(Deserialize)]
+struct Settings {
+    encryption: Option<BucketEncryption>,
+}
+
+impl Machine<'_> {
+    /// Copies the default encryption from the new settings of a bucket. Empty ones have none.
+    pub(crate) fn set_encryption(
+        &mut self,
+        bucket: &BucketName,
+        attributes: &[u8],
+    ) -> Result<(), CommandError> {
+        if query::level(&*self.tables)? < ENCRYPTION_LEVEL {
+            return Ok(());
+        }
+        let settings = serde_json::from_slice::<Settings>(attributes).ok();
+        let wanted = settings.and_then(|it| it.encryption);
+        if wanted == bucket_encryption(&*self.tables, bucket)? {
+            return Ok(());
+        }
+        let key = keys::bucket_encryption(bucket);
+        match wanted {
+            Some(wanted) => self.put(Table::Settings, &key, &wanted)?,
+            None => self.delete(Table::Settings, &key)?,
+        }
+        // Gateways then forget the buckets that they know, before they write more plaintext.
+        self.keys_changed().map(drop)
+    }
+
+    /// Checks that `body` may be written to `bucket`.
+    pub(crate) fn check_encryption(
+        &mut self,
+        bucket: &BucketName,
+        body: &NewBody,
+    ) -> Result<(), CommandError> {
+        let is_plain = match body {
+            NewBody::Encrypted { envelope, .. } => return self.check_envelope(envelope),
+            _ if bucket_encryption(&*self.tables, bucket)?.is_none() => return Ok(()),
+            NewBody::Share(id) => {
+                self.body(*id)?.is_some() && envelope(&*self.tables, *id)?.is_none()
+            }
+            _ => true,
+        };
+        if is_plain {
+            return Err(Refusal::NotEncrypted.into());
+        }
+        Ok(())
+    }
+
+    fn check_envelope(&mut self, envelope: &Envelope) -> Result<(), CommandError> {
+        if let Parent::Named { name, version, .. } = &envelope.parent {
+            let path = key_path(name, *version);
+            if self.tables.get(Table::Config, path.as_bytes())?.is_none() {
+                let why = format!("the metadata have no key {path}; try again");
+                return Err(Refusal::CannotEncrypt { why }.into());
+            }
+        }
+        match self.require_gateways(ENCRYPTION_LEVEL)? {
+            Reply::Refused(why) => Err(Refusal::CannotEncrypt { why }.into()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Writes the body of a version or a part with `complete`, and then its envelope, if it has
+    /// one. `size` is the length of its plaintext.
+    pub(crate) fn with_envelope(
+        &mut self,
+        body: &NewBody,
+        size: u64,
+        complete: impl FnOnce(
+            &mut Self,
+            &NewBody,
+            Option<&Envelope>,
+        ) -> Result<LogPosition, CommandError>,
+    ) -> Result<LogPosition, CommandError> {
+        let NewBody::Encrypted { envelope, content } = body else {
+            return complete(self, body, None);
+        };
+        if envelope.plain_bytes != size {
+            return Err(Refusal::BodyDiffers {
+                body: self.at,
+                found: envelope.plain_bytes,
+                said: size,
+            }
+            .into());
+        }
+        let id = complete(self, &content.clone().into(), Some(envelope))?;
+        self.put(Table::Envelopes, &keys::position(id), &**envelope)?;
+        Ok(id)
+    }
+}

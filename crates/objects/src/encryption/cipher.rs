@@ -1,0 +1,46 @@
+//! Encrypts and decrypts the packets of one body, with AES-256-GCM.
+//!
+//! The nonce is the number of the packet, so packets cannot be exchanged. GCM is broken if a key
+//! and a nonce are used twice. So each attempt to write a body draws a new salt, and has a new key.
+
+use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
+use aws_lc_rs::hkdf;
+use domain::encryption::Salt;
+
+/// The key of one body.
+pub struct BodyKey(LessSafeKey);
+
+impl BodyKey {
+    /// Derives it with HKDF-SHA-256.
+    pub fn derive(parent: &[u8], salt: &Salt) -> Self {
+        let secret = hkdf::Salt::new(hkdf::HKDF_SHA256, salt).extract(parent);
+        let key = secret.expand(&[b"kvfs body key"], &AES_256_GCM);
+        Self(LessSafeKey::new(UnboundKey::from(
+            key.expect("32 bytes are within HKDF's limit"),
+        )))
+    }
+
+    /// Encrypts a packet in place, and appends its tag.
+    pub fn seal(&self, number: u64, packet: &mut Vec<u8>) {
+        let sealed = self
+            .0
+            .seal_in_place_append_tag(nonce(number), Aad::empty(), packet);
+        sealed.expect("a packet is within GCM's limit");
+    }
+
+    /// Decrypts a packet, and removes its tag. Returns `None` if the tag is wrong.
+    pub fn open(&self, number: u64, mut packet: Vec<u8>) -> Option<Vec<u8>> {
+        let plain = self
+            .0
+            .open_in_place(nonce(number), Aad::empty(), &mut packet);
+        let length = plain.ok()?.len();
+        packet.truncate(length);
+        Some(packet)
+    }
+}
+
+fn nonce(number: u64) -> Nonce {
+    let mut nonce = [0; 12];
+    nonce[4..].copy_from_slice(&number.to_be_bytes());
+    Nonce::assume_unique_for_key(nonce)
+}

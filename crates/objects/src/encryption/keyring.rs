@@ -1,0 +1,308 @@
+//! The named keys, and their rows in the configuration.
+//!
+//! `kms/NAME/VERSION` has a version of a key. With the cluster secret as its root, the key is the
+//! secret of the row, which the coordinator seals. With a master key, the gateway encrypts it into
+//! the document, so no coordinator ever sees it. `kms/NAME` says whether the key is enabled.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use api::Entropy;
+use api::kms::Root;
+use domain::config::{Config, Value};
+use domain::encryption::{Salt, key_path};
+use domain::id::{hex, unhex};
+use serde::{Deserialize, Serialize};
+
+use super::cipher::BodyKey;
+
+/// The shortest master key, in bytes.
+const MIN_MASTER_BYTES: usize = 32;
+
+/// What a gateway needs to encrypt.
+#[derive(Clone)]
+pub struct KeySettings {
+    /// The source of salts and keys.
+    pub entropy: Arc<dyn Entropy>,
+    /// The root of new keys, if it is not the cluster secret.
+    pub master_keys: MasterKeys,
+    /// Whether each new bucket gets a default encryption.
+    pub encrypts_new_buckets: bool,
+}
+
+impl std::fmt::Debug for KeySettings {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "({} master keys)", self.master_keys.0.len())
+    }
+}
+
+/// The keys in a file. The first one encrypts, and all decrypt.
+#[derive(Clone, Default)]
+pub struct MasterKeys(Vec<Vec<u8>>);
+
+impl MasterKeys {
+    /// Parses a file with one key in each line, or with 32 raw bytes. Lines that are empty or begin
+    /// with `#` are skipped.
+    pub fn parse(file: &[u8]) -> Result<Self, String> {
+        let is_text =
+            |text: &&str| !text.contains(|it: char| it.is_control() && !it.is_whitespace());
+        let Some(text) = std::str::from_utf8(file).ok().filter(is_text) else {
+            if file.len() == MIN_MASTER_BYTES {
+                return Ok(Self(vec![file.to_vec()]));
+            }
+            return Err("it is neither UTF-8 text nor 32 raw bytes".into());
+        };
+        let lines = text
+            .trim_start_matches('\u{feff}')
+            .split(['\n', '\r'])
+            .map(str::trim);
+        let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
+        let keys: Vec<Vec<u8>> = lines.map(Into::into).collect();
+        if keys.is_empty() || keys.iter().any(|key| key.len() < MIN_MASTER_BYTES) {
+            return Err(
+                "expected lines of at least 32 characters, as `openssl rand -hex 32` writes one"
+                    .into(),
+            );
+        }
+        Ok(Self(keys))
+    }
+
+    /// Returns the keys, the first one first.
+    pub fn all(&self) -> impl Iterator<Item = &[u8]> {
+        self.0.iter().map(Vec::as_slice)
+    }
+}
+
+/// Why a key cannot be used.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum KeyError {
+    /// No key has this name.
+    #[error("there is no key {0:?}; `kvfs kms create` adds one")]
+    Unknown(String),
+    /// An operator has disabled it.
+    #[error("the key {0:?} is disabled")]
+    Disabled(String),
+    /// Its root is missing or wrong.
+    #[error("the key {0:?} cannot be opened: {1}")]
+    Locked(String, &'static str),
+    /// The request has no client's key, or another one.
+    #[error(
+        "the object is encrypted with a key of the client (SSE-C); read it over S3 with that key"
+    )]
+    OfClient,
+    /// The change of a key is not possible.
+    #[error("{0}")]
+    Refused(String),
+}
+
+/// The named keys.
+#[derive(Clone, Default)]
+pub struct Keyring {
+    /// The revision at which they were read.
+    pub revision: u64,
+    /// Whether the configuration has any row. Then no gateway without encryption has a lease.
+    pub is_required: bool,
+    /// The keys by name.
+    pub keys: BTreeMap<String, NamedKey>,
+}
+
+/// A named key.
+#[derive(Clone, Default)]
+pub struct NamedKey {
+    /// Whether requests that need it are refused.
+    pub is_disabled: bool,
+    /// Its versions by number. The last one encrypts new objects.
+    pub versions: BTreeMap<u32, Version>,
+}
+
+/// A version of a named key.
+#[derive(Clone)]
+pub struct Version {
+    /// Wall clock at its creation, in milliseconds.
+    pub created_ms: u64,
+    /// What protects it.
+    pub root: Root,
+    /// Its bytes, or why they cannot be opened.
+    pub bytes: Result<[u8; 32], &'static str>,
+}
+
+/// The document of both kinds of rows.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Document {
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    disabled: bool,
+    /// With a master key as the root: a salt, and the key as a body of one packet, in hex.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    wrapped: Option<String>,
+}
+
+impl Keyring {
+    /// Opens the keys in `config`.
+    pub fn open(config: Config, masters: &MasterKeys) -> Self {
+        let is_required = !config.rows.is_empty();
+        let mut keys = BTreeMap::<String, NamedKey>::new();
+        for (path, created_ms, value) in config.rows {
+            let Some(rest) = path.strip_prefix("kms/") else {
+                continue;
+            };
+            // A document that cannot be read gives a version that cannot be opened.
+            let document: Document = serde_json::from_slice(&value.document).unwrap_or_default();
+            let (name, number) = rest.split_once('/').unwrap_or((rest, ""));
+            let key = keys.entry(name.into()).or_default();
+            let Ok(number) = number.parse() else {
+                key.is_disabled = document.disabled;
+                continue;
+            };
+            let (root, bytes) = match document.wrapped {
+                Some(wrapped) => (Root::File, unwrap(&wrapped, masters)),
+                None => {
+                    let bytes = value.secret.and_then(|it| it.try_into().ok());
+                    (Root::Cluster, bytes.ok_or("it needs the cluster secret that has sealed it, also as KVFS_OLD_CLUSTER_SECRET"))
+                }
+            };
+            key.versions.insert(
+                number,
+                Version {
+                    created_ms,
+                    root,
+                    bytes,
+                },
+            );
+        }
+        Self {
+            revision: config.revision,
+            is_required,
+            keys,
+        }
+    }
+
+    /// Returns the number and the bytes of a version of an enabled key, by default the newest.
+    pub fn key(&self, name: &str, version: Option<u32>) -> Result<(u32, [u8; 32]), KeyError> {
+        let unknown = || KeyError::Unknown(name.chars().take(80).collect());
+        let key = self.keys.get(name).ok_or_else(unknown)?;
+        if key.is_disabled {
+            return Err(KeyError::Disabled(name.into()));
+        }
+        let found = match version {
+            Some(version) => key.versions.get_key_value(&version),
+            None => key.versions.last_key_value(),
+        };
+        let (number, version) = found.ok_or_else(unknown)?;
+        let bytes = version
+            .bytes
+            .map_err(|why| KeyError::Locked(name.into(), why))?;
+        Ok((*number, bytes))
+    }
+
+    /// Returns the error of the first enabled key that cannot be opened.
+    pub fn problem(&self) -> Option<KeyError> {
+        let mut enabled = self.keys.iter().filter(|(_, key)| !key.is_disabled);
+        enabled.find_map(|(name, key)| {
+            let why = key.versions.values().find_map(|it| it.bytes.err())?;
+            Some(KeyError::Locked(name.clone(), why))
+        })
+    }
+}
+
+impl KeySettings {
+    /// Returns 32 random bytes, for a salt or a key.
+    pub(crate) fn draw(&self) -> [u8; 32] {
+        let mut bytes = [0; 32];
+        self.entropy.fill(&mut bytes);
+        bytes
+    }
+
+    /// Returns the root of new keys.
+    pub fn root(&self) -> Root {
+        if self.master_keys.0.is_empty() {
+            Root::Cluster
+        } else {
+            Root::File
+        }
+    }
+
+    /// Returns the row of a version of a key.
+    pub(crate) fn version_row(
+        &self,
+        (name, number): (&str, u32),
+        bytes: [u8; 32],
+        root: Root,
+    ) -> Result<(String, Value), KeyError> {
+        let mut document = Document::default();
+        if root == Root::File {
+            let missing = || KeyError::Refused("this gateway has no MASTER_KEY_FILE".into());
+            let master = self.master_keys.all().next().ok_or_else(missing)?;
+            let (salt, mut packet) = (self.draw(), bytes.to_vec());
+            BodyKey::derive(master, &salt).seal(0, &mut packet);
+            document.wrapped = Some(hex(&salt) + &hex(&packet));
+        }
+        let secret = (root == Root::Cluster).then(|| bytes.to_vec());
+        Ok((key_path(name, number), document.into_value(secret)))
+    }
+
+    /// Returns a row that only shows that encryption is in use. SSE-C has no other.
+    pub(crate) fn required_row() -> (String, Value) {
+        ("encryption".into(), Document::default().into_value(None))
+    }
+
+    /// Returns the row that enables or disables a key.
+    pub(crate) fn state_row(name: &str, disabled: bool) -> (String, Value) {
+        let document = Document {
+            disabled,
+            wrapped: None,
+        };
+        (format!("kms/{name}"), document.into_value(None))
+    }
+}
+
+impl Document {
+    fn into_value(self, secret: Option<Vec<u8>>) -> Value {
+        let document = serde_json::to_vec(&self).expect("it has only simple fields");
+        Value { document, secret }
+    }
+}
+
+fn unwrap(wrapped: &str, masters: &MasterKeys) -> Result<[u8; 32], &'static str> {
+    if masters.0.is_empty() {
+        return Err("it needs a master key, and no MASTER_KEY_FILE is set");
+    }
+    let mut bytes = [0; 80];
+    if !unhex(wrapped, &mut bytes) {
+        return Err("its row is damaged");
+    }
+    let (salt, packet): (&Salt, _) = bytes.split_first_chunk().expect("80 bytes");
+    let open = |master| {
+        BodyKey::derive(master, salt)
+            .open(0, packet.to_vec())?
+            .try_into()
+            .ok()
+    };
+    masters
+        .all()
+        .find_map(open)
+        .ok_or("the MASTER_KEY_FILE lacks its master key")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_of_master_keys_are_read_as_people_save_them() {
+        let key = "0123456789abcdef0123456789abcdef";
+        let keys = |file: &[u8]| MasterKeys::parse(file).map(|it| it.0);
+        for file in [
+            key.to_string(),
+            format!("\u{feff}{key}\r\n"),
+            format!("# {key}x\n\n {key} \n"),
+        ] {
+            assert_eq!(keys(file.as_bytes()), Ok(vec![key.into()]), "{file:?}");
+        }
+        assert_eq!(keys(&[0xff; 32]), Ok(vec![vec![0xff; 32]]));
+        let utf16: Vec<u8> = key.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for file in [&b""[..], b"# only a comment", b"short\n", &utf16] {
+            assert!(keys(file).is_err(), "{file:?}");
+        }
+    }
+}

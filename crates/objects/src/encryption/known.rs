@@ -1,0 +1,41 @@
+//! A gateway's copy of the named keys.
+
+use std::sync::Arc;
+
+use api::reads::{Read, ReadResponse};
+use api::{MetaError, Metadata};
+
+use super::keyring::{KeySettings, Keyring};
+
+/// A gateway's copy of the keys.
+#[derive(Clone)]
+pub(crate) struct KnownKeys {
+    /// The generation and the revision in the view before they were read.
+    pub view: (u64, u64),
+    pub keyring: Arc<Keyring>,
+}
+
+impl KnownKeys {
+    /// Reads the keys.
+    pub async fn read(
+        meta: &dyn Metadata,
+        view: (u64, u64),
+        settings: &KeySettings,
+    ) -> Result<Self, MetaError> {
+        match meta.read(&Read::Config).await? {
+            ReadResponse::Config(config) => Ok(Self {
+                view,
+                keyring: Arc::new(Keyring::open(config, &settings.master_keys)),
+            }),
+            other => Err(MetaError::Failed {
+                reason: format!("the keys were answered with {other:?}"),
+            }),
+        }
+    }
+
+    /// Returns whether they are at least as new as this view. A restore begins a new generation,
+    /// in which the same name can stand for another key.
+    pub fn is_current(&self, (generation, revision): (u64, u64)) -> bool {
+        self.view.0 == generation && revision <= self.view.1.max(self.keyring.revision)
+    }
+}

@@ -1,0 +1,326 @@
+//! Finds the keys of requests, and changes named keys.
+//!
+//! The gateway keeps a copy of the keys, and reads them again when the view has a later revision. A
+//! change names the revision that it is based on. So of two gateways that create `default` at once,
+//! one fails, reads again, and uses the key of the other. A key is used only after its commit.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::kms::KeyChange;
+use api::reads::{Read, ReadResponse};
+use domain::BucketName;
+use domain::change::{Change, Refusal};
+use domain::config::{MAX_CHANGED_ROWS, Value};
+use domain::encryption::{
+    BucketEncryption, Cipher, ClientKey, DEFAULT_KEY, Encryption, Envelope, Parent,
+};
+use domain::secret::is_key_name;
+use domain::version::Versioning;
+use futures_util::future::BoxFuture;
+
+use crate::encryption::{KeyError, KeySettings, Keyring, KnownKeys};
+use crate::error::ObjectError;
+use crate::service::Objects;
+
+/// Each attempt fails only if another change of keys has succeeded.
+const ATTEMPTS: usize = 20;
+
+/// Returns the rows to write, from the present keys.
+type Plan<'a> =
+    dyn Fn(&Keyring, &KeySettings) -> Result<Vec<(String, Value)>, KeyError> + Sync + 'a;
+
+impl Objects {
+    /// Returns the named keys. With `is_fresh`, they contain all changes that were acknowledged.
+    pub fn keyring(&self, is_fresh: bool) -> BoxFuture<'_, Result<Arc<Keyring>, ObjectError>> {
+        Box::pin(async move {
+            let view = self.view();
+            let view = (view.generation, view.keys_revision);
+            let known = self.inner.keys.lock().clone();
+            if let Some(known) = known.filter(|it| !is_fresh && it.is_current(view)) {
+                return Ok(known.keyring);
+            }
+            let settings = self.key_settings()?;
+            let read = self
+                .retrying(|| KnownKeys::read(&*self.inner.meta, view, settings))
+                .await?;
+            let mut known = self.inner.keys.lock();
+            let age = |it: &KnownKeys| (it.view.0, it.keyring.revision, it.view.1);
+            if known.as_ref().is_none_or(|known| age(known) <= age(&read)) {
+                *known = Some(read.clone());
+            }
+            Ok(read.keyring)
+        })
+    }
+
+    /// Keeps the keys up to date for [`Self::not_ready`], until it is dropped.
+    pub fn follow_named_keys(&self) -> BoxFuture<'static, ()> {
+        let objects = self.clone();
+        Box::pin(async move {
+            let mut views = objects.views();
+            loop {
+                if let Err(error) = objects.keyring(false).await {
+                    tracing::debug!(%error, "failed to fetch the named keys, will retry");
+                }
+                // After an error, or without news, the next look is a second later.
+                tokio::time::timeout(Duration::from_secs(1), views.changed())
+                    .await
+                    .ok();
+            }
+        })
+    }
+
+    /// Changes the named keys. Returns them afterwards.
+    pub fn change_keys<'a>(
+        &'a self,
+        change: &'a KeyChange,
+    ) -> BoxFuture<'a, Result<Arc<Keyring>, ObjectError>> {
+        Box::pin(async move {
+            self.change_rows(&|keyring, settings| rows_of(change, keyring, settings))
+                .await
+        })
+    }
+
+    async fn change_rows(&self, plan: &Plan<'_>) -> Result<Arc<Keyring>, ObjectError> {
+        let settings = self.key_settings()?;
+        for _ in 0..ATTEMPTS {
+            let keyring = self.keyring(true).await?;
+            if self
+                .write_rows(keyring.revision, &plan(&keyring, settings)?)
+                .await?
+            {
+                return self.keyring(true).await;
+            }
+        }
+        Err(ObjectError::NotReady("the keys change all the time".into()))
+    }
+
+    /// Fails unless all coordinators and gateways know encryption, and keeps older ones out.
+    pub fn require_encryption(&self) -> BoxFuture<'_, Result<(), ObjectError>> {
+        Box::pin(async move {
+            // A first key has done that, and so does any other change of the configuration.
+            if !self.keyring(false).await?.is_required {
+                self.change_rows(&|_, _| Ok(vec![KeySettings::required_row()]))
+                    .await?;
+            }
+            Ok(())
+        })
+    }
+
+    /// Each row is valid by itself, so a long change can be made in steps.
+    async fn write_rows(
+        &self,
+        revision: u64,
+        rows: &[(String, Value)],
+    ) -> Result<bool, ObjectError> {
+        for (seen, rows) in (revision..).zip(rows.chunks(MAX_CHANGED_ROWS)) {
+            if !self
+                .retrying(|| self.inner.meta.set_config(seen, rows.to_vec()))
+                .await?
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Returns the envelope of a new body without its length, and its parent key.
+    pub fn new_envelope<'a>(
+        &'a self,
+        encryption: &'a Encryption,
+    ) -> BoxFuture<'a, Result<(Envelope, [u8; 32]), ObjectError>> {
+        Box::pin(async move {
+            let salt = self.key_settings()?.draw();
+            let named = async |name: &str, is_kms| {
+                let (version, key) = self.newest_key(name).await?;
+                let name = name.to_string();
+                Ok::<_, ObjectError>((
+                    Parent::Named {
+                        name,
+                        version,
+                        is_kms,
+                    },
+                    key,
+                ))
+            };
+            let (parent, key) = match encryption {
+                Encryption::Managed => named(DEFAULT_KEY, false).await?,
+                Encryption::Named(name) => named(name, true).await?,
+                Encryption::Client(key) => (
+                    Parent::Client {
+                        check: key.check(&salt),
+                    },
+                    key.0,
+                ),
+            };
+            let envelope = Envelope {
+                cipher: Cipher::AesGcmPackets,
+                parent,
+                salt,
+                plain_bytes: 0,
+            };
+            Ok((envelope, key))
+        })
+    }
+
+    /// Returns the parent key of a body. `client` is the key in the request, if it has one.
+    pub(crate) async fn parent_key(
+        &self,
+        envelope: &Envelope,
+        client: Option<&ClientKey>,
+    ) -> Result<[u8; 32], ObjectError> {
+        if let Parent::Named { name, version, .. } = &envelope.parent {
+            return Ok(self.named_key(name, Some(*version)).await?.1);
+        }
+        match Encryption::of(envelope, client) {
+            Some(Encryption::Client(key)) => Ok(key.0),
+            _ => Err(KeyError::OfClient.into()),
+        }
+    }
+
+    /// Returns the encryption of a put of the native API. Creates its bucket if that should be
+    /// encrypted. A store without keys has no such bucket, and is not asked.
+    pub(crate) fn default_encryption<'a>(
+        &'a self,
+        bucket: &'a BucketName,
+        make_bucket: bool,
+    ) -> BoxFuture<'a, Result<Option<Encryption>, ObjectError>> {
+        Box::pin(async move {
+            let makes = make_bucket && self.encrypts_new(bucket);
+            if !makes
+                && (self.settings().keys.is_none() || self.keyring(false).await?.keys.is_empty())
+            {
+                return Ok(None);
+            }
+            loop {
+                match self
+                    .read_metadata(&Read::BucketEncryption(bucket.clone()))
+                    .await?
+                {
+                    ReadResponse::BucketEncryption(Some(found)) => {
+                        return Ok(found.map(|it| it.encryption()));
+                    }
+                    _ if !makes => return Ok(None),
+                    _ => match self.create_encrypted(bucket).await {
+                        Err(ObjectError::Refused(Refusal::BucketExists { .. })) => {}
+                        created => return created.map(|()| Some(Encryption::Managed)),
+                    },
+                }
+            }
+        })
+    }
+
+    /// Returns whether a new bucket gets a default encryption.
+    pub fn encrypts_new(&self, bucket: &BucketName) -> bool {
+        let is_set = self
+            .settings()
+            .keys
+            .as_ref()
+            .is_some_and(|it| it.encrypts_new_buckets);
+        is_set && bucket.as_str() != domain::names::SELF_CHECK_BUCKET
+    }
+
+    /// Creates a bucket whose only setting is SSE-S3.
+    pub(crate) async fn create_encrypted(&self, bucket: &BucketName) -> Result<(), ObjectError> {
+        self.newest_key(DEFAULT_KEY).await?;
+        let settings = serde_json::json!({ "encryption": BucketEncryption::default() });
+        let change = Change::SetBucket {
+            bucket: bucket.clone(),
+            seen: None,
+            versioning: Versioning::Never,
+            attributes: settings.to_string().into_bytes(),
+        };
+        self.commit(change).await.map(drop)
+    }
+
+    /// Returns the newest version of a key. Creates [`DEFAULT_KEY`], and no other.
+    async fn newest_key(&self, name: &str) -> Result<(u32, [u8; 32]), ObjectError> {
+        match self.named_key(name, None).await {
+            Err(ObjectError::Key(KeyError::Unknown(_))) if name == DEFAULT_KEY => {
+                let created = self
+                    .change_keys(&KeyChange::Create { name: name.into() })
+                    .await;
+                // Another gateway may have been faster.
+                self.named_key(name, None)
+                    .await
+                    .map_err(|error| created.err().unwrap_or(error))
+            }
+            found => found,
+        }
+    }
+
+    /// Reads the keys again before it fails, because the view can be a moment late.
+    async fn named_key(
+        &self,
+        name: &str,
+        version: Option<u32>,
+    ) -> Result<(u32, [u8; 32]), ObjectError> {
+        match self.keyring(false).await?.key(name, version) {
+            Ok(found) => Ok(found),
+            Err(_) => Ok(self.keyring(true).await?.key(name, version)?),
+        }
+    }
+
+    fn key_settings(&self) -> Result<&KeySettings, KeyError> {
+        let missing = || KeyError::Refused("this gateway cannot encrypt".into());
+        self.settings().keys.as_ref().ok_or_else(missing)
+    }
+}
+
+/// Returns the rows that a change writes.
+fn rows_of(
+    change: &KeyChange,
+    keyring: &Keyring,
+    settings: &KeySettings,
+) -> Result<Vec<(String, Value)>, KeyError> {
+    let new_version = |name: &str, number| {
+        // A gateway with a wrong root would add a key that the others cannot open.
+        if let Some(problem) = keyring.problem() {
+            return Err(problem);
+        }
+        // A new key has the root of the newest one, until an operator changes that for all.
+        let versions = keyring.keys.values().flat_map(|key| key.versions.values());
+        let newest = versions.max_by_key(|version| version.created_ms);
+        let root = newest.map_or(settings.root(), |version| version.root);
+        Ok(vec![settings.version_row(
+            (name, number),
+            settings.draw(),
+            root,
+        )?])
+    };
+    match change {
+        KeyChange::Create { name } if !is_key_name(name) => Err(KeyError::Refused(
+            "the name of a key has 1 to 64 letters, digits, '.', '_' or '-'".into(),
+        )),
+        KeyChange::Create { name } if keyring.keys.contains_key(name) => Err(KeyError::Refused(
+            format!("the key {name:?} exists already"),
+        )),
+        KeyChange::Create { name } => new_version(name, 1),
+        KeyChange::Rotate { name } => new_version(name, keyring.key(name, None)?.0 + 1),
+        KeyChange::Enable { name } | KeyChange::Disable { name } => {
+            if !keyring.keys.contains_key(name) {
+                return Err(KeyError::Unknown(name.chars().take(80).collect()));
+            }
+            Ok(vec![KeySettings::state_row(
+                name,
+                matches!(change, KeyChange::Disable { .. }),
+            )])
+        }
+        KeyChange::Rewrap { root } => {
+            let mut rows = Vec::new();
+            for (name, key) in &keyring.keys {
+                for (number, version) in &key.versions {
+                    match version.bytes {
+                        Ok(bytes) => {
+                            rows.push(settings.version_row((name, *number), bytes, *root)?)
+                        }
+                        // A key whose root is lost must not block all others.
+                        Err(_) if key.is_disabled => {}
+                        Err(why) => return Err(KeyError::Locked(name.clone(), why)),
+                    }
+                }
+            }
+            Ok(rows)
+        }
+    }
+}

@@ -1,0 +1,232 @@
+//! Reads one piece of an object from its nodes, and reports bad copies.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use api::metadata::FoundExtent;
+use api::request_id;
+use bytes::Bytes;
+use datapath::{Part, ReadError, Reservation, StripePart};
+use domain::change::{BadCopy, Change};
+use domain::located::{LocatedChunk, LocatedStripe};
+use domain::record::ObjectName;
+use domain::stripe::Unit;
+use parking_lot::Mutex;
+
+use crate::error::ObjectError;
+use crate::lease::FloorGuard;
+use crate::parts::{BodySpan, Wanted, WantedPart};
+use crate::service::Objects;
+
+/// The bytes of a piece, divided for the response.
+pub(crate) type Buffers = VecDeque<Bytes>;
+
+/// The nodes and metadata for reading chunks.
+pub(crate) struct Source {
+    pub objects: Objects,
+    pub name: ObjectName,
+    pub read_quorum: u8,
+    /// `true` if at most [`SMALL_BYTES`] are read in total.
+    pub is_small: bool,
+    /// Protects the body from deletion.
+    pub _guard: Arc<FloorGuard>,
+    pub request_id: Option<Arc<str>>,
+    /// The last chunk with bad copies or new nodes, with the good nodes first. So the same copies
+    /// are not requested again for each piece.
+    pub moved: Mutex<Option<LocatedChunk>>,
+}
+
+impl Source {
+    /// Reads a part. `room` is its reserved memory, which is released when the bytes are sent.
+    /// Small reads release it at once.
+    pub async fn fetch(
+        self: Arc<Self>,
+        part: WantedPart,
+        room: Reservation,
+    ) -> Result<Buffers, ObjectError> {
+        // The body is read after the request handler has returned, so the request id is set here.
+        let buffers = request_id::scope(self.request_id.clone(), self.fetch_now(part, room)).await;
+        if buffers.is_err() {
+            self.objects.inner.lookups.forget(&self.name);
+        }
+        buffers
+    }
+
+    async fn fetch_now(
+        &self,
+        part: WantedPart,
+        mut room: Reservation,
+    ) -> Result<Buffers, ObjectError> {
+        let buffers = match self.read(&part).await {
+            Ok(buffers) => buffers,
+            Err(error) => self.read_elsewhere(part, error).await?,
+        };
+
+        if self.is_small {
+            return Ok(buffers.into());
+        }
+        // Rebuilding a stripe needs more memory than its result.
+        room.shrink_to(buffers.iter().map(Bytes::len).sum());
+        let room = Arc::new(room);
+        Ok(buffers
+            .into_iter()
+            .map(|bytes| {
+                Bytes::from_owner(InRoom {
+                    bytes,
+                    _room: room.clone(),
+                })
+            })
+            .collect())
+    }
+
+    /// Looks up a part that could not be read, and reads it if it is on other nodes now.
+    async fn read_elsewhere(
+        &self,
+        part: WantedPart,
+        error: ReadError,
+    ) -> Result<Vec<Bytes>, ObjectError> {
+        // Another floor protects the replicas of this lookup until they are read.
+        let Ok(_floor) = self.objects.begin() else {
+            return Err(error.into());
+        };
+        let again = part
+            .clone()
+            .located(&self.extent(part.place.span, part.place.extent).await?);
+        if again.wanted == part.wanted {
+            return Err(error.into());
+        }
+        if let Wanted::Chunk(chunk, _) = &again.wanted {
+            *self.moved.lock() = Some(chunk.clone());
+        }
+        Ok(self.read(&again).await?)
+    }
+
+    async fn read(&self, part: &WantedPart) -> Result<Vec<Bytes>, ReadError> {
+        match &part.wanted {
+            Wanted::Chunk(chunk, range) => self
+                .read_chunk(chunk, range, part)
+                .await
+                .map(|bytes| vec![bytes]),
+            Wanted::Stripe(stripe, range, bytes) => {
+                self.read_stripe(stripe, range, *bytes, part).await
+            }
+        }
+    }
+
+    async fn read_stripe(
+        &self,
+        stripe: &LocatedStripe,
+        range: &StripePart,
+        bytes: usize,
+        part: &WantedPart,
+    ) -> Result<Vec<Bytes>, ReadError> {
+        let mut bad = Vec::new();
+        let outcome = self
+            .objects
+            .inner
+            .nodes
+            .read_stripe(stripe, range, &mut bad)
+            .await;
+        if !bad.is_empty() {
+            self.report(Unit::Stripe(stripe.stripe.id), part, bad);
+        }
+
+        let read = outcome?;
+        if read.rebuilt > 0 {
+            self.objects.inner.degraded.fetch_add(1, Ordering::Relaxed);
+        }
+        let mut left = bytes;
+        let cut = |mut frame: Bytes| {
+            frame.truncate(left);
+            left -= frame.len();
+            frame
+        };
+
+        Ok(read
+            .shards
+            .into_iter()
+            .map(cut)
+            .filter(|frame| !frame.is_empty())
+            .collect())
+    }
+
+    fn report(&self, unit: Unit, part: &WantedPart, copies: Vec<BadCopy>) {
+        tracing::warn!(%unit, ?copies, "found bad copies, used others");
+        let report = Change::Report {
+            class: part.place.span.class,
+            unit,
+            seen: part.seen,
+            copies,
+        };
+        // If the queue is full, the report is lost. The next read or audit finds the copy again.
+        self.objects.inner.bad.try_send(report).ok();
+    }
+
+    async fn read_chunk(
+        &self,
+        chunk: &LocatedChunk,
+        range: &Part,
+        part: &WantedPart,
+    ) -> Result<Bytes, ReadError> {
+        let mut bad = Vec::new();
+        let nodes = &self.objects.inner.nodes;
+        let moved = self.moved.lock().clone();
+        let moved = moved.filter(|moved| moved.chunk == chunk.chunk);
+        let holders = moved.as_ref().map_or(&chunk.nodes, |moved| &moved.nodes);
+        let outcome = match self.read_quorum {
+            0 | 1 => nodes.read(&chunk.chunk, holders, range, &mut bad).await,
+            copies => nodes
+                .read_agreeing(&chunk.chunk, holders, copies, &mut bad)
+                .await
+                .map(|bytes| match range {
+                    Part::Whole => bytes,
+                    // A slice would keep the whole chunk in memory until it is sent.
+                    Part::Range(range) => {
+                        Bytes::copy_from_slice(&bytes[range.start as usize..range.end as usize])
+                    }
+                }),
+        };
+
+        if !bad.is_empty() {
+            let mut nodes = holders.clone();
+            nodes.sort_by_key(|node| bad.iter().any(|copy| copy.node == *node));
+            *self.moved.lock() = Some(LocatedChunk {
+                chunk: chunk.chunk,
+                nodes,
+            });
+            self.report(Unit::Chunk(chunk.chunk.id), part, bad);
+        }
+
+        outcome
+    }
+
+    pub async fn extent(&self, span: BodySpan, extent: u32) -> Result<FoundExtent, ObjectError> {
+        let meta = &self.objects.inner.meta;
+        let located = self
+            .objects
+            .retrying(|| meta.extent(span.body, extent))
+            .await;
+        match &located {
+            // A body of parts has no extents of chunks.
+            Err(ObjectError::NotFound) if extent == 0 => {}
+            Err(error) => {
+                tracing::warn!(object = %self.name, extent, %error, "failed to fetch an extent");
+            }
+            Ok(_) => {}
+        }
+        located
+    }
+}
+
+/// Bytes with reserved memory, which is released when they are dropped.
+struct InRoom {
+    bytes: Bytes,
+    _room: Arc<Reservation>,
+}
+
+impl AsRef<[u8]> for InRoom {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}

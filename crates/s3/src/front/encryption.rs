@@ -1,0 +1,159 @@
+//! Decides about the encryption of new objects, and checks the keys that readers send.
+
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+use axum::response::Response;
+use domain::encryption::{ClientKey, Encryption, Envelope, Parent};
+
+use super::call::Call;
+use super::{document, empty, set};
+use crate::access::acl::Permission;
+use crate::store::{Bucket, Opened, Setting, Upload};
+use crate::wire::encryption::{self as wire, TARGET};
+use crate::wire::error::{Code, Result, S3Error};
+use crate::wire::operation::Operation;
+
+/// The longest document with a default encryption, in bytes.
+const MAX_DOCUMENT: usize = 8 << 10;
+
+/// Returns the encryption of a new object or upload: that of the request, or the bucket's default.
+pub(super) fn of_new(call: &Call<'_>, bucket: &Bucket) -> Result<Option<Encryption>> {
+    let wanted = wire::wanted(call.headers)?;
+    if matches!(wanted, Some(Encryption::Client(_))) {
+        must_be_private(call)?;
+    }
+    Ok(wanted.or(bucket.encryption.as_ref().map(|it| it.encryption())))
+}
+
+/// Returns the bucket of a request about an upload, if the caller may put into it. Only the first
+/// request of an upload names SSE-S3 or SSE-KMS, so a policy judges the others by that one.
+pub(super) async fn bucket_of_upload(call: &Call<'_>) -> Result<Arc<Bucket>> {
+    let bucket = call.any_bucket().await?;
+    if bucket.policy.is_some() {
+        let (name, id) = (
+            call.object_name()?,
+            call.parameter("uploadId").unwrap_or_default(),
+        );
+        // Without an upload, the request fails after its rights are checked.
+        if let Ok(Upload {
+            envelope: Some(envelope),
+            ..
+        }) = call.store().upload(&name, id).await
+        {
+            call.set_upload_envelope(envelope);
+        }
+    }
+    let grant = Some((&bucket.acl, Permission::Write));
+    if !call.may(&bucket, "s3:PutObject", grant, call.target()?) {
+        return Err(Code::AccessDenied.into());
+    }
+    Ok(bucket)
+}
+
+/// Returns the encryption of a part, which is that of its upload.
+pub(super) fn of_part(
+    call: &Call<'_>,
+    bucket: &Bucket,
+    upload: &Upload,
+) -> Result<Option<Encryption>> {
+    let found = with_key(call, upload.envelope.as_ref(), TARGET)?;
+    let problem = if found.is_none() && bucket.encryption.is_some() {
+        "The bucket encrypts its objects by now, and this upload began before. Begin it again."
+    } else if wire::wanted(call.headers)?.is_some_and(|it| Some(it) != found) {
+        "A part cannot have another encryption than its upload."
+    } else {
+        return Ok(found);
+    };
+    Err(S3Error::new(Code::InvalidRequest, problem))
+}
+
+/// Gives an object the client's key in the headers that begin with `prefix`. Returns its
+/// encryption. Call it before conditions are evaluated, because they tell about the content.
+pub(super) fn unlock(
+    call: &Call<'_>,
+    opened: &mut Opened,
+    prefix: &str,
+) -> Result<Option<Encryption>> {
+    if prefix == TARGET && call.header(TARGET).is_some() {
+        let message = format!("Only a request that writes an object can have {TARGET}.");
+        return Err(S3Error::new(Code::InvalidArgument, message));
+    }
+    let found = with_key(call, opened.content.envelope(), prefix)?;
+    if let Some(Encryption::Client(key)) = &found {
+        opened.content = opened.content.with_key(key.clone());
+    }
+    Ok(found)
+}
+
+/// Returns the encryption of a completed upload. The request needs no key, but a wrong one fails.
+pub(super) fn of_completed(
+    call: &Call<'_>,
+    envelope: Option<&Envelope>,
+) -> Result<Option<Encryption>> {
+    if wire::client_key(call.headers, TARGET)?.is_some() {
+        return with_key(call, envelope, TARGET);
+    }
+    Ok(envelope.and_then(|it| Encryption::of(it, None)))
+}
+
+/// Adds the headers of an encryption to a response.
+pub(super) fn describe(response: &mut Response, encryption: Option<&Encryption>) {
+    for (name, value) in encryption.map(wire::describe).unwrap_or_default() {
+        set(response, name, &value);
+    }
+}
+
+/// Reads, sets or removes the default encryption of a bucket.
+pub(super) async fn of_bucket(call: &Call<'_>) -> Result<Response> {
+    if call.operation == Operation::GetBucketEncryption {
+        let bucket = call.bucket("s3:GetEncryptionConfiguration", None).await?;
+        let default = bucket.encryption.as_ref();
+        let default = default.ok_or(Code::ServerSideEncryptionConfigurationNotFoundError)?;
+        return Ok(document(wire::document(default)));
+    }
+    let bucket = call.bucket("s3:PutEncryptionConfiguration", None).await?;
+    let (default, status) = if call.operation == Operation::PutBucketEncryption {
+        (
+            Some(wire::parse(call.document(MAX_DOCUMENT).await?)?),
+            StatusCode::OK,
+        )
+    } else {
+        (None, StatusCode::NO_CONTENT)
+    };
+    let setting = Setting::Encryption(default);
+    call.store()
+        .set_bucket(call.bucket_name()?, &bucket, setting)
+        .await?;
+    Ok(empty(status))
+}
+
+/// Returns the encryption of an envelope, if the request has exactly the key that it needs.
+fn with_key(
+    call: &Call<'_>,
+    envelope: Option<&Envelope>,
+    prefix: &str,
+) -> Result<Option<Encryption>> {
+    let key: Option<ClientKey> = wire::client_key(call.headers, prefix)?;
+    let needs_key = envelope.is_some_and(|it| matches!(it.parent, Parent::Client { .. }));
+    let found = envelope.and_then(|it| Encryption::of(it, key.as_ref()));
+    let problem = match (needs_key, &key) {
+        (false, None) => return Ok(found),
+        (true, Some(_)) if found.is_some() => return must_be_private(call).map(|()| found),
+        (true, Some(_)) => "It is encrypted with another key than this one.".into(),
+        (true, None) => {
+            format!("It is encrypted with a key of the client. Send {prefix}-customer-key.")
+        }
+        (false, Some(_)) => "It is not encrypted with a key of the client. Send none.".into(),
+    };
+    Err(S3Error::new(Code::InvalidRequest, problem))
+}
+
+fn must_be_private(call: &Call<'_>) -> Result<()> {
+    if call.is_private() {
+        return Ok(());
+    }
+    let message =
+        "A key of the client needs HTTPS. If a proxy ends TLS, name it in TRUSTED_PROXIES.";
+    Err(S3Error::new(Code::InvalidRequest, message))
+}

@@ -1,0 +1,188 @@
+//! The headers and the document of server-side encryption.
+//!
+//! No error quotes a client's key.
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use domain::encryption::{BucketEncryption, ClientKey, DEFAULT_KEY, Encryption, key_name};
+use domain::secret::is_key_name;
+use http::HeaderMap;
+use md5::{Digest, Md5};
+
+use super::error::{Code, Result, S3Error};
+use super::xml::{Element, NAMESPACE, XmlWriter, malformed};
+
+/// The header that asks for SSE-S3 or SSE-KMS, and the beginning of all others about the target.
+pub const TARGET: &str = "x-amz-server-side-encryption";
+
+/// The beginning of the headers with the key of a copy's source.
+pub const SOURCE: &str = "x-amz-copy-source-server-side-encryption";
+
+const KEY_ID: &str = "x-amz-server-side-encryption-aws-kms-key-id";
+const AES256: &str = "AES256";
+const KMS: &str = "aws:kms";
+
+/// The longest id of a key, in bytes. An ARN with the longest name fits.
+const MAX_KEY_ID: usize = 256;
+
+fn invalid(message: impl Into<String>) -> S3Error {
+    S3Error::new(Code::InvalidArgument, message.into())
+}
+
+fn lacking(what: &str) -> S3Error {
+    S3Error::new(
+        Code::NotImplemented,
+        format!("This store does not support {what}."),
+    )
+}
+
+/// Returns the encryption that the headers ask for.
+pub fn wanted(headers: &HeaderMap) -> Result<Option<Encryption>> {
+    if headers.contains_key("x-amz-server-side-encryption-context") {
+        return Err(lacking("an encryption context"));
+    }
+    let (algorithm, key_id) = (single(headers, TARGET)?, single(headers, KEY_ID)?);
+    match (algorithm, client_key(headers, TARGET)?) {
+        (Some(_), Some(_)) => Err(invalid(format!(
+            "Send either {TARGET} or a key of your own, not both."
+        ))),
+        (Some(algorithm), None) => Ok(Some(named(algorithm, key_id)?.encryption())),
+        (None, _) if key_id.is_some() => Err(invalid(format!("{KEY_ID} needs {TARGET}: {KMS}."))),
+        (None, key) => Ok(key.map(Encryption::Client)),
+    }
+}
+
+/// Returns the key of SSE-C in the headers that begin with `prefix`, if they have one.
+pub fn client_key(headers: &HeaderMap, prefix: &str) -> Result<Option<ClientKey>> {
+    let name = |last| format!("{prefix}-customer-{last}");
+    let [algorithm, key, md5] = ["algorithm", "key", "key-md5"].map(name);
+    let sent = (
+        single(headers, &algorithm)?,
+        single(headers, &key)?,
+        single(headers, &md5)?,
+    );
+    let (sent_algorithm, sent_key, sent_md5) = match sent {
+        (None, None, None) => return Ok(None),
+        (Some(algorithm), Some(key), Some(md5)) => (algorithm, key, md5),
+        _ => {
+            return Err(invalid(format!(
+                "Send all of {algorithm}, {key} and {md5}."
+            )));
+        }
+    };
+    if sent_algorithm != AES256 {
+        return Err(invalid(format!("{algorithm} must be {AES256}.")));
+    }
+    let bytes = BASE64_STANDARD
+        .decode(sent_key)
+        .ok()
+        .and_then(|it| it.try_into().ok());
+    let found =
+        ClientKey(bytes.ok_or_else(|| invalid(format!("{key} must be 32 bytes in base64.")))?);
+    if digest(&found) != sent_md5 {
+        return Err(invalid(format!(
+            "{md5} is not the MD5 of the key in base64."
+        )));
+    }
+    Ok(Some(found))
+}
+
+/// Returns the headers that tell the client about an encryption.
+pub fn describe(encryption: &Encryption) -> Vec<(&'static str, String)> {
+    match encryption {
+        Encryption::Managed => vec![(TARGET, AES256.into())],
+        Encryption::Named(name) => vec![(TARGET, KMS.into()), (KEY_ID, name.clone())],
+        Encryption::Client(key) => vec![
+            (
+                "x-amz-server-side-encryption-customer-algorithm",
+                AES256.into(),
+            ),
+            ("x-amz-server-side-encryption-customer-key-md5", digest(key)),
+        ],
+    }
+}
+
+/// Parses the default encryption of a bucket.
+pub fn parse(document: &[u8]) -> Result<BucketEncryption> {
+    let root = Element::parse(document, "ServerSideEncryptionConfiguration")?;
+    root.only(&["Rule"])?;
+    let rule = root
+        .child("Rule")?
+        .ok_or_else(|| malformed("there is no Rule"))?;
+    rule.only(&[
+        "ApplyServerSideEncryptionByDefault",
+        "BucketKeyEnabled",
+        "BlockedEncryptionTypes",
+    ])?;
+    if let Some(blocked) = rule.child("BlockedEncryptionTypes")?
+        && blocked
+            .text_of("EncryptionType")?
+            .is_some_and(|it| it != "NONE")
+    {
+        return Err(lacking(
+            "BlockedEncryptionTypes; deny SSE-C in the bucket's policy",
+        ));
+    }
+    let default = rule.child("ApplyServerSideEncryptionByDefault")?;
+    let default =
+        default.ok_or_else(|| malformed("there is no ApplyServerSideEncryptionByDefault"))?;
+    default.only(&["SSEAlgorithm", "KMSMasterKeyID"])?;
+    let key_id = default
+        .text_of("KMSMasterKeyID")?
+        .filter(|it| !it.is_empty());
+    Ok(BucketEncryption {
+        has_bucket_key: rule.flag("BucketKeyEnabled")?,
+        ..named(default.required("SSEAlgorithm")?, key_id)?
+    })
+}
+
+/// The reverse of [`parse`].
+pub fn document(default: &BucketEncryption) -> String {
+    XmlWriter::document("ServerSideEncryptionConfiguration", NAMESPACE, |xml| {
+        xml.element("Rule", |xml| {
+            xml.element("ApplyServerSideEncryptionByDefault", |xml| {
+                xml.text("SSEAlgorithm", if default.is_kms { KMS } else { AES256 });
+                if let Some(id) = &default.key_id {
+                    xml.text("KMSMasterKeyID", id);
+                }
+            });
+            xml.text("BucketKeyEnabled", default.has_bucket_key);
+        });
+    })
+}
+
+fn named(algorithm: &str, key_id: Option<&str>) -> Result<BucketEncryption> {
+    let id = key_id.unwrap_or(DEFAULT_KEY);
+    match algorithm {
+        AES256 if key_id.is_some() => Err(invalid(format!(
+            "The id of a key needs the algorithm {KMS}."
+        ))),
+        KMS if id.len() > MAX_KEY_ID || !is_key_name(key_name(id)) => Err(invalid(
+            "The id of the key is neither the name of a key, nor an ARN or alias with one.",
+        )),
+        AES256 | KMS => Ok(BucketEncryption {
+            is_kms: algorithm == KMS,
+            key_id: key_id.map(Into::into),
+            has_bucket_key: false,
+        }),
+        "aws:kms:dsse" => Err(lacking(algorithm)),
+        _ => Err(invalid(format!(
+            "The algorithm of the encryption must be {AES256} or {KMS}."
+        ))),
+    }
+}
+
+/// Returns a header. A policy judges its first value, so it cannot have a second.
+fn single<'h>(headers: &'h HeaderMap, name: &str) -> Result<Option<&'h str>> {
+    let mut values = headers.get_all(name).iter();
+    let first = values.next();
+    if values.any(|other| Some(other) != first) {
+        return Err(invalid(format!("{name} has two values.")));
+    }
+    let text = first.map(|value| value.to_str()).transpose();
+    text.map_err(|_| invalid(format!("The value of {name} is not printable ASCII.")))
+}
+
+fn digest(key: &ClientKey) -> String {
+    BASE64_STANDARD.encode(Md5::digest(key.0))
+}

@@ -66,6 +66,8 @@ where
 {
     let is_disabled =
         variable("OTEL_SDK_DISABLED").is_some_and(|it| it.eq_ignore_ascii_case("true"));
+    let is_disabled =
+        is_disabled || variable("OTEL_TRACES_EXPORTER").is_some_and(|it| it == "none");
     let Some((name, endpoint)) = exporter_setting("ENDPOINT").filter(|_| !is_disabled) else {
         return Ok(None);
     };
@@ -79,7 +81,7 @@ where
     let exporter = SpanExporter::builder()
         .with_http()
         .with_protocol(Protocol::HttpBinary)
-        .with_http_client(Poster::to(&endpoint, ca).map_err(invalid)?)
+        .with_http_client(Poster::to(&endpoint, ca)?)
         .build()
         .map_err(|error| invalid(error.to_string()))?;
     let service = variable("OTEL_SERVICE_NAME").unwrap_or_else(|| format!("kvfs-{service}"));

@@ -223,8 +223,14 @@ impl Admin for HttpAdmin {
         match self.find_leader(&ask).await {
             Ok((address, reply)) => read(&address, &reply),
             Err(NoLeader::Election(_) | NoLeader::Unreachable(_)) => {
-                self.call(&endpoints::MEMBERS, &Here { here: Some(1) }, NOTHING)
-                    .await
+                self.call(
+                    &endpoints::MEMBERS,
+                    &Here {
+                        here: Some("1".into()),
+                    },
+                    NOTHING,
+                )
+                .await
             }
         }
     }

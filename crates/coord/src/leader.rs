@@ -203,14 +203,22 @@ impl Core {
         }
 
         commands.extend(self.first_url_key()?);
-        // The first address of a node that has moved is not a new node.
+        // The first address of a node that has moved is a new node only if an empty one answers.
         let known = query::nodes(&self.read_any().await?)?;
-        let mut nodes = self.unregistered.lock().clone();
-        nodes.retain(|addr| {
-            !known
-                .iter()
-                .any(|(_, row)| row.name == *addr && row.addr != *addr)
-        });
+        let listed = self.unregistered.lock().clone();
+        let mut nodes = Vec::new();
+        for addr in listed {
+            let is_former = known.iter().any(|(_, row)| row.name == addr)
+                && known.iter().all(|(_, row)| row.addr != addr);
+            if !is_former || heartbeat::is_empty_node(self, &addr).await {
+                nodes.push(addr);
+            } else {
+                tracing::warn!(
+                    addr,
+                    "a node has moved away from this address of the settings; `kvfs node add` registers another one there"
+                );
+            }
+        }
         commands.extend(nodes.into_iter().map(|addr| Command::AddNode { addr }));
         if commands.is_empty() {
             return Ok(());

@@ -30,7 +30,7 @@ impl Document {
     pub(super) fn add<Q, B, R>(&mut self, endpoint: &Endpoint<Q, B, R>)
     where
         Q: JsonSchema,
-        B: JsonSchema,
+        B: JsonSchema + serde::de::DeserializeOwned,
         R: JsonSchema + 'static,
     {
         let route = &endpoint.route;
@@ -61,7 +61,8 @@ impl Document {
             let mut content = self.content::<B>();
             let example = serde_json::from_str(route.example).expect("examples are JSON");
             content["application/json"]["example"] = example;
-            operation["requestBody"] = json!({ "content": content });
+            let is_required = serde_json::from_str::<B>("null").is_err();
+            operation["requestBody"] = json!({ "required": is_required, "content": content });
         }
         self.paths[route.path][route.method.as_str().to_lowercase()] = operation;
     }

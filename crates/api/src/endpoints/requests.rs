@@ -1,4 +1,6 @@
 //! Queries and bodies that only the admin API uses.
+//!
+//! Some required fields have defaults, so that their handlers can name what is missing.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,6 +14,7 @@ pub struct Nothing {}
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
+#[cfg_attr(feature = "openapi", schemars(extend("required" = ["addr"])))]
 pub struct WhichNode {
     /// The address of the node, as `host:port`.
     pub addr: String,
@@ -21,6 +24,7 @@ pub struct WhichNode {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
+#[cfg_attr(feature = "openapi", schemars(extend("required" = ["addr"])))]
 pub struct NodeClass {
     /// The address of the node, as `host:port`.
     pub addr: String,
@@ -32,6 +36,7 @@ pub struct NodeClass {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
+#[cfg_attr(feature = "openapi", schemars(extend("required" = ["addr"])))]
 pub struct NodeDomain {
     /// The address of the node, as `host:port`.
     pub addr: String,
@@ -43,6 +48,7 @@ pub struct NodeDomain {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
+#[cfg_attr(feature = "openapi", schemars(extend("required" = ["addr", "to"])))]
 pub struct NodeMove {
     /// The address of the node, as `host:port`.
     pub addr: String,
@@ -64,6 +70,7 @@ pub struct NodeDrain {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
+#[cfg_attr(feature = "openapi", schemars(extend("required" = ["addr"])))]
 pub struct NodeLoss {
     /// The address of the node, as `host:port`.
     pub addr: String,
@@ -86,7 +93,7 @@ pub struct Detail {
 #[serde(default)]
 pub struct Here {
     /// With `1`, the coordinator that gets the request responds, and not the leader.
-    pub here: Option<u8>,
+    pub here: Option<String>,
 }
 
 /// Overrides a check.
@@ -122,6 +129,7 @@ pub struct EventPage {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
+#[cfg_attr(feature = "openapi", schemars(extend("required" = ["bucket"])))]
 pub struct WhichBucket {
     /// Its name.
     pub bucket: String,
@@ -141,6 +149,7 @@ pub struct WhichObject {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
+#[cfg_attr(feature = "openapi", schemars(extend("required" = ["kid"])))]
 pub struct WhichUrlKey {
     /// Its name.
     pub kid: String,
@@ -150,6 +159,7 @@ pub struct WhichUrlKey {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
+#[cfg_attr(feature = "openapi", schemars(extend("required" = ["id"])))]
 pub struct WhichAccessKey {
     /// Its id.
     pub id: String,
@@ -158,6 +168,7 @@ pub struct WhichAccessKey {
 /// Enables or disables an access key.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "openapi", schemars(extend("required" = ["id", "enabled"])))]
 pub struct AccessKeySwitch {
     /// Its id.
     #[serde(default)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use http::{Uri, header};
+use http::header;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper_util::rt::TokioIo;
 use opentelemetry_http::{HttpClient, HttpError, Request, Response};
@@ -33,13 +33,15 @@ pub(super) struct Poster {
 impl Poster {
     /// Without `ca`, TLS trusts what this system trusts.
     pub(super) fn to(endpoint: &str, ca: Option<PathBuf>) -> Result<Self, String> {
-        let uri: Uri = endpoint.parse().map_err(|error| format!("{error}"))?;
-        let tls = if uri.scheme_str() == Some("https") {
+        let tls = if endpoint.starts_with("https://") {
             let missing =
                 "found no certificates of authorities; set OTEL_EXPORTER_OTLP_CERTIFICATE";
             let ca = ca.or_else(system_cas).ok_or(missing)?;
             let tls = ClientTls::open(ClientFiles { ca, pair: None });
-            Some(tls.map_err(|error| error.to_string())?.current())
+            Some(
+                tls.map_err(|error| format!("invalid OTEL_EXPORTER_OTLP_CERTIFICATE: {error}"))?
+                    .current(),
+            )
         } else {
             None
         };

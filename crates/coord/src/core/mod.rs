@@ -281,7 +281,12 @@ impl Core {
             let health = probes.get(id).and_then(|probe| probe.health);
             row.lost.is_some() || health == Some(Health::Down)
         };
-        2 * nodes.iter().filter(is_away).count() >= nodes.len()
+        // An address at which no directory was ever accepted says nothing about the network.
+        let is_real =
+            |(_, row): &&(NodeId, NodeRow)| row.incarnation.is_some() || row.lost.is_some();
+        let real = nodes.iter().filter(is_real);
+        let away = real.clone().filter(is_away).count();
+        away > 0 && 2 * away >= real.count()
     }
 
     /// Returns which coordinator leads, as far as this one knows.

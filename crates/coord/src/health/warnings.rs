@@ -55,11 +55,11 @@ pub(crate) fn all(
     }
 
     for (host, sharing) in domains::shared_hosts(nodes) {
-        let first = &sharing[0].1.addr;
+        let (first, domain) = (&sharing[0].1.addr, domains::domain_of(host, nodes));
         let text = format!(
             "the nodes on {host} can hold several copies of a chunk, so the loss of this machine \
-            can lose data: give them one failure domain, as with `kvfs node label {first} \
-            --domain {host}` or DN_DOMAIN"
+            can lose data: give them one failure domain, as with `kvfs node relabel {first} \
+            --domain {domain}` or DN_DOMAIN"
         );
         warn(Code::SharedHost, host, text);
     }

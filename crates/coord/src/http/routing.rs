@@ -84,8 +84,9 @@ pub(super) fn required<'a>(name: &str, value: &'a str) -> Outcome<&'a str> {
 }
 
 fn parse_query<Q: DeserializeOwned>(query: Option<String>) -> Outcome<Q> {
-    serde_urlencoded::from_str(&query.unwrap_or_default())
-        .map_err(|error| AdminError::Invalid(format!("invalid query: {error}")))
+    let query = query.unwrap_or_default();
+    serde_urlencoded::from_str(&query)
+        .map_err(|error| AdminError::Invalid(format!("invalid query {query:?}: {error}")))
 }
 
 fn parse_body<B: DeserializeOwned>(route: &Route, body: &[u8]) -> Outcome<B> {
@@ -97,6 +98,11 @@ fn parse_body<B: DeserializeOwned>(route: &Route, body: &[u8]) -> Outcome<B> {
         body => body,
     };
     serde_json::from_slice(json).map_err(|error| {
-        AdminError::Invalid(format!("expected a JSON body like {example}: {error}"))
+        let why = if body.is_empty() {
+            "it is empty".into()
+        } else {
+            error.to_string()
+        };
+        AdminError::Invalid(format!("expected a JSON body like {example}: {why}"))
     })
 }

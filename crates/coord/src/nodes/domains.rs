@@ -42,9 +42,10 @@ pub(super) async fn label(core: &Core) -> Result<(), MetaError> {
     let nodes = query::nodes(&tables)?;
     let mut wanted = BTreeMap::new();
     for (host, sharing) in shared_hosts(&nodes) {
+        let domain = domain_of(host, &nodes);
         for (id, _) in sharing {
             if query::files_on(&tables, *id)?.files == 0 {
-                wanted.insert(*id, host.to_string());
+                wanted.insert(*id, domain.clone());
             }
         }
     }
@@ -64,17 +65,37 @@ pub(super) async fn label(core: &Core) -> Result<(), MetaError> {
     Ok(())
 }
 
+/// Returns the domain for the nodes on a host: the one that a node there has, or else a new one.
+/// Addresses change and labels stay, so the name of a host can be the domain of another one.
+pub(crate) fn domain_of(host: &str, nodes: &[(NodeId, NodeRow)]) -> String {
+    let mut labelled = nodes
+        .iter()
+        .map(|(_, row)| row)
+        .filter(|row| !row.domain.is_empty());
+    if let Some(row) = labelled.find(|row| host_of(row) == host) {
+        return row.domain.clone();
+    }
+    let mut domain = host.to_string();
+    while nodes.iter().any(|(_, row)| row.domain == domain) {
+        domain += "-new";
+    }
+    domain
+}
+
+fn host_of(row: &NodeRow) -> &str {
+    let host = row
+        .addr
+        .rsplit_once(':')
+        .map_or(&*row.addr, |(host, _)| host);
+    host.trim_matches(['[', ']'])
+}
+
 /// Returns the nodes without a domain that share their host with another node, by host. With a
 /// single host there are none, because no placement survives its loss.
 pub(crate) fn shared_hosts(nodes: &[(NodeId, NodeRow)]) -> BTreeMap<&str, Vec<&(NodeId, NodeRow)>> {
     let mut hosts = BTreeMap::<&str, Vec<_>>::new();
     for node in nodes {
-        let addr = &node.1.addr;
-        let host = addr.rsplit_once(':').map_or(&**addr, |(host, _)| host);
-        hosts
-            .entry(host.trim_matches(['[', ']']))
-            .or_default()
-            .push(node);
+        hosts.entry(host_of(&node.1)).or_default().push(node);
     }
     if hosts.len() < 2 {
         return BTreeMap::new();
@@ -85,4 +106,32 @@ pub(crate) fn shared_hosts(nodes: &[(NodeId, NodeRow)]) -> BTreeMap<&str, Vec<&(
         is_shared && !nodes.is_empty()
     });
     hosts
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_keeps_its_domain_when_addresses_change() {
+        let node = |(addr, domain): (&str, &str)| {
+            let row = NodeRow {
+                name: addr.into(),
+                addr: addr.into(),
+                incarnation: None,
+                boot: 0,
+                witness: Default::default(),
+                lost: None,
+                state: domain::registry::NodeState::In,
+                domain: domain.into(),
+                class: Default::default(),
+                weight: 1,
+                added: Default::default(),
+            };
+            (NodeId(1), row)
+        };
+        let nodes = [("b:1", "a"), ("b:2", ""), ("c:1", "b"), ("a:1", "")].map(node);
+        let domains = ["a", "b", "c", "d"].map(|host| domain_of(host, &nodes));
+        assert_eq!(domains, ["a-new", "a", "b", "d"]);
+    }
 }

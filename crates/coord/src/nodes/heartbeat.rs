@@ -200,6 +200,14 @@ async fn probe(store: &dyn ChunkStore) -> Result<NodeStatus, ProbeError> {
     }
 }
 
+/// Returns whether a node without a stamp answers at `addr`.
+pub(crate) async fn is_empty_node(core: &Core, addr: &str) -> bool {
+    let store = core.connect.connect(&NodeView::unregistered(addr));
+    probe(&*store)
+        .await
+        .is_ok_and(|status| status.identity.is_none())
+}
+
 /// Asks the nodes of the settings before a cluster is created. Returns a message if any of them has
 /// chunks of another cluster.
 pub(crate) async fn foreign_nodes(core: &Core) -> Option<String> {

@@ -368,6 +368,11 @@ fn stranger(cause: &LossCause, row: &NodeRow) -> String {
             them. Otherwise bring the right directory back. This one may have the only copies of \
             that cluster, so keep it"
         ),
+        LossCause::OtherNode { .. } if row.incarnation.is_none() && !row.witness.adopt => format!(
+            "not this node: {cause}; if it is a copy of that directory, run `kvfs node remove \
+            {addr}`. If that node was removed, `kvfs node replace {addr}` accepts it. Otherwise \
+            `kvfs node move` tells where that node is now"
+        ),
         _ if row.incarnation.is_none() => format!(
             "not this node: {cause}; `kvfs node replace {addr}` accepts it with its files, or \
             `kvfs node move` tells where that node is now"

@@ -152,7 +152,8 @@ pub(super) async fn object(call: &Call<'_>) -> Result<Response> {
         .is_some_and(|it| matches!(it.parent, Parent::Client { .. }));
     let is_written = of_client || (source.name == name && encryption.is_some());
     let content = checksums::copy(source.opened, None, algorithm, is_written).await?;
-    let stored = call.store().put(&name, attributes, content, when).await?;
+    let stored = call.store().put(&name, attributes, content, when).await;
+    let stored = stored.map_err(of_source)?;
     let text = XmlWriter::document("CopyObjectResult", NAMESPACE, |xml| {
         write_result(
             xml,
@@ -219,13 +220,23 @@ pub(super) async fn part(call: &Call<'_>) -> Result<Response> {
             encryption.as_ref(),
             bucket.changed_at,
         )
-        .await?;
+        .await
+        .map_err(of_source)?;
     let text = XmlWriter::document("CopyPartResult", NAMESPACE, |xml| {
         write_result(xml, part.modified_ms, &part.etag, part.checksum.as_ref());
     });
     let mut response = result(text, version);
     encryption::describe(&mut response, encryption.as_ref());
     Ok(response)
+}
+
+/// A copy has no body. So if its bytes end early, the store could not read them.
+fn of_source(error: S3Error) -> S3Error {
+    if error.code == Code::IncompleteBody {
+        let message = format!("The source cannot be read: {}", error.message);
+        return S3Error::new(Code::InternalError, message);
+    }
+    error
 }
 
 fn write_result(

@@ -21,6 +21,7 @@ from operations import Fixture, call, leaves, supported
 EXPLAINED = {
     r": only kvfs$": "botocore's model has the member, or botocore would not have parsed it",
     r"^\w+(Cors|OwnershipControls|PublicAccessBlock|Acl): kvfs succeeds": "botocore's model has the operation; MinIO lacks it",
+    r"^\w+BucketEncryption: kvfs succeeds": "botocore's model has the operation; MinIO needs a key service for it",
     r"^UploadPartCopy: kvfs succeeds": "botocore's model: a copied part gets the checksum of its upload",
     r"\.Next\w+Marker: only MinIO$": "botocore's model: sent when the list is truncated",
     r"^unknown_operation: kvfs 501": "botocore's model: ?renameObject is RenameObject; MinIO overwrites the object",

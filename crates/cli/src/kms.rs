@@ -117,22 +117,17 @@ pub(crate) async fn if_any(session: &Session<'_>) -> Option<NamedKeys> {
         .ok()
 }
 
-/// Writes the lines of the status about the keys.
-pub(crate) fn status(out: &mut dyn Write, keys: &NamedKeys) -> io::Result<()> {
-    if let Some(roots) = about_roots(keys) {
-        writeln!(out, "keys      {roots}")?;
-    }
-    for key in keys.keys.iter().filter(|key| key.is_enabled) {
-        if let Some(problem) = &key.problem {
-            writeln!(
-                out,
-                "warning   the key {} cannot be opened: {}",
-                OneLine(&key.name),
-                OneLine(problem)
-            )?;
-        }
-    }
-    Ok(())
+/// Returns a sentence for each enabled key that the gateway cannot open.
+pub(crate) fn locked(keys: &NamedKeys) -> impl Iterator<Item = String> {
+    keys.keys
+        .iter()
+        .filter(|key| key.is_enabled)
+        .filter_map(|key| {
+            let (name, problem) = (OneLine(&key.name), OneLine(key.problem.as_ref()?));
+            Some(format!(
+                "this gateway cannot open the key {name}: {problem}"
+            ))
+        })
 }
 
 /// Reads a file with master keys.
@@ -156,7 +151,7 @@ pub(crate) fn read_key_file(path: &Path) -> Result<Vec<u8>> {
 }
 
 /// Returns a sentence about the roots of the keys. `None` if there is no key.
-fn about_roots(keys: &NamedKeys) -> Option<String> {
+pub(crate) fn about_roots(keys: &NamedKeys) -> Option<String> {
     let has = |root| keys.keys.iter().any(|key| key.roots.contains(&root));
     let roots = match (has(Root::Cluster), has(Root::File)) {
         (false, false) => return None,

@@ -36,8 +36,13 @@ pub struct Status {
 impl Status {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
-        let status = session.admin()?.status().await?;
+        let mut status = session.admin()?.status().await?;
         let keys = crate::kms::if_any(session).await;
+        // Coordinators have no master key, so only a gateway knows this.
+        for reason in keys.iter().flat_map(crate::kms::locked) {
+            status.data.state = DataState::Unreadable;
+            status.data.reasons.push(reason);
+        }
         session.show(&status, |out, status| {
             if has_one_disk(status) {
                 writeln!(
@@ -48,8 +53,8 @@ impl Status {
                 data(out, &status.data)?;
             }
             metadata(out, status)?;
-            if let Some(keys) = &keys {
-                crate::kms::status(out, keys)?;
+            if let Some(roots) = keys.as_ref().and_then(crate::kms::about_roots) {
+                writeln!(out, "keys      {roots}")?;
             }
             for warning in &status.warnings {
                 writeln!(out, "warning   {}", OneLine(&warning.text))?;
@@ -69,7 +74,9 @@ fn has_one_disk(status: &ClusterStatus) -> bool {
     let is_expected = |it: &Reason| matches!(it, Reason::Critical | Reason::TooFewNodes);
     let is_server =
         matches!(&status.nodes[..], [only] if servers::names::server(&only.addr).is_some());
-    is_server && status.data.reason_codes.iter().all(is_expected)
+    is_server
+        && status.data.state != DataState::Unreadable
+        && status.data.reason_codes.iter().all(is_expected)
 }
 
 /// Writes whether the data is safe, and what is done about it.

@@ -37,6 +37,11 @@ pub(crate) async fn put(
     parts: &Parts,
     body: Body,
 ) -> Result<Response, Failure> {
+    let mut names = parts.headers.keys().map(|name| name.as_str());
+    if let Some(name) = names.find(|name| name.starts_with("x-amz-server-side-encryption")) {
+        let why = format!("{name} belongs to the S3 API; here, the bucket's default decides");
+        return Err(Failure::new(api::ErrorCode::NotImplemented, why));
+    }
     let request = request(edge, &name, &parts.headers)?;
     // Only for the metrics. `Objects::put` resolves it again.
     let policy = edge

@@ -86,8 +86,10 @@ pub(super) fn unlock(
     Ok(found)
 }
 
-/// Returns the encryption of a completed upload. The request needs no key, but a wrong one fails.
-pub(super) fn of_completed(
+/// Returns the encryption of an upload that is listed or completed. The request needs no key, but a
+/// wrong one fails. `None` with an envelope means that checksums, which identify the content, must
+/// not be shown.
+pub(super) fn of_upload(
     call: &Call<'_>,
     envelope: Option<&Envelope>,
 ) -> Result<Option<Encryption>> {

@@ -35,6 +35,11 @@ const WITHOUT_EFFECT: [&str; 4] = [
 
 pub(super) async fn post(call: &Call<'_>) -> Result<Response> {
     let mut decoder = FormDecoder::new(call.header("content-type").unwrap_or_default())?;
+    let mut names = call.headers.keys().map(HeaderName::as_str);
+    if let Some(name) = names.find(|name| name.starts_with(crate::wire::encryption::TARGET)) {
+        let message = format!("In a form, {name} must be a field, not a header.");
+        return Err(S3Error::new(Code::InvalidArgument, message));
+    }
     let mut frames = call.take_frames();
     let mut fields = loop {
         if let Some(fields) = decoder.fields()? {

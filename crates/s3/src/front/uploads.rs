@@ -15,7 +15,9 @@ use super::headers::{checksum_type, describe_abortion, describe_checksum};
 use super::objects::{describe_new_version, receive, write_checksum};
 use super::{checksums, document, empty, encryption, set};
 use crate::access::acl::{Permission, write_user};
-use crate::store::{Bucket, Completion, Part, Stored, StoredChecksum, Summary, Upload};
+use crate::store::{
+    Bucket, Completion, ObjectLookup, Part, Stored, StoredChecksum, Summary, Upload,
+};
 use crate::wire::checksum::{Algorithm, Checksum};
 use crate::wire::documents::{self, MAX_PARTS, NamedPart};
 use crate::wire::error::{Code, Result, S3Error};
@@ -161,7 +163,11 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Response> {
     let (bucket, upload) = find(call, "s3:ListMultipartUploadParts", None).await?;
     let name = call.object_name()?;
     let id = upload_id(call);
-    let parts = call.store().parts(&name, &id).await?;
+    let mut parts = call.store().parts(&name, &id).await?;
+    let envelope = upload.envelope.as_ref();
+    if envelope.is_some() && encryption::of_upload(call, envelope)?.is_none() {
+        parts.iter_mut().for_each(|part| part.checksum = None);
+    }
     let after = call.number("part-number-marker")?.unwrap_or(0);
     let limit = call.number("max-parts")?.unwrap_or(1000).min(1000);
     let mut shown: Vec<&Part> = parts
@@ -208,12 +214,11 @@ pub(super) async fn complete(call: &Call<'_>) -> Result<Response> {
     let id = upload_id(call);
     let named = documents::parts(call.document(MAX_DOCUMENT).await?)?;
     let store = call.store();
-    let mut encryption = None;
-    let (stored, tags) = match store.upload(&name, &id).await {
+    let (mut stored, tags, envelope) = match store.upload(&name, &id).await {
         Ok(upload) => {
             // The bucket may have forbidden public ACLs since the upload began.
             refuse_public(&bucket, Some(&upload.attributes.acl))?;
-            encryption = encryption::of_completed(call, upload.envelope.as_ref())?;
+            encryption::of_upload(call, upload.envelope.as_ref())?;
             let parts = store.parts(&name, &id).await?;
             let chosen = choose(&named, &parts)?;
             let summary = summary(call, &upload, &chosen)?;
@@ -229,11 +234,26 @@ pub(super) async fn complete(call: &Call<'_>) -> Result<Response> {
                 when: call.precondition().await?,
                 decided_at: bucket.changed_at,
             };
-            (store.complete(completion).await?, upload.attributes.tags)
+            (
+                store.complete(completion).await?,
+                upload.attributes.tags,
+                upload.envelope,
+            )
         }
         // The client repeats the request if it did not get the response.
-        Err(error) => (store.completed(&name, &id).await?.ok_or(error)?, Vec::new()),
+        Err(error) => {
+            let stored = store.completed(&name, &id).await?.ok_or(error)?;
+            let ObjectLookup::Object(opened) = store.find(&name, Some(stored.version)).await?.1
+            else {
+                return Err(Code::NoSuchUpload.into());
+            };
+            (stored, Vec::new(), opened.content.envelope().cloned())
+        }
     };
+    let encryption = encryption::of_upload(call, envelope.as_ref())?;
+    if envelope.is_some() && encryption.is_none() {
+        stored.checksum = None;
+    }
 
     let mut response = document(completed_document(call, &name, &stored));
     describe_new_version(&mut response, &bucket, &name, &stored, &tags);

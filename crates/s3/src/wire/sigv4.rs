@@ -389,11 +389,23 @@ fn without_secrets(canonical: &[u8]) -> String {
             SHOWN.iter().any(|start| name.starts_with(start)) && !name.ends_with("-key")
         };
         match line.split_once(':') {
+            _ if at == 2 => without_keys(line),
             Some((name, _)) if at >= 3 && !is_shown(name) => format!("{name}:(hidden)"),
             _ => line.to_string(),
         }
     });
     lines.collect::<Vec<_>>().join("\n")
+}
+
+/// Returns a query without the keys of SSE-C.
+fn without_keys(query: &str) -> String {
+    let shown = query.split('&').map(|pair| match pair.split_once('=') {
+        Some((name, _)) if name.to_ascii_lowercase().ends_with("-customer-key") => {
+            format!("{name}=(hidden)")
+        }
+        _ => pair.to_string(),
+    });
+    shown.collect::<Vec<_>>().join("&")
 }
 
 /// Returns the value of a parameter that stands for the header `name`.

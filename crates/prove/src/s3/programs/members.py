@@ -20,7 +20,7 @@ from operations import FUTURE, PAST, Fixture, call, leaves, lock, supported
 INERT = {
     r"\.RequestPayer$": "only buckets with requester pays need it",
     r"^\w+\.BucketKeyEnabled$": "it only saves calls of a key service",
-    r"^ListParts\.SSECustomer": "only encrypted checksums need it",
+    r"^ListParts\.SSECustomer": "only encrypted uploads need it",
     r"\.MFA$": "only buckets with MFA delete need it, and that is refused",
     r"\.Token$": "AWS no longer needs it to enable object lock",
     r"\.ConfirmRemoveSelfBucketAccess$": "the owner can always change the policy",

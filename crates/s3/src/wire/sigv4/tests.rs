@@ -333,3 +333,10 @@ fn repeated_signed_headers_are_refused() {
         assert_eq!(check(&request, NOW), Err(expected), "{names}");
     }
 }
+
+#[test]
+fn an_error_does_not_repeat_the_key_of_a_client() {
+    let name = "X-Amz-Server-Side-Encryption-Customer-Key";
+    let shown = super::without_secrets(format!("GET\n/\na=b&{name}=secret\nhost:h").as_bytes());
+    assert_eq!(shown, format!("GET\n/\na=b&{name}=(hidden)\nhost:h"));
+}

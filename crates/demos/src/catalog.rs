@@ -29,6 +29,7 @@ const SCRIPTS: &[(&str, &str)] = scripts![
     "followers-answer-at-once",
     "a-lost-coordinator-is-taken-in-anew",
     "url-keys-rotate",
+    "each-body-has-its-own-key",
     "heartbeats-notice-a-silent-node",
     "nodes-come-and-go-by-command",
     "metadata-come-back-from-a-backup",

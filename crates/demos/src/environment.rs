@@ -28,6 +28,7 @@ const OF_GATEWAYS: &[(&str, &str)] = &[
     ("chunk-mode", "CHUNK_MODE"),
     ("body-budget", "BODY_BUDGET"),
     ("skip-auth", "SKIP_AUTH"),
+    ("encrypt", "ENCRYPT_NEW_BUCKETS"),
 ];
 
 /// The same for settings of coordinators, with the prefix `EDGE_` or `COORD_`.

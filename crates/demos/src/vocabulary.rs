@@ -31,7 +31,7 @@ pub const VERBS: &[Verb] = verbs! {
         "copies", "write-quorum", "chunk-size", "chunk-mode", "body-budget", "gc-delay",
         "gc-every", "sweep-every", "sweep-delay", "repair-rate", "repair-after",
         "rebalance-after", "skip-auth", "backup-every", "backup-keep",
-        "audit-log",
+        "audit-log", "encrypt",
     ], false;
     "cluster" "" &["nodes", "coordinators", "gateways"], true;
     "start" "PROCESS" &[], true;

@@ -360,10 +360,11 @@ impl fmt::Display for Story {
     }
 }
 
-/// Demos that need real processes: they measure memory, run commands, or read files and metrics
-/// that the simulated processes do not have.
-pub const NOT_HERE: [&str; 6] = [
+/// Demos that need real processes: they measure memory, run commands, or use files, metrics and
+/// settings that the simulated processes do not have.
+pub const NOT_HERE: [&str; 7] = [
     "backups-are-taken-by-themselves",
+    "each-body-has-its-own-key",
     "lost-data-is-named",
     "memory-does-not-grow-with-object-size",
     "metadata-come-back-from-a-backup",

@@ -45,6 +45,8 @@ class Up:
         self.home.mkdir()
         self.settings = dict(UP_RESERVE_BYTES="0", UP_CHUNK_SIZE=str(CHUNK_BYTES), KVFS_LOG="debug")
         self.settings |= dict(UP_S3_AUDIT_LOG="requests.jsonl", UP_WAL_PATH="changes.jsonl")
+        # Garbage stays, so that the search sees it and no file disappears after a backup.
+        self.settings |= dict(UP_GC_DELAY="1h")
         atexit.register(lambda: self.process and self.process.kill())
 
     def start(self, **settings):
@@ -307,6 +309,12 @@ def check_format(up):
 
 
 def check_recovery(up):
+    # These rows make the backup longer than a packet.
+    for number in range(40):
+        up.s3.put_object(**named(f"plain/rows-{number}"), Metadata=dict(filler=os.urandom(950).hex()))
+        up.expect(f"plain/rows-{number}", b"", {})
+    until(lambda: up.json("status")["data"]["state"] == "safe")
+
     backup_key = key_file("backup.key", SECOND_MASTER)
     up.kvfs("meta", "backup", "--out", "../backup.enc", "--key-file", backup_key)
     up.stop()
@@ -319,9 +327,8 @@ def check_recovery(up):
     up.kvfs("meta", "decrypt", "../backup.enc", "--key-file", key_file("wrong.key", FIRST_MASTER), "--out", "../refused", code=None)
     # After the salt and after a packet, no tag is wrong.
     for length in 0, 20, 40, 40 + PACKET_BYTES + TAG_BYTES, len(encrypted) - 1:
-        if length < len(encrypted):
-            Path("cut.enc").write_bytes(encrypted[:length])
-            up.kvfs("meta", "decrypt", "../cut.enc", "--key-file", backup_key, "--out", "../refused", code=None)
+        Path("cut.enc").write_bytes(encrypted[:length])
+        up.kvfs("meta", "decrypt", "../cut.enc", "--key-file", backup_key, "--out", "../refused", code=None)
     assert not list(Path().glob("refused*"))
 
     up.kvfs("fsck", "--meta", "../backup.kvfs", "--node", *up.home.glob("kvfs-data/nodes/*"))
@@ -477,7 +484,6 @@ def main():
     print(f"{len(up.objects)} objects read back whole and by ranges")
     check_format(up)
     print("the description of the format decrypts a stored body and a fresh one")
-    until(lambda: up.json("status")["data"]["state"] == "safe")
     check_recovery(up)
     print("backups are encrypted, and each key recovers its objects and no others")
     found = up.search(spellings(CLIENT_KEY) + spellings(OTHER_CLIENT_KEY))

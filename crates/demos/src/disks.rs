@@ -195,7 +195,8 @@ impl Stage {
         let mut at = 0;
         let mut right = 0;
         for chunk in &stored.chunks {
-            let end = at + u64::from(chunk.size);
+            // Encrypted chunks are longer than the content.
+            let end = stored.content.size().min(at + u64::from(chunk.size));
             right += usize::from(hex(&stored.content.sha256(at..end)) == chunk.chunk_id);
             at = end;
         }

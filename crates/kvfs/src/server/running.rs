@@ -409,7 +409,7 @@ impl Running {
                 .not_ready()
                 .map_or(Ok(()), |it| Err(anyhow::anyhow!(it)))
         };
-        self.repeat("waiting for disks", is_ready).await;
+        self.repeat("waiting to serve", is_ready).await;
         if !settings.buckets.is_empty() {
             let key = key.context(
                 "KVFS_BUCKETS needs an access key: set KVFS_ROOT_USER and KVFS_ROOT_PASSWORD",

@@ -258,7 +258,7 @@ impl Coordinators {
                 };
                 Ok(MetaReply::Answer(ReadResponse::Cluster(facts)))
             }
-            // A coordinator before level 5 has no configuration, and cannot decode encrypted bodies.
+            // A coordinator before level 5 has no configuration, and knows no encrypted bodies.
             StatusCode::BAD_REQUEST if matches!(request, MetaRequest::Read(Read::Config)) => {
                 Ok(MetaReply::Answer(ReadResponse::Config(Default::default())))
             }

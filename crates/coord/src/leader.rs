@@ -215,7 +215,8 @@ impl Core {
             } else {
                 tracing::warn!(
                     addr,
-                    "a node has moved away from this address of the settings; `kvfs node add` registers another one there"
+                    "a node has moved away from this address of the settings; `kvfs node add` \
+                    registers another one there"
                 );
             }
         }

@@ -13,9 +13,9 @@ use domain::{BucketName, LogPosition};
 use serde::Deserialize;
 
 use crate::command::Reply;
+use crate::keys;
 use crate::machine::{self, CommandError, Machine};
 use crate::tables::{StorageError, Table, Tables};
-use crate::{keys, query};
 
 /// Returns the envelope of a body, if it is encrypted.
 pub fn envelope(tables: &dyn Tables, body: LogPosition) -> Result<Option<Envelope>, StorageError> {
@@ -43,7 +43,7 @@ impl Machine<'_> {
         bucket: &BucketName,
         attributes: &[u8],
     ) -> Result<(), CommandError> {
-        if query::level(&*self.tables)? < ENCRYPTION_LEVEL {
+        if !self.has_level(ENCRYPTION_LEVEL)? {
             return Ok(());
         }
         let settings = serde_json::from_slice::<Settings>(attributes).ok();

@@ -45,7 +45,12 @@ impl Machine<'_> {
 
     /// Returns whether the rules of [`ENFORCING_LEVEL`] apply. Older entries replay without them.
     pub(crate) fn is_enforcing(&self) -> Result<bool, CommandError> {
-        Ok(query::level(&*self.tables)? >= ENFORCING_LEVEL)
+        self.has_level(ENFORCING_LEVEL)
+    }
+
+    /// Returns whether this level, or a higher one, is recorded.
+    pub(crate) fn has_level(&self, level: u32) -> Result<bool, CommandError> {
+        Ok(query::level(&*self.tables)? >= level)
     }
 
     /// Raises the level that a lease needs, unless a lease has a lower one.

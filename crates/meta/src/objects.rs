@@ -368,7 +368,7 @@ impl Machine<'_> {
         let body = self.body(id)?.filter(complete);
         let mut body = body.ok_or(Refusal::BodyGone { body: id })?;
         let found =
-            crate::query::envelope(&*self.tables, id)?.map_or(body.size, |it| it.plain_bytes);
+            crate::encryption::envelope(&*self.tables, id)?.map_or(body.size, |it| it.plain_bytes);
         if found != size {
             return Err(Refusal::BodyDiffers {
                 body: id,

@@ -25,7 +25,7 @@ impl Machine<'_> {
         let id = NodeId(self.cluster.next_node);
         let name = if !self.nodes()?.iter().any(|(_, row)| row.name == addr) {
             addr.to_string()
-        } else if self.names_are_free()? {
+        } else if self.has_level(NAMED_LEVEL)? {
             // No address contains a space.
             format!("{addr} ({id})")
         } else {
@@ -137,7 +137,7 @@ impl Machine<'_> {
         let Some((id, row)) = self.find_node(addr)? else {
             return Ok(nobody(addr));
         };
-        let is_free = self.names_are_free()?;
+        let is_free = self.has_level(NAMED_LEVEL)?;
         let taken = |(other, row): &&(NodeId, NodeRow)| {
             *other != id && (row.addr == to || (row.name == to && !is_free))
         };
@@ -183,11 +183,6 @@ impl Machine<'_> {
         self.put(Table::Nodes, &keys::node(id), &row)?;
         self.nodes = None;
         Ok(Reply::Node(id))
-    }
-
-    /// Returns whether a node may have an address that is the name of another one.
-    fn names_are_free(&self) -> Result<bool, CommandError> {
-        Ok(query::level(&*self.tables)? >= NAMED_LEVEL)
     }
 
     /// Lets placement choose other nodes for everything on a node, or undoes that.

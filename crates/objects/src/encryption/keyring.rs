@@ -158,7 +158,8 @@ impl Keyring {
                 Some(wrapped) => (Root::File, unwrap(&wrapped, masters)),
                 None => {
                     let bytes = value.secret.and_then(|it| it.try_into().ok());
-                    (Root::Cluster, bytes.ok_or("it needs the cluster secret that has sealed it, also as KVFS_OLD_CLUSTER_SECRET"))
+                    let why = "it needs its cluster secret, perhaps as KVFS_OLD_CLUSTER_SECRET";
+                    (Root::Cluster, bytes.ok_or(why))
                 }
             };
             key.versions.insert(

@@ -209,9 +209,12 @@ mod tests {
             let range = ends.0.min(size)..(ends.0 + ends.1).min(size);
             let (wanted, runs) = plan(lengths.iter().copied(), &range);
             let mut stored = stored[wanted.start as usize..wanted.end as usize].to_vec();
-            let read = |stored: &[u8]| all(decrypt(frames(stored, frame), runs.clone(), key, || ()));
+            let read = |stored: &[u8]| {
+                all(decrypt(frames(stored, frame), runs.clone(), key, || ()))
+            };
 
-            prop_assert!(read(&stored).as_deref() == Ok(&plain[range.start as usize..range.end as usize]));
+            let expected = &plain[range.start as usize..range.end as usize];
+            prop_assert!(read(&stored).as_deref() == Ok(expected));
             if !stored.is_empty() {
                 prop_assert!(read(&stored[..stored.len() - 1]).is_err());
                 let at = flip.index(stored.len());

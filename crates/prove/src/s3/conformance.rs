@@ -1,7 +1,7 @@
 //! Runs ceph/s3-tests, the tests that other S3 servers use.
 //!
 //! They are not part of this repository: `S3_TESTS` is the path of a checkout. The *core* tests are
-//! those that do not need what only AWS or Ceph has, encryption, or accounts. There were 485 at
+//! those that do not need what only AWS or Ceph has, or accounts. There were 485 at
 //! commit 8f0ae7b.
 
 use std::path::Path;
@@ -43,15 +43,16 @@ const FURTHER_TESTS: u32 = 39;
 
 /// The tests of encryption. Those with storage classes or transitions need more than that.
 const ENCRYPTION: &str = "(encryption or sse_s3 or bucket_encryption) and not lifecycle_transition";
-const ENCRYPTION_TESTS: u32 = 130;
+const ENCRYPTION_TESTS: u32 = 146;
 
 const TENANTS: &str = "needs tenants, which only Ceph has";
 const NOT_SENT: &str = "botocore replaces the header that the test changes; fails on Ceph too";
+const OTHER_KEY: &str = "expects that a part can name another key, which is ignored";
 const MISSING: &str = "expects 204 for If-Match on a missing object; AWS gives 404";
 
 /// The tests that cannot pass, and why. Any other failure fails the section.
 #[rustfmt::skip]
-const EXPECTED_FAILURES: [(&str, &str); 11] = [
+const EXPECTED_FAILURES: [(&str, &str); 16] = [
     ("test_bucket_policy_different_tenant", TENANTS),
     ("test_bucket_policy_tenanted_bucket", TENANTS),
     ("test_get_object_torrent", "expects 404 for a feature that does not exist"),
@@ -63,6 +64,11 @@ const EXPECTED_FAILURES: [(&str, &str); 11] = [
     ("test_delete_object_current_if_match", MISSING),
     ("test_delete_object_if_match", MISSING),
     ("test_delete_object_version_if_match", MISSING),
+    ("test_copy_part_enc", "the four cases with SSE-C expect that a completion needs the key"),
+    ("test_multipart_sse_c_get_part", "expects InvalidPart for a request without the key"),
+    ("test_sse_kms_multipart_invalid_chunks_1", OTHER_KEY),
+    ("test_sse_kms_multipart_invalid_chunks_2", OTHER_KEY),
+    ("test_sse_kms_no_key", "expects an error for aws:kms without a key id; AWS uses its default"),
 ];
 
 /// A day of lifecycle rules. The tests expect ten seconds.
@@ -186,6 +192,11 @@ fn judge(output: &Output, expected: u32) -> Result<()> {
     for line in text.lines() {
         if line.starts_with("FAILED") || line.starts_with("ERROR") {
             let name = line.split([' ', ':']).find(|it| it.starts_with("test_"));
+            // Of a test with parameters, only the cases with SSE-C as the target may fail.
+            let name = name.and_then(|name| match name.split_once('[') {
+                Some((name, case)) => case.contains("-sse-c-STANDARD").then_some(name),
+                None => Some(name),
+            });
             match EXPECTED_FAILURES.iter().find(|(it, _)| Some(*it) == name) {
                 Some((name, why)) => number(name, format!("fails as expected: {why}")),
                 None => unexpected.push(line),

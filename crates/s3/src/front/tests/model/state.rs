@@ -158,7 +158,9 @@ async fn observe_bucket(store: &dyn Store, name: Name, found: &store::Bucket) ->
                 let (_, found) = store
                     .find(&object_name(name, key), Some(version.id()))
                     .await?;
-                version.is_encrypted = matches!(found, store::ObjectLookup::Object(it) if it.content.envelope().is_some());
+                if let store::ObjectLookup::Object(found) = found {
+                    version.is_encrypted = found.content.envelope().is_some();
+                }
                 bucket.keys.entry(key).or_default().push(version);
             }
         }

@@ -119,6 +119,7 @@ demos!(
     rho,
     chi,
     mem,
+    encryption,
     omicron,
     lamed,
     xi,

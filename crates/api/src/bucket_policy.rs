@@ -2,10 +2,12 @@
 
 use async_trait::async_trait;
 use domain::policy::{BucketPolicy, Redundancy};
+use domain::usage::Quota;
 use domain::{BucketName, Scheme};
 use serde::{Deserialize, Serialize};
 
 use crate::error::AdminError;
+use crate::usage::{UsageQuery, UsageReport};
 
 /// The JSON of a policy. The gateway's configuration decides about fields that are absent. An empty
 /// object removes the policy.
@@ -89,6 +91,12 @@ pub trait BucketAdmin: Send + Sync + 'static {
         bucket: &BucketName,
         policy: &BucketPolicy,
     ) -> Result<(), AdminError>;
+    /// Returns the usage and the quotas of one bucket, or of a page of them.
+    async fn usage(&self, query: &UsageQuery) -> Result<UsageReport, AdminError>;
+    /// Replaces the quota of a bucket. It applies to each write that is committed afterwards.
+    async fn set_quota(&self, bucket: &BucketName, quota: Quota) -> Result<(), AdminError>;
+    /// Sets the most buckets that an account may have.
+    async fn set_bucket_limit(&self, limit: u64) -> Result<(), AdminError>;
 }
 
 #[cfg(test)]

@@ -61,13 +61,17 @@ pub enum ErrorCode {
     Busy,
     /// Too little space is free.
     Full,
+    /// The write would exceed the quota of its bucket.
+    QuotaExceeded,
+    /// The account may have no more buckets.
+    TooManyBuckets,
     /// A defect, or a failed disk.
     Internal,
 }
 
 impl ErrorCode {
     /// All codes, in the order of the table.
-    pub const ALL: [ErrorCode; 26] = [
+    pub const ALL: [ErrorCode; 28] = [
         ErrorCode::BadRequest,
         ErrorCode::BadBucketName,
         ErrorCode::BadKey,
@@ -93,6 +97,8 @@ impl ErrorCode {
         ErrorCode::Unavailable,
         ErrorCode::Busy,
         ErrorCode::Full,
+        ErrorCode::QuotaExceeded,
+        ErrorCode::TooManyBuckets,
         ErrorCode::Internal,
     ];
 
@@ -126,6 +132,8 @@ impl ErrorCode {
             ErrorCode::Unavailable => (StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable"),
             ErrorCode::Busy => (StatusCode::SERVICE_UNAVAILABLE, "SlowDown"),
             ErrorCode::Full => (StatusCode::INSUFFICIENT_STORAGE, "InsufficientStorage"),
+            ErrorCode::QuotaExceeded => (StatusCode::FORBIDDEN, "QuotaExceeded"),
+            ErrorCode::TooManyBuckets => (StatusCode::BAD_REQUEST, "TooManyBuckets"),
             ErrorCode::Internal => (StatusCode::INTERNAL_SERVER_ERROR, "InternalError"),
         }
     }

@@ -30,6 +30,7 @@ pub mod repair;
 pub mod request_id;
 pub mod routes;
 pub mod rpc;
+pub mod usage;
 pub mod warning;
 
 pub use admin::{Admin, NodeAdmin};

@@ -1,10 +1,12 @@
 //! Reads of versions, settings, lists and uploads, for S3.
 
+use domain::change::Refusal;
 use domain::clock_history::ClockHistory;
 use domain::config::Config;
 use domain::encryption::{BucketEncryption, Envelope};
 use domain::located::LocatedExtent;
 use domain::record::{BucketRow, ObjectName};
+use domain::usage::{Destination, UsageRow};
 use domain::version::{
     Browse, BucketInfo, Listing, PartRef, PartRow, UploadRow, VersionId, VersionRow,
 };
@@ -51,6 +53,12 @@ pub enum Read {
     Config,
     /// The default encryption of a bucket. Coordinators before level 5 do not know this read.
     BucketEncryption(BucketName),
+    /// Whether the quota would allow a write of this many bytes now. Coordinators before level 6 do
+    /// not know this read.
+    Admission(Destination, u64),
+    /// The usage of at most [`MAX_BUCKETS`](crate::metadata::MAX_BUCKETS) buckets after this one,
+    /// in order. Coordinators before level 6 do not know this read.
+    Usage(Option<String>),
 }
 
 /// Stands for the known settings of a reader who needs none.
@@ -81,6 +89,8 @@ pub enum ReadResponse {
     EncryptedVersion(Box<FoundObject>, Envelope),
     /// In place of `PartsOfBody`, for an encrypted body.
     EncryptedParts(Vec<(PartRef, Envelope)>),
+    Admission(Result<(), Refusal>),
+    Usage(Vec<(BucketName, UsageRow)>),
 }
 
 /// The answer to [`Read::Redundancy`].

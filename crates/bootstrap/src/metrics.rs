@@ -8,6 +8,7 @@
 //! counters end in `_total`. Labels have only few possible values. Paths and keys are never labels,
 //! because clients could then create any number of time series.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -81,11 +82,30 @@ impl Counters {
 pub struct Gauges {
     label: &'static str,
     family: Family<Labels, Inner>,
+    /// The argument of the last [`Gauges::replace`].
+    replaced: Arc<Mutex<BTreeMap<String, u64>>>,
 }
 
 impl Gauges {
     /// Sets the gauge with this value of the label.
     pub fn set(&self, value: &'static str, number: u64) {
+        self.set_any(value, number);
+    }
+
+    /// Sets the gauges with these values of the label, and removes the others of the last call.
+    /// The caller must limit their number.
+    pub fn replace(&self, numbers: BTreeMap<String, u64>) {
+        let mut last = self.replaced.lock();
+        for gone in last.keys().filter(|value| !numbers.contains_key(*value)) {
+            self.family.remove(&vec![(self.label, gone.clone())]);
+        }
+        for (value, number) in &numbers {
+            self.set_any(value, *number);
+        }
+        *last = numbers;
+    }
+
+    fn set_any(&self, value: &str, number: u64) {
         let labels = vec![(self.label, value.to_string())];
         let number = i64::try_from(number).unwrap_or(i64::MAX);
         self.family.get_or_create(&labels).set(number);
@@ -168,7 +188,11 @@ impl Metrics {
     /// Registers gauges with a label.
     pub fn gauges(&self, name: &str, help: &str, label: &'static str) -> Gauges {
         let family = Family::default();
-        let gauges = Gauges { label, family };
+        let gauges = Gauges {
+            label,
+            family,
+            replaced: Arc::default(),
+        };
         let registered = gauges.family.clone();
         self.0.registry.lock().register(name, help, registered);
         gauges

@@ -3,6 +3,8 @@
 mod access;
 mod encrypt;
 mod lifecycle;
+mod limit;
+mod quota;
 mod settings;
 pub(crate) mod versions;
 
@@ -53,7 +55,7 @@ impl Rb {
     }
 }
 
-/// Buckets: storage policy, access, versions, lifecycle, encryption.
+/// Buckets: storage policy, access, versions, lifecycle, encryption, quotas.
 #[derive(Subcommand)]
 pub enum Bucket {
     /// Show how a bucket's objects are stored. With options, change it.
@@ -66,6 +68,10 @@ pub enum Bucket {
     Lifecycle(lifecycle::Lifecycle),
     /// Encrypt all new objects of a bucket.
     Encrypt(encrypt::Encrypt),
+    /// Show how much a bucket may contain. With options, change it.
+    Quota(quota::Quota),
+    /// Show how many buckets each account may have. With a number, change it.
+    Limit(limit::Limit),
 }
 
 impl Bucket {
@@ -74,6 +80,8 @@ impl Bucket {
         match self {
             Bucket::Policy(policy) => policy.run(session).await,
             Bucket::Encrypt(encrypt) => encrypt.run(session).await,
+            Bucket::Quota(quota) => quota.run(session).await,
+            Bucket::Limit(limit) => limit.run(session).await,
             Bucket::Access(access) => access.run(session).await,
             Bucket::Versions(versions) => versions.run(session).await,
             Bucket::Lifecycle(lifecycle) => lifecycle.run(session).await,

@@ -44,6 +44,7 @@ pub mod target;
 pub mod terminal;
 mod ui;
 mod urlkey;
+mod usage;
 mod users;
 
 use std::path::PathBuf;
@@ -94,9 +95,11 @@ pub enum Command {
     /// Data nodes: list, add, remove, class, domain.
     #[command(subcommand)]
     Dns(node::Dns),
-    /// Buckets: storage policy, access, versions, lifecycle, encryption.
+    /// Buckets: storage policy, access, versions, lifecycle, encryption, quotas.
     #[command(subcommand)]
     Bucket(bucket::Bucket),
+    /// Show what each bucket contains, and its quota.
+    Usage(usage::Usage),
     /// URL keys: list, rotate, remove.
     #[command(subcommand)]
     Urlkey(urlkey::Urlkey),
@@ -175,6 +178,7 @@ impl Command {
                 Command::Ready(ready) => ready.run(session).await,
                 Command::Node(node) => node.run(session).await,
                 Command::Dns(dns) => dns.run(session).await,
+                Command::Usage(usage) => usage.run(session).await,
                 Command::Bucket(bucket) => bucket.run(session).await,
                 Command::Urlkey(urlkey) => urlkey.run(session).await,
                 Command::Kms(kms) => kms.run(session).await,

@@ -10,12 +10,14 @@ use api::endpoints::{self, Endpoint, Route};
 use api::insight::{Events, Heartbeat, Insight, ObjectRecord, RoleInfo};
 use api::keys::{AccessKeyInfo, KeyAdmin, NewAccessKey, Rotation, UrlKeyInfo};
 use api::repair::{DataReport, GcReport, RepairAdmin, RepairChange, RepairPlan, RepairRun, WhatIf};
+use api::usage::{BucketLimit, UsageQuery, UsageReport};
 use api::{AdminError, routes};
 use async_trait::async_trait;
 use domain::BucketName;
 use domain::policy::BucketPolicy;
 use domain::record::ObjectName;
 use domain::registry::NodeLabels;
+use domain::usage::Quota;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -357,6 +359,31 @@ impl BucketAdmin for HttpAdmin {
         )
         .await?;
         Ok(())
+    }
+
+    async fn usage(&self, query: &UsageQuery) -> Result<UsageReport, AdminError> {
+        self.call(&endpoints::USAGE, query, NOTHING).await
+    }
+
+    async fn set_quota(&self, bucket: &BucketName, quota: Quota) -> Result<(), AdminError> {
+        let bucket = bucket.as_str().into();
+        self.call(
+            &endpoints::SET_QUOTA,
+            &WhichBucket { bucket },
+            &quota.into(),
+        )
+        .await
+        .map(drop)
+    }
+
+    async fn set_bucket_limit(&self, bucket_limit: u64) -> Result<(), AdminError> {
+        self.call(
+            &endpoints::SET_BUCKET_LIMIT,
+            NOTHING,
+            &BucketLimit { bucket_limit },
+        )
+        .await
+        .map(drop)
     }
 }
 

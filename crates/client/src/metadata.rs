@@ -262,6 +262,15 @@ impl Coordinators {
             StatusCode::BAD_REQUEST if matches!(request, MetaRequest::Read(Read::Config)) => {
                 Ok(MetaReply::Answer(ReadResponse::Config(Default::default())))
             }
+            // A coordinator before level 6 has no quotas, and has counted nothing.
+            StatusCode::BAD_REQUEST
+                if matches!(request, MetaRequest::Read(Read::Admission(..))) =>
+            {
+                Ok(MetaReply::Answer(ReadResponse::Admission(Ok(()))))
+            }
+            StatusCode::BAD_REQUEST if matches!(request, MetaRequest::Read(Read::Usage(_))) => {
+                Ok(MetaReply::Answer(ReadResponse::Usage(Vec::new())))
+            }
             StatusCode::BAD_REQUEST if request.changes() => Err(MetaError::Unavailable {
                 reason: format!("the coordinator {address} does not know this request: upgrade it"),
             }),

@@ -19,7 +19,7 @@ use crate::core::{Core, Repair};
 use crate::deletion::gc;
 use crate::nodes::heartbeat;
 use crate::repair::{audit, damaged_objects, reconcile, scan, scrub};
-use crate::{events, leases};
+use crate::{events, leases, usage};
 
 /// Delay before a leader that could not begin tries again. A guess: much shorter than an election.
 const RETRY: Duration = Duration::from_millis(100);
@@ -101,6 +101,7 @@ async fn lead(core: &Arc<Core>, term: u64) {
     ));
     loops.spawn(essential("level", raise_level(core.clone())));
     loops.spawn(essential("events", events::run(core.clone())));
+    loops.spawn(essential("usage", usage::run(core.clone())));
     // They never end by themselves. Dropping the set stops them.
     std::future::pending().await
 }

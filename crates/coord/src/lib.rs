@@ -36,6 +36,7 @@ mod nodes;
 mod repair;
 mod service;
 mod transport;
+mod usage;
 mod verify;
 
 pub use crate::core::{BackupSchedule, Leader, Settings};

@@ -17,7 +17,7 @@ use domain::urlkey::UrlKey;
 use domain::version::Browse;
 use domain::view::ClusterView;
 use domain::{BucketName, ClassId, LogPosition, NodeId};
-use meta::{Command, Reply, Tables, query};
+use meta::{Command, Reply, Tables, query, usage};
 
 use crate::core::Core;
 use crate::service::Coordinator;
@@ -211,6 +211,10 @@ impl Metadata for Coordinator {
             Read::BucketEncryption(name) => {
                 let encryption = query::bucket_encryption(&tables, name)?;
                 ReadResponse::BucketEncryption(query::bucket(&tables, name)?.map(|_| encryption))
+            }
+            Read::Admission(to, size) => ReadResponse::Admission(usage::check(&tables, to, *size)?),
+            Read::Usage(after) => {
+                ReadResponse::Usage(usage::page(&tables, after.as_deref(), MAX_BUCKETS)?)
             }
             Read::Cluster => ReadResponse::Cluster(reads::ClusterFacts {
                 level: query::level(&tables)?,

@@ -139,12 +139,14 @@ mod tests {
     use api::repair::{
         DataReport, GcReport, RepairAdmin, RepairChange, RepairPlan, RepairRun, WhatIf,
     };
+    use api::usage::{UsageQuery, UsageReport};
     use api::{Admin, AdminError, BucketAdmin, Insight, KeyAdmin, MetaAdmin, NodeAdmin};
     use async_trait::async_trait;
     use client::{Http, Native, TcpConnector};
     use domain::policy::BucketPolicy;
     use domain::record::ObjectName;
     use domain::registry::NodeLabels;
+    use domain::usage::Quota;
     use domain::{BucketName, ChunkId};
 
     use super::*;
@@ -317,6 +319,18 @@ mod tests {
             _: &BucketName,
             _: &BucketPolicy,
         ) -> Result<(), AdminError> {
+            Err(AdminError::NotFound("not supported by the fake".into()))
+        }
+
+        async fn usage(&self, _: &UsageQuery) -> Result<UsageReport, AdminError> {
+            Err(AdminError::NotFound("not supported by the fake".into()))
+        }
+
+        async fn set_quota(&self, _: &BucketName, _: Quota) -> Result<(), AdminError> {
+            Err(AdminError::NotFound("not supported by the fake".into()))
+        }
+
+        async fn set_bucket_limit(&self, _: u64) -> Result<(), AdminError> {
             Err(AdminError::NotFound("not supported by the fake".into()))
         }
     }

@@ -15,6 +15,7 @@ pub use crate::condition::Precondition;
 use crate::level::{ENCRYPTION_LEVEL, ENFORCING_LEVEL, LOWEST_LEVEL};
 use crate::record::{BodyKind, ChunkRef, ObjectName, RepairCause};
 use crate::stripe::{StripeRef, Unit, rows_of};
+use crate::usage::Limit;
 use crate::version::{Deleted, Deletion, Lock, VersionId, Versioning};
 use crate::{
     BucketName, ChunkId, ClassId, Crc32c, Incarnation, LogPosition, NodeId, Scheme, StripeId,
@@ -615,6 +616,17 @@ pub enum Refusal {
     CannotEncrypt {
         /// The reason, and what to do.
         why: String,
+    },
+    /// The bucket would contain more than its quota allows.
+    #[error(
+        "this write would exceed the quota of bucket {bucket}, which is {limit}: delete objects, \
+        old versions or unfinished uploads, or have the quota raised"
+    )]
+    QuotaExceeded {
+        /// Its name.
+        bucket: BucketName,
+        /// The limit that would be exceeded.
+        limit: Limit,
     },
 }
 

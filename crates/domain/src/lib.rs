@@ -38,6 +38,7 @@ pub mod standing;
 pub mod stripe;
 pub mod timestamp;
 pub mod urlkey;
+pub mod usage;
 pub mod version;
 pub mod view;
 

@@ -44,7 +44,8 @@ pub struct Report {
     pub missing: u64,
     /// Number of replicas that a record counts, and whose file is absent or damaged.
     pub false_records: u64,
-    /// Number of chunks and stripes whose number of references is wrong.
+    /// Number of chunks and stripes whose number of references is wrong, and of buckets and
+    /// accounts whose usage is.
     pub wrong_counts: u64,
     /// Objects that cannot be read.
     pub unreadable: Vec<String>,
@@ -295,6 +296,10 @@ impl<'a> Check<'a> {
             self.report.wrong_counts += 1;
             self.unreadable.insert((class, unit));
             self.problem(|| format!("{unit} is referenced and has no record"));
+        }
+        for problem in records.usage.problems() {
+            self.report.wrong_counts += 1;
+            self.problem(|| problem);
         }
     }
 

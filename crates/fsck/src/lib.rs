@@ -13,6 +13,7 @@ mod check;
 mod decrypt;
 mod records;
 mod recover;
+mod usage;
 
 use std::collections::BTreeMap;
 use std::io;

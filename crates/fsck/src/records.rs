@@ -19,6 +19,7 @@ use meta::{Table, keys};
 use serde::de::DeserializeOwned;
 
 use crate::FsckError;
+use crate::usage::Counts;
 
 /// Number of bytes that are read at once.
 const PIECE_BYTES: usize = 1 << 20;
@@ -44,6 +45,7 @@ pub struct Records {
     pub(crate) stripes: BTreeMap<(StripeId, ClassId), StripeRow>,
     /// Files of backups on the nodes.
     pub(crate) backups: BTreeSet<ChunkId>,
+    pub(crate) usage: Counts,
 }
 
 /// Reads a backup that arrives in pieces.
@@ -215,9 +217,11 @@ impl Records {
                 Table::Config => self.config_row(key, value),
                 _ => Some(()),
             };
-            taken.ok_or_else(|| {
-                io::Error::other(format!("a row of {} cannot be read", table.name()))
-            })?;
+            taken
+                .and_then(|()| self.usage.take(table, key, value))
+                .ok_or_else(|| {
+                    io::Error::other(format!("a row of {} cannot be read", table.name()))
+                })?;
         }
         Ok(())
     }

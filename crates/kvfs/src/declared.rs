@@ -82,6 +82,8 @@ const COORDINATOR: &[Setting] = &[
         wants"),
     setting("SCRUB_PERIOD", "", "336h",
         "Time in which all files on the nodes are read and verified once; 0s switches that off"),
+    setting("BUCKET_METRICS", "", "false",
+        "Whether /metrics shows the name, the usage and the quota of each bucket"),
     setting("REPAIR_RATE", "", "134217728",
         "Bytes that repair and rebalancing copy in a second at most; 0 switches both off"),
     setting("REPAIR_CONCURRENCY", "", "8",

@@ -8,7 +8,7 @@ use crate::args::Cli;
 const GROUPS: [(&str, &[&str]); 7] = [
     ("Run a store", &["server", "cluster", "status", "ready", "ui", "events", "config"]),
     ("Objects", &["put", "get", "cp", "ls", "stat", "rm", "sign", "import"]),
-    ("Buckets and keys", &["mb", "rb", "bucket", "keys", "urlkey", "kms"]),
+    ("Buckets and keys", &["mb", "rb", "bucket", "usage", "keys", "urlkey", "kms"]),
     ("Repair and backup",
         &["node", "repair", "gc", "inspect", "meta", "fsck", "recover", "migrate"]),
     ("Separate processes", &["dn", "coord", "edge", "dns", "heartbeat", "role", "certs"]),

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use api::admin::ClusterStatus;
 use api::repair::{DataReport, DataState};
+use api::usage::BucketUsage;
 use api::warning::WarningCode;
 use api::{Admin, ChunkStore, Clock};
 use bootstrap::metrics::{Gauge, Gauges, Metrics};
@@ -331,6 +332,40 @@ fn backups(metrics: &Metrics, group: Group, settings: &coord::Settings, clock: A
     });
 }
 
+/// The most buckets in the metrics. Each has up to five time series.
+const MAX_MEASURED_BUCKETS: usize = 10_000;
+
+/// Adds the usage and the quota of each bucket that is counted, from this coordinator's tables.
+fn buckets(metrics: &Metrics, group: Group) {
+    type Number = fn(&BucketUsage) -> Option<u64>;
+    #[rustfmt::skip]
+    let declared: [(&str, &str, Number); 5] = [
+        ("kvfs_bucket_bytes", "Bytes of all versions and unfinished uploads", |it| Some(it.bytes)),
+        ("kvfs_bucket_upload_bytes", "Bytes of unfinished uploads", |it| Some(it.upload_bytes)),
+        ("kvfs_bucket_objects", "Versions, without delete markers", |it| Some(it.objects)),
+        ("kvfs_bucket_quota_bytes", "Limit for the bytes", |it| it.quota.bytes),
+        ("kvfs_bucket_quota_objects", "Limit for the versions", |it| it.quota.objects),
+    ];
+    let all = declared.map(|(name, help, number)| (metrics.gauges(name, help, "bucket"), number));
+    metrics.before_each_scrape(move || {
+        // If the tables cannot be read, no bucket is shown.
+        let tables = group.stale_read().ok();
+        let rows = tables.and_then(|it| meta::usage::page(&it, None, MAX_MEASURED_BUCKETS).ok());
+        let buckets = rows
+            .into_iter()
+            .flatten()
+            .map(|(name, row)| BucketUsage::of(&name, row));
+        let buckets: Vec<_> = buckets.filter(|it| it.is_counted).collect();
+        for (gauges, number) in &all {
+            let numbers = buckets
+                .iter()
+                .filter_map(|it| Some((it.bucket.clone(), number(it)?)));
+            gauges.replace(numbers.collect());
+        }
+        std::future::ready(())
+    });
+}
+
 /// Adds the metrics of the data nodes in this process: chunks and free space. Of several nodes,
 /// these are the numbers of the one in the worst state.
 pub fn nodes(metrics: &Metrics, nodes: impl Fn() -> Vec<dn::Node> + Send + Sync + 'static) {
@@ -393,6 +428,9 @@ pub fn all_of_coordinator(
     coordinator(metrics, Arc::new(own.clone()), own.group().clone());
     log(metrics, own.group().clone());
     backups(metrics, own.group().clone(), settings, clock);
+    if settings.has_bucket_metrics {
+        buckets(metrics, own.group().clone());
+    }
 }
 
 fn set<const N: usize>(gauges: &[Gauge; N], values: Option<[u64; N]>) {

@@ -576,6 +576,7 @@ pub fn coord_loops(reader: &mut RoleReader) -> coord::Settings {
         sweep_delay: reader.duration("SWEEP_DELAY"),
         backups,
         node_backups: reader.duration("NODE_BACKUPS"),
+        has_bucket_metrics: reader.switch("BUCKET_METRICS"),
         ..defaults
     }
 }

@@ -248,6 +248,9 @@ impl Machine<'_> {
             } => self.drain_node(addr, *drain, *copies),
             Command::HoldDeletes { reason } => self.hold_deletes(reason.clone()),
             Command::SetBucketPolicy { bucket, policy } => self.set_bucket_policy(bucket, policy),
+            Command::CountUsage { bucket, rows } => self.count_usage(bucket, *rows),
+            Command::SetQuota { bucket, quota } => self.set_quota(bucket, *quota),
+            Command::SetBucketLimit { limit } => self.set_bucket_limit(*limit),
             Command::ConfirmBackup { body, nodes } => self.confirm_backup(*body, *nodes),
         }
     }

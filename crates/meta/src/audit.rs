@@ -6,10 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use domain::record::{BodyKind, BodyRow, BucketRow, HoldingRow};
 use domain::stripe::{ClassUnit, Unit};
+use domain::usage::{Usage, UsageRow};
 use domain::version::PartRow;
-use domain::{LogPosition, StripeId, repair};
+use domain::{BucketName, LogPosition, StripeId, repair};
 
-use crate::machine::{damaged_key, decode, decode_units, decode_version};
+use crate::accounts::owner_in;
+use crate::machine::{damaged_key, decode, decode_units, decode_version, get, scan_prefix};
 use crate::tables::{StorageError, Table, Tables};
 use crate::units::shards;
 use crate::{backups, keys, query, totals};
@@ -28,6 +30,7 @@ pub fn audit(tables: &dyn Tables) -> Result<Vec<String>, StorageError> {
         problems.push(format!("{unit} is referenced and has no record"));
     }
     audit_policies(tables, &mut problems)?;
+    audit_usage(tables, &mut problems)?;
     for (key, _) in tables.scan(Table::Envelopes, &[], &[], usize::MAX)? {
         let id = keys::parse_position(&key).ok_or_else(|| damaged_key(Table::Envelopes))?;
         if !bodies.contains_key(&id) {
@@ -287,4 +290,74 @@ fn audit_policies(tables: &dyn Tables, problems: &mut Vec<String>) -> Result<(),
     }
 
     Ok(())
+}
+
+/// Checks the usage of each bucket as far as it is counted, and the buckets of each account.
+fn audit_usage(tables: &dyn Tables, problems: &mut Vec<String>) -> Result<(), StorageError> {
+    let mut accounts: BTreeMap<String, u64> = BTreeMap::new();
+    for (key, value) in tables.scan(Table::Usage, &[], &[], usize::MAX)? {
+        let row: UsageRow = decode(Table::Usage, &value)?;
+        *accounts.entry(row.owner.clone()).or_default() += 1;
+        let name = String::from_utf8_lossy(&key);
+        if tables.get(Table::Buckets, &key)?.is_none() {
+            problems.push(format!("bucket {name} has a usage and is not there"));
+        }
+        // Gateways check the names of buckets, and the state machine accepts any.
+        let Ok(bucket) = BucketName::parse(&name) else {
+            continue;
+        };
+        let (said, found) = (row.usage, count_usage(tables, &bucket, &row)?);
+        if said != found {
+            problems.push(format!("bucket {bucket} says {said:?} and has {found:?}"));
+        }
+        let owner = owner_in(&query::bucket_attributes(tables, &bucket)?);
+        if owner != row.owner {
+            problems.push(format!(
+                "bucket {bucket} of {owner} is counted for {}",
+                row.owner
+            ));
+        }
+    }
+
+    for (owner, found) in &accounts {
+        let said: u64 = get(tables, Table::Accounts, owner.as_bytes())?.unwrap_or(0);
+        if said != *found {
+            problems.push(format!(
+                "account {owner} says {said} buckets and has {found}"
+            ));
+        }
+    }
+    let owners = accounts.into_keys().map(String::into_bytes).collect();
+    compare(tables, Table::Accounts, &owners, problems)
+}
+
+/// Adds up the versions and parts of a bucket that the progress in its `row` has passed.
+fn count_usage(
+    tables: &dyn Tables,
+    bucket: &BucketName,
+    row: &UsageRow,
+) -> Result<Usage, StorageError> {
+    let prefix = keys::objects_of(bucket);
+    let mut found = Usage::default();
+    for table in [Table::Objects, Table::History] {
+        for (key, value) in scan_prefix(tables, table, &prefix, usize::MAX)? {
+            let version = decode_version(table, &value)?;
+            if row.progress.has_version(&key) && !version.info.is_marker {
+                found = found.plus(Usage::of_version(version.object.size));
+            }
+        }
+    }
+
+    let uploads = scan_prefix(tables, Table::Multiparts, &prefix, usize::MAX)?;
+    for (key, _) in uploads
+        .iter()
+        .filter(|(key, _)| row.progress.has_upload(key))
+    {
+        let (_, id) = keys::parse_upload(&key[prefix.len()..])
+            .ok_or_else(|| damaged_key(Table::Multiparts))?;
+        for (_, part) in query::parts(tables, id)? {
+            found = found.plus(Usage::of_parts(part.size));
+        }
+    }
+    Ok(found)
 }

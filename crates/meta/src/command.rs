@@ -4,12 +4,13 @@ use domain::change::{Change, Outcome, Refusal, Renewal, Session};
 use domain::codec::{self, CodecError};
 use domain::config::SealedValue;
 use domain::event::Event;
-use domain::level::{ENCRYPTION_LEVEL, LOWEST_LEVEL};
+use domain::level::{ENCRYPTION_LEVEL, LOWEST_LEVEL, USAGE_LEVEL};
 use domain::policy::BucketPolicy;
 use domain::record::{RepairSettings, ScanRow};
 use domain::registry::{LossCause, NodeLabels};
 use domain::secret::{CredentialState, Sealed};
 use domain::stripe::{ClassUnit, Unit};
+use domain::usage::Quota;
 use domain::{BucketName, ChunkId, ClassId, Incarnation, LogPosition, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -328,6 +329,26 @@ pub enum Command {
         /// Paths and contents.
         rows: Vec<(String, SealedValue)>,
     },
+    /// Counts the next rows of a bucket from before [`USAGE_LEVEL`]. Replies [`Reply::More`] until
+    /// the count is complete.
+    CountUsage {
+        /// The bucket.
+        bucket: BucketName,
+        /// The number of rows. The parts of an upload are counted together, so it can be more.
+        rows: u16,
+    },
+    /// Replaces the quota of a bucket. A limit requires gateways of this command's level.
+    SetQuota {
+        /// The bucket.
+        bucket: BucketName,
+        /// The new limits.
+        quota: Quota,
+    },
+    /// Sets the most buckets that an account may have.
+    SetBucketLimit {
+        /// Accounts that have more keep them.
+        limit: u64,
+    },
 }
 
 impl Command {
@@ -352,6 +373,9 @@ impl Command {
             }
             Self::RenumberNode { .. } | Self::FoundNode { .. } => NAMED_LEVEL,
             Self::SetConfig { .. } => ENCRYPTION_LEVEL,
+            Self::CountUsage { .. } | Self::SetQuota { .. } | Self::SetBucketLimit { .. } => {
+                USAGE_LEVEL
+            }
             _ => LOWEST_LEVEL,
         }
     }

@@ -85,6 +85,9 @@ impl Machine<'_> {
                 Event::new(Kind::RepairsChanged, "").with(limits(*settings))
             }
             Command::SetBucketPolicy { bucket, .. } => Event::new(Kind::BucketChanged, bucket),
+            Command::SetQuota { bucket, quota } => {
+                Event::new(Kind::BucketChanged, bucket).with(quota)
+            }
             Command::SeedUrlKey { kid, .. } | Command::PutUrlKey { kid, .. } => {
                 Event::new(Kind::KeyChanged, kid)
             }

@@ -29,6 +29,9 @@ pub const LEVEL: &[u8] = b"level";
 /// The key of the level that gateways need for a lease.
 pub const GATEWAY_LEVEL: &[u8] = b"gateway-level";
 
+/// The key of the most buckets that an account may have, if the operator has set that.
+pub const BUCKET_LIMIT: &[u8] = b"bucket-limit";
+
 /// The key of the offsets of the wall clock (see [`domain::clock_history`]).
 pub const CLOCK_OFFSETS: &[u8] = b"clock-offsets";
 

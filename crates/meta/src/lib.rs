@@ -16,13 +16,14 @@
 //! should have. So repairs, audits and the health report do not read all records.
 //!
 //! A bucket can keep old versions of its objects (see [`versions`]), and an object can be uploaded
-//! in parts (see [`uploads`]).
+//! in parts (see [`uploads`]). [`usage`] counts what each bucket contains, and enforces quotas.
 //!
 //! `events` keeps a list of what has happened, for operators.
 //!
 //! Wall time is only stored as data. Ticks are only used for timeouts. No correctness depends on
 //! either.
 
+mod accounts;
 mod apply;
 pub mod audit;
 pub mod backups;
@@ -51,6 +52,7 @@ pub mod tables;
 pub mod totals;
 mod units;
 mod uploads;
+pub mod usage;
 mod versions;
 mod written;
 

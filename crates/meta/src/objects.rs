@@ -15,9 +15,9 @@ use domain::stripe::MAX_EXTENT_ROWS;
 use domain::version::{MAX_OBJECT_BYTES, VersionId, VersionInfo, VersionRow};
 use domain::{BucketName, ClassId, LogPosition};
 
-use crate::keys;
 use crate::machine::{self, CommandError, Machine, contradiction};
 use crate::tables::Table;
+use crate::{keys, usage};
 
 /// The most bodies that a lease may have under construction. Removing the lease must clear them in
 /// one command.
@@ -89,7 +89,8 @@ impl Machine<'_> {
             }
             .into());
         }
-        self.put_bucket(bucket)
+        self.check_bucket_limit(bucket, &[])?;
+        self.put_bucket(bucket, &[])
     }
 
     fn delete_bucket(&mut self, bucket: &BucketName) -> Result<(), CommandError> {
@@ -109,6 +110,7 @@ impl Machine<'_> {
         self.delete(Table::Settings, &keys::bucket_attributes(bucket))?;
         self.delete(Table::Settings, &keys::bucket_lock(bucket))?;
         self.set_encryption(bucket, &[])?;
+        self.remove_usage(bucket)?;
         self.delete(Table::Buckets, &keys::bucket(bucket))?;
         self.record_bucket(EventKind::BucketRemoved, bucket)
     }
@@ -188,13 +190,17 @@ impl Machine<'_> {
         mut info: VersionInfo,
     ) -> Result<(u64, VersionId), CommandError> {
         let name = &put.name;
-        if !put.make_bucket {
+        let is_new_bucket = put.make_bucket && !self.bucket_exists(&name.bucket)?;
+        if is_new_bucket {
+            self.check_bucket_limit(&name.bucket, &[])?;
+        } else if !put.make_bucket {
             self.must_exist(&name.bucket)?;
         }
         let replaced = self.check_precondition(name, &put.when)?;
         self.check_size(put.size)?;
         info.lock = self.with_default(info.lock, self.check_replaced(name)?);
         self.check_encryption(&name.bucket, &put.body)?;
+        usage::check_version(&*self.tables, name, put.size, put.body.upload())??;
         let body =
             self.with_envelope(&put.body, put.size, |machine, body, envelope| match body {
                 NewBody::Parts { upload, parts } => {
@@ -203,8 +209,8 @@ impl Machine<'_> {
                 body => machine.complete_body(lease, body, stored_size(put.size, envelope)),
             })?;
 
-        if !self.bucket_exists(&name.bucket)? {
-            self.put_bucket(&name.bucket)?;
+        if is_new_bucket {
+            self.put_bucket(&name.bucket, &[])?;
         }
         let revision = replaced.map_or(0, |(_, old)| old.object.revision) + 1;
         let object = ObjectRow {
@@ -421,12 +427,18 @@ impl Machine<'_> {
             .is_some())
     }
 
-    pub(crate) fn put_bucket(&mut self, bucket: &BucketName) -> Result<(), CommandError> {
+    /// Adds a bucket. `attributes` are its settings, which name its owner.
+    pub(crate) fn put_bucket(
+        &mut self,
+        bucket: &BucketName,
+        attributes: &[u8],
+    ) -> Result<(), CommandError> {
         let row = BucketRow {
             created_ms: self.now_ms,
             policy: None,
         };
         self.put(Table::Buckets, &keys::bucket(bucket), &row)?;
+        self.add_usage(bucket, attributes)?;
         self.record_bucket(EventKind::BucketCreated, bucket)
     }
 }

@@ -25,6 +25,7 @@ use crate::machine::{self, damaged_key, decode, get};
 use crate::reads::Readers;
 use crate::tables::{StorageError, Table, Tables};
 
+pub use crate::accounts::bucket_limit;
 pub use crate::browse::browse;
 pub use crate::config::config;
 pub use crate::encryption::{bucket_encryption, envelope};

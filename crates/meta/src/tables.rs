@@ -59,11 +59,15 @@ pub enum Table {
     Envelopes,
     /// Configuration for gateways, by path.
     Config,
+    /// The usage and the quota of each bucket, by name.
+    Usage,
+    /// The number of buckets of each account that has any, by name.
+    Accounts,
 }
 
 impl Table {
     /// All tables, in a fixed order.
-    pub const ALL: [Table; 28] = [
+    pub const ALL: [Table; 30] = [
         Table::Cluster,
         Table::Buckets,
         Table::Objects,
@@ -92,6 +96,8 @@ impl Table {
         Table::Events,
         Table::Envelopes,
         Table::Config,
+        Table::Usage,
+        Table::Accounts,
     ];
 
     /// Returns the table's name on disk and in snapshots.
@@ -125,6 +131,8 @@ impl Table {
             Table::Events => "events",
             Table::Envelopes => "envelopes",
             Table::Config => "config",
+            Table::Usage => "usage",
+            Table::Accounts => "accounts",
         }
     }
 }

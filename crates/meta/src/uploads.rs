@@ -15,12 +15,13 @@ use domain::LogPosition;
 use domain::change::{NewBody, Outcome, PutPart, Refusal};
 use domain::encryption::Envelope;
 use domain::record::{BodyKind, BodyRow, MAX_EXTENT_CHUNKS, ObjectName};
+use domain::usage::Usage;
 use domain::version::{MAX_ATTRIBUTES, MAX_PARTS, PartExtent, PartRef, PartRow, UploadRow};
 
-use crate::keys;
 use crate::machine::{self, CommandError, Machine, contradiction, damaged_key, decode};
 use crate::objects::{stored_size, within};
 use crate::tables::{StorageError, Table, Tables};
+use crate::{keys, usage};
 
 /// Returns an upload.
 pub fn upload(
@@ -39,6 +40,12 @@ pub fn parts(tables: &dyn Tables, id: LogPosition) -> Result<Vec<(u16, PartRow)>
         Ok((number, decode(Table::Parts, &value)?))
     };
     rows.into_iter().map(parse).collect()
+}
+
+/// Returns the length of all these parts.
+pub(crate) fn size_of_parts(parts: &[(u16, PartRow)]) -> u64 {
+    let sizes = parts.iter().map(|(_, row)| row.size);
+    sizes.fold(0, u64::saturating_add)
 }
 
 /// Returns the parts of a body that consists of other bodies, in order.
@@ -101,6 +108,7 @@ impl Machine<'_> {
             return Err(Refusal::BodyKind { body }.into());
         }
         self.check_encryption(&put.name.bucket, &put.body)?;
+        usage::check_part(&*self.tables, &put.name, put.upload, put.number, put.size)??;
         let body = self.with_envelope(&put.body, put.size, |machine, body, envelope| {
             machine.complete_body(lease, body, stored_size(put.size, envelope))
         })?;
@@ -108,7 +116,9 @@ impl Machine<'_> {
         let key = keys::part(put.upload, put.number);
         if let Some(replaced) = self.get::<PartRow>(Table::Parts, &key)? {
             self.drop_use(replaced.body, &"a part")?;
+            self.count_parts(&put.name, put.upload, Usage::minus, replaced.size)?;
         }
+        self.count_parts(&put.name, put.upload, Usage::plus, put.size)?;
         let class = self
             .body(body)?
             .map_or_else(Default::default, |row| row.class);
@@ -132,7 +142,9 @@ impl Machine<'_> {
         if upload(&*self.tables, name, id)?.is_none() {
             return Err(Refusal::NoSuchUpload.into());
         }
-        for (number, part) in parts(&*self.tables, id)? {
+        let parts = parts(&*self.tables, id)?;
+        self.count_parts(name, id, Usage::minus, size_of_parts(&parts))?;
+        for (number, part) in parts {
             self.delete(Table::Parts, &keys::part(id, number))?;
             self.drop_use(part.body, &"a part")?;
         }
@@ -152,7 +164,9 @@ impl Machine<'_> {
         if upload(&*self.tables, name, id)?.is_none() {
             return Err(Refusal::NoSuchUpload.into());
         }
-        let mut rows = parts(&*self.tables, id)?.into_iter();
+        let rows = parts(&*self.tables, id)?;
+        let uploaded = size_of_parts(&rows);
+        let mut rows = rows.into_iter();
         let mut joined = Vec::with_capacity(chosen.len());
         let mut surplus = Vec::new();
         for (number, body) in chosen {
@@ -190,6 +204,7 @@ impl Machine<'_> {
         for (_, part) in &surplus {
             self.drop_use(part.body, &"a part")?;
         }
+        self.count_parts(name, id, Usage::minus, uploaded)?;
         self.delete(Table::Multiparts, &keys::upload(name, id))?;
         self.put_joined(joined.into_iter().map(|(_, row)| row), size)
     }

@@ -18,6 +18,7 @@
 
 use domain::change::{Outcome, PutVersion, Refusal, SetVersion};
 use domain::record::{ObjectName, ObjectRow};
+use domain::usage::Usage;
 use domain::version::{
     BucketInfo, Deleted, Deletion, MAX_ATTRIBUTES, MAX_DELETIONS, VersionId, VersionInfo,
     VersionRow, Versioning,
@@ -126,7 +127,7 @@ impl Machine<'_> {
                 let bucket = bucket.clone();
                 return Err(Refusal::BucketExists { bucket }.into());
             }
-            None => {}
+            None => self.check_bucket_limit(bucket, attributes)?,
             Some(seen) => {
                 self.must_exist(bucket)?;
                 // A bucket that had versions keeps those that exist.
@@ -141,7 +142,9 @@ impl Machine<'_> {
             self.put(Table::Settings, &keys::bucket_lock(bucket), &lock)?;
         }
         if seen.is_none() {
-            self.put_bucket(bucket)?;
+            self.put_bucket(bucket, attributes)?;
+        } else {
+            self.follow_owner(bucket, attributes)?;
         }
         let info = BucketInfo {
             changed_at: self.at,
@@ -217,6 +220,7 @@ impl Machine<'_> {
         let versioning = bucket_info(&*self.tables, &name.bucket)?.versioning;
         row.info.has_id = versioning == Versioning::Enabled;
         self.count_logical(signed(row.object.size))?;
+        self.count_version(name, self.at, Usage::plus, row.object.size)?;
         self.put_version(Table::Objects, &keys::object(name, self.at), &row)?;
         Ok(row.id(self.at))
     }
@@ -257,6 +261,7 @@ impl Machine<'_> {
             return Ok(());
         }
         self.count_logical(-signed(found.row.object.size))?;
+        self.count_version(name, found.at, Usage::minus, found.row.object.size)?;
         self.drop_use(found.row.object.body, name)
     }
 

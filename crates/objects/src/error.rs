@@ -41,6 +41,15 @@ pub enum ObjectError {
     /// The metadata refused the change. Trying again does not help.
     #[error("{0}")]
     Refused(Refusal),
+    /// The owner of a new bucket may have no more.
+    #[error(
+        "the account has reached the limit on its buckets, which is {limit}: remove one, or have \
+        the limit raised with `kvfs bucket limit`"
+    )]
+    TooManyBuckets {
+        /// The most buckets of an account.
+        limit: u64,
+    },
     /// The requested quorum is not possible.
     #[error("{0}")]
     Quorum(#[from] QuorumError),
@@ -112,6 +121,9 @@ impl From<Refusal> for ObjectError {
     fn from(refusal: Refusal) -> Self {
         match refusal {
             Refusal::NoSuchObject => ObjectError::NotFound,
+            Refusal::TooMany { what, limit, .. } if what == domain::usage::BUCKETS => {
+                ObjectError::TooManyBuckets { limit }
+            }
             other => ObjectError::Refused(other),
         }
     }
@@ -123,6 +135,7 @@ impl ObjectError {
         match self {
             Self::NotFound => ErrorCode::NoSuchKey,
             Self::Refused(refusal) => code_of_refusal(refusal),
+            Self::TooManyBuckets { .. } => ErrorCode::TooManyBuckets,
             Self::Quorum(_) | Self::Scheme(_) => ErrorCode::BadArgument,
             Self::BodyBroken(_) | Self::BodyLength { .. } => ErrorCode::BodyBroken,
             Self::TooLarge { .. } => ErrorCode::TooLarge,
@@ -155,6 +168,7 @@ fn code_of_refusal(refusal: &Refusal) -> ErrorCode {
         Refusal::Precondition { .. } => ErrorCode::PreconditionFailed,
         Refusal::Changed | Refusal::PartDiffers { .. } => ErrorCode::Conflict,
         Refusal::Locked => ErrorCode::Forbidden,
+        Refusal::QuotaExceeded { .. } => ErrorCode::QuotaExceeded,
         Refusal::LeaseGone
         | Refusal::NotEncrypted
         | Refusal::CannotEncrypt { .. }

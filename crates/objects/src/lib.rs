@@ -26,6 +26,7 @@ mod parts;
 mod policy;
 mod put;
 mod put_stripes;
+mod quotas;
 #[cfg(test)]
 mod read_faults;
 mod service;

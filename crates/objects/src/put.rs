@@ -27,6 +27,7 @@ use domain::etag::EtagHasher;
 use domain::policy::Redundancy;
 use domain::record::{ChunkRef, MAX_EXTENT_CHUNKS, ObjectName};
 use domain::stripe::{MAX_EXTENT_ROWS, rows_of};
+use domain::usage::Destination;
 use domain::version::MAX_OBJECT_BYTES;
 use domain::{BucketName, ClassId, LogPosition, Scheme, packets};
 use futures_util::future::BoxFuture;
@@ -144,6 +145,9 @@ impl Objects {
         S: Stream<Item = Result<Bytes, E>> + Send + Unpin,
         E: Into<BodyError>,
     {
+        let to = Destination::Version(request.name.clone(), request.when.clone());
+        self.check_quota(to, request.length).await?;
+
         let encryption = self.default_encryption(&request.name.bucket, request.make_bucket);
         let wanted = BodyRequest {
             encryption: encryption.await?,

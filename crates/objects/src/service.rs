@@ -25,6 +25,7 @@ use crate::follow;
 use crate::lease::{ChangeNumber, FloorGuard, LeaseKeeper};
 use crate::lookups::Lookups;
 use crate::memory::Memory;
+use crate::quotas::FullBuckets;
 use crate::unfinished::{MAX_UNFINISHED, Unfinished, abort_unfinished};
 
 /// Largest number of late answers and reports that wait.
@@ -119,6 +120,7 @@ pub(crate) struct Inner {
     pub memory: Memory,
     pub keeper: LeaseKeeper,
     pub lookups: Lookups,
+    pub full_buckets: FullBuckets,
     pub settings: Settings,
     pub late: mpsc::Sender<LateAck>,
     pub bad: mpsc::Sender<Change>,
@@ -175,6 +177,7 @@ impl Objects {
             memory,
             keeper,
             lookups,
+            full_buckets: FullBuckets::default(),
             settings,
             late,
             bad,
@@ -442,6 +445,9 @@ impl Objects {
 
         let changed = self.retrying(attempt).await?;
         self.inner.keeper.learn(changed.index);
+        if let Err(Refusal::QuotaExceeded { bucket, .. }) = &changed.outcome {
+            self.inner.full_buckets.add(bucket);
+        }
         match changed.outcome {
             // The lease has ended, and with it the record of earlier attempts. So it is unknown
             // whether one of them succeeded.

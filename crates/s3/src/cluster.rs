@@ -21,6 +21,7 @@ use std::time::Duration;
 use ::objects::encryption::KeyError;
 use ::objects::{ObjectError, ObjectReader, Objects};
 use api::reads::{ClusterFacts, Credential, FoundBucket, Read, ReadResponse};
+use api::usage::BucketUsage;
 use api::{Clock, Entropy, ErrorCode, Metadata};
 use async_trait::async_trait;
 use domain::change::guarded::BucketChange;
@@ -265,6 +266,8 @@ fn refused(error: ObjectError) -> S3Error {
             ErrorCode::TooLarge => Code::EntityTooLarge,
             ErrorCode::BadRange => Code::InvalidRange,
             ErrorCode::Full => Code::InsufficientStorage,
+            ErrorCode::QuotaExceeded => Code::QuotaExceeded,
+            ErrorCode::TooManyBuckets => Code::TooManyBuckets,
             ErrorCode::Busy => Code::SlowDown,
             ErrorCode::Unavailable | ErrorCode::DataUnavailable => Code::ServiceUnavailable,
             ErrorCode::Conflict => Code::OperationAborted,
@@ -362,6 +365,23 @@ impl Store for Cluster {
             page = self.buckets_after(page.last()).await?;
         }
         Ok(own)
+    }
+
+    async fn usage_of(&self, owner: &str) -> Result<Vec<BucketUsage>> {
+        let (mut own, mut after) = (Vec::new(), None);
+        loop {
+            let page = match self.read(Read::Usage(after)).await? {
+                ReadResponse::Usage(page) => page,
+                other => return Err(unexpected(&other)),
+            };
+            let last = page.get(api::metadata::MAX_BUCKETS - 1);
+            after = last.map(|(name, _)| name.to_string());
+            let rows = page.into_iter().filter(|(_, row)| row.owner == owner);
+            own.extend(rows.map(|(name, row)| BucketUsage::of(&name, row)));
+            if after.is_none() {
+                return Ok(own);
+            }
+        }
     }
 
     fn recent_bucket(&self, name: &BucketName) -> Option<Arc<Bucket>> {

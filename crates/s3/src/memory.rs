@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
+use api::usage::{BucketUsage, QuotaJson};
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use domain::change::Precondition;
@@ -50,6 +51,23 @@ struct Contents {
     uploads: BTreeMap<UploadName, HeldUpload>,
     /// The results of uploads that were completed.
     completed: BTreeMap<UploadName, Stored>,
+}
+
+impl Contents {
+    fn usage(&self, name: &BucketName) -> BucketUsage {
+        let objects = self.keys.values().flatten().flat_map(|held| &held.object);
+        let parts = self.uploads.values().flat_map(|held| held.parts.values());
+        let upload_bytes: u64 = parts.map(|(part, _)| part.size).sum();
+        BucketUsage {
+            bucket: name.to_string(),
+            owner: self.bucket.acl.owner.clone(),
+            is_counted: true,
+            objects: objects.clone().count() as u64,
+            bytes: upload_bytes + objects.map(|(object, _)| object.size).sum::<u64>(),
+            upload_bytes,
+            quota: QuotaJson::default(),
+        }
+    }
 }
 
 /// A key and the id of an upload.

@@ -554,6 +554,8 @@ pub trait Store: Send + Sync + 'static {
 
     /// Returns the buckets of a user, in the order of their names.
     async fn buckets_of(&self, owner: &str) -> Result<Vec<ListedBucket>>;
+    /// Returns the usage and the quotas of these buckets, in the same order.
+    async fn usage_of(&self, owner: &str) -> Result<Vec<api::usage::BucketUsage>>;
     /// Returns a bucket as it was some time ago, without a request. A put that is based on it is
     /// refused if the settings have changed since then.
     fn recent_bucket(&self, name: &BucketName) -> Option<Arc<Bucket>>;

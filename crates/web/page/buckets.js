@@ -5,9 +5,17 @@ import { ask, field } from './dialog.js';
 import * as objects from './objects.js';
 import { path, s3, text } from './requests.js';
 import { state } from './state.js';
-import { count, moment } from './text.js';
+import { count, moment, number, size } from './text.js';
 
-/** The buckets of the user: `name` and `created`. */
+/**
+ * @typedef {object} Amount
+ * @property {number | undefined} used Unknown while the bucket is counted after an upgrade.
+ * @property {number | undefined} limit The quota, if there is one.
+ */
+
+/** @typedef {{ name: string, created: string, objects: Amount, bytes: Amount }} Bucket */
+
+/** @type {Bucket[]} The buckets of the user. */
 let buckets = [];
 let isList = true;
 
@@ -18,10 +26,23 @@ export async function load(bucket, ...key) {
 }
 
 async function list() {
-  const { responseXML } = await s3('GET', '/');
+  const { responseXML } = await s3('GET', '/', { headers: { 'x-amz-kvfs-usage': 'true' } });
   buckets = [...responseXML.querySelectorAll('Bucket')].map(bucket => ({
-    name: text(bucket, 'Name'), created: text(bucket, 'CreationDate'),
+    name: text(bucket, 'Name'),
+    created: text(bucket, 'CreationDate'),
+    objects: amountOf(bucket, 'Objects'),
+    bytes: amountOf(bucket, 'Bytes'),
   }));
+}
+
+/**
+ * @param {Element} bucket
+ * @param {'Objects' | 'Bytes'} name
+ * @returns {Amount}
+ */
+function amountOf(bucket, name) {
+  const [used, limit] = [name, `Quota${name}`].map(it => (text(bucket, it) ? Number(text(bucket, it)) : undefined));
+  return { used, limit };
 }
 
 const reload = () => list().then(state.draw);
@@ -46,15 +67,28 @@ const remove = name => ask({
   run: () => s3('DELETE', path(name)).then(reload),
 });
 
-const row = ({ name, created }) => html`<tr>
+/**
+ * @param {Amount} amount
+ * @param {(value: number) => string} format
+ */
+function amountView({ used, limit }, format) {
+  if (used === undefined) return html`<span class="soft">counting</span>`;
+  return html`${format(used)}${limit === undefined ? nothing : html` <span class="soft">of ${format(limit)}</span>`}`;
+}
+
+/** @param {Bucket} bucket */
+const row = ({ name, created, objects: stored, bytes }) => html`<tr>
   <td><a class="strong" href=${`#/buckets/${name}`}>${name}</a></td>
+  <td class="number wide">${amountView(stored, number)}</td>
+  <td class="number">${amountView(bytes, size)}</td>
   <td class="soft wide">${moment(created)}</td>
   <td class="actions"><button class="quiet" aria-label=${`Remove ${name}`}
     @click=${() => remove(name)}>Remove</button></td>
 </tr>`;
 
 const table = () => html`<table class="list">
-  <thead><tr><th>Name</th><th class="wide">Created</th><th><span class="hidden">Actions</span></th></tr></thead>
+  <thead><tr><th>Name</th><th class="number wide">Objects</th><th class="number">Size</th>
+    <th class="wide">Created</th><th><span class="hidden">Actions</span></th></tr></thead>
   <tbody>${buckets.map(row)}</tbody>
 </table>`;
 

@@ -19,6 +19,7 @@ use crate::keys::{AccessKeyInfo, NewAccessKey, Rotation, UrlKeyInfo};
 use crate::kms::{KeyChange, NamedKeys};
 use crate::meta_admin::{BackupHistory, HoldAudit, StateHash};
 use crate::repair::{DataReport, GcReport, RepairChange, RepairPlan, RepairRun, WhatIf};
+use crate::usage::{BucketLimit, QuotaJson, UsageQuery, UsageReport};
 use domain::registry::NodeLabels;
 
 /// Generous, because the coordinator commits to a log and contacts nodes, perhaps on busy machines.
@@ -152,6 +153,14 @@ endpoints! {
     /// Sets the redundancy of a bucket's new objects.
     SET_BUCKET_POLICY: PUT "/v1/admin/bucket/policy" (WhichBucket, PolicyJson) -> PolicyJson,
         example: r#"{"ec": "4+2", "write_quorum": 2}"#;
+    /// Returns the usage and the quotas of buckets.
+    USAGE: GET "/v1/admin/usage" (UsageQuery, Nothing) -> UsageReport;
+    /// Replaces a bucket's quota. An empty object removes it.
+    SET_QUOTA: PUT "/v1/admin/bucket/quota" (WhichBucket, QuotaJson) -> QuotaJson,
+        example: r#"{"bytes": 1073741824, "objects": 100000}"#;
+    /// Sets the most buckets that an account may have.
+    SET_BUCKET_LIMIT: PUT "/v1/admin/bucket/limit" (Nothing, BucketLimit) -> BucketLimit,
+        example: r#"{"bucket_limit": 10000}"#;
     /// Lists the access keys for S3, without their secrets.
     ACCESS_KEYS: GET "/v1/admin/keys" (Nothing, Nothing) -> Vec<AccessKeyInfo>;
     /// Adds an access key.

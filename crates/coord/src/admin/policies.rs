@@ -1,10 +1,13 @@
-//! Policies of buckets, for operators.
+//! Policies, usage and quotas of buckets, for operators.
 
+use api::metadata::MAX_BUCKETS;
+use api::usage::{BucketUsage, UsageQuery, UsageReport};
 use api::{AdminError, BucketAdmin};
 use async_trait::async_trait;
 use domain::BucketName;
 use domain::policy::BucketPolicy;
-use meta::{Command, query};
+use domain::usage::Quota;
+use meta::{Command, query, usage};
 
 use crate::service::Coordinator;
 
@@ -30,5 +33,40 @@ impl BucketAdmin for Coordinator {
         self.core.decide(command).await?;
         // Gateways get the policy with the next view.
         Ok(self.core.refresh_view().await?)
+    }
+
+    async fn usage(&self, wanted: &UsageQuery) -> Result<UsageReport, AdminError> {
+        let tables = self.core.read().await?;
+        let rows = match &wanted.bucket {
+            None => usage::page(&tables, wanted.after.as_deref(), MAX_BUCKETS)?,
+            Some(name) => {
+                let bucket = BucketName::parse(name)
+                    .map_err(|error| AdminError::Invalid(format!("bucket: {error}")))?;
+                if query::bucket(&tables, &bucket)?.is_none() {
+                    return Err(AdminError::NotFound(format!("bucket {bucket} not found")));
+                }
+                let row = usage::of_bucket(&tables, &bucket)?;
+                vec![(bucket, row)]
+            }
+        };
+        Ok(UsageReport {
+            next: rows.get(MAX_BUCKETS - 1).map(|(last, _)| last.to_string()),
+            buckets: rows
+                .into_iter()
+                .map(|(name, row)| BucketUsage::of(&name, row))
+                .collect(),
+            bucket_limit: query::bucket_limit(&tables)?,
+        })
+    }
+
+    async fn set_quota(&self, bucket: &BucketName, quota: Quota) -> Result<(), AdminError> {
+        let bucket = bucket.clone();
+        let command = Command::SetQuota { bucket, quota };
+        self.core.decide(command).await.map(drop)
+    }
+
+    async fn set_bucket_limit(&self, limit: u64) -> Result<(), AdminError> {
+        let command = Command::SetBucketLimit { limit };
+        self.core.decide(command).await.map(drop)
     }
 }

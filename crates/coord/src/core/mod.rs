@@ -88,6 +88,8 @@ pub struct Settings {
     pub node_backups: Duration,
     /// Encrypts the backups on the data nodes. `None` without a cluster secret.
     pub backup_key: Option<BackupKey>,
+    /// Whether the metrics show the name, the usage and the quota of each bucket.
+    pub has_bucket_metrics: bool,
 }
 
 impl Default for Settings {
@@ -114,6 +116,7 @@ impl Default for Settings {
             backups: None,
             node_backups: Duration::ZERO,
             backup_key: None,
+            has_bucket_metrics: false,
         }
     }
 }

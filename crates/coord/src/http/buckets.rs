@@ -1,7 +1,8 @@
-//! Policies of buckets over HTTP.
+//! Policies, usage and quotas of buckets over HTTP.
 
 use api::bucket_policy::PolicyJson;
 use api::endpoints::requests::{Nothing, WhichBucket};
+use api::usage::{BucketLimit, QuotaJson, UsageQuery, UsageReport};
 use api::{AdminError, endpoints};
 use domain::BucketName;
 
@@ -12,6 +13,9 @@ pub(super) fn add_to(routes: Routes) -> Routes {
     routes
         .serve(&endpoints::BUCKET_POLICY, show)
         .serve(&endpoints::SET_BUCKET_POLICY, set)
+        .serve(&endpoints::USAGE, usage)
+        .serve(&endpoints::SET_QUOTA, set_quota)
+        .serve(&endpoints::SET_BUCKET_LIMIT, set_limit)
 }
 
 async fn show(admin: Shared, which: WhichBucket, _: Nothing) -> Outcome<PolicyJson> {
@@ -22,6 +26,20 @@ async fn set(admin: Shared, which: WhichBucket, json: PolicyJson) -> Outcome<Pol
     let policy = json.policy().map_err(AdminError::Invalid)?;
     admin.set_bucket_policy(&name(&which)?, &policy).await?;
     Ok(policy.into())
+}
+
+async fn usage(admin: Shared, query: UsageQuery, _: Nothing) -> Outcome<UsageReport> {
+    admin.usage(&query).await
+}
+
+async fn set_quota(admin: Shared, which: WhichBucket, quota: QuotaJson) -> Outcome<QuotaJson> {
+    admin.set_quota(&name(&which)?, quota.into()).await?;
+    Ok(quota)
+}
+
+async fn set_limit(admin: Shared, _: Nothing, limit: BucketLimit) -> Outcome<BucketLimit> {
+    admin.set_bucket_limit(limit.bucket_limit).await?;
+    Ok(limit)
 }
 
 fn name(which: &WhichBucket) -> Outcome<BucketName> {

@@ -13,6 +13,7 @@ mod native_api;
 mod node_backups;
 mod operators;
 mod processes;
+mod quotas;
 mod real_clients;
 mod repair;
 mod restores;

@@ -18,4 +18,5 @@ mod restores;
 mod state_machine;
 mod stripes;
 mod uploads;
+mod usage;
 mod versions;

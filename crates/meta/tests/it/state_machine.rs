@@ -15,6 +15,7 @@ use testkit::mem_tables::MemTables;
 pub(crate) const CLASS: ClassId = ClassId(0);
 
 /// A state machine in memory, with a log index that grows.
+#[derive(Clone)]
 pub(crate) struct Cluster {
     pub(crate) tables: MemTables,
     pub(crate) index: u64,

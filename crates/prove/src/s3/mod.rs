@@ -5,6 +5,7 @@ mod conformance;
 mod first_minute;
 mod lists;
 mod programs;
+mod quotas;
 mod speed;
 mod upgrade;
 
@@ -158,6 +159,11 @@ pub fn sections() -> Vec<Section> {
         Section::long("races", "fifty conditional writers, one winner", |quick| {
             run(race::over_s3(quick))
         }),
+        Section::test(
+            "quotas",
+            "fifty writers fill a quota to the byte, while leaders are killed",
+            |quick| run(quotas::run(quick)),
+        ),
         Section::long("lists", "a million keys, listed while others write", |_| {
             run(lists::run())
         })

@@ -157,6 +157,11 @@ async fn interrupted(browser: &Browser, page: &str) -> Result<()> {
     browser.until(&format!("{sent} === 1")).await?;
 
     open(browser, page, "/buckets").await?;
+    let sizes =
+        "[...document.querySelectorAll('.list td.number')].map(it => it.textContent).join()";
+    browser
+        .until(&format!("/^[1-9][0-9]*,[0-9.]+ .iB$/.test({sizes})"))
+        .await?;
     open(browser, page, "/buckets/photos/films/").await?;
     browser.value(choose).await?;
     browser

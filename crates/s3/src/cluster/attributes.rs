@@ -22,7 +22,7 @@ use crate::wire::checksum::Algorithm;
 use crate::wire::error::{Code, Result, S3Error};
 
 /// The user who owns the buckets that were created without S3.
-pub const ADMIN: &str = "admin";
+pub const ADMIN: &str = domain::usage::NATIVE_OWNER;
 
 /// The media type of objects whose client has named none.
 const UNKNOWN_TYPE: &str = "binary/octet-stream";

@@ -11,6 +11,7 @@ use domain::change::{
 use domain::encryption::Encryption;
 use domain::id::hex;
 use domain::record::ObjectName;
+use domain::usage::Destination;
 use futures_util::StreamExt;
 use md5::{Digest, Md5};
 use parking_lot::Mutex;
@@ -38,8 +39,9 @@ impl Cluster {
         let put = |body: NewBody, size, summary: &Summary| {
             new_version(name, &attributes, summary, body, size, condition)
         };
+        let to = Destination::Version(name.clone(), when.clone());
         let (outcome, size, summary) = self
-            .store_content(&name.bucket, content, attributes.encryption.as_ref(), put)
+            .store_content(to, content, attributes.encryption.as_ref(), put)
             .await?;
         if let Err(ObjectError::Refused(Refusal::Changed)) = outcome {
             self.buckets.forget(&name.bucket);
@@ -63,14 +65,15 @@ impl Cluster {
 
     /// Stores content, and makes the change that refers to it. Returns its length and summary, too.
     /// They are meaningless after an error of the change. Fails if the source of a copy cannot be
-    /// read.
+    /// read, or if the content is known to exceed the quota.
     pub(super) async fn store_content(
         &self,
-        bucket: &BucketName,
+        to: Destination,
         content: Content,
         encryption: Option<&Encryption>,
         change: impl FnOnce(NewBody, u64, &Summary) -> Change + Send,
     ) -> Result<(std::result::Result<Outcome, ObjectError>, u64, Summary)> {
+        let bucket = &to.name().bucket;
         let incoming = match content {
             Content::New(incoming) => incoming,
             Content::Copy { source, range } => {
@@ -92,6 +95,8 @@ impl Cluster {
 
         let mut request = body_request(bucket, incoming.length);
         request.encryption = encryption.cloned();
+        let checked = self.objects.check_quota(to, incoming.length).await;
+        checked.map_err(refused)?;
         let summary = incoming.summary;
         let mut found = Summary::default();
         let put = |stored: &StoredBody| {

@@ -10,6 +10,7 @@ use domain::change::guarded::BucketChange;
 use domain::change::{NewBody, Outcome, PutPart};
 use domain::encryption::{Encryption, Envelope};
 use domain::record::ObjectName;
+use domain::usage::Destination;
 use domain::version::PartRow;
 use domain::{BucketName, LogPosition, codec};
 use subtle::ConstantTimeEq;
@@ -116,9 +117,8 @@ impl Cluster {
             })
             .guarded_by(settings)
         };
-        let (outcome, size, summary) = self
-            .store_content(&name.bucket, content, encryption, put)
-            .await?;
+        let to = Destination::Part(name.clone(), upload, number);
+        let (outcome, size, summary) = self.store_content(to, content, encryption, put).await?;
         let outcome = outcome.map_err(refused)?;
         let Outcome::Stored { created_ms, .. } = outcome else {
             return Err(unexpected(&outcome));

@@ -1,5 +1,6 @@
 //! Operations on buckets and their settings.
 
+use api::usage::BucketUsage;
 use axum::http::StatusCode;
 use axum::response::Response;
 
@@ -37,6 +38,9 @@ const OWNERSHIPS: &str = "BucketOwnerEnforced, BucketOwnerPreferred or ObjectWri
 const MINIMUM: &str = "x-amz-transition-default-minimum-object-size";
 const MINIMUMS: [&str; 2] = ["all_storage_classes_128K", "varies_by_storage_class"];
 
+/// With this header, the list has the usage of each bucket. The console sends it.
+const WITH_USAGE: &str = "x-amz-kvfs-usage";
+
 pub(super) async fn list(call: &Call<'_>) -> Result<Response> {
     let Caller::User(user) = &call.caller else {
         return Err(Code::AccessDenied.into());
@@ -59,6 +63,10 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Response> {
             && wanted.is_none_or(|wanted| wanted == region(call, location))
     });
     let next = buckets.get(limit).and(buckets.get(limit.saturating_sub(1)));
+    let mut usage = Vec::new();
+    if call.header(WITH_USAGE) == Some("true") {
+        usage = call.store().usage_of(user).await?;
+    }
 
     let text = XmlWriter::document("ListAllMyBucketsResult", NAMESPACE, |xml| {
         write_user(xml, "Owner", user);
@@ -71,6 +79,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Response> {
                         domain::timestamp::rfc3339(bucket.created_ms),
                     );
                     xml.text("BucketRegion", region(call, &bucket.location));
+                    write_usage(xml, &usage, bucket.name.as_str());
                 });
             }
         });
@@ -82,6 +91,25 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Response> {
         }
     });
     Ok(document(text))
+}
+
+/// Writes the usage of a bucket, if it is in the sorted list and its count is complete.
+fn write_usage(xml: &mut XmlWriter, all: &[BucketUsage], bucket: &str) {
+    let found = all.binary_search_by(|it| it.bucket.as_str().cmp(bucket));
+    let Some(usage) = found.ok().map(|at| &all[at]).filter(|it| it.is_counted) else {
+        return;
+    };
+    let numbers = [
+        ("Objects", Some(usage.objects)),
+        ("Bytes", Some(usage.bytes)),
+        ("QuotaObjects", usage.quota.objects),
+        ("QuotaBytes", usage.quota.bytes),
+    ];
+    for (name, number) in numbers {
+        if let Some(number) = number {
+            xml.text(name, number);
+        }
+    }
 }
 
 /// Returns the region of a bucket with this location. Clients sign with it, so the region of the

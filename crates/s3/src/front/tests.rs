@@ -58,13 +58,18 @@ fn secret(user: &str) -> String {
     format!("the secret of {user}")
 }
 
-/// Gives each of the [`USERS`] an access key.
-async fn add_users(cluster: &sim::cluster::Cluster) {
+/// Returns the coordinator that leads.
+fn leader_of(cluster: &sim::cluster::Cluster) -> impl api::Admin + use<> {
     let all = 0..cluster.options().coordinators;
     let mut coordinators = all.flat_map(|nth| cluster.coordinator_at(nth));
-    let admin = coordinators
+    coordinators
         .find(|it| it.group().leadership().mine)
-        .unwrap();
+        .unwrap()
+}
+
+/// Gives each of the [`USERS`] an access key.
+async fn add_users(cluster: &sim::cluster::Cluster) {
+    let admin = leader_of(cluster);
     for user in USERS {
         let key = NewAccessKey {
             id: user.into(),

@@ -4,6 +4,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use api::usage::BucketUsage;
 use async_trait::async_trait;
 use bytes::BytesMut;
 use domain::BucketName;
@@ -46,6 +47,15 @@ impl Store for Memory {
                 location: it.bucket.location.clone(),
             })
             .collect())
+    }
+
+    async fn usage_of(&self, owner: &str) -> Result<Vec<BucketUsage>> {
+        let state = self.state.lock();
+        let own = state
+            .buckets
+            .iter()
+            .filter(|(_, it)| it.bucket.acl.owner == owner);
+        Ok(own.map(|(name, contents)| contents.usage(name)).collect())
     }
 
     fn recent_bucket(&self, _: &BucketName) -> Option<Arc<Bucket>> {

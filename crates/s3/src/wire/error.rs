@@ -98,6 +98,7 @@ codes! {
     OperationAborted CONFLICT "Another change of the same resource is in progress. Try again.",
     OwnershipControlsNotFoundError NOT_FOUND "The bucket has no ownership controls.",
     PreconditionFailed PRECONDITION_FAILED "A condition of the request does not hold.",
+    QuotaExceeded FORBIDDEN "The write would exceed the quota of the bucket.",
     RequestHeaderSectionTooLarge BAD_REQUEST "The headers and the query are longer than 16 KiB.",
     RequestTimeTooSkewed FORBIDDEN "The time of the request differs too much from the server's \
     clock.",
@@ -106,6 +107,7 @@ codes! {
     ServiceUnavailable SERVICE_UNAVAILABLE "The store is not ready. Try again.",
     SignatureDoesNotMatch FORBIDDEN "The signature is wrong. Check the secret key.",
     SlowDown SERVICE_UNAVAILABLE "There are too many requests. Try again later.",
+    TooManyBuckets BAD_REQUEST "The account may have no more buckets.",
     UnresolvableGrantByEmailAddress BAD_REQUEST "There is no user with this address.",
     UserKeyMustBeSpecified BAD_REQUEST "The form must contain the field key.",
     XAmzContentSHA256Mismatch BAD_REQUEST "The body does not match x-amz-content-sha256.",

@@ -12,7 +12,9 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Output;
+use std::time::{Duration, Instant};
 
+use api::BucketAdmin;
 use harness::Cluster;
 use tempfile::TempDir;
 
@@ -96,11 +98,30 @@ fn opens(dir: TempDir) {
     }
     assert!(!get("b/deleted").status.success());
     responses::check(&store);
+    is_counted(&store);
 
     fs::write(store.dir.join("file"), "new").unwrap();
     run(&store.dir, &["put", "file", "b/chunks"]);
     assert_eq!(get("b/chunks").stdout, b"new");
     support::wait(store.stop());
+}
+
+/// Waits until all buckets are counted, and compares the usage of one with its objects.
+fn is_counted(store: &Cluster) {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    let buckets = loop {
+        let report = support::wait(async { Ok(store.admin().usage(&Default::default()).await?) });
+        if report.buckets.iter().all(|it| it.is_counted) {
+            break report.buckets;
+        }
+        assert!(Instant::now() < deadline, "{report:?}");
+    };
+    let listed = run(&store.dir, &["ls", "b", "--output", "json"]).stdout;
+    let listed: serde_json::Value = serde_json::from_slice(&listed).unwrap();
+    let sizes = listed.as_array().unwrap().iter();
+    let bytes: u64 = sizes.map(|it| it["size"].as_u64().unwrap()).sum();
+    let usage = buckets.iter().find(|it| it.bucket == "b").unwrap();
+    assert_eq!(usage.bytes, bytes);
 }
 
 /// Starts `kvfs up` with small chunks, so that small objects have several.

@@ -26,6 +26,7 @@ pub fn store(to: &Path) {
     if !is_first {
         requests.extend(write_s3(&store));
         requests.extend(write_encrypted(&store));
+        requests.extend(write_quota(&store));
         requests.push(command(&format!("meta replay {AUDIT_LOG}")));
         requests.push(command("meta hash kvfs-data/backup"));
     }
@@ -220,6 +221,33 @@ fn write_encrypted(store: &Cluster) -> Vec<Request> {
     let keys = ["first", "second", "parts", "client"];
     requests.extend(keys.map(|key| owner.later(&format!("GET encrypted/{key}"))));
     requests
+}
+
+/// Writes a bucket that has room for one more byte, and an account that may have no more buckets.
+fn write_quota(store: &Cluster) -> Vec<Request> {
+    let owner = User::create(store, "limited");
+    owner.send("PUT limited", &[], "");
+    owner.send("PUT limited/object", &[], "12345");
+    owner.upload("limited/open", &["6789".into()]);
+    run(
+        &store.dir,
+        &[
+            "bucket",
+            "quota",
+            "limited",
+            "--size",
+            "10",
+            "--objects",
+            "5",
+        ],
+    );
+    run(&store.dir, &["bucket", "limit", "1"]);
+    vec![
+        command("usage"),
+        command("bucket limit"),
+        Request::S3(owner.request("PUT limited/more", &[], "12")),
+        owner.later("PUT another"),
+    ]
 }
 
 /// Writes versions, multipart uploads, a lock, a policy and access keys.

@@ -3,7 +3,8 @@
 //! Two users work on two bucket names through two gateways. Each step is drawn from what exists, so
 //! results of earlier steps are inputs of later ones. A request can stop before its last byte while
 //! other steps run, and then continue or hang up. Machines crash, the network is cut, and the wall
-//! clock of all machines, or of one gateway, jumps by 400 days.
+//! clock of all machines, or of one gateway, jumps by 400 days. The operator sets quotas that are
+//! close to what a bucket contains.
 //!
 //! After each step, the whole store is read and compared with the model ([`rules`]):
 //!

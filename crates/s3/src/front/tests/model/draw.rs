@@ -1,5 +1,6 @@
 //! Draws the next steps of a program from what exists.
 
+use domain::usage::Quota;
 use sim::random::Random;
 
 use super::rules::{Action, Noise, Step};
@@ -73,6 +74,17 @@ pub fn removal(name: Name, bucket: &Bucket) -> Vec<Step> {
 
 pub fn owner(bucket: &Bucket) -> Name {
     USERS.into_iter().find(|it| *it == bucket.owner).unwrap()
+}
+
+/// Returns limits that are below the usage, or that one of the next writes reaches or just exceeds.
+pub fn quota(random: &mut Random, bucket: &Bucket) -> Quota {
+    let [bytes, objects] = bucket.usage();
+    let bytes = bytes + random.pick(&[0, 700, 1399, 1400, 1724, 3200, 6000]);
+    let objects = objects + random.below(4);
+    Quota {
+        bytes: random.chance(600).then_some(bytes.saturating_sub(700)),
+        objects: random.chance(400).then_some(objects.saturating_sub(1)),
+    }
 }
 
 fn on_settings(random: &mut Random) -> Action {

@@ -82,6 +82,12 @@ impl Bucket {
         self.owner == user || self.is_shared
     }
 
+    /// Returns whether each number is within its limit, or has not grown since `before`.
+    fn obeys_quota(&self, before: [u64; 2]) -> bool {
+        let (now, limits) = (self.usage(), [self.quota.bytes, self.quota.objects]);
+        (0..2).all(|nth| now[nth] <= before[nth] || limits[nth].is_none_or(|it| now[nth] <= it))
+    }
+
     fn version(&mut self, key: Name, id: VersionId) -> Option<&mut Version> {
         self.keys.get_mut(key)?.iter_mut().find(|it| it.id() == id)
     }
@@ -168,7 +174,9 @@ impl Step {
                 let aborts_own = matches!(&self.action, Action::Abort(id) if is_own(id));
                 require(is_native || aborts_own || bucket.admits(self.user))?;
                 effect.is_optional = self.is_optional(bucket);
+                let before = bucket.usage();
                 self.change_objects(bucket, effect.bytes.len() as u64)?;
+                require(bucket.obeys_quota(before))?;
             }
         }
         Some(effect)

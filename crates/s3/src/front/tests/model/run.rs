@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use api::Clock;
+use api::{BucketAdmin, Clock};
 use axum::body::{Body, Bytes, to_bytes};
 use axum::http::Request;
 use domain::change::Precondition;
@@ -26,7 +26,7 @@ use super::requests::Message;
 use super::rules::{Action, Step};
 use super::state::{self, Contents, Name, Owner, State, Version, object_name};
 use crate::cluster::Cluster;
-use crate::front::tests::{Run, add_users, store_of};
+use crate::front::tests::{Run, add_users, leader_of, store_of};
 use crate::wire::lifecycle::DAY_MS;
 
 /// Draws in a program.
@@ -181,6 +181,9 @@ impl World {
             if !self.paused.is_empty() && self.random.chance(80) {
                 self.continue_paused().await?;
             }
+            if self.random.chance(80) {
+                self.set_quota().await?;
+            }
             // A new retention must be in the future for both gateways.
             let now_ms = self.gateways[1].clock.wall_ms();
             for step in draw::steps(&mut self.random, &self.state, now_ms) {
@@ -191,6 +194,21 @@ impl World {
             self.continue_paused().await?;
         }
         self.finish().await
+    }
+
+    /// Replaces the quota of a bucket. The next step observes it.
+    async fn set_quota(&mut self) -> Checked {
+        let name = *self.random.pick(&state::BUCKETS);
+        let Some(bucket) = self.state.get_mut(name) else {
+            return Ok(());
+        };
+        bucket.quota = draw::quota(&mut self.random, bucket);
+        self.steps.push(format!("{name} gets {}", bucket.quota));
+        let name = domain::BucketName::parse(name).unwrap();
+        let set = leader_of(&self.cluster)
+            .set_quota(&name, bucket.quota)
+            .await;
+        set.map_err(|error| format!("the quota was not set: {error}"))
     }
 
     /// Takes a step: plainly, with a fault, or only up to its last byte.

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use domain::record::ObjectName;
+use domain::usage::Quota;
 use domain::{BucketName, ObjectKey};
 
 use crate::access::lock::{Mode, Retention};
 use crate::store::{self, Browse, Entry, Listed, Store, VersionId, Versioning};
-use crate::wire::error::{Code, Result};
+use crate::wire::error::{Code, Result, S3Error};
 
 pub const BUCKETS: [&str; 2] = ["one", "two"];
 pub const KEYS: [&str; 2] = ["a", "b"];
@@ -29,6 +30,7 @@ pub struct Bucket {
     pub is_encrypted: bool,
     /// The mode of the default retention, which lasts one day.
     pub default: Option<Mode>,
+    pub quota: Quota,
     /// The versions of each key that has any, newest first.
     pub keys: BTreeMap<Name, Vec<Version>>,
     pub uploads: BTreeMap<u64, Upload>,
@@ -88,6 +90,14 @@ impl Bucket {
     /// Returns the current version of a key, unless that is a delete marker.
     pub fn current(&self, key: Name) -> Option<&Version> {
         self.keys.get(key)?.first().filter(|it| it.size.is_some())
+    }
+
+    /// Returns the bytes of all versions and parts, and the number of versions that have bytes.
+    pub fn usage(&self) -> [u64; 2] {
+        let sizes: Vec<u64> = self.versions().filter_map(|(_, it)| it.size).collect();
+        let parts = self.uploads.values().flat_map(|it| it.parts.values());
+        let bytes = parts.map(|it| &it.size).chain(&sizes).sum();
+        [bytes, sizes.len() as u64]
     }
 
     /// Returns all versions with their keys.
@@ -165,6 +175,17 @@ async fn observe_bucket(store: &dyn Store, name: Name, found: &store::Bucket) ->
             }
         }
     }
+
+    let all = store.usage_of(&bucket.owner).await?;
+    let usage = all.iter().find(|it| it.bucket == name);
+    let Some(usage) = usage.filter(|it| [it.bytes, it.objects] == bucket.usage()) else {
+        let message = format!(
+            "the usage is {usage:?}, and the lists have {:?}",
+            bucket.usage()
+        );
+        return Err(S3Error::new(Code::InternalError, message));
+    };
+    bucket.quota = usage.quota.into();
     Ok(bucket)
 }
 

@@ -1,0 +1,37 @@
+//! `kvfs bucket limit`: the most buckets of an account.
+
+use anyhow::Result;
+use api::BucketAdmin;
+use api::usage::{BucketLimit, UsageQuery};
+use clap::Args;
+
+use crate::session::Session;
+
+/// Show how many buckets each account may have. With a number, change it.
+#[derive(Args)]
+#[command(after_help = "\
+An account that has more buckets keeps them, and cannot create another one.
+Examples:
+  kvfs bucket limit
+  kvfs bucket limit 50000")]
+pub struct Limit {
+    /// The new limit.
+    buckets: Option<u64>,
+}
+
+impl Limit {
+    /// Runs the command.
+    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        let admin = session.admin()?;
+        if let Some(limit) = self.buckets {
+            admin.set_bucket_limit(limit).await?;
+        }
+        let bucket_limit = admin.usage(&UsageQuery::default()).await?.bucket_limit;
+        session.show(&BucketLimit { bucket_limit }, |out, _| {
+            writeln!(
+                out,
+                "the limit on the buckets of each account is {bucket_limit}"
+            )
+        })
+    }
+}

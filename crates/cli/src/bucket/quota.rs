@@ -1,0 +1,78 @@
+//! `kvfs bucket quota`: the limits on the contents of a bucket.
+
+use anyhow::{Context, Result};
+use api::BucketAdmin;
+use api::usage::{BucketUsage, QuotaJson, UsageQuery};
+use clap::Args;
+use domain::BucketName;
+
+use crate::output::parse_size;
+use crate::session::Session;
+use crate::usage::table;
+
+/// Show how much a bucket may contain. With options, change it.
+#[derive(Args)]
+#[command(after_help = "\
+Old versions and the parts of unfinished uploads count. A write that would exceed a limit is \
+refused, and deletes always succeed. A limit that you do not name stays as it is.
+Examples:
+  kvfs bucket quota photos                                   show it
+  kvfs bucket quota photos --size 500GiB --objects 1000000
+  kvfs bucket quota photos --objects none                    remove one limit
+  kvfs bucket quota photos --reset                           remove both")]
+pub struct Quota {
+    /// Name of the bucket.
+    bucket: String,
+    /// Limit the size, as in `500GiB`, or `none`.
+    #[arg(long, value_parser = |text: &str| NewLimit::parse(text, parse_size))]
+    size: Option<NewLimit>,
+    /// Limit the number of objects, or `none`.
+    #[arg(long, value_name = "NUMBER")]
+    #[arg(value_parser = |text: &str| NewLimit::parse(text, |it| Ok(it.parse()?)))]
+    objects: Option<NewLimit>,
+    /// Remove the quota.
+    #[arg(long, conflicts_with_all = ["size", "objects"])]
+    reset: bool,
+}
+
+/// The value of an option. `None` removes the limit.
+#[derive(Clone, Copy)]
+struct NewLimit(Option<u64>);
+
+impl NewLimit {
+    fn parse(text: &str, number: fn(&str) -> Result<u64>) -> Result<Self> {
+        (text != "none").then(|| number(text)).transpose().map(Self)
+    }
+}
+
+impl Quota {
+    /// Runs the command.
+    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        let name = BucketName::parse(&self.bucket)?;
+        let admin = session.admin()?;
+        let mut usage = usage_of(&admin, &name).await?;
+        if self.reset || self.size.is_some() || self.objects.is_some() {
+            let kept = if self.reset {
+                QuotaJson::default()
+            } else {
+                usage.quota
+            };
+            let quota = QuotaJson {
+                bytes: self.size.map_or(kept.bytes, |new| new.0),
+                objects: self.objects.map_or(kept.objects, |new| new.0),
+            };
+            admin.set_quota(&name, quota.into()).await?;
+            usage = usage_of(&admin, &name).await?;
+        }
+        session.show(&usage, |out, usage| table(out, std::slice::from_ref(usage)))
+    }
+}
+
+async fn usage_of(admin: &impl BucketAdmin, bucket: &BucketName) -> Result<BucketUsage> {
+    let query = UsageQuery {
+        bucket: Some(bucket.to_string()),
+        after: None,
+    };
+    let found = admin.usage(&query).await?.buckets.pop();
+    found.context("the response does not contain the bucket")
+}

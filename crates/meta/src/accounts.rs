@@ -1,0 +1,80 @@
+//! The number of buckets of each account, and its limit.
+//!
+//! Gateways store the owner of a bucket in their JSON document of settings. The state machine
+//! copies it to the bucket's row in `usage`, and `accounts` counts these rows. Only a new bucket is
+//! refused, so an account that has more than the limit keeps all of them.
+
+use domain::BucketName;
+use domain::change::Refusal;
+use domain::level::USAGE_LEVEL;
+use domain::names::SELF_CHECK_BUCKET;
+use domain::usage::{BUCKETS, DEFAULT_BUCKET_LIMIT, NATIVE_OWNER};
+use serde::Deserialize;
+
+use crate::command::Reply;
+use crate::keys;
+use crate::machine::{self, CommandError, Machine};
+use crate::tables::{StorageError, Table, Tables};
+
+/// Returns the most buckets that an account may have.
+pub fn bucket_limit(tables: &dyn Tables) -> Result<u64, StorageError> {
+    let limit = machine::get(tables, Table::Cluster, keys::BUCKET_LIMIT)?;
+    Ok(limit.unwrap_or(DEFAULT_BUCKET_LIMIT))
+}
+
+/// The document of a bucket's settings, without the other fields.
+#[derive(Deserialize)]
+struct Settings {
+    acl: Acl,
+}
+
+#[derive(Deserialize)]
+struct Acl {
+    owner: String,
+}
+
+/// Returns the owner of a bucket with these settings.
+pub(crate) fn owner_in(attributes: &[u8]) -> String {
+    match serde_json::from_slice::<Settings>(attributes) {
+        Ok(settings) if !settings.acl.owner.is_empty() => settings.acl.owner,
+        _ => NATIVE_OWNER.into(),
+    }
+}
+
+impl Machine<'_> {
+    pub(crate) fn set_bucket_limit(&mut self, limit: u64) -> Result<Reply, CommandError> {
+        self.put(Table::Cluster, keys::BUCKET_LIMIT, &limit)?;
+        Ok(Reply::Done)
+    }
+
+    /// Refuses a new bucket with these settings if its owner may have no more.
+    pub(crate) fn check_bucket_limit(
+        &self,
+        bucket: &BucketName,
+        attributes: &[u8],
+    ) -> Result<(), CommandError> {
+        // `kvfs up` does not start without its test bucket.
+        if bucket.as_str() == SELF_CHECK_BUCKET || !self.has_level(USAGE_LEVEL)? {
+            return Ok(());
+        }
+        let found = self.buckets_of(&owner_in(attributes))? + 1;
+        let limit = bucket_limit(&*self.tables)?;
+        if found > limit {
+            let what = BUCKETS.into();
+            return Err(Refusal::TooMany { what, found, limit }.into());
+        }
+        Ok(())
+    }
+
+    /// Adds `by` to the number of buckets of an account.
+    pub(crate) fn count_buckets(&mut self, owner: &str, by: i64) -> Result<(), CommandError> {
+        match self.buckets_of(owner)?.saturating_add_signed(by) {
+            0 => self.delete(Table::Accounts, owner.as_bytes()),
+            count => self.put(Table::Accounts, owner.as_bytes(), &count),
+        }
+    }
+
+    fn buckets_of(&self, owner: &str) -> Result<u64, CommandError> {
+        Ok(self.get(Table::Accounts, owner.as_bytes())?.unwrap_or(0))
+    }
+}

@@ -47,7 +47,7 @@ impl Machine<'_> {
         Ok(Reply::Done)
     }
 
-    /// Refuses a new bucket with these settings if its owner may have no more.
+    /// Refuses a new bucket with these settings if its owner has reached the limit.
     pub(crate) fn check_bucket_limit(
         &self,
         bucket: &BucketName,

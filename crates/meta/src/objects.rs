@@ -15,9 +15,9 @@ use domain::stripe::MAX_EXTENT_ROWS;
 use domain::version::{MAX_OBJECT_BYTES, VersionId, VersionInfo, VersionRow};
 use domain::{BucketName, ClassId, LogPosition};
 
+use crate::keys;
 use crate::machine::{self, CommandError, Machine, contradiction};
 use crate::tables::Table;
-use crate::{keys, usage};
 
 /// The most bodies that a lease may have under construction. Removing the lease must clear them in
 /// one command.
@@ -200,7 +200,7 @@ impl Machine<'_> {
         self.check_size(put.size)?;
         info.lock = self.with_default(info.lock, self.check_replaced(name)?);
         self.check_encryption(&name.bucket, &put.body)?;
-        usage::check_version(&*self.tables, name, put.size, put.body.upload())??;
+        self.check_quota_of_version(put)?;
         let body =
             self.with_envelope(&put.body, put.size, |machine, body, envelope| match body {
                 NewBody::Parts { upload, parts } => {

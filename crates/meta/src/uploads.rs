@@ -18,10 +18,10 @@ use domain::record::{BodyKind, BodyRow, MAX_EXTENT_CHUNKS, ObjectName};
 use domain::usage::Usage;
 use domain::version::{MAX_ATTRIBUTES, MAX_PARTS, PartExtent, PartRef, PartRow, UploadRow};
 
+use crate::keys;
 use crate::machine::{self, CommandError, Machine, contradiction, damaged_key, decode};
 use crate::objects::{stored_size, within};
 use crate::tables::{StorageError, Table, Tables};
-use crate::{keys, usage};
 
 /// Returns an upload.
 pub fn upload(
@@ -108,7 +108,7 @@ impl Machine<'_> {
             return Err(Refusal::BodyKind { body }.into());
         }
         self.check_encryption(&put.name.bucket, &put.body)?;
-        usage::check_part(&*self.tables, &put.name, put.upload, put.number, put.size)??;
+        self.check_quota_of_part(put)?;
         let body = self.with_envelope(&put.body, put.size, |machine, body, envelope| {
             machine.complete_body(lease, body, stored_size(put.size, envelope))
         })?;

@@ -13,7 +13,7 @@
 //!
 //! Each write costs two more reads and one more write of a small row.
 
-use domain::change::Refusal;
+use domain::change::{PutObject, PutPart, Refusal};
 use domain::level::USAGE_LEVEL;
 use domain::record::ObjectName;
 use domain::usage::{Destination, Progress, Quota, Usage, UsageRow};
@@ -66,7 +66,7 @@ pub fn check(tables: &dyn Tables, to: &Destination, size: u64) -> Result<Admissi
 }
 
 /// Checks a new version. If it completes an `upload`, all parts of that are released.
-pub(crate) fn check_version(
+fn check_version(
     tables: &dyn Tables,
     name: &ObjectName,
     size: u64,
@@ -94,7 +94,7 @@ pub(crate) fn check_version(
 }
 
 /// Checks a new part, which replaces one with the same number.
-pub(crate) fn check_part(
+fn check_part(
     tables: &dyn Tables,
     name: &ObjectName,
     upload: LogPosition,
@@ -141,6 +141,27 @@ fn empty_row(attributes: &[u8], progress: Progress) -> UsageRow {
 type Operation = fn(Usage, Usage) -> Usage;
 
 impl Machine<'_> {
+    /// Refuses a new version that exceeds the quota.
+    pub(crate) fn check_quota_of_version(&self, put: &PutObject) -> Result<(), CommandError> {
+        Ok(check_version(
+            &*self.tables,
+            &put.name,
+            put.size,
+            put.body.upload(),
+        )??)
+    }
+
+    /// Refuses a new part that exceeds the quota.
+    pub(crate) fn check_quota_of_part(&self, put: &PutPart) -> Result<(), CommandError> {
+        Ok(check_part(
+            &*self.tables,
+            &put.name,
+            put.upload,
+            put.number,
+            put.size,
+        )??)
+    }
+
     /// Adds the row of a new bucket with these settings.
     pub(crate) fn add_usage(
         &mut self,

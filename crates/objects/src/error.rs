@@ -41,7 +41,7 @@ pub enum ObjectError {
     /// The metadata refused the change. Trying again does not help.
     #[error("{0}")]
     Refused(Refusal),
-    /// The owner of a new bucket may have no more.
+    /// The owner of a new bucket has reached the limit.
     #[error(
         "the account has reached the limit on its buckets, which is {limit}: remove one, or have \
         the limit raised with `kvfs bucket limit`"

@@ -14,6 +14,7 @@ mod error;
 #[cfg(test)]
 mod fake_metadata;
 mod follow;
+mod full_buckets;
 mod get;
 mod incoming;
 mod keys;

@@ -22,10 +22,10 @@ use tokio::task::JoinSet;
 use crate::encryption::{KeySettings, KnownKeys};
 use crate::error::ObjectError;
 use crate::follow;
+use crate::full_buckets::FullBuckets;
 use crate::lease::{ChangeNumber, FloorGuard, LeaseKeeper};
 use crate::lookups::Lookups;
 use crate::memory::Memory;
-use crate::quotas::FullBuckets;
 use crate::unfinished::{MAX_UNFINISHED, Unfinished, abort_unfinished};
 
 /// Largest number of late answers and reports that wait.

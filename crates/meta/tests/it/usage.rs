@@ -230,7 +230,7 @@ proptest! {
         prop_assert_eq!(row(&cluster).usage, listed(&cluster));
     }
 
-    /// Each step is first taken in a copy of the store without the quota. It must be refused if and
+    /// Each step first runs in a copy of the store without the quota. It must be refused if and
     /// only if it makes a number grow beyond its limit there.
     #[test]
     fn a_quota_refuses_exactly_what_would_exceed_it(

@@ -1,0 +1,31 @@
+//! The buckets whose quota has refused the last write that this gateway knows of.
+
+use std::collections::BTreeSet;
+
+use domain::BucketName;
+use parking_lot::Mutex;
+
+/// The most buckets that a gateway remembers. Their names need 64 KiB.
+const MAX_FULL: usize = 1024;
+
+#[derive(Default)]
+pub(crate) struct FullBuckets(Mutex<BTreeSet<BucketName>>);
+
+impl FullBuckets {
+    pub fn add(&self, bucket: &BucketName) {
+        let mut buckets = self.0.lock();
+        if buckets.len() >= MAX_FULL {
+            // Those in use come back with their next refusal.
+            buckets.clear();
+        }
+        buckets.insert(bucket.clone());
+    }
+
+    pub fn contains(&self, bucket: &BucketName) -> bool {
+        self.0.lock().contains(bucket)
+    }
+
+    pub fn remove(&self, bucket: &BucketName) {
+        self.0.lock().remove(bucket);
+    }
+}

@@ -22,6 +22,10 @@
 //! times the duration of the last one at the earliest. A store without changes is backed up as
 //! well.
 //!
+//! **More nodes:** a backup of a store with one disk has one copy. When more copies become
+//! possible, new backups replace both listed ones at once. Otherwise the loss of that disk would
+//! still make a chunk unreadable, long after all objects have three copies.
+//!
 //! **Limits:** changes since the last backup are lost. If fewer than half of the copies can be
 //! written, there is no new backup, and garbage accumulates until a node is short of room.
 //!
@@ -37,7 +41,7 @@ use bootstrap::durations;
 use domain::backup::{BackupInfo, BackupRef, BackupRow, KEPT_BACKUPS, decode_list, encode_list};
 use domain::registry::{NodeRow, NodeState};
 use domain::view::Health;
-use domain::{LogPosition, NodeId, quorum, timestamp};
+use domain::{ClassId, LogPosition, NodeId, quorum, timestamp};
 use futures_util::future::join_all;
 use meta::{Command, Reply, Tables, backups, query};
 
@@ -56,6 +60,9 @@ const SHARE: u32 = 10;
 /// Pause while too few nodes accept chunks, as in the first second of a new cluster.
 const NOT_READY: Duration = Duration::from_secs(1);
 
+/// Interval in which a waiting leader looks for new nodes. It only reads its own tables.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
 /// The shortest pause after a failure.
 const RETRY: Duration = Duration::from_secs(10);
 
@@ -70,7 +77,13 @@ pub(crate) async fn run(core: Arc<Core>) {
     loop {
         let begun = core.clock.monotonic();
         let pause = match step(&core).await {
-            Ok(pause) => pause,
+            Ok(pause) => {
+                // Either the next backup is due, or new nodes make it due.
+                tokio::time::timeout(pause, until_outgrown(&core))
+                    .await
+                    .ok();
+                continue;
+            }
             Err(error) => {
                 tracing::warn!(%error, "the metadata could not be backed up to the data nodes, \
                 will retry");
@@ -92,6 +105,11 @@ async fn step(core: &Core) -> Result<Duration, MetaError> {
     };
     let newest = backups::list(&tables)?.into_iter().next();
     let copies = copies(&query::nodes(&tables)?);
+    let every = if is_outgrown(&tables)? {
+        Duration::ZERO
+    } else {
+        core.settings.node_backups
+    };
     drop(tables);
 
     // An earlier leader may have failed before the nodes knew of this one.
@@ -104,7 +122,7 @@ async fn step(core: &Core) -> Result<Duration, MetaError> {
     let wait = until_due(
         last.as_ref().map(|backup| &backup.info),
         core.clock.wall_ms(),
-        core.settings.node_backups,
+        every,
     );
     match copies {
         _ if !wait.is_zero() => Ok(wait),
@@ -113,6 +131,33 @@ async fn step(core: &Core) -> Result<Duration, MetaError> {
             let body = backup_body::write(core, copies).await?;
             publish(core, body).await?;
             Ok(Duration::ZERO)
+        }
+    }
+}
+
+/// Returns whether a listed backup has fewer copies than a new one would get.
+fn is_outgrown(tables: &dyn Tables) -> Result<bool, MetaError> {
+    let possible = copies(&query::nodes(tables)?).map_or(0, usize::from);
+    for backup in backups::list(tables)? {
+        // All pieces of a backup have the same number.
+        if let Some(piece) = backups::chunks(tables, backup.body)?.first()
+            && let Some(row) = query::chunk(tables, ClassId::default(), &piece.id)?
+            && usize::from(row.copies) < possible
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Waits until [`is_outgrown`] holds.
+async fn until_outgrown(core: &Core) {
+    loop {
+        tokio::time::sleep(LOOK_EVERY).await;
+        // The next step reports errors.
+        let tables = core.group.stale_read();
+        if tables.is_ok_and(|tables| is_outgrown(&tables).unwrap_or(false)) {
+            return;
         }
     }
 }

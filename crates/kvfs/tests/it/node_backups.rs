@@ -241,3 +241,31 @@ fn restore_without_a_cluster_secret_renews_the_keys() {
     let got = run(&cluster, &["get", "b/k", "-"]);
     assert_eq!(got.stdout, b"hello", "{got:?}");
 }
+
+/// A store that began with one disk must not keep a backup that only this disk has.
+#[test]
+fn new_nodes_replace_backups_with_too_few_copies() {
+    let variables = [("EDGE_NODE_BACKUPS", "1h")];
+    let builder = Cluster::hosted(1).variables(Role::Edge, &variables);
+    let mut cluster = support::cluster(builder, tempfile::tempdir().unwrap());
+    let until_listed_on = |cluster: &Cluster, expected: &[u64]| {
+        let deadline = Instant::now() + Duration::from_secs(60);
+        loop {
+            let history = ask(cluster, &["meta", "history"]);
+            let listed = history["on_nodes"]["history"]
+                .as_array()
+                .into_iter()
+                .flatten();
+            if listed.map(|it| &it["nodes"]).eq(expected) {
+                return;
+            }
+            assert!(Instant::now() < deadline, "{expected:?}: {history}");
+        }
+    };
+    until_listed_on(&cluster, &[1]);
+
+    let nth = wait(cluster.start_another()).unwrap();
+    let address = cluster.node(nth).unwrap().address.clone();
+    ask(&cluster, &["node", "add", &address]);
+    until_listed_on(&cluster, &[2, 2]);
+}

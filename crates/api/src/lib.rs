@@ -22,6 +22,7 @@ pub mod kms;
 pub mod meta_admin;
 pub mod metadata;
 pub mod node_directory;
+pub mod outside;
 pub mod pace;
 pub mod pages;
 pub mod poison;
@@ -31,6 +32,7 @@ pub mod request_id;
 pub mod routes;
 pub mod rpc;
 pub mod usage;
+pub mod sign_on;
 pub mod warning;
 
 pub use admin::{Admin, NodeAdmin};

@@ -49,7 +49,7 @@ pub enum Read {
     Cluster,
     /// How the content of a body is stored. Coordinators before level 4 do not know this read.
     Redundancy(LogPosition),
-    /// All configuration. Coordinators before level 5 do not know this read.
+    /// The configuration without identities. Coordinators before level 5 do not know this read.
     Config,
     /// The default encryption of a bucket. Coordinators before level 5 do not know this read.
     BucketEncryption(BucketName),
@@ -59,6 +59,9 @@ pub enum Read {
     /// The usage of at most [`MAX_BUCKETS`](crate::metadata::MAX_BUCKETS) buckets after this one,
     /// in order. Coordinators before level 6 do not know this read.
     Usage(Option<String>),
+    /// The rows of identities, unless they are still at this generation and revision. Coordinators
+    /// before level 6 do not know this read.
+    Identities(Option<(u64, u64)>),
 }
 
 /// Stands for the known settings of a reader who needs none.
@@ -91,6 +94,8 @@ pub enum ReadResponse {
     EncryptedParts(Vec<(PartRef, Envelope)>),
     Admission(Result<(), Refusal>),
     Usage(Vec<(BucketName, UsageRow)>),
+    /// The generation and the rows. `None` if the caller has them.
+    Identities(Option<(u64, Config)>),
 }
 
 /// The answer to [`Read::Redundancy`].

@@ -48,8 +48,17 @@ pub struct Unwritable;
 /// What an API knows about a request.
 #[derive(Default, Serialize)]
 pub struct Action {
-    /// Empty for anonymous callers, the native API and lifecycle rules.
+    /// The account. Empty for anonymous callers, the native API and lifecycle rules.
     pub user: String,
+    /// The user or role within the account: `user/NAME` or `assumed-role/NAME/SESSION`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub principal: Option<String>,
+    /// The id of the access key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub access_key: Option<String>,
+    /// The ARN that an action of IAM or STS is about.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub resource: Option<String>,
     /// `header`, `url`, `old header`, `old url`, `form` or `native`. Empty without a valid one.
     pub signature: &'static str,
     /// The API and its operation, such as `s3.PutObject` or `native.PutObject`.

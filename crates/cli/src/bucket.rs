@@ -1,11 +1,11 @@
 //! `kvfs mb`, `kvfs rb` and `kvfs bucket`.
 
-mod access;
+pub(crate) mod access;
 mod encrypt;
 mod lifecycle;
 mod limit;
-mod quota;
-mod settings;
+pub(crate) mod quota;
+pub(crate) mod settings;
 pub(crate) mod versions;
 
 use anyhow::Result;

@@ -25,7 +25,9 @@ Examples:
   kvfs keys create admin           a key that also sees buckets from `kvfs mb` and `kvfs put`
   kvfs keys create app --id ID --secret-file FILE      a key from another store
 
-`kvfs bucket access BUCKET --read NAME` lets the user read a bucket of another user.")]
+Such a user is an account: it can create buckets, and users of its own. For an application that \
+needs only some buckets, use `kvfs user add`. `kvfs bucket access BUCKET --read NAME` lets an \
+account read a bucket of another one.")]
     Create {
         /// Name of the user. A new name creates a user.
         user: String,
@@ -79,29 +81,37 @@ pub struct Existing {
 }
 
 impl Existing {
-    fn secret(&self) -> Result<Option<String>> {
-        if let Some(name) = &self.secret_env {
-            return Ok(Some(
-                text::variable(name).with_context(|| format!("{name} is not set"))?,
-            ));
-        }
-        let Some(path) = &self.secret_file else {
-            return Ok(None);
-        };
-        let file = if path == Path::new("-") {
-            Path::new("/dev/stdin")
-        } else {
-            path
-        };
-        let content = text::read(file).with_context(|| format!("reading {}", path.display()))?;
-        let secret = text::trimmed(&content);
-        ensure!(
-            !secret.contains('\n'),
-            "{} must contain only the secret, in one line",
-            path.display()
-        );
-        Ok(Some(secret.into()))
+    /// Returns the id and the secret, if they are given.
+    pub fn key(&self) -> Result<Option<(String, String)>> {
+        let secret = read_secret(self.secret_env.as_deref(), self.secret_file.as_deref())?;
+        let id = |secret: &str| self.id.clone().unwrap_or_else(|| access_key_id(secret));
+        Ok(secret.map(|secret| (id(&secret), secret)))
     }
+}
+
+/// Returns the secret in a variable or a file, if one is named. `-` is standard input.
+pub(crate) fn read_secret(variable: Option<&str>, path: Option<&Path>) -> Result<Option<String>> {
+    if let Some(name) = variable {
+        return Ok(Some(
+            text::variable(name).with_context(|| format!("{name} is not set"))?,
+        ));
+    }
+    let Some(path) = path else {
+        return Ok(None);
+    };
+    let file = if path == Path::new("-") {
+        Path::new("/dev/stdin")
+    } else {
+        path
+    };
+    let content = text::read(file).with_context(|| format!("reading {}", path.display()))?;
+    let secret = text::trimmed(&content);
+    ensure!(
+        !secret.contains('\n'),
+        "{} must contain only the secret, in one line",
+        path.display()
+    );
+    Ok(Some(secret.into()))
 }
 
 impl Keys {
@@ -128,7 +138,7 @@ impl Keys {
 }
 
 async fn create(session: &mut Session<'_>, user: String, existing: Existing) -> Result<()> {
-    let given = existing.secret()?;
+    let given = existing.key()?.map(|(_, secret)| secret);
     let is_given = given.is_some();
     let drawn = || String::from_utf8(Secret::draw(&SystemEntropy).expose().to_vec());
     let secret = given.map_or_else(drawn, Ok)?;

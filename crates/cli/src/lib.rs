@@ -4,6 +4,7 @@
 //! progress to stderr ([`progress`]). Commands return only when the last byte is acknowledged or
 //! verified.
 
+mod apply;
 pub mod bench;
 mod bucket;
 pub mod client_file;
@@ -15,6 +16,7 @@ mod files;
 mod fsck;
 mod get;
 mod go_commands;
+mod iam;
 mod import;
 mod insight;
 mod keys;
@@ -27,6 +29,7 @@ pub mod migrate;
 mod node;
 mod node_backups;
 mod offline;
+mod oidc;
 pub mod output;
 mod placement_sim;
 pub mod progress;
@@ -45,6 +48,7 @@ pub mod terminal;
 mod ui;
 mod urlkey;
 mod usage;
+mod user;
 mod users;
 
 use std::path::PathBuf;
@@ -109,6 +113,14 @@ pub enum Command {
     /// Keys for server-side encryption: create, rotate, list, disable, enable, rewrap.
     #[command(subcommand)]
     Kms(kms::Kms),
+    /// Users within your account: add, list, check, key, detach, revoke, remove.
+    #[command(subcommand)]
+    User(user::User),
+    /// Providers for single sign-on and service accounts: add, list, remove.
+    #[command(subcommand)]
+    Oidc(oidc::Oidc),
+    /// Set up the buckets, policies, groups, users and keys of a file.
+    Apply(apply::Apply),
     /// Show the probes of each data node.
     Heartbeat,
     /// Show whether this gateway accepts changes, or which one does.
@@ -183,6 +195,9 @@ impl Command {
                 Command::Urlkey(urlkey) => urlkey.run(session).await,
                 Command::Kms(kms) => kms.run(session).await,
                 Command::Keys(keys) => keys.run(session).await,
+                Command::User(user) => user.run(session).await,
+                Command::Oidc(oidc) => oidc.run(session).await,
+                Command::Apply(apply) => apply.run(session).await,
                 Command::Heartbeat => insight::heartbeat(session).await,
                 Command::Role => insight::role(session).await,
                 Command::Inspect(inspect) => inspect.run(session).await,

@@ -138,6 +138,22 @@ impl Session<'_> {
         Ok(S3::new(connector, clock, address, self.access_key()?))
     }
 
+    /// Returns a client for the S3 API of the gateway with another key.
+    pub(crate) fn s3_with(&self, id: &str, secret: &str) -> Result<S3> {
+        let (address, connector) = self.gateway()?;
+        let key = AccessKey {
+            id: id.into(),
+            secret: secret.into(),
+            ..self.access_key()?
+        };
+        Ok(S3::new(
+            connector,
+            Arc::new(SystemClock::new()),
+            address,
+            key,
+        ))
+    }
+
     /// Returns the address of the gateway, and how to connect to it.
     pub(crate) fn gateway(&self) -> Result<(String, Arc<dyn Connector>)> {
         let file = self.store.client_file()?;

@@ -271,6 +271,12 @@ impl Coordinators {
             StatusCode::BAD_REQUEST if matches!(request, MetaRequest::Read(Read::Usage(_))) => {
                 Ok(MetaReply::Answer(ReadResponse::Usage(Vec::new())))
             }
+            // A coordinator before level 6 has no identities.
+            StatusCode::BAD_REQUEST
+                if matches!(request, MetaRequest::Read(Read::Identities(_))) =>
+            {
+                Ok(MetaReply::Answer(ReadResponse::Identities(None)))
+            }
             StatusCode::BAD_REQUEST if request.changes() => Err(MetaError::Unavailable {
                 reason: format!("the coordinator {address} does not know this request: upgrade it"),
             }),

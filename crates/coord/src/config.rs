@@ -8,16 +8,25 @@ use crate::core::Core;
 use crate::seal::Purpose;
 
 impl Core {
-    /// Returns all rows, with the secrets that can be opened.
+    /// Returns all rows but identities, with the secrets that can be opened.
     pub fn open_config(&self, tables: &dyn Tables) -> Result<Config, MetaError> {
-        let open = |(path, row): (String, ConfigRow)| {
-            let value = self.open_value(&path, row.value);
-            (path, row.created_ms, value)
-        };
-        Ok(Config {
-            revision: query::cluster(tables)?.map_or(0, |row| row.keys_revision),
-            rows: query::config(tables)?.into_iter().map(open).collect(),
-        })
+        let revision = query::cluster(tables)?.map_or(0, |row| row.keys_revision);
+        Ok(self.open_rows(revision, query::plain_config(tables)?))
+    }
+
+    /// Returns the generation and the identities, unless generation and revision are `known`.
+    pub fn open_identities(
+        &self,
+        tables: &dyn Tables,
+        known: Option<(u64, u64)>,
+    ) -> Result<Option<(u64, Config)>, MetaError> {
+        let cluster = query::cluster(tables)?;
+        let (generation, revision) = cluster.map_or((0, 0), |it| (it.generation, it.keys_revision));
+        if known == Some((generation, revision)) {
+            return Ok(None);
+        }
+        let rows = self.open_rows(revision, query::identities(tables)?);
+        Ok(Some((generation, rows)))
     }
 
     /// Writes rows. Returns `false` if the revision is no longer `seen`.
@@ -68,6 +77,15 @@ impl Core {
             }
             self.set_config(seen, rows).await?;
         }
+    }
+
+    fn open_rows(&self, revision: u64, rows: Vec<(String, ConfigRow)>) -> Config {
+        let open = |(path, row): (String, ConfigRow)| {
+            let value = self.open_value(&path, row.value);
+            (path, row.created_ms, value)
+        };
+        let rows = rows.into_iter().map(open).collect();
+        Config { revision, rows }
     }
 
     fn open_value(&self, path: &str, SealedValue { document, secret }: SealedValue) -> Value {

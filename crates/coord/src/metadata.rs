@@ -208,6 +208,9 @@ impl Metadata for Coordinator {
             Read::Parts(upload) => ReadResponse::Parts(query::parts(&tables, *upload)?),
             Read::PartsOfBody(id) => parts_of_body(&tables, *id)?,
             Read::Config => ReadResponse::Config(self.core.open_config(&tables)?),
+            Read::Identities(known) => {
+                ReadResponse::Identities(self.core.open_identities(&tables, *known)?)
+            }
             Read::BucketEncryption(name) => {
                 let encryption = query::bucket_encryption(&tables, name)?;
                 ReadResponse::BucketEncryption(query::bucket(&tables, name)?.map(|_| encryption))

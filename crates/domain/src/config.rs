@@ -3,12 +3,15 @@
 //! A row has a path such as `kms/default/1`, a JSON document, and perhaps a secret. The state
 //! machine reads neither. A change names the revision that its author has read, and is refused if
 //! there was another change since then.
+//!
+//! The rows below [`IDENTITIES`] are users, groups, roles, policies and their keys. There can be
+//! many, so they have their own limits and their own read. An empty document removes one.
 
 use serde::{Deserialize, Serialize};
 
 use crate::secret::Sealed;
 
-/// The most rows. With [`MAX_ROW_BYTES`], the table has at most 16 MiB.
+/// The most rows besides identities. With [`MAX_ROW_BYTES`], they have at most 16 MiB.
 pub const MAX_ROWS: usize = 4096;
 
 /// The most bytes of the path, the document and the sealed secret of a row.
@@ -16,6 +19,21 @@ pub const MAX_ROW_BYTES: usize = 4096;
 
 /// The most rows in one change.
 pub const MAX_CHANGED_ROWS: usize = 256;
+
+/// The beginning of the paths of identities.
+pub const IDENTITIES: &str = "iam/";
+
+/// The beginning of the paths of users' access keys. The id of the key follows.
+pub const USER_KEYS: &str = "iam//key/";
+
+/// The level that coordinators and gateways need for identities.
+pub const IDENTITY_LEVEL: u32 = 6;
+
+/// The most rows, identities included. Gateways also limit their bytes.
+pub const MAX_ALL_ROWS: usize = 1 << 17;
+
+/// The most bytes of a row of an identity. It has room for five versions of the longest policy.
+pub const MAX_IDENTITY_BYTES: usize = 128 << 10;
 
 /// A row as it is stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

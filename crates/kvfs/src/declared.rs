@@ -156,6 +156,9 @@ const S3: &[Setting] = &[
         "File for the audit log: each S3 or native request as a line of JSON. It can be renamed at any time"),
     setting("S3_AUDIT_REQUIRED", "", "false",
         "Whether requests are refused while the audit log cannot be written"),
+    setting("OIDC_CA_FILE", "", "",
+        "PEM file with the authorities of the certificates of OIDC providers. Without it, those of \
+        the system"),
     setting("S3_DAY", "", "24h", "Length of a day in lifecycle rules. Shorter days are for tests"),
     setting("TRUSTED_PROXIES", "", "",
         "Addresses or networks of reverse proxies, separated by commas. Only their Forwarded and \

@@ -10,6 +10,7 @@ use edge::{Auth, Counts, Edge};
 use http::HeaderValue;
 use objects::Objects;
 use s3::cluster::Cluster;
+use s3::iam::oidc::Providers;
 
 use crate::deferred_router::DeferredRouter;
 use crate::path_router::PathRouter;
@@ -36,6 +37,7 @@ pub struct Parts<'a> {
 pub struct Gateway<'a> {
     parts: Parts<'a>,
     buckets: Arc<Cluster>,
+    providers: Arc<Providers>,
     /// The native API, which also has the health checks.
     pub native: Router,
     /// The S3 API.
@@ -75,7 +77,14 @@ impl<'a> Gateway<'a> {
             audit.clone(),
             platform,
         );
-        let s3 = s3_front::router(buckets.clone(), settings, audit, platform);
+        let providers = s3_front::providers(settings, platform);
+        let s3 = s3_front::router(
+            buckets.clone(),
+            providers.clone(),
+            settings,
+            audit,
+            platform,
+        );
         let s3 = match &parts.writes_go_to {
             Some(primary) => s3_front::read_only(s3, primary.clone()),
             None => s3,
@@ -86,6 +95,7 @@ impl<'a> Gateway<'a> {
         Self {
             parts,
             buckets,
+            providers,
             native,
             s3,
             deferred_s3: deferred_native.twin(),
@@ -109,6 +119,7 @@ impl<'a> Gateway<'a> {
         let domain = settings.front.domain.as_deref();
         let service = gateway_admin::Service {
             store: self.buckets.clone(),
+            providers: self.providers.clone(),
             objects: self.parts.objects.clone(),
             is_secret_with_data: self.parts.is_secret_with_data,
         };
@@ -120,6 +131,7 @@ impl<'a> Gateway<'a> {
         let router = s3_front::with_console(
             front.router(),
             &self.buckets,
+            self.providers.clone(),
             settings,
             admin_token,
             platform,

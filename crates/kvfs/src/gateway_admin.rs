@@ -1,5 +1,5 @@
 //! The endpoints of the admin API that a gateway serves, because coordinators neither decode the
-//! settings of buckets nor have master keys.
+//! settings of buckets and identities, nor have master keys.
 //!
 //! `kvfs keys create` warns with the rights of a name, because a new user gets those of an earlier
 //! one with the same name. The ACLs of single objects are not searched.
@@ -8,19 +8,22 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use api::endpoints::responses::{Failure, Rights};
-use api::endpoints::{CHANGE_NAMED_KEYS, NAMED_KEYS, RIGHTS};
+use api::endpoints::{CHANGE_NAMED_KEYS, ISSUERS, NAMED_KEYS, PUT_ISSUER, REMOVE_ISSUER, RIGHTS};
 use api::kms::{NamedKeyInfo, NamedKeys, Root};
+use api::sign_on::Issuer;
 use axum::body::Bytes;
 use axum::extract::{RawQuery, Request, State};
 use axum::http::StatusCode;
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
+use axum::routing::{delete, get, post};
 use axum::{Json, Router};
 use bootstrap::Secret;
 use objects::encryption::{Keyring, NamedKey};
 use objects::{ObjectError, Objects};
 use s3::cluster::Cluster;
+use s3::iam::issuers;
+use s3::iam::oidc::Providers;
 use s3::wire::query;
 
 use crate::bearer;
@@ -33,6 +36,7 @@ const NO_TOKEN: &str = "the admin token is missing or wrong: send `Authorization
 #[derive(Clone)]
 pub struct Service {
     pub store: Arc<Cluster>,
+    pub providers: Arc<Providers>,
     pub objects: Objects,
     /// Whether the cluster secret is in the data directory.
     pub is_secret_with_data: bool,
@@ -48,10 +52,14 @@ pub fn add(front: PathRouter, service: Service, token: Option<&Secret>) -> PathR
         .route(RIGHTS.route.path, get(rights))
         .route(NAMED_KEYS.route.path, get(named_keys))
         .route(CHANGE_NAMED_KEYS.route.path, post(change_named_keys))
+        .route(ISSUERS.route.path, get(list_issuers))
+        .route(PUT_ISSUER.route.path, post(put_issuer))
+        .route(REMOVE_ISSUER.route.path, delete(remove_issuer))
         .layer(from_fn_with_state(token, admin_only))
         .with_state(service);
     front
         .with(RIGHTS.route.path, router.clone())
+        .with(ISSUERS.route.path, router.clone())
         .with(NAMED_KEYS.route.path, router)
 }
 
@@ -63,9 +71,7 @@ async fn admin_only(State(token): State<Secret>, request: Request, next: Next) -
 }
 
 async fn rights(State(service): State<Service>, RawQuery(query): RawQuery) -> Response {
-    let user = query::raw_pairs(query.as_deref().unwrap_or_default())
-        .find_map(|(name, value)| (name == "user").then(|| query::decode(value)));
-    let Some(user) = user.and_then(|user| String::from_utf8(user).ok()) else {
+    let Some(user) = parameter(query, "user") else {
         return refusal(StatusCode::BAD_REQUEST, "expected ?user=NAME");
     };
 
@@ -82,19 +88,48 @@ async fn named_keys(State(service): State<Service>) -> Response {
 async fn change_named_keys(State(service): State<Service>, body: Bytes) -> Response {
     let change = match serde_json::from_slice(&body) {
         Ok(change) => change,
-        Err(error) => {
-            let example = CHANGE_NAMED_KEYS.route.example;
-            return refusal(
-                StatusCode::BAD_REQUEST,
-                &format!("expected a JSON body like {example}: {error}"),
-            );
-        }
+        Err(error) => return wrong_body(CHANGE_NAMED_KEYS.route.example, &error),
     };
     let changed = service.objects.change_keys(&change).await;
     if changed.is_ok() {
         tracing::info!(?change, "the named keys were changed");
     }
     service.show(changed)
+}
+
+async fn list_issuers(State(service): State<Service>) -> Response {
+    show_issuers(issuers::list(&*service.store).await)
+}
+
+async fn put_issuer(State(service): State<Service>, body: Bytes) -> Response {
+    match serde_json::from_slice(&body) {
+        Ok(new) => show_issuers(issuers::put(&*service.store, &service.providers, &new).await),
+        Err(error) => wrong_body(PUT_ISSUER.route.example, &error),
+    }
+}
+
+async fn remove_issuer(State(service): State<Service>, RawQuery(query): RawQuery) -> Response {
+    match parameter(query, "url") {
+        Some(url) => show_issuers(issuers::remove(&*service.store, &url).await),
+        None => refusal(StatusCode::BAD_REQUEST, "expected ?url=URL"),
+    }
+}
+
+fn show_issuers(issuers: s3::wire::error::Result<Vec<Issuer>>) -> Response {
+    match issuers {
+        Ok(issuers) => Json(issuers).into_response(),
+        Err(error) => refusal(error.code.status(), &error.message),
+    }
+}
+
+fn parameter(query: Option<String>, name: &str) -> Option<String> {
+    let (_, value) = query::raw_pairs(query.as_deref()?).find(|(found, _)| *found == name)?;
+    String::from_utf8(query::decode(value)).ok()
+}
+
+fn wrong_body(example: &str, error: &serde_json::Error) -> Response {
+    let message = format!("expected a JSON body like {example}: {error}");
+    refusal(StatusCode::BAD_REQUEST, &message)
 }
 
 impl Service {

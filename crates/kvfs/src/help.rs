@@ -5,10 +5,11 @@ use clap::{Command, CommandFactory};
 use crate::args::Cli;
 
 #[rustfmt::skip]
-const GROUPS: [(&str, &[&str]); 7] = [
+const GROUPS: [(&str, &[&str]); 8] = [
     ("Run a store", &["server", "cluster", "status", "ready", "ui", "events", "config"]),
     ("Objects", &["put", "get", "cp", "ls", "stat", "rm", "sign", "import"]),
     ("Buckets and keys", &["mb", "rb", "bucket", "usage", "keys", "urlkey", "kms"]),
+    ("Users", &["user", "oidc", "apply"]),
     ("Repair and backup",
         &["node", "repair", "gc", "inspect", "meta", "fsck", "recover", "migrate"]),
     ("Separate processes", &["dn", "coord", "edge", "dns", "heartbeat", "role", "certs"]),

@@ -1,6 +1,7 @@
 //! The S3 API and the console on the listener of a gateway, and the first access key.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use api::keys::{NewAccessKey, access_key_id};
@@ -15,11 +16,17 @@ use bootstrap::audit::{self, Audit};
 use objects::Objects;
 use s3::cluster::{ADMIN, Cluster};
 use s3::front::Front;
+use s3::iam::oidc::Providers;
+use s3::iam::sign_on::ConsoleSignOn;
+use transfer::remote::OutsideClient;
 use web::Console;
 
 use crate::data_dir::DataDir;
 use crate::s3_settings::S3;
 use crate::wiring::Platform;
+
+/// The time for a request to an OIDC provider. A client waits meanwhile.
+const PROVIDER_WITHIN: Duration = Duration::from_secs(5);
 
 /// Opens the audit log of a gateway, if it has one.
 pub fn audit_log(settings: &S3) -> Option<Audit> {
@@ -42,9 +49,19 @@ pub fn store(
     store
 }
 
+/// Returns a gateway's connection to OIDC providers.
+pub fn providers(settings: &S3, platform: &Platform) -> Arc<Providers> {
+    let outside = OutsideClient {
+        ca: settings.oidc_ca.clone(),
+        timeout: PROVIDER_WITHIN,
+    };
+    Arc::new(Providers::new(Arc::new(outside), platform.clock.clone()))
+}
+
 /// Returns the S3 API of a gateway.
 pub fn router(
     store: Arc<Cluster>,
+    providers: Arc<Providers>,
     settings: &S3,
     audit: Option<Audit>,
     platform: &Platform,
@@ -54,13 +71,15 @@ pub fn router(
         settings: Arc::new(settings.front.clone()),
         clock: platform.clock.clone(),
         audit,
+        providers: Some(providers),
     })
 }
 
 /// Adds the console to the routes of a gateway, unless it is switched off.
 pub fn with_console(
     router: Router,
-    store: &Cluster,
+    store: &Arc<Cluster>,
+    providers: Arc<Providers>,
     settings: &S3,
     admin_token: Option<&Secret>,
     platform: &Platform,
@@ -74,6 +93,10 @@ pub fn with_console(
         admin_user: ADMIN,
         root_key: settings.root_key.clone(),
         access_keys: store.access_keys(),
+        sign_on: Some(Arc::new(ConsoleSignOn {
+            store: store.clone(),
+            providers,
+        })),
         region: settings.front.own_region().into(),
         domain: settings.front.domain.clone(),
         clock: platform.clock.clone(),

@@ -4,7 +4,7 @@ use domain::change::{Change, Outcome, Refusal, Renewal, Session};
 use domain::codec::{self, CodecError};
 use domain::config::SealedValue;
 use domain::event::Event;
-use domain::level::{ENCRYPTION_LEVEL, LOWEST_LEVEL, USAGE_LEVEL};
+use domain::level::{LOWEST_LEVEL, USAGE_LEVEL};
 use domain::policy::BucketPolicy;
 use domain::record::{RepairSettings, ScanRow};
 use domain::registry::{LossCause, NodeLabels};
@@ -372,7 +372,7 @@ impl Command {
                 NAMED_LEVEL.max(*level)
             }
             Self::RenumberNode { .. } | Self::FoundNode { .. } => NAMED_LEVEL,
-            Self::SetConfig { .. } => ENCRYPTION_LEVEL,
+            Self::SetConfig { rows, .. } => crate::config::level_of(rows),
             Self::CountUsage { .. } | Self::SetQuota { .. } | Self::SetBucketLimit { .. } => {
                 USAGE_LEVEL
             }

@@ -1,20 +1,58 @@
 //! The table for configuration: see [`domain::config`].
 
-use domain::config::{ConfigRow, MAX_CHANGED_ROWS, MAX_ROW_BYTES, MAX_ROWS, SealedValue};
+use domain::config::{
+    ConfigRow, IDENTITIES, IDENTITY_LEVEL, MAX_ALL_ROWS, MAX_CHANGED_ROWS, MAX_IDENTITY_BYTES,
+    MAX_ROW_BYTES, MAX_ROWS, SealedValue, USER_KEYS,
+};
 use domain::level::ENCRYPTION_LEVEL;
 
 use crate::command::Reply;
 use crate::machine::{CommandError, Machine, damaged_key, decode};
 use crate::tables::{StorageError, Table, Tables};
 
-/// Returns all rows with their paths.
-pub fn config(tables: &dyn Tables) -> Result<Vec<(String, ConfigRow)>, StorageError> {
+/// The first path after those of identities.
+const AFTER_IDENTITIES: &str = "iam0";
+
+/// Rows with their paths.
+type Rows = Result<Vec<(String, ConfigRow)>, StorageError>;
+
+/// Returns all rows.
+pub fn config(tables: &dyn Tables) -> Rows {
+    between(tables, "", "")
+}
+
+/// Returns the rows of identities.
+pub fn identities(tables: &dyn Tables) -> Rows {
+    between(tables, IDENTITIES, AFTER_IDENTITIES)
+}
+
+/// Returns all rows but those of identities.
+pub fn plain_config(tables: &dyn Tables) -> Rows {
+    let mut rows = between(tables, "", IDENTITIES)?;
+    rows.extend(between(tables, AFTER_IDENTITIES, "")?);
+    Ok(rows)
+}
+
+fn between(tables: &dyn Tables, from: &str, to: &str) -> Rows {
     let parse = |(key, value): (Vec<u8>, Vec<u8>)| {
         let path = String::from_utf8(key).map_err(|_| damaged_key(Table::Config))?;
         Ok((path, decode(Table::Config, &value)?))
     };
-    let rows = tables.scan(Table::Config, &[], &[], usize::MAX)?;
+    let rows = tables.scan(Table::Config, from.as_bytes(), to.as_bytes(), usize::MAX)?;
     rows.into_iter().map(parse).collect()
+}
+
+/// Returns the level that a change of these rows needs.
+pub(crate) fn level_of(rows: &[(String, SealedValue)]) -> u32 {
+    if rows.iter().any(|(path, _)| path.starts_with(IDENTITIES)) {
+        IDENTITY_LEVEL
+    } else {
+        ENCRYPTION_LEVEL
+    }
+}
+
+fn is_removal(path: &str, value: &SealedValue) -> bool {
+    path.starts_with(IDENTITIES) && value.document.is_empty()
 }
 
 impl Machine<'_> {
@@ -27,24 +65,18 @@ impl Machine<'_> {
         if seen != self.cluster.keys_revision {
             return Ok(Reply::More);
         }
-        let mut count = self.tables.count(Table::Config)? as usize;
-        let mut longest = 0;
-        for (path, value) in rows {
-            count += usize::from(self.tables.get(Table::Config, path.as_bytes())?.is_none());
-            let secret = value.secret.as_ref().map_or(0, |it| it.0.len());
-            longest = longest.max(path.len() + value.document.len() + secret);
+        if let Some(problem) = self.problem_with_config(rows)? {
+            return Ok(Reply::Refused(problem));
         }
-        if count > MAX_ROWS || longest > MAX_ROW_BYTES || rows.len() > MAX_CHANGED_ROWS {
-            return Ok(Reply::Refused(format!(
-                "the configuration has at most {MAX_ROWS} rows of {MAX_ROW_BYTES} bytes, and a \
-                change at most {MAX_CHANGED_ROWS}"
-            )));
-        }
-        if let refusal @ Reply::Refused(_) = self.require_gateways(ENCRYPTION_LEVEL)? {
+        if let refusal @ Reply::Refused(_) = self.require_gateways(level_of(rows))? {
             return Ok(refusal);
         }
 
         for (path, value) in rows {
+            if is_removal(path, value) {
+                self.delete(Table::Config, path.as_bytes())?;
+                continue;
+            }
             let known: Option<ConfigRow> = self.get(Table::Config, path.as_bytes())?;
             let row = ConfigRow {
                 created_ms: known.map_or(self.now_ms, |row| row.created_ms),
@@ -53,5 +85,46 @@ impl Machine<'_> {
             self.put(Table::Config, path.as_bytes(), &row)?;
         }
         self.keys_changed()
+    }
+
+    /// Returns why `rows` cannot be written.
+    fn problem_with_config(
+        &self,
+        rows: &[(String, SealedValue)],
+    ) -> Result<Option<String>, CommandError> {
+        let mut all = self.tables.count(Table::Config)? as usize;
+        let mut plain = plain_config(&*self.tables)?.len();
+        let mut fits = rows.len() <= MAX_CHANGED_ROWS;
+        for (path, value) in rows.iter().filter(|(path, it)| !is_removal(path, it)) {
+            let is_new = self.tables.get(Table::Config, path.as_bytes())?.is_none();
+            let secret = value.secret.as_ref().map_or(0, |it| it.0.len());
+            let bytes = path.len() + value.document.len() + secret;
+            if !path.starts_with(IDENTITIES) {
+                plain += usize::from(is_new);
+                fits &= bytes <= MAX_ROW_BYTES && plain <= MAX_ROWS;
+                continue;
+            }
+
+            all += usize::from(is_new);
+            if bytes > MAX_IDENTITY_BYTES || is_new && all > MAX_ALL_ROWS {
+                return Ok(Some(format!(
+                    "identities have at most {MAX_ALL_ROWS} rows of {MAX_IDENTITY_BYTES} bytes"
+                )));
+            }
+            if let Some(id) = path.strip_prefix(USER_KEYS)
+                && self
+                    .tables
+                    .get(Table::Credentials, id.as_bytes())?
+                    .is_some()
+            {
+                return Ok(Some(format!("the access key {id} belongs to an account")));
+            }
+        }
+        Ok((!fits).then(|| {
+            format!(
+                "the configuration has at most {MAX_ROWS} rows of {MAX_ROW_BYTES} bytes, and a \
+                change at most {MAX_CHANGED_ROWS}"
+            )
+        }))
     }
 }

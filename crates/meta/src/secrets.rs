@@ -138,6 +138,15 @@ impl Machine<'_> {
         if user.len() > 256 {
             return Ok(Reply::Refused("a user's name has at most 256 bytes".into()));
         }
+        let of_user = format!("{}{access_key}", domain::config::USER_KEYS);
+        if self
+            .tables
+            .get(Table::Config, of_user.as_bytes())?
+            .is_some()
+        {
+            let problem = format!("the access key {access_key} belongs to a user");
+            return Ok(Reply::Refused(problem));
+        }
         let known: Option<CredentialRow> = self.get(Table::Credentials, access_key.as_bytes())?;
         if known.is_none() && self.tables.count(Table::Credentials)? >= MAX_CREDENTIALS as u64 {
             return Ok(Reply::Refused(format!(

@@ -52,6 +52,7 @@ async fn main() -> std::io::Result<()> {
         .and_then(|day| day.parse().ok());
     let day_ms = day_ms.unwrap_or(DAY_MS);
     let front = Front {
+        providers: None,
         store: Arc::new(Memory::new(keys, now_ms).with_day(day_ms)),
         settings: Arc::new(Settings {
             cors: Vec::new(),

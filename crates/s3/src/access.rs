@@ -6,34 +6,22 @@
 //! bucket.
 //!
 //! A request is allowed if no statement of the policy denies it, and if the owner, the ACL or the
-//! policy allows it.
+//! policy allows it. These rights belong to accounts. A user or role within an account also needs
+//! a policy of its own: see [`caller`].
 
 pub mod acl;
+pub mod caller;
 pub mod lock;
 pub mod policy;
 
 use serde::{Deserialize, Serialize};
 
 use acl::{Acl, Permission};
+pub use caller::{Caller, MemberKind};
 
-/// Who sends a request.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Caller {
-    /// A client without a signature.
-    Anonymous,
-    /// The user whose access key has signed the request.
-    User(String),
-}
-
-impl Caller {
-    /// Returns the name of the user. Empty for anonymous callers.
-    pub fn name(&self) -> &str {
-        match self {
-            Self::Anonymous => "",
-            Self::User(name) => name,
-        }
-    }
-}
+/// Returns the values of a request for a condition key. `None` if it has none. With `true`, the
+/// name of a tag can have any case.
+pub type Values<'a> = &'a dyn Fn(&str, bool) -> Option<Vec<String>>;
 
 /// The public access block of a bucket.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,7 +77,15 @@ pub struct AccessRequest<'a> {
     /// The ACL that can give the right, and its name there. `None` if only the owner of the bucket
     /// and its policy can give it.
     pub grant: Option<(&'a Acl, Permission)>,
-    /// The values for the conditions of the policy. `None` if the request has no such value. With
-    /// `true`, the name of a tag can have any case.
-    pub values: &'a dyn Fn(&str, bool) -> Option<Vec<String>>,
+    /// The values for conditions, except those about the caller.
+    pub values: Values<'a>,
+}
+
+/// Returns the value of a condition key about the time.
+pub fn time_value(key: &str, now_ms: u64) -> Option<Vec<String>> {
+    match key {
+        "aws:currenttime" => Some(vec![domain::timestamp::rfc3339(now_ms)]),
+        "aws:epochtime" => Some(vec![(now_ms / 1000).to_string()]),
+        _ => None,
+    }
 }

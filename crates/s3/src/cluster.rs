@@ -9,6 +9,7 @@
 
 mod attributes;
 mod expiry;
+mod identities;
 mod objects;
 mod uploads;
 
@@ -16,7 +17,6 @@ use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
 
 use ::objects::encryption::KeyError;
 use ::objects::{ObjectError, ObjectReader, Objects};
@@ -36,22 +36,20 @@ use tokio::sync::watch;
 
 use self::attributes::Outline;
 use crate::store::{
-    AccessKey, Attribute, Attributes, Body, Browse, Bucket, Completion, Content, DecidedAt,
-    Deleted, Deletion, Listed, ListedBucket, NewMarker, Object, ObjectLookup, ObjectPart, Page,
-    Part, Readable, Setting, Store, Stored, Upload, VersionId,
+    Attribute, Attributes, Body, Browse, Bucket, Completion, Content, DecidedAt, Deleted, Deletion,
+    Listed, ListedBucket, NewMarker, Object, ObjectLookup, ObjectPart, Page, Part, Readable,
+    Setting, Store, Stored, Upload, VersionId,
 };
 use crate::wire::checksum::Algorithm;
 use crate::wire::error::{Code, Result, S3Error};
 
-pub use attributes::ADMIN;
-
-/// Time in which gateways learn of a new access key.
-const NEWS_WITHIN: Duration = Duration::from_millis(300);
+pub use crate::iam::ADMIN;
 
 /// The buckets and objects of a cluster.
 pub struct Cluster {
     objects: Objects,
     keys: watch::Receiver<Arc<Vec<Credential>>>,
+    directory: Arc<identities::Followed>,
     buckets: RecentBuckets,
     /// The revision of the keys when `buckets` was last emptied.
     keys_revision: AtomicU64,
@@ -97,6 +95,7 @@ impl Cluster {
         clock: Arc<dyn Clock>,
         entropy: Arc<dyn Entropy>,
     ) -> Self {
+        let directory = identities::Followed::start(meta.clone(), objects.views());
         let keys = ::objects::follow_keys(objects.views(), false, move || {
             let meta = meta.clone();
             async move {
@@ -111,6 +110,7 @@ impl Cluster {
         Self {
             objects,
             keys,
+            directory,
             buckets: RecentBuckets::default(),
             keys_revision: AtomicU64::new(0),
             is_enforced: AtomicBool::new(false),
@@ -330,26 +330,6 @@ impl Readable for Reader {
 
 #[async_trait]
 impl Store for Cluster {
-    fn access_key(&self, id: &str) -> Option<AccessKey> {
-        let keys = self.keys.borrow();
-        let key = keys.iter().find(|key| key.id == id)?;
-        Some(AccessKey {
-            secret: key.secret.clone(),
-            user: key.user.clone(),
-        })
-    }
-
-    async fn until_keys_change(&self) {
-        let mut keys = self.keys.clone();
-        keys.mark_unchanged();
-        // If there is no news, the key does not exist.
-        tokio::time::timeout(NEWS_WITHIN, keys.changed()).await.ok();
-    }
-
-    fn is_user(&self, name: &str) -> bool {
-        self.keys.borrow().iter().any(|key| key.user == name)
-    }
-
     async fn buckets_of(&self, owner: &str) -> Result<Vec<ListedBucket>> {
         let mut own = Vec::new();
         let mut page = self.buckets_after(None).await?;

@@ -19,12 +19,15 @@ mod deletes;
 mod encryption;
 mod forms;
 mod headers;
+mod identities;
 mod list;
 mod list_metadata;
 mod objects;
+mod origin;
 mod properties;
 mod refusal;
 mod rights;
+mod signer;
 mod source_marks;
 #[cfg(test)]
 mod tests;
@@ -42,6 +45,7 @@ use axum::response::Response;
 use bootstrap::audit::{Audit, Unwritable, reserve, to_its_end};
 use parking_lot::Mutex;
 
+use crate::iam::oidc::Providers;
 use crate::store::Store;
 use crate::wire::address::Address;
 use crate::wire::cors;
@@ -86,6 +90,8 @@ pub struct Front {
     pub clock: Arc<dyn Clock>,
     /// The audit log, if there is one.
     pub audit: Option<Audit>,
+    /// The OIDC providers. Without them, no token is accepted.
+    pub providers: Option<Arc<Providers>>,
 }
 
 impl From<Unwritable> for S3Error {
@@ -130,7 +136,15 @@ async fn handle(listener: Arc<Listener>, request: Request) -> Response {
     let body = Mutex::new(Some(body));
     let sites = allowed_sites(front, &parts).await;
     let seen = Seen::default();
+    let is_for_identities = identities::is_for(front, &parts);
     let (line, answer) = match reserve(front.audit.as_ref(), &front.clock) {
+        Ok(line) if is_for_identities => {
+            // Boxed, so that the future of each S3 request stays small.
+            (
+                line,
+                Box::pin(identities::answer(front, &parts, &body, &seen, &id)).await,
+            )
+        }
         Ok(line) => (
             line,
             answer(&listener, &parts, &body, &seen, sites.is_some()).await,
@@ -138,9 +152,13 @@ async fn handle(listener: Arc<Listener>, request: Request) -> Response {
         Err(error) => (None, Err(error.into())),
     };
     let refused = answer.as_ref().err().map(|error| error.code);
-    let mut response = answer.unwrap_or_else(|error| refusal(&parts, &id, error));
-    if let Some(operation) = seen.operation.get() {
-        let name = OperationName(operation.name());
+    let mut response = match answer {
+        Ok(response) => response,
+        Err(error) if is_for_identities => identities::refusal(&id, error),
+        Err(error) => refusal(&parts, &id, error),
+    };
+    if let Some(operation) = seen.name() {
+        let name = OperationName(operation);
         response.extensions_mut().insert(name);
     }
 
@@ -173,7 +191,7 @@ async fn answer(
 ) -> Result<Response> {
     let headers = headers::with_query(&parts.headers, parts.uri.query().unwrap_or_default())?;
     let call = match Call::begin(listener, parts, &headers, body, seen) {
-        Err(error) if error.code == Code::InvalidAccessKeyId => {
+        Err(error) if signer::may_be_new(&error) => {
             listener.front.store.until_keys_change().await;
             Call::begin(listener, parts, &headers, body, seen)?
         }

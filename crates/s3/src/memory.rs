@@ -3,6 +3,7 @@
 //! Everything happens under one lock, in the most direct way. So it is easy to see that the code is
 //! right, and other implementations can be compared with it. It is for tests only.
 
+mod identities;
 mod operations;
 
 use std::collections::BTreeMap;
@@ -29,6 +30,7 @@ use crate::wire::lifecycle::{self, Due, Seen};
 /// A store in memory.
 pub struct Memory {
     keys: BTreeMap<String, AccessKey>,
+    identities: Mutex<identities::Held>,
     now_ms: Arc<dyn Fn() -> u64 + Send + Sync>,
     /// The length of a day for lifecycle rules, in milliseconds.
     day_ms: u64,
@@ -178,6 +180,7 @@ impl Memory {
     ) -> Self {
         Self {
             keys: keys.into_iter().collect(),
+            identities: Mutex::default(),
             now_ms: Arc::new(now_ms),
             day_ms: lifecycle::DAY_MS,
             state: Mutex::default(),

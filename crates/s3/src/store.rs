@@ -21,6 +21,7 @@ use crate::access::acl::Acl;
 use crate::access::lock::{BucketLock, ObjectLock, Retention};
 use crate::access::policy::Policy;
 use crate::access::{Ownership, PublicAccess};
+pub use crate::iam::{AccessKey, Identities};
 use crate::wire::checksum::Algorithm;
 use crate::wire::error::Result;
 use crate::wire::{cors, lifecycle};
@@ -529,29 +530,12 @@ pub struct NewMarker {
     pub source: Option<SourceMark>,
 }
 
-/// A secret key and its user.
-#[derive(Clone)]
-pub struct AccessKey {
-    /// The secret that signs requests.
-    pub secret: Vec<u8>,
-    /// The user.
-    pub user: String,
-}
-
 /// Buckets, objects and uploads.
 ///
 /// All reads contain the changes that were acknowledged before. A change whose precondition does
 /// not hold fails, and changes nothing.
 #[async_trait]
-pub trait Store: Send + Sync + 'static {
-    /// Returns an access key, if it exists and is enabled.
-    fn access_key(&self, id: &str) -> Option<AccessKey>;
-    /// Waits a moment for news about access keys. A client can be faster than the news that its key
-    /// was created.
-    async fn until_keys_change(&self);
-    /// Returns whether there is such a user. Only users can get permissions.
-    fn is_user(&self, name: &str) -> bool;
-
+pub trait Store: Identities {
     /// Returns the buckets of a user, in the order of their names.
     async fn buckets_of(&self, owner: &str) -> Result<Vec<ListedBucket>>;
     /// Returns the usage and the quotas of these buckets, in the same order.

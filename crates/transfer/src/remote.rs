@@ -5,6 +5,7 @@
 
 mod connect;
 mod credentials;
+mod outside;
 mod request;
 
 use std::collections::HashMap;
@@ -25,6 +26,7 @@ use parking_lot::Mutex;
 use s3::wire::xml::Element;
 use tokio::time::Instant;
 
+pub use self::outside::OutsideClient;
 pub use connect::{Endpoint, FarConnector};
 pub use credentials::Credentials;
 pub(crate) use request::Request;

@@ -1,9 +1,12 @@
 //! Answers the console's own requests, and translates those that carry a session.
 
+mod single_sign_on;
+
 use std::sync::Arc;
 
 use api::reads::Credential;
 use api::routes::OperationName;
+use api::sign_on::SignOn;
 use api::{Clock, ErrorCode};
 use axum::body::Body;
 use axum::extract::{Request, State};
@@ -29,6 +32,10 @@ pub const SESSION: &str = "/v1/session";
 /// Creates a link to an object: POST with its `path`, a `query`, and the `seconds` of its validity.
 pub const LINK: &str = "/v1/session/link";
 
+/// Single sign-on. GET lists the issuers. POST with an [`Attempt`](api::sign_on::Attempt) returns
+/// the `url` of the provider's page, and with its `code` as well, a session for each role.
+pub const PROVIDER: &str = "/v1/session/provider";
+
 /// Prefix of the page.
 const PAGE: &str = "/ui/";
 
@@ -53,8 +60,10 @@ pub struct Console {
     pub admin_user: &'static str,
     /// The id of an access key that signs in as the administrator.
     pub root_key: Option<String>,
-    /// The access keys for S3.
+    /// The access keys of accounts.
     pub access_keys: watch::Receiver<Arc<Vec<Credential>>>,
+    /// The keys of users, and single sign-on.
+    pub sign_on: Option<Arc<dyn SignOn>>,
     /// The region for S3.
     pub region: String,
     /// The domain whose subdomains are buckets. The console does not answer there.
@@ -82,6 +91,7 @@ async fn handle(State(server): State<Arc<Server>>, mut request: Request, next: N
         "/" if is_opened_in_browser(&request) => redirect(),
         SESSION => server.sign_in(request).await.into_response(),
         LINK => server.link(request).await.into_response(),
+        PROVIDER => server.single_sign_on(request).await.into_response(),
         _ if path.starts_with(PAGE) => page(&request).into_response(),
         _ => {
             let is_api = path.starts_with("/v1/");
@@ -335,8 +345,15 @@ impl Server {
             Subject::Admin => Some(self.console.admin_token.as_ref()?.as_bytes().to_vec()),
             Subject::Key(id) => {
                 let keys = self.console.access_keys.borrow();
-                let key = keys.iter().find(|key| key.id == *id)?;
-                Some(key.secret.clone())
+                let of_account = keys
+                    .iter()
+                    .find(|key| key.id == *id)
+                    .map(|key| key.secret.clone());
+                drop(keys);
+                of_account.or_else(|| self.console.sign_on.as_ref()?.secret_of(id, None))
+            }
+            Subject::Temporary { id, token } => {
+                self.console.sign_on.as_ref()?.secret_of(id, Some(token))
             }
         }
     }
@@ -350,17 +367,22 @@ impl Server {
     ) -> Result<PathAndQuery, Refusal> {
         let user = self.console.admin_user;
         let keys = self.console.access_keys.borrow().clone();
-        let key = keys.iter().find(|key| match subject {
-            Subject::Admin => key.user == user,
-            Subject::Key(id) => key.id == *id,
-        });
-        let key = key.ok_or_else(|| {
+        let key = match subject {
+            Subject::Admin => {
+                let key = keys.iter().find(|key| key.user == user);
+                key.map(|key| (key.id.clone(), key.secret.clone()))
+            }
+            Subject::Key(id) | Subject::Temporary { id, .. } => {
+                self.secret_of(subject).map(|secret| (id.clone(), secret))
+            }
+        };
+        let (id, secret) = key.ok_or_else(|| {
             let why = format!("the user {user} has no access key: create one");
             Refusal::new(ErrorCode::Conflict, why)
         })?;
         let key = AccessKey {
-            id: key.id.clone(),
-            secret: key.secret.clone(),
+            id,
+            secret,
             region: self.console.region.clone(),
         };
 
@@ -368,6 +390,11 @@ impl Server {
         let pairs = pairs.map(|pair| {
             let end = if pair.contains('=') { "" } else { "=" };
             format!("{pair}{end}")
+        });
+        // A session token has only characters that a query need not encode.
+        let pairs = pairs.chain(match subject {
+            Subject::Temporary { token, .. } => Some(format!("X-Amz-Security-Token={token}")),
+            Subject::Admin | Subject::Key(_) => None,
         });
         let headers = request.headers.iter().filter_map(|(name, value)| {
             let name = name.as_str();
@@ -444,6 +471,7 @@ mod tests {
             admin_token: Some("the admin token".into()),
             admin_user: "admin",
             root_key: None,
+            sign_on: None,
             access_keys: watch::channel(Arc::new(keys)).1,
             region: "us-east-1".into(),
             domain: Some("s3.example.org".into()),

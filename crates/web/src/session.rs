@@ -47,6 +47,8 @@ pub(crate) enum Subject {
     Admin,
     /// Somebody with the access key of this id.
     Key(String),
+    /// Somebody with temporary credentials, from single sign-on.
+    Temporary { id: String, token: String },
 }
 
 impl Subject {
@@ -54,13 +56,18 @@ impl Subject {
         match self {
             Self::Admin => "admin".into(),
             Self::Key(id) => format!("key.{id}"),
+            Self::Temporary { id, token } => format!("role.{id}.{token}"),
         }
     }
 
     fn parse(text: &str) -> Option<Self> {
-        match text {
-            "admin" => Some(Self::Admin),
-            _ => Some(Self::Key(text.strip_prefix("key.")?.to_string())),
+        match text.split_once('.') {
+            Some(("key", id)) => Some(Self::Key(id.into())),
+            Some(("role", rest)) => rest.split_once('.').map(|(id, token)| Self::Temporary {
+                id: id.into(),
+                token: token.into(),
+            }),
+            _ => (text == "admin").then_some(Self::Admin),
         }
     }
 
@@ -112,6 +119,7 @@ mod tests {
         let secrets = |subject: &Subject| match subject {
             Subject::Admin => Some(b"one".to_vec()),
             Subject::Key(id) => (id == "a.b").then(|| b"two".to_vec()),
+            Subject::Temporary { .. } => None,
         };
         let forged = of_key.replace("key.a.b", "admin");
         let longer = of_admin.replace("43200", "43201");

@@ -20,6 +20,7 @@ use crate::kms::{KeyChange, NamedKeys};
 use crate::meta_admin::{BackupHistory, HoldAudit, StateHash};
 use crate::repair::{DataReport, GcReport, RepairChange, RepairPlan, RepairRun, WhatIf};
 use crate::usage::{BucketLimit, QuotaJson, UsageQuery, UsageReport};
+use crate::sign_on::{Issuer, NewIssuer, WhichIssuer};
 use domain::registry::NodeLabels;
 
 /// Generous, because the coordinator commits to a log and contacts nodes, perhaps on busy machines.
@@ -179,6 +180,16 @@ endpoints! {
     /// Creates, rotates, enables or disables a named key, or changes the root of all.
     CHANGE_NAMED_KEYS: POST "/v1/admin/kms" (Nothing, KeyChange) -> NamedKeys,
         by: Gateway, example: r#"{"action": "create", "name": "finance"}"#;
+    /// Lists the OIDC issuers that gateways may contact.
+    ISSUERS: GET "/v1/admin/oidc" (Nothing, Nothing) -> Vec<Issuer>,
+        by: Gateway;
+    /// Adds or changes an OIDC issuer, if its signing keys can be fetched.
+    PUT_ISSUER: POST "/v1/admin/oidc" (Nothing, NewIssuer) -> Vec<Issuer>,
+        by: Gateway, timeout: Duration::from_secs(30),
+        example: r#"{"issuer": {"url": "https://id.example.org", "client_id": "kvfs"}}"#;
+    /// Removes an OIDC issuer. The credentials that came from its tokens end.
+    REMOVE_ISSUER: DELETE "/v1/admin/oidc" (WhichIssuer, Nothing) -> Vec<Issuer>,
+        by: Gateway;
     /// Lists the URL keys.
     URL_KEYS: GET "/v1/admin/urlkey" (Nothing, Nothing) -> UrlKeyList;
     /// Adds a URL key, and makes it primary.

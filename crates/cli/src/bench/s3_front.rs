@@ -58,6 +58,7 @@ fn measure(effort: Effort) -> Result<Vec<S3FrontResult>> {
     let now = clock.clone();
     let store = Memory::new([(key.id.clone(), known)], move || now.wall_ms());
     let router = router(Front {
+        providers: None,
         store: Arc::new(store),
         settings: Arc::new(Settings {
             cors: Vec::new(),

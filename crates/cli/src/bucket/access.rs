@@ -25,7 +25,7 @@ use crate::users;
 const PUBLIC: &str = "public";
 
 /// What readers can do. The public can only read objects whose names it knows.
-const READ: &[&str] = &[
+pub(crate) const READ: &[&str] = &[
     "s3:GetObject",
     "s3:GetObjectVersion",
     "s3:GetObjectAttributes",
@@ -36,7 +36,7 @@ const READ: &[&str] = &[
 ];
 
 /// What writers can do in addition.
-const WRITE: &[&str] = &[
+pub(crate) const WRITE: &[&str] = &[
     "s3:PutObject",
     "s3:PutObjectTagging",
     "s3:DeleteObject",

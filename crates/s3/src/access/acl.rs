@@ -208,7 +208,7 @@ impl Acl {
         self.grants.iter().any(|(grantee, granted)| {
             let covers = *granted == permission || *granted == Permission::FullControl;
             let is_meant = match grantee {
-                Grantee::User(name) => !name.is_empty() && caller.name() == name,
+                Grantee::User(name) => caller.account() == Some(name),
                 Grantee::Everybody => public,
                 Grantee::SignedIn => public && *caller != Caller::Anonymous,
             };

@@ -14,15 +14,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::acl::Acl;
 use crate::access::lock::{Mode, ObjectLock, Retention};
+use crate::iam::ADMIN;
 use crate::store::{
     Attributes, Bucket, Entry, NewMarker, Object, ObjectPart, Page, Part, SourceMark,
     StoredChecksum, Tags, Upload, place_text,
 };
 use crate::wire::checksum::Algorithm;
 use crate::wire::error::{Code, Result, S3Error};
-
-/// The user who owns the buckets that were created without S3.
-pub const ADMIN: &str = domain::usage::NATIVE_OWNER;
 
 /// The media type of objects whose client has named none.
 const UNKNOWN_TYPE: &str = "binary/octet-stream";

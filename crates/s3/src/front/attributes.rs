@@ -87,10 +87,10 @@ fn new_lock(call: &Call<'_>, bucket: &Bucket, is_imported: bool) -> Result<Objec
 fn new_acl(call: &Call<'_>, bucket: &Bucket) -> Result<Acl> {
     let owner = &bucket.acl.owner;
     let is_user = |name: &str| call.store().is_user(name);
-    let writer = match call.caller.name() {
-        "" => owner,
+    let writer = match call.caller.account() {
+        None => owner,
         _ if super::rights::owns_new_objects(bucket) => owner,
-        name => name,
+        Some(name) => name,
     };
     let acl = Acl::in_headers(call.headers, writer, owner, &is_user)?;
     refuse_public(bucket, acl.as_ref())?;

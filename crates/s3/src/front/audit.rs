@@ -8,6 +8,8 @@ use bootstrap::audit::{Action, NamedKey};
 use parking_lot::Mutex;
 
 use super::Front;
+use super::signer::Signer;
+use crate::access::Caller;
 use crate::wire::address::{Address, parse_source};
 use crate::wire::error::Code;
 use crate::wire::operation::Operation;
@@ -17,8 +19,12 @@ use crate::wire::query;
 #[derive(Default)]
 pub(super) struct Seen {
     pub operation: OnceLock<Operation>,
-    /// The user, and how the request was signed.
-    pub caller: OnceLock<(String, &'static str)>,
+    /// The name of an action of IAM or STS, in place of an operation.
+    pub action: OnceLock<&'static str>,
+    /// The ARN that this action is about.
+    pub resource: OnceLock<String>,
+    /// The caller, the id of its key, and how the request was signed.
+    pub caller: OnceLock<(Caller, String, &'static str)>,
     /// The key of a form, which is not in the path.
     pub form_key: OnceLock<String>,
     /// The keys of DeleteObjects.
@@ -26,6 +32,19 @@ pub(super) struct Seen {
 }
 
 impl Seen {
+    pub fn note_signer(&self, signer: &Signer, signature: &'static str) {
+        // A request has only one signature.
+        self.caller
+            .set((signer.caller.clone(), signer.id.clone(), signature))
+            .ok();
+    }
+
+    /// Returns the name of the operation in metrics and logs.
+    pub fn name(&self) -> Option<&'static str> {
+        let operation = self.operation.get().map(|it| it.name());
+        operation.or(self.action.get().copied())
+    }
+
     /// Returns what the log says about the request.
     pub fn into_action(
         self,
@@ -53,11 +72,20 @@ impl Seen {
             .or(answered.map(|id| id.as_bytes().to_vec()));
         let source = text("x-amz-copy-source");
         let source = parse_source(&source).ok();
-        let (user, signature) = self.caller.into_inner().unwrap_or_default();
+        let operation = self.name().unwrap_or_default();
+        let signed = self.caller.into_inner();
+        let (caller, id, signature) = signed.unwrap_or((Caller::Anonymous, String::new(), ""));
+        let (user, principal) = match &caller {
+            Caller::Token(token) => (Some(&*token.account), Some(token.subject())),
+            _ => (caller.account(), caller.principal()),
+        };
         Action {
-            user,
+            user: user.unwrap_or_default().into(),
+            principal,
+            access_key: Some(id).filter(|id| !id.is_empty()),
+            resource: self.resource.into_inner(),
             signature,
-            operation: self.operation.get().map_or("", |it| it.name()),
+            operation,
             bucket: bucket.map(|bucket| bucket.to_string()),
             key: self.form_key.into_inner().or(key.map(|it| it.to_string())),
             version: version.map(|id| String::from_utf8_lossy(&id).into_owned()),

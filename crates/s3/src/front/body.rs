@@ -1,7 +1,5 @@
 //! Bodies of requests, compared with their checksums.
 
-use std::sync::Arc;
-
 use api::pace::TooSlow;
 use axum::body::{Body, BodyDataStream};
 use axum::http::HeaderMap;
@@ -9,8 +7,10 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::try_unfold;
 use parking_lot::Mutex;
+use std::sync::Arc;
 
-use crate::store::{Incoming, Store, StoredChecksum, Summary};
+use super::signer::Signer;
+use crate::store::{Incoming, StoredChecksum, Summary};
 use crate::wire::chunked::Decoder;
 use crate::wire::digests::{Digested, Digests};
 use crate::wire::error::{Code, Result, S3Error};
@@ -31,15 +31,6 @@ pub(super) struct CheckedBody {
     /// The lengths that the policy of a form allows.
     allowed: Lengths,
     signer: Option<Signer>,
-}
-
-/// The access key that has signed a request. A client can hold its body back for a long time, so
-/// the key must still exist at the end of the body.
-#[derive(Clone)]
-pub(super) struct Signer {
-    pub store: Arc<dyn Store>,
-    pub id: String,
-    pub user: String,
 }
 
 /// The framing of a body.
@@ -205,10 +196,8 @@ impl CheckedBody {
     }
 
     fn finish(&mut self, outcome: &Outcome) -> Result<()> {
-        if let Some(Signer { store, id, user }) = &self.signer
-            && store.access_key(id).is_none_or(|key| key.user != *user)
-        {
-            return Err(Code::InvalidAccessKeyId.into());
+        if let Some(signer) = &self.signer {
+            signer.check_still_valid()?;
         }
         let trailers = match std::mem::replace(&mut self.framing, Framing::Plain) {
             Framing::Plain => Vec::new(),

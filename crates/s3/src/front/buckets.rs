@@ -9,6 +9,7 @@ use super::call::Call;
 use super::headers::sorted;
 use super::{DEFAULT_REGION, document, empty, set};
 use crate::access::acl::{Acl, Permission, write_user};
+use crate::access::caller::{Arn, OwnRight};
 use crate::access::lock::BucketLock;
 use crate::access::policy::{self, Policy};
 use crate::access::{Caller, Ownership, PublicAccess};
@@ -42,9 +43,7 @@ const MINIMUMS: [&str; 2] = ["all_storage_classes_128K", "varies_by_storage_clas
 const WITH_USAGE: &str = "x-amz-kvfs-usage";
 
 pub(super) async fn list(call: &Call<'_>) -> Result<Response> {
-    let Caller::User(user) = &call.caller else {
-        return Err(Code::AccessDenied.into());
-    };
+    let user = call.caller.account().ok_or(Code::AccessDenied)?;
     let prefix = call.parameter("prefix").unwrap_or_default();
     let after = call.parameter("continuation-token").unwrap_or_default();
     let limit = call
@@ -55,7 +54,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Response> {
         let message = format!("max-buckets must be between 1 and {MAX_PAGE}.");
         return Err(S3Error::new(Code::InvalidArgument, message));
     }
-    let mut buckets = call.store().buckets_of(user).await?;
+    let mut buckets = visible(call, user).await?;
     let wanted = call.parameter("bucket-region").filter(|it| !it.is_empty());
     buckets.retain(|ListedBucket { name, location, .. }| {
         name.as_str().starts_with(prefix)
@@ -112,6 +111,23 @@ fn write_usage(xml: &mut XmlWriter, all: &[BucketUsage], bucket: &str) {
     }
 }
 
+/// Returns the buckets of an account that the caller may see. Without `s3:ListAllMyBuckets`, these
+/// are the ones in which its own policies let it list, as in MinIO.
+async fn visible(call: &Call<'_>, account: &str) -> Result<Vec<ListedBucket>> {
+    let right = call.own_right("s3:ListAllMyBuckets", "*");
+    if matches!(right, OwnRight::Denied(_)) || call.caller.has_no_policies() {
+        return Err(Code::AccessDenied.into());
+    }
+    let mut buckets = call.store().buckets_of(account).await?;
+    if !right.is_given() {
+        buckets.retain(|it| call.own_right("s3:ListBucket", it.name.as_str()).is_given());
+        if buckets.is_empty() {
+            return Err(Code::AccessDenied.into());
+        }
+    }
+    Ok(buckets)
+}
+
 /// Returns the region of a bucket with this location. Clients sign with it, so the region of the
 /// store comes first.
 fn region<'a>(call: &Call<'a>, location: &'a Option<String>) -> &'a str {
@@ -120,10 +136,13 @@ fn region<'a>(call: &Call<'a>, location: &'a Option<String>) -> &'a str {
 }
 
 pub(super) async fn create(call: &Call<'_>) -> Result<Response> {
-    let Caller::User(user) = call.caller.clone() else {
-        return Err(Code::AccessDenied.into());
-    };
+    let user = call.caller.account().ok_or(Code::AccessDenied)?.to_string();
     let name = call.bucket_name()?.clone();
+    let need = |action| {
+        let is_given = call.own_right(action, name.as_str()).is_given();
+        is_given.then_some(()).ok_or(Code::AccessDenied)
+    };
+    need("s3:CreateBucket")?;
     if let Some(problem) = problem_with_name(name.as_str()) {
         let message = format!("The name {name} is invalid: {problem}.");
         return Err(S3Error::new(Code::InvalidBucketName, message));
@@ -142,6 +161,12 @@ pub(super) async fn create(call: &Call<'_>) -> Result<Response> {
     let is_private = acl.as_ref().is_none_or(|acl| *acl == Acl::private(&user));
     if ownership == Some(Ownership::BucketOwnerEnforced) && !is_private {
         return Err(Code::InvalidBucketAclWithObjectOwnership.into());
+    }
+    if !is_private {
+        need("s3:PutBucketAcl")?;
+    }
+    if has_lock {
+        need("s3:PutBucketObjectLockConfiguration")?;
     }
     let new = documents::new_bucket(call.document(MAX_DOCUMENT).await?, MAX_TAGS)?;
     let bucket = Bucket {
@@ -301,7 +326,7 @@ pub(super) async fn policy(call: &Call<'_>) -> Result<Response> {
         Operation::GetBucketPolicy => {
             let bucket = call.bucket("s3:GetBucketPolicy", None).await?;
             let policy = bucket.policy.clone().ok_or(Code::NoSuchBucketPolicy)?;
-            let mut response = document(policy.into());
+            let mut response = document(policy.text().into());
             set(&mut response, "content-type", "application/json");
             Ok(response)
         }
@@ -329,10 +354,11 @@ pub(super) async fn policy(call: &Call<'_>) -> Result<Response> {
             let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
             let text = String::from_utf8(text.to_vec())
                 .map_err(|_| S3Error::new(Code::MalformedPolicy, "The policy is not UTF-8."))?;
-            let policy = Policy::parse(text)?;
+            let policy =
+                Policy::for_bucket(text, bucket.policy.as_ref(), &|arn| is_member(call, arn))?;
             let name = call.bucket_name()?.as_str();
             policy.check_resources(name)?;
-            let is_user = |user: &str| call.store().is_user(user);
+            let is_user = |user: &str| call.store().account(user).is_some();
             policy.check_denials(name, bucket.policy.as_ref(), &is_user)?;
             let is_blocked = bucket.public_access.is_some_and(|block| block.block_policy);
             if is_blocked && policy.is_public() {
@@ -344,6 +370,17 @@ pub(super) async fn policy(call: &Call<'_>) -> Result<Response> {
             change(call, &bucket, Setting::Policy(Some(policy))).await
         }
     }
+}
+
+/// Returns whether a principal of a new policy is a user or role within an account. Otherwise,
+/// `user/alice` is the account alice, as it was before accounts had users.
+fn is_member(call: &Call<'_>, arn: &Arn<'_>) -> bool {
+    let store = call.store();
+    store.account(arn.account).is_some_and(|account| {
+        arn.kind != "user"
+            || !store.is_user(arn.rest)
+            || store.directory().has_user(&account, arn.name())
+    })
 }
 
 /// Keeps clients without a key from taking a bucket over, even if its policy allows them

@@ -1,13 +1,10 @@
 //! A request whose signature was checked.
 
-use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 
 use axum::body::{Body, BodyDataStream};
-use axum::extract::ConnectInfo;
 use axum::http::HeaderMap;
 use axum::http::request::Parts;
-use bootstrap::proxies::ForwardedTls;
 use domain::change::Precondition;
 use domain::encryption::{Envelope, Parent};
 use domain::record::ObjectName;
@@ -16,14 +13,18 @@ use parking_lot::Mutex;
 use percent_encoding::percent_encode;
 
 use super::audit::Seen;
-use super::body::{CheckedBody, Signer};
+use super::body::CheckedBody;
 use super::budget::{DocumentBudget, Room};
 use super::headers::{self, MAX_TAGS};
+use super::origin::Origin;
 use super::rights::allows;
+use super::signer::Signer;
 use super::{Front, Listener};
 use crate::access::acl::{Acl, Permission};
+use crate::access::caller::{OwnRight, is_account};
 use crate::access::policy::{Decision, Policy, with_version};
 use crate::access::{AccessRequest, Caller};
+use crate::iam::credentials::stray_token;
 use crate::store::{Bucket, ObjectLookup, Store, Tags, VersionId, Versioning};
 use crate::wire::address::{Address, bucket_in, parse_source};
 use crate::wire::checksum::Algorithm;
@@ -63,10 +64,7 @@ pub(super) struct Call<'a> {
     address: Address,
     /// Names and values, decoded.
     query: Vec<(String, String)>,
-    /// Where the client is, if it is known.
-    peer: Option<IpAddr>,
-    /// Whether the client has connected over TLS, to the gateway or to a trusted proxy.
-    is_tls: bool,
+    origin: Origin,
     payload: Payload,
     seed: Option<Seed>,
     signer: Option<Signer>,
@@ -104,8 +102,6 @@ impl<'a> Call<'a> {
         seen.operation.set(operation).ok();
         let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
         let query = query::pairs(raw_query).map(|(name, value)| (text(name), text(value)));
-        let peer = parts.extensions.get::<ConnectInfo<SocketAddr>>();
-        let forwarded = parts.extensions.get::<ForwardedTls>();
         let mut call = Self {
             front,
             operation,
@@ -113,8 +109,7 @@ impl<'a> Call<'a> {
             caller: Caller::Anonymous,
             address,
             query: query.collect(),
-            peer: peer.map(|peer| peer.0.ip()),
-            is_tls: forwarded.map_or(front.settings.is_tls, |it| it.0),
+            origin: Origin::of(front, parts),
             payload: Payload::Unsigned,
             seed: None,
             signer: None,
@@ -142,6 +137,8 @@ impl<'a> Call<'a> {
             call.payload = Payload::of_anonymous(headers)?;
         } else if let Some(signature) = Signature::find(&request)? {
             call.identify_caller(&signature, &request)?;
+        } else if headers::session_token(headers, raw_query).is_some() {
+            return Err(stray_token());
         } else {
             call.payload = Payload::of_anonymous(headers)?;
         }
@@ -151,20 +148,20 @@ impl<'a> Call<'a> {
     }
 
     fn identify_caller(&mut self, signature: &Signature<'_>, request: &Request<'_>) -> Result<()> {
-        let key = self.store().access_key(signature.access_key());
-        let key = key.ok_or(Code::InvalidAccessKeyId)?;
         // A client that does not know the region yet asks for it.
         let is_asking = self.operation == Operation::GetBucketLocation;
         let region = self.front.settings.region.as_deref().filter(|_| !is_asking);
-        let now = (self.front.clock.wall_ms() / 1000) as i64;
-        self.seed = Some(signature.verify(request, &key.secret, region, now)?);
+        let token = headers::session_token(request.headers, request.query);
+        let verify = |secret: &[u8], now| signature.verify(request, secret, region, now);
+        let (signer, seed) = Signer::verify(self.front, signature.access_key(), token, verify)?;
+        self.seed = Some(seed);
         self.payload = signature.payload();
         let kind = if signature.is_presigned() {
             "url"
         } else {
             "header"
         };
-        self.set_caller(signature.access_key(), key.user, kind);
+        self.set_caller(signer, kind);
         Ok(())
     }
 
@@ -173,10 +170,10 @@ impl<'a> Call<'a> {
         signature: &OldSignature,
         request: &Request<'_>,
     ) -> Result<()> {
-        let key = self.store().access_key(signature.access_key());
-        let key = key.ok_or(Code::InvalidAccessKeyId)?;
-        let now = (self.front.clock.wall_ms() / 1000) as i64;
-        signature.verify(request, self.host_bucket(), &key.secret, now)?;
+        let token = headers::session_token(request.headers, request.query);
+        let verify =
+            |secret: &[u8], now| signature.verify(request, self.host_bucket(), secret, now);
+        let (signer, ()) = Signer::verify(self.front, signature.access_key(), token, verify)?;
         // The holder of a URL could add `metadata`. And botocore does not sign newer subresources,
         // so its URL that deletes a setting is also valid for the bucket.
         let is_unsafe = self.operation == Operation::DeleteBucket || self.asks_for("metadata");
@@ -189,7 +186,7 @@ impl<'a> Call<'a> {
         } else {
             "old header"
         };
-        self.set_caller(signature.access_key(), key.user, kind);
+        self.set_caller(signer, kind);
         Ok(())
     }
 
@@ -213,27 +210,17 @@ impl<'a> Call<'a> {
             Some(_) => format!("/{key}"),
             None => format!("/{}/{key}", name.bucket),
         };
-        let scheme = if self.is_tls { "https" } else { "http" };
+        let scheme = if self.origin.is_tls { "https" } else { "http" };
         match self.header("host") {
             Some(host) => format!("{scheme}://{host}{path}"),
             None => path,
         }
     }
 
-    fn set_caller(&mut self, id: &str, user: String, signature: &'static str) {
-        // A request has only one signature.
-        self.seen.caller.set((user.clone(), signature)).ok();
-        self.signer = Some(self.signer(id, &user));
-        self.caller = Caller::User(user);
-    }
-
-    /// Returns the key with this id, for the check at the end of a body.
-    pub fn signer(&self, id: &str, user: &str) -> Signer {
-        Signer {
-            store: self.front.store.clone(),
-            id: id.to_string(),
-            user: user.to_string(),
-        }
+    fn set_caller(&mut self, signer: Signer, signature: &'static str) {
+        self.seen.note_signer(&signer, signature);
+        self.caller = signer.caller.clone();
+        self.signer = Some(signer);
     }
 
     /// Returns the request that a form stands for. `headers` and `tags` are made from its fields.
@@ -241,24 +228,23 @@ impl<'a> Call<'a> {
         &'b self,
         headers: &'b HeaderMap,
         tags: Option<Tags>,
-        caller: Caller,
+        signer: Option<&Signer>,
         key: ObjectKey,
     ) -> Result<Call<'b>> {
         headers::check(headers)?;
-        if let Caller::User(user) = &caller {
+        if let Some(signer) = signer {
             // Only the form is signed, not the request.
-            self.seen.caller.set((user.clone(), "form")).ok();
+            self.seen.note_signer(signer, "form");
         }
         self.seen.form_key.set(key.to_string()).ok();
         Ok(Call {
             front: self.front,
             operation: Operation::PutObject,
             headers,
-            caller,
+            caller: signer.map_or(Caller::Anonymous, |it| it.caller.clone()),
             address: Address::Object(self.bucket_name()?.clone(), key),
             query: Vec::new(),
-            peer: self.peer,
-            is_tls: self.is_tls,
+            origin: self.origin,
             payload: Payload::Unsigned,
             seed: None,
             signer: None,
@@ -374,8 +360,9 @@ impl<'a> Call<'a> {
 
     /// Returns whether nobody on the network can read the request.
     pub fn is_private(&self) -> bool {
-        self.is_tls
+        self.origin.is_tls
             || self
+                .origin
                 .peer
                 .is_none_or(|peer| peer.to_canonical().is_loopback())
     }
@@ -456,7 +443,7 @@ impl<'a> Call<'a> {
     pub fn check_owner(&self, bucket: &Bucket, header: &str) -> Result<()> {
         match self.header(header) {
             // A message of its own would confirm the owner's name to callers without any right.
-            Some(owner) if owner != bucket.acl.owner => Err(Code::AccessDenied.into()),
+            Some(owner) if !is_account(&bucket.acl.owner, owner) => Err(Code::AccessDenied.into()),
             _ => Ok(()),
         }
     }
@@ -491,14 +478,41 @@ impl<'a> Call<'a> {
         self.judge(action, grant, target, |access| allows(bucket, access))
     }
 
-    /// Returns whether the policy of the bucket denies exactly this action.
+    /// Returns whether a policy denies exactly this action.
     pub fn is_denied(&self, bucket: &Bucket, action: &'static str, target: Target<'_>) -> bool {
-        let denies = |policy: &Policy| {
-            self.judge(action, None, target, |it| {
-                policy.judge(it) == Decision::Deny
-            })
-        };
-        bucket.policy.as_ref().is_some_and(denies)
+        self.judge(action, None, target, |access| {
+            let denies =
+                |it: &Policy| matches!(it.judge(access, &bucket.acl.owner), Decision::Deny(_));
+            bucket.policy.as_ref().is_some_and(denies)
+                || matches!(self.caller.own_right(access), OwnRight::Denied(_))
+        })
+    }
+
+    /// Returns what the caller's own policies say about an action on a bucket that need not exist,
+    /// or on `*` for all buckets.
+    pub fn own_right(&self, action: &'static str, bucket: &str) -> OwnRight<'_> {
+        let now_ms = self.front.clock.wall_ms();
+        self.caller.own_right(&AccessRequest {
+            caller: &self.caller,
+            action,
+            resource: &format!("arn:aws:s3:::{bucket}"),
+            grant: None,
+            values: &|name, _| match name.strip_prefix("s3:") {
+                Some(header) if header.starts_with("x-amz-") => {
+                    Some(vec![self.header(header)?.into()])
+                }
+                _ => self.origin.value(name, self.headers, now_ms),
+            },
+        })
+    }
+
+    /// Returns who has begun an upload of this caller: the account, or the ARN of a user or role.
+    pub fn initiator(&self) -> Option<String> {
+        let account = self.caller.account()?;
+        Some(match self.caller.member() {
+            Some(_) => self.caller.arn_in(account),
+            None => account.into(),
+        })
     }
 
     fn judge(
@@ -565,11 +579,10 @@ impl<'a> Call<'a> {
             "s3:x-amz-server-side-encryption-aws-kms-key-id" => {
                 one(self.header(&name[3..]).map(domain::encryption::key_name))
             }
-            "aws:sourceip" => self.peer.map(|peer| vec![peer.to_string()]),
-            "aws:username" => one(Some(self.caller.name()).filter(|name| !name.is_empty())),
-            "aws:referer" => one(self.header("referer")),
-            "aws:useragent" => one(self.header("user-agent")),
-            "aws:securetransport" => Some(vec![self.is_tls.to_string()]),
+            _ if name.starts_with("aws:") => {
+                self.origin
+                    .value(name, self.headers, self.front.clock.wall_ms())
+            }
             "s3:prefix" | "s3:delimiter" | "s3:max-keys" if !is_list(action) => None,
             "s3:prefix" => match target.key {
                 // Users who may list a prefix may know whether an object in it exists.
@@ -629,7 +642,9 @@ impl<'a> Call<'a> {
         let bytes = body
             .length()
             .map_or(most, |it| it.min(most as u64) as usize);
-        let room = self.documents.reserve(self.caller.name(), bytes)?;
+        let room = self
+            .documents
+            .reserve(self.caller.account().unwrap_or_default(), bytes)?;
         let document = body.read(most).await?;
         Ok(&self.document.get_or_init(|| (document, room)).0)
     }

@@ -117,7 +117,7 @@ pub(super) async fn delete_many(call: &Call<'_>) -> Result<Response> {
 
 fn marker(call: &Call<'_>, bucket: &Bucket) -> Result<NewMarker> {
     Ok(NewMarker {
-        owner: call.caller.name().into(),
+        owner: call.caller.account().unwrap_or_default().into(),
         source: super::source_marks::sent(call, bucket)?,
     })
 }

@@ -8,13 +8,14 @@ use domain::record::ObjectName;
 use futures_util::StreamExt;
 
 use super::attributes::attributes;
-use super::body::{CheckedBody, Signer};
+use super::body::CheckedBody;
 use super::call::Call;
-use super::headers::{MAX_TAGS, STORED, admit};
+use super::headers::{MAX_TAGS, SESSION_TOKEN, STORED, admit};
 use super::objects::{receive, stored_response};
+use super::signer::Signer;
 use super::{checksums, document, set};
-use crate::access::Caller;
 use crate::access::acl::Permission;
+use crate::iam::credentials::stray_token;
 use crate::wire::digests::Digests;
 use crate::wire::documents;
 use crate::wire::error::{Code, Result, S3Error};
@@ -56,9 +57,6 @@ pub(super) async fn post(call: &Call<'_>) -> Result<Response> {
 
     fields.fill_in_file_name()?;
     let (signer, lengths) = check(call, &fields)?;
-    let caller = signer
-        .as_ref()
-        .map_or(Caller::Anonymous, |it| Caller::User(it.user.clone()));
     let key = fields.get("key").filter(|key| !key.is_empty());
     let key = key.ok_or(Code::UserKeyMustBeSpecified)?;
     let key = ObjectKey::parse(key.as_bytes()).map_err(|_| Code::KeyTooLongError)?;
@@ -68,7 +66,7 @@ pub(super) async fn post(call: &Call<'_>) -> Result<Response> {
         Some(tagging) => Some(documents::tags(tagging.as_bytes(), MAX_TAGS)?),
         None => None,
     };
-    let put = call.in_form(&headers, tags, caller, key)?;
+    let put = call.in_form(&headers, tags, signer.as_ref(), key)?;
     let bucket = put.bucket("s3:PutObject", Some(Permission::Write)).await?;
     let attributes = attributes(&put, &bucket)?;
 
@@ -93,18 +91,17 @@ pub(super) async fn post(call: &Call<'_>) -> Result<Response> {
 
 /// Returns who has signed the form, and the lengths that the file can have.
 fn check(call: &Call<'_>, fields: &Fields) -> Result<(Option<Signer>, Lengths)> {
+    let token = fields.get(SESSION_TOKEN).filter(|it| !it.is_empty());
     let Some(id) = form_policy::access_key(fields)? else {
-        return Ok((None, 0..=u64::MAX));
+        return token.map_or(Ok((None, 0..=u64::MAX)), |_| Err(stray_token()));
     };
-    let key = call
-        .store()
-        .access_key(&id)
-        .ok_or(Code::InvalidAccessKeyId)?;
-    let now = (call.front.clock.wall_ms() / 1000) as i64;
     let region = call.front.settings.region.as_deref();
-    form_policy::verify(fields, &key.secret, region, now)?;
-    let lengths = form_policy::check(fields, call.bucket_name()?.as_str(), now)?;
-    Ok((Some(call.signer(&id, &key.user)), lengths))
+    let (signer, lengths) =
+        Signer::verify(call.front, &id, token.map(Into::into), |secret, now| {
+            form_policy::verify(fields, secret, region, now)?;
+            form_policy::check(fields, call.bucket_name()?.as_str(), now)
+        })?;
+    Ok((Some(signer), lengths))
 }
 
 /// Returns the headers that a put with the same effect would have. `sent` are those of the browser.

@@ -22,7 +22,7 @@ use crate::wire::query;
 const MAX_REQUEST: usize = 16 << 10;
 
 /// The header or parameter with the token of temporary credentials.
-const SESSION_TOKEN: &str = "x-amz-security-token";
+pub(super) const SESSION_TOKEN: &str = "x-amz-security-token";
 
 /// The most bytes of headers that begin with `x-amz-meta-`, without that prefix.
 const MAX_METADATA: usize = 2 << 10;
@@ -114,7 +114,7 @@ pub(super) fn with_query<'h>(headers: &'h HeaderMap, query: &str) -> Result<Cow<
     Ok(headers)
 }
 
-/// Refuses a request that is too long, or has temporary credentials. It runs before the signature
+/// Refuses a request that is too long. It runs before the signature
 /// is checked, so it limits what signatures, conditions of policies and stored attributes get.
 pub(super) fn admit(headers: &HeaderMap, query: &str) -> Result<()> {
     // Browsers add the cookies of other programs on the same host. Nothing here reads them.
@@ -123,17 +123,21 @@ pub(super) fn admit(headers: &HeaderMap, query: &str) -> Result<()> {
     if lengths.sum::<usize>() + query.len() > MAX_REQUEST {
         return Err(Code::RequestHeaderSectionTooLarge.into());
     }
-
-    // Some clients send an empty token if they have none.
-    let in_header = headers.get(SESSION_TOKEN).is_some_and(|it| !it.is_empty());
-    let in_query = query::raw_pairs(query)
-        .any(|(name, value)| name.eq_ignore_ascii_case(SESSION_TOKEN) && !value.is_empty());
-    if in_header || in_query {
-        let message = "This store does not support temporary credentials. Sign the request \
-                       without a session token: unset AWS_SESSION_TOKEN.";
-        return Err(S3Error::new(Code::AccessDenied, message));
-    }
     Ok(())
+}
+
+/// Returns the token of temporary credentials, from a header or the query.
+pub(super) fn session_token(headers: &HeaderMap, query: &str) -> Option<String> {
+    let in_header = headers.get(SESSION_TOKEN).map(|it| it.as_bytes().to_vec());
+    let in_query =
+        query::raw_pairs(query).filter(|(name, _)| name.eq_ignore_ascii_case(SESSION_TOKEN));
+    let mut tokens = in_header
+        .into_iter()
+        .chain(in_query.map(|(_, it)| query::decode(it)));
+    // Some clients send an empty token if they have none.
+    tokens
+        .find(|token| !token.is_empty())
+        .map(|token| text(&token))
 }
 
 /// Converts the bytes of a header to text, one character for each byte. Clients use different

@@ -1,36 +1,127 @@
-//! Combines policy, ACL, owner and public access block.
+//! Combines the caller's policies with a bucket's policy, ACL, owner and public access block.
+//!
+//! 1. A `Deny` in any policy refuses.
+//! 2. A session policy must allow the request.
+//! 3. The bucket must allow it to the caller's account: as its owner, by its ACL or by its policy.
+//! 4. A user or role also needs a policy of its own that allows it. Within the owner's account, it
+//!    is enough that the bucket allows it to this member by name, or to everybody.
+
+use std::fmt;
 
 use crate::access::acl::Acl;
-use crate::access::policy::Decision;
-use crate::access::{AccessRequest, Ownership};
+use crate::access::caller::{OwnRight, Source};
+use crate::access::policy::{Decision, Meant};
+use crate::access::{AccessRequest, Caller, Ownership};
 use crate::store::Bucket;
+
+/// Why a request is allowed or refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verdict<'a> {
+    DeniedBy(Source<'a>),
+    OutsideSession,
+    /// Nothing allows it to the user or role.
+    NotForMember,
+    /// Nothing allows it to the account.
+    NotForAccount,
+    AllowedBy(Source<'a>),
+    /// The account is the owner, or an ACL allows it.
+    AllowedByAcl,
+}
+
+impl Verdict<'_> {
+    pub fn is_allowed(self) -> bool {
+        matches!(self, Self::AllowedBy(_) | Self::AllowedByAcl)
+    }
+}
+
+impl fmt::Display for Verdict<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let statement =
+            |it: &Source<'_>| format!("{} of {}", it.policy.describe(it.statement), it.label);
+        match self {
+            Self::DeniedBy(source) => write!(f, "{} denies it", statement(source)),
+            Self::AllowedBy(source) => write!(f, "{} allows it", statement(source)),
+            Self::OutsideSession => f.write_str("the session policy does not allow it"),
+            Self::NotForMember => f.write_str("no statement allows it"),
+            Self::NotForAccount => f.write_str("the bucket does not allow it to this account"),
+            Self::AllowedByAcl => f.write_str("the owner or an ACL allows it"),
+        }
+    }
+}
+
+impl<'a> From<OwnRight<'a>> for Verdict<'a> {
+    /// Decides about something that belongs to the caller's account, and has no policy itself.
+    fn from(right: OwnRight<'a>) -> Self {
+        match right {
+            OwnRight::Denied(source) => Self::DeniedBy(source),
+            OwnRight::OutsideSession => Self::OutsideSession,
+            OwnRight::Silent => Self::NotForMember,
+            OwnRight::Allowed(source) => Self::AllowedBy(source),
+            OwnRight::OfAccount => Self::AllowedByAcl,
+        }
+    }
+}
 
 /// Returns whether a request is allowed.
 pub(super) fn allows(bucket: &Bucket, access: &AccessRequest<'_>) -> bool {
-    let is_owner = |acl: &Acl| !acl.owner.is_empty() && access.caller.name() == acl.owner;
+    decide(bucket, access).is_allowed()
+}
+
+/// Returns why a request is allowed or refused.
+pub(super) fn decide<'a>(bucket: &'a Bucket, access: &AccessRequest<'a>) -> Verdict<'a> {
+    let own = access.caller.own_right(access);
+    if matches!(own, OwnRight::Denied(_) | OwnRight::OutsideSession) {
+        return own.into();
+    }
+
+    let owns = |acl: &Acl| access.caller.account() == Some(&acl.owner);
     let block = bucket.public_access.unwrap_or_default();
     let has_public_policy = || bucket.policy.as_ref().is_some_and(|it| it.is_public());
-    if block.restrict && !is_owner(&bucket.acl) && has_public_policy() {
-        return false;
+    if block.restrict && !owns(&bucket.acl) && has_public_policy() {
+        return Verdict::NotForAccount;
     }
-    let policy = bucket.policy.as_ref();
-    match policy.map_or(Decision::Silent, |policy| policy.judge(access)) {
-        // The owner can always repair the policy.
-        Decision::Deny => is_owner(&bucket.acl) && access.action.ends_with("BucketPolicy"),
-        Decision::Allow => true,
-        Decision::Silent => {
-            // If ACLs are disabled, the owner of the bucket owns everything in it.
-            let has_acls = bucket.ownership != Some(Ownership::BucketOwnerEnforced);
-            match access.grant.filter(|_| has_acls) {
-                None => is_owner(&bucket.acl),
-                Some((acl, permission)) => {
-                    // Objects that were written without S3 belong to the owner of the bucket.
-                    let has_owner = !acl.owner.is_empty();
-                    is_owner(if has_owner { acl } else { &bucket.acl })
-                        || acl.grants(access.caller, permission, !block.ignore_acls)
-                }
+
+    if let Some(policy) = &bucket.policy {
+        let label = "the bucket policy";
+        let source = |statement| Source {
+            label,
+            policy,
+            statement,
+        };
+        // The owner can always repair the policy. Its users cannot.
+        let repairs = own == OwnRight::OfAccount && access.action.ends_with("BucketPolicy");
+        match policy.judge(access, &bucket.acl.owner) {
+            Decision::Deny(_) if repairs && owns(&bucket.acl) => return Verdict::AllowedByAcl,
+            Decision::Deny(at) => return Verdict::DeniedBy(source(at)),
+            Decision::Allow(at, meant)
+                if own.is_given() || meant != Meant::AsAccount && owns(&bucket.acl) =>
+            {
+                return Verdict::AllowedBy(source(at));
             }
+            Decision::Allow(..) | Decision::Silent => {}
         }
+    }
+
+    // If ACLs are disabled, the owner of the bucket owns everything in it.
+    let has_acls = bucket.ownership != Some(Ownership::BucketOwnerEnforced);
+    let grant = access.grant.filter(|_| has_acls);
+    let grants = |caller| grant.is_some_and(|(acl, it)| acl.grants(caller, it, !block.ignore_acls));
+    if !own.is_given() {
+        let is_public = owns(&bucket.acl) && grants(&Caller::Anonymous);
+        return if is_public {
+            Verdict::AllowedByAcl
+        } else {
+            Verdict::NotForMember
+        };
+    }
+    // Objects that were written without S3 belong to the owner of the bucket.
+    let acl = grant
+        .map(|(acl, _)| acl)
+        .filter(|acl| !acl.owner.is_empty());
+    if owns(acl.unwrap_or(&bucket.acl)) || grants(access.caller) {
+        own.into()
+    } else {
+        Verdict::NotForAccount
     }
 }
 
@@ -46,13 +137,13 @@ pub(super) fn owns_new_objects(bucket: &Bucket) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::access::PublicAccess;
     use crate::access::acl::Permission;
-    use crate::access::{Caller, PublicAccess};
 
     #[test]
     fn rights_come_from_owner_acl_and_policy() {
-        let owner = Caller::User("owner".into());
-        let other = Caller::User("other".into());
+        let owner = Caller::Account("owner".into());
+        let other = Caller::Account("other".into());
         let allow = r#"{"Statement":[{"Effect":"Allow","Principal":"*","Action":"s3:GetObject",
             "Resource":"arn:aws:s3:::b/*"}]}"#;
         let deny = &allow.replace("Allow", "Deny");

@@ -11,10 +11,13 @@
 //! `name:value` is a header, everything else is in the body, and `!word` must not be there.
 //! `name=<Element>` stores the text of an element, or `name=header` the value of a header. Later
 //! lines use it as `$name`. In bodies and words, `~` stands for a space, and `\n` for the end of a
-//! line. `wait 2` lets two days pass.
+//! line. `wait 2` lets two days pass. In place of a user, `ID/SECRET/TOKEN` are temporary
+//! credentials.
 
+mod identities;
 mod limits;
 mod model;
+mod tokens;
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -156,6 +159,7 @@ impl Run {
         cluster: Option<Box<dyn Any>>,
     ) -> Self {
         let front = Front {
+            providers: Some(tokens::providers(clock.clone())),
             store,
             settings: Arc::new(Settings {
                 cors: Vec::new(),
@@ -225,7 +229,15 @@ impl Run {
         }
         if user != "-" {
             let now = self.clock.wall_ms();
-            let secret = secret(user);
+            let (user, secret) = match user.split('/').collect::<Vec<_>>()[..] {
+                [id, secret, token] => {
+                    request
+                        .headers_mut()
+                        .insert("x-amz-security-token", token.parse().unwrap());
+                    (id, secret.to_string())
+                }
+                _ => (user, secret(user)),
+            };
             let (path, query) = target.split_once('?').unwrap_or((target, ""));
             sign(
                 method,
@@ -318,7 +330,9 @@ scripts! {
     rights
     source_marks
     spellings
+    temporary
     uploads
+    users
     versions
 }
 
@@ -419,7 +433,9 @@ mod simulated {
         rights
         source_marks
         spellings
+        temporary
         uploads
+        users
         versions
     }
 }

@@ -42,10 +42,7 @@ pub(super) async fn begin(call: &Call<'_>) -> Result<Response> {
     let attributes = attributes(call, &bucket)?;
     let encryption = attributes.encryption.clone();
     let name = call.object_name()?;
-    let user = match call.caller.name() {
-        "" => &bucket.acl.owner,
-        user => user,
-    };
+    let user = &call.initiator().unwrap_or_else(|| bucket.acl.owner.clone());
     let id = call
         .store()
         .begin_upload(&name, user, checksum, attributes)
@@ -151,7 +148,19 @@ async fn find(
     let (name, target) = (call.object_name()?, call.target()?);
     let found = call.store().upload(&name, &upload_id(call)).await;
     let grant = permission.map(|permission| (&bucket.acl, permission));
-    let is_own = |upload: &Upload| upload.initiator == call.caller.name();
+    // A user or a session must still be allowed to write this key.
+    let may_write = || {
+        call.may(
+            &bucket,
+            "s3:PutObject",
+            Some((&bucket.acl, Permission::Write)),
+            target,
+        )
+    };
+    let is_own = |upload: &Upload| {
+        call.initiator().as_ref() == Some(&upload.initiator)
+            && (matches!(call.caller, crate::access::Caller::Account(_)) || may_write())
+    };
     let is_initiator = found.as_ref().is_ok_and(is_own) && !call.is_denied(&bucket, action, target);
     if !is_initiator && !call.may(&bucket, action, grant, target) {
         return Err(Code::AccessDenied.into());

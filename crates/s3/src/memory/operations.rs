@@ -13,9 +13,9 @@ use domain::encryption::Encryption;
 use domain::record::ObjectName;
 
 use crate::store::{
-    AccessKey, Attribute, Attributes, Browse, Bucket, Completion, Content, DecidedAt, Deleted,
-    Deletion, Entry, Listed, ListedBucket, NewMarker, Object, ObjectLookup, ObjectPart, Opened,
-    Page, Part, Setting, Store, Stored, Upload, VersionId,
+    Attribute, Attributes, Browse, Bucket, Completion, Content, DecidedAt, Deleted, Deletion,
+    Entry, Listed, ListedBucket, NewMarker, Object, ObjectLookup, ObjectPart, Opened, Page, Part,
+    Setting, Store, Stored, Upload, VersionId,
 };
 use crate::wire::checksum::Algorithm;
 use crate::wire::error::{Code, Result};
@@ -24,16 +24,6 @@ use super::{Contents, HeldUpload, Memory, collect, envelope, upload_name};
 
 #[async_trait]
 impl Store for Memory {
-    fn access_key(&self, id: &str) -> Option<AccessKey> {
-        self.keys.get(id).cloned()
-    }
-
-    async fn until_keys_change(&self) {}
-
-    fn is_user(&self, name: &str) -> bool {
-        self.keys.values().any(|key| key.user == name)
-    }
-
     async fn buckets_of(&self, owner: &str) -> Result<Vec<ListedBucket>> {
         let state = self.lock();
         let own = state

@@ -111,6 +111,21 @@ codes! {
     UnresolvableGrantByEmailAddress BAD_REQUEST "There is no user with this address.",
     UserKeyMustBeSpecified BAD_REQUEST "The form must contain the field key.",
     XAmzContentSHA256Mismatch BAD_REQUEST "The body does not match x-amz-content-sha256.",
+
+    // Temporary credentials, and the IAM and STS APIs.
+    DeleteConflict CONFLICT "Something still depends on it.",
+    EntityAlreadyExists CONFLICT "The name is taken.",
+    ExpiredToken BAD_REQUEST "The temporary credentials have expired.",
+    ExpiredTokenException BAD_REQUEST "The token of the provider has expired.",
+    IDPCommunicationError BAD_REQUEST "The provider does not respond.",
+    InvalidAction BAD_REQUEST "There is no such action.",
+    InvalidClientTokenId FORBIDDEN "There is no such access key, or its session token is invalid.",
+    InvalidIdentityToken BAD_REQUEST "The token of the provider is invalid.",
+    InvalidToken BAD_REQUEST "The session token is invalid, or its credentials were revoked.",
+    LimitExceeded CONFLICT "A limit is reached.",
+    MalformedPolicyDocument BAD_REQUEST "The policy is malformed.",
+    NoSuchEntity NOT_FOUND "There is no such user, group, role, policy or key.",
+    ValidationError BAD_REQUEST "A parameter is invalid.",
 }
 
 /// The header with the region of the store.

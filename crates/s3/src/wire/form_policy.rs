@@ -17,7 +17,7 @@ use subtle::ConstantTimeEq;
 
 use super::error::{Code, Result, S3Error};
 use super::form::Fields;
-use super::sigv4::{MAX_EXPIRES, MAX_SKEW, check_scope, split_credential};
+use super::sigv4::{MAX_EXPIRES, MAX_SKEW, S3, check_scope, split_credential};
 
 /// Fields that no condition has to cover: the signature, and what is only about the response.
 const FREE: [&str; 8] = [
@@ -63,7 +63,7 @@ pub fn verify(fields: &Fields, secret: &[u8], region: Option<&str>, now: i64) ->
             let (_, scope) = split_credential(credential.into())?;
             let stamp = fields.get("x-amz-date").unwrap_or_default();
             let time = parse_stamp(stamp).ok_or_else(|| invalid("x-amz-date is not a date"))?;
-            check_scope(&scope, stamp, region)?;
+            check_scope(&scope, stamp, region, S3)?;
             // The key of a day is valid for a week, as in URLs.
             if !(-MAX_SKEW..=MAX_EXPIRES).contains(&(now - time)) {
                 return Err(Code::RequestTimeTooSkewed.into());

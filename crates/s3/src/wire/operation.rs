@@ -286,6 +286,20 @@ pub fn identify(
     })
 }
 
+/// Returns each operation with the method and the target of a request for it.
+#[cfg(test)]
+pub(crate) fn examples(bucket: &str, key: &str) -> Vec<(Operation, Method, String)> {
+    let example = |(method, on, selecting, operation, _): &Route| {
+        let target = match on {
+            On::Service => "/".into(),
+            On::Bucket => format!("/{bucket}?{selecting}"),
+            On::Object => format!("/{bucket}/{key}?{selecting}"),
+        };
+        (*operation, method.clone(), target)
+    };
+    ROUTES.iter().map(example).collect()
+}
+
 /// Returns whether a parameter selects an operation, or what it applies to.
 pub(super) fn is_subresource(name: &str) -> bool {
     all_subresources().any(|known| known == name)

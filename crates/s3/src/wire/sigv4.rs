@@ -40,6 +40,12 @@ const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 
 const CREDENTIAL_FORM: &str = "The credential must have the form KEY/DAY/REGION/s3/aws4_request.";
 
+/// The service of requests for buckets and objects.
+pub(super) const S3: &[&str] = &["s3"];
+
+/// The services of requests for identities. The commands and the console sign everything for S3.
+const IDENTITY_SERVICES: &[&str] = &["iam", "sts", "s3"];
+
 /// The parts of a request that a signature covers, as they were received.
 #[derive(Clone, Copy)]
 pub struct Request<'a> {
@@ -101,6 +107,8 @@ pub struct Signature<'a> {
     /// The last line of the canonical request.
     content: Cow<'a, str>,
     payload: Payload,
+    /// The services that the scope may name.
+    services: &'static [&'static str],
 }
 
 /// The start of the chain of signatures in a framed body.
@@ -124,6 +132,21 @@ pub(super) enum Spelling {
 impl<'a> Signature<'a> {
     /// Finds the signature of a request. Returns `None` if the request is anonymous.
     pub fn find(request: &Request<'a>) -> Result<Option<Self>> {
+        Self::find_with(request, text(request.headers, "x-amz-content-sha256"))
+    }
+
+    /// Finds the signature of a request for IAM or STS. These sign the SHA-256 of their body, which
+    /// is `body_hash` in hex, without sending it.
+    pub fn find_for_identities(request: &Request<'a>, body_hash: &'a str) -> Result<Option<Self>> {
+        let content = text(request.headers, "x-amz-content-sha256").unwrap_or(body_hash);
+        let found = Self::find_with(request, Some(content))?;
+        Ok(found.map(|signature| Self {
+            services: IDENTITY_SERVICES,
+            ..signature
+        }))
+    }
+
+    fn find_with(request: &Request<'a>, content: Option<&'a str>) -> Result<Option<Self>> {
         // Encoded names count too. Otherwise, the signature of a URL would also be valid in a
         // header, where it does not expire after the time that its author has chosen.
         let in_query = query::pairs(request.query)
@@ -138,12 +161,16 @@ impl<'a> Signature<'a> {
             )),
             (Some(value), false) => {
                 let value = value.to_str().map_err(|_| Code::AccessDenied)?;
-                Self::from_header(request, value).map(Some)
+                Self::from_header(request, value, content).map(Some)
             }
         }
     }
 
-    fn from_header(request: &Request<'a>, value: &'a str) -> Result<Self> {
+    fn from_header(
+        request: &Request<'a>,
+        value: &'a str,
+        content: Option<&'a str>,
+    ) -> Result<Self> {
         let fields = value.strip_prefix(ALGORITHM).ok_or_else(|| {
             let message = format!("The signature is not supported; expected {ALGORITHM} or AWS.");
             S3Error::new(Code::AccessDenied, message)
@@ -158,7 +185,7 @@ impl<'a> Signature<'a> {
         };
 
         let (access_key, scope) = split_credential(field("Credential")?.into())?;
-        let content = text(request.headers, "x-amz-content-sha256").ok_or_else(|| {
+        let content = content.ok_or_else(|| {
             let message = "The header x-amz-content-sha256 is missing.";
             S3Error::new(Code::InvalidRequest, message)
         })?;
@@ -173,6 +200,7 @@ impl<'a> Signature<'a> {
             expires: None,
             payload: parse_payload(content)?,
             content: content.into(),
+            services: S3,
         })
     }
 
@@ -222,6 +250,7 @@ impl<'a> Signature<'a> {
             expires: Some(expires),
             payload,
             content: content.into(),
+            services: S3,
         })
     }
 
@@ -250,7 +279,7 @@ impl<'a> Signature<'a> {
         now: i64,
     ) -> Result<Seed> {
         self.check_time(now)?;
-        check_scope(&self.scope, &self.stamp, region)?;
+        check_scope(&self.scope, &self.stamp, region, self.services)?;
         self.check_headers(request)?;
 
         let key = signing_key(secret, &self.scope);
@@ -416,11 +445,17 @@ fn in_query(query: &str, name: &str) -> Option<Vec<u8>> {
 }
 
 /// Returns the error if a signature is for another day, region or service.
-pub(super) fn check_scope(scope: &str, stamp: &str, region: Option<&str>) -> Result<()> {
+pub(super) fn check_scope(
+    scope: &str,
+    stamp: &str,
+    region: Option<&str>,
+    services: &[&str],
+) -> Result<()> {
     let malformed = |message| S3Error::new(Code::AuthorizationHeaderMalformed, message);
     let parts: Vec<&str> = scope.split('/').collect();
-    let [day, found, "s3", "aws4_request"] = parts[..] else {
-        return Err(malformed(CREDENTIAL_FORM.to_string()));
+    let (day, found) = match parts[..] {
+        [day, found, service, "aws4_request"] if services.contains(&service) => (day, found),
+        _ => return Err(malformed(CREDENTIAL_FORM.to_string())),
     };
     if !stamp.starts_with(day) || day.len() != 8 {
         let message = "The credential and the request have different days.";

@@ -3,14 +3,10 @@
 //! The library `reqsign` knows the variables, profiles, roles, single sign-on and
 //! `credential_process`. This module gives it files, programs, hashes and HTTP.
 
-use std::sync::Arc;
 use std::time::Duration;
 
+use api::outside::Outside;
 use bytes::Bytes;
-use client::Connecting;
-use http_body_util::{BodyExt, Full, Limited};
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::TokioExecutor;
 use reqsign_aws_core::{Credential, DefaultCredentialProvider, SharedConfig};
 use reqsign_core::{
     CommandExecute, CommandOutput, Context, Env, Error, FileRead, HttpSend, OsEnv,
@@ -19,12 +15,11 @@ use reqsign_core::{
 use sha2::Digest;
 use tokio::sync::Mutex;
 
-use super::{Endpoint, FarConnector};
+use super::{Endpoint, OutsideClient};
 use crate::error::{Result, TransferError};
 
-/// Limits of a request for temporary credentials.
+/// Time limit of a request for temporary credentials.
 const TIMEOUT: Duration = Duration::from_secs(20);
-const MAX_RESPONSE: usize = 1 << 20;
 
 /// An access key, which is renewed before it expires.
 pub struct Credentials {
@@ -161,30 +156,11 @@ impl HttpSend for System {
         &self,
         request: http::Request<Bytes>,
     ) -> reqsign_core::Result<http::Response<Bytes>> {
-        let (mut head, body) = request.into_parts();
-        let authority = head.uri.authority().map_or("", |it| it.as_str());
-        let endpoint = Endpoint::at(authority, head.uri.scheme_str() == Some("https"));
-        let endpoint =
-            endpoint.ok_or_else(|| Error::config_invalid(format!("invalid URL {}", head.uri)))?;
-        let path = head.uri.path_and_query().map_or("/", |it| it.as_str());
-        head.uri = format!("http://{}{path}", endpoint.address())
-            .parse()
-            .map_err(failed)?;
-        let host = endpoint.authority().parse().map_err(failed)?;
-        head.headers.entry("host").or_insert(host);
-
-        let connector = Arc::new(FarConnector::to(&endpoint, None).map_err(failed)?);
-        let client = Client::builder(TokioExecutor::new()).build(Connecting(connector));
-        let exchange = async {
-            let response = client.request(http::Request::from_parts(head, Full::new(body)));
-            let (head, body) = response.await.map_err(failed)?.into_parts();
-            let body = Limited::new(body, MAX_RESPONSE).collect().await;
-            let body = body.map_err(|error| Error::unexpected(error.to_string()))?;
-            Ok(http::Response::from_parts(head, body.to_bytes()))
+        let client = OutsideClient {
+            ca: None,
+            timeout: TIMEOUT,
         };
-        tokio::time::timeout(TIMEOUT, exchange)
-            .await
-            .map_err(failed)?
+        client.send(request).await.map_err(Error::unexpected)
     }
 }
 

@@ -4,7 +4,8 @@
 //! statement although the user in another has been removed. An `Allow` that never applies opens
 //! nothing, so it is accepted.
 
-use super::{Effect, Policy, Statement, actions_of, malformed};
+use super::actions::actions_of;
+use super::{Effect, Policy, Principal, Statement, Template, malformed};
 use crate::wire::error::Result;
 use crate::wire::pattern::matches;
 
@@ -26,19 +27,26 @@ impl Policy {
 }
 
 fn check(denial: &Statement, bucket: &str, is_user: &dyn Fn(&str) -> bool) -> Result<()> {
-    let mut principals = denial.principals.iter();
-    if let Some(name) = principals.find(|name| *name != "*" && !is_user(name)) {
-        let what = format!("a Deny names {name}, but no enabled access key has this user");
-        return Err(malformed(what));
+    for principal in &denial.principals {
+        if let Principal::Account(name) = principal
+            && !is_user(name)
+        {
+            let what = format!("a Deny names {name}, but no enabled access key has this user");
+            return Err(malformed(what));
+        }
+    }
+    // A mistake in a negated list denies more, which its author notices.
+    if denial.actions.is_negated || denial.resources.is_negated {
+        return Ok(());
     }
 
     let own = format!("arn:aws:s3:::{bucket}");
     let objects = format!("{own}/");
     let mut has_bucket = false;
     let mut has_objects = false;
-    for resource in &denial.resources {
-        let is_bucket = matches(resource, &own);
-        let is_object = can_match_below(resource, &objects);
+    for resource in denial.resources.patterns.iter().map(Template::widened) {
+        let is_bucket = matches(&resource, &own);
+        let is_object = can_match_below(&resource, &objects);
         if !is_bucket && !is_object {
             let what = format!("{resource} matches neither this bucket nor an object in it");
             return Err(malformed(what));
@@ -54,11 +62,12 @@ fn check(denial: &Statement, bucket: &str, is_user: &dyn Fn(&str) -> bool) -> Re
             has_bucket
         }
     };
-    let mut patterns = denial.patterns.iter();
+    let mut patterns = denial.actions.patterns.iter();
     match patterns.find(|pattern| !actions_of(pattern).any(applies)) {
         None => Ok(()),
-        Some(action) => Err(malformed(format!(
-            "{action} does not apply to any resource of its statement; add {}",
+        Some(pattern) => Err(malformed(format!(
+            "{} does not apply to any resource of its statement; add {}",
+            actions_of(pattern).next().unwrap_or_default(),
             if has_bucket { objects + "*" } else { own }
         ))),
     }

@@ -11,6 +11,7 @@ const TEXTS: &str = "a text or a list of texts";
 const DOCUMENT: &[Field] = &[
     ("Version", false, Value::is_string, "a text"),
     ("Id", false, Value::is_string, "a text"),
+    ("ID", false, Value::is_string, "a text"),
     ("Statement", true, |it| each(it).iter().all(Value::is_object), "an object or a list of them"),
 ];
 
@@ -18,9 +19,11 @@ const DOCUMENT: &[Field] = &[
 const STATEMENT: &[Field] = &[
     ("Sid", false, Value::is_string, "a text"),
     ("Effect", true, |it| it == "Allow" || it == "Deny", "Allow or Deny"),
-    ("Principal", true, |it| it.is_string() || it.is_object(), "\"*\" or {\"AWS\": USERS}"),
-    ("Action", true, |it| each(it).iter().all(Value::is_string), TEXTS),
-    ("Resource", true, |it| each(it).iter().all(Value::is_string), TEXTS),
+    ("Principal", false, |it| it.is_string() || it.is_object(), "\"*\" or {\"AWS\": USERS}"),
+    ("Action", false, is_texts, TEXTS),
+    ("NotAction", false, is_texts, TEXTS),
+    ("Resource", false, is_texts, TEXTS),
+    ("NotResource", false, is_texts, TEXTS),
     ("Condition", false, is_condition, "{OPERATOR: {KEY: VALUES}}"),
 ];
 
@@ -70,6 +73,10 @@ fn each(value: &Value) -> &[Value] {
     value
         .as_array()
         .map_or(std::slice::from_ref(value), |it| it)
+}
+
+fn is_texts(value: &Value) -> bool {
+    each(value).iter().all(Value::is_string)
 }
 
 fn is_condition(value: &Value) -> bool {

@@ -1,6 +1,23 @@
 //! Tests of policies: their language, and their decisions.
 
 use super::*;
+use crate::access::Caller;
+
+/// A decision without its statement.
+#[derive(Debug, PartialEq)]
+enum Decision {
+    Deny,
+    Allow,
+    Silent,
+}
+
+fn decide(policy: &Policy, access: &AccessRequest<'_>) -> Decision {
+    match policy.judge(access, "owner") {
+        super::Decision::Deny(_) => Decision::Deny,
+        super::Decision::Allow(..) => Decision::Allow,
+        super::Decision::Silent => Decision::Silent,
+    }
+}
 
 /// Returns the verdict about `GetObject` of `arn:aws:s3:::b/public/k` by `caller`.
 fn judge(statement: &str, caller: &str) -> Result<Decision> {
@@ -9,21 +26,26 @@ fn judge(statement: &str, caller: &str) -> Result<Decision> {
     ))?;
     let caller = match caller {
         "" => Caller::Anonymous,
-        name => Caller::User(name.into()),
+        name => Caller::Account(name.into()),
     };
     let values = |key: &str, _| match key {
         "aws:sourceip" => Some(vec!["10.1.2.3".to_string()]),
         "s3:prefix" => Some(vec!["public/x".to_string()]),
         "s3:existingobjecttag/Level" => Some(vec!["Low".to_string()]),
-        _ => None,
+        "s3:requestobjecttagkeys" => Some(vec!["a".to_string(), "b".to_string()]),
+        "s3:max-keys" => Some(vec!["10".to_string()]),
+        _ => crate::access::time_value(key, 86_400_000),
     };
-    Ok(policy.judge(&AccessRequest {
-        caller: &caller,
-        action: "s3:GetObject",
-        resource: "arn:aws:s3:::b/public/k",
-        grant: None,
-        values: &values,
-    }))
+    Ok(decide(
+        &policy,
+        &AccessRequest {
+            caller: &caller,
+            action: "s3:GetObject",
+            resource: "arn:aws:s3:::b/public/k",
+            grant: None,
+            values: &values,
+        },
+    ))
 }
 
 #[test]
@@ -36,7 +58,7 @@ fn statements_are_judged() {
     };
     let all = r#"{"AWS":"*"}"#;
     let alice = r#"{"AWS":["arn:aws:iam:::user/alice"]}"#;
-    use Decision::*;
+    use self::Decision::*;
     #[rustfmt::skip]
     let table = [
         (statement("Allow", all, "s3:GetObject", "b/*", ""), "", Allow),
@@ -61,6 +83,28 @@ fn statements_are_judged() {
         (statement("Allow", all, "*", "*", r#""Null":{"s3:prefix":true}"#), "", Silent),
         (statement("Allow", all, "*", "*", r#""StringEquals":{"s3:ExistingObjectTag/Level":"Low"}"#), "", Allow),
         (statement("Allow", all, "*", "*", r#""StringEquals":{"s3:ExistingObjectTag/level":"Low"}"#), "", Silent),
+        (statement("Allow", all, "*", "*", r#""NumericLessThan":{"s3:max-keys":9.5}"#), "", Silent),
+        (statement("Allow", all, "*", "*", r#""NumericLessThanEquals":{"s3:max-keys":"10"}"#), "", Allow),
+        (statement("Allow", all, "*", "*", r#""NumericGreaterThan":{"s3:max-keys":"9"}"#), "", Allow),
+        (statement("Allow", all, "*", "*", r#""NumericNotEquals":{"s3:max-keys":["9","10"]}"#), "", Silent),
+        (statement("Allow", all, "*", "*", r#""DateLessThan":{"aws:CurrentTime":"1970-01-02T00:00:01Z"}"#), "", Allow),
+        (statement("Allow", all, "*", "*", r#""DateGreaterThan":{"aws:CurrentTime":"1970-01-02"}"#), "", Silent),
+        (statement("Allow", all, "*", "*", r#""DateEquals":{"aws:EpochTime":"1970-01-02T01:00:00+01:00"}"#), "", Allow),
+        (statement("Allow", all, "*", "*", r#""ForAllValues:StringEquals":{"s3:RequestObjectTagKeys":"a"}"#), "", Silent),
+        (statement("Allow", all, "*", "*", r#""ForAllValues:StringEquals":{"s3:RequestObjectTagKeys":["a","b","c"]}"#), "", Allow),
+        (statement("Allow", all, "*", "*", r#""ForAllValues:StringEquals":{"aws:Referer":"a"}"#), "", Allow),
+        (statement("Allow", all, "*", "*", r#""ForAnyValue:StringNotEquals":{"s3:RequestObjectTagKeys":"a"}"#), "", Allow),
+        (statement("Allow", all, "*", "*", r#""ForAnyValue:StringNotEquals":{"aws:Referer":"a"}"#), "", Silent),
+        (statement("Allow", all, "*", "*", r#""StringLike":{"s3:prefix":"${aws:username}/?"}"#), "public", Allow),
+        (statement("Allow", all, "*", "*", r#""StringEquals":{"s3:prefix":"${aws:username}/?"}"#), "public", Silent),
+        (statement("Allow", all, "*", "*", r#""StringNotLike":{"s3:prefix":"${aws:username}/*"}"#), "", Silent),
+        (statement("Allow", all, "*", "*", r#""ArnLike":{"aws:PrincipalArn":"arn:aws:iam::alice:*"}"#), "alice", Allow),
+        (statement("Allow", all, "s3:Put*", "b/*", "").replace("Action", "NotAction"), "", Allow),
+        (statement("Allow", all, "s3:Get*", "b/*", "").replace("Action", "NotAction"), "", Silent),
+        (statement("Deny", all, "*", "b/open/*", "").replace("Resource", "NotResource"), "", Deny),
+        (statement("Deny", all, "*", "b/${aws:username}/*", "").replace("Resource", "NotResource"), "public", Silent),
+        (statement("Deny", all, "*", "b/${aws:username}/*", "").replace("Resource", "NotResource"), "", Deny),
+        (statement("Allow", all, "*", "b/${aws:username}/*", "").replace("Resource", "NotResource"), "", Silent),
     ];
     for (statement, caller, expected) in table {
         assert_eq!(
@@ -86,8 +130,8 @@ fn unsupported_policies_are_refused() {
         ("s3:GetObject", "ec2:Run"),
         ("s3:GetObject", "s3:GetObjects"),
         ("arn:aws:s3:::b/*", "b/*"),
-        ("arn:aws:s3:::b/*", "arn:aws:s3:::b/${aws:username}/*"),
-        ("arn:aws:s3:::b/*", "arn:aws:s3:::b/?"),
+        ("arn:aws:s3:::b/*", "arn:aws:s3:::b/${ldap:username}/*"),
+        ("arn:aws:s3:::b/*", "arn:aws:s3:::b/${aws:username"),
         (
             "\"Effect\"",
             "\"Condition\":{\"DateLess\":{\"aws:SourceIp\":\"1\"}},\"Effect\"",
@@ -109,6 +153,10 @@ fn unsupported_policies_are_refused() {
         r#""StringLike":{"aws:username":"a","aws:username":"b"}"#,
         r#""StringEquals":{"s3:prefix":"a"}"#,
         r#""Null":{"aws:username":"yes"}"#,
+        r#""NumericEquals":{"aws:EpochTime":"NaN"}"#,
+        r#""DateLessThan":{"aws:CurrentTime":"tomorrow"}"#,
+        r#""ForAnyValue:Null":{"aws:username":"true"}"#,
+        r#""StringEquals":{"jwt:sub":"a"}"#,
     ] {
         let statement = good.replace('{', &format!("{{\"Condition\":{{{condition}}},"));
         let refused = judge(&statement, "").map_err(|error| error.code);
@@ -157,13 +205,16 @@ fn an_unknown_address_opens_nothing() {
                 r#"{{"Statement":{{"Effect":"{effect}","Principal":"*","Action":"*",
                 "Resource":"*","Condition":{{"{operator}":{{"aws:SourceIp":"{value}"}}}}}}}}"#
             );
-            let verdict = Policy::parse(text).unwrap().judge(&AccessRequest {
-                caller: &Caller::Anonymous,
-                action: "s3:GetObject",
-                resource: "arn:aws:s3:::b/k",
-                grant: None,
-                values: &|_, _| None,
-            });
+            let verdict = decide(
+                &Policy::parse(text).unwrap(),
+                &AccessRequest {
+                    caller: &Caller::Anonymous,
+                    action: "s3:GetObject",
+                    resource: "arn:aws:s3:::b/k",
+                    grant: None,
+                    values: &|_, _| None,
+                },
+            );
             assert_eq!(verdict, expected, "{effect} {operator}");
         }
     }
@@ -173,9 +224,13 @@ fn an_unknown_address_opens_nothing() {
 fn errors_name_the_element() {
     let good = r#"{"Effect":"Deny","Principal":"*","Action":"*","Resource":"*"}"#;
     for (old, new, expected) in [
-        ("Action", "NotAction", "NotAction is not supported"),
+        (
+            "\"Action\"",
+            "\"NotAction\":\"*\",\"Action\"",
+            "both Action and NotAction",
+        ),
+        ("\"Principal\":\"*\",", "", "no Principal"),
         ("Principal", "NotPrincipal", "NotPrincipal is not supported"),
-        ("Resource", "NotResource", "NotResource is not supported"),
         ("Resource", "Resources", "unknown field Resources"),
     ] {
         let wrong = good.replace(old, new);
@@ -184,4 +239,64 @@ fn errors_name_the_element() {
             assert!(message.contains(expected), "{message}");
         }
     }
+}
+
+/// Policies of the shapes that MinIO has built in, or shows in its manual.
+#[test]
+fn policies_for_minio_keep_their_meaning() {
+    let allow = |actions: &[&str], resource: &str| serde_json::json!({"Sid": "", "Effect": "Allow", "Action": actions, "Resource": [format!("arn:aws:s3:::{resource}")]});
+    let without_resource =
+        |action: &str| serde_json::json!({"Effect": "Allow", "Action": [action]});
+    let mut lists_home = allow(&["s3:ListBucket"], "b");
+    lists_home["Condition"] =
+        serde_json::json!({"StringLike": {"s3:prefix": ["${aws:username}/*"]}});
+    #[rustfmt::skip]
+    let table = [
+        // statements, then whether ann may get, put and list below her name
+        (vec![without_resource("admin:*"), without_resource("kms:*"), allow(&["s3:*"], "*")], [true, true, true]),
+        (vec![allow(&["s3:GetBucketLocation", "s3:GetObject"], "*")], [true, false, false]),
+        (vec![allow(&["s3:PutObject", "s3:ListenBucketNotification"], "*")], [false, true, false]),
+        (vec![allow(&["admin:ServerInfo", "admin:Prometheus"], "*")], [false, false, false]),
+        (vec![lists_home, allow(&["s3:GetObject", "s3:PutObject"], "b/${aws:username}/*")], [true, true, true]),
+        (vec![allow(&["s3:*"], "b/${jwt:preferred_username}/*")], [false, false, false]),
+    ];
+    for (statements, expected) in table {
+        let text = serde_json::json!({"ID": "", "Version": "2012-10-17", "Statement": statements})
+            .to_string();
+        let policy = Policy::of_kind(Kind::Identity, &text).unwrap();
+        let requests = [
+            ("s3:GetObject", "b/ann/k"),
+            ("s3:PutObject", "b/ann/k"),
+            ("s3:ListBucket", "b"),
+        ];
+        let found = requests.map(|(action, resource)| {
+            let access = AccessRequest {
+                caller: &Caller::Account("ann".into()),
+                action,
+                resource: &format!("arn:aws:s3:::{resource}"),
+                grant: None,
+                values: &|key, _| (key == "s3:prefix").then(|| vec!["ann/".into()]),
+            };
+            decide(&policy, &access) == Decision::Allow
+        });
+        assert_eq!(found, expected, "{text}");
+    }
+}
+
+#[test]
+fn a_stored_principal_keeps_its_meaning() {
+    let text = r#"{"Statement":{"Effect":"Allow","Principal":{"AWS":"arn:aws:iam::admin:user/alice"},
+        "Action":"*","Resource":"*"}}"#;
+    let of_release = Policy::from(text.to_string());
+    assert!(of_release.names("alice") && !of_release.names("admin"));
+    assert_eq!(String::from(of_release), text);
+
+    let stored = String::from(Policy::for_bucket(text.into(), None, &|_| true).unwrap());
+    assert!(
+        serde_json::from_str::<serde_json::Value>(&stored).is_err(),
+        "an older gateway must not read it"
+    );
+    let new = Policy::from(stored);
+    assert!(new.names("admin") && !new.names("alice"));
+    assert_eq!(new.text(), text);
 }

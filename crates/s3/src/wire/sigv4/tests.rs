@@ -254,6 +254,7 @@ fn a_wrong_region_is_corrected() {
         "20130524/eu/s3/aws4_request",
         "20130524T000000Z",
         Some("us"),
+        S3,
     );
     assert_eq!(
         refused.unwrap_err().headers.pop(),

@@ -1,0 +1,18 @@
+//! Requests to services outside of the store, such as OIDC providers.
+//!
+//! Only the operator chooses their addresses. No request of a client can make a gateway call a new
+//! one.
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use http::{Request, Response};
+
+/// The longest response, in bytes.
+pub const MAX_RESPONSE_BYTES: usize = 1 << 20;
+
+/// An HTTP client with a deadline. It follows no redirects.
+#[async_trait]
+pub trait Outside: Send + Sync + 'static {
+    /// Sends a request. The error says why there is no complete response.
+    async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, String>;
+}

@@ -1,0 +1,79 @@
+//! Single sign-on: the OIDC issuers that the operator has added, and what the console needs.
+
+use async_trait::async_trait;
+use serde::{Deserialize, Serialize};
+
+/// An OIDC provider that gateways may contact.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct Issuer {
+    /// Its URL, as in the claim `iss`.
+    pub url: String,
+    /// The client id with which people sign in to the console. Without one, they cannot.
+    #[serde(default)]
+    pub client_id: Option<String>,
+    /// The scopes that the console requests, separated by spaces.
+    #[serde(default)]
+    pub scopes: String,
+}
+
+/// A request to add an issuer, or to change it.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct NewIssuer {
+    /// The issuer.
+    pub issuer: Issuer,
+    /// The secret of the client, if the provider requires one.
+    #[serde(default)]
+    pub client_secret: Option<String>,
+}
+
+/// Names an issuer.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct WhichIssuer {
+    /// Its URL.
+    pub url: String,
+}
+
+/// One attempt to sign in. The page draws the random values, and keeps them in its tab.
+#[derive(Clone, Deserialize)]
+pub struct Attempt {
+    /// The URL of the issuer.
+    pub issuer: String,
+    /// The address of the page, to which the provider sends the person back.
+    pub redirect_uri: String,
+    /// Lets the page recognize the response to its own request.
+    pub state: String,
+    /// Binds the ID token to this attempt.
+    pub nonce: String,
+    /// The secret of PKCE, which binds the code to this attempt.
+    pub verifier: String,
+}
+
+/// Temporary credentials for a role.
+pub struct RoleSession {
+    /// The name of the role.
+    pub role: String,
+    /// The person, as the provider names them.
+    pub person: String,
+    /// The access key id.
+    pub id: String,
+    /// The secret access key.
+    pub secret: String,
+    /// The session token.
+    pub token: String,
+}
+
+/// The identities that can sign in to the console, besides the keys of accounts.
+#[async_trait]
+pub trait SignOn: Send + Sync + 'static {
+    /// Returns the secret of a valid key of a user, or with `token` of valid temporary credentials.
+    fn secret_of(&self, id: &str, token: Option<&str>) -> Option<Vec<u8>>;
+    /// Returns the URLs of the issuers with which people can sign in.
+    fn issuers(&self) -> Vec<String>;
+    /// Returns the address of the provider's page for an attempt.
+    async fn begin(&self, attempt: &Attempt) -> Result<String, String>;
+    /// Exchanges the provider's code. Returns credentials for each role that trusts the person.
+    async fn finish(&self, attempt: &Attempt, code: &str) -> Result<Vec<RoleSession>, String>;
+}

@@ -1,0 +1,169 @@
+//! The file of `kvfs apply`. All of it is read and checked before the first change.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU32;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use api::keys::NewAccessKey;
+use bootstrap::text;
+use serde::Deserialize;
+
+use crate::iam::rights;
+use crate::keys::read_secret;
+use crate::output::parse_size;
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct File {
+    pub buckets: BTreeMap<String, Bucket>,
+    pub policies: BTreeMap<String, Policy>,
+    pub groups: BTreeMap<String, Entity>,
+    pub users: BTreeMap<String, Entity>,
+}
+
+/// A setting that the file does not name stays as it is.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct Bucket {
+    pub versions: Option<bool>,
+    pub encrypt: Option<bool>,
+    pub expire_days: Option<NonZeroU32>,
+    pub old_versions_days: Option<NonZeroU32>,
+    /// A size such as `500GiB`.
+    pub quota: Option<String>,
+    pub max_objects: Option<u64>,
+    pub policy: Option<Policy>,
+}
+
+/// A document, in a file or in this one.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct Policy {
+    file: Option<PathBuf>,
+    #[serde(rename = "document")]
+    pub text: String,
+}
+
+/// A user or a group.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct Entity {
+    pub read: Vec<String>,
+    pub write: Vec<String>,
+    pub policies: Vec<String>,
+    pub groups: Vec<String>,
+    pub key: Option<Key>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Key {
+    pub id: String,
+    secret_env: Option<String>,
+    secret_file: Option<PathBuf>,
+    #[serde(skip)]
+    pub secret: String,
+}
+
+impl File {
+    /// Reads the file, and the policies and secrets that it names. Paths in it are relative to it.
+    pub fn read(path: &Path) -> Result<Self> {
+        let text = text::read(path).with_context(|| format!("reading {}", path.display()))?;
+        // The parser's own text would quote the line, which can contain a misplaced secret.
+        let mut file: Self = toml::from_str(&text).map_err(|error| {
+            let before = error
+                .span()
+                .and_then(|span| text.get(..span.start))
+                .unwrap_or_default();
+            let line = before.matches('\n').count() + 1;
+            anyhow!("{}, line {line}: {}", path.display(), error.message())
+        })?;
+        let checked = file.complete(path.parent().unwrap_or(Path::new("")));
+        checked.with_context(|| path.display().to_string())?;
+        Ok(file)
+    }
+
+    fn complete(&mut self, dir: &Path) -> Result<()> {
+        let count = self.buckets.len() + self.policies.len() + self.groups.len() + self.users.len();
+        ensure!(
+            count > 0,
+            "it has no [buckets.NAME], [policies.NAME], [groups.NAME] or [users.NAME]"
+        );
+        for (name, bucket) in &mut self.buckets {
+            bucket
+                .complete(name, dir)
+                .with_context(|| format!("buckets.{name}"))?;
+        }
+        for (name, policy) in &mut self.policies {
+            let read = policy
+                .read(dir)
+                .and_then(|()| rights::check_policy(&policy.text));
+            read.with_context(|| format!("policies.{name}"))?;
+        }
+        for (name, group) in &mut self.groups {
+            let is_plain = group.groups.is_empty() && group.key.is_none();
+            ensure!(is_plain, "groups.{name}: only users have groups and keys");
+            group
+                .complete(dir)
+                .with_context(|| format!("groups.{name}"))?;
+        }
+        for (name, user) in &mut self.users {
+            user.complete(dir)
+                .with_context(|| format!("users.{name}"))?;
+        }
+        Ok(())
+    }
+}
+
+impl Bucket {
+    fn complete(&mut self, name: &str, dir: &Path) -> Result<()> {
+        if let Some(problem) = s3::wire::address::problem_with_name(name) {
+            bail!("{problem}");
+        }
+        self.quota.as_deref().map(parse_size).transpose()?;
+        if let Some(policy) = &mut self.policy {
+            policy.read(dir)?;
+            let parsed =
+                s3::access::policy::Policy::for_bucket(policy.text.clone(), None, &|_| true)?;
+            parsed.check_resources(name)?;
+        }
+        Ok(())
+    }
+}
+
+impl Policy {
+    fn read(&mut self, dir: &Path) -> Result<()> {
+        ensure!(
+            self.file.is_some() == self.text.is_empty(),
+            "expected either `file` or `document`"
+        );
+        if let Some(path) = self.file.as_ref().map(|it| dir.join(it)) {
+            self.text = text::read(&path).with_context(|| format!("reading {}", path.display()))?;
+        }
+        Ok(())
+    }
+}
+
+impl Entity {
+    fn complete(&mut self, dir: &Path) -> Result<()> {
+        rights::bucket_rights(&self.read, &self.write)?;
+        let Some(key) = &mut self.key else {
+            return Ok(());
+        };
+        let path = key.secret_file.as_ref().map(|it| dir.join(it));
+        ensure!(
+            path.is_some() != key.secret_env.is_some(),
+            "a key needs either `secret_env` or `secret_file`"
+        );
+        key.secret = read_secret(key.secret_env.as_deref(), path.as_deref())?.unwrap_or_default();
+        let checked = NewAccessKey {
+            id: key.id.clone(),
+            secret: key.secret.clone(),
+            user: s3::iam::ADMIN.into(),
+        };
+        checked
+            .problem()
+            .map_or(Ok(()), |problem| Err(anyhow!(problem)))
+    }
+}

@@ -1,0 +1,350 @@
+//! Gives users, groups and roles their rights. Each step compares first, so it can be repeated.
+//!
+//! Rights for buckets are statements of one inline policy, [`BUCKETS`]. So only policies decide,
+//! and every IAM client sees them. The `Sid` of a statement says which right it stands for.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use anyhow::{Context, Result, bail};
+use domain::BucketName;
+use s3::access::policy::{Kind, Policy};
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::Iam;
+use crate::bucket::access::{READ, WRITE};
+
+/// The name of the inline policy with the rights for buckets.
+pub(crate) const BUCKETS: &str = "kvfs-buckets";
+
+/// Short names for built-in policies. The last two are MinIO's.
+#[rustfmt::skip]
+const ALIASES: [(&str, &[&str]); 3] = [
+    ("admin", &["AmazonS3FullAccess", "IAMFullAccess"]),
+    ("readwrite", &["AmazonS3FullAccess"]),
+    ("readonly", &["AmazonS3ReadOnlyAccess"]),
+];
+
+/// What a right for a bucket allows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Right {
+    Read,
+    Write,
+}
+
+/// Rights by `BUCKET` or `BUCKET/PREFIX`.
+pub(crate) type BucketRights = BTreeMap<String, Right>;
+
+/// A user, group or role.
+#[derive(Clone, Copy)]
+pub(crate) struct Holder<'a> {
+    /// `User`, `Group` or `Role`.
+    pub kind: &'static str,
+    pub name: &'a str,
+}
+
+impl std::fmt::Display for Holder<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} {}", self.kind.to_ascii_lowercase(), self.name)
+    }
+}
+
+impl<'a> Holder<'a> {
+    pub fn user(name: &'a str) -> Self {
+        Self { kind: "User", name }
+    }
+
+    pub fn group(name: &'a str) -> Self {
+        Self {
+            kind: "Group",
+            name,
+        }
+    }
+
+    /// Returns the parameter that names it.
+    pub fn pair(self) -> (&'static str, &'a str) {
+        match self.kind {
+            "User" => ("UserName", self.name),
+            "Group" => ("GroupName", self.name),
+            _ => ("RoleName", self.name),
+        }
+    }
+
+    /// Creates a user or group, unless it exists.
+    pub async fn create(self, iam: &mut Iam) -> Result<()> {
+        if iam
+            .find(&format!("Get{}", self.kind), &[self.pair()])
+            .await?
+            .is_none()
+        {
+            let action = format!("Create{}", self.kind);
+            iam.change(format!("create the {self}"), &action, &[self.pair()])
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the text of an inline policy.
+    pub async fn inline(self, iam: &Iam, name: &str) -> Result<Option<String>> {
+        let (action, pairs) = (
+            format!("Get{}Policy", self.kind),
+            [self.pair(), ("PolicyName", name)],
+        );
+        Ok(iam
+            .find(&action, &pairs)
+            .await?
+            .map(|it| it.policy("PolicyDocument")))
+    }
+
+    /// Returns the names of its inline policies.
+    pub async fn inline_names(self, iam: &Iam) -> Result<Vec<String>> {
+        let action = format!("List{}Policies", self.kind);
+        let names = iam.list(&action, &[self.pair()], "PolicyNames").await?;
+        Ok(names.into_iter().map(|it| it.text).collect())
+    }
+
+    /// Sets an inline policy, or removes it.
+    pub async fn set_inline(self, iam: &mut Iam, name: &str, text: Option<&str>) -> Result<()> {
+        if self.inline(iam, name).await?.as_deref() == text {
+            return Ok(());
+        }
+        let (verb, action) = if text.is_some() {
+            ("set", "Put")
+        } else {
+            ("remove", "Delete")
+        };
+        let what = match (name, text) {
+            (BUCKETS, Some(text)) => format!("let the {self} {}", describe(&rights_in(text))),
+            _ => format!("{verb} the policy {name} of the {self}"),
+        };
+        let pairs = [
+            self.pair(),
+            ("PolicyName", name),
+            ("PolicyDocument", text.unwrap_or_default()),
+        ];
+        iam.change(what, &format!("{action}{}Policy", self.kind), &pairs)
+            .await
+    }
+
+    /// Returns its rights for buckets.
+    pub async fn buckets(self, iam: &Iam) -> Result<BucketRights> {
+        Ok(rights_in(
+            &self.inline(iam, BUCKETS).await?.unwrap_or_default(),
+        ))
+    }
+
+    /// Replaces its rights for buckets. Other statements in that policy stay.
+    pub async fn set_buckets(self, iam: &mut Iam, rights: &BucketRights) -> Result<()> {
+        let old = self.inline(iam, BUCKETS).await?.unwrap_or_default();
+        if rights_in(&old) == *rights {
+            return Ok(());
+        }
+        let mut all = statements_in(&old);
+        all.retain(|it| {
+            !it["Sid"]
+                .as_str()
+                .is_some_and(|sid| sid.starts_with("kvfs-"))
+        });
+        all.extend(
+            rights
+                .iter()
+                .flat_map(|(place, right)| statements(place, *right)),
+        );
+        let text = json!({ "Version": "2012-10-17", "Statement": all }).to_string();
+        self.set_inline(iam, BUCKETS, (!all.is_empty()).then_some(&text))
+            .await
+    }
+
+    /// Returns the ARNs of its attached policies, by their names.
+    pub async fn attached(self, iam: &Iam) -> Result<BTreeMap<String, String>> {
+        let action = format!("ListAttached{}Policies", self.kind);
+        let all = iam
+            .list(&action, &[self.pair()], "AttachedPolicies")
+            .await?;
+        Ok(all
+            .iter()
+            .map(|it| (it.get("PolicyName").into(), it.get("PolicyArn").into()))
+            .collect())
+    }
+
+    /// Attaches the policies with these names and ARNs.
+    pub async fn attach(self, iam: &mut Iam, policies: &[(String, String)]) -> Result<()> {
+        let attached = self.attached(iam).await?;
+        for (name, arn) in policies
+            .iter()
+            .filter(|it| !attached.values().any(|arn| *arn == it.1))
+        {
+            let (what, action) = (
+                format!("attach {name} to the {self}"),
+                format!("Attach{}Policy", self.kind),
+            );
+            iam.change(what, &action, &[self.pair(), ("PolicyArn", arn)])
+                .await?;
+        }
+        Ok(())
+    }
+
+    pub async fn detach(self, iam: &mut Iam, name: &str, arn: &str) -> Result<()> {
+        let (what, action) = (
+            format!("detach {name} from the {self}"),
+            format!("Detach{}Policy", self.kind),
+        );
+        iam.change(what, &action, &[self.pair(), ("PolicyArn", arn)])
+            .await
+    }
+
+    /// Returns the names of a user's groups.
+    pub async fn groups(self, iam: &Iam) -> Result<Vec<String>> {
+        let all = iam
+            .list("ListGroupsForUser", &[self.pair()], "Groups")
+            .await?;
+        Ok(all.iter().map(|it| it.get("GroupName").into()).collect())
+    }
+
+    /// Adds a user to groups.
+    pub async fn join(self, iam: &mut Iam, groups: &[String]) -> Result<()> {
+        let known = self.groups(iam).await?;
+        for group in groups.iter().filter(|it| !has_name(&known, it)) {
+            let what = format!("add the {self} to the group {group}");
+            iam.change(what, "AddUserToGroup", &[self.pair(), ("GroupName", group)])
+                .await?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns whether a name is in a list. IAM ignores the case of names.
+pub(crate) fn has_name<'a>(names: impl IntoIterator<Item = &'a String>, name: &str) -> bool {
+    names.into_iter().any(|it| it.eq_ignore_ascii_case(name))
+}
+
+/// Returns the rights in two lists of `BUCKET` or `BUCKET/PREFIX`.
+pub(crate) fn bucket_rights(read: &[String], write: &[String]) -> Result<BucketRights> {
+    let read = read.iter().map(|it| (it, Right::Read));
+    let all = read.chain(write.iter().map(|it| (it, Right::Write)));
+    all.map(|(text, right)| Ok((place(text)?, right))).collect()
+}
+
+/// Returns the usual spelling of `BUCKET` or `BUCKET/FOLDER/`.
+pub(crate) fn place(text: &str) -> Result<String> {
+    let text = text.strip_prefix("s3://").unwrap_or(text);
+    let (bucket, folder) = text.split_once('/').unwrap_or((text, ""));
+    BucketName::parse(bucket)?;
+    // Without the slash, `logs/app` would also open `logs/app2`.
+    Ok(match folder.trim_end_matches('*').trim_end_matches('/') {
+        "" => bucket.into(),
+        folder => format!("{bucket}/{folder}/"),
+    })
+}
+
+/// Returns `write logs, read assets`.
+pub(crate) fn describe(rights: &BucketRights) -> String {
+    let all = rights.iter().map(|(place, right)| match right {
+        Right::Read => format!("read {place}"),
+        Right::Write => format!("write {place}"),
+    });
+    all.collect::<Vec<_>>().join(", ")
+}
+
+/// Returns the names and ARNs of all managed policies.
+pub(crate) async fn all_policies(iam: &Iam) -> Result<Vec<(String, String)>> {
+    let all = iam.list("ListPolicies", &[], "Policies").await?;
+    Ok(all
+        .iter()
+        .map(|it| (it.get("PolicyName").into(), it.get("Arn").into()))
+        .collect())
+}
+
+/// Returns those of `all` that names or aliases stand for. A policy of the account comes first.
+pub(crate) fn resolve(all: &[(String, String)], names: &[String]) -> Result<Vec<(String, String)>> {
+    let find = |name: &str| {
+        let fitting = all.iter().filter(|it| it.0.eq_ignore_ascii_case(name));
+        fitting
+            .min_by_key(|it| it.1.starts_with("arn:aws:iam::aws:"))
+            .cloned()
+    };
+    let mut found = Vec::new();
+    for name in names {
+        match (find(name), ALIASES.iter().find(|(alias, _)| alias == name)) {
+            (Some(policy), _) => found.push(policy),
+            (None, Some((_, built_in))) => found.extend(built_in.iter().filter_map(|it| find(it))),
+            (None, None) => bail!(
+                "there is no policy {name:?}; expected readonly, readwrite, admin, or the name of a managed policy"
+            ),
+        }
+    }
+    found.sort();
+    found.dedup();
+    Ok(found)
+}
+
+/// Reads a file with an identity policy, and checks it.
+pub(crate) fn read_policy(path: &Path) -> Result<String> {
+    let text =
+        bootstrap::text::read(path).with_context(|| format!("reading {}", path.display()))?;
+    check_policy(&text).with_context(|| path.display().to_string())?;
+    Ok(text)
+}
+
+/// Returns the error if a text is no identity policy.
+pub(crate) fn check_policy(text: &str) -> Result<()> {
+    Ok(Policy::of_kind(Kind::Identity, text).map(drop)?)
+}
+
+fn statements_in(policy: &str) -> Vec<Value> {
+    // Without such a policy, the text is empty.
+    let mut policy: Value = serde_json::from_str(policy).unwrap_or_default();
+    match policy.get_mut("Statement").map(Value::take) {
+        Some(Value::Array(all)) => all,
+        one => Vec::from_iter(one),
+    }
+}
+
+fn rights_in(policy: &str) -> BucketRights {
+    let right = |statement: &Value| match statement["Sid"].as_str()?.split_once(' ')? {
+        ("kvfs-read", place) => Some((place.to_string(), Right::Read)),
+        ("kvfs-write", place) => Some((place.to_string(), Right::Write)),
+        _ => None,
+    };
+    statements_in(policy).iter().filter_map(right).collect()
+}
+
+/// Returns the statements for one right.
+fn statements(place: &str, right: Right) -> Vec<Value> {
+    let (sid, mut actions) = match right {
+        Right::Read => (format!("kvfs-read {place}"), READ.to_vec()),
+        Right::Write => (format!("kvfs-write {place}"), [READ, WRITE].concat()),
+    };
+    let (bucket, folder) = place.split_once('/').unwrap_or((place, ""));
+    let bucket = format!("arn:aws:s3:::{bucket}");
+    if folder.is_empty() {
+        // Many programs try to create their bucket at each start.
+        actions.extend((right == Right::Write).then_some("s3:CreateBucket"));
+        let resources = [format!("{bucket}/*"), bucket];
+        return vec![
+            json!({"Sid": sid, "Effect": "Allow", "Action": actions, "Resource": resources}),
+        ];
+    }
+
+    let literal = |it: char| {
+        if "*?$".contains(it) {
+            format!("${{{it}}}")
+        } else {
+            it.into()
+        }
+    };
+    let pattern = folder.chars().map(literal).collect::<String>() + "*";
+    let (lists, on_objects): (Vec<&str>, Vec<&str>) =
+        actions.into_iter().partition(|it| it.contains("Bucket"));
+    let objects = format!("{bucket}/{pattern}");
+    vec![
+        json!({"Sid": sid, "Effect": "Allow", "Action": on_objects, "Resource": objects}),
+        // Only lists have a prefix, so `IfExists` lets GetBucketLocation through.
+        json!({
+            "Sid": format!("kvfs-list {place}"), "Effect": "Allow", "Action": lists, "Resource": bucket,
+            "Condition": {"StringLikeIfExists": {"s3:prefix": pattern}},
+        }),
+    ]
+}

@@ -1,0 +1,352 @@
+//! Who sends a request, and what the caller's own policies say about it.
+//!
+//! An *account* owns buckets and objects, and has keys that the operator creates. *Users* and
+//! *roles* are the members of an account. They own nothing, and may only do what policies allow.
+//! Temporary credentials stand for an account or a member, perhaps limited by a *session policy*.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use sha2::{Digest, Sha256};
+
+use super::AccessRequest;
+use super::policy::{Decision, Policy};
+
+/// Who sends a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Caller {
+    /// A client without a signature.
+    Anonymous,
+    /// An account, with one of its own keys.
+    Account(String),
+    /// A member of an account, or temporary credentials.
+    Within(Arc<Identity>),
+    /// The holder of a verified OIDC token, who can only assume a role.
+    Token(Arc<WebIdentity>),
+}
+
+/// A caller whose rights can be fewer than those of its account.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Identity {
+    /// The name of the account.
+    pub account: String,
+    /// `None` for temporary credentials of the account itself.
+    pub member: Option<Arc<Member>>,
+    /// The policies of the member and of its groups.
+    pub policies: Vec<Arc<NamedPolicy>>,
+    /// `None` for a permanent key.
+    pub session: Option<Session>,
+}
+
+/// A user or a role.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the names are those of IAM")]
+pub struct Member {
+    pub kind: MemberKind,
+    pub name: String,
+    pub path: String,
+    pub id: String,
+}
+
+/// What a member is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MemberKind {
+    /// It has permanent keys.
+    User,
+    /// Others get temporary credentials for it.
+    Role,
+}
+
+/// What temporary credentials add to an identity.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Session {
+    /// The name that their holder has chosen.
+    pub name: String,
+    /// A request needs its permission, too.
+    pub policy: Option<Policy>,
+    /// Claims of the OIDC token for which they were issued.
+    pub claims: BTreeMap<String, String>,
+}
+
+/// A verified OIDC token.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WebIdentity {
+    /// The account whose provider accepts it.
+    pub account: String,
+    /// The URL of its issuer without the scheme.
+    pub host: String,
+    /// Its claims. Those of nested objects are left out.
+    pub claims: BTreeMap<String, Vec<String>>,
+}
+
+/// An identity policy, and how people find it.
+#[derive(Debug, PartialEq, Eq)]
+pub struct NamedPolicy {
+    /// For example `the policy Logs of the group staff`.
+    pub label: String,
+    /// Its statements.
+    pub policy: Policy,
+}
+
+/// What the caller's own policies say about a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OwnRight<'a> {
+    /// A statement denies it.
+    Denied(Source<'a>),
+    /// The session policy does not allow it.
+    OutsideSession,
+    /// No statement is about it.
+    Silent,
+    /// A statement allows it.
+    Allowed(Source<'a>),
+    /// The caller is no member, so it has the rights of its account.
+    OfAccount,
+}
+
+/// A statement that has decided.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Source<'a> {
+    /// How people find the policy.
+    pub label: &'a str,
+    /// The policy.
+    pub policy: &'a Policy,
+    /// The index of the statement.
+    pub statement: usize,
+}
+
+impl Caller {
+    /// Returns the account that owns what the caller creates. This says nothing about its rights.
+    pub fn account(&self) -> Option<&str> {
+        match self {
+            Self::Anonymous | Self::Token(_) => None,
+            Self::Account(account) => Some(account),
+            Self::Within(identity) => Some(&identity.account),
+        }
+    }
+
+    /// Returns the user or role, if the caller is one.
+    pub fn member(&self) -> Option<&Member> {
+        self.identity()?.member.as_deref()
+    }
+
+    /// Returns the session, if the caller has temporary credentials.
+    pub fn session(&self) -> Option<&Session> {
+        self.identity()?.session.as_ref()
+    }
+
+    /// Returns whether the caller is a user or role without any policy.
+    pub fn has_no_policies(&self) -> bool {
+        let identity = self.identity();
+        identity.is_some_and(|it| it.member.is_some() && it.policies.is_empty())
+    }
+
+    fn identity(&self) -> Option<&Identity> {
+        match self {
+            Self::Within(identity) => Some(identity),
+            _ => None,
+        }
+    }
+
+    /// Returns `user/NAME` or `assumed-role/NAME/SESSION`, if the caller is a member.
+    pub fn principal(&self) -> Option<String> {
+        let member = self.member()?;
+        Some(match (member.kind, self.session()) {
+            (MemberKind::Role, Some(session)) => {
+                format!("assumed-role/{}/{}", member.name, session.name)
+            }
+            _ => format!("{}{}{}", member.kind.name(), member.path, member.name),
+        })
+    }
+
+    /// Returns the ARN of the user, the role or the account. `account` is its name or number.
+    pub fn arn_in(&self, account: &str) -> String {
+        match self.member() {
+            None => format!("arn:aws:iam::{account}:root"),
+            Some(it) => format!(
+                "arn:aws:iam::{account}:{}{}{}",
+                it.kind.name(),
+                it.path,
+                it.name
+            ),
+        }
+    }
+
+    /// Returns the value of `aws:userid`.
+    pub fn id(&self) -> Option<String> {
+        Some(match (self.member(), self.session()) {
+            (None, _) => account_number(self.account()?),
+            (Some(role), Some(session)) if role.kind == MemberKind::Role => {
+                format!("{}:{}", role.id, session.name)
+            }
+            (Some(member), _) => member.id.clone(),
+        })
+    }
+
+    /// Returns the values of a condition key about the caller, in a policy of the account `owner`.
+    pub fn value(&self, key: &str, owner: &str) -> Option<Vec<String>> {
+        if let Self::Token(token) = self {
+            let claim = key.strip_prefix(token.host.as_str())?.strip_prefix(':')?;
+            return token.claims.get(claim).cloned();
+        }
+        let spellings = |account: &str| [account_number(account), account.into()];
+        let one = |value: &str| Some(vec![value.to_string()]);
+        match (key, self.member()) {
+            // Any account can call a user "alice". To other accounts, it has the account's name.
+            ("aws:username", Some(member)) if self.account() == Some(owner) => {
+                one(&member.name).filter(|_| member.kind == MemberKind::User)
+            }
+            ("aws:username", _) => one(self.account()?),
+            ("aws:userid", _) => one(&self.id()?),
+            ("aws:principalaccount", _) => Some(spellings(self.account()?).into()),
+            ("aws:principalarn", _) => {
+                Some(spellings(self.account()?).map(|it| self.arn_in(&it)).into())
+            }
+            ("aws:principaltype", None) => one(self.account().map_or("Anonymous", |_| "Account")),
+            ("aws:principaltype", Some(member)) => one(match member.kind {
+                MemberKind::User => "User",
+                MemberKind::Role => "AssumedRole",
+            }),
+            _ => one(self.session()?.claims.get(key.strip_prefix("jwt:")?)?),
+        }
+    }
+
+    /// Returns what the session policy and the identity policies say about a request.
+    pub fn own_right(&self, access: &AccessRequest<'_>) -> OwnRight<'_> {
+        let Some(identity) = self.identity() else {
+            return OwnRight::OfAccount;
+        };
+        let mut right = match identity.member {
+            Some(_) => OwnRight::Silent,
+            None => OwnRight::OfAccount,
+        };
+        for NamedPolicy { label, policy } in identity.policies.iter().map(|it| &**it) {
+            let source = |statement| Source {
+                label,
+                policy,
+                statement,
+            };
+            match policy.judge(access, &identity.account) {
+                Decision::Deny(at) => return OwnRight::Denied(source(at)),
+                Decision::Allow(at, _) if right == OwnRight::Silent => {
+                    right = OwnRight::Allowed(source(at));
+                }
+                Decision::Allow(..) | Decision::Silent => {}
+            }
+        }
+
+        let Some(policy) = self.session().and_then(|it| it.policy.as_ref()) else {
+            return right;
+        };
+        let label = "the session policy";
+        match policy.judge(access, &identity.account) {
+            Decision::Deny(statement) => OwnRight::Denied(Source {
+                label,
+                policy,
+                statement,
+            }),
+            Decision::Silent => OwnRight::OutsideSession,
+            Decision::Allow(..) => right,
+        }
+    }
+}
+
+impl WebIdentity {
+    /// Returns `HOST:SUBJECT`, which names the holder among all providers.
+    pub fn subject(&self) -> String {
+        let subject = self.claims.get("sub").map(|it| it.concat());
+        format!("{}:{}", self.host, subject.unwrap_or_default())
+    }
+}
+
+impl OwnRight<'_> {
+    /// Returns whether the caller may do what its account may.
+    pub fn is_given(self) -> bool {
+        matches!(self, Self::Allowed(_) | Self::OfAccount)
+    }
+}
+
+impl MemberKind {
+    /// Returns its name in an ARN.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::User => "user",
+            Self::Role => "role",
+        }
+    }
+
+    /// The reverse of [`Self::name`].
+    pub fn parse(name: &str) -> Option<Self> {
+        [Self::User, Self::Role]
+            .into_iter()
+            .find(|it| it.name() == name)
+    }
+}
+
+/// The name of something in IAM: `arn:aws:iam::ACCOUNT:KIND/REST`.
+#[derive(Clone, Copy, Debug)]
+pub struct Arn<'a> {
+    /// All of it.
+    pub text: &'a str,
+    /// The name or the number of the account.
+    pub account: &'a str,
+    /// For example `user`.
+    pub kind: &'a str,
+    /// The path and the name.
+    pub rest: &'a str,
+}
+
+impl<'a> Arn<'a> {
+    /// Parses an ARN. It has only printable ASCII.
+    pub fn parse(text: &'a str) -> Option<Self> {
+        let (account, resource) = text.strip_prefix("arn:aws:iam::")?.split_once(':')?;
+        let (kind, rest) = resource.split_once('/')?;
+        let arn = Self {
+            text,
+            account,
+            kind,
+            rest,
+        };
+        let is_printable = text.bytes().all(|byte| byte.is_ascii_graphic());
+        (is_printable && !rest.is_empty()).then_some(arn)
+    }
+
+    /// Returns the name without the path.
+    pub fn name(&self) -> &'a str {
+        self.rest.rsplit('/').next().unwrap_or_default()
+    }
+}
+
+/// Returns the twelve digits that tools expect in an ARN. They are a hash of the name.
+pub fn account_number(name: &str) -> String {
+    let digest = Sha256::digest(name);
+    let number = digest[..8]
+        .iter()
+        .fold(0, |sum, it| sum << 8 | u64::from(*it));
+    // Without a leading zero, which YAML and spreadsheets drop.
+    (100_000_000_000 + number % 900_000_000_000).to_string()
+}
+
+/// Returns whether `text` is the name or the number of the account `name`.
+pub fn is_account(name: &str, text: &str) -> bool {
+    text == name || is_number(text) && text == account_number(name)
+}
+
+/// Returns the pattern of a resource with the number of its account in place of the name. Without
+/// an account, it is for any.
+pub(super) fn with_account_number(pattern: &str) -> Cow<'_, str> {
+    let rest = pattern.strip_prefix("arn:aws:iam::");
+    match rest.and_then(|rest| rest.split_once(':')) {
+        Some(("", rest)) => format!("arn:aws:iam::*:{rest}").into(),
+        Some((name, rest))
+            if name != "aws" && !is_number(name) && !name.contains(['*', '?', '$']) =>
+        {
+            format!("arn:aws:iam::{}:{rest}", account_number(name)).into()
+        }
+        _ => pattern.into(),
+    }
+}
+
+fn is_number(text: &str) -> bool {
+    text.len() == 12 && text.bytes().all(|byte| byte.is_ascii_digit())
+}

@@ -1,0 +1,225 @@
+//! Conditions: an operator, the key of a value of the request, and the expected values.
+
+use std::cmp::Ordering;
+
+use domain::network::Network;
+use domain::timestamp::parse_rfc3339;
+use serde_json::Value;
+
+use super::document::{Effect, strings};
+use super::malformed;
+use super::template::Template;
+use crate::access::Values;
+use crate::wire::error::Result;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Condition {
+    /// The name of the value, in its usual spelling.
+    pub key: String,
+    operator: Operator,
+    /// Whether the condition holds if no value matches.
+    is_negative: bool,
+    /// Whether the condition holds if the request has no such value.
+    if_exists: bool,
+    set: Option<Set>,
+    pub expected: Vec<Template>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Operator {
+    Equals,
+    EqualsIgnoreCase,
+    Like,
+    Address,
+    Null,
+    Bool,
+    /// With the results for which the value of the request matches an expected one.
+    Number(&'static [Ordering]),
+    Date(&'static [Ordering]),
+}
+
+/// How many of the values of a request must satisfy the operator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Set {
+    AnyValue,
+    AllValues,
+}
+
+impl Condition {
+    /// Parses a condition. `key_of` returns the usual spelling of a key, if requests can have it.
+    pub fn check(
+        name: &str,
+        key: &str,
+        expected: Value,
+        key_of: &dyn Fn(&str) -> Option<String>,
+    ) -> Result<Self> {
+        let (set, rest) = match name.split_once(':') {
+            Some(("ForAnyValue", rest)) => (Some(Set::AnyValue), rest),
+            Some(("ForAllValues", rest)) => (Some(Set::AllValues), rest),
+            _ => (None, name),
+        };
+        let plain = rest.strip_suffix("IfExists");
+        let found = operator(plain.unwrap_or(rest));
+        let found = found.filter(|(it, _)| set.is_none() || *it != Operator::Null);
+        let unknown = || malformed(format!("the operator {name} is not supported"));
+        let (operator, is_negative) = found.ok_or_else(unknown)?;
+        let unknown = || malformed(format!("the condition key {key} is not supported here"));
+        let spelling = key_of(key).ok_or_else(unknown)?;
+
+        let expected = strings(expected);
+        let expected = expected.ok_or_else(|| malformed(format!("{key} has no valid value")))?;
+        let parse = |value: &String| match operator.expects(value) {
+            Some(valid) => Err(malformed(format!("{key}: expected {valid}, found {value}"))),
+            None => Template::parse(value, operator == Operator::Like, key_of),
+        };
+        Ok(Self {
+            key: spelling,
+            operator,
+            is_negative,
+            if_exists: plain.is_some(),
+            set,
+            expected: expected.iter().map(parse).collect::<Result<_>>()?,
+        })
+    }
+
+    /// Returns whether a request satisfies the condition of a statement with this effect.
+    pub fn holds(&self, values: Values<'_>, effect: Effect) -> bool {
+        // A Deny for the tag `Secret` also applies to `secret`. Where ignoring the case would allow
+        // more, names are compared exactly.
+        let found = values(&self.key, effect == Effect::Deny && self.needs_a_match());
+        // Each request has an address. If it is unknown, it must not open anything.
+        if found.is_none() && self.key == "aws:sourceip" {
+            return effect == Effect::Deny;
+        }
+        if self.operator == Operator::Null {
+            let is_null = found.is_none().to_string();
+            return self.expected.iter().any(|it| it.text() == is_null);
+        }
+        let Some(found) = found else {
+            return self.if_exists || self.set.map_or(self.is_negative, |it| it == Set::AllValues);
+        };
+
+        // A variable without a value matches nothing, unless that would open something.
+        let if_unknown = self.is_negative && effect == Effect::Allow;
+        let hits = |value: &String| {
+            let mut expected = self.expected.iter();
+            expected.any(|it| self.hits(it, value, values).unwrap_or(if_unknown))
+        };
+        let satisfies = |value: &String| hits(value) != self.is_negative;
+        match self.set {
+            None => found.iter().any(hits) != self.is_negative,
+            Some(Set::AnyValue) => found.iter().any(satisfies),
+            Some(Set::AllValues) => found.iter().all(satisfies),
+        }
+    }
+
+    /// Returns whether it only holds if the request has a value that matches.
+    pub fn needs_a_match(&self) -> bool {
+        !self.is_negative
+            && !self.if_exists
+            && self.operator != Operator::Null
+            && self.set != Some(Set::AllValues)
+    }
+
+    /// Returns whether only certain users or networks satisfy the condition.
+    pub fn limits_callers(&self) -> bool {
+        let is_narrow = |expected: &Template| match self.operator {
+            Operator::Equals | Operator::EqualsIgnoreCase | Operator::Like => expected.is_exact(),
+            Operator::Address => Network::parse(expected.text())
+                .is_some_and(|net| net.bits >= if net.address.is_ipv4() { 8 } else { 32 }),
+            Operator::Null | Operator::Bool | Operator::Number(_) | Operator::Date(_) => false,
+        };
+        #[rustfmt::skip]
+        let keys = [
+            "aws:principalaccount", "aws:principalarn", "aws:sourceip", "aws:userid", "aws:username",
+        ];
+        keys.contains(&self.key.as_str())
+            && self.needs_a_match()
+            && self.expected.iter().all(is_narrow)
+    }
+
+    fn hits(&self, expected: &Template, value: &str, values: Values<'_>) -> Option<bool> {
+        let compare = |parse: fn(&str) -> Option<f64>, results: &[Ordering]| {
+            let pair = parse(value).zip(parse(expected.text()));
+            pair.is_some_and(|(found, expected)| results.contains(&found.total_cmp(&expected)))
+        };
+        Some(match self.operator {
+            Operator::Equals => expected.filled(values)? == value,
+            Operator::EqualsIgnoreCase | Operator::Bool => {
+                expected.filled(values)?.eq_ignore_ascii_case(value)
+            }
+            Operator::Like => expected.matches(value, values)?,
+            Operator::Address => match (Network::parse(expected.text()), value.parse()) {
+                (Some(net), Ok(address)) => net.contains(address),
+                _ => false,
+            },
+            Operator::Number(results) => compare(number, results),
+            Operator::Date(results) => compare(seconds, results),
+            Operator::Null => false,
+        })
+    }
+}
+
+impl Operator {
+    /// Returns a description of the valid values, if `value` is not one of them.
+    fn expects(self, value: &str) -> Option<&'static str> {
+        match self {
+            Self::Null | Self::Bool if value != "true" && value != "false" => Some("true or false"),
+            Self::Address if Network::parse(value).is_none() => {
+                Some("an address such as 10.0.0.0/8")
+            }
+            Self::Number(_) if number(value).is_none() => Some("a number"),
+            Self::Date(_) if seconds(value).is_none() => {
+                Some("a date such as 2030-01-01T00:00:00Z")
+            }
+            _ => None,
+        }
+    }
+}
+
+/// Returns an operator, and whether its name is the negation.
+fn operator(name: &str) -> Option<(Operator, bool)> {
+    use Ordering::{Equal, Greater, Less};
+    let comparison = |name: &str| -> Option<(&'static [Ordering], bool)> {
+        Some(match name {
+            "Equals" => (&[Equal], false),
+            "NotEquals" => (&[Equal], true),
+            "LessThan" => (&[Less], false),
+            "LessThanEquals" => (&[Less, Equal], false),
+            "GreaterThan" => (&[Greater], false),
+            "GreaterThanEquals" => (&[Greater, Equal], false),
+            _ => return None,
+        })
+    };
+    if let Some((results, is_negative)) = name.strip_prefix("Numeric").and_then(comparison) {
+        return Some((Operator::Number(results), is_negative));
+    }
+    if let Some((results, is_negative)) = name.strip_prefix("Date").and_then(comparison) {
+        return Some((Operator::Date(results), is_negative));
+    }
+    Some(match name {
+        "StringEquals" => (Operator::Equals, false),
+        "StringNotEquals" => (Operator::Equals, true),
+        "StringEqualsIgnoreCase" => (Operator::EqualsIgnoreCase, false),
+        "StringNotEqualsIgnoreCase" => (Operator::EqualsIgnoreCase, true),
+        "StringLike" | "ArnLike" | "ArnEquals" => (Operator::Like, false),
+        "StringNotLike" | "ArnNotLike" | "ArnNotEquals" => (Operator::Like, true),
+        "IpAddress" => (Operator::Address, false),
+        "NotIpAddress" => (Operator::Address, true),
+        "Null" => (Operator::Null, false),
+        "Bool" => (Operator::Bool, false),
+        _ => return None,
+    })
+}
+
+fn number(text: &str) -> Option<f64> {
+    // Adding zero turns -0 into 0.
+    let number: f64 = text.parse().ok()?;
+    number.is_finite().then_some(number + 0.0)
+}
+
+/// Parses a time as Unix seconds, a day, or a day with a time.
+fn seconds(text: &str) -> Option<f64> {
+    let day = || parse_rfc3339(&format!("{text}T00:00:00Z"));
+    number(text).or_else(|| Some(parse_rfc3339(text).or_else(day)? as f64))
+}

@@ -1,0 +1,206 @@
+//! Statements: what each kind of policy requires of them, and when they apply.
+
+use super::actions::{ACCOUNT_ACTIONS, ACTIONS, actions_of, is_named};
+use super::condition::Condition;
+use super::document::{Effect, RawStatement, either};
+use super::principal::{self, Meant, Principal};
+use super::template::Template;
+use super::{Kind, keys, malformed};
+use crate::access::caller::{Arn, with_account_number};
+use crate::access::{AccessRequest, Values};
+use crate::wire::error::Result;
+
+/// The actions that a trust policy can name. Templates for Kubernetes often have the last one.
+const TRUST_ACTIONS: [&str; 3] = [
+    "sts:AssumeRole",
+    "sts:AssumeRoleWithWebIdentity",
+    "sts:TagSession",
+];
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Statement {
+    pub sid: Option<String>,
+    pub effect: Effect,
+    /// Empty in an identity policy, which is about those who have it.
+    pub principals: Vec<Principal>,
+    /// In lower case.
+    pub actions: List,
+    /// The actions of S3 that it is about, so that a request need not compare patterns.
+    s3_actions: Vec<&'static str>,
+    pub resources: List,
+    pub conditions: Vec<Condition>,
+}
+
+/// The patterns of `Action` or `Resource`, or of `NotAction` or `NotResource`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct List {
+    pub patterns: Vec<Template>,
+    pub is_negated: bool,
+}
+
+impl Statement {
+    /// Checks a statement of a policy of this kind.
+    pub fn check(
+        raw: RawStatement,
+        kind: Kind,
+        is_member: &dyn Fn(&Arn<'_>) -> bool,
+    ) -> Result<Self> {
+        let principals = match (raw.principal, kind) {
+            (None, Kind::Identity) => Vec::new(),
+            (None, _) => return Err(malformed("a statement has no Principal".into())),
+            (Some(_), Kind::Identity) => {
+                let what = "the policy of a user, group or role cannot have a Principal";
+                return Err(malformed(what.into()));
+            }
+            (Some(raw), _) => principal::parse(raw, kind, is_member)?,
+        };
+        let key_of = |key: &str| keys::spelling(key, kind, &principals);
+
+        let actions = either("Action", raw.action, raw.not_action)?;
+        let actions = actions.ok_or_else(|| malformed("a statement has no Action".into()))?;
+        let actions = List::of(actions, |text| action(text, kind))?;
+        let of_account = ACCOUNT_ACTIONS.iter().filter(|_| kind == Kind::Identity);
+        let s3_actions = ACTIONS.iter().chain(of_account).copied();
+        let s3_actions: Vec<_> = s3_actions.filter(|it| actions.has_action(it)).collect();
+
+        let resources = match (either("Resource", raw.resource, raw.not_resource)?, kind) {
+            (None, Kind::Trust) => List::everything(),
+            (Some(_), Kind::Trust) => {
+                return Err(malformed("a trust policy cannot have a Resource".into()));
+            }
+            (Some(list), _) => List::of(list, |text| resource(text, kind, &key_of))?,
+            (None, Kind::Identity) if actions.is_for_other_stores() => List::default(),
+            (None, _) => return Err(malformed("a statement has no Resource".into())),
+        };
+
+        let mut conditions = Vec::new();
+        for (operator, values) in raw.condition.0 {
+            for (key, expected) in values.0 {
+                let condition = Condition::check(&operator, &key, expected, &key_of)?;
+                let has_value = |action: &&str| keys::has_value(action, &condition.key);
+                if !s3_actions.is_empty() && !s3_actions.iter().any(has_value) {
+                    return Err(malformed(format!("no action of the statement has {key}")));
+                }
+                conditions.push(condition);
+            }
+        }
+
+        let statement = Self {
+            sid: raw.sid.filter(|sid| !sid.is_empty()),
+            effect: raw.effect,
+            principals,
+            actions,
+            s3_actions,
+            resources,
+            conditions,
+        };
+        statement.check_claims()?;
+        Ok(statement)
+    }
+
+    /// Returns how the statement is about the caller, if it applies to the request.
+    pub fn applies(&self, access: &AccessRequest<'_>, values: Values<'_>) -> Option<Meant> {
+        let has_action = if access.action.starts_with("s3:") {
+            self.s3_actions.contains(&access.action)
+        } else {
+            self.actions.has_action(access.action)
+        };
+        if !has_action {
+            return None;
+        }
+        let meant = if self.principals.is_empty() {
+            Meant::ByName
+        } else {
+            let all = self.principals.iter();
+            all.filter_map(|it| it.means(access.caller)).max()?
+        };
+
+        // A variable without a value matches nothing, unless that would open something.
+        let if_unknown = self.resources.is_negated && self.effect == Effect::Allow;
+        let hits = |it: &Template| it.matches(access.resource, values).unwrap_or(if_unknown);
+        let has_resource = self.resources.patterns.iter().any(hits) != self.resources.is_negated;
+        let mut conditions = self.conditions.iter();
+        (has_resource && conditions.all(|it| it.holds(values, self.effect))).then_some(meant)
+    }
+
+    /// Returns all its texts that can have wildcards or variables.
+    pub fn templates(&self) -> impl Iterator<Item = &Template> {
+        let expected = self.conditions.iter().flat_map(|it| &it.expected);
+        self.resources.patterns.iter().chain(expected)
+    }
+
+    /// Refuses to trust every token of a provider. A public one gives them to anybody.
+    fn check_claims(&self) -> Result<()> {
+        let is_on_claim = |it: &Condition| keys::is_claim(&it.key) && it.needs_a_match();
+        if self.effect == Effect::Deny || self.conditions.iter().any(is_on_claim) {
+            return Ok(());
+        }
+        self.principals.iter().try_for_each(|it| match it {
+            Principal::Provider { host, .. } => Err(malformed(format!(
+                "a statement for {host} needs a Condition on a claim, such as {host}:sub"
+            ))),
+            _ => Ok(()),
+        })
+    }
+}
+
+impl List {
+    fn of(
+        (texts, is_negated): (Vec<String>, bool),
+        parse: impl Fn(&str) -> Result<Template>,
+    ) -> Result<Self> {
+        let patterns = texts.iter().map(|text| parse(text));
+        Ok(Self {
+            patterns: patterns.collect::<Result<_>>()?,
+            is_negated,
+        })
+    }
+
+    fn everything() -> Self {
+        Self {
+            patterns: Vec::new(),
+            is_negated: true,
+        }
+    }
+
+    fn has_action(&self, action: &str) -> bool {
+        self.patterns.iter().any(|it| is_named(action, it)) != self.is_negated
+    }
+
+    /// Returns whether all actions are those for which MinIO requires no resource.
+    fn is_for_other_stores(&self) -> bool {
+        let is_other = |it: &Template| ["admin:", "kms:"].iter().any(|s| it.text().starts_with(s));
+        !self.is_negated && self.patterns.iter().all(is_other)
+    }
+}
+
+fn action(text: &str, kind: Kind) -> Result<Template> {
+    let pattern = Template::parse(&text.to_ascii_lowercase(), true, &|_| None)?;
+    let is_valid = match kind {
+        Kind::Bucket => actions_of(&pattern).next().is_some(),
+        Kind::Trust => TRUST_ACTIONS.iter().any(|it| is_named(it, &pattern)),
+        // Policies from other stores name actions that this one lacks. They match nothing.
+        Kind::Identity => {
+            let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-*?".contains(&byte);
+            let is_word = |word: &str| !word.is_empty() && word.bytes().all(is_allowed);
+            let parts = text.split_once(':');
+            text == "*" || parts.is_some_and(|(service, name)| is_word(service) && is_word(name))
+        }
+    };
+    if !is_valid {
+        return Err(malformed(format!("there is no action {text}")));
+    }
+    Ok(pattern)
+}
+
+fn resource(text: &str, kind: Kind, key_of: &dyn Fn(&str) -> Option<String>) -> Result<Template> {
+    let is_other_service =
+        || kind == Kind::Identity && text.starts_with("arn:") && !text.starts_with("arn:aws:s3:");
+    let is_wide = || kind == Kind::Identity && text.starts_with("arn:aws:s3:*");
+    if text != "*" && !text.starts_with("arn:aws:s3:::") && !is_other_service() && !is_wide() {
+        return Err(malformed(format!(
+            "invalid Resource {text}; expected arn:aws:s3:::…"
+        )));
+    }
+    Template::parse(&with_account_number(text), true, key_of)
+}

@@ -1,0 +1,208 @@
+//! Texts of a policy with wildcards and variables.
+//!
+//! `*` stands for any text, `?` for one character, and `${aws:username}` for a value of the
+//! request. `${aws:username, 'nobody'}` has a default, and `${*}`, `${?}` and `${$}` are these
+//! characters themselves. The value of a variable is literal text, even if it contains `*`.
+
+use super::malformed;
+use crate::access::Values;
+use crate::wire::error::Result;
+use crate::wire::pattern;
+
+/// A resource, an action, or an expected value of a condition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Template {
+    text: String,
+    /// `None` for the usual case: a pattern in which only `*` is special.
+    pieces: Option<Vec<Piece>>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Piece {
+    Text(String),
+    AnyText,
+    OneCharacter,
+    Variable {
+        key: String,
+        default: Option<String>,
+    },
+}
+
+/// What stands between two `*`: texts, with one unknown character between each two.
+type Segment = Vec<String>;
+
+impl Template {
+    /// Parses a text. Without `has_wildcards`, `*` and `?` are ordinary characters. `key_of`
+    /// returns the usual spelling of a variable, if requests can have it.
+    pub fn parse(
+        text: &str,
+        has_wildcards: bool,
+        key_of: &dyn Fn(&str) -> Option<String>,
+    ) -> Result<Self> {
+        let mut template = Self {
+            text: text.into(),
+            pieces: None,
+        };
+        if has_wildcards && !text.contains('?') && !text.contains("${") {
+            return Ok(template);
+        }
+
+        let (mut pieces, mut rest) = (Vec::new(), text);
+        while let Some(next) = rest.chars().next() {
+            if let Some(open) = rest.strip_prefix("${") {
+                let unclosed = || malformed(format!("a variable in {text} has no closing brace"));
+                let (inner, behind) = open.split_once('}').ok_or_else(unclosed)?;
+                pieces.push(variable(inner, key_of)?);
+                rest = behind;
+                continue;
+            }
+            match (next, pieces.last_mut()) {
+                ('*', _) if has_wildcards => pieces.push(Piece::AnyText),
+                ('?', _) if has_wildcards => pieces.push(Piece::OneCharacter),
+                (_, Some(Piece::Text(last))) => last.push(next),
+                _ => pieces.push(Piece::Text(next.into())),
+            }
+            rest = &rest[next.len_utf8()..];
+        }
+        template.pieces = Some(pieces);
+        Ok(template)
+    }
+
+    /// Returns it as its author has written it.
+    pub fn text(&self) -> &str {
+        &self.text
+    }
+
+    /// Returns whether it matches only its own text.
+    pub fn is_exact(&self) -> bool {
+        match &self.pieces {
+            None => !self.text.contains('*'),
+            Some(_) => self.special_pieces() == 0 && !self.text.contains("${"),
+        }
+    }
+
+    /// Returns the number of its wildcards and variables, if it has more than `*`.
+    pub fn special_pieces(&self) -> usize {
+        let pieces = self.pieces.iter().flatten();
+        pieces.filter(|it| !matches!(it, Piece::Text(_))).count()
+    }
+
+    /// Returns a pattern with only `*` that matches at least the same texts.
+    pub fn widened(&self) -> String {
+        let Some(pieces) = &self.pieces else {
+            return self.text.clone();
+        };
+        let widened = pieces.iter().map(|piece| match piece {
+            Piece::Text(text) => text,
+            _ => "*",
+        });
+        widened.collect()
+    }
+
+    /// Returns whether `text` matches. `None` if the request lacks a variable.
+    pub fn matches(&self, text: &str, values: Values<'_>) -> Option<bool> {
+        if self.pieces.is_none() {
+            return Some(pattern::matches(&self.text, text));
+        }
+        let segments = self.segments(values)?;
+        let (first, others) = segments.split_first()?;
+        let Some((last, middle)) = others.split_last() else {
+            return Some(strip(first, text) == Some(""));
+        };
+
+        // The earliest place of each segment leaves the most room for the later ones.
+        let rest = middle.iter().fold(strip(first, text), |rest, segment| {
+            ends(rest?).find_map(|end| strip(segment, end))
+        });
+        Some(rest.is_some_and(|rest| ends(rest).any(|end| strip(last, end) == Some(""))))
+    }
+
+    /// Returns a text without wildcards with the values of its variables.
+    pub fn filled(&self, values: Values<'_>) -> Option<String> {
+        Some(self.segments(values)?.concat().concat())
+    }
+
+    fn segments(&self, values: Values<'_>) -> Option<Vec<Segment>> {
+        let mut segments = vec![vec![String::new()]];
+        for piece in self.pieces.iter().flatten() {
+            let segment = segments.last_mut()?;
+            match piece {
+                Piece::Text(text) => segment.last_mut()?.push_str(text),
+                Piece::OneCharacter => segment.push(String::new()),
+                Piece::AnyText => segments.push(vec![String::new()]),
+                Piece::Variable { key, default } => {
+                    let value = values(key, false).and_then(|all| all.into_iter().next());
+                    let value = value.as_ref().or(default.as_ref())?;
+                    segment.last_mut()?.push_str(value);
+                }
+            }
+        }
+        Some(segments)
+    }
+}
+
+fn variable(inner: &str, key_of: &dyn Fn(&str) -> Option<String>) -> Result<Piece> {
+    if ["*", "?", "$"].contains(&inner) {
+        return Ok(Piece::Text(inner.into()));
+    }
+    let unknown = || malformed(format!("the variable ${{{inner}}} is not supported here"));
+    let (name, default) = match inner.split_once(',') {
+        None => (inner, None),
+        Some((name, quoted)) => {
+            let default = quoted.trim().strip_prefix('\'');
+            let default = default.and_then(|it| it.strip_suffix('\''));
+            (name, Some(default.ok_or_else(unknown)?.to_string()))
+        }
+    };
+    let key = key_of(name.trim()).ok_or_else(unknown)?;
+    Ok(Piece::Variable { key, default })
+}
+
+/// Returns what follows if `text` begins with `segment`.
+fn strip<'t>(segment: &Segment, text: &'t str) -> Option<&'t str> {
+    let (first, others) = segment.split_first()?;
+    let start = text.strip_prefix(first.as_str())?;
+    others.iter().try_fold(start, |rest, literal| {
+        let mut characters = rest.chars();
+        characters.next()?;
+        characters.as_str().strip_prefix(literal.as_str())
+    })
+}
+
+/// Returns all ends of a text, the longest first.
+fn ends(text: &str) -> impl Iterator<Item = &str> {
+    let ends = text.char_indices().map(|(at, _)| &text[at..]);
+    ends.chain([""])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wildcards_and_variables() {
+        let values = |key: &str, _| (key == "name").then(|| vec!["a*".to_string()]);
+        #[rustfmt::skip]
+        let table = [
+            ("a?c",                 "aäc",     Some(true)),
+            ("a?c",                 "ac",      Some(false)),
+            ("*a?c*?",              "aabbacc", Some(false)),
+            ("*a?c*?",              "aabcacc", Some(true)),
+            ("?*?",                 "a",       Some(false)),
+            ("h/${name}/*",         "h/a*/k",  Some(true)),
+            ("h/${name}/*",         "h/ab/k",  Some(false)),
+            ("h/${other}/*",        "h//k",    None),
+            ("h/${other, 'x'}",     "h/x",     Some(true)),
+            ("${*}${?}${$}",        "*?$",     Some(true)),
+            ("${*}",                "a",       Some(false)),
+        ];
+        for (pattern, text, expected) in table {
+            let template = Template::parse(pattern, true, &|key| Some(key.into())).unwrap();
+            assert_eq!(
+                template.matches(text, &values),
+                expected,
+                "{pattern} {text}"
+            );
+        }
+    }
+}

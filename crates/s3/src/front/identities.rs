@@ -1,0 +1,292 @@
+//! Answers requests for the IAM and STS APIs: a form with an `Action`, sent to `/`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::body::{Body, Bytes};
+use axum::http::Method;
+use axum::http::request::Parts;
+use axum::response::Response;
+use domain::BucketName;
+use domain::id::hex;
+use parking_lot::Mutex;
+use sha2::{Digest, Sha256};
+
+use super::audit::Seen;
+use super::origin::Origin;
+use super::rights::{Verdict, decide};
+use super::signer::{Signer, may_be_new};
+use super::{Front, headers};
+use crate::access::acl::Permission;
+use crate::access::caller::Arn;
+use crate::access::{AccessRequest, Caller};
+use crate::iam::actions::Action;
+use crate::iam::parameters::{Parameters, invalid, shown};
+use crate::iam::request::{Explanation, Request};
+use crate::iam::{self, ADMIN};
+use crate::store::Bucket;
+use crate::wire::address::Address;
+use crate::wire::error::{Code, Result, S3Error};
+use crate::wire::query;
+use crate::wire::sigv4::{self, Payload, Signature};
+use crate::wire::xml::XmlWriter;
+
+/// The longest body, in bytes. It has room for the longest policy with each byte encoded.
+const MAX_BODY: usize = 64 << 10;
+
+/// The most buckets that a simulation reads.
+const MAX_BUCKETS: usize = 100;
+
+/// Returns whether a request is for IAM or STS.
+pub(super) fn is_for(front: &Front, parts: &Parts) -> bool {
+    let asks =
+        parts.method == Method::POST || parts.method == Method::GET && has_action_in_query(parts);
+    let host = parts.headers.get("host").and_then(|it| it.to_str().ok());
+    let address = || {
+        Address::parse(
+            "/",
+            host.unwrap_or_default(),
+            front.settings.domain.as_deref(),
+        )
+    };
+    asks && parts.uri.path() == "/" && matches!(address(), Ok(Address::Service))
+}
+
+pub(super) async fn answer(
+    front: &Front,
+    parts: &Parts,
+    body: &Mutex<Option<Body>>,
+    seen: &Seen,
+    request_id: &str,
+) -> Result<Response> {
+    headers::admit(&parts.headers, parts.uri.query().unwrap_or_default())?;
+    let body = body.lock().take().unwrap_or_default();
+    let body = axum::body::to_bytes(body, MAX_BODY).await;
+    let body = body.map_err(|_| {
+        invalid(format!(
+            "The body is incomplete, or longer than {MAX_BODY} bytes."
+        ))
+    })?;
+    let parameters = parameters(parts, &body)?;
+    let name = parameters.required("Action")?;
+    let unknown = || {
+        S3Error::new(
+            Code::InvalidAction,
+            format!("This store has no action {}.", shown(name)),
+        )
+    };
+    let action = Action::named(name).ok_or_else(unknown)?;
+    // Nothing else sets these.
+    seen.action.set(action.operation).ok();
+
+    let (signer, caller) = if action.name == "AssumeRoleWithWebIdentity" {
+        let caller = token_holder(front, &parameters).await?;
+        seen.caller
+            .set((caller.clone(), String::new(), "token"))
+            .ok();
+        (None, caller)
+    } else {
+        let signer = authenticate(front, parts, &body, seen).await?;
+        let caller = signer.caller.clone();
+        (Some(signer), caller)
+    };
+    let buckets = match action.name {
+        "SimulatePrincipalPolicy" => buckets_in(front, &parameters).await?,
+        _ => BTreeMap::new(),
+    };
+
+    let (origin, now_ms) = (Origin::of(front, parts), front.clock.wall_ms());
+    let text = iam::change(&*front.store, |directory| {
+        // The permission must come from a directory that is as new as the one that is changed.
+        let current = signer.as_ref().map(Signer::current_caller).transpose()?;
+        let request = Request {
+            store: &*front.store,
+            directory,
+            caller: current.as_ref().unwrap_or(&caller),
+            key_id: signer.as_ref().map(|it| &*it.id),
+            parameters: &parameters,
+            values: &|key, _| origin.value(key, &parts.headers, now_ms),
+            explain: &|access| explain(&buckets, access),
+            now_ms,
+        };
+        seen.resource
+            .get_or_init(|| action.resource(&request).chars().take(700).collect());
+        action.run(&request, request_id)
+    });
+    Ok(document(text.await?))
+}
+
+/// Returns the response for an error, in the form of these APIs.
+pub(super) fn refusal(request_id: &str, error: S3Error) -> Response {
+    let error = if may_be_new(&error) {
+        Code::InvalidClientTokenId.into()
+    } else {
+        error
+    };
+    let status = error.code.status();
+    let namespace = "https://sts.amazonaws.com/doc/2011-06-15/";
+    let mut response = document(XmlWriter::document("ErrorResponse", namespace, |xml| {
+        xml.element("Error", |xml| {
+            xml.text(
+                "Type",
+                if status.is_server_error() {
+                    "Receiver"
+                } else {
+                    "Sender"
+                },
+            );
+            xml.text("Code", error.code.name());
+            xml.text("Message", &error.message);
+        });
+        xml.text("RequestId", request_id);
+    }));
+    *response.status_mut() = status;
+    response
+}
+
+fn document(text: String) -> Response {
+    let mut response = super::document(text);
+    super::set(&mut response, "content-type", "text/xml");
+    super::set(&mut response, "cache-control", "no-store");
+    response
+}
+
+fn has_action_in_query(parts: &Parts) -> bool {
+    query::raw_pairs(parts.uri.query().unwrap_or_default()).any(|(name, _)| name == "Action")
+}
+
+/// Returns the parameters of the query or of the body. The holder of a signed URL must not be able
+/// to add some in a body.
+fn parameters(parts: &Parts, body: &Bytes) -> Result<Parameters> {
+    let query = parts.uri.query().unwrap_or_default();
+    let is_of_signature = |(name, _): (&str, &str)| name.to_ascii_lowercase().starts_with("x-amz-");
+    match (
+        query::raw_pairs(query).all(is_of_signature),
+        body.is_empty(),
+    ) {
+        (true, _) => Parameters::parse(body),
+        (false, true) => Parameters::parse(query.as_bytes()),
+        (false, false) => Err(invalid(
+            "Send the parameters in the query or in the body, not in both.".into(),
+        )),
+    }
+}
+
+async fn authenticate(front: &Front, parts: &Parts, body: &Bytes, seen: &Seen) -> Result<Signer> {
+    let request = sigv4::Request {
+        method: parts.method.as_str(),
+        path: parts.uri.path(),
+        query: parts.uri.query().unwrap_or_default(),
+        headers: &parts.headers,
+    };
+    let digest: [u8; 32] = Sha256::digest(body).into();
+    let hash = hex(&digest);
+    let unsigned = || S3Error::new(Code::AccessDenied, "This action needs Signature Version 4.");
+    let signature = Signature::find_for_identities(&request, &hash)?.ok_or_else(unsigned)?;
+    if ![Payload::Unsigned, Payload::Digest(digest)].contains(&signature.payload()) {
+        return Err(Code::XAmzContentSHA256Mismatch.into());
+    }
+
+    // IAM has no regions, so clients sign with any.
+    let verify = || {
+        let token = headers::session_token(request.headers, request.query);
+        let verify = |secret: &[u8], now| signature.verify(&request, secret, None, now);
+        Signer::verify(front, signature.access_key(), token, verify)
+    };
+    let (signer, _) = match verify() {
+        Err(error) if may_be_new(&error) => {
+            front.store.until_keys_change().await;
+            verify()?
+        }
+        verified => verified?,
+    };
+    seen.note_signer(
+        &signer,
+        if signature.is_presigned() {
+            "url"
+        } else {
+            "header"
+        },
+    );
+    Ok(signer)
+}
+
+async fn token_holder(front: &Front, parameters: &Parameters) -> Result<Caller> {
+    let token = parameters.required("WebIdentityToken")?;
+    let text = parameters.required("RoleArn")?;
+    let wrong = || {
+        invalid(format!(
+            "RoleArn is {}; expected arn:aws:iam::{ADMIN}:role/NAME.",
+            shown(text)
+        ))
+    };
+    let arn = Arn::parse(text).ok_or_else(wrong)?;
+    let directory = front.store.fresh_directory().await?;
+    // An unknown account has no provider.
+    let account = front.store.account(arn.account).unwrap_or_default();
+    let providers = front.providers.as_ref().ok_or(Code::InvalidIdentityToken)?;
+    let holder = providers.verify(&directory, &account, token).await?;
+    Ok(Caller::Token(Arc::new(holder)))
+}
+
+fn bucket_of(resource: &str) -> Option<BucketName> {
+    let name = resource.strip_prefix("arn:aws:s3:::")?.split('/').next()?;
+    BucketName::parse(name).ok()
+}
+
+/// Returns the existing buckets among the resources of a simulation.
+async fn buckets_in(
+    front: &Front,
+    parameters: &Parameters,
+) -> Result<BTreeMap<BucketName, Arc<Bucket>>> {
+    let mut buckets = BTreeMap::new();
+    let resources = parameters.list("ResourceArns", "");
+    for name in resources
+        .into_iter()
+        .take(MAX_BUCKETS)
+        .filter_map(bucket_of)
+        .collect::<Vec<_>>()
+    {
+        match front.store.bucket(&name).await {
+            Ok(bucket) => drop(buckets.insert(name, bucket)),
+            Err(error) if error.code == Code::NoSuchBucket => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(buckets)
+}
+
+fn explain(buckets: &BTreeMap<BucketName, Arc<Bucket>>, access: &AccessRequest<'_>) -> Explanation {
+    let is_in_bucket = access.action.starts_with("s3:") && access.action != "s3:CreateBucket";
+    let name = bucket_of(access.resource).filter(|_| is_in_bucket);
+    let (verdict, remark) = match name.as_ref().map(|name| buckets.get(name)) {
+        Some(Some(bucket)) => {
+            let grant = permission_in_acl(access.action).map(|it| (&bucket.acl, it));
+            (decide(bucket, &AccessRequest { grant, ..*access }), "")
+        }
+        Some(None) => (
+            access.caller.own_right(access).into(),
+            ", and the bucket does not exist",
+        ),
+        None => (access.caller.own_right(access).into(), ""),
+    };
+    let decision = match verdict {
+        Verdict::DeniedBy(_) => "explicitDeny",
+        _ if verdict.is_allowed() => "allowed",
+        _ => "implicitDeny",
+    };
+    (decision, format!("{verdict}{remark}"))
+}
+
+/// Returns the permission with which the ACL of a bucket can allow an action.
+fn permission_in_acl(action: &str) -> Option<Permission> {
+    match action {
+        "s3:GetBucketAcl" => Some(Permission::ReadAcp),
+        "s3:PutBucketAcl" => Some(Permission::WriteAcp),
+        "s3:PutObject" | "s3:DeleteObject" | "s3:AbortMultipartUpload" => Some(Permission::Write),
+        "s3:GetBucketLocation" => Some(Permission::Read),
+        _ => action
+            .starts_with("s3:ListBucket")
+            .then_some(Permission::Read),
+    }
+}

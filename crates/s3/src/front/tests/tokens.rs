@@ -1,0 +1,275 @@
+//! OIDC tokens against a provider in memory, and fuzz tests of all that IAM and STS parse.
+
+use api::outside::Outside;
+use api::sign_on::{Issuer, NewIssuer};
+use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bolero::check;
+use parking_lot::Mutex;
+use serde_json::Value;
+use testkit::fuzz::{EXECUTIONS, damage, spell};
+
+use super::*;
+use crate::iam::oidc::Providers;
+use crate::iam::{Identities, credentials, issuers};
+
+const URL: &str = "https://id.test";
+
+/// A provider that publishes one key, and notes its requests.
+#[derive(Default)]
+struct Provider {
+    /// The seed of the key, which is also its id.
+    key: AtomicU64,
+    is_down: AtomicBool,
+    asked: Mutex<Vec<String>>,
+}
+
+#[async_trait::async_trait]
+impl Outside for Provider {
+    async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, String> {
+        self.asked.lock().push(request.uri().to_string());
+        if self.is_down.load(Ordering::Relaxed) {
+            return Err("down".into());
+        }
+        let seed = self.key.load(Ordering::Relaxed) as u8;
+        let x = URL_SAFE_NO_PAD.encode(pair(seed).public_key());
+        let body = match request.uri().path() {
+            "/keys" => json!({"keys": [
+                {"kty": "OKP", "crv": "Ed25519", "x": x, "kid": seed.to_string()},
+                {"kty": "oct", "k": URL_SAFE_NO_PAD.encode("known"), "kid": "hmac"},
+            ]}),
+            _ => json!({"issuer": URL, "jwks_uri": format!("{URL}/keys")}),
+        };
+        Ok(Response::new(body.to_string().into()))
+    }
+}
+
+pub fn providers(clock: Arc<dyn Clock>) -> Arc<Providers> {
+    Arc::new(Providers::new(Arc::new(Provider::default()), clock))
+}
+
+fn pair(seed: u8) -> Ed25519KeyPair {
+    Ed25519KeyPair::from_seed_unchecked(&[seed; 32]).unwrap()
+}
+
+fn jwt(header: Value, changes: Value, sign: impl Fn(&[u8]) -> Vec<u8>) -> String {
+    let mut claims = json!({"iss": URL, "aud": "kvfs", "sub": "ann", "groups": ["a", "staff"], "exp": NOW + 9000});
+    for (name, value) in changes.as_object().unwrap() {
+        claims[name] = value.clone();
+    }
+    let text = [header, claims]
+        .map(|it| URL_SAFE_NO_PAD.encode(it.to_string()))
+        .join(".");
+    format!("{text}.{}", URL_SAFE_NO_PAD.encode(sign(text.as_bytes())))
+}
+
+/// Returns a token that names the key `id`, and is signed with the key `seed`.
+fn signed(id: u8, seed: u8, changes: Value) -> String {
+    let header = json!({"alg": "EdDSA", "kid": id.to_string()});
+    jwt(header, changes, |text| {
+        pair(seed).sign(text).as_ref().to_vec()
+    })
+}
+
+/// Returns a store with a provider and a role for its group `staff`.
+async fn store() -> (Run, Arc<Memory>) {
+    let now_ms = Arc::new(AtomicU64::new(NOW as u64 * 1000));
+    let key = AccessKey {
+        secret: secret("alice").into_bytes(),
+        user: "alice".into(),
+    };
+    let store = Arc::new(Memory::new([("alice".to_string(), key)], || 0));
+    let mut run = Run::new(
+        store.clone(),
+        Arc::new(ScriptClock(now_ms.clone())),
+        now_ms,
+        None,
+        None,
+    );
+    let issuer = Issuer {
+        url: URL.into(),
+        client_id: None,
+        scopes: String::new(),
+    };
+    let new = NewIssuer {
+        issuer,
+        client_secret: None,
+    };
+    issuers::put(&*store, &providers(run.clock.clone()), &new)
+        .await
+        .unwrap();
+
+    let trust = |condition| {
+        json!({"Statement": {
+            "Effect": "Allow", "Action": "sts:AssumeRoleWithWebIdentity", "Condition": condition,
+            "Principal": {"Federated": "arn:aws:iam::alice:oidc-provider/id.test"},
+        }})
+    };
+    let role = "Action=CreateRole&RoleName=r&AssumeRolePolicyDocument";
+    let home = r#"{"Statement":{"Effect":"Allow","Action":"s3:*","Resource":"arn:aws:s3:::docs/${jwt:sub}/*"}}"#;
+    for line in [
+        format!("alice POST / | Action=CreateOpenIDConnectProvider&Url={URL}&ClientIDList.member.1=kvfs -> 200"),
+        "alice POST / | Action=CreateOpenIDConnectProvider&Url=https://other.test&ClientIDList.member.1=kvfs -> 200".into(),
+        format!("alice POST / | {role}={} -> 400 needs~a~Condition", trust(json!({}))),
+        format!("alice POST / | {role}={} -> 400 needs~a~Condition", trust(json!({"ForAllValues:StringEquals": {"id.test:groups": "staff"}}))),
+        format!("alice POST / | {role}={} -> 200", trust(json!({"ForAnyValue:StringEquals": {"id.test:groups": "staff"}}))),
+        format!("alice POST / | Action=PutRolePolicy&RoleName=r&PolicyName=p&PolicyDocument={home} -> 200"),
+        "alice PUT /docs -> 200".into(),
+    ] {
+        run.line(&line).await;
+    }
+    (run, store)
+}
+
+fn assume(token: &str, expected: &str) -> String {
+    format!(
+        "- POST / | Action=AssumeRoleWithWebIdentity&RoleArn=arn:aws:iam::alice:role/r&WebIdentityToken={token} -> {expected}"
+    )
+}
+
+const ISSUED: &str = "200 id=<AccessKeyId> secret=<SecretAccessKey> token=<SessionToken>";
+
+#[tokio::test]
+async fn only_valid_tokens_of_known_issuers_assume_a_role() {
+    let (mut run, store) = store().await;
+    let with = |changes| signed(0, 0, changes);
+    let (good, other) = (with(json!({})), with(json!({"sub": "ben"})));
+    let altered = format!(
+        "{}.{}",
+        other.rsplit_once('.').unwrap().0,
+        good.rsplit_once('.').unwrap().1
+    );
+    let hmac = |text: &[u8]| domain::sigv4::hmac(b"known", text).to_vec();
+    #[rustfmt::skip]
+    let table = [
+        (with(json!({"exp": NOW})),                          "400 ExpiredTokenException"),
+        (with(json!({"exp": null})),                         "400 InvalidIdentityToken"),
+        (with(json!({"nbf": NOW + 61})),                     "400 not~valid~yet"),
+        (with(json!({"aud": "another"})),                    "400 audience"),
+        (with(json!({"sub": ""})),                           "400 subject"),
+        (with(json!({"iss": "https://other.test"})),         "400 is~unknown"),
+        (with(json!({"iss": "http://id.test"})),             "400 is~unknown"),
+        (with(json!({"groups": ["guests"]})),                "403 AccessDenied"),
+        (with(json!({"groups": []})),                        "403 AccessDenied"),
+        (signed(0, 1, json!({})),                            "400 has~signed"),
+        (altered,                                            "400 has~signed"),
+        (jwt(json!({"alg": "none"}), json!({}), |_| vec![]), "400 InvalidIdentityToken"),
+        (jwt(json!({"alg": "HS256", "kid": "hmac"}), json!({}), hmac), "400 has~signed"),
+        (with(json!({"aud": ["x", "kvfs"], "nbf": NOW + 5})), ISSUED),
+    ];
+    for (token, expected) in table {
+        run.line(&assume(&token, expected)).await;
+    }
+    run.line("$id/$secret/$token PUT /docs/ann/a | x -> 200")
+        .await;
+    run.line("$id/$secret/$token PUT /docs/ben/a | x -> 403")
+        .await;
+    issuers::remove(&*store, URL).await.unwrap();
+    run.line("$id/$secret/$token GET /docs/ann/a -> 400 InvalidToken")
+        .await;
+}
+
+#[tokio::test]
+async fn keys_are_fetched_rarely_and_kept_while_the_provider_is_down() {
+    let (run, store) = store().await;
+    let provider = Arc::new(Provider::default());
+    let providers = Providers::new(provider.clone(), run.clock.clone());
+    let directory = store.directory();
+    let accepts = async |key, changes| {
+        providers
+            .verify(&directory, "alice", &signed(key, key, changes))
+            .await
+            .is_ok()
+    };
+    let pass = |seconds: u64| run.now_ms.fetch_add(seconds * 1000, Ordering::Relaxed);
+
+    assert!(!accepts(0, json!({"iss": "https://other.test"})).await);
+    assert!(
+        provider.asked.lock().is_empty(),
+        "only the operator adds issuers"
+    );
+    assert!(accepts(0, json!({})).await);
+    provider.key.store(1, Ordering::Relaxed);
+    assert!(!accepts(1, json!({})).await);
+    assert_eq!(provider.asked.lock().len(), 2);
+    pass(60);
+    assert!(accepts(1, json!({})).await && !accepts(0, json!({})).await);
+
+    provider.key.store(2, Ordering::Relaxed);
+    provider.is_down.store(true, Ordering::Relaxed);
+    pass(3600);
+    assert!(accepts(1, json!({})).await);
+    provider.is_down.store(false, Ordering::Relaxed);
+    pass(60);
+    assert!(!accepts(1, json!({})).await, "the key was withdrawn");
+}
+
+mod fuzz {
+    use std::panic::AssertUnwindSafe;
+
+    use super::*;
+
+    fn runtime() -> tokio::runtime::Runtime {
+        tokio::runtime::Builder::new_current_thread()
+            .enable_time()
+            .build()
+            .unwrap()
+    }
+
+    #[test]
+    fn no_changed_token_is_accepted() {
+        let runtime = runtime();
+        let (mut run, store) = runtime.block_on(store());
+        let jwt = signed(0, 0, json!({}));
+        runtime.block_on(run.line(&assume(&jwt, ISSUED)));
+        let all = AssertUnwindSafe((runtime, providers(run.clock.clone()), store, run.values));
+        check!()
+            .with_iterations(EXECUTIONS)
+            .for_each(|input: &[u8]| {
+                let (runtime, providers, store, values) = &*all;
+                let changed = |text: &str| {
+                    String::from_utf8_lossy(&damage(text.as_bytes(), input)).into_owned()
+                };
+                let token = changed(&values["token"]);
+                let found = credentials::identify(&**store, &values["id"], Some(&token), 0);
+                assert_eq!(found.is_ok(), token == values["token"], "{token}");
+                let token = changed(&jwt);
+                let found = runtime.block_on(providers.verify(&store.directory(), "alice", &token));
+                assert_eq!(found.is_ok(), token.trim() == jwt, "{token}");
+            });
+    }
+
+    #[test]
+    fn no_form_causes_a_server_error() {
+        let runtime = runtime();
+        let all = AssertUnwindSafe((runtime.block_on(store()).0, runtime));
+        #[rustfmt::skip]
+        let words = [
+            "&UserName=ann", "&GroupName=g", "&RoleName=r", "&PolicyName=p", "&Path=/a/", "&Marker=", "&MaxItems=1",
+            "&PolicyArn=arn:aws:iam::alice:policy/p", "&VersionId=v1", "&Tags.member.1.Key=", "&Status=Inactive",
+            r#"&PolicyDocument={"Statement":{"Effect":"Allow","Action":"*","Resource":"*"}}"#,
+            r#"&Policy={"Statement":{"Effect":"Deny","NotAction":"s3:?","Resource":"arn:aws:s3:::${"#, r#"}"}}"#,
+            "&RoleArn=arn:aws:iam::alice:role/r", "&DurationSeconds=", "&NewUserName=", "900", "%", "%ff", "+",
+        ];
+        check!()
+            .with_iterations(EXECUTIONS)
+            .for_each(|input: &[u8]| {
+                let (nth, input) = input.split_first().unwrap_or((&0, &[]));
+                let (run, runtime) = &*all;
+                let actions = crate::iam::actions::ALL;
+                let action = actions[usize::from(*nth) % actions.len()].name;
+                let form = [
+                    format!("Action={action}").into_bytes(),
+                    spell(input, &words),
+                ]
+                .concat();
+                let response = runtime.block_on(
+                    run.router
+                        .clone()
+                        .oneshot(run.request("alice POST /", form)),
+                );
+                assert!(!response.unwrap().status().is_server_error());
+            });
+    }
+}

@@ -1,0 +1,97 @@
+//! Users, groups, roles and temporary credentials, with the IAM and STS APIs of AWS.
+//!
+//! All identities are rows of the configuration ([`rows`]). Each gateway keeps a parsed copy, the
+//! [`Directory`], so a request needs no round trip to find its rights. An action of the API is a
+//! pure function from a directory and parameters to new rows and a response ([`actions`]). The rows
+//! are committed only if the directory is still the newest. Otherwise the action runs again.
+//!
+//! Temporary credentials are not stored: see [`credentials`].
+//!
+//! **Guarantee:** the gateway that acknowledges a change applies it to all later requests. The
+//! others follow within a second.
+
+pub mod actions;
+mod attachments;
+pub mod credentials;
+mod directory;
+mod entities;
+pub mod issuers;
+mod keys;
+mod managed;
+pub mod oidc;
+pub mod parameters;
+mod providers;
+pub mod request;
+pub mod rows;
+pub mod sign_on;
+mod simulation;
+mod sts;
+mod tags;
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+
+pub use self::directory::{ADMIN, Directory};
+use self::rows::Row;
+use crate::access::caller::is_account;
+use crate::wire::error::{Code, Result, S3Error};
+
+/// Attempts of a change. Each one fails only if another change has succeeded.
+const ATTEMPTS: usize = 50;
+
+/// The secret key of an account, and the account's name.
+#[derive(Clone)]
+pub struct AccessKey {
+    /// The secret that signs requests.
+    pub secret: Vec<u8>,
+    /// The account.
+    pub user: String,
+}
+
+/// The accounts of a store, and the identities within them.
+#[async_trait]
+pub trait Identities: Send + Sync + 'static {
+    /// Returns an access key of an account, if it exists and is enabled.
+    fn access_key(&self, id: &str) -> Option<AccessKey>;
+    /// Returns the name of the first account with an enabled key for which `fits` is true.
+    fn find_account(&self, fits: &dyn Fn(&str) -> bool) -> Option<String>;
+    /// Waits a moment for news about access keys. A client can be faster than the news that its key
+    /// was created.
+    async fn until_keys_change(&self);
+    /// Returns the directory as it was a moment ago, without a request.
+    fn directory(&self) -> Arc<Directory>;
+    /// Returns a directory with all changes that were acknowledged.
+    async fn fresh_directory(&self) -> Result<Arc<Directory>>;
+    /// Writes all rows or none. Returns `false` if there was a change since `seen`.
+    async fn write_rows(&self, seen: &Directory, rows: Vec<Row>) -> Result<bool>;
+    /// Returns random bytes, for a secret or an id.
+    fn draw(&self) -> [u8; 32];
+
+    /// Returns whether an account has this name. Only accounts can be in an ACL.
+    fn is_user(&self, name: &str) -> bool {
+        self.find_account(&|it| it == name).is_some()
+    }
+
+    /// Returns the name of the account with this name or number.
+    fn account(&self, text: &str) -> Option<String> {
+        self.find_account(&|name| is_account(name, text))
+    }
+}
+
+/// Commits the rows that `plan` returns for the newest directory. Returns its other result.
+pub async fn change<T>(
+    store: &dyn Identities,
+    plan: impl Fn(&Directory) -> Result<(Vec<Row>, T)>,
+) -> Result<T> {
+    for _ in 0..ATTEMPTS {
+        let directory = store.fresh_directory().await?;
+        let (rows, result) = plan(&directory)?;
+        directory.check_room(&rows)?;
+        if rows.is_empty() || store.write_rows(&directory, rows).await? {
+            return Ok(result);
+        }
+    }
+    let message = "Users and keys are being changed all the time. Try again.";
+    Err(S3Error::new(Code::ServiceUnavailable, message))
+}

@@ -1,0 +1,91 @@
+//! The policies of users, groups and roles: their own (inline), and attached ones.
+
+use super::request::{Request, Rows, at_most, members, missing};
+use super::rows::Kind;
+use crate::access::policy::{self, Policy};
+use crate::wire::error::Result;
+use crate::wire::query::encode;
+use crate::wire::xml::XmlWriter;
+
+/// The most inline policies of an entity, and the most attached ones.
+pub(super) const MAX_POLICIES: usize = 20;
+
+/// The longest name of a policy, in characters.
+pub(super) const MAX_NAME: usize = 128;
+
+/// Returns the text in `PolicyDocument`, if it is a valid identity policy.
+pub(super) fn document(request: &Request<'_>) -> Result<String> {
+    let text = request.parameters.required("PolicyDocument")?;
+    let text = text.trim_start_matches('\u{feff}');
+    Ok(Policy::of_kind(policy::Kind::Identity, text)?.text().into())
+}
+
+pub(super) fn put(request: &Request<'_>, kind: Kind) -> Rows {
+    request.edit(kind, |entity| {
+        let name = request.parameters.name("PolicyName", MAX_NAME)?;
+        entity.inline.insert(name.into(), document(request)?);
+        at_most(entity.inline.len(), MAX_POLICIES, "inline policies")
+    })
+}
+
+pub(super) fn get(request: &Request<'_>, kind: Kind, xml: &mut XmlWriter) -> Rows {
+    let entity = &request.entity(kind)?.entity;
+    let name = request.parameters.required("PolicyName")?;
+    let text = entity
+        .inline
+        .get(name)
+        .ok_or_else(|| missing("inline policy", name))?;
+    xml.text(&format!("{}Name", kind.title()), &entity.name);
+    xml.text("PolicyName", name);
+    xml.text("PolicyDocument", encode(text.as_bytes()));
+    Ok(Vec::new())
+}
+
+pub(super) fn list(request: &Request<'_>, kind: Kind, xml: &mut XmlWriter) -> Rows {
+    let names = request.entity(kind)?.entity.inline.keys();
+    let page = request.page(xml, names.map(|name| (name.clone(), name)))?;
+    members(xml, "PolicyNames", page, |xml, name| xml.content(name));
+    Ok(Vec::new())
+}
+
+pub(super) fn delete(request: &Request<'_>, kind: Kind) -> Rows {
+    request.edit(kind, |entity| {
+        let name = request.parameters.required("PolicyName")?;
+        let removed = entity.inline.remove(name);
+        removed
+            .map(drop)
+            .ok_or_else(|| missing("inline policy", name))
+    })
+}
+
+pub(super) fn attach(request: &Request<'_>, kind: Kind) -> Rows {
+    request.edit(kind, |entity| {
+        entity.attached.insert(request.policy()?.0);
+        at_most(entity.attached.len(), MAX_POLICIES, "attached policies")
+    })
+}
+
+pub(super) fn detach(request: &Request<'_>, kind: Kind) -> Rows {
+    request.edit(kind, |entity| {
+        let (key, policy) = request.policy()?;
+        let was_attached = entity.attached.remove(&key);
+        was_attached
+            .then_some(())
+            .ok_or_else(|| missing("attached policy", &policy.name))
+    })
+}
+
+pub(super) fn list_attached(request: &Request<'_>, kind: Kind, xml: &mut XmlWriter) -> Rows {
+    let is_below = request.below_prefix();
+    let keys = request.entity(kind)?.entity.attached.iter();
+    let all = keys.filter_map(|key| {
+        let policy = &request.account().policy(key)?.managed;
+        is_below(&policy.path).then(|| (key.clone(), (key, policy)))
+    });
+    let page = request.page(xml, all)?;
+    members(xml, "AttachedPolicies", page, |xml, (key, policy)| {
+        xml.text("PolicyName", &policy.name);
+        xml.text("PolicyArn", request.arn_of_policy(key, policy));
+    });
+    Ok(Vec::new())
+}

@@ -1,0 +1,231 @@
+//! Finds the secret and the caller of an access key id, and issues temporary credentials.
+//!
+//! Temporary credentials are not stored, because table catalogs request them for each table that a
+//! query opens. Their session token says whom they stand for, and ends with an HMAC. Their secret
+//! key is a second HMAC, so any gateway can compute both from the token:
+//!
+//! ```text
+//! token  = base64(grant, session policy) . HMAC(token key, grant, policy, secret of the signer)
+//! secret = HMAC(token key, "secret", that HMAC)
+//! ```
+//!
+//! The token names identities, and contains no rights. Each request looks up the present policies.
+//! So the credentials end with their user, their role, their provider, or the key that has
+//! requested them.
+//!
+//! An account without an enabled key of its own is suspended, and so are its users and roles.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use domain::id::hex;
+use domain::sigv4::hmac;
+use serde::{Deserialize, Serialize};
+use subtle::ConstantTimeEq;
+
+use super::directory::Parsed;
+use super::{Directory, Identities};
+use crate::access::Caller;
+use crate::access::caller::{Identity, Session};
+use crate::access::policy::{Kind, Policy};
+use crate::wire::error::{Code, Result, S3Error};
+
+/// The beginning of the ids of temporary keys, as in AWS.
+pub(super) const TEMPORARY: &str = "ASIA";
+
+/// The secret of an access key id, and whom it stands for.
+pub struct Credential {
+    /// The secret that signs requests.
+    pub secret: Vec<u8>,
+    /// The caller of these requests.
+    pub caller: Caller,
+}
+
+/// What a session token says. Its names are short, because each request carries it.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Grant {
+    /// The temporary access key id.
+    #[serde(rename = "k")]
+    pub id: String,
+    #[serde(rename = "a")]
+    pub account: String,
+    /// The id of the role and its count of revocations. Without one, it stands for the signer.
+    #[serde(rename = "r", default, skip_serializing_if = "Option::is_none")]
+    pub role: Option<(String, u32)>,
+    /// The id of the key that has requested it.
+    #[serde(rename = "s", default, skip_serializing_if = "Option::is_none")]
+    pub signer: Option<String>,
+    /// The host of the provider whose token has requested it.
+    #[serde(rename = "p", default, skip_serializing_if = "Option::is_none")]
+    pub provider: Option<String>,
+    #[serde(rename = "c", default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub claims: BTreeMap<String, String>,
+    /// The name of the session.
+    #[serde(rename = "n")]
+    pub name: String,
+    /// Its end, in Unix seconds.
+    #[serde(rename = "x")]
+    pub expires_s: u64,
+}
+
+/// A permanent key that can be used.
+struct Permanent<'d> {
+    secret: Vec<u8>,
+    account: String,
+    /// `None` for a key of the account itself.
+    user: Option<&'d Parsed>,
+}
+
+/// Returns the credential of an access key id. Temporary ones need their session token.
+pub fn identify(
+    store: &dyn Identities,
+    id: &str,
+    token: Option<&str>,
+    now_ms: u64,
+) -> Result<Credential> {
+    let directory = store.directory();
+    match token {
+        None => {
+            let key = permanent(store, &directory, id).ok_or(Code::InvalidAccessKeyId)?;
+            let caller = match key.user {
+                Some(user) => directory.caller(&key.account, user, None),
+                None => Caller::Account(key.account),
+            };
+            let secret = key.secret;
+            Ok(Credential { secret, caller })
+        }
+        Some(token) if id.starts_with(TEMPORARY) => {
+            let found = temporary(store, &directory, id, token);
+            let (credential, expires_s) = found.ok_or(Code::InvalidToken)?;
+            if now_ms / 1000 >= expires_s {
+                return Err(Code::ExpiredToken.into());
+            }
+            Ok(credential)
+        }
+        Some(_) => Err(stray_token()),
+    }
+}
+
+/// Returns the error for a session token that belongs to no temporary key.
+pub fn stray_token() -> S3Error {
+    let message = "Only temporary credentials have a session token. Sign the request without it: \
+                   unset AWS_SESSION_TOKEN.";
+    S3Error::new(Code::AccessDenied, message)
+}
+
+/// Returns the secret access key and the session token. `None` if the signer's key is gone.
+pub(super) fn issue(
+    store: &dyn Identities,
+    directory: &Directory,
+    token_key: &[u8],
+    grant: &Grant,
+    policy: &str,
+) -> Option<(String, String)> {
+    let signer = signer_of(store, directory, grant)?;
+    let content = format!("{}\n{policy}", serde_json::to_string(grant).ok()?);
+    let seal = seal(token_key, content.as_bytes(), signer.first());
+    let encoded = [content.as_bytes(), &seal].map(|it| URL_SAFE_NO_PAD.encode(it));
+    Some((secret_of(token_key, &seal), encoded.join(".")))
+}
+
+fn permanent<'d>(
+    store: &dyn Identities,
+    directory: &'d Directory,
+    id: &str,
+) -> Option<Permanent<'d>> {
+    let Some((key, secret)) = directory.keys.get(id).map(|it| &**it) else {
+        return store.access_key(id).map(|key| Permanent {
+            secret: key.secret,
+            account: key.user,
+            user: None,
+        });
+    };
+    let user = directory.account(&key.account).with_id(&key.user)?;
+    (key.is_active && store.is_user(&key.account)).then_some(Permanent {
+        secret: secret.clone()?,
+        account: key.account.clone(),
+        user: Some(user),
+    })
+}
+
+/// Returns the key that has requested a grant, or no key for an OIDC token. `None` if it is gone.
+fn signer_of<'d>(
+    store: &dyn Identities,
+    directory: &'d Directory,
+    grant: &Grant,
+) -> Option<Vec<Permanent<'d>>> {
+    let ids = grant.signer.iter();
+    ids.map(|id| permanent(store, directory, id)).collect()
+}
+
+/// Returns valid temporary credentials, and their end in Unix seconds.
+fn temporary(
+    store: &dyn Identities,
+    directory: &Directory,
+    id: &str,
+    token: &str,
+) -> Option<(Credential, u64)> {
+    let token_key = directory.token_key.as_ref()?;
+    let (content, sent) = token.split_once('.')?;
+    let content = String::from_utf8(URL_SAFE_NO_PAD.decode(content).ok()?).ok()?;
+    let (grant, policy) = content.split_once('\n')?;
+    let grant: Grant = serde_json::from_str(grant).ok()?;
+    let signer = signer_of(store, directory, &grant)?;
+    let seal = seal(token_key, content.as_bytes(), signer.first());
+    if !bool::from(seal.ct_eq(&URL_SAFE_NO_PAD.decode(sent).ok()?)) || grant.id != id {
+        return None;
+    }
+
+    let account = directory.account(&grant.account);
+    let is_known =
+        |host| directory.issuers.contains_key(host) && account.providers.contains_key(host);
+    if !grant.provider.as_ref().is_none_or(is_known) || !store.is_user(&grant.account) {
+        return None;
+    }
+    let member = match &grant.role {
+        Some((id, revocations)) => Some(
+            account
+                .with_id(id)
+                .filter(|it| it.entity.revocations == *revocations)?,
+        ),
+        None => signer.first()?.user,
+    };
+
+    let session = Some(Session {
+        name: grant.name,
+        policy: (!policy.is_empty()).then(|| Policy::stored(Kind::Identity, policy)),
+        claims: grant.claims,
+    });
+    let caller = match member {
+        Some(member) => directory.caller(&grant.account, member, session),
+        None => Caller::Within(Arc::new(Identity {
+            account: grant.account,
+            member: None,
+            policies: Vec::new(),
+            session,
+        })),
+    };
+    let secret = secret_of(token_key, &seal).into_bytes();
+    Some((Credential { secret, caller }, grant.expires_s))
+}
+
+/// Returns the HMAC of a token. It changes when the signer's id is given to another secret, account
+/// or user, and when the sessions of that user are revoked.
+fn seal(token_key: &[u8], content: &[u8], signer: Option<&Permanent<'_>>) -> [u8; 32] {
+    let mut message = format!("token {}\n", content.len()).into_bytes();
+    message.extend(content);
+    if let Some(signer) = signer {
+        let user = signer.user.map(|it| &it.entity);
+        let (id, revocations) = user.map_or(("", 0), |it| (&it.id, it.revocations));
+        message.extend(format!("{} {id} {revocations} ", signer.account).bytes());
+        message.extend(&signer.secret);
+    }
+    hmac(token_key, &message)
+}
+
+fn secret_of(token_key: &[u8], seal: &[u8; 32]) -> String {
+    hex(&hmac(token_key, &[&b"secret\n"[..], seal].concat())[..20])
+}

@@ -1,0 +1,355 @@
+//! A gateway's parsed copy of all identities.
+//!
+//! It is immutable, so a request sees one moment. A change makes a new one that shares all
+//! unchanged entities, with their parsed policies.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, LazyLock};
+
+use api::sign_on::Issuer;
+use domain::config::{Config, MAX_IDENTITY_BYTES, Value};
+use serde::de::DeserializeOwned;
+
+use super::rows::{self, Entity, Kind, Managed, Provider, Row, UserKey};
+use crate::access::caller::{Identity, Member, NamedPolicy, Session};
+use crate::access::policy::{self, Policy};
+use crate::access::{Caller, MemberKind};
+use crate::wire::error::{Code, Result, S3Error};
+
+/// The account that owns the buckets of the native API.
+pub const ADMIN: &str = domain::usage::NATIVE_OWNER;
+
+/// The most bytes of all rows. Every gateway keeps them, and reads them after a change.
+const MAX_BYTES: usize = 16 << 20;
+
+/// The most bytes of an account other than [`ADMIN`], so that none can fill the table.
+const MAX_ACCOUNT_BYTES: usize = 1 << 20;
+
+/// Names and actions of the policies that every account has.
+#[rustfmt::skip]
+const BUILT_IN: [(&str, &[&str]); 4] = [
+    ("AmazonS3FullAccess", &["s3:*"]),
+    ("AmazonS3ReadOnlyAccess", &["s3:Get*", "s3:List*"]),
+    ("IAMFullAccess", &["iam:*"]),
+    ("IAMReadOnlyAccess", &["iam:Get*", "iam:List*", "iam:SimulatePrincipalPolicy"]),
+];
+
+/// All identities at one revision of the configuration.
+#[derive(Clone, Default)]
+pub struct Directory {
+    /// The generation of the metadata, and the revision. `None` before the first read.
+    pub version: Option<(u64, u64)>,
+    rows: HashMap<Arc<str>, Arc<Value>>,
+    /// The bytes of the rows, by the account that is charged for them.
+    bytes: BTreeMap<String, usize>,
+    accounts: HashMap<String, Arc<Account>>,
+    /// The keys of users by their ids, with their secrets if these can be opened.
+    pub(super) keys: HashMap<Arc<str>, Arc<WithSecret<UserKey>>>,
+    /// The issuers by their hosts, with the secret of the console's client.
+    pub(super) issuers: BTreeMap<String, WithSecret<Issuer>>,
+    pub(super) token_key: Option<Vec<u8>>,
+}
+
+/// A document and the secret of its row.
+pub(super) type WithSecret<T> = (T, Option<Vec<u8>>);
+
+/// The identities within an account.
+#[derive(Clone, Default)]
+pub(super) struct Account {
+    by_id: HashMap<Arc<str>, Arc<Parsed>>,
+    /// By the name in lower case.
+    by_name: BTreeMap<(Kind, Arc<str>), Arc<Parsed>>,
+    /// By the name in lower case.
+    pub policies: BTreeMap<String, Arc<ParsedManaged>>,
+    /// By their hosts.
+    pub providers: BTreeMap<String, Provider>,
+}
+
+/// An entity with its parsed policies.
+pub(super) struct Parsed {
+    pub entity: Entity,
+    /// `None` for a group.
+    member: Option<Arc<Member>>,
+    inline: Vec<Arc<NamedPolicy>>,
+    pub trust: Option<Policy>,
+}
+
+/// A managed policy with its parsed default version.
+pub(super) struct ParsedManaged {
+    pub managed: Managed,
+    default: Arc<NamedPolicy>,
+}
+
+/// The built-in policies, as [`Entity::attached`] names them.
+pub(super) static BUILT_INS: LazyLock<BTreeMap<String, Arc<ParsedManaged>>> = LazyLock::new(|| {
+    let parse = |(name, actions): (&str, &[&str])| {
+        let statement = serde_json::json!({"Effect": "Allow", "Action": actions, "Resource": "*"});
+        let text = serde_json::json!({"Version": "2012-10-17", "Statement": [statement]});
+        let managed = Managed {
+            id: format!("ANPA{}", name.to_ascii_uppercase()),
+            name: name.into(),
+            path: "/".into(),
+            versions: [(1, (0, text.to_string()))].into(),
+            default: 1,
+            last: 1,
+            ..Managed::default()
+        };
+        let key = format!("aws/{}", name.to_ascii_lowercase());
+        (key, Arc::new(ParsedManaged::of(managed)))
+    };
+    BUILT_IN.map(parse).into()
+});
+
+impl Directory {
+    /// Returns the directory of all rows. It parses only those that differ from its own.
+    pub fn updated(&self, generation: u64, config: Config) -> Self {
+        let mut gone = self.rows.clone();
+        let mut changed = Vec::new();
+        for (path, _, value) in config.rows {
+            if gone.remove(&*path).is_none_or(|known| *known != value) {
+                changed.push((path, value));
+            }
+        }
+        let gone = gone.into_keys().map(|path| rows::removal(path.to_string()));
+        self.with((generation, config.revision), gone.chain(changed).collect())
+    }
+
+    /// Returns the directory after a change.
+    pub fn with(&self, version: (u64, u64), rows: Vec<Row>) -> Self {
+        let mut next = self.clone();
+        next.version = Some(version);
+        // Two entities can have exchanged their names, so all old rows go first.
+        for (path, _) in &rows {
+            if let Some(old) = next.rows.remove(&**path) {
+                *next.bytes.entry(payer(path, &old)).or_default() -= size(path, &old);
+                next.forget(path);
+            }
+        }
+        for (path, value) in rows.into_iter().filter(|it| !it.1.document.is_empty()) {
+            *next.bytes.entry(payer(&path, &value)).or_default() += size(&path, &value);
+            if next.learn(&path, &value).is_none() {
+                tracing::error!(
+                    path,
+                    "a row of an identity cannot be read, and gives no rights"
+                );
+            }
+            next.rows.insert(path.into(), Arc::new(value));
+        }
+        next
+    }
+
+    /// Returns the error if `rows` would exceed a limit.
+    pub fn check_room(&self, rows: &[Row]) -> Result<()> {
+        let mut all: usize = self.bytes.values().sum();
+        for (path, value) in rows.iter().filter(|it| !it.1.document.is_empty()) {
+            let (new, account) = (size(path, value), payer(path, value));
+            let grows = new.saturating_sub(self.rows.get(&**path).map_or(0, |it| size(path, it)));
+            let own = self.bytes.get(&account).unwrap_or(&0) + grows;
+            all += grows;
+            let (what, most) = match account.as_str() {
+                // What takes rights away must still fit: a count that gains a digit, or a flag.
+                _ if grows <= 1 => continue,
+                _ if new > MAX_IDENTITY_BYTES => {
+                    ("one user, group, role or policy", MAX_IDENTITY_BYTES)
+                }
+                "" => continue,
+                _ if all > MAX_BYTES => ("all users, keys and policies", MAX_BYTES),
+                name if name != ADMIN && own > MAX_ACCOUNT_BYTES => (
+                    "the users, keys and policies of this account",
+                    MAX_ACCOUNT_BYTES,
+                ),
+                _ => continue,
+            };
+            let message = format!("There is room for {} KiB of {what}.", most >> 10);
+            return Err(S3Error::new(Code::LimitExceeded, message));
+        }
+        Ok(())
+    }
+
+    /// Returns whether an account has a user with this name.
+    pub fn has_user(&self, account: &str, name: &str) -> bool {
+        self.account(account).named(Kind::User, name).is_some()
+    }
+
+    pub(super) fn has_row(&self, path: &str) -> bool {
+        self.rows.contains_key(path)
+    }
+
+    pub(super) fn account(&self, name: &str) -> &Account {
+        static EMPTY: LazyLock<Account> = LazyLock::new(Account::default);
+        self.accounts.get(name).map_or(&EMPTY, |it| it)
+    }
+
+    /// Returns a user or role as a caller, with all its policies.
+    pub(super) fn caller(&self, account: &str, of: &Parsed, session: Option<Session>) -> Caller {
+        // A group or policy that cannot be read may have contained a Deny.
+        static UNREADABLE: LazyLock<Arc<NamedPolicy>> =
+            LazyLock::new(|| named("a group or policy".into(), ""));
+        let known = self.account(account);
+        let groups = of.entity.groups.iter().map(|id| known.with_id(id));
+        let mut policies = Vec::new();
+        for holder in [Some(of)].into_iter().chain(groups) {
+            let Some(holder) = holder else {
+                policies.push(UNREADABLE.clone());
+                continue;
+            };
+            let attached = holder.entity.attached.iter().map(|key| known.policy(key));
+            policies.extend(holder.inline.iter().cloned());
+            policies.extend(attached.map(|it| it.map_or(&*UNREADABLE, |it| &it.default).clone()));
+        }
+        Caller::Within(Arc::new(Identity {
+            account: account.into(),
+            member: of.member.clone(),
+            policies,
+            session,
+        }))
+    }
+
+    fn own(&mut self, account: &str) -> &mut Account {
+        Arc::make_mut(self.accounts.entry(account.into()).or_default())
+    }
+
+    /// Adds what a row says. Returns `None` if it cannot be read.
+    fn learn(&mut self, path: &str, value: &Value) -> Option<()> {
+        let (account, table, name) = rows::split(path)?;
+        let secret = value.secret.clone();
+        match table {
+            "entity" => {
+                let parsed = Arc::new(Parsed::of(read(value)?));
+                let own = self.own(account);
+                own.by_name.insert(parsed.key(), parsed.clone());
+                own.by_id.insert(name.into(), parsed);
+            }
+            "policy" => {
+                let parsed = Arc::new(ParsedManaged::of(read(value)?));
+                self.own(account).policies.insert(name.into(), parsed);
+            }
+            "provider" => drop(
+                self.own(account)
+                    .providers
+                    .insert(name.into(), read(value)?),
+            ),
+            "key" => drop(
+                self.keys
+                    .insert(name.into(), Arc::new((read(value)?, secret))),
+            ),
+            "issuer" => drop(self.issuers.insert(name.into(), (read(value)?, secret))),
+            "token" => self.token_key = secret,
+            _ => return None,
+        }
+        Some(())
+    }
+
+    fn forget(&mut self, path: &str) {
+        let (account, table, name) = rows::split(path).unwrap_or_default();
+        match table {
+            "entity" => {
+                let own = self.own(account);
+                if let Some(parsed) = own.by_id.remove(name) {
+                    own.by_name.remove(&parsed.key());
+                }
+            }
+            "policy" => drop(self.own(account).policies.remove(name)),
+            "provider" => drop(self.own(account).providers.remove(name)),
+            "key" => drop(self.keys.remove(name)),
+            "issuer" => drop(self.issuers.remove(name)),
+            "token" => self.token_key = None,
+            _ => {}
+        }
+    }
+}
+
+impl Account {
+    pub fn with_id(&self, id: &str) -> Option<&Parsed> {
+        self.by_id.get(id).map(|it| &**it)
+    }
+
+    /// Returns the entity with a name in any case.
+    pub fn named(&self, kind: Kind, name: &str) -> Option<&Parsed> {
+        let key = (kind, name.to_ascii_lowercase().into());
+        self.by_name.get(&key).map(|it| &**it)
+    }
+
+    /// Returns the entities of a kind, in the order of their names.
+    pub fn all(&self, kind: Kind) -> impl Iterator<Item = &Parsed> {
+        let from = self.by_name.range((kind, "".into())..);
+        from.take_while(move |(key, _)| key.0 == kind)
+            .map(|(_, it)| &**it)
+    }
+
+    /// Returns the entities to which a policy is attached: users, groups, and then roles.
+    pub fn holders<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a Entity> {
+        let all = self.by_name.values().map(|it| &it.entity);
+        all.filter(move |it| it.attached.contains(key))
+    }
+
+    /// Returns a policy of the account or a built-in one, as [`Entity::attached`] names it.
+    pub fn policy(&self, key: &str) -> Option<&ParsedManaged> {
+        let found = self.policies.get(key).or_else(|| BUILT_INS.get(key));
+        found.map(|it| &**it)
+    }
+}
+
+impl Parsed {
+    fn of(entity: Entity) -> Self {
+        let kind = entity.kind.word();
+        let member = MemberKind::parse(kind).map(|kind| Member {
+            kind,
+            name: entity.name.clone(),
+            path: entity.path.clone(),
+            id: entity.id.clone(),
+        });
+        let label = |name| format!("the policy {name} of the {kind} {}", entity.name);
+        let inline = entity.inline.iter();
+        let role = entity.role.as_ref();
+        Self {
+            member: member.map(Arc::new),
+            inline: inline
+                .map(|(name, text)| named(label(name), text))
+                .collect(),
+            trust: role.map(|it| Policy::stored(policy::Kind::Trust, &it.trust)),
+            entity,
+        }
+    }
+
+    fn key(&self) -> (Kind, Arc<str>) {
+        let name = self.entity.name.to_ascii_lowercase();
+        (self.entity.kind, name.into())
+    }
+}
+
+impl ParsedManaged {
+    fn of(managed: Managed) -> Self {
+        let text = managed
+            .versions
+            .get(&managed.default)
+            .map_or("", |it| &it.1);
+        Self {
+            default: named(format!("the policy {}", managed.name), text),
+            managed,
+        }
+    }
+}
+
+fn named(label: String, text: &str) -> Arc<NamedPolicy> {
+    let policy = Policy::stored(policy::Kind::Identity, text);
+    Arc::new(NamedPolicy { label, policy })
+}
+
+fn read<T: DeserializeOwned>(value: &Value) -> Option<T> {
+    serde_json::from_slice(&value.document).ok()
+}
+
+fn size(path: &str, value: &Value) -> usize {
+    path.len() + value.document.len() + value.secret.as_ref().map_or(0, Vec::len)
+}
+
+/// Returns the account whose limit a row counts for. Empty for those of the operator.
+fn payer(path: &str, value: &Value) -> String {
+    match rows::split(path).unwrap_or_default() {
+        (_, "key", _) => read::<UserKey>(value)
+            .map(|it| it.account)
+            .unwrap_or_default(),
+        (account, ..) => account.into(),
+    }
+}

@@ -1,0 +1,150 @@
+//! The access keys of users.
+//!
+//! `CreateAccessKey` also takes `KvfsAccessKeyId` and `KvfsSecretAccessKey`, so that an application
+//! can keep the key that it had in another store.
+
+use api::keys::NewAccessKey;
+use domain::id::hex;
+use subtle::ConstantTimeEq;
+
+use super::credentials::TEMPORARY;
+use super::directory::WithSecret;
+use super::parameters::invalid;
+use super::request::{Request, Rows, at_most, exists, members, missing, write_created};
+use super::rows::{self, Entity, UserKey};
+use crate::wire::error::{Code, Result, S3Error};
+use crate::wire::xml::XmlWriter;
+
+/// The most keys of a user.
+pub(super) const MAX_KEYS: usize = 10;
+
+/// Returns the keys of a user, in the order of their ids.
+pub(super) fn of<'a>(
+    request: &Request<'a>,
+    user: &Entity,
+) -> Vec<(&'a str, &'a WithSecret<UserKey>)> {
+    let all = request.directory.keys.iter();
+    let own = all.filter(|(_, it)| it.0.user == user.id && it.0.account == request.account_name());
+    let mut own: Vec<_> = own.map(|(id, key)| (&**id, &**key)).collect();
+    own.sort_by_key(|(id, _)| *id);
+    own
+}
+
+pub(super) fn create(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
+    if request.caller.session().is_some() {
+        let message = "Temporary credentials cannot create a permanent key.";
+        return Err(S3Error::new(Code::AccessDenied, message));
+    }
+    let user = user(request)?;
+    let (id, secret) = match request.parameters.get("KvfsAccessKeyId") {
+        Some(id) => (id.into(), given_secret(request, id)?),
+        None => (request.new_id("AKIA"), hex(&request.store.draw()[..20])),
+    };
+    let own = of(request, user);
+    let path = rows::path("", "key", &id);
+
+    // A file of `kvfs apply` can be applied again, also with another secret.
+    let known = own.iter().find(|(it, _)| *it == id).map(|(_, key)| key);
+    if known.is_none() {
+        if request.directory.has_row(&path) || request.store.access_key(&id).is_some() {
+            return Err(exists("access key", &id));
+        }
+        at_most(own.len() + 1, MAX_KEYS, "access keys for a user")?;
+    }
+    let key = known.map_or_else(
+        || UserKey {
+            account: request.account_name().into(),
+            user: user.id.clone(),
+            is_active: true,
+            created_ms: request.now_ms,
+        },
+        |(key, _)| key.clone(),
+    );
+    let old_secret = known.and_then(|(_, secret)| secret.as_ref());
+    let is_same = old_secret.is_some_and(|old| old.ct_eq(secret.as_bytes()).into());
+    xml.element("AccessKey", |xml| {
+        write(xml, user, &id, &key);
+        xml.text("SecretAccessKey", &secret);
+    });
+    if known.is_some() {
+        xml.text("KvfsChanged", !is_same);
+    }
+    if is_same {
+        return Ok(Vec::new());
+    }
+    Ok(vec![rows::row(path, &key, Some(secret.into_bytes()))])
+}
+
+pub(super) fn list(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
+    let user = user(request)?;
+    let keys = of(request, user).into_iter();
+    let page = request.page(xml, keys.map(|it| (it.0.to_string(), it)))?;
+    members(xml, "AccessKeyMetadata", page, |xml, (id, (key, _))| {
+        write(xml, user, id, key)
+    });
+    Ok(Vec::new())
+}
+
+pub(super) fn update(request: &Request<'_>, _: &mut XmlWriter) -> Rows {
+    let (path, (key, secret)) = named(request)?;
+    request.parameters.required("Status")?;
+    let status = request
+        .parameters
+        .choice("Status", &["Active", "Inactive"])?;
+    // Writing the row would lose a secret that an earlier cluster secret can still open.
+    if secret.is_none() {
+        let message = "The secret of this key cannot be opened. It can only be deleted.";
+        return Err(S3Error::new(Code::InvalidRequest, message));
+    }
+    let key = UserKey {
+        is_active: status == Some("Active"),
+        ..key.clone()
+    };
+    Ok(vec![rows::row(path, &key, secret.clone())])
+}
+
+pub(super) fn delete(request: &Request<'_>, _: &mut XmlWriter) -> Rows {
+    Ok(vec![rows::removal(named(request)?.0)])
+}
+
+/// Returns the user of the keys. Those of an account stay with the operator, who can then be sure
+/// that removing them locks the account out.
+fn user<'a>(request: &Request<'a>) -> Result<&'a Entity> {
+    let message =
+        "UserName is missing. The keys of the account itself are managed with `kvfs keys`.";
+    let user = request
+        .user_or_self()?
+        .ok_or_else(|| invalid(message.into()))?;
+    Ok(&user.entity)
+}
+
+fn named<'a>(request: &Request<'a>) -> Result<(String, &'a WithSecret<UserKey>)> {
+    let mut own = of(request, user(request)?).into_iter();
+    let id = request.parameters.required("AccessKeyId")?;
+    let (_, key) = own
+        .find(|(it, _)| *it == id)
+        .ok_or_else(|| missing("access key", id))?;
+    Ok((rows::path("", "key", id), key))
+}
+
+fn given_secret(request: &Request<'_>, id: &str) -> Result<String> {
+    let key = NewAccessKey {
+        id: id.into(),
+        secret: request.parameters.required("KvfsSecretAccessKey")?.into(),
+        user: request.account_name().into(),
+    };
+    if id.starts_with(TEMPORARY) {
+        return Err(invalid(format!(
+            "Only the ids of temporary keys begin with {TEMPORARY}."
+        )));
+    }
+    key.problem()
+        .map_or(Ok(key.secret), |problem| Err(invalid(problem)))
+}
+
+fn write(xml: &mut XmlWriter, user: &Entity, id: &str, key: &UserKey) {
+    xml.text("UserName", &user.name);
+    xml.text("AccessKeyId", id);
+    xml.text("Status", if key.is_active { "Active" } else { "Inactive" });
+    write_created(xml, key.created_ms);
+}

@@ -1,0 +1,290 @@
+//! Verifies the tokens of OIDC providers.
+//!
+//! A token is a JWT. It counts if one of its issuer's published keys has signed it, it is for a
+//! client id that the account has registered, and it is valid now. Only RSA, ECDSA and EdDSA are
+//! accepted: with an HMAC, the published key would be the secret.
+//!
+//! The keys are fetched when they are first needed, each hour, and for an unknown key id. That
+//! happens at most once a minute, because anybody can send a token. While a provider is down, its
+//! old keys stay valid.
+//!
+//! Source: OpenID Connect Core 1.0, section 3.1.3.7, and OpenID Connect Discovery 1.0.
+
+use std::collections::{BTreeMap, HashMap};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::Clock;
+use api::outside::Outside;
+use bytes::Bytes;
+use jsonwebtoken::jwk::Jwk;
+use jsonwebtoken::{AlgorithmFamily, DecodingKey, Validation};
+use parking_lot::Mutex;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value};
+
+use super::Directory;
+use super::parameters::shown;
+use super::rows::host_of;
+use crate::access::caller::WebIdentity;
+use crate::wire::error::{Code, Result, S3Error};
+
+/// How far the provider's clock may be ahead, in seconds.
+const MAX_SKEW_S: f64 = 60.0;
+
+/// The age at which keys are fetched again, so that a withdrawn one ends.
+const MAX_AGE: Duration = Duration::from_secs(3600);
+
+/// The shortest time between two requests for keys: with old ones, and without any.
+const PAUSE: Duration = Duration::from_secs(60);
+const FIRST_PAUSE: Duration = Duration::from_secs(2);
+
+/// The providers that a gateway has contacted.
+pub struct Providers {
+    outside: Arc<dyn Outside>,
+    pub(super) clock: Arc<dyn Clock>,
+    /// By the URL of the issuer. Requests for the same one wait for one fetch.
+    known: Mutex<HashMap<String, Arc<tokio::sync::Mutex<Known>>>>,
+}
+
+#[derive(Default)]
+struct Known {
+    /// What it has published, and when that was fetched.
+    published: Option<(Arc<Published>, Duration)>,
+    /// When it was last asked, and why that has failed.
+    asked: Option<(Duration, String)>,
+}
+
+/// What an issuer publishes.
+#[derive(Deserialize)]
+pub(super) struct Published {
+    issuer: String,
+    jwks_uri: String,
+    pub authorization_endpoint: Option<String>,
+    pub token_endpoint: Option<String>,
+    #[serde(skip)]
+    keys: Vec<(Option<String>, DecodingKey)>,
+}
+
+#[derive(Deserialize)]
+struct KeySet {
+    /// A set can contain kinds of keys that the library does not know.
+    keys: Vec<Value>,
+}
+
+impl Providers {
+    /// Creates a set that has contacted nobody.
+    pub fn new(outside: Arc<dyn Outside>, clock: Arc<dyn Clock>) -> Self {
+        let known = Mutex::default();
+        Self {
+            outside,
+            clock,
+            known,
+        }
+    }
+
+    /// Returns the holder of a token, if `account` accepts it.
+    pub async fn verify(
+        &self,
+        directory: &Directory,
+        account: &str,
+        token: &str,
+    ) -> Result<WebIdentity> {
+        // Files with tokens often end with a line break.
+        let token = token.trim();
+        let not_signed = |_| refused("it is not a signed JWT");
+        let header = jsonwebtoken::decode_header(token).map_err(not_signed)?;
+        let unverified: Map<String, Value> =
+            jsonwebtoken::dangerous::insecure_decode_claims(token).map_err(not_signed)?;
+        let url = unverified
+            .get("iss")
+            .and_then(Value::as_str)
+            .unwrap_or_default();
+        let host = host_of(url);
+        let issuer = directory.issuers.get(host).map(|(issuer, _)| issuer);
+        let issuer = issuer.filter(|issuer| is_same_url(&issuer.url, url));
+        let provider = directory.account(account).providers.get(host);
+        let (issuer, provider) = issuer.zip(provider).ok_or_else(|| {
+            refused(&format!(
+                "its issuer {} is unknown; `kvfs oidc add` adds one",
+                shown(url)
+            ))
+        })?;
+
+        let published = self.published(&issuer.url, header.kid.as_deref()).await;
+        let published = published.map_err(|why| S3Error::new(Code::IDPCommunicationError, why))?;
+        // Times and audiences are checked below, with the gateway's clock.
+        let mut signature_only = Validation::new(header.alg);
+        signature_only.required_spec_claims.clear();
+        signature_only.validate_exp = false;
+        signature_only.validate_aud = false;
+        let mut keys = published.keys.iter();
+        let verified = keys.find_map(|(id, key)| {
+            let fits = header.kid.is_none() || *id == header.kid;
+            let decode = || jsonwebtoken::decode::<Map<String, Value>>(token, key, &signature_only);
+            fits.then(decode)?.ok()
+        });
+        let claims = verified
+            .ok_or_else(|| refused("no key of its issuer has signed it"))?
+            .claims;
+        check_times(&claims, self.clock.wall_ms())?;
+
+        let mut claims = texts_of(claims);
+        let audiences = claims.entry("aud".into()).or_default();
+        audiences.retain(|audience| provider.client_ids.contains(audience));
+        if audiences.is_empty() {
+            return Err(refused("its audience is no client id of the provider"));
+        }
+        if claims.get("sub").is_none_or(|it| it.concat().is_empty()) {
+            return Err(refused("it has no subject"));
+        }
+        Ok(WebIdentity {
+            account: account.into(),
+            host: host.into(),
+            claims,
+        })
+    }
+
+    /// Returns what an issuer has published. Asks it again if `key_id` is unknown.
+    pub(super) async fn published(
+        &self,
+        url: &str,
+        key_id: Option<&str>,
+    ) -> std::result::Result<Arc<Published>, String> {
+        let known = self.known.lock().entry(url.into()).or_default().clone();
+        let mut known = known.lock().await;
+        let age = |since: Duration| self.clock.monotonic().saturating_sub(since);
+        let is_good = known.published.as_ref().is_some_and(|(published, at)| {
+            let has_key = |wanted| {
+                published
+                    .keys
+                    .iter()
+                    .any(|(id, _)| id.as_deref() == Some(wanted))
+            };
+            age(*at) < MAX_AGE && key_id.is_none_or(has_key)
+        });
+        let pause = if known.published.is_some() {
+            PAUSE
+        } else {
+            FIRST_PAUSE
+        };
+        if !is_good && known.asked.as_ref().is_none_or(|(at, _)| age(*at) >= pause) {
+            // A client that hangs up must not lift the pause.
+            known.asked = Some((self.clock.monotonic(), "the provider is being asked".into()));
+            match self.fetch(url).await {
+                Ok(published) => {
+                    known.published = Some((Arc::new(published), self.clock.monotonic()))
+                }
+                Err(why) => {
+                    tracing::warn!(url, why, "failed to fetch the keys of an OIDC provider");
+                    known.asked = Some((self.clock.monotonic(), why));
+                }
+            }
+        }
+        let published = known.published.as_ref().map(|(it, _)| it.clone());
+        published.ok_or_else(|| known.asked.clone().unwrap_or_default().1)
+    }
+
+    /// Asks an issuer for its description and its keys.
+    pub(super) async fn fetch(&self, url: &str) -> std::result::Result<Published, String> {
+        let get = |url: &str| http::Request::get(url).body(Bytes::new());
+        let described = format!(
+            "{}/.well-known/openid-configuration",
+            url.trim_end_matches('/')
+        );
+        let mut published: Published = self.ask(url, get(&described)).await?;
+        if !is_same_url(&published.issuer, url) {
+            return Err(format!(
+                "{url} calls itself {}; use that URL",
+                shown(&published.issuer)
+            ));
+        }
+
+        let set: KeySet = self.ask(url, get(&published.jwks_uri)).await?;
+        let keys = set.keys.into_iter().filter(|key| key["use"] != "enc");
+        let keys = keys.filter_map(|key| {
+            let key: Jwk = serde_json::from_value(key).ok()?;
+            Some((key.common.key_id.clone(), DecodingKey::from_jwk(&key).ok()?))
+        });
+        published.keys = keys
+            .filter(|(_, key)| key.family() != AlgorithmFamily::Hmac)
+            .collect();
+        if published.keys.is_empty() {
+            return Err(format!("{url} publishes no key for RSA, ECDSA or EdDSA"));
+        }
+        Ok(published)
+    }
+
+    /// Sends a request to an address of an issuer. Returns the JSON of its response.
+    pub(super) async fn ask<T: DeserializeOwned>(
+        &self,
+        issuer: &str,
+        request: http::Result<http::Request<Bytes>>,
+    ) -> std::result::Result<T, String> {
+        let request =
+            request.map_err(|error| format!("{issuer} has an invalid address: {error}"))?;
+        let url = request.uri().to_string();
+        let is_local = is_loopback(&url) && is_loopback(issuer);
+        if !url.starts_with("https://") && !is_local {
+            return Err(format!(
+                "{url} needs https, because it is not on this machine"
+            ));
+        }
+        let response = self.outside.send(request).await;
+        let response = response.map_err(|why| format!("no response from {url}: {why}"))?;
+        if !response.status().is_success() {
+            let said: Value = serde_json::from_slice(response.body()).unwrap_or_default();
+            let said = said["error"].as_str().map(shown).unwrap_or_default();
+            return Err(format!("{url} responds with {} {said}", response.status()));
+        }
+        let parsed = serde_json::from_slice(response.body());
+        parsed.map_err(|error| format!("the response of {url} is invalid: {error}"))
+    }
+}
+
+fn check_times(claims: &Map<String, Value>, now_ms: u64) -> Result<()> {
+    let now = now_ms as f64 / 1000.0;
+    let end = claims.get("exp").and_then(Value::as_f64);
+    if now >= end.ok_or_else(|| refused("it has no expiry"))? {
+        return Err(Code::ExpiredTokenException.into());
+    }
+    match claims.get("nbf").map(Value::as_f64) {
+        Some(start) if start.is_none_or(|start| start > now + MAX_SKEW_S) => {
+            Err(refused("it is not valid yet"))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Returns the claims whose values are texts, numbers, truth values, or lists of these.
+fn texts_of(claims: Map<String, Value>) -> BTreeMap<String, Vec<String>> {
+    let text = |value: Value| match value {
+        Value::String(text) => Some(text),
+        Value::Bool(_) | Value::Number(_) => Some(value.to_string()),
+        _ => None,
+    };
+    let all = claims.into_iter().map(|(name, value)| match value {
+        Value::Array(values) => (name, values.into_iter().filter_map(text).collect()),
+        value => (name, Vec::from_iter(text(value))),
+    });
+    all.filter(|(_, values)| !values.is_empty()).collect()
+}
+
+fn is_same_url(one: &str, other: &str) -> bool {
+    one.trim_end_matches('/') == other.trim_end_matches('/')
+}
+
+fn is_loopback(url: &str) -> bool {
+    let uri = url.parse::<http::Uri>().unwrap_or_default();
+    let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
+    host == "localhost" || host.parse().is_ok_and(|it: IpAddr| it.is_loopback())
+}
+
+fn refused(why: &str) -> S3Error {
+    S3Error::new(
+        Code::InvalidIdentityToken,
+        format!("The token is refused: {why}."),
+    )
+}

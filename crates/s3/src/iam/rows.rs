@@ -1,0 +1,169 @@
+//! The rows of identities in the configuration: their paths and their JSON documents.
+//!
+//! | Path | Document | Secret |
+//! |---|---|---|
+//! | `iam/ACCOUNT/entity/ID` | [`Entity`] | |
+//! | `iam/ACCOUNT/policy/NAME` | [`Managed`] | |
+//! | `iam/ACCOUNT/provider/HOST` | [`Provider`] | |
+//! | `iam//key/ID` | [`UserKey`] | the secret access key |
+//! | `iam//issuer/HOST` | [`Issuer`](api::sign_on::Issuer) | that of the console's client |
+//! | `iam//token/key` | `{}` | the key of session tokens |
+//!
+//! Keys, tokens and memberships refer to ids. So a name that is used again inherits nothing. A
+//! document with an unknown field is unreadable, because that field might limit a right.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use domain::config::{IDENTITIES, Value};
+use serde::{Deserialize, Serialize};
+
+/// A path and its new content. An empty document removes the row.
+pub type Row = (String, Value);
+
+/// Keys and values.
+pub type Tags = BTreeMap<String, String>;
+
+/// What an entity is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the names are those of IAM")]
+pub enum Kind {
+    User,
+    Group,
+    Role,
+}
+
+/// A user, group or role.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[expect(missing_docs, reason = "the other names are those of IAM")]
+pub struct Entity {
+    pub kind: Kind,
+    pub id: String,
+    pub name: String,
+    pub path: String,
+    pub created_ms: u64,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub tags: Tags,
+    /// Names and texts of its own policies.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub inline: BTreeMap<String, String>,
+    /// Names of managed policies in lower case. Built-in ones begin with `aws/`.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub attached: BTreeSet<String>,
+    /// Ids of a user's groups.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub groups: BTreeSet<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub role: Option<RoleSettings>,
+    /// How often its temporary credentials were revoked. A count needs no clock.
+    pub revocations: u32,
+}
+
+/// What only a role has.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RoleSettings {
+    /// The text of its trust policy.
+    pub trust: String,
+    /// A text for people.
+    pub description: String,
+    /// The longest validity of its credentials, in seconds.
+    pub max_session_s: u64,
+}
+
+/// A policy that can be attached to many entities.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[expect(missing_docs, reason = "the other names are those of IAM")]
+pub struct Managed {
+    pub id: String,
+    pub name: String,
+    pub path: String,
+    pub description: String,
+    pub created_ms: u64,
+    pub tags: Tags,
+    /// Wall clock at the creation and text of each version, by its number.
+    pub versions: BTreeMap<u32, (u64, String)>,
+    /// The number of the version that applies.
+    pub default: u32,
+    /// The highest number that was ever used.
+    pub last: u32,
+}
+
+/// An OIDC provider whose tokens an account accepts.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[expect(missing_docs, reason = "the other names are those of IAM")]
+pub struct Provider {
+    pub url: String,
+    /// The audiences of which a token must have one.
+    pub client_ids: Vec<String>,
+    /// Only stored. Certificates are checked against authorities, as AWS does by now.
+    pub thumbprints: Vec<String>,
+    pub created_ms: u64,
+    pub tags: Tags,
+}
+
+/// An access key of a user.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct UserKey {
+    /// The name of the account.
+    pub account: String,
+    /// The id of the user.
+    pub user: String,
+    /// Whether requests can be signed with it.
+    pub is_active: bool,
+    /// Wall clock at its creation, in milliseconds.
+    pub created_ms: u64,
+}
+
+impl Kind {
+    /// Returns its name in an ARN.
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::User => "user",
+            Self::Group => "group",
+            Self::Role => "role",
+        }
+    }
+
+    /// Returns its name in parameters and elements.
+    pub fn title(self) -> &'static str {
+        match self {
+            Self::User => "User",
+            Self::Group => "Group",
+            Self::Role => "Role",
+        }
+    }
+}
+
+/// Returns the path of a row. Without an account, it belongs to the whole store.
+pub fn path(account: &str, table: &str, name: &str) -> String {
+    format!("{IDENTITIES}{account}/{table}/{name}")
+}
+
+/// The reverse of [`path`].
+pub fn split(path: &str) -> Option<(&str, &str, &str)> {
+    let (account, rest) = path.strip_prefix(IDENTITIES)?.split_once('/')?;
+    let (table, name) = rest.split_once('/')?;
+    Some((account, table, name))
+}
+
+/// Returns a row with a document.
+pub fn row(path: String, document: &impl Serialize, secret: Option<Vec<u8>>) -> Row {
+    let document = serde_json::to_vec(document).expect("its maps have simple keys");
+    (path, Value { document, secret })
+}
+
+/// Returns the row that removes a path.
+pub fn removal(path: String) -> Row {
+    let (document, secret) = (Vec::new(), None);
+    (path, Value { document, secret })
+}
+
+/// Returns the URL of an OIDC issuer without its scheme and its last slash.
+pub fn host_of(url: &str) -> &str {
+    let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
+    rest.trim_end_matches('/')
+}

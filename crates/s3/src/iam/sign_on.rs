@@ -1,0 +1,187 @@
+//! Single sign-on to the console: the authorization code flow with PKCE (RFC 7636).
+//!
+//! The page draws a state, a nonce and a verifier, and keeps them in its tab. It sends the person
+//! to the provider, who sends them back with a code. The gateway exchanges the code for an ID
+//! token, and issues temporary credentials for each role that trusts this token. So no gateway has
+//! to remember anything, and there is no cookie.
+//!
+//! Only roles of the account `admin` are offered. Any other account could put a role of its own
+//! into everybody's list.
+
+use std::sync::Arc;
+
+use api::sign_on::{Attempt, Issuer, RoleSession, SignOn};
+use async_trait::async_trait;
+use base64::Engine;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use serde::Deserialize;
+use sha2::{Digest, Sha256};
+
+use super::directory::{ADMIN, WithSecret};
+use super::oidc::Providers;
+use super::rows::{Kind, host_of};
+use super::sts::{self, ASSUME_WITH_TOKEN};
+use super::{Identities, change, credentials};
+use crate::access::{Caller, time_value};
+use crate::wire::query::encode;
+
+/// The most roles that a person is offered.
+const MAX_ROLES: usize = 50;
+
+/// The identities of a store, as the console needs them.
+pub struct ConsoleSignOn {
+    /// The identities.
+    pub store: Arc<dyn Identities>,
+    /// The providers.
+    pub providers: Arc<Providers>,
+}
+
+#[derive(Deserialize)]
+struct Tokens {
+    id_token: String,
+}
+
+impl ConsoleSignOn {
+    /// Returns the issuer of an attempt, and the id of the console's client there.
+    async fn issuer(&self, attempt: &Attempt) -> Result<(WithSecret<Issuer>, String), String> {
+        let directory = self
+            .store
+            .fresh_directory()
+            .await
+            .map_err(|it| it.message)?;
+        let issuer = directory.issuers.get(host_of(&attempt.issuer));
+        let found = issuer.and_then(|it| Some((it.clone(), it.0.client_id.clone()?)));
+        found.ok_or_else(|| "this provider is not set up for the console".into())
+    }
+
+    /// Returns the ID token for a code, and the client id that it must be for.
+    async fn exchange(&self, attempt: &Attempt, code: &str) -> Result<(String, String), String> {
+        let ((issuer, secret), client_id) = self.issuer(attempt).await?;
+        let published = self.providers.published(&issuer.url, None).await?;
+        let endpoint = published.token_endpoint.as_deref().unwrap_or_default();
+        let mut request = http::Request::post(endpoint);
+        request = request.header("content-type", "application/x-www-form-urlencoded");
+        if let Some(secret) = secret {
+            let pair = format!("{}:{}", encode(client_id.as_bytes()), encode(&secret));
+            request = request.header("authorization", format!("Basic {}", STANDARD.encode(pair)));
+        }
+        let form = form(&[
+            ("grant_type", "authorization_code"),
+            ("code", code),
+            ("redirect_uri", &attempt.redirect_uri),
+            ("client_id", &client_id),
+            ("code_verifier", &attempt.verifier),
+        ]);
+        let tokens: Tokens = self
+            .providers
+            .ask(&issuer.url, request.body(form.into()))
+            .await?;
+        Ok((tokens.id_token, client_id))
+    }
+}
+
+#[async_trait]
+impl SignOn for ConsoleSignOn {
+    fn secret_of(&self, id: &str, token: Option<&str>) -> Option<Vec<u8>> {
+        let found = credentials::identify(&*self.store, id, token, self.providers.clock.wall_ms());
+        Some(found.ok()?.secret)
+    }
+
+    fn issuers(&self) -> Vec<String> {
+        let directory = self.store.directory();
+        let all = directory.issuers.values().map(|(issuer, _)| issuer);
+        all.filter(|it| it.client_id.is_some())
+            .map(|it| it.url.clone())
+            .collect()
+    }
+
+    async fn begin(&self, attempt: &Attempt) -> Result<String, String> {
+        let ((issuer, _), client_id) = self.issuer(attempt).await?;
+        let published = self.providers.published(&issuer.url, None).await?;
+        let page = published
+            .authorization_endpoint
+            .as_deref()
+            .unwrap_or_default();
+        // The browser opens it in the console's tab, where a `javascript:` URL would run.
+        if !page.starts_with("https://") && !page.starts_with("http://") {
+            return Err(format!(
+                "{} has no page on which people sign in",
+                issuer.url
+            ));
+        }
+        let scopes = format!("openid {}", issuer.scopes);
+        let query = form(&[
+            ("response_type", "code"),
+            ("client_id", &client_id),
+            ("redirect_uri", &attempt.redirect_uri),
+            ("scope", scopes.trim()),
+            ("state", &attempt.state),
+            ("nonce", &attempt.nonce),
+            (
+                "code_challenge",
+                &URL_SAFE_NO_PAD.encode(Sha256::digest(&attempt.verifier)),
+            ),
+            ("code_challenge_method", "S256"),
+        ]);
+        let mark = if page.contains('?') { '&' } else { '?' };
+        Ok(format!("{page}{mark}{query}"))
+    }
+
+    async fn finish(&self, attempt: &Attempt, code: &str) -> Result<Vec<RoleSession>, String> {
+        let (token, client_id) = self.exchange(attempt, code).await?;
+        let verified = self
+            .providers
+            .verify(&self.store.directory(), ADMIN, &token)
+            .await;
+        let person = Arc::new(verified.map_err(|it| it.message)?);
+        let has = |name: &str, value| person.claims.get(name).is_some_and(|it| it.contains(value));
+        if !has("nonce", &attempt.nonce)
+            || !has("aud", &client_id)
+            || person.host != host_of(&attempt.issuer)
+        {
+            return Err("the provider's token belongs to another attempt to sign in".into());
+        }
+
+        let (caller, now_ms) = (
+            Caller::Token(person.clone()),
+            self.providers.clock.wall_ms(),
+        );
+        let sessions = change(&*self.store, |directory| {
+            let (mut directory, mut rows, mut sessions) =
+                (directory.clone(), Vec::new(), Vec::new());
+            let account = directory.account(ADMIN).clone();
+            let values = |key: &str, _| time_value(key, now_ms);
+            let trusts =
+                |role: &&_| sts::trust(role, ADMIN, &caller, ASSUME_WITH_TOKEN, &values).is_some();
+            for role in account.all(Kind::Role).filter(trusts).take(MAX_ROLES) {
+                let role = &role.entity;
+                let mut grant = sts::web_grant(&person)?;
+                grant.role = Some((role.id.clone(), role.revocations));
+                grant.expires_s =
+                    now_ms / 1000 + role.role.as_ref().map_or(0, |it| it.max_session_s);
+                let issued = sts::issue(&*self.store, &directory, &mut grant, "")?;
+                // The first token of a store draws the key that the others use too.
+                if let Some((_, value)) = issued.rows.first() {
+                    directory.token_key = value.secret.clone();
+                }
+                rows.extend(issued.rows);
+                sessions.push(RoleSession {
+                    role: role.name.clone(),
+                    person: grant.name,
+                    id: grant.id,
+                    secret: issued.secret,
+                    token: issued.token,
+                });
+            }
+            Ok((rows, sessions))
+        });
+        sessions.await.map_err(|error| error.message.into())
+    }
+}
+
+fn form(pairs: &[(&str, &str)]) -> String {
+    let pairs = pairs
+        .iter()
+        .map(|(name, value)| format!("{name}={}", encode(value.as_bytes())));
+    pairs.collect::<Vec<_>>().join("&")
+}

@@ -1,0 +1,88 @@
+//! `SimulatePrincipalPolicy`: how a request of a user or role would be decided, and why.
+//!
+//! It uses the same code as real requests, with the present policy of the bucket. An object is
+//! taken to be private and without tags. Conditions see the values in `ContextEntries`, and
+//! otherwise those of this request.
+
+use super::parameters::{Parameters, invalid, shown};
+use super::request::{Request, Rows, at_most, members};
+use crate::access::AccessRequest;
+use crate::access::policy::s3_action;
+use crate::wire::error::Result;
+use crate::wire::xml::XmlWriter;
+
+/// The most pairs of an action and a resource.
+const MAX_RESULTS: usize = 100;
+
+pub(super) fn simulate(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
+    let parameters = request.parameters;
+    let caller = request
+        .directory
+        .caller(request.account_name(), request.source()?, None);
+    let actions = parameters.list("ActionNames", "").into_iter().map(action);
+    let actions = actions.collect::<Result<Vec<_>>>()?;
+    let mut resources = parameters.list("ResourceArns", "");
+    if resources.is_empty() {
+        resources.push("*");
+    }
+    at_most(
+        actions.len() * resources.len(),
+        MAX_RESULTS,
+        "pairs of action and resource",
+    )?;
+
+    let context = context(parameters);
+    let values =
+        |key: &str, any_case| match context.iter().find(|it| it.0.eq_ignore_ascii_case(key)) {
+            Some((_, values)) => Some(values.iter().map(|it| it.to_string()).collect()),
+            None => (request.values)(key, any_case),
+        };
+    let pairs = actions
+        .iter()
+        .flat_map(|action| resources.iter().map(move |it| (*action, *it)));
+    xml.text("IsTruncated", false);
+    members(
+        xml,
+        "EvaluationResults",
+        pairs,
+        |xml, (action, resource)| {
+            let (decision, reason) = (request.explain)(&AccessRequest {
+                caller: &caller,
+                action,
+                resource,
+                grant: None,
+                values: &values,
+            });
+            xml.text("EvalActionName", action);
+            xml.text("EvalResourceName", resource);
+            xml.text("EvalDecision", decision);
+            xml.text("KvfsReason", reason);
+        },
+    );
+    Ok(Vec::new())
+}
+
+/// Returns the usual spelling of an action. A mistake must not look like a refusal.
+fn action(text: &str) -> Result<&str> {
+    if text.to_ascii_lowercase().starts_with("iam:") {
+        return Ok(text);
+    }
+    let message = || {
+        format!(
+            "There is no action {}; expected one such as s3:GetObject.",
+            shown(text)
+        )
+    };
+    s3_action(text).ok_or_else(|| invalid(message()))
+}
+
+fn context(parameters: &Parameters) -> Vec<(&str, Vec<&str>)> {
+    // Each operator parses the values itself, so their types are not needed.
+    parameters.list("ContextEntries", ".ContextKeyType");
+    let names = parameters
+        .list("ContextEntries", ".ContextKeyName")
+        .into_iter();
+    let values =
+        |nth| parameters.list(&format!("ContextEntries.member.{nth}.ContextKeyValues"), "");
+    names.zip((1..).map(values)).collect()
+}

@@ -1,0 +1,287 @@
+//! The actions of STS, which issue temporary credentials.
+
+use domain::timestamp::rfc3339;
+
+use super::credentials::{self, Grant, TEMPORARY};
+use super::directory::Parsed;
+use super::parameters::{invalid, is_in_names};
+use super::request::{Request, Rows};
+use super::rows::{self, Kind, Row};
+use super::{Directory, Identities};
+use crate::access::caller::{Arn, OwnRight, WebIdentity, account_number};
+use crate::access::policy::{self, Decision, Meant, Policy, SESSION_CLAIMS};
+use crate::access::{AccessRequest, Caller, Values};
+use crate::wire::error::{Code, Result, S3Error};
+use crate::wire::xml::XmlWriter;
+
+/// The validity of temporary credentials in seconds: the least, the default and the most.
+const MIN_SECONDS: u64 = 15 * 60;
+pub(super) const DEFAULT_SECONDS: u64 = 3600;
+pub(super) const MAX_SECONDS: u64 = 12 * 3600;
+
+/// The longest session policy, in bytes. Each request carries it in a header.
+const MAX_POLICY_BYTES: usize = 4 << 10;
+
+/// The longest claim that credentials keep, in bytes. OIDC has this limit for `sub`.
+const MAX_CLAIM_BYTES: usize = 255;
+
+const ASSUME: &str = "sts:AssumeRole";
+pub(super) const ASSUME_WITH_TOKEN: &str = "sts:AssumeRoleWithWebIdentity";
+
+/// Temporary credentials.
+pub(super) struct Issued {
+    pub secret: String,
+    pub token: String,
+    /// The row with the key of all tokens, if this is the first one.
+    pub rows: Vec<Row>,
+}
+
+pub(super) fn caller_identity(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
+    allow_for_self(request, "sts:GetCallerIdentity")?;
+    let number = account_number(request.account_name());
+    match request
+        .caller
+        .principal()
+        .filter(|it| it.starts_with("assumed-role/"))
+    {
+        Some(session) => xml.text("Arn", format_args!("arn:aws:sts::{number}:{session}")),
+        None => xml.text("Arn", request.caller.arn_in(&number)),
+    }
+    xml.text("UserId", request.caller.id().unwrap_or_default());
+    xml.text("Account", number);
+    Ok(Vec::new())
+}
+
+pub(super) fn session_token(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
+    allow_for_self(request, "sts:GetSessionToken")?;
+    respond(request, xml, signed_grant(request)?, None)
+}
+
+pub(super) fn assume_role(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
+    let mut grant = signed_grant(request)?;
+    let external_id = request.parameters.get("ExternalId");
+    let arn = request.parameters.get("RoleArn").and_then(Arn::parse);
+    let named = arn.and_then(|arn| match arn.account {
+        "" => Some((arn, request.account_name().to_string())),
+        account => Some((arn, request.store.account(account)?)),
+    });
+    // Clients for MinIO send no role or a dummy, and get the caller's own rights. A name of a role
+    // that the caller's account has is no dummy, even if the account in the ARN is wrong.
+    let is_own = |arn: Arn<'_>| request.account().named(Kind::Role, arn.name()).is_some();
+    let Some((arn, account)) = named else {
+        if arn.is_some_and(is_own) {
+            return Err(request.denied(ASSUME));
+        }
+        allow_for_self(request, ASSUME)?;
+        request.parameters.raw("RoleSessionName");
+        return respond(request, xml, grant, None);
+    };
+
+    let role = role_in(request, &account, arn).ok_or_else(|| request.denied(ASSUME))?;
+    grant.name = request.parameters.name("RoleSessionName", 64)?.into();
+    let values = |key: &str, any_case| match key {
+        "sts:externalid" => Some(vec![external_id?.to_string()]),
+        "sts:rolesessionname" => Some(vec![grant.name.clone()]),
+        _ => (request.values)(key, any_case),
+    };
+    let own = request.own_right(ASSUME, &arn_of(&account, role));
+    let is_allowed = match trust(role, &account, request.caller, ASSUME, &values) {
+        None => false,
+        Some(Meant::ByName) => !matches!(own, OwnRight::Denied(_)),
+        Some(Meant::AsAccount | Meant::AsAnybody) => own.is_given(),
+    };
+    if !is_allowed {
+        return Err(request.denied(ASSUME));
+    }
+    grant.account = account;
+    respond(request, xml, grant, Some(role))
+}
+
+/// The caller is the holder of a token that was verified for the account in `RoleArn`.
+pub(super) fn assume_with_token(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
+    let denied = || {
+        let message = "The role does not exist, or its trust policy does not accept this token.";
+        S3Error::new(Code::AccessDenied, message)
+    };
+    let Caller::Token(token) = request.caller else {
+        return Err(denied());
+    };
+    let arn = Arn::parse(request.parameters.required("RoleArn")?);
+    let role = arn
+        .and_then(|arn| role_in(request, &token.account, arn))
+        .ok_or_else(denied)?;
+    let mut grant = web_grant(token)?;
+    if request.parameters.get("RoleSessionName").is_some() {
+        grant.name = request.parameters.name("RoleSessionName", 64)?.into();
+    }
+    let values = |key: &str, any_case| match key {
+        "sts:rolesessionname" => Some(vec![grant.name.clone()]),
+        _ => (request.values)(key, any_case),
+    };
+    trust(
+        role,
+        &token.account,
+        request.caller,
+        ASSUME_WITH_TOKEN,
+        &values,
+    )
+    .ok_or_else(denied)?;
+
+    xml.text("Provider", &token.host);
+    if let Some(subject) = grant.claims.get("sub") {
+        xml.text("SubjectFromWebIdentityToken", subject);
+    }
+    respond(request, xml, grant, Some(role))
+}
+
+/// Returns how the trust policy of a role allows an action to a caller, if it does.
+pub(super) fn trust(
+    role: &Parsed,
+    account: &str,
+    caller: &Caller,
+    action: &str,
+    values: Values<'_>,
+) -> Option<Meant> {
+    let access = AccessRequest {
+        caller,
+        action,
+        resource: "",
+        grant: None,
+        values,
+    };
+    match role.trust.as_ref()?.judge(&access, account) {
+        Decision::Allow(_, meant) => Some(meant),
+        Decision::Deny(_) | Decision::Silent => None,
+    }
+}
+
+/// Returns the beginning of a grant for the holder of an OIDC token.
+pub(super) fn web_grant(token: &WebIdentity) -> Result<Grant> {
+    let mut grant = Grant {
+        account: token.account.clone(),
+        provider: Some(token.host.clone()),
+        ..Grant::default()
+    };
+    // The last of these is the best name for people.
+    for name in SESSION_CLAIMS {
+        let Some(value) = token.claims.get(name).and_then(|values| values.first()) else {
+            continue;
+        };
+        if value.len() > MAX_CLAIM_BYTES {
+            let message = format!("The claim {name} is longer than {MAX_CLAIM_BYTES} bytes.");
+            return Err(S3Error::new(Code::InvalidIdentityToken, message));
+        }
+        let allowed = value
+            .chars()
+            .map(|it| if is_in_names(it) { it } else { '-' });
+        grant.name = allowed.take(64).collect();
+        grant.claims.insert(name.into(), value.clone());
+    }
+    Ok(grant)
+}
+
+/// Gives a grant its id, and returns its credentials.
+pub(super) fn issue(
+    store: &dyn Identities,
+    directory: &Directory,
+    grant: &mut Grant,
+    policy: &str,
+) -> Result<Issued> {
+    let id = domain::id::hex(&store.draw()[..8]).to_ascii_uppercase();
+    grant.id = format!("{TEMPORARY}{id}");
+    let mut rows = Vec::new();
+    let key = directory.token_key.clone().unwrap_or_else(|| {
+        let key = store.draw().to_vec();
+        let path = rows::path("", "token", "key");
+        rows.push(rows::row(path, &serde_json::json!({}), Some(key.clone())));
+        key
+    });
+    let issued = credentials::issue(store, directory, &key, grant, policy);
+    let (secret, token) = issued.ok_or(Code::InvalidAccessKeyId)?;
+    Ok(Issued {
+        secret,
+        token,
+        rows,
+    })
+}
+
+/// Actions about the caller itself add no right, so they need no statement that allows them. But a
+/// user without any policy can do nothing at all.
+fn allow_for_self(request: &Request<'_>, action: &str) -> Result<()> {
+    let is_denied = matches!(request.own_right(action, "*"), OwnRight::Denied(_));
+    if is_denied || request.caller.has_no_policies() || request.caller.account().is_none() {
+        return Err(request.denied(action));
+    }
+    Ok(())
+}
+
+/// Returns the beginning of a grant for the key that has signed the request.
+fn signed_grant(request: &Request<'_>) -> Result<Grant> {
+    if request.caller.session().is_some() {
+        let message = "Temporary credentials cannot request new ones. Use a permanent key.";
+        return Err(S3Error::new(Code::AccessDenied, message));
+    }
+    Ok(Grant {
+        account: request.account_name().into(),
+        signer: Some(request.key_id.ok_or(Code::AccessDenied)?.into()),
+        ..Grant::default()
+    })
+}
+
+fn role_in<'a>(request: &Request<'a>, account: &str, arn: Arn<'_>) -> Option<&'a Parsed> {
+    let role = request
+        .directory
+        .account(account)
+        .named(Kind::Role, arn.name());
+    role.filter(|_| arn.kind == "role")
+}
+
+fn arn_of(account: &str, role: &Parsed) -> String {
+    let (number, role) = (account_number(account), &role.entity);
+    format!("arn:aws:iam::{number}:role{}{}", role.path, role.name)
+}
+
+fn respond(
+    request: &Request<'_>,
+    xml: &mut XmlWriter,
+    mut grant: Grant,
+    role: Option<&Parsed>,
+) -> Rows {
+    let role = role.map(|it| &it.entity);
+    let most = role
+        .and_then(|it| it.role.as_ref())
+        .map_or(MAX_SECONDS, |it| it.max_session_s);
+    let seconds = request
+        .parameters
+        .number("DurationSeconds", MIN_SECONDS..=most)?;
+    grant.expires_s = request.now_ms / 1000 + seconds.unwrap_or(DEFAULT_SECONDS);
+    grant.role = role.map(|it| (it.id.clone(), it.revocations));
+    let policy = request.parameters.get("Policy").unwrap_or_default();
+    if policy.len() > MAX_POLICY_BYTES {
+        return Err(invalid(format!(
+            "Policy is longer than {MAX_POLICY_BYTES} bytes."
+        )));
+    }
+    if !policy.is_empty() {
+        Policy::of_kind(policy::Kind::Identity, policy)?;
+    }
+
+    let issued = issue(request.store, request.directory, &mut grant, policy)?;
+    xml.element("Credentials", |xml| {
+        xml.text("AccessKeyId", &grant.id);
+        xml.text("SecretAccessKey", &issued.secret);
+        xml.text("SessionToken", &issued.token);
+        xml.text("Expiration", rfc3339(grant.expires_s * 1000));
+    });
+    if let Some(role) = role {
+        let (number, session) = (account_number(&grant.account), &grant.name);
+        xml.element("AssumedRoleUser", |xml| {
+            xml.text("AssumedRoleId", format_args!("{}:{session}", role.id));
+            xml.text(
+                "Arn",
+                format_args!("arn:aws:sts::{number}:assumed-role/{}/{session}", role.name),
+            );
+        });
+    }
+    Ok(issued.rows)
+}

@@ -45,6 +45,11 @@ const FURTHER_TESTS: u32 = 39;
 const ENCRYPTION: &str = "(encryption or sse_s3 or bucket_encryption) and not lifecycle_transition";
 const ENCRYPTION_TESTS: u32 = 146;
 
+/// The tests of users, groups and roles within accounts, in `test_iam.py`.
+const IAM_TESTS: u32 = 61;
+
+const OWN_KEYS: &str = "an account creates a key for itself; here, only the operator can";
+const USER_IN_ACL: &str = "an ACL names a user by its id; here, ACLs name accounts";
 const TENANTS: &str = "needs tenants, which only Ceph has";
 const NOT_SENT: &str = "botocore replaces the header that the test changes; fails on Ceph too";
 const OTHER_KEY: &str = "expects that a part can name another key, which is ignored";
@@ -52,7 +57,13 @@ const MISSING: &str = "expects 204 for If-Match on a missing object; AWS gives 4
 
 /// The tests that cannot pass, and why. Any other failure fails the section.
 #[rustfmt::skip]
-const EXPECTED_FAILURES: [(&str, &str); 16] = [
+const EXPECTED_FAILURES: [(&str, &str); 22] = [
+    ("test_account_current_user_access_key_create", OWN_KEYS),
+    ("test_account_current_user_access_key_update", OWN_KEYS),
+    ("test_account_current_user_access_key_delete", OWN_KEYS),
+    ("test_cross_account_bucket_acl_user_policy_grant_user_id", USER_IN_ACL),
+    ("test_cross_account_user_policy_bucket_acl_grant_user_id", USER_IN_ACL),
+    ("test_account_role_policy_allow_create_bucket", "expects the account's number as an owner's id"),
     ("test_bucket_policy_different_tenant", TENANTS),
     ("test_bucket_policy_tenanted_bucket", TENANTS),
     ("test_get_object_torrent", "expects 404 for a feature that does not exist"),
@@ -123,19 +134,22 @@ pub async fn run(tests: &Path) -> Result<()> {
     std::fs::write(&settings, configuration(&up.edge().address)?)?;
 
     let marks = EXCLUDED.map(|mark| format!("not {mark}")).join(" and ");
-    let pytest = async |selection: [&str; 2]| {
+    let pytest = async |files: &[&str], selection: [&str; 2]| {
         let mut pytest = Command::new(tools.join("python"));
         pytest.current_dir(tests).env("S3TEST_CONF", &settings);
         pytest.env("AWS_EC2_METADATA_DISABLED", "true");
         pytest.args(["-m", "pytest", "-q", "--tb=line", "-p", "no:cacheprovider"]);
         pytest.args(selection).stdin(Stdio::null());
-        pytest.args(["test_s3.py", "test_headers.py"].map(|it| format!("s3tests/functional/{it}")));
+        pytest.args(files.iter().map(|it| format!("s3tests/functional/{it}")));
         pytest.output().await.context("running pytest")
     };
-    let further = judge(&pytest(["-k", FURTHER]).await?, FURTHER_TESTS);
-    let core = judge(&pytest(["-m", &marks]).await?, CORE_TESTS);
-    let encryption = judge(&pytest(["-m", ENCRYPTION]).await?, ENCRYPTION_TESTS);
+    let iam = judge(&pytest(&["test_iam.py"], ["-m", "iam_account"]).await?, IAM_TESTS);
+    let files = &["test_s3.py", "test_headers.py"];
+    let further = judge(&pytest(files, ["-k", FURTHER]).await?, FURTHER_TESTS);
+    let core = judge(&pytest(files, ["-m", &marks]).await?, CORE_TESTS);
+    let encryption = judge(&pytest(files, ["-m", ENCRYPTION]).await?, ENCRYPTION_TESTS);
     up.stop().await?;
+    iam.map_err(|error| error.context(format!("others: {core:?}, {further:?}, {encryption:?}")))?;
     encryption.map_err(|error| error.context(format!("others: {core:?}, {further:?}")))?;
     further.map_err(|error| error.context(format!("core tests: {core:?}")))?;
     core

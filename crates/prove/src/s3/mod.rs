@@ -127,6 +127,16 @@ pub fn sections() -> Vec<Section> {
             run(speed::encrypted())
         }),
         Section::test(
+            "identities",
+            "users, `kvfs apply` and temporary credentials",
+            |_| run(programs::script("identities.py")),
+        )
+        .needs(&[Need::Python("boto3")]),
+        Section::bench("identity-speed", "users compared with an account", |_| {
+            run(programs::script("identity_speed.py"))
+        })
+        .needs(&[Need::Python("boto3")]),
+        Section::test(
             "one-server",
             "`kvfs server` with the variables of MinIO",
             |_| run(programs::script("one_server.py")),

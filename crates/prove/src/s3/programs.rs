@@ -46,6 +46,7 @@ pub async fn applications() -> Result<()> {
     for (program, script) in [
         (Path::new("bash"), "mc.sh"),
         (Path::new("bash"), "opentofu.sh"),
+        (Path::new("bash"), "opentofu_users.sh"),
         (Path::new("node"), "javascript.mjs"),
         (&python, "django_static.py"),
     ] {

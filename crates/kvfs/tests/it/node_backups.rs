@@ -264,7 +264,7 @@ fn new_nodes_replace_backups_with_too_few_copies() {
     };
     until_listed_on(&cluster, &[1]);
 
-    let nth = wait(cluster.start_another()).unwrap();
+    let nth = wait(cluster.start_another());
     let address = cluster.node(nth).unwrap().address.clone();
     ask(&cluster, &["node", "add", &address]);
     until_listed_on(&cluster, &[2, 2]);

@@ -31,8 +31,8 @@ pub mod repair;
 pub mod request_id;
 pub mod routes;
 pub mod rpc;
-pub mod usage;
 pub mod sign_on;
+pub mod usage;
 pub mod warning;
 
 pub use admin::{Admin, NodeAdmin};

@@ -19,8 +19,8 @@ use crate::keys::{AccessKeyInfo, NewAccessKey, Rotation, UrlKeyInfo};
 use crate::kms::{KeyChange, NamedKeys};
 use crate::meta_admin::{BackupHistory, HoldAudit, StateHash};
 use crate::repair::{DataReport, GcReport, RepairChange, RepairPlan, RepairRun, WhatIf};
-use crate::usage::{BucketLimit, QuotaJson, UsageQuery, UsageReport};
 use crate::sign_on::{Issuer, NewIssuer, WhichIssuer};
+use crate::usage::{BucketLimit, QuotaJson, UsageQuery, UsageReport};
 use domain::registry::NodeLabels;
 
 /// Generous, because the coordinator commits to a log and contacts nodes, perhaps on busy machines.

@@ -1,17 +1,22 @@
 //! The buckets of `kvfs apply`, and their settings.
 
 use anyhow::{Context, Result};
+use api::BucketAdmin;
+use api::usage::QuotaJson;
 use bytes::Bytes;
 use client::s3::Target;
 use client::{NativeError, S3};
+use domain::BucketName;
 use domain::encryption::BucketEncryption;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use s3::wire::lifecycle::{self, Expire, Rule};
 use s3::wire::xml::{NAMESPACE, XmlWriter};
 
 use super::file::Bucket;
+use crate::bucket::quota::usage_of;
 use crate::bucket::settings;
 use crate::iam::Iam;
+use crate::output::parse_size;
 use crate::session::Session;
 
 /// The id of the lifecycle rule for the whole bucket, as `kvfs bucket lifecycle` writes it.
@@ -59,7 +64,34 @@ async fn set_quota(
     wanted: &Bucket,
     existed: bool,
 ) -> Result<()> {
-    let _ = (session, iam, name, wanted.max_objects, existed); // QUOTA
+    if wanted.quota.is_none() && wanted.max_objects.is_none() {
+        return Ok(());
+    }
+    let (admin, bucket) = (session.admin()?, BucketName::parse(name)?);
+    let what = format!("set the quota of the bucket {name}");
+    let old = if existed {
+        usage_of(&admin, &bucket).await.context(what.clone())?.quota
+    } else {
+        QuotaJson::default()
+    };
+    let new = QuotaJson {
+        bytes: wanted
+            .quota
+            .as_deref()
+            .map(parse_size)
+            .transpose()?
+            .or(old.bytes),
+        objects: wanted.max_objects.or(old.objects),
+    };
+    if new != old {
+        if !iam.is_dry_run {
+            admin
+                .set_quota(&bucket, new.into())
+                .await
+                .context(what.clone())?;
+        }
+        iam.changes.push(what);
+    }
     Ok(())
 }
 

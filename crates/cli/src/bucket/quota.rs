@@ -68,7 +68,7 @@ impl Quota {
     }
 }
 
-async fn usage_of(admin: &impl BucketAdmin, bucket: &BucketName) -> Result<BucketUsage> {
+pub(crate) async fn usage_of(admin: &impl BucketAdmin, bucket: &BucketName) -> Result<BucketUsage> {
     let query = UsageQuery {
         bucket: Some(bucket.to_string()),
         after: None,

@@ -245,7 +245,7 @@ fn restore_without_a_cluster_secret_renews_the_keys() {
 /// A store that began with one disk must not keep a backup that only this disk has.
 #[test]
 fn new_nodes_replace_backups_with_too_few_copies() {
-    let variables = [("EDGE_NODE_BACKUPS", "1h")];
+    let variables = [("EDGE_NODE_BACKUPS", "1h"), ("EDGE_REPLICAS", "1")];
     let builder = Cluster::hosted(1).variables(Role::Edge, &variables);
     let mut cluster = support::cluster(builder, tempfile::tempdir().unwrap());
     let until_listed_on = |cluster: &Cluster, expected: &[u64]| {

@@ -143,7 +143,10 @@ pub async fn run(tests: &Path) -> Result<()> {
         pytest.args(files.iter().map(|it| format!("s3tests/functional/{it}")));
         pytest.output().await.context("running pytest")
     };
-    let iam = judge(&pytest(&["test_iam.py"], ["-m", "iam_account"]).await?, IAM_TESTS);
+    let iam = judge(
+        &pytest(&["test_iam.py"], ["-m", "iam_account"]).await?,
+        IAM_TESTS,
+    );
     let files = &["test_s3.py", "test_headers.py"];
     let further = judge(&pytest(files, ["-k", FURTHER]).await?, FURTHER_TESTS);
     let core = judge(&pytest(files, ["-m", &marks]).await?, CORE_TESTS);

@@ -263,7 +263,9 @@ fn parse(text: &str, kind: Kind, is_member: &dyn Fn(&Arn<'_>) -> bool) -> Result
     }
 
     let statements = document.statement.into_vec()?.into_iter();
-    let statements = statements.map(|raw| Statement::check(raw, kind, is_member));
+    let statements = statements
+        .zip(1..)
+        .map(|(raw, number)| Statement::check(raw, number, kind, is_member));
     let statements = statements.collect::<Result<Vec<_>>>()?;
     let templates = statements.iter().flat_map(Statement::templates);
     if templates.map(Template::special_pieces).sum::<usize>() > MAX_SPECIAL {

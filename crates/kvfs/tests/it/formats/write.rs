@@ -26,6 +26,7 @@ pub fn store(to: &Path) {
     if !is_first {
         requests.extend(write_s3(&store));
         requests.extend(write_encrypted(&store));
+        requests.extend(write_identities(&store));
         requests.extend(write_quota(&store));
         requests.push(command(&format!("meta replay {AUDIT_LOG}")));
         requests.push(command("meta hash kvfs-data/backup"));
@@ -220,6 +221,58 @@ fn write_encrypted(store: &Cluster) -> Vec<Request> {
     ];
     let keys = ["first", "second", "parts", "client"];
     requests.extend(keys.map(|key| owner.later(&format!("GET encrypted/{key}"))));
+    requests
+}
+
+/// Writes a user with each kind of policy, a role, a provider, and a bucket that names the user.
+fn write_identities(store: &Cluster) -> Vec<Request> {
+    let owner = User::create(store, "team");
+    let iam = |form: &str| owner.send("POST ", &[], &format!("Action={form}"));
+    let policy = |effect: &str, more: &str, key: &str| {
+        let rest = format!(r#""Action":"s3:GetObject","Resource":"arn:aws:s3:::team/{key}""#);
+        format!(r#"{{"Statement":{{"Effect":"{effect}",{more}{rest}}}}}"#)
+    };
+    let keys = ["ann", "denied", "named", "other"];
+    owner.send("PUT team", &[], "");
+    for key in keys {
+        owner.send(&format!("PUT team/{key}"), &[], key);
+    }
+
+    let trust = r#"{"Statement":{"Effect":"Allow","Action":"sts:AssumeRole","Principal":"*"}}"#;
+    for form in [
+        "CreateUser&UserName=ann&Tags.member.1.Key=a&Tags.member.1.Value=b".into(),
+        "CreateAccessKey&UserName=ann&KvfsAccessKeyId=ann&KvfsSecretAccessKey=of-a-user".into(),
+        format!(
+            "PutUserPolicy&UserName=ann&PolicyName=own&PolicyDocument={}",
+            policy("Allow", "", "${aws:username}")
+        ),
+        format!(
+            "CreatePolicy&PolicyName=deny&PolicyDocument={}",
+            policy("Deny", "", "d?nied")
+        ),
+        "CreateGroup&GroupName=staff".into(),
+        "AttachGroupPolicy&GroupName=staff&PolicyArn=arn:aws:iam::team:policy/deny".into(),
+        "AddUserToGroup&GroupName=staff&UserName=ann".into(),
+        format!("CreateRole&RoleName=reader&AssumeRolePolicyDocument={trust}"),
+        "CreateOpenIDConnectProvider&Url=https://id.invalid&ClientIDList.member.1=kvfs".into(),
+        "GetSessionToken".into(),
+    ] {
+        iam(&form);
+    }
+    let names_ann = r#""Principal":{"AWS":"arn:aws:iam::team:user/ann"},"#;
+    owner.send("PUT team?policy", &[], &policy("Allow", names_ann, "*ed"));
+
+    let key = ("ann".into(), "of-a-user".into());
+    let ann = User { store, key };
+    let mut requests = Vec::from(keys.map(|key| ann.later(&format!("GET team/{key}"))));
+    requests.push(owner.later("GET team?policy"));
+    for form in ["ListUsers", "ListRoles", "ListOpenIDConnectProviders"] {
+        requests.push(Request::S3(owner.request(
+            "POST ",
+            &[],
+            &format!("Action={form}"),
+        )));
+    }
     requests
 }
 

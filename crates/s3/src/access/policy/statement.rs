@@ -39,15 +39,17 @@ pub(super) struct List {
 }
 
 impl Statement {
-    /// Checks a statement of a policy of this kind.
+    /// Checks the statement with this number in a policy of this kind.
     pub fn check(
         raw: RawStatement,
+        number: usize,
         kind: Kind,
         is_member: &dyn Fn(&Arn<'_>) -> bool,
     ) -> Result<Self> {
+        let missing = |field| malformed(format!("statement {number} has no {field}"));
         let principals = match (raw.principal, kind) {
             (None, Kind::Identity) => Vec::new(),
-            (None, _) => return Err(malformed("a statement has no Principal".into())),
+            (None, _) => return Err(missing("Principal")),
             (Some(_), Kind::Identity) => {
                 let what = "the policy of a user, group or role cannot have a Principal";
                 return Err(malformed(what.into()));
@@ -57,7 +59,7 @@ impl Statement {
         let key_of = |key: &str| keys::spelling(key, kind, &principals);
 
         let actions = either("Action", raw.action, raw.not_action)?;
-        let actions = actions.ok_or_else(|| malformed("a statement has no Action".into()))?;
+        let actions = actions.ok_or_else(|| missing("Action"))?;
         let actions = List::of(actions, |text| action(text, kind))?;
         let of_account = ACCOUNT_ACTIONS.iter().filter(|_| kind == Kind::Identity);
         let s3_actions = ACTIONS.iter().chain(of_account).copied();
@@ -70,7 +72,7 @@ impl Statement {
             }
             (Some(list), _) => List::of(list, |text| resource(text, kind, &key_of))?,
             (None, Kind::Identity) if actions.is_for_other_stores() => List::default(),
-            (None, _) => return Err(malformed("a statement has no Resource".into())),
+            (None, _) => return Err(missing("Resource")),
         };
 
         let mut conditions = Vec::new();

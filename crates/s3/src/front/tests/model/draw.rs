@@ -3,6 +3,7 @@
 use domain::usage::Quota;
 use sim::random::Random;
 
+use super::members::MEMBERS;
 use super::rules::{Action, Noise, Step};
 use super::state::{BUCKETS, Bucket, KEYS, Name, State};
 use crate::access::lock::{Mode, Retention};
@@ -17,6 +18,7 @@ pub fn steps(random: &mut Random, state: &State, now_ms: u64) -> Vec<Step> {
     let name = *random.pick(&BUCKETS);
     let mut step = Step {
         user: random.pick::<Name>(&USERS),
+        member: random.chance(300).then(|| *random.pick(&MEMBERS)),
         gateway: random.below(GATEWAYS as u64) as usize,
         bucket: name,
         key: random.pick::<Name>(&KEYS),
@@ -62,6 +64,7 @@ pub fn removal(name: Name, bucket: &Bucket) -> Vec<Step> {
     });
     let step = |(key, action)| Step {
         user: owner(bucket),
+        member: None,
         gateway: 0,
         bucket: name,
         key,

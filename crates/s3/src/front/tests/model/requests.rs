@@ -30,7 +30,10 @@ impl Step {
             .sse
             .filter(|_| begins)
             .map(|it| format!(" x-amz-server-side-encryption:{it}"));
-        let head = format!("{} {head}{}", self.user, sse.unwrap_or_default());
+        let key = self
+            .member
+            .map_or(self.user.into(), |it| it.name(self.user));
+        let head = format!("{key} {head}{}", sse.unwrap_or_default());
         Some(Message { head, body })
     }
 

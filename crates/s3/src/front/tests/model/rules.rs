@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use super::members::Member;
 use super::state::{Bucket, Contents, NEW, Name, Owner, Part, State, Upload, Version};
 use crate::access::lock::{Mode, Retention};
 use crate::store::{VersionId, Versioning};
@@ -9,7 +10,10 @@ use crate::store::{VersionId, Versioning};
 /// A request of a user about a bucket, or about a key in it.
 #[derive(Clone, Debug)]
 pub struct Step {
+    /// The account.
     pub user: Name,
+    /// The user within it that signs the request, if the account does not.
+    pub member: Option<Member>,
     pub gateway: usize,
     pub bucket: Name,
     pub key: Name,
@@ -131,6 +135,7 @@ impl Bucket {
 impl Step {
     /// Returns what the step changes in `state`, or `None` if it must change nothing.
     pub fn effect(&self, state: &State, contents: &Contents) -> Option<Effect> {
+        require(self.is_within_policies(state))?;
         let mut effect = Effect {
             state: state.clone(),
             bytes: self.bytes(state, contents)?,
@@ -164,12 +169,12 @@ impl Step {
             (_, Some(bucket)) => {
                 // The native API has no users: its keys are those of the operator.
                 let is_native = matches!(self.action, Action::NativePut(_) | Action::NativeDelete);
-                // As in AWS, the user who began an upload can always abort it.
+                // As in AWS, the account that began an upload can always abort it.
                 let is_own = |id| {
                     bucket
                         .uploads
                         .get(id)
-                        .is_some_and(|it| it.initiator == self.user)
+                        .is_some_and(|it| self.member.is_none() && it.initiator == self.user)
                 };
                 let aborts_own = matches!(&self.action, Action::Abort(id) if is_own(id));
                 require(is_native || aborts_own || bucket.admits(self.user))?;
@@ -280,7 +285,7 @@ impl Step {
                     NEW,
                     Upload {
                         id,
-                        initiator: self.user.into(),
+                        initiator: self.initiator(),
                         key,
                         is_encrypted,
                         parts,

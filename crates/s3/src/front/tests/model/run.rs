@@ -114,6 +114,9 @@ pub async fn program(seed: u64) -> Result<(), Violation> {
     for nth in 0..GATEWAYS {
         gateways.push(Gateway::start(&cluster, nth).await);
     }
+    for line in super::members::script() {
+        gateways[0].front.line(&line).await;
+    }
     let mut world = World {
         cluster,
         gateways,

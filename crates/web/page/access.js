@@ -1,6 +1,7 @@
 // The settings of a bucket: whether it keeps old versions, and who can read it.
-import { html } from './view.js';
+import { html, nothing } from './view.js';
 import { folder } from './folder.js';
+import { ifAllowed } from './iam.js';
 import { path, s3 } from './requests.js';
 import { attempt } from './state.js';
 import { count } from './text.js';
@@ -11,9 +12,9 @@ const PUBLIC = 'kvfs-public';
 let statements = [];
 
 export async function load() {
-  const versioning = await s3('GET', path(folder.bucket), { parameters: { versioning: '' } });
-  folder.keepsVersions = versioning.responseXML.querySelector('Status')?.textContent === 'Enabled';
-  statements = await policy();
+  const versioning = await ifAllowed(s3('GET', path(folder.bucket), { parameters: { versioning: '' } }));
+  folder.keepsVersions = versioning && versioning.responseXML.querySelector('Status')?.textContent === 'Enabled';
+  statements = await ifAllowed(policy());
 }
 
 /** Returns the statements of the bucket's policy. */
@@ -50,6 +51,7 @@ const button = (text, run) => html`<p><button class="quiet" ?disabled=${folder.i
 
 export function view() {
   const { bucket, keepsVersions } = folder;
+  if (keepsVersions === undefined || !statements) return nothing;
   const isPublic = statements.some(({ Sid }) => Sid === PUBLIC);
   const others = statements.length - (isPublic ? 1 : 0);
   return html`<h2>This bucket</h2>

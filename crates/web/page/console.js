@@ -2,13 +2,16 @@
 import { html, nothing, render } from './view.js';
 import * as activity from './activity.js';
 import * as buckets from './buckets.js';
+import * as caller from './caller.js';
 import * as dialog from './dialog.js';
-import * as keys from './keys.js';
+import * as identities from './identities.js';
 import * as login from './login.js';
 import * as nodes from './nodes.js';
 import * as overview from './overview.js';
+import * as provider from './provider.js';
+import * as refused from './refused.js';
 import * as repair from './repair.js';
-import { admin, isAdmin, session, signOut, subject, useLink } from './requests.js';
+import { admin, isAdmin, session, signOut, useLink } from './requests.js';
 import { state } from './state.js';
 import { decode } from './text.js';
 
@@ -20,7 +23,7 @@ const pages = [
   ['', 'Overview', overview],
   ['nodes', 'Nodes', nodes],
   ['buckets', 'Buckets', buckets],
-  ['keys', 'Keys', keys],
+  ['access', 'Access', identities],
   ['activity', 'Activity', activity],
 ];
 
@@ -29,17 +32,19 @@ const OFTEN = 1000;
 
 let reason = '';
 let problem;
+let isRefused = false;
 let loaded;
 let timer;
 
 /** Returns the parts of the address, such as `['buckets', 'photos', 'cat.jpg']`. */
 function place() {
   const [, name = '', ...rest] = location.hash.split('/').map(decode);
-  return [name, ...rest];
+  return name === 'keys' ? ['access', 'keys'] : [name, ...rest];
 }
 
-/** Returns the pages that the user can see. With an access key, these are only the buckets. */
-const available = () => (isAdmin() ? pages : pages.filter(([name]) => name === 'buckets'));
+/** Returns the pages that the user can see. With an access key, these are the buckets and perhaps "Access". */
+const available = () => pages.filter(([name]) =>
+  isAdmin() || name === 'buckets' || (name === 'access' && caller.managesAccess()));
 const pageOf = name => available().find(([known]) => known === name) ?? available()[0];
 
 function frame([name, , page]) {
@@ -51,11 +56,11 @@ function frame([name, , page]) {
       <nav aria-label="Pages">${available().map(([to, text]) => html`<a href=${`#/${to}`}
         aria-current=${to === name ? 'page' : nothing}>${text}</a>`)}</nav>
       <div class="end">
-        <span class="soft small who">${isAdmin() ? 'administrator' : subject()?.replace('key.', '')}</span>
+        <span class="soft small who">${caller.caller().name}</span>
         <button class="link" @click=${leave}>Sign out</button></div></header>
     <main id="main" tabindex="-1">
       ${notice ? html`<p class="risk notice" role="alert">${notice}</p>` : nothing}
-      ${isReady && !problem ? page.view() : nothing}
+      ${isReady && !problem ? (isRefused ? refused : page).view() : nothing}
     </main>${dialog.view()}`;
 }
 
@@ -64,7 +69,7 @@ function draw() {
   const isIn = Boolean(session());
   const headline = state.status && overview.answer(state.status)[0].replace('.', '');
   document.title = isIn ? `${name ? title : headline ?? title}, kvfs` : 'Sign in, kvfs';
-  render(isIn ? frame(pageOf(place()[0])) : login.view(reason), document.body);
+  render(isIn ? frame(pageOf(place()[0])) : provider.choice() ?? login.view(reason), document.body);
 }
 
 /** Ends the session, here and with an explanation. */
@@ -73,6 +78,10 @@ function leave(event, why = '') {
   clearTimeout(timer);
   Object.assign(state, { status: undefined, problem: undefined });
   reason = why;
+  loaded = undefined;
+  dialog.close();
+  provider.reset();
+  provider.load().then(draw);
   draw();
 }
 
@@ -82,7 +91,7 @@ function explain(error) {
     return html`This gateway does not lead. <a href=${`${error.leader}/ui/`}>Sign in at ${error.leader}</a>`;
   }
   // The only conflict while a page is loaded is that the administrator has no access key for S3.
-  if (error.status === 409) return html`${error.message} <a href="#/keys">Open the keys</a>`;
+  if (error.status === 409) return html`${error.message} <a href="#/access/keys">Open the keys</a>`;
   return error.message;
 }
 
@@ -112,20 +121,27 @@ async function open() {
   } catch (error) {
     return leave(undefined, error.message);
   }
+  await provider.resume();
+  await (session() ? caller.load() : provider.load());
   const { hash } = location;
-  const [, , page] = pageOf(place()[0]);
+  const [name, , page] = pageOf(place()[0]);
+  // The rest of the address of a page that the user cannot see means nothing to the one that is shown instead.
+  const parts = name === place()[0] ? place().slice(1) : [];
+  let wasRefused = false;
   problem = undefined;
   if (session()) {
     try {
-      await Promise.all([state.status ?? follow(), page.load?.(...place().slice(1))]);
+      await Promise.all([state.status ?? follow(), page.load?.(...parts)]);
     } catch (error) {
       if (error.status === 401) return leave(undefined, 'Your session has ended.');
-      problem = explain(error);
+      wasRefused = error.status === 403 && page === buckets && !isAdmin();
+      if (!wasRefused) problem = explain(error);
     }
   }
   // The reader may have gone on.
   if (hash !== location.hash) return;
   loaded = hash;
+  isRefused = wasRefused;
   draw();
   document.documentElement.dataset.ready = 'yes';
 }

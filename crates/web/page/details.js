@@ -1,7 +1,9 @@
 // The chosen object: a preview, links, versions, and the nodes that have it.
 import { html, nothing } from './view.js';
+import { isTemporary } from './caller.js';
 import { ask } from './dialog.js';
 import { address, folder, list, nameOf, versions } from './folder.js';
+import { ifAllowed } from './iam.js';
 import { admin, encode, isAdmin, link, path, s3 } from './requests.js';
 import { squares } from './squares.js';
 import { attempt, state } from './state.js';
@@ -23,8 +25,8 @@ const AT_ONCE = 60;
 export async function choose(key) {
   const { bucket } = folder;
   const parameters = { versions: '', prefix: key, 'encoding-type': 'url', 'max-keys': MOST_VERSIONS };
-  const { responseXML } = await s3('GET', path(bucket), { parameters });
-  const all = versions(responseXML).filter(version => version.key === key);
+  const listed = await ifAllowed(s3('GET', path(bucket), { parameters }));
+  const all = listed ? versions(listed.responseXML).filter(version => version.key === key) : [];
   const isDeleted = all.some(version => version.isNewest && version.isDeleted);
   folder.chosen = { key, versions: all, isDeleted, days: 1, ...isDeleted ? {} : await describe(bucket, key) };
 }
@@ -72,7 +74,8 @@ function remove({ key }) {
   if (keepsVersions) return attempt(folder, run);
   return ask({
     title: `Delete ${nameOf(key)}?`,
-    body: html`<p>This bucket keeps no old versions, so this cannot be undone.</p>`,
+    body: html`<p>${keepsVersions === undefined ? 'If this bucket keeps no old versions,' : 'This bucket keeps no old versions, so'}
+      this cannot be undone.</p>`,
     action: 'Delete',
     run,
   });
@@ -108,6 +111,7 @@ function sharing(chosen) {
       html`<option value=${days} ?selected=${days === chosen.days}>${name}</option>`)}</select></label>
       <button class="quiet" ?disabled=${folder.isBusy} @click=${() => share(chosen)}>
         ${chosen.isCopied ? 'Link copied' : 'Copy link'}</button></p>
+    ${isTemporary() ? html`<p class="soft small">It stops working earlier if your session expires.</p>` : nothing}
     ${chosen.link ? html`<p><input readonly aria-label="Link" .value=${chosen.link}
       @focus=${event => event.target.select()}></p>` : nothing}`;
 }

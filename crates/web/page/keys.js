@@ -29,7 +29,7 @@ async function create({ user }) {
 }
 
 /** Shows a new key. Nobody can read its secret later. */
-function show(user, id, secret) {
+export function show(user, id, secret) {
   const lines = [
     `export AWS_ACCESS_KEY_ID=${id}`,
     `export AWS_SECRET_ACCESS_KEY=${secret}`,
@@ -52,9 +52,9 @@ function show(user, id, secret) {
 const begin = () => ask({
   title: 'Create an access key',
   body: isSecureContext
-    ? html`<p>Each user owns the buckets that they create. The user <code>admin</code> also owns those of
-          <code>kvfs put</code>.</p>
-        ${field('user', 'User', { example: 'alice' })}`
+    ? html`<p>Each account owns the buckets that it creates. The account <code>admin</code> also owns those of
+          <code>kvfs put</code>. For a key with fewer rights, add a user instead.</p>
+        ${field('user', 'Account', { example: 'alice' })}`
     : html`<p>The secret would be sent without encryption. Use <code>kvfs keys create</code> instead, or set up
         TLS.</p>`,
   action: isSecureContext && 'Create',
@@ -111,7 +111,7 @@ export const view = () => html`<header class="head">
     <h1>${keys.length ? count(keys.length, 'access key') : 'There are no access keys yet.'}</h1>
     <button class="main" @click=${begin}>Create an access key</button>
   </header>
-  ${keys.length ? table(['User', 'Access key ID', 'Created'], keys.map(row)) : nothing}
+  ${keys.length ? table(['Account', 'Access key ID', 'Created'], keys.map(row)) : nothing}
   <section class="further">
     <header><h2>Keys that sign URLs</h2></header>
     <p class="soft">Links of <code>kvfs sign</code> are signed with the primary key. <code>kvfs urlkey rotate</code>

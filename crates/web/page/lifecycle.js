@@ -13,7 +13,7 @@ import { append, change, describe, scope, textAt, valuesOf } from './rule.js';
 const NAMESPACE = 'http://s3.amazonaws.com/doc/2006-03-01/';
 
 /**
- * The rules of the bucket that is shown, or why they are unknown.
+ * The rules of the bucket that is shown, or why they are unknown. Neither if the user may not read them.
  * @type {{ rules?: Element[], problem?: string }}
  */
 let shown = {};
@@ -23,7 +23,7 @@ export async function load() {
   const { bucket } = folder;
   const found = await read(bucket).then(
     configuration => ({ rules: [...configuration.children] }),
-    error => ({ problem: error.message }),
+    error => ({ problem: error.status === 403 ? undefined : error.message }),
   );
   if (bucket === folder.bucket) shown = found;
 }
@@ -31,6 +31,7 @@ export async function load() {
 export function view() {
   const { bucket } = folder;
   const { rules, problem } = shown;
+  if (!rules && !problem) return nothing;
   if (!rules) return html`<h3>Lifecycle</h3><p class="soft">The rules are not available. ${problem}</p>`;
 
   /** @param {Element} rule */

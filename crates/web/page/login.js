@@ -1,5 +1,6 @@
 // The page to sign in.
 import { html, nothing } from './view.js';
+import * as provider from './provider.js';
 import { signIn } from './requests.js';
 import { attempt, state } from './state.js';
 
@@ -40,6 +41,7 @@ const refusal = () => html`<p class="risk">This page came over a connection with
 export const view = reason => html`<main id="main" class="login">
   <h1>Sign in</h1>
   ${reason ? html`<p>${reason}</p>` : nothing}
+  ${provider.view()}
   <p>Run <code>kvfs ui</code> where the store runs. It prints a link that signs you in.</p>
   ${isSecureContext ? credentials() : refusal()}
 </main>`;

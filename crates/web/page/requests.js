@@ -19,13 +19,15 @@ export async function useLink() {
   history.replaceState(null, '', location.pathname);
   // Everybody with an access key can make such a link. Who follows it must not believe that the buckets are their own.
   const key = /^kvfs-link\.key\.(.+)\.\d+\.\w+$/.exec(link)?.[1];
-  if (!key || confirm(`Sign in with the access key ${key}?`)) await signIn({ link });
+  const question = key ? `Sign in with the access key ${key}?` : 'Sign in as the person who made this link?';
+  if (link.startsWith('kvfs-link.admin.') || confirm(question)) await signIn({ link });
 }
 
 export const session = () => sessionStorage.getItem(TOKEN);
+export const useSession = token => sessionStorage.setItem(TOKEN, token);
 export const signOut = () => sessionStorage.removeItem(TOKEN);
 
-/** Returns who has signed in: `admin`, or `key.` and the id of an access key. */
+/** Returns who has signed in: `admin`, `key.` and the id of an access key, or `role.` and temporary credentials. */
 export const subject = () => /^kvfs-session\.(.+)\.\d+\.\w+$/.exec(session() ?? '')?.[1];
 export const isAdmin = () => subject() === 'admin';
 
@@ -45,7 +47,7 @@ export async function link(bucket, key, seconds, parameters) {
   return location.origin + url;
 }
 
-async function ask(method, url, body) {
+export async function ask(method, url, body) {
   const headers = session() ? { authorization: `Bearer ${session()}` } : {};
   let answer;
   try {

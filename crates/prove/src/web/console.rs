@@ -13,13 +13,14 @@ use super::page::{SCHEMES, SIZES, violations};
 use crate::report::number;
 
 /// Addresses of the pages, behind the `#`.
-const PAGES: [(&str, &str); 7] = [
+const PAGES: [(&str, &str); 8] = [
     ("overview", "/"),
     ("nodes", "/nodes"),
     ("buckets", "/buckets"),
     ("folder", "/buckets/photos/iceland/"),
     ("object", "/buckets/photos/iceland/puffin.svg"),
     ("keys", "/keys"),
+    ("access", "/access"),
     ("activity", "/activity"),
 ];
 

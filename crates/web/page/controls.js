@@ -1,0 +1,113 @@
+// The parts that the lists and pages of "Access" share.
+import { html, nothing } from './view.js';
+import { ask } from './dialog.js';
+import { attempt, state } from './state.js';
+
+/** @typedef {import('./iam.js').Holder} Holder */
+/** @typedef {Record<string, string>} Fields The values of a form. */
+
+/**
+ * The state of the last change that was made without a dialog.
+ * @type {{ problem?: string, isBusy: boolean }}
+ */
+export const progress = { isBusy: false };
+
+/**
+ * Returns the address of the list of a kind, or of the page of one holder.
+ * @param {import('./iam.js').Kind} kind
+ * @param {string} [name]
+ */
+export const address = (kind, name) => `#/access/${kind.toLowerCase()}s${name ? `/${encodeURIComponent(name)}` : ''}`;
+
+/** @param {Holder} holder */
+export const linkTo = ({ kind, name }) => html`<a class="strong" href=${address(kind, name)}>${name}</a>`;
+
+/**
+ * Opens a dialog for a change. Afterwards, the page is loaded again, also if only a part of the change was made.
+ * @param {{ title: string, body: unknown, action: string, run: (fields: Fields) => Promise<unknown> }} dialog
+ */
+export const askToChange = dialog => ask({
+  ...dialog,
+  run: (/** @type {Fields} */ fields) => dialog.run(fields).finally(state.begin),
+});
+
+/**
+ * Makes a change without a dialog, and loads the page again.
+ * @param {() => Promise<unknown>} work
+ */
+export const change = work => attempt(progress, () => work().then(state.begin));
+
+/**
+ * Returns a small button. Screen readers also say what it is about.
+ * @param {string} text
+ * @param {string} about
+ * @param {() => unknown} run
+ */
+export const button = (text, about, run) => html`<button class="quiet" aria-label=${`${text} ${about}`.trim()}
+  ?disabled=${progress.isBusy} @click=${run}>${text}</button>`;
+
+/**
+ * Returns the button for the next page of a list, if there is one.
+ * @param {import('./iam.js').Listing} listing
+ */
+export const showMore = ({ more }) => (more
+  ? html`<p class="buttons">${button('Show more', '', () => attempt(progress, more))}</p>`
+  : nothing);
+
+/**
+ * Returns a row of `section`.
+ * @param {unknown} name
+ * @param {unknown} note
+ * @param {unknown[]} buttons
+ */
+export const row = (name, note, ...buttons) => html`<tr>
+  <td>${name}</td><td class="soft">${note}</td><td class="actions">${buttons}</td>
+</tr>`;
+
+/**
+ * Returns a table with a heading. `rows` is absent if the caller may not list them.
+ * @param {{ title: string, buttons: unknown[], rows?: unknown[], empty: string, after?: unknown }} parts
+ */
+export function section({ title, buttons, rows, empty, after }) {
+  if (!rows) return nothing;
+  return html`<section aria-label=${title}>
+    <header><h2>${title}</h2><p class="several">${buttons}</p></header>
+    ${rows.length ? html`<table class="list names-first"><tbody>${rows}</tbody></table>` : html`<p class="soft">${empty}</p>`}
+    ${after}
+  </section>`;
+}
+
+/**
+ * Returns a field for several lines. It sets `defaultValue`, because `value` would undo the typing at each redraw.
+ * @param {string} name
+ * @param {string} label
+ * @param {{ value?: string, example?: string, rows?: number }} more
+ */
+export const area = (name, label, { value = '', example = '', rows = 2 }) => html`<label class="field">
+  <span>${label}</span>
+  <textarea name=${name} rows=${rows} placeholder=${example} spellcheck="false" .defaultValue=${value}></textarea></label>`;
+
+/**
+ * Returns a required field with suggestions. Other values are allowed.
+ * @param {string} name
+ * @param {string} label
+ * @param {string[]} suggestions
+ */
+export const suggesting = (name, label, suggestions) => html`<label class="field"><span>${label}</span>
+  <input name=${name} list=${`${name}-list`} required autocomplete="off" spellcheck="false"></label>
+  <datalist id=${`${name}-list`}>${suggestions.map(it => html`<option value=${it}></option>`)}</datalist>`;
+
+/**
+ * Returns the lines of a field that are not empty.
+ * @param {string} text
+ */
+export const linesOf = text => text.split('\n').map(line => line.trim()).filter(Boolean);
+
+/**
+ * Returns the values of the form of an event, and keeps the browser from sending it.
+ * @param {SubmitEvent} event
+ */
+export function submitted(event) {
+  event.preventDefault();
+  return /** @type {Fields} */ (Object.fromEntries(new FormData(/** @type {HTMLFormElement} */ (event.target))));
+}

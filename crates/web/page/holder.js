@@ -1,0 +1,158 @@
+// The page of a user, group or role. It leaves out what the caller's policies do not allow to list.
+import { html, nothing } from './view.js';
+import { checkForm } from './check.js';
+import { address, askToChange, button, linkTo, progress, row, section, showMore, suggesting } from './controls.js';
+import { ask } from './dialog.js';
+import { all, attached, call, documentIn, firstPage, ifAllowed, inlineNames, keysOf, named, setInline, statusOf } from './iam.js';
+import { bucketsView, indented, policiesView } from './policies.js';
+import { text } from './requests.js';
+import { rightsOf } from './rights.js';
+import { attempt } from './state.js';
+import { keysView } from './user-keys.js';
+
+/** @typedef {import('./iam.js').Holder} Holder */
+/** @typedef {import('./iam.js').Listing} Listing */
+
+/**
+ * Fetches everything about a holder, and returns a function that draws its page.
+ * @param {Holder} holder
+ */
+export async function load(holder) {
+  const { kind, name } = holder;
+  const [described, rights, policies, names, memberships, keys] = await Promise.all([
+    ifAllowed(call(`Get${kind}`, named(holder))),
+    ifAllowed(rightsOf(holder)),
+    ifAllowed(attached(holder)),
+    ifAllowed(inlineNames(holder)),
+    kind === 'Role' ? undefined : ifAllowed(firstPage(...membershipList(holder))),
+    kind === 'User' ? ifAllowed(keysOf(name)) : undefined,
+  ]);
+  if (!(described || policies || names || memberships || keys)) {
+    throw new Error(`No policy allows you to see the ${kind.toLowerCase()} ${name}.`);
+  }
+
+  const own = described?.querySelector(`:scope > ${kind}`);
+  const check = kind !== 'Group' && (policies || names) ? checkForm(holder) : undefined;
+  return () => html`<header class="head holder">
+      <div><h1>${name}</h1>${own ? html`<code class="soft">${text(own, 'Arn')}</code>` : nothing}</div>
+      <p class="several">
+        ${kind === 'Group' ? nothing : html`<button @click=${() => revoke(holder)}>Revoke sessions</button>`}
+        ${kind === 'Role' ? nothing : html`<button @click=${() => askToRemove(holder)}>Remove ${name}</button>`}</p>
+    </header>
+    <div class="browser">
+      <div>${bucketsView(holder, rights)}${membershipsView(holder, memberships)}${policiesView(holder, policies, names)}
+        ${keysView(name, keys)}${kind === 'Role' && own ? trustView(own) : nothing}</div>
+      ${check ? html`<aside>${check()}</aside>` : nothing}
+    </div>`;
+}
+
+/**
+ * Returns the arguments that list the groups of a user, or the members of a group.
+ * @param {Holder} holder
+ * @returns {[string, import('./iam.js').Parameters, string]}
+ */
+const membershipList = holder => (holder.kind === 'User'
+  ? ['ListGroupsForUser', named(holder), 'Groups']
+  : ['GetGroup', named(holder), 'Users']);
+
+/**
+ * Returns the kind on the other side of a membership.
+ * @param {Holder} holder
+ */
+const otherKind = holder => (holder.kind === 'User' ? 'Group' : 'User');
+
+/**
+ * @param {Holder} holder
+ * @param {Listing} [listing]
+ */
+function membershipsView(holder, listing) {
+  const kind = otherKind(holder);
+  const isUser = holder.kind === 'User';
+  const title = isUser ? 'Add to a group' : 'Add a member';
+
+  const add = async () => {
+    const known = await ifAllowed(firstPage(`List${kind}s`, {}, `${kind}s`));
+    askToChange({
+      title,
+      body: suggesting('name', kind, known?.items.map(it => text(it, `${kind}Name`)) ?? []),
+      action: 'Add',
+      run: fields => call('AddUserToGroup', { ...named(holder), ...named({ kind, name: fields.name.trim() }) }),
+    });
+  };
+  /** @param {string} name */
+  const remove = name => {
+    const pair = { ...named(holder), ...named({ kind, name }) };
+    askToChange({
+      title: `Remove ${pair.UserName} from the group ${pair.GroupName}?`,
+      body: html`<p>The policies of the group no longer apply to this user.</p>`,
+      action: 'Remove from the group',
+      run: () => call('RemoveUserFromGroup', pair),
+    });
+  };
+  const names = listing?.items.map(it => text(it, `${kind}Name`));
+  return section({
+    title: isUser ? 'Groups' : 'Members',
+    buttons: [button(title, '', () => attempt(progress, add))],
+    rows: names?.map(name => row(linkTo({ kind, name }), '', button('Remove', name, () => remove(name)))),
+    empty: isUser ? 'It is in no group.' : 'It has no members.',
+    after: listing && showMore(listing),
+  });
+}
+
+/** @param {Element} role */
+const trustView = role => html`<section><header><h2>Who can assume it</h2></header>
+  <pre tabindex="0">${indented(documentIn(role, 'AssumeRolePolicyDocument'))}</pre></section>`;
+
+/** @param {Holder} holder */
+const revoke = holder => askToChange({
+  title: `Revoke the sessions of ${holder.name}?`,
+  body: holder.kind === 'User'
+    ? html`<p>All temporary credentials that this user has requested until now stop working. Its keys stay valid, also in
+        the console.</p>`
+    : html`<p>All temporary credentials of this role stop working. Those whom it trusts can sign in again.</p>`,
+  action: 'Revoke the sessions',
+  run: () => call(`Revoke${holder.kind}Sessions`, named(holder)),
+});
+
+/** @param {Holder} holder */
+const askToRemove = holder => ask({
+  title: `Remove ${holder.name}?`,
+  body: holder.kind === 'User'
+    ? html`<p>Its keys and inline policies are removed too. Its files belong to the account, and stay.</p>`
+    : html`<p>Its inline policies are removed too. Its members stay, without the policies of this group.</p>`,
+  action: `Remove the ${holder.kind.toLowerCase()}`,
+  run: async () => {
+    await remove(holder);
+    location.assign(address(holder.kind));
+  },
+});
+
+/**
+ * Removes a user or group. IAM requires that it has nothing left.
+ * @param {Holder} holder
+ */
+async function remove(holder) {
+  const { kind, name } = holder;
+  const own = named(holder);
+  // Try it first, so that a caller who may not remove it takes nothing away.
+  try {
+    await call(`Delete${kind}`, own);
+    return;
+  } catch (error) {
+    if (statusOf(error) !== 409) throw error;
+  }
+
+  // Keys and members go first. Otherwise, they could act between the removal of a Deny and of an Allow.
+  for (const key of kind === 'User' ? await keysOf(name) : []) {
+    await call('DeleteAccessKey', { ...own, AccessKeyId: text(key, 'AccessKeyId') });
+  }
+  const other = `${otherKind(holder)}Name`;
+  for (const item of await all(...membershipList(holder))) {
+    await call('RemoveUserFromGroup', { ...own, [other]: text(item, other) });
+  }
+  for (const policy of await inlineNames(holder)) await setInline(holder, policy);
+  for (const policy of await attached(holder)) {
+    await call(`Detach${kind}Policy`, { ...own, PolicyArn: text(policy, 'PolicyArn') });
+  }
+  await call(`Delete${kind}`, own);
+}

@@ -1,0 +1,149 @@
+// The page "Access": the lists of users, groups and roles. The page of one of them is in holder.js, and the keys of
+// accounts are in keys.js.
+import { html, nothing } from './view.js';
+import { caller } from './caller.js';
+import { address, area, linesOf, linkTo, progress, showMore, submitted } from './controls.js';
+import { ask, field } from './dialog.js';
+import * as holders from './holder.js';
+import { call, firstPage, named } from './iam.js';
+import * as keys from './keys.js';
+import { isAdmin, text } from './requests.js';
+import { changeRights, placeOf } from './rights.js';
+import { count, moment } from './text.js';
+import { createKey, whyNoKeys } from './user-keys.js';
+
+/** @typedef {import('./iam.js').Kind} Kind */
+/** @typedef {import('./controls.js').Fields} Fields */
+
+/** @type {Record<string, Kind | undefined>} The kinds by their names in the address. */
+const KINDS = { users: 'User', groups: 'Group', roles: 'Role' };
+
+const ACCOUNT_KEYS = '#/access/keys';
+
+const PURPOSE = {
+  User: 'A user is a person or a program with its own keys. It can only do what its policies allow.',
+  Group: 'The members of a group have its rights.',
+  Role: html`People and programs assume a role for some hours, without a stored key. <code>kvfs oidc add</code> creates
+    roles for single sign-on.`,
+};
+
+/** @type {{ tab: string, view: () => unknown }} */
+let shown = { tab: '', view: () => nothing };
+
+/**
+ * Loads a list, or the page of a user, group or role.
+ * @param {string} [part] `users`, `groups`, `roles` or `keys`.
+ * @param {string} [name]
+ */
+export async function load(part, name) {
+  const { hash } = location;
+  const found = await fetchPart(part, name);
+  // The reader may have gone on.
+  if (hash !== location.hash) return;
+  shown = found;
+  progress.problem = undefined;
+}
+
+export function view() {
+  const { lists, self } = caller();
+  const tabs = lists.map(kind => [address(kind), `${kind}s`]);
+  if (self && !lists.includes('User')) tabs.unshift([address('User'), 'Your user']);
+  if (isAdmin()) tabs.push([ACCOUNT_KEYS, 'Keys of accounts']);
+  return html`<nav class="tabs" aria-label="Access">${tabs.map(([to, title]) => html`<a href=${to}
+      aria-current=${to === shown.tab ? 'true' : nothing}>${title}</a>`)}</nav>
+    ${progress.problem ? html`<p class="risk notice" role="alert">${progress.problem}</p>` : nothing}
+    ${shown.view()}`;
+}
+
+/**
+ * @param {string} [part]
+ * @param {string} [name]
+ */
+async function fetchPart(part = '', name = '') {
+  if (part === 'keys' && isAdmin()) {
+    await keys.load();
+    return { tab: ACCOUNT_KEYS, view: keys.view };
+  }
+
+  const { lists, self } = caller();
+  const first = self ? 'User' : lists[0];
+  const kind = (Object.hasOwn(KINDS, part) && KINDS[part]) || first;
+  const one = name || (kind === 'User' && !lists.includes(kind) && self);
+  if (one) return { tab: address(kind), view: await holders.load({ kind, name: one }) };
+
+  const listing = await firstPage(`List${kind}s`, {}, `${kind}s`);
+  return { tab: address(kind), view: () => list(kind, listing) };
+}
+
+/**
+ * @param {Kind} kind
+ * @param {import('./iam.js').Listing} listing
+ */
+function list(kind, listing) {
+  const noun = kind.toLowerCase();
+  const { items, more } = listing;
+  const title = items.length ? `${more ? 'More than ' : ''}${count(items.length, noun)}` : `There are no ${noun}s yet.`;
+
+  /** @param {Element} item */
+  const row = item => html`<tr>
+    <td>${linkTo({ kind, name: text(item, `${kind}Name`) })}</td>
+    <td class="soft wide"><code>${text(item, 'Arn')}</code></td>
+    <td class="soft">${moment(text(item, 'CreateDate'))}</td>
+  </tr>`;
+  /** @param {SubmitEvent} event */
+  const find = event => location.assign(address(kind, submitted(event).name.trim()));
+  return html`<header class="head"><h1>${title}</h1>
+      ${kind === 'Role' ? nothing : html`<button class="main" @click=${() => add(kind)}>Add a ${noun}</button>`}</header>
+    <p class="soft notice">${PURPOSE[kind]}</p>
+    ${more ? html`<form class="tools narrow" @submit=${find}>
+      <input name="name" aria-label="Exact name" placeholder="Exact name" required autocomplete="off" spellcheck="false">
+      <button>Open</button></form>` : nothing}
+    ${items.length ? html`<table class="list names-first">
+      <thead><tr><th>Name</th><th class="wide">ARN</th><th>Created</th></tr></thead>
+      <tbody>${items.map(row)}</tbody></table>` : nothing}
+    ${showMore(listing)}`;
+}
+
+/** @param {Kind} kind */
+function add(kind) {
+  const noun = kind.toLowerCase();
+  const getsKey = kind === 'User' && !whyNoKeys();
+  const keyNote = getsKey ? 'The user gets a key, which is shown once.' : `The user gets no key. ${whyNoKeys()}`;
+  ask({
+    title: `Add a ${noun}`,
+    body: html`${field('name', 'Name', { example: kind === 'User' ? 'loki' : 'staff' })}
+      ${area('write', 'May read and write these buckets or folders, one in each line', { example: 'logs\nhome/ann/' })}
+      ${area('read', 'May only read these', { example: 'assets' })}
+      ${kind === 'User' ? html`<p class="soft small">${keyNote}</p>` : nothing}`,
+    action: `Add the ${noun}`,
+    run: (/** @type {Fields} */ fields) => create({ kind, name: fields.name.trim() }, fields, getsKey),
+  });
+}
+
+/**
+ * @param {import('./iam.js').Holder} holder
+ * @param {Fields} fields
+ * @param {boolean} getsKey
+ */
+async function create(holder, fields, getsKey) {
+  // Check the places first, so that a mistake leaves no half-made user.
+  const read = linesOf(fields.read).map(placeOf);
+  const write = linesOf(fields.write).map(placeOf);
+  await call(`Create${holder.kind}`, named(holder));
+
+  try {
+    if (read.length + write.length > 0) {
+      await changeRights(holder, rights => {
+        for (const place of read) rights.set(place, 'read');
+        for (const place of write) rights.set(place, 'write');
+      });
+    }
+    if (getsKey) await createKey(holder.name);
+  } catch (error) {
+    ask({
+      title: `${holder.name} was added, but is not complete`,
+      body: html`<p class="risk" role="alert">${/** @type {Error} */ (error).message}</p>`,
+    });
+  }
+  location.assign(address(holder.kind, holder.name));
+}

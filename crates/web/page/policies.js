@@ -1,0 +1,176 @@
+// The rights of a user, group or role: for buckets, by attached policies, and by inline policies.
+import { html } from './view.js';
+import { area, askToChange, button, progress, row, section } from './controls.js';
+import { ask, field } from './dialog.js';
+import { all, call, documentIn, inline, inlineNames, named, setInline } from './iam.js';
+import { text } from './requests.js';
+import { BUCKETS, changeRights, placeOf } from './rights.js';
+import { attempt } from './state.js';
+
+/** @typedef {import('./iam.js').Holder} Holder */
+/** @typedef {import('./rights.js').Right} Right */
+
+const RIGHTS = { read: 'read', write: 'read and write' };
+
+const EXAMPLE = JSON.stringify({
+  Version: '2012-10-17',
+  Statement: [{ Effect: 'Allow', Action: 's3:GetObject', Resource: 'arn:aws:s3:::BUCKET/*' }],
+});
+
+/**
+ * @param {Holder} holder
+ * @param {import('./rights.js').Rights} [rights]
+ */
+export function bucketsView(holder, rights) {
+  /** @param {string} place */
+  const remove = place => askToChange({
+    title: `Take ${place} away from ${holder.name}?`,
+    body: html`<p>Rights from groups and other policies stay.</p>`,
+    action: 'Remove the right',
+    run: () => changeRights(holder, present => present.delete(place)),
+  });
+  return section({
+    title: 'Buckets and folders',
+    buttons: [button('Add a right', '', () => setRight(holder))],
+    rows: rights && [...rights].map(([place, right]) => row(
+      html`<strong>${place}</strong>`,
+      RIGHTS[right],
+      button('Change', place, () => setRight(holder, place, right)),
+      button('Remove', place, () => remove(place)),
+    )),
+    empty: 'It has no rights of its own for a bucket.',
+  });
+}
+
+/**
+ * @param {Holder} holder
+ * @param {Element[]} [attached]
+ * @param {string[]} [names] Those of the inline policies.
+ */
+export function policiesView(holder, attached, names) {
+  /** @param {Element} policy */
+  const attachedRow = policy => {
+    const name = text(policy, 'PolicyName');
+    const PolicyArn = text(policy, 'PolicyArn');
+    const detach = () => call(`Detach${holder.kind}Policy`, { ...named(holder), PolicyArn });
+    return row(
+      html`<strong>${name}</strong>`,
+      'attached',
+      button('Show', name, () => attempt(progress, () => showManaged(name, PolicyArn))),
+      button('Detach', name, () => askToRemove(holder, name, 'Detach', detach)),
+    );
+  };
+  /** @param {string} name */
+  const inlineRow = name => row(
+    html`<strong>${name}</strong>`,
+    name === BUCKETS ? 'inline, for the buckets and folders above' : 'inline',
+    button('Edit', name, () => attempt(progress, () => editInline(holder, name))),
+    button('Remove', name, () => askToRemove(holder, name, 'Remove', () => setInline(holder, name))),
+  );
+  return section({
+    title: 'Policies',
+    buttons: [
+      button('Attach a policy', '', () => attempt(progress, () => attach(holder))),
+      button('Write a policy', '', () => addInline(holder)),
+    ],
+    rows: (attached || names) && [...(attached ?? []).map(attachedRow), ...(names ?? []).map(inlineRow)],
+    empty: 'It has no policies.',
+  });
+}
+
+/**
+ * Returns a policy with indentation. One that has several lines stays as its author wrote it.
+ * @param {string} policy
+ */
+export const indented = policy => (policy.trim().includes('\n') ? policy : JSON.stringify(JSON.parse(policy), null, 2));
+
+/**
+ * Asks for a right. Without `place`, also asks where it applies.
+ * @param {Holder} holder
+ * @param {string} [place]
+ * @param {Right} [right]
+ */
+const setRight = (holder, place, right = 'read') => askToChange({
+  title: place ? `Change the right for ${place}` : `Add a right for ${holder.name}`,
+  body: html`${place ? '' : field('place', 'Bucket or folder', { example: 'logs, or home/ann/' })}
+    <label class="field"><span>Right</span><select name="right">${Object.entries(RIGHTS).map(([value, words]) =>
+      html`<option value=${value} ?selected=${value === right}>${words}</option>`)}</select></label>`,
+  action: 'Save',
+  run: fields => changeRights(holder, rights => {
+    rights.set(place ?? placeOf(fields.place), /** @type {Right} */ (fields.right));
+  }),
+});
+
+/**
+ * @param {string} name
+ * @param {string} PolicyArn
+ */
+async function showManaged(name, PolicyArn) {
+  const [policy] = (await call('GetPolicy', { PolicyArn })).getElementsByTagName('Policy');
+  const result = await call('GetPolicyVersion', { PolicyArn, VersionId: text(policy, 'DefaultVersionId') });
+  const [version] = result.getElementsByTagName('PolicyVersion');
+  ask({ title: `The policy ${name}`, body: html`<pre tabindex="0">${indented(documentIn(version, 'Document'))}</pre>` });
+}
+
+/**
+ * @param {Holder} holder
+ * @param {string} name
+ * @param {string} verb
+ * @param {() => Promise<unknown>} run
+ */
+const askToRemove = (holder, name, verb, run) => askToChange({
+  title: `${verb} the policy ${name}?`,
+  body: html`<p>What it allows or denies no longer applies to ${holder.name}.</p>`,
+  action: `${verb} the policy`,
+  run,
+});
+
+/** @param {Holder} holder */
+async function attach(holder) {
+  const policies = await all('ListPolicies', {}, 'Policies');
+  askToChange({
+    title: `Attach a policy to ${holder.name}`,
+    body: html`<label class="field"><span>Policy</span><select name="policy" required>
+      <option value="">Choose one</option>
+      ${policies.map(it => html`<option value=${text(it, 'Arn')}>${text(it, 'PolicyName')}</option>`)}</select></label>`,
+    action: 'Attach',
+    run: fields => call(`Attach${holder.kind}Policy`, { ...named(holder), PolicyArn: fields.policy }),
+  });
+}
+
+/** @param {string} policy */
+const editor = policy => area('policy', 'Policy, in JSON', { value: indented(policy), rows: 14 });
+
+/** @param {Holder} holder */
+const addInline = holder => askToChange({
+  title: `Write a policy for ${holder.name}`,
+  body: html`${field('name', 'Name', { example: 'read-reports' })}${editor(EXAMPLE)}`,
+  action: 'Save',
+  run: async fields => {
+    const name = fields.name.trim();
+    // IAM would replace it.
+    if ((await inlineNames(holder)).includes(name)) {
+      throw new Error(`There is a policy with the name “${name}” already. Choose another name.`);
+    }
+    await setInline(holder, name, fields.policy);
+  },
+});
+
+/**
+ * @param {Holder} holder
+ * @param {string} name
+ */
+async function editInline(holder, name) {
+  const seen = await inline(holder, name);
+  askToChange({
+    title: `Edit the policy ${name}`,
+    body: editor(seen),
+    action: 'Save',
+    run: async fields => {
+      if (await inline(holder, name) !== seen) {
+        throw new Error('Somebody has changed this policy. Nothing was saved. Cancel, and edit it again.');
+      }
+      await setInline(holder, name, fields.policy);
+    },
+  });
+}

@@ -17,6 +17,14 @@ buckets: []
 # Further settings, such as KVFS_REDUNDANCY: 4+2.
 env: {}
 
+# The text of a file for `kvfs apply`, which a Job runs after each install and upgrade. The Secret
+# needs KVFS_ROOT_USER and KVFS_ROOT_PASSWORD, each variable that the file names in `secret_env`,
+# and KVFS_ADMIN_TOKEN if the file sets quotas.
+apply: ""
+# A ConfigMap whose key ca.crt has the CA of OIDC providers. For the tokens of this cluster's
+# service accounts, that is kube-root-ca.crt.
+oidcCaConfigMap: ""
+
 # An empty storageClass means the default one.
 metadata:
   size: 10Gi

@@ -23,3 +23,29 @@ resources:
 storageClassName: {{ . | quote }}
 {{- end }}
 {{- end }}
+
+{{/* A container that runs a command as the administrator. */}}
+{{- define "kvfs.client" -}}
+image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+envFrom:
+  - secretRef:
+      name: {{ include "kvfs.secret" . }}
+env:
+  - { name: KVFS_CLIENT, value: /apply/client.toml }
+  - name: KVFS_ACCESS_KEY_ID
+    valueFrom:
+      secretKeyRef: { name: {{ include "kvfs.secret" . }}, key: KVFS_ROOT_USER }
+  - name: KVFS_SECRET_ACCESS_KEY
+    valueFrom:
+      secretKeyRef: { name: {{ include "kvfs.secret" . }}, key: KVFS_ROOT_PASSWORD }
+resources:
+  requests: { cpu: 10m, memory: 64Mi }
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop: [ALL]
+volumeMounts:
+  - { name: apply, mountPath: /apply, readOnly: true }
+{{- end }}

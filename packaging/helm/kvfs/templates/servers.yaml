@@ -53,6 +53,9 @@ spec:
               value: {{ include "kvfs.join" . | quote }}
             - name: KVFS_BUCKETS
               value: {{ join "," .Values.buckets | quote }}
+            {{- if .Values.oidcCaConfigMap }}
+            - { name: KVFS_OIDC_CA_FILE, value: /oidc/ca.crt }
+            {{- end }}
             {{- range $name, $value := .Values.env }}
             - name: {{ $name }}
               value: {{ $value | quote }}
@@ -81,6 +84,13 @@ spec:
             {{- range until (int .Values.disks.count) }}
             - { name: disk-{{ . }}, mountPath: /disks/{{ . }} }
             {{- end }}
+      {{- with .Values.oidcCaConfigMap }}
+            - { name: oidc, mountPath: /oidc, readOnly: true }
+      volumes:
+        - name: oidc
+          configMap:
+            name: {{ . | quote }}
+      {{- end }}
   volumeClaimTemplates:
     - metadata:
         name: metadata

@@ -146,13 +146,15 @@ impl Add {
         .await?;
 
         for role in roles {
+            let key = format!("{host}:{}", role.claim);
+            let value = role.value.replace('$', "${$}");
             let statement = json!({
                 "Effect": "Allow",
                 "Principal": { "Federated": provider },
                 "Action": "sts:AssumeRoleWithWebIdentity",
                 "Condition": {
                     "StringEquals": { format!("{host}:aud"): self.client_id },
-                    "ForAnyValue:StringEquals": { format!("{host}:{}", role.claim): role.value.replace('$', "${$}") },
+                    "ForAnyValue:StringEquals": { key: value },
                 },
             });
             role.set_up(&mut iam, account, statement).await?;
@@ -210,12 +212,12 @@ impl<'a> Role<'a> {
                 ];
                 iam.change(what, "CreateRole", &pairs).await?;
             }
-            // Otherwise, those whom it trusts now would get the new rights.
+            // Otherwise, the subjects that it trusts now would get the new rights.
             Some(found) => {
                 let known = found.child("Role").policy("AssumeRolePolicyDocument");
                 anyhow::ensure!(
                     serde_json::from_str::<Value>(&known)? == trust,
-                    "the {role} exists with another trust policy; change or delete it with `aws iam`"
+                    "the {role} exists with another trust policy; change it with `aws iam`"
                 );
             }
         }

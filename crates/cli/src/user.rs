@@ -73,7 +73,7 @@ Examples:
         #[arg(long)]
         role: bool,
     },
-    /// Remove a user with its keys and its own policies. Its objects belong to the account, and stay.
+    /// Remove a user with its keys and its own policies. Its objects stay in the account.
     Remove {
         /// Name of the user.
         name: String,
@@ -94,7 +94,7 @@ pub struct Add {
     /// Add it to this group, which is created if necessary.
     #[arg(long)]
     group: Vec<String>,
-    /// Give it the policy in a .json file, or attach readonly, readwrite, admin or a managed policy.
+    /// Give it a policy: a .json file, readonly, readwrite, admin or a managed policy.
     #[arg(long, value_name = "FILE_OR_NAME")]
     policy: Vec<String>,
     #[command(flatten)]
@@ -421,8 +421,6 @@ async fn remove(iam: &mut Iam, user: Holder<'_>) -> Result<()> {
     for (name, arn) in user.attached(iam).await? {
         user.detach(iam, &name, &arn).await?;
     }
-    let groups = user.groups(iam).await?;
-    detach(iam, user, &[], &groups, &[]).await?;
     iam.change(format!("remove the {user}"), "DeleteUser", &[user.pair()])
         .await
 }

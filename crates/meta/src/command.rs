@@ -2,9 +2,9 @@
 
 use domain::change::{Change, Outcome, Refusal, Renewal, Session};
 use domain::codec::{self, CodecError};
-use domain::config::SealedValue;
+use domain::config::{IDENTITIES, IDENTITY_LEVEL, SealedValue};
 use domain::event::Event;
-use domain::level::{LOWEST_LEVEL, USAGE_LEVEL};
+use domain::level::{ENCRYPTION_LEVEL, LOWEST_LEVEL, USAGE_LEVEL};
 use domain::policy::BucketPolicy;
 use domain::record::{RepairSettings, ScanRow};
 use domain::registry::{LossCause, NodeLabels};
@@ -372,12 +372,21 @@ impl Command {
                 NAMED_LEVEL.max(*level)
             }
             Self::RenumberNode { .. } | Self::FoundNode { .. } => NAMED_LEVEL,
-            Self::SetConfig { rows, .. } => crate::config::level_of(rows),
+            Self::SetConfig { rows, .. } => level_of_rows(rows),
             Self::CountUsage { .. } | Self::SetQuota { .. } | Self::SetBucketLimit { .. } => {
                 USAGE_LEVEL
             }
             _ => LOWEST_LEVEL,
         }
+    }
+}
+
+/// Returns the level that a change of these rows of the configuration needs.
+pub(crate) fn level_of_rows(rows: &[(String, SealedValue)]) -> u32 {
+    if rows.iter().any(|(path, _)| path.starts_with(IDENTITIES)) {
+        IDENTITY_LEVEL
+    } else {
+        ENCRYPTION_LEVEL
     }
 }
 

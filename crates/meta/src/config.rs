@@ -1,12 +1,11 @@
 //! The table for configuration: see [`domain::config`].
 
 use domain::config::{
-    ConfigRow, IDENTITIES, IDENTITY_LEVEL, MAX_ALL_ROWS, MAX_CHANGED_ROWS, MAX_IDENTITY_BYTES,
-    MAX_ROW_BYTES, MAX_ROWS, SealedValue, USER_KEYS,
+    ConfigRow, IDENTITIES, MAX_ALL_ROWS, MAX_CHANGED_ROWS, MAX_IDENTITY_BYTES, MAX_ROW_BYTES,
+    MAX_ROWS, SealedValue, USER_KEYS,
 };
-use domain::level::ENCRYPTION_LEVEL;
 
-use crate::command::Reply;
+use crate::command::{Reply, level_of_rows};
 use crate::machine::{CommandError, Machine, damaged_key, decode};
 use crate::tables::{StorageError, Table, Tables};
 
@@ -42,15 +41,6 @@ fn between(tables: &dyn Tables, from: &str, to: &str) -> Rows {
     rows.into_iter().map(parse).collect()
 }
 
-/// Returns the level that a change of these rows needs.
-pub(crate) fn level_of(rows: &[(String, SealedValue)]) -> u32 {
-    if rows.iter().any(|(path, _)| path.starts_with(IDENTITIES)) {
-        IDENTITY_LEVEL
-    } else {
-        ENCRYPTION_LEVEL
-    }
-}
-
 fn is_removal(path: &str, value: &SealedValue) -> bool {
     path.starts_with(IDENTITIES) && value.document.is_empty()
 }
@@ -68,7 +58,7 @@ impl Machine<'_> {
         if let Some(problem) = self.problem_with_config(rows)? {
             return Ok(Reply::Refused(problem));
         }
-        if let refusal @ Reply::Refused(_) = self.require_gateways(level_of(rows))? {
+        if let refusal @ Reply::Refused(_) = self.require_gateways(level_of_rows(rows))? {
             return Ok(refusal);
         }
 

@@ -10,6 +10,7 @@
 //! a policy of its own: see [`caller`].
 
 pub mod acl;
+pub mod arn;
 pub mod caller;
 pub mod lock;
 pub mod policy;

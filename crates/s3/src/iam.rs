@@ -26,6 +26,7 @@ pub mod rows;
 pub mod sign_on;
 mod simulation;
 mod sts;
+mod tagging;
 mod tags;
 
 use std::sync::Arc;
@@ -34,7 +35,7 @@ use async_trait::async_trait;
 
 pub use self::directory::{ADMIN, Directory};
 use self::rows::Row;
-use crate::access::caller::is_account;
+use crate::access::arn::is_account;
 use crate::wire::error::{Code, Result, S3Error};
 
 /// Attempts of a change. Each one fails only if another change has succeeded.

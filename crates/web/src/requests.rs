@@ -229,6 +229,8 @@ impl Server {
             }
             Login::Link { link } => {
                 let subject = session::verify(&link, Kind::Link, now_s, |it| self.secret_of(it));
+                // `kvfs ui` makes no links for temporary credentials.
+                let subject = subject.filter(|it| !matches!(it, Subject::Temporary { .. }));
                 let secret = subject.as_ref().and_then(|subject| self.secret_of(subject));
                 let wrong = "the link has expired: run `kvfs ui` again";
                 (subject.unwrap_or(Subject::Admin), secret, wrong)

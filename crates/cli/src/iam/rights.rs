@@ -26,7 +26,7 @@ const ALIASES: [(&str, &[&str]); 3] = [
     ("readonly", &["AmazonS3ReadOnlyAccess"]),
 ];
 
-/// What a right for a bucket allows.
+/// A right for a bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Right {
@@ -271,7 +271,8 @@ pub(crate) fn resolve(all: &[(String, String)], names: &[String]) -> Result<Vec<
             (Some(policy), _) => found.push(policy),
             (None, Some((_, built_in))) => found.extend(built_in.iter().filter_map(|it| find(it))),
             (None, None) => bail!(
-                "there is no policy {name:?}; expected readonly, readwrite, admin, or the name of a managed policy"
+                "there is no policy {name:?}; expected readonly, readwrite, admin, \
+                 or the name of a managed policy"
             ),
         }
     }
@@ -343,7 +344,8 @@ fn statements(place: &str, right: Right) -> Vec<Value> {
         json!({"Sid": sid, "Effect": "Allow", "Action": on_objects, "Resource": objects}),
         // Only lists have a prefix, so `IfExists` lets GetBucketLocation through.
         json!({
-            "Sid": format!("kvfs-list {place}"), "Effect": "Allow", "Action": lists, "Resource": bucket,
+            "Sid": format!("kvfs-list {place}"), "Effect": "Allow",
+            "Action": lists, "Resource": bucket,
             "Condition": {"StringLikeIfExists": {"s3:prefix": pattern}},
         }),
     ]

@@ -132,6 +132,16 @@ pub fn sections() -> Vec<Section> {
             |_| run(programs::script("identities.py")),
         )
         .needs(&[Need::Python("boto3")]),
+        Section::long(
+            "single-sign-on",
+            "a real OIDC provider, the console in Chromium, and tokens for boto3",
+            |_| run(programs::script("single_sign_on.py")),
+        )
+        .needs(&[
+            Need::Python("boto3"),
+            Need::Program("npm"),
+            Need::Program("chromedriver"),
+        ]),
         Section::bench("identity-speed", "users compared with an account", |_| {
             run(programs::script("identity_speed.py"))
         })

@@ -33,7 +33,7 @@ use self::principal::Principal;
 use self::statement::Statement;
 use self::template::Template;
 use super::AccessRequest;
-use super::caller::{Arn, is_account};
+use super::arn::{Arn, is_account};
 use crate::wire::error::{Code, Result, S3Error};
 
 /// The longest policy, in bytes.
@@ -63,7 +63,7 @@ pub struct Policy {
     statements: Option<Vec<Statement>>,
 }
 
-/// What a policy belongs to.
+/// The kind of a policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the table above explains them")]
 pub enum Kind {

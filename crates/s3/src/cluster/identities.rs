@@ -26,7 +26,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// The interval of reads if the view reports no change.
 const POLL_EVERY: Duration = Duration::from_secs(30);
 
-/// How long a request waits for the directory. An election takes less.
+/// The longest wait of a request for the directory. An election takes less.
 const READ_WITHIN: Duration = Duration::from_secs(10);
 
 /// A gateway's copy of the directory.

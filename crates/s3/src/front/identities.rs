@@ -18,7 +18,7 @@ use super::rights::{Verdict, decide};
 use super::signer::{Signer, may_be_new};
 use super::{Front, headers};
 use crate::access::acl::Permission;
-use crate::access::caller::Arn;
+use crate::access::arn::Arn;
 use crate::access::{AccessRequest, Caller};
 use crate::iam::actions::Action;
 use crate::iam::parameters::{Parameters, invalid, shown};

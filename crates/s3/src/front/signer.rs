@@ -8,7 +8,7 @@ use crate::iam::credentials::identify;
 use crate::store::Store;
 use crate::wire::error::{Code, Result, S3Error};
 
-/// The access key id of a request, and whom it stands for.
+/// The access key id of a request, and its caller.
 #[derive(Clone)]
 pub(super) struct Signer {
     store: Arc<dyn Store>,
@@ -43,7 +43,7 @@ impl Signer {
     /// Returns the caller with its present policies, if the credentials still exist.
     pub fn current_caller(&self) -> Result<Caller> {
         let now = identify(&*self.store, &self.id, self.token.as_deref(), self.begun_ms)?.caller;
-        // The id may have been given to somebody else.
+        // The id may have been given to another user.
         let is_same = now.account() == self.caller.account()
             && now.member().map(|it| &it.id) == self.caller.member().map(|it| &it.id);
         is_same

@@ -6,7 +6,7 @@ use super::request::On::{self, Account, Entity, Policy, Provider, Session, Sourc
 use super::request::{Request, Rows};
 use super::rows::Kind::{Group, Role, User};
 use super::rows::{Row, host_of};
-use super::{attachments, entities, keys, managed, providers, simulation, sts, tags};
+use super::{attachments, entities, keys, managed, providers, simulation, sts, tagging};
 use crate::wire::error::Result;
 use crate::wire::xml::XmlWriter;
 
@@ -47,7 +47,7 @@ actions! {
     "iam" DeleteUserPolicy Entity(User), |r, _| attachments::delete(r, User);
     "iam" AttachUserPolicy Entity(User), |r, _| attachments::attach(r, User);
     "iam" DetachUserPolicy Entity(User), |r, _| attachments::detach(r, User);
-    "iam" ListAttachedUserPolicies Entity(User), |r, xml| attachments::list_attached(r, User, xml);
+    "iam" ListAttachedUserPolicies Entity(User), |r, xml| attachments::attached(r, User, xml);
     "iam" RevokeUserSessions Entity(User), |r, _| entities::revoke(r, User);
 
     "iam" CreateGroup Entity(Group), |r, xml| entities::create(r, Group, xml);
@@ -61,7 +61,7 @@ actions! {
     "iam" DeleteGroupPolicy Entity(Group), |r, _| attachments::delete(r, Group);
     "iam" AttachGroupPolicy Entity(Group), |r, _| attachments::attach(r, Group);
     "iam" DetachGroupPolicy Entity(Group), |r, _| attachments::detach(r, Group);
-    "iam" ListAttachedGroupPolicies Entity(Group), |r, xml| attachments::list_attached(r, Group, xml);
+    "iam" ListAttachedGroupPolicies Entity(Group), |r, xml| attachments::attached(r, Group, xml);
 
     "iam" CreateRole Entity(Role), |r, xml| entities::create(r, Role, xml);
     "iam" GetRole Entity(Role), entities::get_role;
@@ -74,7 +74,7 @@ actions! {
     "iam" DeleteRolePolicy Entity(Role), |r, _| attachments::delete(r, Role);
     "iam" AttachRolePolicy Entity(Role), |r, _| attachments::attach(r, Role);
     "iam" DetachRolePolicy Entity(Role), |r, _| attachments::detach(r, Role);
-    "iam" ListAttachedRolePolicies Entity(Role), |r, xml| attachments::list_attached(r, Role, xml);
+    "iam" ListAttachedRolePolicies Entity(Role), |r, xml| attachments::attached(r, Role, xml);
     "iam" RevokeRoleSessions Entity(Role), |r, _| entities::revoke(r, Role);
 
     "iam" AddUserToGroup Entity(Group), entities::join;
@@ -110,18 +110,18 @@ actions! {
     "iam" RemoveClientIDFromOpenIDConnectProvider Provider, providers::remove_client;
     "iam" UpdateOpenIDConnectProviderThumbprint Provider, providers::set_thumbprints;
 
-    "iam" TagUser Entity(User), |r, _| tags::add(r, Entity(User));
-    "iam" UntagUser Entity(User), |r, _| tags::remove(r, Entity(User));
-    "iam" ListUserTags Entity(User), |r, xml| tags::list(r, Entity(User), xml);
-    "iam" TagRole Entity(Role), |r, _| tags::add(r, Entity(Role));
-    "iam" UntagRole Entity(Role), |r, _| tags::remove(r, Entity(Role));
-    "iam" ListRoleTags Entity(Role), |r, xml| tags::list(r, Entity(Role), xml);
-    "iam" TagPolicy Policy, |r, _| tags::add(r, Policy);
-    "iam" UntagPolicy Policy, |r, _| tags::remove(r, Policy);
-    "iam" ListPolicyTags Policy, |r, xml| tags::list(r, Policy, xml);
-    "iam" TagOpenIDConnectProvider Provider, |r, _| tags::add(r, Provider);
-    "iam" UntagOpenIDConnectProvider Provider, |r, _| tags::remove(r, Provider);
-    "iam" ListOpenIDConnectProviderTags Provider, |r, xml| tags::list(r, Provider, xml);
+    "iam" TagUser Entity(User), |r, _| tagging::add(r, Entity(User));
+    "iam" UntagUser Entity(User), |r, _| tagging::remove(r, Entity(User));
+    "iam" ListUserTags Entity(User), |r, xml| tagging::list(r, Entity(User), xml);
+    "iam" TagRole Entity(Role), |r, _| tagging::add(r, Entity(Role));
+    "iam" UntagRole Entity(Role), |r, _| tagging::remove(r, Entity(Role));
+    "iam" ListRoleTags Entity(Role), |r, xml| tagging::list(r, Entity(Role), xml);
+    "iam" TagPolicy Policy, |r, _| tagging::add(r, Policy);
+    "iam" UntagPolicy Policy, |r, _| tagging::remove(r, Policy);
+    "iam" ListPolicyTags Policy, |r, xml| tagging::list(r, Policy, xml);
+    "iam" TagOpenIDConnectProvider Provider, |r, _| tagging::add(r, Provider);
+    "iam" UntagOpenIDConnectProvider Provider, |r, _| tagging::remove(r, Provider);
+    "iam" ListOpenIDConnectProviderTags Provider, |r, xml| tagging::list(r, Provider, xml);
 
     "sts" AssumeRole Session, sts::assume_role;
     "sts" AssumeRoleWithWebIdentity Session, sts::assume_with_token;

@@ -75,7 +75,7 @@ pub(super) fn detach(request: &Request<'_>, kind: Kind) -> Rows {
     })
 }
 
-pub(super) fn list_attached(request: &Request<'_>, kind: Kind, xml: &mut XmlWriter) -> Rows {
+pub(super) fn attached(request: &Request<'_>, kind: Kind, xml: &mut XmlWriter) -> Rows {
     let is_below = request.below_prefix();
     let keys = request.entity(kind)?.entity.attached.iter();
     let all = keys.filter_map(|key| {

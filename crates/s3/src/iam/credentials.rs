@@ -1,7 +1,7 @@
 //! Finds the secret and the caller of an access key id, and issues temporary credentials.
 //!
 //! Temporary credentials are not stored, because table catalogs request them for each table that a
-//! query opens. Their session token says whom they stand for, and ends with an HMAC. Their secret
+//! query opens. Their session token names their identity, and ends with an HMAC. Their secret
 //! key is a second HMAC, so any gateway can compute both from the token:
 //!
 //! ```text
@@ -35,7 +35,7 @@ use crate::wire::error::{Code, Result, S3Error};
 /// The beginning of the ids of temporary keys, as in AWS.
 pub(super) const TEMPORARY: &str = "ASIA";
 
-/// The secret of an access key id, and whom it stands for.
+/// The secret of an access key id, and its caller.
 pub struct Credential {
     /// The secret that signs requests.
     pub secret: Vec<u8>,
@@ -43,7 +43,7 @@ pub struct Credential {
     pub caller: Caller,
 }
 
-/// What a session token says. Its names are short, because each request carries it.
+/// The content of a session token. Its names are short, because each request carries it.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Grant {

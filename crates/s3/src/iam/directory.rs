@@ -147,7 +147,7 @@ impl Directory {
             let own = self.bytes.get(&account).unwrap_or(&0) + grows;
             all += grows;
             let (what, most) = match account.as_str() {
-                // What takes rights away must still fit: a count that gains a digit, or a flag.
+                // A revocation or a disabled key adds at most one byte, and must always fit.
                 _ if grows <= 1 => continue,
                 _ if new > MAX_IDENTITY_BYTES => {
                     ("one user, group, role or policy", MAX_IDENTITY_BYTES)

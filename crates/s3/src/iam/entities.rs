@@ -144,12 +144,12 @@ pub(super) fn revoke(request: &Request<'_>, kind: Kind) -> Rows {
     })
 }
 
+/// The memberships of a user are in its own row, and end with it.
 pub(super) fn delete(request: &Request<'_>, kind: Kind) -> Rows {
     let entity = &request.entity(kind)?.entity;
     let remains = [
         (!entity.inline.is_empty(), "inline policies"),
         (!entity.attached.is_empty(), "attached policies"),
-        (!entity.groups.is_empty(), "groups"),
         (!keys::of(request, entity).is_empty(), "access keys"),
         (users_in(request, entity).next().is_some(), "users"),
     ];

@@ -5,7 +5,7 @@
 //! accepted: with an HMAC, the published key would be the secret.
 //!
 //! The keys are fetched when they are first needed, each hour, and for an unknown key id. That
-//! happens at most once a minute, because anybody can send a token. While a provider is down, its
+//! happens at most once a minute, because any client can send a token. While a provider is down, its
 //! old keys stay valid.
 //!
 //! Source: OpenID Connect Core 1.0, section 3.1.3.7, and OpenID Connect Discovery 1.0.
@@ -31,7 +31,7 @@ use super::rows::host_of;
 use crate::access::caller::WebIdentity;
 use crate::wire::error::{Code, Result, S3Error};
 
-/// How far the provider's clock may be ahead, in seconds.
+/// The allowed lead of the provider's clock, in seconds.
 const MAX_SKEW_S: f64 = 60.0;
 
 /// The age at which keys are fetched again, so that a withdrawn one ends.
@@ -51,13 +51,13 @@ pub struct Providers {
 
 #[derive(Default)]
 struct Known {
-    /// What it has published, and when that was fetched.
+    /// Its description and keys, and the time of their fetch.
     published: Option<(Arc<Published>, Duration)>,
     /// When it was last asked, and why that has failed.
     asked: Option<(Duration, String)>,
 }
 
-/// What an issuer publishes.
+/// The description and the keys of an issuer.
 #[derive(Deserialize)]
 pub(super) struct Published {
     issuer: String,
@@ -75,7 +75,7 @@ struct KeySet {
 }
 
 impl Providers {
-    /// Creates a set that has contacted nobody.
+    /// Creates an empty set. It contacts a provider when a token needs its keys.
     pub fn new(outside: Arc<dyn Outside>, clock: Arc<dyn Clock>) -> Self {
         let known = Mutex::default();
         Self {

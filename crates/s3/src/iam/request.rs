@@ -1,4 +1,4 @@
-//! What an action of IAM or STS gets, and what all of them share.
+//! The request that an action of IAM or STS gets, with the lookups that all actions share.
 
 use domain::id::hex;
 use domain::timestamp::rfc3339;
@@ -7,7 +7,8 @@ use super::directory::{Account, Parsed};
 use super::parameters::{Parameters, shown};
 use super::rows::{self, Entity, Kind, Managed, Provider, Row};
 use super::{Directory, Identities};
-use crate::access::caller::{Arn, OwnRight, account_number, is_account};
+use crate::access::arn::{Arn, account_number, is_account};
+use crate::access::caller::OwnRight;
 use crate::access::{AccessRequest, Caller, MemberKind, Values};
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::xml::XmlWriter;
@@ -15,7 +16,7 @@ use crate::wire::xml::XmlWriter;
 /// The rows that an action writes.
 pub(super) type Rows = Result<Vec<Row>>;
 
-/// What an action is about. Its permission is checked for that.
+/// The target of an action. Its permission is checked for that.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum On {
     /// The entity in `UserName`, `GroupName` or `RoleName`.
@@ -34,7 +35,7 @@ pub(super) enum On {
     Session,
 }
 
-/// How a request for S3 would be decided: `allowed`, `explicitDeny` or `implicitDeny`, and why.
+/// The decision about a request for S3: `allowed`, `explicitDeny` or `implicitDeny`, and why.
 pub type Explanation = (&'static str, String);
 
 /// A request whose signature was checked.

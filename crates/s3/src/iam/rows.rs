@@ -23,7 +23,7 @@ pub type Row = (String, Value);
 /// Keys and values.
 pub type Tags = BTreeMap<String, String>;
 
-/// What an entity is.
+/// The kind of an entity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the names are those of IAM")]
 pub enum Kind {
@@ -55,11 +55,11 @@ pub struct Entity {
     pub groups: BTreeSet<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub role: Option<RoleSettings>,
-    /// How often its temporary credentials were revoked. A count needs no clock.
+    /// The number of revocations of its temporary credentials. A count needs no clock.
     pub revocations: u32,
 }
 
-/// What only a role has.
+/// The settings that only a role has.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RoleSettings {

@@ -6,7 +6,7 @@
 //! to remember anything, and there is no cookie.
 //!
 //! Only roles of the account `admin` are offered. Any other account could put a role of its own
-//! into everybody's list.
+//! into each person's list.
 
 use std::sync::Arc;
 

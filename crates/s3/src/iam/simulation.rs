@@ -46,10 +46,18 @@ pub(super) fn simulate(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
         "EvaluationResults",
         pairs,
         |xml, (action, resource)| {
+            // A list is about the bucket. What follows its name is the prefix.
+            let is_list = action.starts_with("s3:ListBucket");
+            let split = resource.split_once('/').filter(|_| is_list);
+            let (target, prefix) = split.unwrap_or((resource, ""));
+            let values = |key: &str, any_case| {
+                let listed = || (is_list && key == "s3:prefix").then(|| vec![prefix.to_string()]);
+                values(key, any_case).or_else(listed)
+            };
             let (decision, reason) = (request.explain)(&AccessRequest {
                 caller: &caller,
                 action,
-                resource,
+                resource: target,
                 grant: None,
                 values: &values,
             });

@@ -70,6 +70,8 @@ def one_bucket():
         assert refusal(call, **arguments) == "AccessDenied", (call, arguments)
     assert "kvfs-write logs/app/" in kvfs("user", "check", "loki", "s3:PutObject", "logs/app/a")["reason"]
     assert not kvfs("user", "check", "loki", "s3:PutObject", "assets/a", code=1)["allowed"]
+    kvfs("user", "check", "loki", "s3:ListBucket", "logs/app/")
+    kvfs("user", "check", "loki", "s3:ListBucket", "logs", code=1)
     kvfs("user", "detach", "loki", "--bucket", "assets")
     assert refusal(loki.get_object, Bucket="assets", Key="app2/a") == "AccessDenied"
     return key

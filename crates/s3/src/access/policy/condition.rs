@@ -38,7 +38,7 @@ enum Operator {
     Date(&'static [Ordering]),
 }
 
-/// How many of the values of a request must satisfy the operator.
+/// The values of a request that must satisfy the operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Set {
     AnyValue,

@@ -1,8 +1,8 @@
-//! Principals: whom a statement of a bucket policy or a trust policy is about.
+//! Principals: the callers that a statement of a bucket policy or a trust policy is about.
 
 use super::document::{Pairs, RawPrincipal, strings};
 use super::{Kind, malformed};
-use crate::access::caller::{Arn, is_account};
+use crate::access::arn::{Arn, is_account};
 use crate::access::{Caller, MemberKind};
 use crate::wire::error::{Result, S3Error};
 
@@ -25,7 +25,7 @@ pub(super) enum Principal {
     },
 }
 
-/// How a statement is about a caller, from the weakest way to the strongest.
+/// The ways in which a statement can be about a caller, from the weakest to the strongest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Meant {
     /// It names the caller's account. A user of it still needs a right of its own.
@@ -132,7 +132,7 @@ fn provider(text: &str) -> Option<Principal> {
 
 fn invalid(what: &str) -> S3Error {
     malformed(format!(
-        "the Principal {what} is not supported; expected \"*\" or {{\"AWS\": ARN}}, with the ARN of \
-         an account, a user or a role"
+        "the Principal {what} is not supported; expected \"*\" or {{\"AWS\": ARN}}, with the \
+         ARN of an account, a user or a role"
     ))
 }

@@ -6,7 +6,7 @@ use super::document::{Effect, RawStatement, either};
 use super::principal::{self, Meant, Principal};
 use super::template::Template;
 use super::{Kind, keys, malformed};
-use crate::access::caller::{Arn, with_account_number};
+use crate::access::arn::{Arn, with_account_number};
 use crate::access::{AccessRequest, Values};
 use crate::wire::error::Result;
 

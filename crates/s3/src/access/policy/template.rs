@@ -28,7 +28,7 @@ enum Piece {
     },
 }
 
-/// What stands between two `*`: texts, with one unknown character between each two.
+/// The part between two `*`: texts, with one unknown character between each two.
 type Segment = Vec<String>;
 
 impl Template {

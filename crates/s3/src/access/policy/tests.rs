@@ -244,7 +244,10 @@ fn errors_name_the_element() {
 /// Policies of the shapes that MinIO has built in, or shows in its manual.
 #[test]
 fn policies_for_minio_keep_their_meaning() {
-    let allow = |actions: &[&str], resource: &str| serde_json::json!({"Sid": "", "Effect": "Allow", "Action": actions, "Resource": [format!("arn:aws:s3:::{resource}")]});
+    let allow = |actions: &[&str], resource: &str| {
+        let resource = [format!("arn:aws:s3:::{resource}")];
+        serde_json::json!({"Sid": "", "Effect": "Allow", "Action": actions, "Resource": resource})
+    };
     let without_resource =
         |action: &str| serde_json::json!({"Effect": "Allow", "Action": [action]});
     let mut lists_home = allow(&["s3:ListBucket"], "b");
@@ -285,8 +288,8 @@ fn policies_for_minio_keep_their_meaning() {
 
 #[test]
 fn a_stored_principal_keeps_its_meaning() {
-    let text = r#"{"Statement":{"Effect":"Allow","Principal":{"AWS":"arn:aws:iam::admin:user/alice"},
-        "Action":"*","Resource":"*"}}"#;
+    let text = r#"{"Statement":{"Effect":"Allow","Action":"*","Resource":"*",
+        "Principal":{"AWS":"arn:aws:iam::admin:user/alice"}}}"#;
     let of_release = Policy::from(text.to_string());
     assert!(of_release.names("alice") && !of_release.names("admin"));
     assert_eq!(String::from(of_release), text);

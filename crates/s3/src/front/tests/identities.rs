@@ -14,7 +14,8 @@ use crate::wire::operation::{Operation, examples};
 
 const ADD_ANN: &str = "\
     alice POST / | Action=CreateUser&UserName=ann -> 200
-    alice POST / | Action=CreateAccessKey&UserName=ann&KvfsAccessKeyId=ann&KvfsSecretAccessKey=the+secret+of+ann -> 200";
+    alice POST / | Action=CreateAccessKey&UserName=ann&KvfsAccessKeyId=ann\
+    &KvfsSecretAccessKey=the+secret+of+ann -> 200";
 
 async fn lines(run: &mut Run, script: &str) {
     for line in script.lines() {
@@ -98,8 +99,10 @@ async fn temporary_credentials_expire_and_are_audited() {
     }));
     lines(&mut run, ADD_ANN).await;
     let script = "\
-        alice POST / | Action=AttachUserPolicy&UserName=ann&PolicyArn=arn:aws:iam::aws:policy/AmazonS3FullAccess -> 200
-        ann POST / | Action=GetSessionToken&DurationSeconds=900 -> 200 id=<AccessKeyId> secret=<SecretAccessKey> token=<SessionToken>";
+        alice POST / | Action=AttachUserPolicy&UserName=ann\
+        &PolicyArn=arn:aws:iam::aws:policy/AmazonS3FullAccess -> 200
+        ann POST / | Action=GetSessionToken&DurationSeconds=900 -> 200 \
+        id=<AccessKeyId> secret=<SecretAccessKey> token=<SessionToken>";
     lines(&mut run, script).await;
     run.now_ms.fetch_add(899_999, Ordering::Relaxed);
     run.line("$id/$secret/$token PUT /docs -> 200").await;
@@ -114,7 +117,7 @@ async fn temporary_credentials_expire_and_are_audited() {
     };
     let ann = format!(
         "arn:aws:iam::{}:user/ann",
-        crate::access::caller::account_number("alice")
+        crate::access::arn::account_number("alice")
     );
     assert_eq!(
         fields(1, &["operation", "resource"]),
@@ -174,7 +177,8 @@ fn all_gateways_follow_and_temporary_credentials_write_nothing() {
         second
             .line(&format!("alice POST / | Action=Attach{policy} -> 200"))
             .await;
-        let issue = "ann POST / | Action=AssumeRole -> 200 id=<AccessKeyId> secret=<SecretAccessKey> token=<SessionToken>";
+        let issue = "ann POST / | Action=AssumeRole -> 200 \
+                     id=<AccessKeyId> secret=<SecretAccessKey> token=<SessionToken>";
         first.line(issue).await;
 
         let revision = async || {
@@ -273,9 +277,11 @@ fn statement(
         pick(&["Resource", "Resource", "NotResource"]),
         pick(&["*", "b", "b/*", "b/?", "b/${aws:username}"]),
     );
-    (pick(effects), principals, actions, resources, conditions).prop_map(move |(effect, who, action, resource, condition)| {
+    let parts = (pick(effects), principals, actions, resources, conditions);
+    parts.prop_map(move |(effect, who, action, resource, condition)| {
+        let arn = format!("arn:aws:s3:::{}", resource.1);
         let mut statement = json!({
-            "Effect": effect, action.0: action.1, resource.0: format!("arn:aws:s3:::{}", resource.1), "Condition": condition,
+            "Effect": effect, action.0: action.1, resource.0: arn, "Condition": condition,
         });
         if has_principal {
             statement["Principal"] = json!({ "AWS": who });
@@ -393,7 +399,11 @@ proptest! {
     }
 
     #[test]
-    fn a_deny_adds_no_right(before in case(), place in 0..3_usize, mut denial in statement(&["Deny"], true)) {
+    fn a_deny_adds_no_right(
+        before in case(),
+        place in 0..3_usize,
+        mut denial in statement(&["Deny"], true),
+    ) {
         if place > 0 {
             denial.as_object_mut().unwrap().remove("Principal");
         }

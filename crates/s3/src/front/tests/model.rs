@@ -1,6 +1,7 @@
 //! Model-based test: random programs of S3 requests against a simulated cluster, with faults.
 //!
-//! Two accounts and their users work on two bucket names through two gateways. Each step is drawn from what exists, so
+//! Two accounts and their users work on two bucket names through two gateways.
+//! Each step is drawn from what exists, so
 //! results of earlier steps are inputs of later ones. A request can stop before its last byte while
 //! other steps run, and then continue or hang up. Machines crash, the network is cut, and the wall
 //! clock of all machines, or of one gateway, jumps by 400 days. The operator sets quotas that are

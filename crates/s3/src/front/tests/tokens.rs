@@ -54,7 +54,8 @@ fn pair(seed: u8) -> Ed25519KeyPair {
 }
 
 fn jwt(header: Value, changes: Value, sign: impl Fn(&[u8]) -> Vec<u8>) -> String {
-    let mut claims = json!({"iss": URL, "aud": "kvfs", "sub": "ann", "groups": ["a", "staff"], "exp": NOW + 9000});
+    let mut claims = json!({"iss": URL, "aud": "kvfs", "sub": "ann", "exp": NOW + 9000});
+    claims["groups"] = json!(["a", "staff"]);
     for (name, value) in changes.as_object().unwrap() {
         claims[name] = value.clone();
     }
@@ -107,24 +108,32 @@ async fn store() -> (Run, Arc<Memory>) {
         }})
     };
     let role = "Action=CreateRole&RoleName=r&AssumeRolePolicyDocument";
-    let home = r#"{"Statement":{"Effect":"Allow","Action":"s3:*","Resource":"arn:aws:s3:::docs/${jwt:sub}/*"}}"#;
+    let home = "arn:aws:s3:::docs/${jwt:sub}/*";
+    let home = json!({"Statement": {"Effect": "Allow", "Action": "s3:*", "Resource": home}});
+    let provider = "Action=CreateOpenIDConnectProvider&ClientIDList.member.1=kvfs&Url";
+    let in_staff = |operator: &str| trust(json!({operator: {"id.test:groups": "staff"}}));
+    let (all, any) = (
+        in_staff("ForAllValues:StringEquals"),
+        in_staff("ForAnyValue:StringEquals"),
+    );
     for line in [
-        format!("alice POST / | Action=CreateOpenIDConnectProvider&Url={URL}&ClientIDList.member.1=kvfs -> 200"),
-        "alice POST / | Action=CreateOpenIDConnectProvider&Url=https://other.test&ClientIDList.member.1=kvfs -> 200".into(),
-        format!("alice POST / | {role}={} -> 400 needs~a~Condition", trust(json!({}))),
-        format!("alice POST / | {role}={} -> 400 needs~a~Condition", trust(json!({"ForAllValues:StringEquals": {"id.test:groups": "staff"}}))),
-        format!("alice POST / | {role}={} -> 200", trust(json!({"ForAnyValue:StringEquals": {"id.test:groups": "staff"}}))),
-        format!("alice POST / | Action=PutRolePolicy&RoleName=r&PolicyName=p&PolicyDocument={home} -> 200"),
-        "alice PUT /docs -> 200".into(),
+        format!("{provider}={URL} -> 200"),
+        format!("{provider}=https://other.test -> 200"),
+        format!("{role}={} -> 400 needs~a~Condition", trust(json!({}))),
+        format!("{role}={all} -> 400 needs~a~Condition"),
+        format!("{role}={any} -> 200"),
+        format!("Action=PutRolePolicy&RoleName=r&PolicyName=p&PolicyDocument={home} -> 200"),
     ] {
-        run.line(&line).await;
+        run.line(&format!("alice POST / | {line}")).await;
     }
+    run.line("alice PUT /docs -> 200").await;
     (run, store)
 }
 
 fn assume(token: &str, expected: &str) -> String {
     format!(
-        "- POST / | Action=AssumeRoleWithWebIdentity&RoleArn=arn:aws:iam::alice:role/r&WebIdentityToken={token} -> {expected}"
+        "- POST / | Action=AssumeRoleWithWebIdentity&RoleArn=arn:aws:iam::alice:role/r\
+         &WebIdentityToken={token} -> {expected}"
     )
 }
 

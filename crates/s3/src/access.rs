@@ -11,14 +11,13 @@
 
 pub mod acl;
 pub mod arn;
-pub mod caller;
 pub mod lock;
 pub mod policy;
 
 use serde::{Deserialize, Serialize};
 
 use acl::{Acl, Permission};
-pub use caller::{Caller, MemberKind};
+pub use policy::caller::{self, Caller, MemberKind};
 
 /// Returns the values of a request for a condition key. `None` if it has none. With `true`, the
 /// name of a tag can have any case.

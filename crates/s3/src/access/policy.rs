@@ -11,6 +11,7 @@
 //! | trust policy | a role | who may assume it |
 
 mod actions;
+pub mod caller;
 mod condition;
 mod denials;
 mod document;

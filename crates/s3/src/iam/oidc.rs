@@ -5,8 +5,8 @@
 //! accepted: with an HMAC, the published key would be the secret.
 //!
 //! The keys are fetched when they are first needed, each hour, and for an unknown key id. That
-//! happens at most once a minute, because any client can send a token. While a provider is down, its
-//! old keys stay valid.
+//! happens at most once a minute, because any client can send a token. While a provider is down,
+//! its old keys stay valid.
 //!
 //! Source: OpenID Connect Core 1.0, section 3.1.3.7, and OpenID Connect Discovery 1.0.
 

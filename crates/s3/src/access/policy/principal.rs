@@ -1,9 +1,9 @@
 //! Principals: the callers that a statement of a bucket policy or a trust policy is about.
 
+use super::caller::{Caller, MemberKind};
 use super::document::{Pairs, RawPrincipal, strings};
 use super::{Kind, malformed};
 use crate::access::arn::{Arn, is_account};
-use crate::access::{Caller, MemberKind};
 use crate::wire::error::{Result, S3Error};
 
 /// Accounts are given by their name or their number.

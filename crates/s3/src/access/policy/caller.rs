@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::AccessRequest;
-use super::arn::account_number;
-use super::policy::{Decision, Policy};
+use super::{Decision, Policy};
+use crate::access::AccessRequest;
+use crate::access::arn::account_number;
 
 /// Who sends a request.
 #[derive(Clone, Debug, PartialEq, Eq)]

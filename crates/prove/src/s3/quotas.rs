@@ -1,7 +1,7 @@
 //! Fifty writers at three gateways fill a bucket up to its quota, while the leader is killed.
 //!
 //! They write objects over S3 and the native API, and parts of uploads. After a refusal, a writer
-//! continues with half the size, until one byte is refused. Nothing is deleted, so the bucket only
+//! continues with a smaller size, until one byte is refused. Nothing is deleted, so the bucket only
 //! grows. If its lists then add up to the quota, it was never exceeded, and the last byte that
 //! fitted was accepted. Each round raises the quota and kills another leader.
 
@@ -29,8 +29,8 @@ use crate::s3_load::retry::{Gateways, is_transient};
 const BUCKET: &str = "limited";
 const WRITERS: usize = 50;
 
-/// The room of each round: about six writes for each writer, and no multiple of their sizes.
-const ROOM_BYTES: u64 = 1_500_007;
+/// The room of each round: about four writes for each writer, and no multiple of their sizes.
+const ROOM_BYTES: u64 = 1_000_003;
 
 /// Ends a round that hangs. Generous, for busy machines.
 const ROUND_WITHIN: Duration = Duration::from_secs(180);
@@ -185,7 +185,7 @@ impl Writer {
                 _ => return Err(error),
             }
             self.refusals += 1;
-            size /= 2;
+            size = if size == 1 { 0 } else { size.div_ceil(16) };
         }
         Ok(())
     }

@@ -27,7 +27,7 @@ pub struct UsageReport {
     pub bucket_limit: u64,
 }
 
-/// What a bucket contains, and its quota.
+/// The usage of a bucket, and its quota.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct BucketUsage {

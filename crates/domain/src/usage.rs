@@ -1,4 +1,4 @@
-//! What a bucket contains, and how much it may contain.
+//! The usage of a bucket, and its quota.
 //!
 //! Sizes are logical: a version counts with the length that a client reads, however it is shared,
 //! replicated or encrypted. Old versions and the parts of unfinished uploads count, too. Delete
@@ -140,7 +140,7 @@ pub struct UsageRow {
     pub owner: String,
     /// The sum of the rows that `progress` has passed.
     pub usage: Usage,
-    /// How far a bucket from before [`USAGE_LEVEL`](crate::level::USAGE_LEVEL) is counted.
+    /// Buckets from before [`USAGE_LEVEL`](crate::level::USAGE_LEVEL) are counted in steps.
     pub progress: Progress,
     /// Only a bucket that is counted completely can have limits.
     pub quota: Quota,

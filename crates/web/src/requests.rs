@@ -253,8 +253,7 @@ impl Server {
         let secret = self.secret_of(&subject).zip(sent);
         let secret = secret.filter(|(secret, sent)| secret.ct_eq(sent).into());
         let (secret, _) = secret.ok_or_else(|| Refusal::new(ErrorCode::Unsigned, wrong))?;
-        let is_root =
-            matches!(&subject, Subject::Key(id) if Some(id) == self.console.root_key.as_ref());
+        let is_root = matches!(&subject, Subject::Key(id) if self.is_root_key(id));
         let (subject, secret) = match self.secret_of(&Subject::Admin).filter(|_| is_root) {
             Some(token) => (Subject::Admin, token),
             None => (subject, secret),
@@ -266,6 +265,12 @@ impl Server {
         };
         let token = subject.issue(kind, &secret, now_s);
         Ok(Json(json!({ "session": token })).into_response())
+    }
+
+    /// If the operator has removed the root key, any account can give its id to a user.
+    fn is_root_key(&self, id: &str) -> bool {
+        let keys = self.console.access_keys.borrow();
+        self.console.root_key.as_deref() == Some(id) && keys.iter().any(|key| key.id == id)
     }
 
     async fn link(&self, request: Request) -> Result<Response, Refusal> {

@@ -52,11 +52,19 @@ one.settings = dict(ROOT, KVFS_CLUSTER_SECRET="another secret of the cluster")
 assert one.start().ready().store().s3.get_object(Bucket="uploads", Key="a")["Body"].read() == b"hello"
 until(lambda: is_refused(one.store("minioadmin", "minioadmin")))
 other = one.kvfs("keys", "create", "admin")
+
+# A user who takes the id of a removed root key is no administrator.
+one.kvfs("keys", "remove", "root")
+until(lambda: is_refused(one.store()))
+one.kvfs("user", "add", "ann", "--read", "uploads", "--id", "root", "--secret-file", "../password")
+session = json.loads(http(one, "/v1/session", b'{"id": "root", "secret": "minioadmin"}')[1])["session"]
+assert [http(one, path, authorization=f"Bearer {session}")[0] for path in ["/uploads/a", "/v1/admin/servers"]] == [200, 403]
 one.stop()
 one.settings = dict(KVFS_CLUSTER_SECRET="a third secret of the cluster", KVFS_OLD_CLUSTER_SECRET="another secret of the cluster")
 one.start().ready().stop()
 del one.settings["KVFS_OLD_CLUSTER_SECRET"]
 until(one.start().ready().store(other["id"], other["secret"]).s3.list_buckets)
+until(one.store("root", "minioadmin").s3.list_buckets)
 one.stop()
 
 # Without its metadata, it does not say that the store is empty.

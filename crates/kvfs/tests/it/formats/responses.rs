@@ -190,6 +190,7 @@ fn remove_volatile(value: &mut Value) {
             }
             // It contains the port.
             fields.remove("Location");
+            fields.remove("RequestId");
             fields.values_mut().for_each(remove_volatile);
         }
         Value::Array(items) => items.iter_mut().for_each(remove_volatile),

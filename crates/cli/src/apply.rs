@@ -9,7 +9,7 @@ use anyhow::Result;
 use clap::Args;
 
 use self::file::{Entity, File};
-use crate::iam::rights::{self, Holder};
+use crate::iam::rights::{self, BucketRights, Holder};
 use crate::iam::{Iam, has_code};
 use crate::session::Session;
 use crate::terminal::OneLine;
@@ -83,6 +83,10 @@ async fn apply(session: &Session<'_>, iam: &mut Iam, file: &File) -> Result<()> 
         }
     }
 
+    // The policy of a bucket can name these users.
+    for (holder, _) in &holders {
+        holder.create(iam).await?;
+    }
     for (name, wanted) in &file.buckets {
         buckets::apply(session, iam, name, wanted).await?;
     }
@@ -148,7 +152,6 @@ async fn set_holder(
     wanted: &Entity,
     all: &[(String, String)],
 ) -> Result<()> {
-    holder.create(iam).await?;
     // Policies can contain a Deny, so they come before the rights that they limit.
     let policies = rights::resolve(all, &wanted.policies)?;
     holder.attach(iam, &policies).await?;
@@ -159,13 +162,20 @@ async fn set_holder(
         let groups = holder.groups(iam).await?.into_iter();
         others.extend(groups.filter(|it| !rights::has_name(&wanted.groups, it)));
     }
-    holder
-        .set_buckets(iam, &rights::bucket_rights(&wanted.read, &wanted.write)?)
-        .await?;
+    let buckets = rights::bucket_rights(&wanted.read, &wanted.write)?;
+    let replace = |rights: &mut BucketRights| {
+        rights.clone_from(&buckets);
+        Ok(())
+    };
+    holder.edit_buckets(iam, replace).await?;
+    if let Some(key) = &wanted.key {
+        let ids = key_ids(iam, holder.name).await?.into_iter();
+        others.extend(ids.filter(|id| *id != key.id));
+    }
     if !others.is_empty() {
         let others = others.join(", ");
         eprintln!(
-            "warning: the {holder} keeps policies or groups that are not in the file: {others}"
+            "warning: the {holder} keeps policies, groups or keys that the file lacks: {others}"
         );
     }
 

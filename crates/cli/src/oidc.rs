@@ -221,9 +221,7 @@ impl<'a> Role<'a> {
                 );
             }
         }
-        let mut buckets = role.buckets(iam).await?;
-        buckets.extend(self.buckets);
-        role.set_buckets(iam, &buckets).await?;
+        role.add_buckets(iam, &self.buckets).await?;
         role.attach(iam, &self.policies).await
     }
 }

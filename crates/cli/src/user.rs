@@ -1,5 +1,6 @@
 //! `kvfs user`: users within the caller's account. The commands call the IAM API.
 
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::path::Path;
 
@@ -172,6 +173,11 @@ impl Add {
         let (files, names): (Vec<&String>, Vec<&String>) = self.policy.iter().partition(is_file);
         let inline = files.into_iter().map(|it| inline_policy(Path::new(it)));
         let inline = inline.collect::<Result<Vec<_>>>()?;
+        let distinct: BTreeSet<_> = inline.iter().map(|(name, _)| name).collect();
+        ensure!(
+            distinct.len() == inline.len(),
+            "two files of --policy have the same name, so one would replace the other"
+        );
         let names: Vec<String> = names.into_iter().cloned().collect();
         let all = if names.is_empty() {
             Vec::new()
@@ -183,9 +189,6 @@ impl Add {
 
         let user = Holder::user(&self.name);
         user.create(&mut iam).await?;
-        let mut buckets = user.buckets(&iam).await?;
-        buckets.extend(new_rights);
-        user.set_buckets(&mut iam, &buckets).await?;
         for (name, text) in &inline {
             user.set_inline(&mut iam, name, Some(text)).await?;
         }
@@ -194,6 +197,7 @@ impl Add {
             Holder::group(group).create(&mut iam).await?;
         }
         user.join(&mut iam, &self.group).await?;
+        user.add_buckets(&mut iam, &new_rights).await?;
 
         if let Some((id, secret)) = given {
             set_key(&mut iam, &self.name, &id, &secret).await?;
@@ -378,14 +382,15 @@ async fn detach(
     policies: &[String],
 ) -> Result<()> {
     iam.call("GetUser", &[user.pair()]).await?;
-    let mut kept = user.buckets(iam).await?;
-    for bucket in buckets {
-        let removed = kept.remove(&rights::place(bucket)?);
-        removed.with_context(|| {
-            format!("the {user} has no right for {bucket}; `kvfs user list` shows its rights")
-        })?;
-    }
-    user.set_buckets(iam, &kept).await?;
+    let remove = |rights: &mut BucketRights| {
+        for bucket in buckets {
+            rights.remove(&rights::place(bucket)?).with_context(|| {
+                format!("the {user} has no right for {bucket}; `kvfs user list` shows its rights")
+            })?;
+        }
+        Ok(())
+    };
+    user.edit_buckets(iam, remove).await?;
     for group in groups {
         let what = format!("remove the {user} from the group {group}");
         iam.change(

@@ -684,7 +684,15 @@ fn message_of_s3(body: &[u8]) -> Option<String> {
         rest.split_once('<').map(|(text, _)| text)
     };
     let (code, message) = (element("Code")?, element("Message").unwrap_or_default());
-    Some(format!("{code}: {message}"))
+    let entities = [
+        ("&quot;", "\""),
+        ("&apos;", "'"),
+        ("&lt;", "<"),
+        ("&gt;", ">"),
+        ("&amp;", "&"),
+    ];
+    let plain = |text: String, (entity, character): &(&str, &str)| text.replace(entity, character);
+    Some(entities.iter().fold(format!("{code}: {message}"), plain))
 }
 
 /// Checks whether `name` is a valid bucket name, before a request is sent.

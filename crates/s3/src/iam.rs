@@ -23,6 +23,7 @@ pub mod parameters;
 mod providers;
 pub mod request;
 pub mod rows;
+mod sessions;
 pub mod sign_on;
 mod simulation;
 mod sts;

@@ -113,10 +113,13 @@ export async function inline(holder, PolicyName) {
  * @param {Holder} holder
  * @param {string} PolicyName
  * @param {string} [PolicyDocument]
+ * @param {string} [KvfsOldDocument] The text that it must still have. Empty if it must not exist.
  */
-export const setInline = (holder, PolicyName, PolicyDocument) => (PolicyDocument === undefined
-  ? call(`Delete${holder.kind}Policy`, { ...named(holder), PolicyName })
-  : call(`Put${holder.kind}Policy`, { ...named(holder), PolicyName, PolicyDocument }));
+export function setInline(holder, PolicyName, PolicyDocument, KvfsOldDocument) {
+  const which = { ...named(holder), PolicyName, ...(KvfsOldDocument === undefined ? {} : { KvfsOldDocument }) };
+  if (PolicyDocument === undefined) return call(`Delete${holder.kind}Policy`, which);
+  return call(`Put${holder.kind}Policy`, { ...which, PolicyDocument });
+}
 
 /**
  * Returns the attached policies, each with `PolicyName` and `PolicyArn`.

@@ -48,7 +48,7 @@ export function split(place) {
 }
 
 /** @param {Holder} holder */
-export const rightsOf = async holder => rightsIn(await statementsOf(holder));
+export const rightsOf = async holder => rightsIn(statementsIn(await textOf(holder)));
 
 /**
  * Lets `edit` change the present rights, and stores them. Other statements in the policy stay.
@@ -56,7 +56,8 @@ export const rightsOf = async holder => rightsIn(await statementsOf(holder));
  * @param {(rights: Rights) => void} edit
  */
 export async function changeRights(holder, edit) {
-  const old = await statementsOf(holder);
+  const seen = await textOf(holder);
+  const old = statementsIn(seen);
   const rights = rightsIn(old);
   edit(rights);
 
@@ -65,17 +66,21 @@ export async function changeRights(holder, edit) {
     ...old.filter(({ Sid }) => !Sid?.startsWith('kvfs-')),
     ...sorted.flatMap(([place, right]) => statementsFor(place, right)),
   ];
-  if (Statement.length) await setInline(holder, BUCKETS, JSON.stringify({ Version: '2012-10-17', Statement }));
-  else if (old.length) await setInline(holder, BUCKETS);
+  const text = Statement.length ? JSON.stringify({ Version: '2012-10-17', Statement }) : undefined;
+  if (text || seen) await setInline(holder, BUCKETS, text, seen);
+}
+
+/** @param {Holder} holder */
+async function textOf(holder) {
+  return (await inlineNames(holder)).includes(BUCKETS) ? inline(holder, BUCKETS) : '';
 }
 
 /**
- * @param {Holder} holder
- * @returns {Promise<Statement[]>}
+ * @param {string} text
+ * @returns {Statement[]}
  */
-async function statementsOf(holder) {
-  if (!(await inlineNames(holder)).includes(BUCKETS)) return [];
-  return [JSON.parse(await inline(holder, BUCKETS)).Statement].flat();
+function statementsIn(text) {
+  return text ? [JSON.parse(text).Statement].flat() : [];
 }
 
 /** @param {Statement[]} statements */

@@ -1,12 +1,13 @@
 //! The file of `kvfs apply`. All of it is read and checked before the first change.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use api::keys::NewAccessKey;
 use bootstrap::text;
+use s3::iam::parameters::is_in_names;
 use serde::Deserialize;
 
 use crate::iam::rights;
@@ -90,6 +91,11 @@ impl File {
             count > 0,
             "it has no [buckets.NAME], [policies.NAME], [groups.NAME] or [users.NAME]"
         );
+        check_names("policies", self.policies.keys())?;
+        check_names("groups", self.groups.keys())?;
+        check_names("users", self.users.keys())?;
+        let keys = self.users.values().filter_map(|it| it.key.as_ref());
+        check_names("key ids", keys.map(|it| &it.id))?;
         for (name, bucket) in &mut self.buckets {
             bucket
                 .complete(name, dir)
@@ -114,6 +120,22 @@ impl File {
         }
         Ok(())
     }
+}
+
+/// Returns the error if IAM would refuse a name, or take two for the same.
+fn check_names<'a>(what: &str, names: impl Iterator<Item = &'a String>) -> Result<()> {
+    let mut seen = BTreeSet::new();
+    for name in names {
+        ensure!(
+            (1..=64).contains(&name.len()) && name.chars().all(is_in_names),
+            "{what}: {name:?} must have 1 to 64 letters, digits or characters of +=,.@_-"
+        );
+        ensure!(
+            seen.insert(name.to_ascii_lowercase()),
+            "{what}: {name} appears twice"
+        );
+    }
+    Ok(())
 }
 
 impl Bucket {

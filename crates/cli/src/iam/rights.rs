@@ -12,11 +12,14 @@ use s3::access::policy::{Kind, Policy};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::Iam;
+use super::{Iam, has_code};
 use crate::bucket::access::{READ, WRITE};
 
 /// The name of the inline policy with the rights for buckets.
 pub(crate) const BUCKETS: &str = "kvfs-buckets";
+
+/// Attempts of a change. Each one fails only if another change has succeeded.
+const ATTEMPTS: usize = 50;
 
 /// Short names for built-in policies. The last two are MinIO's.
 #[rustfmt::skip]
@@ -27,7 +30,7 @@ const ALIASES: [(&str, &[&str]); 3] = [
 ];
 
 /// A right for a bucket.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Right {
     Read,
@@ -107,7 +110,19 @@ impl<'a> Holder<'a> {
 
     /// Sets an inline policy, or removes it.
     pub async fn set_inline(self, iam: &mut Iam, name: &str, text: Option<&str>) -> Result<()> {
-        if self.inline(iam, name).await?.as_deref() == text {
+        let old = self.inline(iam, name).await?;
+        self.replace_inline(iam, name, old.as_deref(), text).await
+    }
+
+    /// Replaces an inline policy, if it is still `old`.
+    async fn replace_inline(
+        self,
+        iam: &mut Iam,
+        name: &str,
+        old: Option<&str>,
+        text: Option<&str>,
+    ) -> Result<()> {
+        if old == text {
             return Ok(());
         }
         let (verb, action) = if text.is_some() {
@@ -123,6 +138,7 @@ impl<'a> Holder<'a> {
             self.pair(),
             ("PolicyName", name),
             ("PolicyDocument", text.unwrap_or_default()),
+            ("KvfsOldDocument", old.unwrap_or_default()),
         ];
         iam.change(what, &format!("{action}{}Policy", self.kind), &pairs)
             .await
@@ -135,26 +151,56 @@ impl<'a> Holder<'a> {
         ))
     }
 
-    /// Replaces its rights for buckets. Other statements in that policy stay.
-    pub async fn set_buckets(self, iam: &mut Iam, rights: &BucketRights) -> Result<()> {
-        let old = self.inline(iam, BUCKETS).await?.unwrap_or_default();
-        if rights_in(&old) == *rights {
-            return Ok(());
+    /// Adds rights for buckets. A right to write stays.
+    pub async fn add_buckets(self, iam: &mut Iam, new: &BucketRights) -> Result<()> {
+        self.edit_buckets(iam, |rights| {
+            for (place, right) in new {
+                let known = rights.entry(place.clone()).or_insert(*right);
+                *known = (*known).max(*right);
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    /// Changes its rights for buckets. Other statements in that policy stay, and so do the changes
+    /// that other clients make at the same time.
+    pub async fn edit_buckets(
+        self,
+        iam: &mut Iam,
+        edit: impl Fn(&mut BucketRights) -> Result<()>,
+    ) -> Result<()> {
+        for _ in 0..ATTEMPTS {
+            let old = self.inline(iam, BUCKETS).await?;
+            let before = rights_in(old.as_deref().unwrap_or_default());
+            let mut rights = before.clone();
+            edit(&mut rights)?;
+            if rights == before {
+                return Ok(());
+            }
+
+            let mut all = statements_in(old.as_deref().unwrap_or_default());
+            all.retain(|it| {
+                !it["Sid"]
+                    .as_str()
+                    .is_some_and(|sid| sid.starts_with("kvfs-"))
+            });
+            all.extend(
+                rights
+                    .iter()
+                    .flat_map(|(place, right)| statements(place, *right)),
+            );
+            let text = json!({ "Version": "2012-10-17", "Statement": all }).to_string();
+            let text = (!all.is_empty()).then_some(&*text);
+            match self
+                .replace_inline(iam, BUCKETS, old.as_deref(), text)
+                .await
+            {
+                Err(error) if has_code(&error, "ConcurrentModification") => {}
+                done => return done,
+            }
         }
-        let mut all = statements_in(&old);
-        all.retain(|it| {
-            !it["Sid"]
-                .as_str()
-                .is_some_and(|sid| sid.starts_with("kvfs-"))
-        });
-        all.extend(
-            rights
-                .iter()
-                .flat_map(|(place, right)| statements(place, *right)),
-        );
-        let text = json!({ "Version": "2012-10-17", "Statement": all }).to_string();
-        self.set_inline(iam, BUCKETS, (!all.is_empty()).then_some(&text))
-            .await
+        bail!("the rights of the {self} are being changed all the time; try again")
     }
 
     /// Returns the ARNs of its attached policies, by their names.

@@ -53,21 +53,34 @@ pub fn is_account(name: &str, text: &str) -> bool {
     text == name || is_number(text) && text == account_number(name)
 }
 
-/// Returns the pattern of a resource with the number of its account in place of the name. Without
-/// an account, it is for any.
-pub(super) fn with_account_number(pattern: &str) -> Cow<'_, str> {
-    let rest = pattern.strip_prefix("arn:aws:iam::");
-    match rest.and_then(|rest| rest.split_once(':')) {
-        Some(("", rest)) => format!("arn:aws:iam::*:{rest}").into(),
-        Some((name, rest))
-            if name != "aws" && !is_number(name) && !name.contains(['*', '?', '$']) =>
-        {
-            format!("arn:aws:iam::{}:{rest}", account_number(name)).into()
-        }
-        _ => pattern.into(),
+/// Returns a pattern for ARNs with the number of its account in place of the name. `None` if it has
+/// no account, or a pattern for names, because neither would ever match a number.
+pub fn with_account_number(pattern: &str) -> Option<Cow<'_, str>> {
+    let Some(rest) = pattern.strip_prefix("arn:aws:iam::") else {
+        return Some(pattern.into());
+    };
+    let (account, rest) = rest.split_at(rest.find(':').unwrap_or(rest.len()));
+    if account == "aws" || account.starts_with("${") {
+        return Some(pattern.into());
     }
+    Some(format!("arn:aws:iam::{}{rest}", as_number(account)?).into())
 }
 
-fn is_number(text: &str) -> bool {
+/// Returns the number of an account that is given by its name, or a pattern for numbers as it is.
+pub fn as_number(account: &str) -> Option<String> {
+    let is_pattern = account.contains(['*', '?']);
+    if is_pattern
+        && account
+            .bytes()
+            .all(|it| it.is_ascii_digit() || b"*?".contains(&it))
+        || is_number(account)
+    {
+        return Some(account.into());
+    }
+    domain::secret::is_key_name(account).then(|| account_number(account))
+}
+
+/// Returns whether a text has the form of an account's number.
+pub fn is_number(text: &str) -> bool {
     text.len() == 12 && text.bytes().all(|byte| byte.is_ascii_digit())
 }

@@ -28,7 +28,7 @@ use serde::{Deserialize, Serialize};
 pub use self::actions::{s3_action, with_version};
 use self::condition::Condition;
 use self::document::{Document, Effect};
-pub use self::keys::SESSION_CLAIMS;
+pub use self::keys::{SESSION_CLAIMS, has_value, is_key};
 pub use self::principal::Meant;
 use self::principal::Principal;
 use self::statement::Statement;

@@ -1,19 +1,21 @@
 //! Operations on buckets and their settings.
 
 use api::usage::BucketUsage;
+use std::sync::Arc;
+
 use axum::http::StatusCode;
 use axum::response::Response;
 
 use super::attributes::refuse_public;
-use super::call::Call;
+use super::call::{Call, Target};
 use super::headers::sorted;
 use super::{DEFAULT_REGION, document, empty, set};
 use crate::access::acl::{Acl, Permission, write_user};
-use crate::access::arn::Arn;
+use crate::access::arn::{Arn, is_number};
 use crate::access::caller::OwnRight;
 use crate::access::lock::BucketLock;
 use crate::access::policy::{self, Policy};
-use crate::access::{Caller, Ownership, PublicAccess};
+use crate::access::{Caller, MemberKind, Ownership, PublicAccess};
 use crate::store::{Bucket, ListedBucket, Setting, Versioning};
 use crate::wire::address::{is_region, problem_with_name};
 use crate::wire::error::{Code, REGION, Result, S3Error};
@@ -143,7 +145,18 @@ pub(super) async fn create(call: &Call<'_>) -> Result<Response> {
         let is_given = call.own_right(action, name.as_str()).is_given();
         is_given.then_some(()).ok_or(Code::AccessDenied)
     };
-    need("s3:CreateBucket")?;
+    if let Err(refusal) = need("s3:CreateBucket") {
+        let target = call.target()?;
+        let is_own = |it: Arc<Bucket>| it.acl.owner == user && may_locate(call, &it, target);
+        // If the bucket cannot be read, the refusal still holds.
+        let is_own = call.any_bucket().await.is_ok_and(is_own);
+        return Err(if is_own {
+            Code::BucketAlreadyOwnedByYou
+        } else {
+            refusal
+        }
+        .into());
+    }
     if let Some(problem) = problem_with_name(name.as_str()) {
         let message = format!("The name {name} is invalid: {problem}.");
         return Err(S3Error::new(Code::InvalidBucketName, message));
@@ -220,8 +233,21 @@ pub(super) async fn delete(call: &Call<'_>) -> Result<Response> {
     Ok(empty(StatusCode::NO_CONTENT))
 }
 
+/// Returns whether a user, a role or a session may know that a bucket exists. Many clients check
+/// that first, and a right for one folder allows them neither to list nor to create the bucket.
+fn may_locate(call: &Call<'_>, bucket: &Bucket, target: Target<'_>) -> bool {
+    matches!(call.caller, Caller::Within(_))
+        && call.may(bucket, "s3:GetBucketLocation", None, target)
+}
+
 pub(super) async fn head(call: &Call<'_>) -> Result<Response> {
-    let bucket = call.bucket("s3:ListBucket", Some(Permission::Read)).await?;
+    let bucket = call.any_bucket().await?;
+    let (read, target) = (Some((&bucket.acl, Permission::Read)), call.target()?);
+    let may_know =
+        || may_locate(call, &bucket, target) && !call.is_denied(&bucket, "s3:ListBucket", target);
+    if !call.may(&bucket, "s3:ListBucket", read, target) && !may_know() {
+        return Err(Code::AccessDenied.into());
+    }
     let mut response = empty(StatusCode::OK);
     set(&mut response, REGION, region(call, &bucket.location));
     set(&mut response, "x-amz-access-point-alias", "false");
@@ -355,12 +381,21 @@ pub(super) async fn policy(call: &Call<'_>) -> Result<Response> {
             let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
             let text = String::from_utf8(text.to_vec())
                 .map_err(|_| S3Error::new(Code::MalformedPolicy, "The policy is not UTF-8."))?;
+            // Another gateway may just have created a user, which changes what its ARN means.
+            if text.contains("user/") || text.contains("role/") {
+                call.store().fresh_directory().await?;
+            }
             let policy =
                 Policy::for_bucket(text, bucket.policy.as_ref(), &|arn| is_member(call, arn))?;
             let name = call.bucket_name()?.as_str();
             policy.check_resources(name)?;
-            let is_user = |user: &str| call.store().account(user).is_some();
-            policy.check_denials(name, bucket.policy.as_ref(), &is_user)?;
+            let exists = |account: &str, member: Option<(MemberKind, &str)>| {
+                let directory = call.store().directory();
+                call.store().account(account).is_some_and(|account| {
+                    member.is_none_or(|(kind, name)| directory.has_member(&account, kind, name))
+                })
+            };
+            policy.check_denials(name, bucket.policy.as_ref(), &exists)?;
             let is_blocked = bucket.public_access.is_some_and(|block| block.block_policy);
             if is_blocked && policy.is_public() {
                 return Err(S3Error::new(
@@ -379,8 +414,11 @@ fn is_member(call: &Call<'_>, arn: &Arn<'_>) -> bool {
     let store = call.store();
     store.account(arn.account).is_some_and(|account| {
         arn.kind != "user"
+            || is_number(arn.account)
             || !store.is_user(arn.rest)
-            || store.directory().has_user(&account, arn.name())
+            || store
+                .directory()
+                .has_member(&account, MemberKind::User, arn.name())
     })
 }
 

@@ -31,8 +31,8 @@ use crate::wire::query;
 use crate::wire::sigv4::{self, Payload, Signature};
 use crate::wire::xml::XmlWriter;
 
-/// The longest body, in bytes. It has room for the longest policy with each byte encoded.
-const MAX_BODY: usize = 64 << 10;
+/// The longest body, in bytes. It has room for two of the longest policies with each byte encoded.
+const MAX_BODY: usize = 128 << 10;
 
 /// The most buckets that a simulation reads.
 const MAX_BUCKETS: usize = 100;

@@ -3,7 +3,7 @@
 use super::request::{Request, Rows, at_most, members, missing};
 use super::rows::Kind;
 use crate::access::policy::{self, Policy};
-use crate::wire::error::Result;
+use crate::wire::error::{Code, Result};
 use crate::wire::query::encode;
 use crate::wire::xml::XmlWriter;
 
@@ -23,7 +23,8 @@ pub(super) fn document(request: &Request<'_>) -> Result<String> {
 pub(super) fn put(request: &Request<'_>, kind: Kind) -> Rows {
     request.edit(kind, |entity| {
         let name = request.parameters.name("PolicyName", MAX_NAME)?;
-        entity.inline.insert(name.into(), document(request)?);
+        let old = entity.inline.insert(name.into(), document(request)?);
+        check_unchanged(request, old)?;
         at_most(entity.inline.len(), MAX_POLICIES, "inline policies")
     })
 }
@@ -51,10 +52,9 @@ pub(super) fn list(request: &Request<'_>, kind: Kind, xml: &mut XmlWriter) -> Ro
 pub(super) fn delete(request: &Request<'_>, kind: Kind) -> Rows {
     request.edit(kind, |entity| {
         let name = request.parameters.required("PolicyName")?;
-        let removed = entity.inline.remove(name);
-        removed
-            .map(drop)
-            .ok_or_else(|| missing("inline policy", name))
+        let old = entity.inline.remove(name);
+        check_unchanged(request, old.clone())?;
+        old.map(drop).ok_or_else(|| missing("inline policy", name))
     })
 }
 
@@ -88,4 +88,13 @@ pub(super) fn attached(request: &Request<'_>, kind: Kind, xml: &mut XmlWriter) -
         xml.text("PolicyArn", request.arn_of_policy(key, policy));
     });
     Ok(Vec::new())
+}
+
+/// With `KvfsOldDocument`, an inline policy must still have this text, or not exist if it is empty.
+/// Otherwise a client that reads, changes and writes it could bring back a right that was removed.
+fn check_unchanged(request: &Request<'_>, old: Option<String>) -> Result<()> {
+    match request.parameters.raw("KvfsOldDocument") {
+        Some(seen) if seen != old.unwrap_or_default() => Err(Code::ConcurrentModification.into()),
+        _ => Ok(()),
+    }
 }

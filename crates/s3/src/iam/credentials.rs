@@ -26,6 +26,7 @@ use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq;
 
 use super::directory::Parsed;
+use super::sessions::Verified;
 use super::{Directory, Identities};
 use crate::access::Caller;
 use crate::access::caller::{Identity, Session};
@@ -98,12 +99,14 @@ pub fn identify(
             Ok(Credential { secret, caller })
         }
         Some(token) if id.starts_with(TEMPORARY) => {
-            let found = temporary(store, &directory, id, token);
-            let (credential, expires_s) = found.ok_or(Code::InvalidToken)?;
-            if now_ms / 1000 >= expires_s {
+            let found = temporary(store, &directory, id, token).ok_or(Code::InvalidToken)?;
+            if now_ms / 1000 >= found.expires_s {
                 return Err(Code::ExpiredToken.into());
             }
-            Ok(credential)
+            Ok(Credential {
+                secret: found.secret.clone(),
+                caller: found.caller.clone(),
+            })
         }
         Some(_) => Err(stray_token()),
     }
@@ -161,13 +164,34 @@ fn signer_of<'d>(
     ids.map(|id| permanent(store, directory, id)).collect()
 }
 
-/// Returns valid temporary credentials, and their end in Unix seconds.
+/// Returns temporary credentials that are valid, except perhaps for their end.
 fn temporary(
     store: &dyn Identities,
     directory: &Directory,
     id: &str,
     token: &str,
-) -> Option<(Credential, u64)> {
+) -> Option<Arc<Verified>> {
+    let found = directory.sessions.get(id, token).or_else(|| {
+        let verified = Arc::new(verify(store, directory, id, token)?);
+        directory.sessions.keep(id, &verified);
+        Some(verified)
+    })?;
+
+    // The keys of accounts can change while the directory stays the same.
+    let has_signer = found.signer.as_ref().is_none_or(|(id, account, secret)| {
+        permanent(store, directory, id)
+            .is_some_and(|it| it.account == *account && it.secret == *secret)
+    });
+    (has_signer && store.is_user(found.caller.account()?)).then_some(found)
+}
+
+/// Checks the HMAC of a token, and looks up its identities.
+fn verify(
+    store: &dyn Identities,
+    directory: &Directory,
+    id: &str,
+    token: &str,
+) -> Option<Verified> {
     let token_key = directory.token_key.as_ref()?;
     let (content, sent) = token.split_once('.')?;
     let content = String::from_utf8(URL_SAFE_NO_PAD.decode(content).ok()?).ok()?;
@@ -182,7 +206,7 @@ fn temporary(
     let account = directory.account(&grant.account);
     let is_known =
         |host| directory.issuers.contains_key(host) && account.providers.contains_key(host);
-    if !grant.provider.as_ref().is_none_or(is_known) || !store.is_user(&grant.account) {
+    if !grant.provider.as_ref().is_none_or(is_known) {
         return None;
     }
     let member = match &grant.role {
@@ -208,8 +232,14 @@ fn temporary(
             session,
         })),
     };
-    let secret = secret_of(token_key, &seal).into_bytes();
-    Some((Credential { secret, caller }, grant.expires_s))
+    let signer = grant.signer.zip(signer.into_iter().next());
+    Some(Verified {
+        token: token.into(),
+        secret: secret_of(token_key, &seal).into_bytes(),
+        caller,
+        expires_s: grant.expires_s,
+        signer: signer.map(|(id, key)| (id, key.account, key.secret)),
+    })
 }
 
 /// Returns the HMAC of a token. It changes when the signer's id is given to another secret, account

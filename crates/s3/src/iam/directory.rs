@@ -11,6 +11,7 @@ use domain::config::{Config, MAX_IDENTITY_BYTES, Value};
 use serde::de::DeserializeOwned;
 
 use super::rows::{self, Entity, Kind, Managed, Provider, Row, UserKey};
+use super::sessions::Sessions;
 use crate::access::caller::{Identity, Member, NamedPolicy, Session};
 use crate::access::policy::{self, Policy};
 use crate::access::{Caller, MemberKind};
@@ -48,6 +49,7 @@ pub struct Directory {
     /// The issuers by their hosts, with the secret of the console's client.
     pub(super) issuers: BTreeMap<String, WithSecret<Issuer>>,
     pub(super) token_key: Option<Vec<u8>>,
+    pub(super) sessions: Sessions,
 }
 
 /// A document and the secret of its row.
@@ -166,9 +168,13 @@ impl Directory {
         Ok(())
     }
 
-    /// Returns whether an account has a user with this name.
-    pub fn has_user(&self, account: &str, name: &str) -> bool {
-        self.account(account).named(Kind::User, name).is_some()
+    /// Returns whether an account has a user or role with this name.
+    pub fn has_member(&self, account: &str, kind: MemberKind, name: &str) -> bool {
+        let kind = match kind {
+            MemberKind::User => Kind::User,
+            MemberKind::Role => Kind::Role,
+        };
+        self.account(account).named(kind, name).is_some()
     }
 
     pub(super) fn has_row(&self, path: &str) -> bool {

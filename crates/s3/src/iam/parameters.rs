@@ -147,7 +147,7 @@ impl Parameters {
 }
 
 /// Returns whether a character can be in a name.
-pub(super) fn is_in_names(character: char) -> bool {
+pub fn is_in_names(character: char) -> bool {
     character.is_ascii_alphanumeric() || "+=,.@_-".contains(character)
 }
 

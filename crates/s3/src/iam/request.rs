@@ -8,7 +8,7 @@ use super::parameters::{Parameters, shown};
 use super::rows::{self, Entity, Kind, Managed, Provider, Row};
 use super::{Directory, Identities};
 use crate::access::arn::{Arn, account_number, is_account};
-use crate::access::caller::OwnRight;
+use crate::access::caller::{OwnRight, Source};
 use crate::access::{AccessRequest, Caller, MemberKind, Values};
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::xml::XmlWriter;
@@ -123,10 +123,21 @@ impl<'a> Request<'a> {
 
     /// Returns the error unless the caller may do this within its account.
     pub(super) fn authorize(&self, action: &str, resource: &str) -> Result<()> {
-        if self.caller.account().is_some() && self.own_right(action, resource).is_given() {
-            return Ok(());
+        match self.own_right(action, resource) {
+            OwnRight::Denied(Source {
+                label,
+                policy,
+                statement,
+            }) => {
+                let message = format!(
+                    "{action} is denied by {} of {label}.",
+                    policy.describe(statement)
+                );
+                Err(S3Error::new(Code::AccessDenied, message))
+            }
+            right if right.is_given() && self.caller.account().is_some() => Ok(()),
+            _ => Err(self.denied(action)),
         }
-        Err(self.denied(action))
     }
 
     pub(super) fn denied(&self, action: &str) -> S3Error {

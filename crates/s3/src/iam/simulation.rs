@@ -4,10 +4,13 @@
 //! taken to be private and without tags. Conditions see the values in `ContextEntries`, and
 //! otherwise those of this request.
 
+use std::net::IpAddr;
+
 use super::parameters::{Parameters, invalid, shown};
 use super::request::{Request, Rows, at_most, members};
 use crate::access::AccessRequest;
-use crate::access::policy::s3_action;
+use crate::access::arn::with_account_number;
+use crate::access::policy::{has_value, is_key, s3_action};
 use crate::wire::error::Result;
 use crate::wire::xml::XmlWriter;
 
@@ -31,7 +34,7 @@ pub(super) fn simulate(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
         "pairs of action and resource",
     )?;
 
-    let context = context(parameters);
+    let context = context(parameters)?;
     let values =
         |key: &str, any_case| match context.iter().find(|it| it.0.eq_ignore_ascii_case(key)) {
             Some((_, values)) => Some(values.iter().map(|it| it.to_string()).collect()),
@@ -48,11 +51,16 @@ pub(super) fn simulate(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
         |xml, (action, resource)| {
             // A list is about the bucket. What follows its name is the prefix.
             let is_list = action.starts_with("s3:ListBucket");
-            let split = resource.split_once('/').filter(|_| is_list);
-            let (target, prefix) = split.unwrap_or((resource, ""));
+            let (target, prefix) = match resource.split_once('/') {
+                Some((bucket, rest)) if is_list || rest.is_empty() => (bucket, rest),
+                _ => (resource, ""),
+            };
+            let target = &with_account_number(target).unwrap_or(target.into());
             let values = |key: &str, any_case| {
                 let listed = || (is_list && key == "s3:prefix").then(|| vec![prefix.to_string()]);
-                values(key, any_case).or_else(listed)
+                values(key, any_case)
+                    .or_else(listed)
+                    .filter(|_| has_value(action, key))
             };
             let (decision, reason) = (request.explain)(&AccessRequest {
                 caller: &caller,
@@ -84,7 +92,7 @@ fn action(text: &str) -> Result<&str> {
     s3_action(text).ok_or_else(|| invalid(message()))
 }
 
-fn context(parameters: &Parameters) -> Vec<(&str, Vec<&str>)> {
+fn context<'a>(parameters: &'a Parameters) -> Result<Vec<(&'a str, Vec<&'a str>)>> {
     // Each operator parses the values itself, so their types are not needed.
     parameters.list("ContextEntries", ".ContextKeyType");
     let names = parameters
@@ -92,5 +100,15 @@ fn context(parameters: &Parameters) -> Vec<(&str, Vec<&str>)> {
         .into_iter();
     let values =
         |nth| parameters.list(&format!("ContextEntries.member.{nth}.ContextKeyValues"), "");
-    names.zip((1..).map(values)).collect()
+    let check = |(key, values): (&'a str, Vec<&'a str>)| {
+        let is_address = key.eq_ignore_ascii_case("aws:SourceIp");
+        if !is_key(key) || is_address && values.iter().any(|it| it.parse::<IpAddr>().is_err()) {
+            return Err(invalid(format!(
+                "The condition key {} is unknown, or its value is invalid.",
+                shown(key)
+            )));
+        }
+        Ok((key, values))
+    };
+    names.zip((1..).map(values)).map(check).collect()
 }

@@ -4,7 +4,7 @@ use domain::timestamp::rfc3339;
 
 use super::credentials::{self, Grant, TEMPORARY};
 use super::directory::Parsed;
-use super::parameters::{invalid, is_in_names};
+use super::parameters::{invalid, is_in_names, shown};
 use super::request::{Request, Rows};
 use super::rows::{self, Kind, Row};
 use super::{Directory, Identities};
@@ -66,12 +66,23 @@ pub(super) fn assume_role(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
         "" => Some((arn, request.account_name().to_string())),
         account => Some((arn, request.store.account(account)?)),
     });
-    // Clients for MinIO send no role or a dummy, and get the caller's own rights. A name of a role
-    // that the caller's account has is no dummy, even if the account in the ARN is wrong.
-    let is_own = |arn: Arn<'_>| request.account().named(Kind::Role, arn.name()).is_some();
     let Some((arn, account)) = named else {
-        if arn.is_some_and(is_own) {
-            return Err(request.denied(ASSUME));
+        // Clients for MinIO send no role or a dummy, and get the caller's own rights. A text that
+        // contains a real account or role is no dummy, but a mistake.
+        let text = request.parameters.get("RoleArn").unwrap_or_default();
+        let words = text.split(|it| !is_in_names(it));
+        let last = words.clone().rfind(|it| !it.is_empty()).unwrap_or_default();
+        let is_account = |word: &str| {
+            !["arn", "aws", "iam", "sts", "minio", "role"].contains(&word)
+                && request.store.account(word).is_some()
+        };
+        if request.account().named(Kind::Role, last).is_some()
+            || words.clone().take(8).any(is_account)
+        {
+            let text = shown(text);
+            return Err(invalid(format!(
+                "RoleArn is {text}; expected arn:aws:iam::ACCOUNT:role/NAME."
+            )));
         }
         allow_for_self(request, ASSUME)?;
         request.parameters.raw("RoleSessionName");

@@ -113,6 +113,7 @@ codes! {
     XAmzContentSHA256Mismatch BAD_REQUEST "The body does not match x-amz-content-sha256.",
 
     // Temporary credentials, and the IAM and STS APIs.
+    ConcurrentModification CONFLICT "The policy was changed in the meantime. Try again.",
     DeleteConflict CONFLICT "Something still depends on it.",
     EntityAlreadyExists CONFLICT "The name is taken.",
     ExpiredToken BAD_REQUEST "The temporary credentials have expired.",

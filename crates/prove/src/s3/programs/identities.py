@@ -94,6 +94,14 @@ def temporary(key):
     assert kvfs("user", "list") == []
 
 
+def together():
+    """Commands that change the rights of one user at the same time keep each other's changes."""
+    kvfs("user", "add", "busy", "--write", "old")
+    commands = [["detach", "busy", "--bucket", "old"], *(["add", "busy", "--read", f"new{nth}"] for nth in range(6))]
+    assert not any([it.wait() for it in [subprocess.Popen([KVFS, "user", *command], stdout=subprocess.DEVNULL) for command in commands]])
+    assert [it["bucket"] for it in kvfs("user", "list")[0]["buckets"]] == [f"new{nth}" for nth in range(6)]
+
+
 def no_administration():
     """Neither a signature nor a session of the console opens the admin API to a user."""
     key = kvfs("user", "add", "nobody", "--policy", "admin")
@@ -113,8 +121,12 @@ def no_administration():
 
 def apply():
     deny = {"Statement": {"Effect": "Deny", "Action": "s3:DeleteObject", "Resource": "*"}}
+    # An account has the same name as the user whom this is about.
+    kvfs("keys", "create", "app")
+    hide = {"Statement": {"Effect": "Deny", "Principal": {"AWS": "arn:aws:iam::admin:user/app"}, "Action": "s3:GetObject", "Resource": "*"}}
     text = f"""
 [buckets.data]
+policy.document = '{json.dumps(hide)}'
 versions = true
 encrypt = true
 expire_days = 30
@@ -136,7 +148,7 @@ key = {{ id = "app", secret_env = "SECRET" }}
         found = kvfs("apply", "store.toml", *flags, code=code, SECRET=secret)
         return found["changes"] if code == 0 else found
 
-    for old, new, named in ("write", "writes", "line 12"), ('["keep"]', '["kept"]', "kept"), ("Deny", "deny", "Effect"):
+    for old, new, named in ("write", "writes", "line 13"), ('["keep"]', '["kept"]', "kept"), ("Deny", "deny", "Effect"):
         assert named in run(text.replace(old, new), code=1)
     planned = run(text, "--dry-run")
     assert refusal(root.s3.head_bucket, Bucket="data") == "404"
@@ -147,6 +159,7 @@ key = {{ id = "app", secret_env = "SECRET" }}
     assert app.put_object(Bucket="data", Key="a", Body=b"a")["ServerSideEncryption"] == "AES256"
     assert refusal(app.put_object, Bucket="data", Key="b", Body=b"0123456789") == "QuotaExceeded"
     assert refusal(app.delete_object, Bucket="data", Key="a") == "AccessDenied"
+    assert refusal(app.get_object, Bucket="data", Key="a") == "AccessDenied"
     for nth in range(6):
         assert run(text.replace("DeleteObject", f"Other{nth}"))[-1] == "change the policy keep"
     app.delete_object(Bucket="data", Key="a")
@@ -157,5 +170,6 @@ key = {{ id = "app", secret_env = "SECRET" }}
 
 
 temporary(one_bucket())
+together()
 no_administration()
 apply()

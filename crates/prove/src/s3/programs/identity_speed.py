@@ -7,10 +7,12 @@ import subprocess
 import time
 
 import boto3
-from botocore.config import Config
+from botocore.auth import S3SigV4Auth
+from botocore.awsrequest import AWSRequest
+from botocore.credentials import Credentials
 from stores import KVFS, Store, free_address, running, until
 
-USERS, REQUESTS, CONNECTIONS, TURNS, GOAL = 10_000, {"GET": 40_000, "PUT": 8_000}, 16, 5, 1.1
+USERS, REQUESTS, CONNECTIONS, TURNS, GOAL = 10_000, {"GET": 16_000, "PUT": 3_200}, 16, 5, 1.1
 BODY = os.urandom(4096)
 
 
@@ -19,9 +21,8 @@ def policy(bucket):
     return json.dumps({"Statement": [{"Effect": "Allow", "Action": actions, "Resource": [f"arn:aws:s3:::{bucket}", f"arn:aws:s3:::{bucket}/*"]}]})
 
 
-def client(service, key, secret, token=None):
-    config = Config(signature_version="s3v4") if service == "s3" else None
-    return boto3.client(service, endpoint_url=f"http://{address}", aws_access_key_id=key, aws_secret_access_key=secret, aws_session_token=token, config=config)
+def client(service, key, secret):
+    return boto3.client(service, endpoint_url=f"http://{address}", aws_access_key_id=key, aws_secret_access_key=secret)
 
 
 def processor_seconds():
@@ -32,9 +33,11 @@ def processor_seconds():
 
 def microseconds(key, method):
     """Sends one signed request again and again. The store checks it each time."""
-    url = client("s3", *key).generate_presigned_url(f"{method.lower()}_object", dict(Bucket="bench", Key="key"))
     body = BODY if method == "PUT" else b""
-    request = f"{method} {url.split(address)[1]} HTTP/1.1\r\nHost: {address}\r\nContent-Length: {len(body)}\r\n\r\n".encode() + body
+    signed = AWSRequest(method, f"http://{address}/bench/key", {"Host": address, "Content-Length": str(len(body))}, body)
+    S3SigV4Auth(Credentials(*key), "s3", "us-east-1").add_auth(signed)
+    headers = "".join(f"{name}: {value}\r\n" for name, value in signed.headers.items())
+    request = f"{method} /bench/key HTTP/1.1\r\n{headers}\r\n".encode() + body
     host, port = address.split(":")
     connections = [socket.create_connection((host, int(port))) for _ in range(CONNECTIONS)]
     before = processor_seconds()

@@ -187,7 +187,6 @@ impl Caller {
             let claim = key.strip_prefix(token.host.as_str())?.strip_prefix(':')?;
             return token.claims.get(claim).cloned();
         }
-        let spellings = |account: &str| [account_number(account), account.into()];
         let one = |value: &str| Some(vec![value.to_string()]);
         match (key, self.member()) {
             // Any account can call a user "alice". To other accounts, it has the account's name.
@@ -196,10 +195,8 @@ impl Caller {
             }
             ("aws:username", _) => one(self.account()?),
             ("aws:userid", _) => one(&self.id()?),
-            ("aws:principalaccount", _) => Some(spellings(self.account()?).into()),
-            ("aws:principalarn", _) => {
-                Some(spellings(self.account()?).map(|it| self.arn_in(&it)).into())
-            }
+            ("aws:principalaccount", _) => one(&account_number(self.account()?)),
+            ("aws:principalarn", _) => one(&self.arn_in(&account_number(self.account()?))),
             ("aws:principaltype", None) => one(self.account().map_or("Anonymous", |_| "Account")),
             ("aws:principaltype", Some(member)) => one(match member.kind {
                 MemberKind::User => "User",

@@ -10,6 +10,7 @@ use super::document::{Effect, strings};
 use super::malformed;
 use super::template::Template;
 use crate::access::Values;
+use crate::access::arn::{as_number, with_account_number};
 use crate::wire::error::Result;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,17 +69,29 @@ impl Condition {
 
         let expected = strings(expected);
         let expected = expected.ok_or_else(|| malformed(format!("{key} has no valid value")))?;
-        let parse = |value: &String| match operator.expects(value) {
-            Some(valid) => Err(malformed(format!("{key}: expected {valid}, found {value}"))),
-            None => Template::parse(value, operator == Operator::Like, key_of),
+        let parse = |value: &String| {
+            let wrong = |valid| malformed(format!("{key}: expected {valid}, found {value}"));
+            if let Some(valid) = operator.expects(value) {
+                return Err(wrong(valid));
+            }
+            // Requests have the number of an account, and policies may have its name.
+            let value = match spelling.as_str() {
+                _ if operator == Operator::Null => Some(value.clone()),
+                "aws:principalaccount" => as_number(value),
+                "aws:principalarn" | "iam:policyarn" => with_account_number(value).map(Into::into),
+                _ => Some(value.clone()),
+            };
+            let value = value.ok_or_else(|| wrong("the name or the number of an account"))?;
+            Template::parse(&value, operator == Operator::Like, key_of)
         };
+        let expected = expected.iter().map(parse).collect::<Result<_>>()?;
         Ok(Self {
             key: spelling,
             operator,
             is_negative,
             if_exists: plain.is_some(),
             set,
-            expected: expected.iter().map(parse).collect::<Result<_>>()?,
+            expected,
         })
     }
 

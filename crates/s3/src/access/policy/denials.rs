@@ -5,9 +5,13 @@
 //! nothing, so it is accepted.
 
 use super::actions::actions_of;
+use super::caller::MemberKind;
 use super::{Effect, Policy, Principal, Statement, Template, malformed};
 use crate::wire::error::Result;
 use crate::wire::pattern::matches;
+
+/// Returns whether there is an account with this name or number, and this member in it.
+type Exists<'a> = &'a dyn Fn(&str, Option<(MemberKind, &str)>) -> bool;
 
 impl Policy {
     /// Returns the error if a user, a resource or an action of a new `Deny` matches no request for
@@ -16,24 +20,35 @@ impl Policy {
         &self,
         bucket: &str,
         old: Option<&Policy>,
-        is_user: &dyn Fn(&str) -> bool,
+        exists: Exists<'_>,
     ) -> Result<()> {
         let old = old.map(Policy::statements).unwrap_or_default();
         let statements = self.statements().iter();
         statements
             .filter(|it| it.effect == Effect::Deny && !old.contains(it))
-            .try_for_each(|denial| check(denial, bucket, is_user))
+            .try_for_each(|denial| check(denial, bucket, exists))
     }
 }
 
-fn check(denial: &Statement, bucket: &str, is_user: &dyn Fn(&str) -> bool) -> Result<()> {
+fn check(denial: &Statement, bucket: &str, exists: Exists<'_>) -> Result<()> {
     for principal in &denial.principals {
-        if let Principal::Account(name) = principal
-            && !is_user(name)
-        {
-            let what = format!("a Deny names {name}, but no enabled access key has this user");
-            return Err(malformed(what));
-        }
+        let what = match principal {
+            Principal::Account(name) if !exists(name, None) => {
+                format!("a Deny names {name}, but no enabled access key has this user")
+            }
+            Principal::Member {
+                account,
+                kind,
+                name,
+            } if !exists(account, Some((*kind, name))) => {
+                format!(
+                    "a Deny names the {} {name}, which {account} does not have",
+                    kind.name()
+                )
+            }
+            _ => continue,
+        };
+        return Err(malformed(what));
     }
     // A mistake in a negated list denies more, which its author notices.
     if denial.actions.is_negated || denial.resources.is_negated {
@@ -124,8 +139,10 @@ mod tests {
                 });
                 Policy::parse(json!({ "Statement": statement }).to_string()).unwrap()
             };
-            let is_accepted =
-                |new: &Policy, old| new.check_denials("b", old, &|name| name == "bob").is_ok();
+            let is_accepted = |new: &Policy, old| {
+                new.check_denials("b", old, &|name, _| name == "bob")
+                    .is_ok()
+            };
             let (deny, allow) = (policy("Deny"), policy("Allow"));
             let case = format!("{user} {actions} {resources}");
             assert_eq!(is_accepted(&deny, Some(&allow)), applies, "{case}");

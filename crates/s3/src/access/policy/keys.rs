@@ -66,6 +66,11 @@ pub(super) fn spelling(key: &str, kind: Kind, principals: &[Principal]) -> Optio
     })
 }
 
+/// Returns whether an identity policy can have a condition on this key.
+pub fn is_key(key: &str) -> bool {
+    spelling(key, Kind::Identity, &[]).is_some()
+}
+
 /// Returns whether a key of a trust policy is a claim of a token.
 pub(super) fn is_claim(key: &str) -> bool {
     !COMMON.contains(&key) && !key.starts_with("sts:")
@@ -73,7 +78,7 @@ pub(super) fn is_claim(key: &str) -> bool {
 
 /// Returns whether requests for an action can have a value. A statement with a condition that never
 /// holds, or always, does not mean what its author believes.
-pub(super) fn has_value(action: &str, key: &str) -> bool {
+pub fn has_value(action: &str, key: &str) -> bool {
     let is_put = action == "s3:PutObject";
     match key.split('/').next().unwrap_or_default() {
         "s3:prefix" | "s3:delimiter" | "s3:max-keys" => action.starts_with("s3:ListBucket"),

@@ -82,7 +82,12 @@ pub(super) fn parse(
     for (group, names) in pairs {
         for name in strings(names).ok_or_else(|| invalid(&group))? {
             let principal = match group.as_str() {
-                "AWS" => with_key(&name, is_member),
+                // Only bucket policies have the older meaning of `user/NAME`.
+                "AWS" => with_key(&name, is_member).filter(|it| {
+                    kind == Kind::Bucket
+                        || !name.contains('/')
+                        || matches!(it, Principal::Member { .. })
+                }),
                 "Federated" if kind == Kind::Trust => provider(&name),
                 _ => return Err(invalid(&group)),
             };
@@ -123,7 +128,8 @@ fn with_key(text: &str, is_member: &dyn Fn(&Arn<'_>) -> bool) -> Option<Principa
 }
 
 fn provider(text: &str) -> Option<Principal> {
-    let arn = Arn::parse(text).filter(|arn| arn.kind == "oidc-provider")?;
+    let arn =
+        Arn::parse(text).filter(|arn| arn.kind == "oidc-provider" && !arn.account.is_empty())?;
     Some(Principal::Provider {
         account: arn.account.into(),
         host: arn.rest.into(),

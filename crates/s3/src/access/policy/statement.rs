@@ -83,6 +83,20 @@ impl Statement {
                 if !s3_actions.is_empty() && !s3_actions.iter().any(has_value) {
                     return Err(malformed(format!("no action of the statement has {key}")));
                 }
+                // The author of a Deny relies on it for each action that it spells out.
+                let named = actions
+                    .patterns
+                    .iter()
+                    .filter(|it| it.is_exact() && !actions.is_negated);
+                if kind == Kind::Identity
+                    && raw.effect == Effect::Deny
+                    && condition.needs_a_match()
+                    && let Some(action) = named.flat_map(actions_of).find(|it| !has_value(it))
+                {
+                    return Err(malformed(format!(
+                        "{action} has no {key}, so the Deny would never apply to it"
+                    )));
+                }
                 conditions.push(condition);
             }
         }
@@ -196,13 +210,26 @@ fn action(text: &str, kind: Kind) -> Result<Template> {
 }
 
 fn resource(text: &str, kind: Kind, key_of: &dyn Fn(&str) -> Option<String>) -> Result<Template> {
-    let is_other_service =
-        || kind == Kind::Identity && text.starts_with("arn:") && !text.starts_with("arn:aws:s3:");
-    let is_wide = || kind == Kind::Identity && text.starts_with("arn:aws:s3:*");
-    if text != "*" && !text.starts_with("arn:aws:s3:::") && !is_other_service() && !is_wide() {
-        return Err(malformed(format!(
-            "invalid Resource {text}; expected arn:aws:s3:::…"
-        )));
-    }
-    Template::parse(&with_account_number(text), true, key_of)
+    const S3: &str = "arn:aws:s3:::";
+    // Any other mistake in the beginning would make a Deny match nothing.
+    let is_wide = text
+        .split_once('*')
+        .is_some_and(|(start, _)| S3.starts_with(start));
+    let is_other_service = match text.splitn(4, ':').collect::<Vec<_>>()[..] {
+        ["arn", "aws", "iam", _] => text.starts_with("arn:aws:iam::"),
+        ["arn", "aws", service, _] => !service.is_empty() && !service.eq_ignore_ascii_case("s3"),
+        ["arn", "minio", ..] => true,
+        _ => false,
+    };
+    let is_valid = text == "*"
+        || text.starts_with(S3)
+        || kind == Kind::Identity && (is_wide || is_other_service);
+    let pattern = with_account_number(text)
+        .filter(|_| is_valid)
+        .ok_or_else(|| {
+            malformed(format!(
+                "invalid Resource {text}; expected {S3}… or arn:aws:iam::ACCOUNT:…"
+            ))
+        })?;
+    Template::parse(&pattern, true, key_of)
 }

@@ -1,0 +1,53 @@
+//! The temporary credentials that were verified with one directory.
+//!
+//! A client sends the same token with each request. Remembering it saves two HMACs and the parsing
+//! of its session policy. A directory never changes, so only the keys of accounts and the clock can
+//! make a remembered token invalid.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use subtle::ConstantTimeEq;
+
+use crate::access::Caller;
+
+/// The most tokens. Each has at most 7 KiB, and most have less than one.
+const MAX_SESSIONS: usize = 1024;
+
+/// Verified credentials by their access key id.
+#[derive(Default)]
+pub(super) struct Sessions(Mutex<HashMap<String, Arc<Verified>>>);
+
+pub(super) struct Verified {
+    pub token: String,
+    pub secret: Vec<u8>,
+    pub caller: Caller,
+    /// Their end, in Unix seconds.
+    pub expires_s: u64,
+    /// The id, the account and the secret of the key that has requested them.
+    pub signer: Option<(String, String, Vec<u8>)>,
+}
+
+impl Sessions {
+    pub fn get(&self, id: &str, token: &str) -> Option<Arc<Verified>> {
+        let found = self.0.lock().get(id).cloned();
+        found.filter(|it| it.token.as_bytes().ct_eq(token.as_bytes()).into())
+    }
+
+    pub fn keep(&self, id: &str, verified: &Arc<Verified>) {
+        let mut all = self.0.lock();
+        if all.len() >= MAX_SESSIONS {
+            // Those in use come back with their next request.
+            all.clear();
+        }
+        all.insert(id.into(), verified.clone());
+    }
+}
+
+impl Clone for Sessions {
+    /// Returns an empty set, because a copy of a directory is about to change.
+    fn clone(&self) -> Self {
+        Self::default()
+    }
+}

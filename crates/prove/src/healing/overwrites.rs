@@ -1,13 +1,16 @@
-//! Objects are overwritten as fast as the store accepts it, while somebody reads a long object
-//! slowly. The space of the old versions must be free within a minute.
+//! Objects are overwritten as fast as the store accepts it, while a client reads a long object
+//! slowly. The space of the old versions must be free within a minute. The short form is over
+//! before that, so it only checks that all space returns while the download goes on.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use api::Admin;
+use api::admin::ClusterStatus;
 use client::Native;
 use http::HeaderMap;
 
@@ -18,8 +21,9 @@ use crate::report::number;
 const OBJECT_BYTES: u64 = 4096;
 const COPIES: u64 = 3;
 
-/// Keys that are written again and again.
+/// Keys that are written again and again, in the long and the short form.
 const KEYS: u64 = 2000;
+const FEW_KEYS: u64 = 320;
 
 const WRITERS: u64 = 16;
 
@@ -32,7 +36,9 @@ const FREED_WITHIN: Duration = Duration::from_secs(60);
 
 /// Runs the section.
 pub async fn run(quick: bool) -> Result<()> {
-    let duration = Duration::from_secs(if quick { 15 } else { 300 });
+    let duration = Duration::from_secs(if quick { 0 } else { 300 });
+    let keys = if quick { FEW_KEYS } else { KEYS };
+    let live = (keys + LONG_BYTES.div_ceil(4 << 20)) * COPIES;
     let home = tempfile::tempdir()?;
     let store = fleet::start(home.path(), 3, &[]).await?;
     let long = Content {
@@ -50,11 +56,12 @@ pub async fn run(quick: bool) -> Result<()> {
 
     let is_over = Arc::new(AtomicBool::new(false));
     let written = Arc::new(AtomicU64::new(0));
-    let reader = tokio::spawn(read_slowly(store.native().clone(), is_over.clone()));
+    let may_hurry = Arc::new(AtomicBool::new(false));
+    let reader = tokio::spawn(read_slowly(store.native().clone(), may_hurry.clone()));
     let writers: Vec<_> = (0..WRITERS)
         .map(|nth| {
             let (native, is_over) = (store.native().clone(), is_over.clone());
-            tokio::spawn(overwrite(native, nth, written.clone(), is_over))
+            tokio::spawn(overwrite(native, nth..keys, written.clone(), is_over))
         })
         .collect();
 
@@ -73,11 +80,8 @@ pub async fn run(quick: bool) -> Result<()> {
         let Ok(status) = admin.status().await else {
             continue;
         };
-        let files: u64 = status.nodes.iter().filter_map(|node| node.chunks).sum();
-        let live = (KEYS.min(total) + LONG_BYTES.div_ceil(4 << 20) + 1) * COPIES;
-        let dead = files.saturating_sub(live);
-        let first_minute = begun.elapsed() < FREED_WITHIN;
-        if !first_minute || quick {
+        if begun.elapsed() >= FREED_WITHIN {
+            let dead = files(&status).saturating_sub(live);
             worst = worst.max(dead as f64 / (recent * COPIES).max(1) as f64);
         }
     }
@@ -85,7 +89,6 @@ pub async fn run(quick: bool) -> Result<()> {
     for writer in writers {
         writer.await??;
     }
-    reader.await?.context("the slow download")?;
     let total = written.load(Ordering::Relaxed);
     number(
         "overwrites",
@@ -94,25 +97,35 @@ pub async fn run(quick: bool) -> Result<()> {
             total as f64 / begun.elapsed().as_secs_f64()
         ),
     );
-    number(
-        "most dead data, compared with what was overwritten in the last minute",
-        format!("{worst:.2} times"),
-    );
-    ensure!(worst <= 1.0, "garbage collection falls behind: {worst:.2}");
-    Ok(())
+    if !quick {
+        number(
+            "most dead data, compared with what was overwritten in the last minute",
+            format!("{worst:.2} times"),
+        );
+        ensure!(worst <= 1.0, "garbage collection falls behind: {worst:.2}");
+    }
+
+    let is_free = |status: &ClusterStatus| status.garbage == 0 && files(status) <= live;
+    fleet::until(&admin, "the space is free", 3 * FREED_WITHIN, is_free).await?;
+    may_hurry.store(true, Ordering::Relaxed);
+    reader.await?.context("the slow download")
 }
 
-/// Overwrites the keys of one writer with new contents.
+fn files(status: &ClusterStatus) -> u64 {
+    status.nodes.iter().filter_map(|node| node.chunks).sum()
+}
+
+/// Overwrites the keys of one writer with new contents, at least twice.
 async fn overwrite(
     native: Native,
-    writer: u64,
+    keys: Range<u64>,
     written: Arc<AtomicU64>,
     is_over: Arc<AtomicBool>,
 ) -> Result<()> {
     let mut round = 0;
-    while !is_over.load(Ordering::Relaxed) {
+    while round < 3 || !is_over.load(Ordering::Relaxed) {
         round += 1;
-        for nth in (writer..KEYS).step_by(WRITERS as usize) {
+        for nth in keys.clone().step_by(WRITERS as usize) {
             let content = Content {
                 seed: round * KEYS + nth + 2,
                 size: OBJECT_BYTES,
@@ -135,12 +148,12 @@ async fn overwrite(
 }
 
 /// Reads the long object at `READ_SPEED`. It must stay complete.
-async fn read_slowly(native: Native, is_over: Arc<AtomicBool>) -> Result<()> {
+async fn read_slowly(native: Native, may_hurry: Arc<AtomicBool>) -> Result<()> {
     let mut download = native.get(BUCKET, b"long", HeaderMap::new()).await?;
     let (begun, mut read) = (Instant::now(), 0);
     while let Some(piece) = download.next().await? {
         read += piece.len() as u64;
-        while !is_over.load(Ordering::Relaxed)
+        while !may_hurry.load(Ordering::Relaxed)
             && read as f64 / READ_SPEED as f64 > begun.elapsed().as_secs_f64()
         {
             // waits: a slow client.

@@ -21,7 +21,7 @@ pub(crate) struct Iam {
     pub s3: S3,
     /// Whether [`Self::change`] only takes notes.
     pub is_dry_run: bool,
-    /// What was changed, or would be.
+    /// The changes that were made, or would be.
     pub changes: Vec<String>,
 }
 

@@ -47,7 +47,7 @@ pub(crate) enum Subject {
     Admin,
     /// Somebody with the access key of this id.
     Key(String),
-    /// Somebody with temporary credentials, from single sign-on.
+    /// A person with temporary credentials, from single sign-on.
     Temporary { id: String, token: String },
 }
 

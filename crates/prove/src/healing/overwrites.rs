@@ -1,6 +1,6 @@
 //! Objects are overwritten as fast as the store accepts it, while a client reads a long object
 //! slowly. The space of the old versions must be free within a minute. The short form is over
-//! before that, so it only checks that all space returns while the download goes on.
+//! before that, so it only checks that all space returns during the download.
 
 use std::collections::VecDeque;
 use std::ops::Range;

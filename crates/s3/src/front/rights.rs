@@ -4,7 +4,7 @@
 //! 2. A session policy must allow the request.
 //! 3. The bucket must allow it to the caller's account: as its owner, by its ACL or by its policy.
 //! 4. A user or role also needs a policy of its own that allows it. Within the owner's account, it
-//!    is enough that the bucket allows it to this member by name, or to everybody.
+//!    is enough that the bucket allows it to this member by name, or to all callers.
 
 use std::fmt;
 

@@ -13,7 +13,7 @@ use crate::wire::error::Result;
 #[derive(Default)]
 pub(super) struct Held {
     directory: Arc<Directory>,
-    /// How often bytes were drawn. They are predictable, so that tests repeat.
+    /// The number of draws. Their bytes are predictable, so that tests repeat.
     drawn: u64,
 }
 

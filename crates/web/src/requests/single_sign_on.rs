@@ -15,7 +15,7 @@ use crate::session::{Kind, Subject};
 struct Step {
     #[serde(flatten)]
     attempt: Attempt,
-    /// What the provider has sent the person back with.
+    /// The authorization code from the provider.
     code: Option<String>,
 }
 

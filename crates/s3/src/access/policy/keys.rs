@@ -77,7 +77,7 @@ pub(super) fn is_claim(key: &str) -> bool {
 }
 
 /// Returns whether requests for an action can have a value. A statement with a condition that never
-/// holds, or always, does not mean what its author believes.
+/// holds, or always, does not do what its author intends.
 pub fn has_value(action: &str, key: &str) -> bool {
     let is_put = action == "s3:PutObject";
     match key.split('/').next().unwrap_or_default() {

@@ -30,7 +30,7 @@ pub(super) enum Principal {
 pub enum Meant {
     /// It names the caller's account. A user of it still needs a right of its own.
     AsAccount,
-    /// It is for everybody.
+    /// It is for all callers.
     AsAnybody,
     /// It names the user, the role or the provider.
     ByName,

@@ -145,7 +145,7 @@ impl Statement {
         self.resources.patterns.iter().chain(expected)
     }
 
-    /// Refuses to trust every token of a provider. A public one gives them to anybody.
+    /// Refuses to trust every token of a provider. A public one gives them to any person.
     fn check_claims(&self) -> Result<()> {
         let is_on_claim = |it: &Condition| keys::is_claim(&it.key) && it.needs_a_match();
         if self.effect == Effect::Deny || self.conditions.iter().any(is_on_claim) {

@@ -1,4 +1,4 @@
-//! What holds for all actions, all policies and all gateways.
+//! Rules that hold for all actions, all policies and all gateways.
 
 use proptest::prelude::*;
 

@@ -24,6 +24,8 @@ pub(crate) enum Fault {
     Unavailable,
     /// New bodies are refused, as if the coordinator's disk were full.
     Full,
+    /// Renewals arrive, and get no response.
+    HeldRenewals,
 }
 
 /// The simulated metadata. At first, it has no objects and no nodes.
@@ -37,6 +39,8 @@ pub(crate) struct FakeMetadata {
     pub fault: Mutex<Fault>,
     /// The changes that were carried out, in order.
     pub changes: Mutex<Vec<Change>>,
+    /// The renewals that have arrived, in order.
+    pub renewals: Mutex<Vec<Renewal>>,
 }
 
 impl FakeMetadata {
@@ -72,8 +76,16 @@ impl Metadata for FakeMetadata {
         })
     }
 
-    async fn renew_lease(&self, _: LogPosition, _: Renewal) -> Result<Option<u64>, MetaError> {
+    async fn renew_lease(
+        &self,
+        _: LogPosition,
+        renewal: Renewal,
+    ) -> Result<Option<u64>, MetaError> {
         self.check()?;
+        self.renewals.lock().push(renewal);
+        if *self.fault.lock() == Fault::HeldRenewals {
+            pending().await
+        }
         Ok(Some(1))
     }
 

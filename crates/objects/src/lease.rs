@@ -32,6 +32,7 @@
 //! it up again (see `get`). `meta::reads` contains the other half of the protocol.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -255,7 +256,12 @@ impl LeaseKeeper {
             let Some(lease) = self.lease() else { return };
             let (renewal, named) = self.next_renewal();
             let number = renewal.number;
-            match meta.renew_lease(lease, renewal).await {
+            let answer = tokio::select! {
+                biased;
+                answer = meta.renew_lease(lease, renewal) => answer,
+                never = self.overtake(meta, lease, &given_up) => match never {},
+            };
+            match answer {
                 Ok(Some(index)) => {
                     self.state.lock().answered = Some(Instant::now());
                     self.learn(index);
@@ -269,6 +275,25 @@ impl LeaseKeeper {
                 }
                 // The lease may still exist. The next renewal will show it.
                 Err(error) => tracing::warn!(%error, "the lease was not renewed"),
+            }
+        }
+    }
+
+    /// Sends a further renewal whenever a change is given up. The renewal that is on its way does
+    /// not refuse that change, and may be delayed in the network just like it.
+    async fn overtake(
+        &self,
+        meta: &dyn Metadata,
+        lease: LogPosition,
+        given_up: &Notify,
+    ) -> Infallible {
+        loop {
+            tokio::time::sleep(RENEW_AT_ONCE).await;
+            given_up.notified().await;
+            // If this is dropped or fails, the next renewal follows at once.
+            let undecided = self.undecided();
+            if meta.renew_lease(lease, self.next_renewal().0).await.is_ok() {
+                undecided.decided();
             }
         }
     }
@@ -434,6 +459,7 @@ impl Drop for Undecided {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fake_metadata::{FakeMetadata, Fault};
 
     fn keeper(known: u64) -> LeaseKeeper {
         let keeper = LeaseKeeper::new();
@@ -547,6 +573,23 @@ mod tests {
         keeper.release_floors(&named);
         assert_eq!(floor(&keeper), 30);
         drop(further);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn delayed_renewal_does_not_delay_the_refusal_of_a_change_that_was_given_up() {
+        let (keeper, meta) = (LeaseKeeper::new(), Arc::new(FakeMetadata::default()));
+        *meta.fault.lock() = Fault::HeldRenewals;
+        let mut keeping = Box::pin(keeper.keep(meta.clone(), "test".into()));
+        let mut pass = async |time| tokio::time::timeout(time, &mut keeping).await.ok();
+        let lowest = || Vec::from_iter(meta.renewals.lock().iter().map(|it| it.lowest));
+
+        pass(RENEW_AT_ONCE).await;
+        let change = (keeper.begin().unwrap().request(), keeper.undecided());
+        pass(RENEW_EVERY).await;
+        assert_eq!(lowest(), [1]);
+        drop(change);
+        pass(2 * RENEW_AT_ONCE).await;
+        assert_eq!(lowest(), [1, 2]);
     }
 
     #[test]

@@ -55,9 +55,11 @@ async fn section() -> Result<()> {
     });
 
     let begun = Instant::now();
-    let given_up = tokio::time::timeout(Duration::from_millis(700), put_all(&late, "late")).await;
+    let mut puts = Box::pin(put_all(&late, "late"));
+    let given_up = tokio::time::timeout(Duration::from_millis(700), &mut puts).await;
     ensure!(!matches!(given_up, Ok(Ok(()))), "the puts were answered");
     line.set(LinkFaults::default());
+    drop(puts);
 
     // Another client overwrites the objects before the changes arrive.
     put_all(prompt, "newest").await?;

@@ -187,6 +187,9 @@ pub const SERVER: Role = Role {
         setting("NAME", "name", "",
             "Name of this server, which never changes. Default: the host name at the first start"),
         setting("CLUSTER_ADDR", "cluster-addr", ":9002", "Where to listen for other servers"),
+        setting("CLUSTER_TLS", "", "true",
+            "Whether servers use TLS with each other. Without it, others on the network can read \
+            objects and keys. All servers need the same value"),
         setting("ADVERTISE", "advertise", "",
             "Address at which other servers reach the cluster port, if it is not the one that \
             this server connects from"),

@@ -16,8 +16,9 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct ByName {
     /// The addresses of the names.
     pub book: Arc<AddressBook>,
-    /// Has the certificates.
-    pub tls: TlsConnector,
+    /// Has the certificates. Without TLS, the receiver refuses what is meant for another server:
+    /// each request to a disk or a member names it.
+    pub tls: Option<TlsConnector>,
 }
 
 #[async_trait]
@@ -34,11 +35,14 @@ impl Connector for ByName {
             }
         };
         let stream = TcpConnector.connect(&place).await?;
-        let secured =
-            tokio::time::timeout(HANDSHAKE_TIMEOUT, self.tls.handshake(&expected, stream));
+        let Some(tls) = &self.tls else {
+            return Ok(stream);
+        };
+        let secured = tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.handshake(&expected, stream));
         secured.await?.map_err(|error| {
             let message = format!(
-                "{place} is another server, is no cluster port, or has another KVFS_CLUSTER_SECRET"
+                "{place} is another server, is no cluster port, or has another \
+                 KVFS_CLUSTER_SECRET or KVFS_CLUSTER_TLS"
             );
             tracing::debug!(%error, "{message}");
             io::Error::new(error.kind(), message)

@@ -112,7 +112,8 @@ impl Running {
         let keys = Keys::prepare(&home, &settings)?;
         layout.save_with_labels(&home)?;
         let (listener_files, client_files) = keys.tls_files(&home, &layout.name)?;
-        let cluster = cluster.with_tls(Some(Arc::new(ServerTls::open(listener_files)?)));
+        let listener_tls = Arc::new(ServerTls::open(listener_files)?);
+        let cluster = cluster.with_tls(settings.has_cluster_tls.then_some(listener_tls));
 
         let own = names::of_server(&layout.name);
         coordinator_mode::grow(&real, (&home.meta(), &settings.log), &own).await?;
@@ -130,9 +131,10 @@ impl Running {
             layout.servers.clone(),
         ));
         let client_tls = ClientTls::open(client_files)?;
+        let tls = TlsConnector::new(move || client_tls.current());
         let connector = Arc::new(ByName {
             book: book.clone(),
-            tls: TlsConnector::new(move || client_tls.current()),
+            tls: settings.has_cluster_tls.then_some(tls),
         });
         let platform = Platform {
             to_nodes: connector.clone(),

@@ -41,6 +41,7 @@ const IN_FILES: [&str; 10] = [
 pub struct Settings {
     pub addr: String,
     pub cluster_addr: String,
+    pub has_cluster_tls: bool,
     pub advertise: Option<String>,
     pub join: Vec<String>,
     pub name: Option<String>,
@@ -108,6 +109,7 @@ fn read_all(reader: &mut RoleReader, root_names: [&str; 2]) -> Settings {
     Settings {
         addr: settings::listener(reader, "ADDR"),
         cluster_addr: settings::listener(reader, "CLUSTER_ADDR"),
+        has_cluster_tls: reader.switch("CLUSTER_TLS"),
         advertise: reader.optional("ADVERTISE", "host:port", cluster_port),
         join: reader
             .optional(

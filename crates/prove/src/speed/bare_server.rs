@@ -26,22 +26,27 @@ pub struct BareServer {
 }
 
 impl BareServer {
-    /// Starts this program again, as the server.
+    /// Starts the server.
     pub async fn start() -> Result<Self> {
-        let mut command = Command::new(std::env::current_exe()?);
-        command
-            .arg("bare-server")
-            .stdout(Stdio::piped())
-            .kill_on_drop(true);
-        let mut process = command.spawn()?;
-        let output = process.stdout.take().context("its output is a pipe")?;
-        let address = BufReader::new(output).lines().next_line().await?;
-        let address = address.context("the bare server has ended")?;
+        let (address, process) = spawn().await?;
         Ok(Self {
             native: harness::native(&address, "v1", "no secret is needed here"),
             _process: process,
         })
     }
+}
+
+/// Starts this program again, as the server. Returns its address and its process.
+pub async fn spawn() -> Result<(String, Child)> {
+    let mut command = Command::new(std::env::current_exe()?);
+    command
+        .arg("bare-server")
+        .stdout(Stdio::piped())
+        .kill_on_drop(true);
+    let mut process = command.spawn()?;
+    let output = process.stdout.take().context("its output is a pipe")?;
+    let address = BufReader::new(output).lines().next_line().await?;
+    Ok((address.context("the bare server has ended")?, process))
 }
 
 /// Prints an address and serves it until the process is killed. The length of a response to a get

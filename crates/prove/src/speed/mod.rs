@@ -8,6 +8,7 @@ mod bare_server;
 mod disk;
 mod engine;
 mod many_objects;
+mod peers;
 mod resources;
 
 use std::time::Duration;
@@ -18,6 +19,7 @@ use client::Native;
 use harness::{Cluster, Shape};
 
 use self::bare_server::BareServer;
+use self::peers::Setup;
 use crate::needs::Need;
 use crate::report::{goal, number, run};
 use crate::section::Section;
@@ -37,6 +39,15 @@ pub fn sections() -> Vec<Section> {
             "crashes and planted defects of segments",
             engine::run,
         ),
+        Section::bench("one", "one server, beside other stores", |_| {
+            run(peers::compare(Setup::One))
+        }),
+        Section::bench("three", "three servers, beside other stores", |_| {
+            run(peers::compare(Setup::Three))
+        }),
+        Section::bench("tls", "one server with TLS, beside other stores", |_| {
+            run(peers::compare(Setup::Tls))
+        }),
         Section::bench("small", "objects of 4 KiB", |_| run(small())),
         Section::bench("large", "objects of 64 MiB", |_| run(large())),
         Section::bench(

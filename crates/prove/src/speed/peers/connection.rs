@@ -1,0 +1,215 @@
+//! The client of the load generator: one connection, signed requests, and bodies that cost little.
+
+use std::convert::Infallible;
+use std::ops::Range;
+use std::sync::{Arc, LazyLock};
+
+use anyhow::{Context, Result, ensure};
+use api::Clock;
+use bootstrap::SystemClock;
+use bytes::Bytes;
+use client::Connector;
+use domain::sigv4::{AccessKey, Unsigned};
+use domain::timestamp::stamp;
+use futures_util::stream;
+use http::{HeaderMap, Method, Request};
+use http_body_util::combinators::BoxBody;
+use http_body_util::{BodyExt, Full, StreamBody};
+use hyper::body::Frame;
+use hyper::client::conn::http1::{SendRequest, handshake};
+use hyper_util::rt::TokioIo;
+use sha2::{Digest, Sha256};
+use testkit::entropy::random_bytes;
+
+/// A body has a mark of its own in each piece of this length, so that no store finds duplicates.
+const PIECE: u64 = 64 << 10;
+
+/// Length of a mark.
+const MARK: usize = 32;
+
+/// How much of a response is kept.
+const KEPT: usize = 1024;
+
+/// The bytes between the marks. They cannot be compressed.
+static POOL: LazyLock<Bytes> = LazyLock::new(|| random_bytes(&mut 1, 8 << 20).into());
+
+static CLOCK: LazyLock<SystemClock> = LazyLock::new(SystemClock::new);
+
+/// The S3 ports of a store.
+#[derive(Clone)]
+pub struct Endpoint {
+    pub addresses: Vec<String>,
+    pub key: AccessKey,
+    pub connector: Arc<dyn Connector>,
+}
+
+/// The body of a request.
+#[derive(Default)]
+pub struct Payload {
+    pieces: Vec<Bytes>,
+    /// SHA-256 in hex, if the body is signed.
+    hash: Option<String>,
+}
+
+/// A response with the status 2xx.
+pub struct Answer {
+    pub headers: HeaderMap,
+    pub length: u64,
+    /// The first bytes of the body.
+    pub start: Vec<u8>,
+}
+
+/// A connection to one port.
+pub struct Connection {
+    sender: SendRequest<BoxBody<Bytes, Infallible>>,
+    address: String,
+    key: AccessKey,
+}
+
+/// Returns the mark of an object at `offset`.
+pub fn mark(object: u64, offset: u64) -> Vec<u8> {
+    random_bytes(&mut ((object << 16) + offset / PIECE), MARK)
+}
+
+impl Payload {
+    /// Returns a range of an object. The range must begin with a piece.
+    pub fn of(object: u64, range: Range<u64>) -> Self {
+        let mut pieces = Vec::new();
+        for offset in range.clone().step_by(PIECE as usize) {
+            let at = offset as usize % POOL.len();
+            let length = PIECE.min(range.end - offset) as usize;
+            pieces.extend([
+                mark(object, offset).into(),
+                POOL.slice(at + MARK..at + length),
+            ]);
+        }
+        if range.end - range.start <= PIECE {
+            pieces = vec![pieces.concat().into()];
+        }
+        Self { pieces, hash: None }
+    }
+
+    /// Returns a signed document.
+    pub fn text(text: String) -> Self {
+        let pieces = vec![text.into()];
+        Self { pieces, hash: None }.signed()
+    }
+
+    /// Adds the hash of the body.
+    pub fn signed(mut self) -> Self {
+        let hasher = self.pieces.iter().fold(Sha256::new(), Digest::chain_update);
+        let digits = hasher.finalize().into_iter().map(|it| format!("{it:02x}"));
+        self.hash = Some(digits.collect());
+        self
+    }
+}
+
+impl Endpoint {
+    /// Opens the connection number `nth`. Connections take turns at the ports.
+    pub async fn connect(&self, nth: usize) -> Result<Connection> {
+        let address = self.addresses[nth % self.addresses.len()].clone();
+        let stream = self.connector.connect(&address).await?;
+        let (sender, connection) = handshake(TokioIo::new(stream)).await?;
+        tokio::spawn(connection);
+        Ok(Connection {
+            sender,
+            address,
+            key: self.key.clone(),
+        })
+    }
+}
+
+impl Connection {
+    /// Sends a request, and reads the whole response. `query` has encoded pairs.
+    pub async fn send(
+        &mut self,
+        method: Method,
+        (path, query): (&str, &[String]),
+        payload: Payload,
+    ) -> Result<Answer> {
+        let request = self.signed(&method, (path, query), payload)?;
+        self.sender.ready().await?;
+        let (head, mut body) = self.sender.send_request(request).await?.into_parts();
+        let (mut length, mut start) = (0, Vec::new());
+        while let Some(frame) = body.frame().await {
+            let bytes = frame?.into_data().unwrap_or_default();
+            length += bytes.len() as u64;
+            start.extend_from_slice(&bytes[..bytes.len().min(KEPT - start.len())]);
+        }
+        ensure!(
+            head.status.is_success(),
+            "{method} {path}: {}: {}",
+            head.status,
+            String::from_utf8_lossy(&start)
+        );
+        Ok(Answer {
+            headers: head.headers,
+            length,
+            start,
+        })
+    }
+
+    fn signed(
+        &self,
+        method: &Method,
+        (path, query): (&str, &[String]),
+        Payload { mut pieces, hash }: Payload,
+    ) -> Result<Request<BoxBody<Bytes, Infallible>>> {
+        let now_ms = CLOCK.wall_ms();
+        let (date, declared) = (stamp(now_ms), hash.as_deref().unwrap_or("UNSIGNED-PAYLOAD"));
+        let headers = [
+            ("x-amz-date", date.as_bytes()),
+            ("x-amz-content-sha256", declared.as_bytes()),
+        ];
+        let unsigned = Unsigned {
+            method: method.as_str(),
+            host: &self.address,
+            path,
+            query,
+            headers: &[],
+            payload: hash.as_deref(),
+        };
+        let separator = if query.is_empty() { "" } else { "?" };
+        let mut request = Request::builder()
+            .method(method)
+            .uri(format!("{path}{separator}{}", query.join("&")))
+            .header("host", &self.address)
+            .header(
+                "authorization",
+                self.key.authorize(&unsigned, &headers, now_ms),
+            );
+        for (name, value) in headers {
+            request = request.header(name, value);
+        }
+        if [Method::PUT, Method::POST].contains(method) {
+            let length: usize = pieces.iter().map(Bytes::len).sum();
+            request = request.header("content-length", length);
+        }
+        let body = if pieces.len() > 1 {
+            let frames = pieces.into_iter().map(|piece| Ok(Frame::data(piece)));
+            StreamBody::new(stream::iter(frames)).boxed()
+        } else {
+            Full::new(pieces.pop().unwrap_or_default()).boxed()
+        };
+        request.body(body).context("building a request")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parts_join_to_the_object_and_no_piece_repeats() {
+        let bytes = |object, range| Payload::of(object, range).pieces.concat();
+        let whole = bytes(7, 0..3 * PIECE + 100);
+        assert_eq!(whole.len() as u64, 3 * PIECE + 100);
+        assert_eq!(
+            whole,
+            [bytes(7, 0..PIECE), bytes(7, PIECE..3 * PIECE + 100)].concat()
+        );
+        assert!(whole.starts_with(&mark(7, 0)));
+        assert_ne!(mark(7, 0), mark(8, 0));
+        assert_ne!(mark(7, 0), mark(7, PIECE));
+    }
+}

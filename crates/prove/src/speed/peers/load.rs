@@ -1,0 +1,162 @@
+//! The load generator: connections that each send one request after the other.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use http::Method;
+use tokio::task::JoinSet;
+
+use super::connection::{Connection, Endpoint, Payload, mark};
+
+/// The path of the bucket.
+pub const BUCKET: &str = "/bench";
+
+/// Length of a part, as the AWS CLI and boto3 choose it.
+const PART: u64 = 8 << 20;
+
+/// A prime, to read objects in another order than they were written.
+const STRIDE: u64 = 1_000_003;
+
+/// What is done with an object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Operation {
+    Put,
+    /// A put whose signature covers the body.
+    SignedPut,
+    /// An upload in signed parts.
+    Upload,
+    Get,
+    Head,
+    Delete,
+}
+
+/// A number of requests of one kind.
+#[derive(Clone, Debug)]
+pub struct Load {
+    pub operation: Operation,
+    pub size: u64,
+    pub connections: usize,
+    /// The numbers of the objects. Reads go through them again and again.
+    pub objects: Range<u64>,
+    /// The smallest and the largest number of operations.
+    pub count: (u64, u64),
+    /// Once there were enough operations, none begins after this time.
+    pub length: Duration,
+    /// The server stores nothing, so what it returns is not compared.
+    pub is_bare: bool,
+}
+
+/// The result of a load.
+pub struct Measured {
+    pub count: u64,
+    pub per_second: f64,
+    pub p99_ms: f64,
+}
+
+impl Load {
+    /// Sends the requests. Fails if one of them fails.
+    pub async fn run(self, endpoint: &Endpoint) -> Result<Measured> {
+        let mut connections = Vec::new();
+        for nth in 0..self.connections {
+            connections.push(endpoint.connect(nth).await?);
+        }
+        let (next, begun) = (Arc::new(AtomicU64::new(0)), Instant::now());
+        let work = |connection| self.clone().work(connection, next.clone(), begun);
+        let workers: JoinSet<_> = connections.into_iter().map(work).collect();
+        let results: Result<Vec<_>> = workers.join_all().await.into_iter().collect();
+        let seconds = begun.elapsed().as_secs_f64();
+
+        let mut times = results?.concat();
+        times.sort_unstable();
+        Ok(Measured {
+            count: times.len() as u64,
+            per_second: times.len() as f64 / seconds,
+            p99_ms: times[times.len() * 99 / 100].as_secs_f64() * 1e3,
+        })
+    }
+
+    /// Returns the duration of each operation.
+    async fn work(
+        self,
+        mut connection: Connection,
+        next: Arc<AtomicU64>,
+        begun: Instant,
+    ) -> Result<Vec<Duration>> {
+        let ((least, most), mut times) = (self.count, Vec::new());
+        loop {
+            let is_over = begun.elapsed() > self.length;
+            let take = |nth| (nth < least || (nth < most && !is_over)).then_some(nth + 1);
+            let Ok(nth) = next.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take) else {
+                return Ok(times);
+            };
+            let sent = Instant::now();
+            self.send(&mut connection, nth).await?;
+            times.push(sent.elapsed());
+        }
+    }
+
+    async fn send(&self, connection: &mut Connection, nth: u64) -> Result<()> {
+        let Range { start, end } = self.objects;
+        let object = match self.operation {
+            Operation::Get | Operation::Head => start + nth * STRIDE % (end - start),
+            _ => start + nth,
+        };
+        let path = format!("{BUCKET}/{}/objects/{object}", self.size);
+        let content = || Payload::of(object, 0..self.size);
+        let (method, payload) = match self.operation {
+            Operation::Upload => return self.upload(connection, &path, object).await,
+            Operation::Put => (Method::PUT, content()),
+            Operation::SignedPut => (Method::PUT, content().signed()),
+            Operation::Get => (Method::GET, Payload::default()),
+            Operation::Head => (Method::HEAD, Payload::default()),
+            Operation::Delete => (Method::DELETE, Payload::default()),
+        };
+        let answer = connection.send(method, (&path, &[]), payload).await?;
+        if self.operation == Operation::Get {
+            ensure!(
+                answer.length == self.size,
+                "{path} has {} bytes",
+                answer.length
+            );
+            let is_right = self.is_bare || answer.start.starts_with(&mark(object, 0));
+            ensure!(is_right, "{path} has other bytes");
+        }
+        Ok(())
+    }
+
+    async fn upload(&self, connection: &mut Connection, path: &str, object: u64) -> Result<()> {
+        let begin = ["uploads=".to_string()];
+        let begun = connection.send(Method::POST, (path, &begin), Payload::default());
+        let document = String::from_utf8(begun.await?.start)?;
+        let id = document
+            .split(['<', '>'])
+            .skip_while(|it| *it != "UploadId")
+            .nth(1);
+        let id = id
+            .or(self.is_bare.then_some("none"))
+            .context("no upload id")?;
+        let upload = format!("uploadId={id}");
+
+        let mut parts = String::new();
+        for (number, start) in (1..).zip((0..self.size).step_by(PART as usize)) {
+            let query = [format!("partNumber={number}"), upload.clone()];
+            let part = Payload::of(object, start..start + PART).signed();
+            let answer = connection.send(Method::PUT, (path, &query), part).await?;
+            let tag = answer
+                .headers
+                .get("etag")
+                .map_or(Ok(""), |it| it.to_str())?;
+            parts += &format!("<Part><PartNumber>{number}</PartNumber><ETag>{tag}</ETag></Part>");
+        }
+        let list = format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>");
+        let query = [upload];
+        let completed = connection.send(Method::POST, (path, &query), Payload::text(list));
+        let document = String::from_utf8_lossy(&completed.await?.start).into_owned();
+        // This error can come with the status 200.
+        ensure!(!document.contains("<Error>"), "{path}: {document}");
+        Ok(())
+    }
+}

@@ -1,0 +1,139 @@
+//! Compares kvfs with MinIO, SeaweedFS and Garage, if `minio`, `weed` and `garage` are in `PATH`.
+//!
+//! One load generator sends S3 requests to all of them. Each run starts a new store. The stores
+//! take turns, every second round in reverse order, and the median of a store's runs counts.
+//! `BENCH_RUNS` and `BENCH_SECONDS` change the number of rounds and the time for a row.
+
+mod connection;
+mod load;
+mod rows;
+mod stores;
+
+use std::collections::BTreeMap;
+
+use anyhow::Result;
+
+use self::rows::Row;
+use self::stores::Program;
+pub use self::stores::Setup;
+use super::{RUNS, median};
+use crate::report::{goal, number};
+
+/// The medians of a row.
+type Medians = BTreeMap<Program, f64>;
+
+/// Measures all stores in a set-up, and prints a table and the goals.
+pub async fn compare(setup: Setup) -> Result<()> {
+    let mut programs = [&[Program::Kvfs], &Program::PEERS[..], &[Program::Bare]].concat();
+    programs.retain(|program| {
+        let missing = program.missing(setup);
+        missing.inspect(|why| number(program.name(), why)).is_none()
+    });
+
+    let runs = std::env::var("BENCH_RUNS").ok();
+    let mut values = BTreeMap::<Row, BTreeMap<Program, Vec<f64>>>::new();
+    let mut order = programs.clone();
+    for _ in 0..runs.and_then(|it| it.parse().ok()).unwrap_or(RUNS) {
+        for &program in &order {
+            for (row, value) in rows::measure(program, setup).await? {
+                values
+                    .entry(row)
+                    .or_default()
+                    .entry(program)
+                    .or_default()
+                    .push(value);
+            }
+        }
+        order.reverse();
+    }
+
+    let names: Vec<_> = programs.iter().map(|it| it.name()).collect();
+    println!(
+        "\n| | {} |\n|---|{}",
+        names.join(" | "),
+        "--:|".repeat(names.len())
+    );
+    let mut table = Vec::new();
+    for (row, runs) in values {
+        let medians = runs
+            .into_iter()
+            .map(|(it, mut runs)| (it, median(&mut runs)));
+        let (medians, (name, unit, _)) = (Medians::from_iter(medians), row.about());
+        let cells: Vec<_> = medians.values().map(|it| format!("{it:.0}")).collect();
+        println!("| {name}, {unit} | {} |", cells.join(" | "));
+        table.push((row, medians));
+    }
+    println!();
+    for (row, medians) in table {
+        state_goal(row, setup, &medians);
+    }
+    Ok(())
+}
+
+fn state_goal(row: Row, setup: Setup, medians: &Medians) {
+    let (name, unit, goals) = row.about();
+    let (own, wanted) = (
+        medians[&Program::Kvfs],
+        goals[usize::from(setup == Setup::Three)],
+    );
+    if row == Row::Memory {
+        let most = format!("at most {wanted}");
+        return goal(name, format!("{own:.0} {unit}"), most, own <= wanted);
+    }
+    let Some((peer, ratio)) = ratio_to_best(row, setup, medians) else {
+        return;
+    };
+    let value = format!("{ratio:.2} times {}", peer.name());
+    let wanted = if setup == Setup::Tls {
+        wanted.min(1.0)
+    } else {
+        wanted
+    };
+    if row.is_cost() {
+        goal(name, value, format!("at most {wanted}"), ratio <= wanted);
+    } else {
+        goal(name, value, format!("at least {wanted}"), ratio >= wanted);
+    }
+}
+
+/// Returns the best peer of a row, and the ratio of kvfs to it. Large writes are compared by the
+/// bytes that reach the disks.
+fn ratio_to_best(row: Row, setup: Setup, medians: &Medians) -> Option<(Program, f64)> {
+    let is_large_write = matches!(row, Row::LargePut | Row::Upload);
+    let value = |program: Program| {
+        let factor = if is_large_write {
+            program.overhead(setup)
+        } else {
+            1.0
+        };
+        Some(medians.get(&program)? * factor)
+    };
+    let own = value(Program::Kvfs)?;
+    let ratios = Program::PEERS
+        .into_iter()
+        .filter_map(|it| Some((it, own / value(it)?)));
+    let by_ratio = |one: &(Program, f64), other: &(Program, f64)| one.1.total_cmp(&other.1);
+    if row.is_cost() {
+        ratios.max_by(by_ratio)
+    } else {
+        ratios.min_by(by_ratio)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ratio_is_to_the_best_peer_and_never_to_the_bare_server() {
+        use Program::{Bare, Garage, Kvfs, Minio};
+        let medians = Medians::from([(Kvfs, 100.0), (Minio, 50.0), (Garage, 40.0), (Bare, 999.0)]);
+        let ratio = |row, setup| ratio_to_best(row, setup, &medians);
+        assert_eq!(ratio(Row::Get, Setup::Three), Some((Minio, 2.0)));
+        assert_eq!(ratio(Row::Percentile, Setup::One), Some((Garage, 2.5)));
+        assert_eq!(ratio(Row::LargePut, Setup::One), Some((Minio, 2.0)));
+        assert_eq!(ratio(Row::LargePut, Setup::Three), Some((Garage, 2.5)));
+        let alone = Medians::from([(Kvfs, 100.0), (Bare, 999.0)]);
+        assert_eq!(ratio_to_best(Row::Get, Setup::One, &alone), None);
+    }
+}

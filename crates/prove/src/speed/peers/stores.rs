@@ -1,0 +1,392 @@
+//! Starts the stores: on loopback, with an empty environment, without update checks or telemetry.
+
+use std::fs::File;
+use std::path::PathBuf;
+use std::process::Stdio;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use bootstrap::tls::{ClientFiles, ClientTls};
+use client::{TcpConnector, TlsConnector};
+use domain::sigv4::AccessKey;
+use harness::{CLUSTER_SECRET, binary, free_port};
+use tempfile::TempDir;
+use tokio::process::{Child, Command};
+
+use super::connection::Endpoint;
+use crate::needs::Need;
+
+/// An access key in the form that Garage requires.
+const KEY_ID: &str = "GK00112233445566778899aabb";
+const SECRET: &str = "00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff";
+
+/// How a store is run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Setup {
+    /// One server with one disk.
+    One,
+    /// Three servers with a disk each. MinIO refuses several servers on loopback, so it is one
+    /// process with four disks.
+    Three,
+    /// One server with one disk, and TLS for its clients.
+    Tls,
+}
+
+/// A program that is measured.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Program {
+    Kvfs,
+    Minio,
+    Seaweed,
+    Garage,
+    /// Stores nothing. No store can be faster.
+    Bare,
+}
+
+/// A running store. Its processes end when it is dropped.
+pub struct Store {
+    pub endpoint: Endpoint,
+    processes: Vec<Child>,
+    setup: Setup,
+    home: TempDir,
+}
+
+impl Program {
+    /// The other stores.
+    pub const PEERS: [Self; 3] = [Self::Minio, Self::Seaweed, Self::Garage];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Kvfs => "kvfs",
+            Self::Minio => "MinIO",
+            Self::Seaweed => "SeaweedFS",
+            Self::Garage => "Garage",
+            Self::Bare => "bare server",
+        }
+    }
+
+    /// Returns why it cannot be measured in this set-up, if it cannot.
+    pub fn missing(self, setup: Setup) -> Option<String> {
+        match self {
+            Self::Garage | Self::Bare if setup == Setup::Tls => Some("has no TLS".into()),
+            Self::Kvfs | Self::Bare => None,
+            Self::Minio => Need::Program("minio").missing(),
+            Self::Seaweed => Need::Program("weed").missing(),
+            Self::Garage => Need::Program("garage").missing(),
+        }
+    }
+
+    /// Returns how many bytes it writes to disks for each byte of a large object.
+    pub fn overhead(self, setup: Setup) -> f64 {
+        match (setup, self) {
+            (Setup::Three, Self::Minio) => 2.0,
+            (Setup::Three, _) => 3.0,
+            _ => 1.0,
+        }
+    }
+}
+
+impl Setup {
+    pub fn servers(self) -> usize {
+        if self == Self::Three { 3 } else { 1 }
+    }
+}
+
+impl Store {
+    /// Starts the processes. They may not be ready yet.
+    pub async fn start(program: Program, setup: Setup) -> Result<Self> {
+        let key = AccessKey {
+            id: KEY_ID.into(),
+            secret: SECRET.into(),
+            region: "us-east-1".into(),
+        };
+        let mut store = Self {
+            endpoint: Endpoint {
+                addresses: Vec::new(),
+                key,
+                connector: Arc::new(TcpConnector),
+            },
+            processes: Vec::new(),
+            setup,
+            home: tempfile::tempdir()?,
+        };
+        if setup == Setup::Tls {
+            store.make_certificate().await?;
+        }
+        match program {
+            Program::Kvfs => store.kvfs()?,
+            Program::Minio => store.minio()?,
+            Program::Seaweed => store.seaweed()?,
+            Program::Garage => store.garage().await?,
+            Program::Bare => {
+                let (address, process) = crate::speed::bare_server::spawn().await?;
+                store.endpoint.addresses.push(address);
+                store.processes.push(process);
+            }
+        }
+        Ok(store)
+    }
+
+    /// Ends the processes, and leaves nothing for the system to write during the next run.
+    pub async fn stop(mut self) -> Result<()> {
+        for process in &mut self.processes {
+            process.kill().await?;
+        }
+        self.home.close()?;
+        rustix::fs::sync();
+        Ok(())
+    }
+
+    /// Returns the memory of a server in MiB. Pages that processes share are divided among them.
+    pub fn memory_mib(&self) -> Result<f64> {
+        let kib = self.sum("smaps_rollup", |text| {
+            let line = text.lines().find_map(|line| line.strip_prefix("Pss:"))?;
+            line.split_whitespace().next()?.parse().ok()
+        })?;
+        Ok(kib / 1024.0 / self.setup.servers().min(self.processes.len()) as f64)
+    }
+
+    /// Returns the processor time of all processes so far.
+    pub fn processor_ms(&self) -> Result<f64> {
+        self.sum("stat", |text| {
+            // User and system time, in hundredths of a second.
+            let ticks = text.rsplit_once(')')?.1.split_whitespace().skip(11).take(2);
+            ticks.map(|it| Some(it.parse::<f64>().ok()? * 10.0)).sum()
+        })
+    }
+
+    /// Returns the last lines that the processes have written.
+    pub fn log(&self) -> String {
+        let log = std::fs::read_to_string(self.path("log")).unwrap_or_default();
+        let lines: Vec<_> = log.lines().collect();
+        lines[lines.len().saturating_sub(10)..].join("\n")
+    }
+
+    fn sum(&self, file: &str, value: impl Fn(&str) -> Option<f64>) -> Result<f64> {
+        let of_process = |process: &Child| {
+            let path = format!(
+                "/proc/{}/{file}",
+                process.id().context("a process has ended")?
+            );
+            value(&std::fs::read_to_string(&path)?).with_context(|| format!("reading {path}"))
+        };
+        self.processes.iter().map(of_process).sum()
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.home.path().join(name)
+    }
+
+    /// Returns a command whose `arguments` are separated by spaces.
+    fn command(&self, program: impl Into<PathBuf>, arguments: &str) -> Result<Command> {
+        let log = File::options()
+            .create(true)
+            .append(true)
+            .open(self.path("log"))?;
+        let mut command = Command::new(program.into());
+        command
+            .args(arguments.split_whitespace())
+            .current_dir(self.home.path())
+            .env_clear()
+            .env("PATH", std::env::var_os("PATH").unwrap_or_default())
+            .env("HOME", self.home.path())
+            .env("AWS_EC2_METADATA_DISABLED", "true")
+            .stdin(Stdio::null())
+            .stdout(log.try_clone()?)
+            .stderr(log)
+            .kill_on_drop(true);
+        Ok(command)
+    }
+
+    fn spawn(&mut self, program: &str, arguments: &str, variables: &[(&str, &str)]) -> Result<()> {
+        let mut command = self.command(program, arguments)?;
+        self.processes
+            .push(command.envs(variables.iter().copied()).spawn()?);
+        Ok(())
+    }
+
+    /// Runs a command until it succeeds, for at most a minute. Returns its output.
+    async fn call(&self, program: impl Into<PathBuf>, arguments: &str) -> Result<String> {
+        let (mut command, begun) = (self.command(program, arguments)?, Instant::now());
+        loop {
+            let output = command.output().await?;
+            if output.status.success() {
+                return Ok(String::from_utf8(output.stdout)?);
+            }
+            let error = String::from_utf8_lossy(&output.stderr);
+            ensure!(begun.elapsed().as_secs() < 60, "{arguments}: {error}");
+            // waits: for another program to start
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    }
+
+    /// Adds an S3 port, and returns its number.
+    fn s3_port(&mut self) -> Result<u16> {
+        let port = free_port()?;
+        self.endpoint.addresses.push(format!("127.0.0.1:{port}"));
+        Ok(port)
+    }
+
+    /// Writes `tls/public.crt` and `tls/private.key`, and makes the client trust them.
+    async fn make_certificate(&mut self) -> Result<()> {
+        self.call(binary()?, "certs dev made").await?;
+        std::fs::create_dir(self.path("tls"))?;
+        std::fs::copy(self.path("made/server.pem"), self.path("tls/public.crt"))?;
+        std::fs::copy(self.path("made/server.key"), self.path("tls/private.key"))?;
+        let ca = self.path("made/ca.pem");
+        let tls = ClientTls::open(ClientFiles { ca, pair: None })?;
+        self.endpoint.connector = Arc::new(TlsConnector::new(move || tls.current()));
+        Ok(())
+    }
+
+    /// Returns `arguments` if the set-up has TLS.
+    fn with_tls(&self, arguments: &'static str) -> &'static str {
+        if self.setup == Setup::Tls {
+            arguments
+        } else {
+            ""
+        }
+    }
+
+    fn kvfs(&mut self) -> Result<()> {
+        let address = |_| Ok(format!("127.0.0.1:{}", free_port()?));
+        let cluster: Vec<_> = (0..self.setup.servers())
+            .map(address)
+            .collect::<Result<_>>()?;
+        let mut variables = vec![("KVFS_ROOT_USER", KEY_ID), ("KVFS_ROOT_PASSWORD", SECRET)];
+        let all = cluster.join(",");
+        if self.setup == Setup::Three {
+            variables.extend([
+                ("KVFS_JOIN", all.as_str()),
+                ("KVFS_CLUSTER_SECRET", CLUSTER_SECRET),
+                ("KVFS_CLUSTER_TLS", "false"),
+            ]);
+        }
+        let program = std::path::absolute(binary()?)?.display().to_string();
+        for (nth, own) in cluster.iter().enumerate() {
+            let (port, tls) = (self.s3_port()?, self.with_tls("--tls-dir tls"));
+            let arguments = format!(
+                "server --name s{nth} --data-dir s{nth} --addr 127.0.0.1:{port} \
+                 --cluster-addr {own} {tls}"
+            );
+            self.spawn(&program, &arguments, &variables)?;
+        }
+        Ok(())
+    }
+
+    fn minio(&mut self) -> Result<()> {
+        let variables = [
+            ("MINIO_ROOT_USER", KEY_ID),
+            ("MINIO_ROOT_PASSWORD", SECRET),
+            ("MINIO_UPDATE", "off"),
+            ("MINIO_BROWSER", "off"),
+            ("MINIO_CALLHOME_ENABLE", "off"),
+            // Allows its disks on one file system.
+            ("MINIO_CI_CD", "1"),
+        ];
+        let disks = if self.setup == Setup::Three {
+            "d0 d1 d2 d3"
+        } else {
+            "d0"
+        };
+        let (port, tls) = (self.s3_port()?, self.with_tls("--certs-dir tls"));
+        let arguments = format!("server --quiet --address 127.0.0.1:{port} {tls} {disks}");
+        self.spawn("minio", &arguments, &variables)
+    }
+
+    fn seaweed(&mut self) -> Result<()> {
+        let identities = serde_json::json!({ "identities": [{
+            "name": "bench",
+            "credentials": [{ "accessKey": KEY_ID, "secretKey": SECRET }],
+            "actions": ["Admin"],
+        }] });
+        std::fs::write(self.path("s3.json"), identities.to_string())?;
+        // Each service has a port for HTTP and one for gRPC.
+        let ports = |service: &str, http: u16| -> Result<(String, String)> {
+            let grpc = free_port()?;
+            let flags = format!("-{service}port={http} -{service}port.grpc={grpc}");
+            Ok((flags, format!("127.0.0.1:{http}.{grpc}")))
+        };
+        let local = "-ip=127.0.0.1 -ip.bind=127.0.0.1";
+
+        if self.setup != Setup::Three {
+            let mut arguments = format!(
+                "server {local} -dir=. -master.peers=none -master.telemetry=false \
+                 -master.volumeSizeLimitMB=1024 -volume.max=40 -filer \
+                 -filer.localSocket=filer.sock -s3 -s3.ip.bind=127.0.0.1 -s3.port.iceberg=0 \
+                 -s3.config=s3.json -s3.localSocket=s3.sock {} {}",
+                ports("s3.", self.s3_port()?)?.0,
+                self.with_tls("-s3.cert.file=tls/public.crt -s3.key.file=tls/private.key"),
+            );
+            for service in ["master.", "volume.", "filer."] {
+                arguments += &format!(" {}", ports(service, free_port()?)?.0);
+            }
+            return self.spawn("weed", &arguments, &[]);
+        }
+
+        let (flags, master) = ports("", free_port()?)?;
+        let mut all = vec![format!(
+            "master {local} {flags} -mdir=. -peers=none -telemetry=false \
+             -defaultReplication=002 -volumeSizeLimitMB=1024"
+        )];
+        for nth in 0..3 {
+            std::fs::create_dir(self.path(&format!("v{nth}")))?;
+            let flags = ports("", free_port()?)?.0;
+            all.push(format!(
+                "volume {local} {flags} -master={master} -dir=v{nth} -max=40"
+            ));
+        }
+        let (flags, filer) = ports("", free_port()?)?;
+        all.push(format!(
+            "filer {local} {flags} -master={master} -localSocket=filer.sock"
+        ));
+        all.push(format!(
+            "s3 -filer={filer} {} -ip.bind=127.0.0.1 -port.iceberg=0 -config=s3.json \
+             -localSocket=s3.sock",
+            ports("", self.s3_port()?)?.0
+        ));
+        all.iter()
+            .try_for_each(|arguments| self.spawn("weed", arguments, &[]))
+    }
+
+    async fn garage(&mut self) -> Result<()> {
+        std::fs::write(self.path("nodelay.c"), include_str!("nodelay.c"))?;
+        self.call("cc", "-shared -fPIC -o nodelay.so nodelay.c")
+            .await?;
+        let library = self.path("nodelay.so").display().to_string();
+
+        let (servers, home) = (self.setup.servers(), self.home.path().display().to_string());
+        for nth in 0..servers {
+            let (rpc, s3) = (free_port()?, self.s3_port()?);
+            let settings = format!(
+                "metadata_dir = '{home}/meta{nth}'\ndata_dir = '{home}/data{nth}'\n\
+                 db_engine = 'lmdb'\nreplication_factor = {servers}\nrpc_secret = '{SECRET}'\n\
+                 rpc_bind_addr = '127.0.0.1:{rpc}'\nrpc_public_addr = '127.0.0.1:{rpc}'\n\
+                 [s3_api]\ns3_region = 'us-east-1'\napi_bind_addr = '127.0.0.1:{s3}'\n"
+            );
+            std::fs::write(self.path(&format!("{nth}.toml")), settings)?;
+            // By default it logs each request.
+            let variables = [("LD_PRELOAD", library.as_str()), ("RUST_LOG", "warn")];
+            self.spawn("garage", &format!("-c {nth}.toml server"), &variables)?;
+        }
+
+        let mut steps = Vec::new();
+        for nth in 0..servers {
+            let node = self
+                .call("garage", &format!("-c {nth}.toml node id -q"))
+                .await?;
+            steps.extend((nth > 0).then(|| format!("node connect {node}")));
+            steps.push(format!("layout assign {node:.16} -z zone{nth} -c 100G"));
+        }
+        steps.extend([
+            "layout apply --version 1".into(),
+            format!("key import --yes {KEY_ID} {SECRET}"),
+            format!("key allow --create-bucket {KEY_ID}"),
+        ]);
+        for step in steps {
+            self.call("garage", &format!("-c 0.toml {step}")).await?;
+        }
+        Ok(())
+    }
+}

@@ -36,7 +36,7 @@ impl EtagHasher {
         let named = Sha256::new()
             .chain_update(stripe.id.as_bytes())
             .chain_update(stripe.length.to_be_bytes());
-        self.add(&ChunkId::from_digest(named));
+        self.add(&ChunkId::from_bytes(named.finalize().into()));
     }
 
     /// Returns the tag, without quotes.

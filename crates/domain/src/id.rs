@@ -4,7 +4,8 @@ use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
+
+use crate::sha256::Sha256;
 
 /// The id of a chunk: the SHA-256 of its bytes. It has 32 bytes, and is shown as 64 lowercase hex
 /// digits.
@@ -16,12 +17,12 @@ pub struct ChunkId([u8; 32]);
 impl ChunkId {
     /// Computes the id of `bytes`. Reads them once.
     pub fn of(bytes: &[u8]) -> Self {
-        Self(Sha256::digest(bytes).into())
+        Self(Sha256::digest(bytes))
     }
 
     /// Takes the digest of a hasher that has read the whole chunk.
     pub fn from_digest(hasher: Sha256) -> Self {
-        Self(hasher.finalize().into())
+        Self(hasher.finalize())
     }
 
     /// Creates an id from a record or a file name.

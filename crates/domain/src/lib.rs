@@ -33,6 +33,7 @@ pub mod record;
 pub mod registry;
 pub mod repair;
 pub mod secret;
+pub mod sha256;
 pub mod sigv4;
 pub mod standing;
 pub mod stripe;

@@ -9,8 +9,8 @@ use domain::ChunkId;
 use domain::cdc::{Cutter, Profile};
 use domain::id::CrcStream;
 use domain::record::ChunkRef;
+use domain::sha256::Sha256;
 use futures_util::{Stream, StreamExt};
-use sha2::{Digest, Sha256};
 use tokio::time::{Instant, timeout};
 
 use crate::error::{BodyError, ObjectError};

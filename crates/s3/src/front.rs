@@ -126,7 +126,7 @@ async fn accept(State(listener): State<Arc<Listener>>, request: Request) -> Resp
     if listener.front.audit.is_none() {
         return handle(listener, request).await;
     }
-    to_its_end(handle(listener, request)).await
+    Box::pin(to_its_end(handle(listener, request))).await
 }
 
 async fn handle(listener: Arc<Listener>, request: Request) -> Response {
@@ -200,7 +200,13 @@ async fn answer(
 
     let (mut attempt, mut turn) = (1, None);
     loop {
-        match carry_out(&call, parts, is_allowed_site).await {
+        // A future is as large as its largest branch, and is copied several times. So these are
+        // boxed, and the cheapest operations do not share theirs with the others.
+        let answer = match call.operation {
+            Operation::GetObject | Operation::HeadObject => Box::pin(objects::get(&call)).await,
+            _ => Box::pin(carry_out(&call, parts, is_allowed_site)).await,
+        };
+        match answer {
             Err(error) if error.code == Code::OperationAborted && attempt < ATTEMPTS => {}
             answer => return answer,
         }

@@ -11,8 +11,8 @@ use anyhow::{Result, ensure};
 use domain::ChunkId;
 use domain::cdc::{Cutter, Profile, cuts};
 use domain::chunking::DEFAULT_CHUNK_BYTES;
+use domain::sha256::Sha256;
 use serde::Serialize;
-use sha2::{Digest, Sha256};
 
 use super::{Effort, Task, body, mib, per_second, table};
 use crate::session::Session;

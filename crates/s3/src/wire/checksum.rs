@@ -11,9 +11,10 @@ use std::fmt;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use crc_fast::{CrcAlgorithm, Digest as Crc, checksum_combine};
+use domain::sha256::Sha256;
 use serde::{Deserialize, Serialize};
+use sha1::Digest;
 use sha1::Sha1;
-use sha2::{Digest, Sha256};
 
 /// The algorithm of a checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -152,7 +153,7 @@ impl fmt::Display for Checksum {
 /// Computes a checksum.
 pub enum Hasher {
     /// Any CRC.
-    Crc(Algorithm, Crc),
+    Crc(Algorithm, Box<Crc>),
     /// SHA-1.
     Sha1(Sha1),
     /// SHA-256.
@@ -163,7 +164,7 @@ impl Hasher {
     /// Starts without any bytes.
     pub fn new(algorithm: Algorithm) -> Self {
         match (algorithm, algorithm.crc()) {
-            (_, Some(crc)) => Self::Crc(algorithm, Crc::new(crc)),
+            (_, Some(crc)) => Self::Crc(algorithm, Box::new(Crc::new(crc))),
             (Algorithm::Sha1, None) => Self::Sha1(Sha1::new()),
             (_, None) => Self::Sha256(Sha256::new()),
         }

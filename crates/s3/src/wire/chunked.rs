@@ -22,8 +22,8 @@
 
 use bytes::Bytes;
 use domain::id::{hex, unhex};
+use domain::sha256::Sha256;
 use domain::sigv4::hmac;
-use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
 use super::error::{Code, Result, S3Error};

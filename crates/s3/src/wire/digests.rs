@@ -8,9 +8,9 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use domain::id::hex;
+use domain::sha256::Sha256;
 use http::HeaderMap;
-use md5::Md5;
-use sha2::{Digest, Sha256};
+use md5::{Digest, Md5};
 
 use super::checksum::{Algorithm, Checksum, Hasher};
 use super::error::{Code, Result, S3Error};
@@ -100,7 +100,7 @@ impl Digests {
             return Err(Code::BadDigest.into());
         }
         if let Some((expected, hash)) = self.payload
-            && expected != <[u8; 32]>::from(hash.finalize())
+            && expected != hash.finalize()
         {
             return Err(Code::XAmzContentSHA256Mismatch.into());
         }

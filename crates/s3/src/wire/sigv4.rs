@@ -16,15 +16,17 @@
 //!
 //! Source: "Authenticating Requests (AWS Signature Version 4)" in the reference of the S3 API.
 
+mod day_keys;
+
 use std::borrow::Cow;
 use std::collections::HashSet;
 
 use domain::id::{hex, unhex};
-use domain::sigv4::{hmac, signing_key};
+use domain::sha256::Sha256;
+use domain::sigv4::hmac;
 use domain::timestamp as time;
 use http::HeaderMap;
 use percent_encoding::{percent_decode_str, percent_encode};
-use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
 use super::error::{Code, REGION, Result, S3Error};
@@ -282,17 +284,20 @@ impl<'a> Signature<'a> {
         check_scope(&self.scope, &self.stamp, region, self.services)?;
         self.check_headers(request)?;
 
-        let key = signing_key(secret, &self.scope);
-        let is_right = |spelling| {
-            let lines = self.string_to_sign(request, spelling);
-            bool::from(hmac(&key, lines.as_bytes()).ct_eq(&self.signature))
+        let is_right = |key: &[u8; 32]| {
+            [Spelling::Uniform, Spelling::AsSent]
+                .into_iter()
+                .any(|spelling| {
+                    let lines = self.string_to_sign(request, spelling);
+                    bool::from(hmac(key, lines.as_bytes()).ct_eq(&self.signature))
+                })
         };
-        if !is_right(Spelling::Uniform) && !is_right(Spelling::AsSent) {
+        let Some(key) = day_keys::accepted(secret, &self.scope, is_right) else {
             let canonical = self.canonical(request, Spelling::Uniform);
             let lines = self.string_to_sign(request, Spelling::Uniform);
             let error = mismatch(request, lines);
             return Err(error.detail("CanonicalRequest", without_secrets(&canonical)));
-        }
+        };
         Ok(Seed {
             key,
             stamp: self.stamp.clone(),

@@ -11,6 +11,7 @@ const LIBRARIES: &[&str] = &[
     "serde_json",
     "postcard",
     "sha2",
+    "aws-lc-rs",
     "hmac",
     "crc-fast",
     "bytes",

@@ -1,5 +1,7 @@
 //! Tests of signatures, and a client that signs requests for other tests.
 
+use domain::sigv4::signing_key;
+
 use super::*;
 
 /// The examples in the reference of S3 use this key.

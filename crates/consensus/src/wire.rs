@@ -70,6 +70,11 @@ pub(crate) enum Ask {
         /// The hash that a majority of the voters has.
         agreed: Option<MarkHash>,
     },
+    /// From the leader: returns the member's last vote.
+    Ballot,
+    /// Like [`Ask::ReadIndex`], with the last vote of the sender, which it has looked up after its
+    /// reads began.
+    ReadIndexWith(StoredVote),
 }
 
 /// The hash of all rows after a log entry.
@@ -101,7 +106,7 @@ pub(crate) struct Append {
     pub(crate) ballot: StoredVote,
     pub(crate) previous: Option<EntryId>,
     entries: Vec<(EntryId, u8, Bytes)>,
-    commit: Option<EntryId>,
+    pub(crate) commit: Option<EntryId>,
 }
 
 /// Raft's RequestVote.
@@ -143,6 +148,8 @@ pub(crate) enum PeerResponse {
     Refused(String),
     /// To [`Ask::Report`].
     Report(MemberReport),
+    /// To [`Ask::Ballot`].
+    Ballot(Option<StoredVote>),
 }
 
 /// The state of a coordinator.
@@ -271,7 +278,8 @@ pub fn name_of(request: &[u8]) -> &'static str {
             Ask::PreVote(_) => "would you vote?",
             Ask::TransferLeader { .. } => "lead",
             Ask::RolledBack(_) => "you lost entries",
-            Ask::ReadIndex => "read",
+            Ask::ReadIndex | Ask::ReadIndexWith(_) => "read",
+            Ask::Ballot => "do I lead?",
             Ask::Snapshot { .. } => "snapshot",
             Ask::Report { .. } => "compare",
         },

@@ -2,6 +2,7 @@
 
 mod checkpoints;
 mod comparison;
+mod confirmation;
 mod entries;
 mod members;
 pub(crate) mod opening;
@@ -76,6 +77,9 @@ pub struct Group {
 pub(crate) struct Inner {
     pub(crate) raft: Raft,
     sole_voter: SoleVoter,
+    /// The vote with which this member has last led, and a read index that openraft has confirmed
+    /// for it.
+    confirmed: parking_lot::Mutex<Option<(crate::record::StoredVote, u64)>>,
     read_rounds: Arc<ReadRounds>,
     pub(crate) store: Arc<Store>,
     pub(crate) home: Arc<Log>,
@@ -319,6 +323,7 @@ impl Group {
             proposals,
             taking_in: tokio::sync::Mutex::default(),
             sole_voter: SoleVoter::default(),
+            confirmed: parking_lot::Mutex::default(),
             comparison,
             read_rounds: Arc::default(),
             raft,

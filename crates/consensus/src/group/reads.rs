@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use crate::error::ReadError;
 use crate::group::Group;
+use crate::group::confirmation::Witness;
 use crate::group::sole_voter::SoleVoter;
 use crate::raft::stall::HANGS;
 use crate::tables::Snapshot;
@@ -78,7 +79,7 @@ impl Group {
             let known = leadership.borrow_and_update().clone();
             let (leader, address) = match known.leader {
                 Some(other) if !known.mine && other.0 != self.node() => other,
-                _ => return self.read_index().await,
+                _ => return self.read_index(None).await,
             };
             let has_new_leader =
                 leadership.wait_for(|now| now.leader.is_some() && now.term != known.term);
@@ -102,8 +103,21 @@ impl Group {
         if let Some(why) = self.inner.failure.get() {
             return Err(ReadError::Failed(why));
         }
-        let left = deadline.saturating_duration_since(Instant::now());
-        let answer = self.peer(leader, address).ask(Ask::ReadIndex, left).await;
+        let peer = self.peer(leader, address);
+        let left = || deadline.saturating_duration_since(Instant::now());
+        // The vote of a member that was rolled back may be an old one.
+        let vote = self
+            .inner
+            .home
+            .vote()
+            .filter(|_| self.inner.rolled_back.why().is_none());
+        let mut answer = peer
+            .ask(vote.map_or(Ask::ReadIndex, Ask::ReadIndexWith), left())
+            .await;
+        // A leader of an older version does not know that question.
+        if answer.is_err() && !left().is_zero() {
+            answer = peer.ask(Ask::ReadIndex, left()).await;
+        }
         match answer.map_err(|error| ReadError::Unavailable(error.to_string()))? {
             PeerResponse::ReadIndex(index) => Ok(index),
             other => Err(ReadError::Unavailable(format!(
@@ -113,16 +127,22 @@ impl Group {
     }
 
     /// As the leader: returns the index that the tables must have reached for reads that began
-    /// before this call. A majority confirms it.
+    /// before this call. A majority confirms it (see [`confirmation`](super::confirmation)).
     ///
     /// Call this in a task that is never cancelled: see
     /// [`spawn_uncancellable`](crate::raft::running::spawn_uncancellable).
-    pub(crate) async fn read_index(&self) -> Result<u64, ReadError> {
+    pub(crate) async fn read_index(&self, witness: Option<Witness>) -> Result<u64, ReadError> {
         if let Some(why) = self.inner.failure.get() {
             return Err(ReadError::Failed(why));
         }
-        let raft = &self.inner.raft;
-        let asked = match SoleVoter::term(raft) {
+        let (raft, ballot) = (&self.inner.raft, self.inner.home.vote());
+        let sole_term = SoleVoter::term(raft);
+        if sole_term.is_none()
+            && let Some(index) = self.confirm(witness).await
+        {
+            return Ok(index);
+        }
+        let asked = match sole_term {
             // Later reads of the only voter do not ask. So this one waits until the tables contain
             // all entries of earlier terms.
             Some(term) => {
@@ -135,7 +155,13 @@ impl Group {
             }
         };
         match asked {
-            Ok(at) => Ok(at.index()),
+            Ok(at) => {
+                // Votes only rise. So if it is the same, openraft has confirmed this one.
+                if let Some(ballot) = ballot.filter(|it| self.inner.home.vote() == Some(*it)) {
+                    *self.inner.confirmed.lock() = Some((ballot, at.index()));
+                }
+                Ok(at.index())
+            }
             Err(RaftError::APIError(error)) => Err(ReadError::Unavailable(error.to_string())),
             Err(RaftError::Fatal(Fatal::Stopped)) => {
                 Err(ReadError::Unavailable("the group is shut down".into()))

@@ -2,6 +2,7 @@
 
 use openraft::raft::TransferLeaderRequest;
 
+use crate::error::ReadError;
 use crate::group::Group;
 use crate::raft::peer::Peer;
 use crate::raft::slow_syncs::Follower;
@@ -34,6 +35,9 @@ impl Group {
     async fn take_up(&self, from: u64, ask: Ask) -> PeerResponse {
         let raft = &self.inner.raft;
         let refused = |why: &dyn std::fmt::Display| PeerResponse::Refused(why.to_string());
+        let index = |found: Result<u64, ReadError>| {
+            found.map_or_else(|error| refused(&error), PeerResponse::ReadIndex)
+        };
         match ask {
             Ask::Append(append) => {
                 let follower = Follower {
@@ -79,10 +83,9 @@ impl Group {
             Ask::Report { agreed } => {
                 PeerResponse::Report(self.inner.comparison.report(agreed).await)
             }
-            Ask::ReadIndex => match self.read_index().await {
-                Ok(index) => PeerResponse::ReadIndex(index),
-                Err(error) => refused(&error),
-            },
+            Ask::Ballot => PeerResponse::Ballot(self.inner.home.vote()),
+            Ask::ReadIndex => index(self.read_index(None).await),
+            Ask::ReadIndexWith(vote) => index(self.read_index(Some((from, vote))).await),
             Ask::Snapshot {
                 ballot,
                 transfer,

@@ -49,6 +49,11 @@ impl SoleVoter {
         let _ = self.0.fetch_update(set, get, record);
     }
 
+    /// Returns `true` after [`Self::close`].
+    pub fn is_closed(&self) -> bool {
+        self.0.load(Ordering::Acquire) == CLOSED
+    }
+
     /// Ends these reads for good.
     pub fn close(&self) {
         self.0.store(CLOSED, Ordering::Release);

@@ -90,8 +90,13 @@ impl Connection {
 
     /// Sends entries or a heartbeat, and waits for at least `ttl`.
     async fn send(&mut self, append: Append, ttl: Duration) -> Result<PeerResponse, Unreachable> {
+        self.peer.followers.note_commit(append.commit);
         if append.is_empty() {
-            return self.peer.ask(Ask::Append(append), ttl).await;
+            let begun = Instant::now();
+            let answer = self.peer.ask(Ask::Append(append), ttl).await;
+            let took = answer.is_ok().then(|| begun.elapsed());
+            self.peer.followers.set_round_trip(self.peer.id, took);
+            return answer;
         }
         let answers = |peer: &Peer| peer.followers.answers(peer.id);
         let (begun, before) = (Instant::now(), answers(&self.peer));

@@ -15,6 +15,8 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use api::disk::{self, Disk};
 use api::poison::Marker;
@@ -39,6 +41,10 @@ pub(crate) struct Followers {
     levels: Mutex<BTreeMap<u64, u32>>,
     /// The number of responses of each member to entries and heartbeats.
     answers: Mutex<BTreeMap<u64, u64>>,
+    /// The time that the last heartbeat to each member has taken.
+    round_trips: Mutex<BTreeMap<u64, Option<Duration>>>,
+    /// The highest commit index that was sent to any of them.
+    commit: AtomicU64,
 }
 
 impl Followers {
@@ -68,6 +74,27 @@ impl Followers {
     /// Returns how many requests `node` has answered.
     pub(crate) fn answers(&self, node: u64) -> u64 {
         self.answers.lock().get(&node).copied().unwrap_or(0)
+    }
+
+    /// Records how long `node` has taken to answer, or that it has not answered.
+    pub(crate) fn set_round_trip(&self, node: u64, took: Option<Duration>) {
+        self.round_trips.lock().insert(node, took);
+    }
+
+    /// Returns how long `node` takes to answer, if it does.
+    pub(crate) fn round_trip(&self, node: u64) -> Option<Duration> {
+        self.round_trips.lock().get(&node).copied().flatten()
+    }
+
+    /// Records the commit index of a request. Must be called before it is sent.
+    pub(crate) fn note_commit(&self, commit: Option<EntryId>) {
+        self.commit
+            .fetch_max(commit.map_or(0, |it| it.index), Ordering::SeqCst);
+    }
+
+    /// Returns the index up to which followers may have applied entries.
+    pub(crate) fn commit(&self) -> u64 {
+        self.commit.load(Ordering::SeqCst)
     }
 
     /// Records that `node` was rolled back.

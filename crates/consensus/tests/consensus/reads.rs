@@ -120,6 +120,54 @@ fn concurrent_reads_ask_the_leader_once() {
     });
 }
 
+#[test]
+fn read_at_any_of_three_members_needs_one_message() {
+    life(async {
+        let (cluster, groups) = leader_and_followers().await;
+        let marked = insist(&[&groups[0]], "mark").await;
+        for group in &groups {
+            assert!(marks(group).await.contains_key(&marked));
+        }
+        let sent = || ["do I lead?", "read", "heartbeat"].map(|kind| cluster.sent(kind));
+        for (group, expected) in groups.iter().zip([[100, 0], [0, 100], [0, 100]]) {
+            let before = sent();
+            for _ in 0..100 {
+                group.read().await.unwrap();
+            }
+            let more: [u64; 3] = std::array::from_fn(|nth| sent()[nth] - before[nth]);
+            assert_eq!(more[..2], expected);
+            assert!(more[2] < 10, "{} heartbeats", more[2]);
+        }
+    });
+}
+
+#[test]
+fn leader_and_follower_read_only_if_they_reach_a_majority() {
+    for (others_reached, may_read) in [(1, false), (2, true)] {
+        life(async {
+            let (cluster, all) = (TestCluster::default(), [1, 2, 3, 4, 5]);
+            let (mut formations, mut groups) = (Vec::new(), Vec::new());
+            for nth in all {
+                let disk = SimDisk::new(nth.into());
+                formations.push(cluster.start(nth, &disk, &all).await.unwrap());
+            }
+            for formation in formations {
+                groups.push(formation.joined().await.unwrap());
+            }
+            let leads = leader(&groups.iter().collect::<Vec<_>>()).await;
+            groups.swap(0, leads);
+            let marked = insist(&[&groups[0]], "mark").await;
+            assert!(marks(&groups[1]).await.contains_key(&marked));
+
+            // No time passes, so the leader has not noticed anything.
+            let side = groups[..=others_reached].iter().map(|it| it.node() as u32);
+            cluster.split(&side.collect::<Vec<_>>());
+            let (follower, leader) = tokio::join!(groups[1].read(), groups[0].read());
+            assert_eq!((follower.is_ok(), leader.is_ok()), (may_read, may_read));
+        });
+    }
+}
+
 /// The leader disappears, and a follower already waits for its answer. Later reads wait for this
 /// one, so it must not take the whole time.
 #[test]

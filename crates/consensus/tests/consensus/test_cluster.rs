@@ -212,10 +212,17 @@ impl TestCluster {
 
     /// Nothing passes between `nth` and the others.
     pub fn cut_off(&self, nth: u32) {
+        self.split(&[nth]);
+    }
+
+    /// Nothing passes between the members of `side` and the others.
+    pub fn split(&self, side: &[u32]) {
         let mut inner = self.inner.lock();
-        for other in (1..=9).filter(|other| *other != nth) {
-            inner.cut.insert((address(nth), address(other)));
-            inner.cut.insert((address(other), address(nth)));
+        for other in (1..=9).filter(|other| !side.contains(other)) {
+            for nth in side {
+                inner.cut.insert((address(*nth), address(other)));
+                inner.cut.insert((address(other), address(*nth)));
+            }
         }
     }
 

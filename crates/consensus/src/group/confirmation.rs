@@ -1,0 +1,83 @@
+//! Confirms a leader for reads, with as few messages as possible.
+//!
+//! A read needs two facts. First, no later leader was elected before the read began. That holds if
+//! a majority of the voters had still voted for this leader at some moment after that. Openraft
+//! finds this out with a heartbeat to all members, through the Raft task of each. But only the
+//! votes matter, and only those of a majority. The leader has its own, a follower that reads sends
+//! its own along, and the fastest others are asked for the rest. With three voters, a read at any
+//! of them costs one round trip. No clock is trusted.
+//!
+//! Second, the index of all that anybody can have seen as committed. That is the largest of:
+//!
+//! - the index of the leader's tables, from which it answers changes and reads;
+//! - the highest commit index that it has sent, up to which followers may have applied entries;
+//! - the read index that openraft has confirmed once in this term, which covers earlier terms.
+//!
+//! In the first read of a term, during a change of the voters, and if a member does not answer at
+//! once, openraft is asked. Source: D. Ongaro, "Consensus: Bridging Theory and Practice", 6.4.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use openraft::async_runtime::WatchReceiver;
+
+use crate::group::Group;
+use crate::record::StoredVote;
+use crate::wire::{Ask, PeerResponse};
+
+/// A member, and the vote that it had after its reads began.
+pub(crate) type Witness = (u64, StoredVote);
+
+impl Group {
+    /// As the leader: returns the read index without openraft, if that is possible.
+    pub(super) async fn confirm(&self, witness: Option<Witness>) -> Option<u64> {
+        let inner = &self.inner;
+        let (ballot, first_index) = (*inner.confirmed.lock())?;
+        if inner.home.vote() != Some(ballot) || inner.sole_voter.is_closed() {
+            return None;
+        }
+        let seen = inner
+            .store
+            .snapshot()
+            .ok()?
+            .index()
+            .max(inner.followers.commit());
+
+        let witness = witness
+            .filter(|(_, vote)| *vote == ballot)
+            .map(|(id, _)| id);
+        let ask = async |(id, address)| {
+            let (peer, within) = (self.peer(id, address), inner.settings.timers.heartbeat / 2);
+            let answer = peer.ask(Ask::Ballot, within).await;
+            let agrees = matches!(answer, Ok(PeerResponse::Ballot(vote)) if vote == Some(ballot));
+            if !agrees {
+                inner.followers.set_round_trip(id, None);
+            }
+            agrees
+        };
+        let answers = join_all(self.rest_of_majority(witness)?.into_iter().map(ask)).await;
+        (!answers.contains(&false)).then_some(seen.max(first_index))
+    }
+
+    /// Returns the voters that make a majority with this member and `witness`, and their addresses.
+    fn rest_of_majority(&self, witness: Option<u64>) -> Option<Vec<(u64, String)>> {
+        let metrics = self.inner.raft.metrics();
+        let now = metrics.borrow_watched();
+        let members = now.membership_config.membership();
+        let [voters] = &members.get_joint_config()[..] else {
+            return None;
+        };
+        let others = voters
+            .iter()
+            .filter(|id| **id != now.id && Some(**id) != witness);
+        let known = voters.len() - others.clone().count();
+        let needed = (voters.len() / 2 + 1).saturating_sub(known);
+
+        let timed = |id: &u64| Some((self.inner.followers.round_trip(*id)?, *id));
+        let mut others: Vec<(Duration, u64)> = others.filter_map(timed).collect();
+        others.sort_unstable();
+        let fastest = others.get(..needed).filter(|_| now.state.is_leader())?;
+        let with_address = |(_, id): &(_, u64)| Some((*id, members.get_node(id)?.addr.clone()));
+        fastest.iter().map(with_address).collect()
+    }
+}

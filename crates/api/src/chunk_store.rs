@@ -313,6 +313,10 @@ pub trait ChunkStore: Send + Sync + 'static {
     fn pieces_received(&self) -> u64 {
         0
     }
+    /// Returns whether the node is in this process, so that reads need no connection.
+    fn is_local(&self) -> bool {
+        false
+    }
     /// Returns length and token of each chunk in `ids` that the node has. Reads no chunk. `ids` can
     /// contain up to 4,096 ids.
     async fn stat(&self, ids: &[ChunkId]) -> Result<Vec<Held>, ChunkError>;

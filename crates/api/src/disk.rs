@@ -56,6 +56,9 @@ pub trait Disk: Send + Sync + 'static {
     fn spawn(&self, job: Box<dyn FnOnce() + Send>);
 }
 
+/// The longest note of a file.
+pub const MAX_NOTE_BYTES: usize = 256;
+
 /// An open file.
 pub trait DiskFile: Send + Sync {
     /// Fills `out` from `offset`. Fails if the file ends before.
@@ -66,6 +69,15 @@ pub trait DiskFile: Send + Sync {
     }
     /// Fills `out` from `offset` with what the disk has, even if the page cache has a copy.
     fn read_uncached_at(&self, out: &mut [u8], offset: u64) -> io::Result<()>;
+    /// Says that the bytes after those that are read will not be needed.
+    fn read_nothing_ahead(&self) {}
+    /// Returns what [`Self::set_note`] has stored, if it is still there.
+    fn note(&self) -> Option<Vec<u8>> {
+        None
+    }
+    /// Stores up to [`MAX_NOTE_BYTES`] with the file, apart from its contents. They can be lost at
+    /// any time: not all file systems have them, and not all programs copy them.
+    fn set_note(&self, _note: &[u8]) {}
 
     /// Writes all of `bytes` at `offset`, growing the file as needed.
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;

@@ -1,8 +1,9 @@
-//! Small requests to a data node, many on one connection.
+//! Small requests to a data node or a coordinator, many on one connection.
 //!
-//! An HTTP request for a chunk of 4 KiB costs several times as much as the work that it asks for.
-//! So a gateway opens a connection to each node with `GET /frames`. After the response 101, both
-//! sides send frames. Answers come in any order, and frames that wait are sent together.
+//! An HTTP request for a chunk of 4 KiB or a row costs several times as much as the work that it
+//! asks for. So the caller opens one connection with a `GET` that has the header `Upgrade`. After
+//! the response 101, both sides send frames. Answers come in any order, and frames that wait are
+//! sent together. A node gets an [`Operation`] in each request, and a coordinator a [`Call`].
 //!
 //! | Bytes | Contents |
 //! |---|---|
@@ -24,7 +25,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::chunk_store::{ChunkError, Stored};
 
-/// Path of the request that opens a connection for frames.
+/// Path of the request that opens a connection to a node.
 pub const PATH: &str = "/frames";
 
 /// Value of the header `Upgrade` in that request.
@@ -33,7 +34,7 @@ pub const PROTOCOL: &str = "kvfs-frames-1";
 /// Name of the response header with the random text for the keys.
 pub const HEADER_NONCE: &str = "x-kvfs-nonce";
 
-/// The longest chunk that is sent in a frame. A longer one would delay the others.
+/// The longest chunk or call that is sent in a frame. A longer one would delay the others.
 pub const MAX_CHUNK_BYTES: usize = 64 << 10;
 
 /// The longest record: a chunk with everything around it, or a long error.
@@ -48,15 +49,22 @@ const HEAD_BYTES: usize = SIGNATURE_BYTES + 8;
 /// Length of the part of a record that is signed. A chunk comes after it, or at its end.
 const SIGNED_BYTES: usize = 128;
 
+/// The body that a `POST` to the path of the connection would have.
+pub type Call = Bytes;
+
+/// The body of the response to a [`Call`]. `None` if it is too long for a frame, or if only HTTP
+/// can say what is wrong. The call may have been carried out.
+pub type CallResult = Option<Bytes>;
+
 /// A request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FrameRequest {
+pub struct FrameRequest<O = Operation> {
     /// Is repeated in the answer.
     pub number: u32,
     /// Id of the client's request, for the logs.
     pub request_id: Option<String>,
     /// The operation.
-    pub operation: Operation,
+    pub operation: O,
 }
 
 /// An operation of [`ChunkStore`](crate::ChunkStore).
@@ -87,11 +95,11 @@ pub enum Operation {
 
 /// The answer to a question.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FrameResponse {
+pub struct FrameResponse<R = Result<Outcome, ChunkError>> {
     /// Number of the question.
     pub number: u32,
     /// The result.
-    pub result: Result<Outcome, ChunkError>,
+    pub result: R,
 }
 
 /// The result of an operation that succeeded.

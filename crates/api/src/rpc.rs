@@ -61,6 +61,14 @@ impl MetaRequest {
         )
     }
 
+    /// Returns `true` if each coordinator can answer the request from its own tables.
+    pub fn is_read(&self) -> bool {
+        matches!(
+            self,
+            Self::Read(_) | Self::Extent(..) | Self::List(_) | Self::Buckets(..)
+        )
+    }
+
     /// Returns `true` if the coordinator may hold the reply back for
     /// [`crate::metadata::VIEW_POLL`].
     pub fn is_watch(&self) -> bool {

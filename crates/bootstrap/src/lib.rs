@@ -14,6 +14,7 @@ pub mod checked_body;
 mod closing;
 mod devices;
 pub mod durations;
+pub mod frames;
 #[cfg(test)]
 mod fuzz;
 mod half_close;

@@ -191,6 +191,10 @@ struct RealFile {
     refusal: Option<io::ErrorKind>,
 }
 
+/// The extended attribute with the note of a file. With so short a name, the note of a chunk of
+/// 4 MiB fits into an inode of ext4.
+const NOTE: &str = "user.kvfs";
+
 /// Shorter writes from the page cache are faster, unless each of them is synced.
 const DIRECT_FROM: usize = 256 << 10;
 
@@ -303,6 +307,21 @@ impl DiskFile for RealFile {
             }
             done => done,
         }
+    }
+
+    fn read_nothing_ahead(&self) {
+        // A failure only causes more reads.
+        let _ = rustix::fs::fadvise(&self.file, 0, None, Advice::Random);
+    }
+
+    fn note(&self) -> Option<Vec<u8>> {
+        let mut note = [0; api::disk::MAX_NOTE_BYTES];
+        let length = rustix::fs::fgetxattr(&self.file, NOTE, &mut note[..]).ok()?;
+        Some(note[..length].to_vec())
+    }
+
+    fn set_note(&self, note: &[u8]) {
+        let _ = rustix::fs::fsetxattr(&self.file, NOTE, note, rustix::fs::XattrFlags::empty());
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {

@@ -15,13 +15,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use axum::Router;
 use axum::body::Body;
 use axum::extract::ConnectInfo;
 use axum::response::IntoResponse;
-use axum::{Extension, Router};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use http::{HeaderValue, Request, Response, StatusCode, Version, header};
+use http::{Extensions, HeaderValue, Request, Response, StatusCode, Version, header};
 use hyper::service::service_fn;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -220,16 +220,17 @@ async fn serve_socket(
 ) {
     let router = options.proxies.in_front_of(router);
     // The policies of S3 can depend on the client's address.
-    let router = match stream.peer_addr() {
-        Ok(peer) => router.layer(Extension(ConnectInfo(peer))),
-        Err(_) => router,
-    };
+    let mut facts = Extensions::new();
+    if let Ok(peer) = stream.peer_addr() {
+        facts.insert(ConnectInfo(peer));
+    }
     let Some(tls) = tls else {
-        return serve_stream(stream, router, options, shutdown).await;
+        return serve_with(stream, router, facts, options, shutdown).await;
     };
     match tokio::time::timeout(options.header_timeout, handshake(stream, &tls)).await {
         Ok(Ok(stream)) => {
-            serve_stream(stream, router.layer(Extension(OverTls)), options, shutdown).await
+            facts.insert(OverTls);
+            serve_with(stream, router, facts, options, shutdown).await
         }
         Ok(Err(error)) => tracing::debug!(%error, "TLS handshake failed"),
         Err(_) => tracing::debug!("TLS handshake timed out"),
@@ -284,6 +285,17 @@ pub async fn serve_stream<S>(
 ) where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
+    serve_with(stream, router, Extensions::new(), options, shutdown).await;
+}
+
+/// Does the same as [`serve_stream`], and adds `facts` about the connection to each request.
+async fn serve_with(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    router: Router,
+    facts: Extensions,
+    options: ServerOptions,
+    shutdown: CancellationToken,
+) {
     let window = options.pace_window;
     let slowest = options.slowest.clone();
     let turns = Turns::default();
@@ -298,6 +310,7 @@ pub async fn serve_stream<S>(
     let is_handling = Arc::new(AtomicBool::new(false));
     let handling = is_handling.clone();
     let service = service_fn(move |mut request: Request<hyper::body::Incoming>| {
+        request.extensions_mut().extend(facts.clone());
         if request.headers().contains_key(header::UPGRADE) {
             request.extensions_mut().insert(takeover.clone());
         }

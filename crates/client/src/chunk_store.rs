@@ -13,7 +13,7 @@ use std::time::Duration;
 use ::http::{Method, StatusCode};
 use api::bulk;
 use api::chunk_store::{
-    ChunkPart, Held, MerkleSummary, NodeIdentity, Restamp, Stored, check_backup_list,
+    CHUNK_TIMEOUT, ChunkPart, Held, MerkleSummary, NodeIdentity, Restamp, Stored, check_backup_list,
 };
 use api::frames::{self, Operation, Outcome};
 use api::routes::{
@@ -31,7 +31,7 @@ use serde::de::DeserializeOwned;
 
 use crate::ask::{Ask, HttpError, Reply};
 use crate::bulk::BulkClient;
-use crate::frames::FrameClient;
+use crate::frames::{FrameClient, NoAnswer, Silence};
 use crate::http::Http;
 
 /// Time limit for a list of files, which a node reads from a disk that may be busy.
@@ -50,7 +50,7 @@ pub struct HttpChunkStore {
     /// Number of received pieces of responses.
     pieces: Arc<AtomicU64>,
     /// The connection for chunks of up to 64 KiB. `None` means HTTP.
-    frames: Option<Arc<FrameClient>>,
+    frames: Option<Arc<FrameClient<Result<Outcome, ChunkError>>>>,
     /// The connections for longer chunks. `None` means HTTP.
     bulk: Option<Arc<BulkClient>>,
 }
@@ -74,7 +74,13 @@ impl HttpChunkStore {
         let (http, pieces) = (self.http.clone(), self.pieces.clone());
         let bulk = BulkClient::new(http.clone(), &self.address, &self.caller, pieces.clone());
         self.bulk = Some(Arc::new(bulk));
-        let frames = FrameClient::new(http, &self.address, &self.caller, pieces);
+        // Reads and writes go to other nodes if this one is silent.
+        let silence = Silence {
+            avoid_after: Duration::MAX,
+            close_after: CHUNK_TIMEOUT,
+        };
+        let target = format!("{}?{}", frames::PATH, self.caller);
+        let frames = FrameClient::new(http, (&self.address, target), silence, pieces);
         self.frames = Some(frames);
         self
     }
@@ -127,7 +133,14 @@ impl HttpChunkStore {
 
     /// Sends a small request in a frame. `None` if HTTP should be used.
     async fn ask_in_frame(&self, operation: Operation) -> Option<Result<Outcome, ChunkError>> {
-        self.frames.as_ref()?.ask(operation).await
+        match self.frames.as_ref()?.ask(operation, CHUNK_TIMEOUT).await {
+            Ok(answer) => Some(answer),
+            Err(NoAnswer::NotSent | NoAnswer::Lost) => None,
+            Err(NoAnswer::Late) => {
+                let reason = format!("no response from {} for {CHUNK_TIMEOUT:?}", self.address);
+                Some(Err(ChunkError::Unreachable { reason }))
+            }
+        }
     }
 
     /// Reads a long chunk or a part of one. `None` if HTTP should be used.

@@ -1,8 +1,7 @@
-//! Sends small requests to a data node in frames (see [`api::frames`]).
+//! Sends small requests in frames (see [`api::frames`]).
 //!
 //! The connection is opened in the background, at the first request. Until it is open, after it
-//! broke, and while too much waits, requests use HTTP. All of them can be repeated, so a request
-//! whose answer was lost is simply sent again.
+//! broke, and while too much waits, requests use HTTP.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,16 +9,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use ::http::Method;
-use api::chunk_store::{CHUNK_TIMEOUT, ChunkError};
-use api::frames::{
-    FrameRequest, FrameResponse, Frames, HEADER_NONCE, Operation, Outcome, PATH, PROTOCOL,
-};
+use api::frames::{FrameRequest, FrameResponse, Frames, HEADER_NONCE, PROTOCOL};
 use api::request_id;
 use bytes::BytesMut;
 use domain::peer_auth::Side;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
@@ -40,18 +38,40 @@ const READ_BYTES: usize = 64 << 10;
 /// Time before another attempt to open a connection.
 pub(crate) const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// The connection to a node.
-pub(crate) struct FrameClient {
+/// How long a connection may be silent while requests wait for answers. The network may have lost
+/// it, which a new connection would show much earlier.
+#[derive(Clone, Copy)]
+pub(crate) struct Silence {
+    /// After this time, further requests use HTTP until something arrives.
+    pub avoid_after: Duration,
+    /// After this time, the connection is closed.
+    pub close_after: Duration,
+}
+
+/// Why a request has no answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NoAnswer {
+    /// It was not sent. Use HTTP.
+    NotSent,
+    /// It may have been carried out. Use HTTP if it can be repeated.
+    Lost,
+    /// The time is over.
+    Late,
+}
+
+/// The connection to a process that answers with an `R`.
+pub(crate) struct FrameClient<R> {
     http: Http,
     address: String,
     /// Path and query of the request that opens the connection.
     target: String,
+    silence: Silence,
     /// Is increased whenever something arrives.
     pieces: Arc<AtomicU64>,
-    state: Mutex<ConnectionState>,
+    state: Mutex<ConnectionState<R>>,
 }
 
-enum ConnectionState {
+enum ConnectionState<R> {
     Closed {
         retry_at: Option<Instant>,
     },
@@ -60,40 +80,42 @@ enum ConnectionState {
         _task: JoinSet<()>,
     },
     Open {
-        line: Arc<Line>,
+        line: Arc<Line<R>>,
         _tasks: JoinSet<()>,
     },
 }
 
-impl FrameClient {
-    /// Returns a client for the node at `address`. `caller` is the query that identifies the
-    /// caller.
-    pub fn new(http: Http, address: &str, caller: &str, pieces: Arc<AtomicU64>) -> Arc<Self> {
+impl<R: DeserializeOwned + Send + 'static> FrameClient<R> {
+    /// Returns a client for `target` at `address`.
+    pub fn new(
+        http: Http,
+        (address, target): (&str, String),
+        silence: Silence,
+        pieces: Arc<AtomicU64>,
+    ) -> Arc<Self> {
         let closed = ConnectionState::Closed { retry_at: None };
         Arc::new(Self {
             http,
             address: address.into(),
-            target: format!("{PATH}?{caller}"),
+            target,
+            silence,
             pieces,
             state: Mutex::new(closed),
         })
     }
 
-    /// Sends a request and returns its answer. `None` if HTTP should be used.
+    /// Sends a request and returns its answer.
     pub async fn ask(
         self: &Arc<Self>,
-        operation: Operation,
-    ) -> Option<Result<Outcome, ChunkError>> {
-        let line = self.line()?;
-        let mut waiting = line.send(operation)?;
-        match timeout(CHUNK_TIMEOUT, &mut waiting.answer).await {
-            Ok(answer) => answer.ok(),
-            Err(_) => {
-                let (address, waited) = (&self.address, CHUNK_TIMEOUT);
-                let reason = format!("no response from {address} for {waited:?}");
-                Some(Err(ChunkError::Unreachable { reason }))
-            }
-        }
+        operation: impl Serialize,
+        within: Duration,
+    ) -> Result<R, NoAnswer> {
+        let line = self.line().ok_or(NoAnswer::NotSent)?;
+        let mut waiting = line.send(operation).ok_or(NoAnswer::NotSent)?;
+        let answer = timeout(within, &mut waiting.answer).await;
+        answer
+            .map_err(|_| NoAnswer::Late)?
+            .map_err(|_| NoAnswer::Lost)
     }
 
     /// Returns whether the connection is open.
@@ -102,7 +124,7 @@ impl FrameClient {
     }
 
     /// Returns the connection. If there is none, begins to open it.
-    fn line(self: &Arc<Self>) -> Option<Arc<Line>> {
+    fn line(self: &Arc<Self>) -> Option<Arc<Line<R>>> {
         let mut state = self.state.lock();
         match &*state {
             ConnectionState::Open { line, .. } if !line.is_over() => return Some(line.clone()),
@@ -127,10 +149,10 @@ impl FrameClient {
         None
     }
 
-    /// Opens a connection. `None` if the node does not support frames, or does not answer.
-    async fn open(&self) -> Option<ConnectionState> {
+    /// Opens a connection. `None` if the other side does not support frames, or does not answer.
+    async fn open(&self) -> Option<ConnectionState<R>> {
         let opened = open(&self.http, &self.address, &self.target, PROTOCOL).await?;
-        let line = Arc::new(Line::new(opened.sent));
+        let line = Arc::new(Line::new(opened.sent, self.silence));
 
         let (reader, writer) = tokio::io::split(opened.connection);
         let mut tasks = JoinSet::new();
@@ -151,7 +173,7 @@ pub(crate) struct FrameConnection {
     pub received: Frames,
 }
 
-/// Opens a connection for `protocol`. `None` if the node does not support it, or does not answer.
+/// Opens a connection for `protocol`. `None` if the other side does not support it, or does not answer.
 pub(crate) async fn open(
     http: &Http,
     address: &str,
@@ -174,11 +196,12 @@ pub(crate) async fn open(
 }
 
 /// An open connection.
-struct Line {
+struct Line<R> {
+    silence: Silence,
     unsent: Mutex<Unsent>,
     /// Is notified when there are unsent bytes, and at the end.
     wake: Notify,
-    waiting: Mutex<Waiting>,
+    waiting: Mutex<Waiting<R>>,
 }
 
 struct Unsent {
@@ -187,36 +210,44 @@ struct Unsent {
 }
 
 /// The requests without an answer, by number.
-#[derive(Default)]
-struct Waiting {
+struct Waiting<R> {
     last: u32,
-    callers: HashMap<u32, oneshot::Sender<Result<Outcome, ChunkError>>>,
+    callers: HashMap<u32, oneshot::Sender<R>>,
     /// Number of requests whose answers have not arrived, including those of callers that have
     /// gone.
     unanswered: u64,
+    /// Since when nothing has arrived, if there are such requests.
+    silent_since: Instant,
     is_over: bool,
 }
 
 /// A request without an answer. If it is dropped, its answer is ignored.
-struct Pending<'a> {
-    line: &'a Line,
+struct Pending<'a, R> {
+    line: &'a Line<R>,
     number: u32,
-    answer: oneshot::Receiver<Result<Outcome, ChunkError>>,
+    answer: oneshot::Receiver<R>,
 }
 
-impl Drop for Pending<'_> {
+impl<R> Drop for Pending<'_, R> {
     fn drop(&mut self) {
         self.line.waiting.lock().callers.remove(&self.number);
     }
 }
 
-impl Line {
-    fn new(frames: Frames) -> Self {
+impl<R: DeserializeOwned> Line<R> {
+    fn new(frames: Frames, silence: Silence) -> Self {
         let bytes = Vec::new();
         Self {
+            silence,
             unsent: Mutex::new(Unsent { frames, bytes }),
             wake: Notify::new(),
-            waiting: Mutex::default(),
+            waiting: Mutex::new(Waiting {
+                last: 0,
+                callers: HashMap::new(),
+                unanswered: 0,
+                silent_since: Instant::now(),
+                is_over: false,
+            }),
         }
     }
 
@@ -224,12 +255,18 @@ impl Line {
         self.waiting.lock().is_over
     }
 
-    /// Sends a request, unless too many wait.
-    fn send(&self, operation: Operation) -> Option<Pending<'_>> {
+    /// Sends a request, unless too many wait, or wait for too long.
+    fn send(&self, operation: impl Serialize) -> Option<Pending<'_, R>> {
         let (sender, answer) = oneshot::channel();
+        let mut unsent = self.unsent.lock();
         let number = {
-            let mut waiting = self.waiting.lock();
-            if waiting.is_over || waiting.callers.len() >= MAX_WAITING {
+            let (mut waiting, now) = (self.waiting.lock(), Instant::now());
+            if waiting.unanswered == 0 {
+                waiting.silent_since = now;
+            }
+            let is_full =
+                waiting.callers.len() >= MAX_WAITING || unsent.bytes.len() > MAX_UNSENT_BYTES;
+            if waiting.is_over || is_full || now - waiting.silent_since > self.silence.avoid_after {
                 return None;
             }
             waiting.last = waiting.last.wrapping_add(1);
@@ -238,26 +275,21 @@ impl Line {
             waiting.callers.insert(number, sender);
             number
         };
-        let pending = Pending {
-            line: self,
-            number,
-            answer,
-        };
 
         let question = FrameRequest {
             number,
             request_id: request_id::current().map(|id| id.to_string()),
             operation,
         };
-        let mut unsent = self.unsent.lock();
-        if unsent.bytes.len() > MAX_UNSENT_BYTES {
-            return None;
-        }
         let Unsent { frames, bytes } = &mut *unsent;
         frames.encode(&question, bytes);
         drop(unsent);
         self.wake.notify_one();
-        Some(pending)
+        Some(Pending {
+            line: self,
+            number,
+            answer,
+        })
     }
 
     /// Sends everything that waits, together.
@@ -279,12 +311,11 @@ impl Line {
     }
 
     /// Waits for the next bytes. Returns `false` if the connection has ended, or if a request had
-    /// no answer for [`CHUNK_TIMEOUT`] while nothing arrived. Then the network may have lost the
-    /// connection.
+    /// no answer for too long while nothing arrived.
     async fn receive(&self, reader: &mut (impl AsyncRead + Unpin), input: &mut BytesMut) -> bool {
         loop {
             let is_asked = self.waiting.lock().unanswered > 0;
-            match timeout(CHUNK_TIMEOUT, reader.read_buf(input)).await {
+            match timeout(self.silence.close_after, reader.read_buf(input)).await {
                 Ok(read) => return matches!(read, Ok(1..)),
                 Err(_) if is_asked => return false,
                 Err(_) => {}
@@ -303,12 +334,13 @@ impl Line {
         while self.receive(&mut reader, &mut input).await {
             pieces.fetch_add(1, Ordering::Relaxed);
             loop {
-                match frames.decode::<FrameResponse>(&mut input) {
+                match frames.decode::<FrameResponse<R>>(&mut input) {
                     Ok(None) => break,
                     Ok(Some(FrameResponse { number, result })) => {
                         let caller = {
                             let mut waiting = self.waiting.lock();
                             waiting.unanswered = waiting.unanswered.saturating_sub(1);
+                            waiting.silent_since = Instant::now();
                             waiting.callers.remove(&number)
                         };
                         // Its caller may have gone.
@@ -322,7 +354,7 @@ impl Line {
         self.end();
     }
 
-    /// Ends the connection. Those who wait use HTTP instead.
+    /// Ends the connection. The answers of those who wait are lost.
     fn end(&self) {
         let mut waiting = self.waiting.lock();
         waiting.is_over = true;

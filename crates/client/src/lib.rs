@@ -7,7 +7,8 @@
 pub mod admin;
 pub mod ask;
 mod bulk;
-pub mod chunk_store;
+pub mod calls;
+mod chunk_store;
 pub mod connect;
 mod download;
 mod frames;
@@ -22,11 +23,13 @@ mod tls;
 
 pub use admin::HttpAdmin;
 pub use ask::{Ask, HttpError, Reply};
+pub use calls::Calls;
 pub use chunk_store::HttpChunkStore;
 pub use connect::{Connecting, Connector, Stream, TcpConnector};
 pub use download::Download;
+pub use frames::NoAnswer;
 pub use http::Http;
-pub use metadata::{HttpMetadata, http_metadata};
+pub use metadata::{HttpMetadata, framed_metadata, http_metadata};
 pub use native::{Native, NativeError};
 pub use s3::S3;
 pub use tls::TlsConnector;

@@ -1,4 +1,4 @@
-//! Metadata operations over HTTP, sent to the leader of the coordinators.
+//! Metadata operations in frames or over HTTP, sent to the leader of the coordinators.
 //!
 //! The client knows the addresses of all coordinators and remembers which one led last. A
 //! coordinator that is not the leader responds with the leader's address (503 with
@@ -25,6 +25,8 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::ask::{Ask, HttpError, Reply};
+use crate::calls::Calls;
+use crate::frames::NoAnswer;
 use crate::http::Http;
 
 /// Timeout for one attempt, if the coordinator does not say that it leads.
@@ -44,6 +46,8 @@ pub type HttpMetadata = Remote<Coordinators>;
 /// Addresses of the coordinators, and which of them is the leader.
 pub struct Coordinators {
     http: Http,
+    /// `None` if all requests use HTTP.
+    calls: Option<Calls>,
     known: Mutex<Vec<String>>,
     leader: watch::Sender<String>,
     /// The coordinator that was last asked whether it leads, when, and its answer.
@@ -55,9 +59,18 @@ pub fn http_metadata(http: Http, addresses: Vec<String>) -> HttpMetadata {
     let leader = watch::Sender::new(addresses.first().cloned().unwrap_or_default());
     Remote(Coordinators {
         http,
+        calls: None,
         known: Mutex::new(addresses),
         leader,
         asked: tokio::sync::Mutex::default(),
+    })
+}
+
+/// Does the same as [`http_metadata`] for a gateway, whose frequent requests use frames.
+pub fn framed_metadata(http: Http, addresses: Vec<String>) -> HttpMetadata {
+    Remote(Coordinators {
+        calls: Some(Calls::new(http.clone(), routes::COORD_RPC)),
+        ..http_metadata(http, addresses).0
     })
 }
 
@@ -227,20 +240,44 @@ impl Coordinators {
         ask: &Ask,
         request: &MetaRequest,
     ) -> Result<MetaReply, MetaError> {
+        let framed = match &self.calls {
+            Some(calls) if uses_frames(request) => calls.ask(address, &ask.body, ask.timeout).await,
+            _ => Err(NoAnswer::NotSent),
+        };
+        match framed {
+            Ok(body) => decode(address, &body),
+            Err(NoAnswer::Late) => {
+                let (address, waited) = (address.into(), ask.timeout);
+                Err(lost(&HttpError::Silent { address, waited }, request))
+            }
+            // Its number protects the change from being carried out twice. But the failure of the
+            // second attempt does not show that nothing was changed.
+            Err(NoAnswer::Lost) if request.changes() => {
+                let again = self.ask_over_http(address, ask, request).await;
+                let has_result = matches!(&again, Ok(MetaReply::Changed(it)) if it.outcome.is_ok());
+                if has_result {
+                    return again;
+                }
+                let reason = format!("the answer of {address} was lost");
+                Err(MetaError::OutcomeUnknown { reason })
+            }
+            Err(_) => self.ask_over_http(address, ask, request).await,
+        }
+    }
+
+    async fn ask_over_http(
+        &self,
+        address: &str,
+        ask: &Ask,
+        request: &MetaRequest,
+    ) -> Result<MetaReply, MetaError> {
         let reply = self
             .http
             .send(address, ask)
             .await
             .map_err(|error| lost(&error, request))?;
         match reply.status {
-            StatusCode::OK => codec::decode::<Result<MetaReply, MetaError>>(&reply.body)
-                .unwrap_or_else(|error| {
-                    Err(MetaError::Failed {
-                        reason: format!(
-                            "{address} is not a kvfs coordinator: invalid response: {error}"
-                        ),
-                    })
-                }),
+            StatusCode::OK => decode(address, &reply.body),
             StatusCode::UNAUTHORIZED => Err(MetaError::Refused {
                 reason: reply.text(),
             }),
@@ -290,6 +327,27 @@ impl Coordinators {
             }),
         }
     }
+}
+
+/// Returns whether a request is frequent and has a short answer. Renewals are not among them: a
+/// renewal must be able to overtake a change that is delayed, to have it refused.
+fn uses_frames(request: &MetaRequest) -> bool {
+    use Read::{Admission, Bucket, PartsOfBody, Upload, Version};
+    matches!(
+        request,
+        MetaRequest::Change(..)
+            | MetaRequest::Extent(..)
+            | MetaRequest::Read(
+                Version { .. } | Bucket(_) | Admission(..) | Upload(..) | PartsOfBody(_)
+            )
+    )
+}
+
+fn decode(address: &str, body: &[u8]) -> Result<MetaReply, MetaError> {
+    codec::decode(body).unwrap_or_else(|error| {
+        let reason = format!("{address} is not a kvfs coordinator: invalid response: {error}");
+        Err(MetaError::Failed { reason })
+    })
 }
 
 /// Returns the leader's address, if the response contains it.

@@ -29,6 +29,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use bootstrap::checked_body::OtherBody;
+use bootstrap::frames::accept_calls;
 use bootstrap::rebinding;
 use bootstrap::server::OverTls;
 use consensus::Formation;
@@ -111,8 +112,15 @@ async fn ready(State(ask): State<AskHealth>) -> Response {
 /// Returns the route for messages of other coordinators. It must be wrapped in the peer layer.
 pub fn raft_router(formation: Formation) -> Router {
     Router::new()
-        .route(routes::COORD_RAFT, post(message))
+        .route(routes::COORD_RAFT, post(message).get(messages))
         .with_state(formation)
+}
+
+async fn messages(State(formation): State<Formation>, request: Request) -> Response {
+    accept_calls(request, routes::COORD_RAFT, move |call| {
+        let formation = formation.clone();
+        async move { Some(formation.handle(call).await) }
+    })
 }
 
 async fn message(State(formation): State<Formation>, body: Body) -> Response {
@@ -183,8 +191,18 @@ fn not_leader(leader: Option<&str>, over_tls: bool) -> Response {
 /// Returns the metadata seam over HTTP. It must be wrapped in the peer layer.
 pub fn rpc_router(meta: Arc<dyn Metadata>) -> Router {
     Router::new()
-        .route(routes::COORD_RPC, post(question))
+        .route(routes::COORD_RPC, post(question).get(questions))
         .with_state(meta)
+}
+
+async fn questions(State(meta): State<Arc<dyn Metadata>>, request: Request) -> Response {
+    accept_calls(request, routes::COORD_RPC, move |call| {
+        let meta = meta.clone();
+        async move {
+            let request = domain::codec::decode(&call).ok()?;
+            Some(domain::codec::encode(&rpc::answer(&*meta, request).await).into())
+        }
+    })
 }
 
 async fn question(

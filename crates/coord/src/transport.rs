@@ -1,4 +1,4 @@
-//! Carries messages between coordinators, as requests that the cluster secret signs.
+//! Carries messages between coordinators, signed with the cluster secret.
 
 use std::time::Duration;
 
@@ -6,11 +6,22 @@ use ::http::{Method, StatusCode};
 use api::routes;
 use async_trait::async_trait;
 use bytes::Bytes;
-use client::{Ask, Http};
+use client::{Ask, Calls, Http, NoAnswer};
 use consensus::{Transport, Unreachable};
 
-/// Carries messages over HTTP.
-pub struct HttpTransport(pub Http);
+/// Carries messages in frames, and over HTTP if they are long or frames are not available.
+pub struct HttpTransport {
+    http: Http,
+    calls: Calls,
+}
+
+impl HttpTransport {
+    /// Returns a transport that connects with `http`.
+    pub fn new(http: Http) -> Self {
+        let calls = Calls::new(http.clone(), routes::COORD_RAFT);
+        Self { http, calls }
+    }
+}
 
 #[async_trait]
 impl Transport for HttpTransport {
@@ -24,12 +35,17 @@ impl Transport for HttpTransport {
             to: address.into(),
             why,
         };
+        match self.calls.ask(address, &request, timeout).await {
+            Ok(answer) => return Ok(answer),
+            Err(NoAnswer::Late) => return Err(lost(format!("no response for {timeout:?}"))),
+            Err(NoAnswer::NotSent | NoAnswer::Lost) => {}
+        }
 
         let ask = Ask::new(Method::POST, routes::COORD_RAFT)
             .body(request)
             .timeout(timeout);
         let reply = self
-            .0
+            .http
             .send(address, &ask)
             .await
             .map_err(|error| lost(error.to_string()))?;

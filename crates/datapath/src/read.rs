@@ -1,11 +1,11 @@
 //! Reads a chunk: the first copy that matches the metadata.
 //!
-//! Nodes that are not known to be slow or down are asked first, in the order that the metadata
-//! gives for the chunk. If the first one takes longer than 95 % of its earlier answers, another
-//! node is asked as well (a *hedge*), and the first good copy is used. At most 5 % of all reads are
-//! hedged, so that hedges cannot double the load. If a node does not respond for 50 ms, another
-//! node is asked in any case, and the first one is slow from then on. To detect this, its answer is
-//! still awaited when another copy was used.
+//! Nodes that are not known to be slow or down are asked first: those in this process, and then in
+//! the order that the metadata gives for the chunk. If the first one takes longer than 95 % of its
+//! earlier answers, another node is asked as well (a *hedge*), and the first good copy is used. At
+//! most 5 % of all reads are hedged, so that hedges cannot double the load. If a node does not
+//! respond for 50 ms, another node is asked in any case, and the first one is slow from then on. To
+//! detect this, its answer is still awaited when another copy was used.
 //!
 //! A node does not respond if it has unfinished reads and *nothing* arrives from it, not even a
 //! part of a reply. With many reads, a chunk of 4 MiB takes longer than 50 ms, but parts of it
@@ -219,7 +219,7 @@ impl<'a> Reading<'a> {
             .filter_map(|id| view.node(*id))
             .map(|node| (node.clone(), nodes.peer(node)))
             .collect();
-        known.sort_by_key(|(node, peer)| doubt(peer, node));
+        known.sort_by_key(|(node, peer)| (doubt(peer, node), !peer.store.is_local()));
         let candidates = known.into_iter();
         Self {
             nodes,

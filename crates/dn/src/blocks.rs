@@ -6,7 +6,8 @@
 //! of the part, must be the one in the metadata (see `api::chunk_store::ChunkPart`). Example: 4
 //! parts of a 4 MiB chunk cost 4 MiB of reads, not 16.
 //!
-//! Without these checksums, the first part costs a read of the whole chunk.
+//! The checksums are also stored with the file, as its note. A note counts only if its checksums
+//! join to the one in the metadata. Without them, the first part costs a read of the whole chunk.
 
 use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
@@ -18,7 +19,7 @@ use domain::{ChunkId, Crc32c};
 use parking_lot::Mutex;
 
 /// Length of a block. Gateways read parts that begin and end with blocks.
-const BLOCK_BYTES: usize = 256 << 10;
+pub const BLOCK_BYTES: usize = 256 << 10;
 
 /// Number of chunks that are remembered. Chunks of 4 MiB need about 200 bytes each, so 64 GiB of
 /// them take 3 MiB.
@@ -104,6 +105,31 @@ impl Verified {
         };
         known.crc = known.join(0..known.length);
         known
+    }
+
+    /// Returns the checksums as the note of the chunk's file.
+    pub fn to_note(&self) -> Vec<u8> {
+        self.blocks
+            .iter()
+            .flat_map(|it| it.0.to_le_bytes())
+            .collect()
+    }
+
+    /// Returns the checksums in the note of a file, if they are those of a chunk with `crc`.
+    pub fn from_note(note: &[u8], file_bytes: u64, crc: Crc32c) -> Option<Self> {
+        let length = u32::try_from(file_bytes).ok()?;
+        let blocks = note
+            .as_chunks()
+            .0
+            .iter()
+            .map(|it| Crc32c(u32::from_le_bytes(*it)));
+        let known = Self {
+            crc,
+            length,
+            blocks: blocks.collect(),
+        };
+        let is_complete = known.blocks.len() == (length as usize).div_ceil(BLOCK_BYTES);
+        (is_complete && known.join(0..length) == crc).then_some(known)
     }
 
     /// Returns the checksum of a range that begins and ends at the boundaries of blocks.
@@ -210,6 +236,28 @@ mod tests {
         }
         assert_eq!(known.covering(&(0..all + 1)), None);
         assert_eq!(known.covering(&(all + 1..all + 1)), None);
+    }
+
+    #[test]
+    fn note_counts_only_for_its_own_chunk() {
+        let (bytes, length) = (chunk(), chunk().len() as u64);
+        let (note, crc) = (Verified::new(&bytes).to_note(), Crc32c::of(&bytes));
+        assert_eq!(
+            Verified::from_note(&note, length, crc).unwrap().to_note(),
+            note
+        );
+        let mut damaged = note.clone();
+        damaged[5] ^= 1;
+        for (note, length, crc) in [
+            (&damaged[..], length, crc),
+            (&note[..8], length, crc),
+            (&[][..], length, crc),
+            (&note[..], length - 1, crc),
+            (&note[..], length + u64::from(BLOCK), crc),
+            (&note[..], length, Crc32c(!crc.0)),
+        ] {
+            assert!(Verified::from_note(note, length, crc).is_none());
+        }
     }
 
     #[test]

@@ -7,12 +7,13 @@ use api::chunk_store::{ChunkError, ChunkPart, ChunkStore};
 use api::frames::{FrameError, Frames};
 use api::pages::Incoming;
 use bootstrap::access_log::{AccessLog, LoggedResponse};
+use bootstrap::frames::{IDLE_LIMIT, SEND_WITHIN, send};
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::connection::{About, IDLE_LIMIT, SEND_WITHIN, logged, send};
+use crate::connection::{About, logged};
 use crate::node::Node;
 use crate::wire::situation;
 

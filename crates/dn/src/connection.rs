@@ -1,33 +1,9 @@
-//! Sending, time limits and log entries of connections that continue without HTTP.
+//! Log entries of requests that arrive without HTTP.
 
 use std::fmt::{self, Display};
-use std::io;
-use std::time::Duration;
 
 use bootstrap::access_log::{AccessLog, Logged, LoggedResponse};
-use bytes::Buf;
 use domain::ChunkId;
-use tokio::io::{AsyncWrite, AsyncWriteExt};
-use tokio::time::timeout;
-
-/// Time without requests after which the connection is closed, as over HTTP.
-pub(crate) const IDLE_LIMIT: Duration = Duration::from_secs(10);
-
-/// Time in which the other side must take some answers.
-pub(crate) const SEND_WITHIN: Duration = Duration::from_secs(10);
-
-/// Sends all of `bytes`. Fails if that takes longer than [`SEND_WITHIN`].
-pub(crate) async fn send(
-    connection: &mut (impl AsyncWrite + Unpin),
-    mut bytes: impl Buf,
-) -> io::Result<()> {
-    let sending = async {
-        connection.write_all_buf(&mut bytes).await?;
-        // If the socket is full, TLS keeps the last bytes in its own buffer.
-        connection.flush().await
-    };
-    timeout(SEND_WITHIN, sending).await?
-}
 
 /// The path of a chunk in HTTP. It is only written if the log contains requests.
 struct ChunkPath(ChunkId);

@@ -1,164 +1,66 @@
 //! Answers requests in frames (see [`api::frames`]).
 //!
-//! All requests of a connection run in one task. Chunks that are in memory are read at once, and
-//! small chunks are written together. So most requests need no other thread.
-
-use std::pin::pin;
+//! Chunks that are in memory are read at once, and small chunks are written together. So most
+//! requests need no other thread.
 
 use api::bulk;
 use api::chunk_store::{ChunkError, ChunkStore};
-use api::frames::{
-    FrameError, FrameRequest, FrameResponse, Frames, HEADER_NONCE, MAX_CHUNK_BYTES, Operation,
-    Outcome, PROTOCOL,
-};
+use api::frames::{MAX_CHUNK_BYTES, Operation, Outcome, PROTOCOL};
 use axum::extract::Request;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use bootstrap::access_log::{AccessLog, LoggedResponse};
-use bootstrap::peer_layer::SignedOpening;
-use bootstrap::server::Takeover;
-use bytes::BytesMut;
+use bootstrap::frames::{accept, serve};
 use domain::ChunkId;
-use domain::peer_auth::Side;
-use futures_util::future::FutureExt;
-use futures_util::stream::{FuturesUnordered, StreamExt};
 use http::{StatusCode, header};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
-use tokio::time::sleep;
-use tokio_util::sync::CancellationToken;
 
-use crate::connection::{About, IDLE_LIMIT, logged, send};
+use crate::connection::{About, logged};
 use crate::node::Node;
 use crate::wire::{Failure, NodeForCaller, situation};
-
-/// The most requests of a connection at the same time. More wait in its buffers.
-const MAX_AT_ONCE: usize = 1024;
-
-/// Answers are sent when there are this many bytes, even if more are ready.
-const MAX_OUTPUT_BYTES: usize = 256 << 10;
-
-/// Free memory for each read, so that one system call can take many requests.
-const READ_BYTES: usize = 64 << 10;
 
 /// `GET /frames`: continues with frames on the same connection, for many small requests
 /// ([`api::frames`]) or for long chunks ([`api::bulk`]).
 pub async fn open(
     NodeForCaller(node): NodeForCaller,
-    mut request: Request,
+    request: Request,
 ) -> Result<Response, Failure> {
-    let headers = request.headers();
-    let takeover = request.extensions().get::<Takeover>().cloned();
-    let wanted = headers.get(header::UPGRADE);
-    let protocol = [PROTOCOL, bulk::PROTOCOL]
-        .into_iter()
-        .find(|known| wanted.is_some_and(|wanted| wanted == known));
-    let (Some(takeover), Some(protocol)) = (takeover, protocol) else {
-        let text = format!("expected the headers `connection: upgrade` and `upgrade: {PROTOCOL}`");
-        return Err(Failure::Request(StatusCode::UPGRADE_REQUIRED, text));
-    };
-
-    let nonce = format!("{:032x}", node.draw());
-    let opening = request.extensions().get::<SignedOpening>();
-    let frames = |side| {
-        let secret = opening.map(|opening| opening.secret.expose());
-        let signature = opening.map_or("", |opening| &opening.signature);
-        Frames::new(secret, signature, &nonce, side)
-    };
-    let (received, sent) = (frames(Side::Client), frames(Side::Server));
-    let log = request.extensions().get::<AccessLog>().cloned();
-    takeover.after(&mut request, move |connection, shutdown| async move {
-        let (log, frames) = (log.as_ref(), (received, sent));
-        let served = if protocol == PROTOCOL {
-            serve(&node, log, connection, frames, shutdown).await
-        } else {
-            crate::bulk::serve(&node, log, connection, frames, shutdown).await
-        };
-        if let Err(error) = served {
-            tracing::warn!(%error, "a connection for frames was closed");
-        }
-    });
-
-    let upgrade = [(header::CONNECTION, "upgrade"), (header::UPGRADE, protocol)];
-    Ok((
-        StatusCode::SWITCHING_PROTOCOLS,
-        upgrade,
-        [(HEADER_NONCE, nonce)],
-    )
-        .into_response())
-}
-
-/// Answers questions until the other side closes the connection. After `shutdown`, only answers
-/// those that have arrived.
-async fn serve(
-    node: &Node,
-    log: Option<&AccessLog>,
-    mut connection: impl AsyncRead + AsyncWrite + Unpin,
-    (mut received, mut sent): (Frames, Frames),
-    shutdown: CancellationToken,
-) -> Result<(), FrameError> {
-    let (mut input, mut output, mut batch) = (BytesMut::new(), Vec::new(), Vec::new());
-    let mut work = FuturesUnordered::new();
-    let mut is_ending = false;
-    loop {
-        while work.len() < MAX_AT_ONCE
-            && let Some(question) = received.decode(&mut input)?
-        {
-            work.push(answer(node, log, question));
-        }
-        while output.len() < MAX_OUTPUT_BYTES
-            && let Some(Some(answer)) = work.next().now_or_never()
-        {
-            sent.encode(&answer, &mut output);
-        }
-
-        if !output.is_empty() {
-            std::mem::swap(&mut output, &mut batch);
-            output.clear();
-            let mut sending = pin!(send(&mut connection, batch.as_slice()));
-            let is_sent = loop {
-                // The other requests must continue: some may hold a place that others wait for.
-                tokio::select! {
-                    done = &mut sending => break done.is_ok(),
-                    Some(answer) = work.next() => sent.encode(&answer, &mut output),
-                }
-            };
-            if !is_sent {
-                return Ok(());
+    let wanted = request.headers().get(header::UPGRADE);
+    let is_bulk = wanted.is_some_and(|wanted| wanted == bulk::PROTOCOL);
+    let protocol = if is_bulk { bulk::PROTOCOL } else { PROTOCOL };
+    let accepted = accept(
+        request,
+        (protocol, node.draw()),
+        move |opened, log| async move {
+            let log = log.as_ref();
+            if is_bulk {
+                crate::bulk::serve(
+                    &node,
+                    log,
+                    opened.connection,
+                    opened.frames,
+                    opened.shutdown,
+                )
+                .await
+            } else {
+                serve(opened, |id, operation| answer(&node, log, id, operation)).await
             }
-            continue;
-        }
-        if is_ending && work.is_empty() {
-            return Ok(());
-        }
-        input.reserve(READ_BYTES);
-        let is_idle = work.is_empty();
-        tokio::select! {
-            Some(answer) = work.next() => sent.encode(&answer, &mut output),
-            read = connection.read_buf(&mut input), if !is_ending && work.len() < MAX_AT_ONCE => {
-                // After the end, no answer can be sent.
-                if !matches!(read, Ok(1..)) {
-                    return Ok(());
-                }
-            }
-            () = shutdown.cancelled(), if !is_ending => is_ending = true,
-            () = sleep(IDLE_LIMIT), if is_idle => return Ok(()),
-        }
-    }
+        },
+    );
+    accepted.map_err(|why| Failure::Request(StatusCode::UPGRADE_REQUIRED, why))
 }
 
 /// Answers one question.
-async fn answer(node: &Node, log: Option<&AccessLog>, question: FrameRequest) -> FrameResponse {
-    let FrameRequest {
-        number,
-        request_id,
-        operation,
-    } = question;
+async fn answer(
+    node: &Node,
+    log: Option<&AccessLog>,
+    request_id: Option<String>,
+    operation: Operation,
+) -> Result<Outcome, ChunkError> {
     let about = match &operation {
         Operation::Put { id, .. } => About::put(*id),
         Operation::Get { id, .. } => About::get(*id),
         Operation::Touch { id } => About::touch(*id),
     };
-    let result = logged(log, request_id, about, run(node, operation), describe).await;
-    FrameResponse { number, result }
+    logged(log, request_id, about, run(node, operation), describe).await
 }
 
 fn describe(result: &Result<Outcome, ChunkError>) -> LoggedResponse {

@@ -33,6 +33,7 @@ use bytes::Bytes;
 use domain::ChunkId;
 use domain::chunking::MAX_CHUNK_BYTES;
 
+use crate::blocks::BLOCK_BYTES;
 use crate::error::DiskError;
 use crate::segments::{self, SegmentSizes, Segments};
 
@@ -315,6 +316,7 @@ impl Layout {
             return None;
         }
         let file = self.disk.open_cached(&self.path(id))?;
+        limit_read_ahead(&*file, range);
         let read = pages::filled(range.len(), |bytes| {
             let is_read = file.read_cached_at(bytes, range.start.into());
             is_read
@@ -330,7 +332,13 @@ impl Layout {
             return Ok(bytes.into());
         }
         let file = self.disk.open(&self.path(id))?;
+        limit_read_ahead(&*file, &range);
         pages::filled(range.len(), |bytes| file.read_at(bytes, range.start.into()))
+    }
+
+    /// Opens the chunk's own file, if there is one.
+    pub fn open_file(&self, id: ChunkId) -> Option<Box<dyn DiskFile>> {
+        self.disk.open(&self.path(id)).ok()
     }
 
     /// Returns the length of a chunk; `None` if there is none.
@@ -396,5 +404,12 @@ impl Layout {
 
     fn path(&self, id: ChunkId) -> PathBuf {
         self.bucket(id.as_bytes()[0]).join(&id.to_hex()[2..])
+    }
+}
+
+/// Gateways read longer ranges only if a client streams the chunk.
+fn limit_read_ahead(file: &dyn DiskFile, range: &Range<u32>) {
+    if range.len() <= 2 * BLOCK_BYTES {
+        file.read_nothing_ahead();
     }
 }

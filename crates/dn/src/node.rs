@@ -31,7 +31,7 @@ use domain::{ChunkId, Crc32c, NodeId, Token};
 use futures_util::future::BoxFuture;
 use tokio::sync::{Mutex, OwnedMutexGuard, OwnedSemaphorePermit, Semaphore, oneshot};
 
-use crate::blocks::{Blocks, Verified, VerifiedPart};
+use crate::blocks::{BLOCK_BYTES, Blocks, Verified, VerifiedPart};
 use crate::budget::{Budget, Share};
 use crate::error::OpenError;
 use crate::segments::SegmentSizes;
@@ -275,10 +275,13 @@ impl Node {
             return self.run_in_batch((turn, share), begin).await;
         }
 
+        let blocks = self.shared.blocks.get(id, crc);
         self.job(move |store| {
             let _until_done = (turn, share);
             store.obey(generation)?;
-            store.put(id, &bytes)
+            let stored = store.put(id, &bytes)?;
+            blocks.inspect(|known| store.save_blocks(id, known));
+            Ok(stored)
         })
         .await
     }
@@ -311,7 +314,7 @@ impl Node {
         range: Range<u32>,
     ) -> Result<VerifiedPart, ChunkError> {
         self.check_directory()?;
-        if let Some(known) = self.shared.blocks.get(id, crc)
+        if let Some(known) = self.blocks_of(id, crc).await?
             && let Some(part) = self.known_part(id, &known, &range).await?
         {
             return Ok(part);
@@ -331,7 +334,14 @@ impl Node {
 
         if range.len() < bytes.len() / 2 {
             // Further parts will probably follow.
-            self.shared.blocks.remember(id, known);
+            self.shared.blocks.remember(id, known.clone());
+            if bytes.len() > BLOCK_BYTES {
+                let save = move |store: &FilesStore| {
+                    store.save_blocks(id, &known);
+                    Ok(())
+                };
+                self.job(save).await?;
+            }
             // In one process with its reader, a short part would keep the whole chunk in memory for
             // as long as it is sent.
             let share = self.shared.reads.take(range.len() as u64)?;
@@ -342,6 +352,18 @@ impl Node {
         }
 
         Ok(found)
+    }
+
+    /// Returns the checksums of a chunk's blocks, from memory or else from its file.
+    async fn blocks_of(&self, id: ChunkId, crc: Crc32c) -> Result<Option<Verified>, ChunkError> {
+        let known = self.shared.blocks.get(id, crc);
+        if known.is_some() || self.shared.store.is_in_segment(&id) {
+            return Ok(known);
+        }
+        let loaded = self
+            .job(move |store| Ok(store.load_blocks(id, crc)))
+            .await?;
+        Ok(loaded.inspect(|known| self.shared.blocks.remember(id, known.clone())))
     }
 
     /// Returns an error if the directory is not the one that the caller expects.
@@ -510,6 +532,10 @@ impl AsRef<[u8]> for Lent {
 
 #[async_trait]
 impl ChunkStore for Node {
+    fn is_local(&self) -> bool {
+        true
+    }
+
     async fn put(&self, id: ChunkId, crc: Crc32c, bytes: Bytes) -> Result<Stored, ChunkError> {
         let share = self.reserve(bytes.len() as u64)?;
         self.put_reserved(id, crc, bytes, share).await

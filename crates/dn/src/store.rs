@@ -34,6 +34,7 @@ use domain::record::HoldingRow;
 use domain::{ChunkId, Crc32c, Token};
 use parking_lot::Mutex;
 
+use crate::blocks::Verified;
 use crate::device::Device;
 use crate::error::{DiskError, OpenError};
 use crate::id_map::IdMap;
@@ -348,6 +349,21 @@ impl FilesStore {
         self.identity()?;
         // The caller reads the whole chunk to find the reason.
         Ok(self.layout.read_range(id, range).ok())
+    }
+
+    /// Stores the checksums of a chunk's blocks with its file, unless the store is poisoned.
+    pub(crate) fn save_blocks(&self, id: ChunkId, known: &Verified) {
+        if self.poison.check().is_ok()
+            && let Some(file) = self.layout.open_file(id)
+        {
+            file.set_note(&known.to_note());
+        }
+    }
+
+    /// Returns the checksums of a chunk's blocks, if its file has them.
+    pub(crate) fn load_blocks(&self, id: ChunkId, crc: Crc32c) -> Option<Verified> {
+        let file = self.layout.open_file(id)?;
+        Verified::from_note(&file.note()?, file.len().ok()?, crc)
     }
 
     /// Returns the length of the chunk's file.

@@ -45,7 +45,7 @@ impl CoordinatorMode {
             },
             own: member.own.clone(),
             peers: member.peers.clone(),
-            transport: Arc::new(HttpTransport(platform.http_to_coords(secret))),
+            transport: Arc::new(HttpTransport::new(platform.http_to_coords(secret))),
             disk: platform.disk.clone(),
             clock: platform.clock.clone(),
             entropy: platform.entropy.clone(),

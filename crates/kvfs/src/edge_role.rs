@@ -10,7 +10,7 @@ use bootstrap::metrics::Metrics;
 use bootstrap::server::{Server, ServerOptions, max_connections};
 use bootstrap::settings::Sources;
 use bootstrap::{BackupKey, shutdown};
-use client::{HttpAdmin, http_metadata};
+use client::{HttpAdmin, framed_metadata};
 use consensus::Group;
 use coord::Coordinator;
 use coord::http::{admin_router, health_router};
@@ -157,7 +157,7 @@ impl ControlPlane {
                 .map(|token| String::from_utf8_lossy(token.expose()).into_owned())
                 .unwrap_or_default();
             let admin = HttpAdmin::new(http.clone(), settings.coord_urls.clone(), token);
-            let meta = Arc::new(http_metadata(http, settings.coord_urls.clone()));
+            let meta = Arc::new(framed_metadata(http, settings.coord_urls.clone()));
             return Ok(Self {
                 meta,
                 location: CoordinatorLocation::Remote(admin),
@@ -192,7 +192,7 @@ impl ControlPlane {
                         .unwrap_or_else(|| "the coordinator starts".into())
                 };
                 Ok(Self {
-                    meta: Arc::new(http_metadata(http, addresses)),
+                    meta: Arc::new(framed_metadata(http, addresses)),
                     location: CoordinatorLocation::Member(mode, DeferredRouter::new(why)),
                 })
             }

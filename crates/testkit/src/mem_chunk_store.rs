@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::ops::Range;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use api::chunk_store::{
@@ -50,6 +50,7 @@ pub struct MemChunkStore {
     state: Mutex<MemStoreState>,
     pieces: AtomicU64,
     lists: AtomicU64,
+    is_local: AtomicBool,
 }
 
 #[derive(Default)]
@@ -69,6 +70,7 @@ impl MemChunkStore {
             state: Mutex::default(),
             pieces: AtomicU64::new(0),
             lists: AtomicU64::new(0),
+            is_local: AtomicBool::new(false),
         }
     }
 
@@ -87,6 +89,11 @@ impl MemChunkStore {
     /// Simulates `fault` from now on.
     pub fn set_fault(&self, fault: Fault) {
         *self.fault.lock() = fault;
+    }
+
+    /// Makes the store say that it is in the caller's process.
+    pub fn set_local(&self) {
+        self.is_local.store(true, Ordering::Relaxed);
     }
 
     /// Simulates a restart: the chunks are kept, the boot counter increases, and old tokens are
@@ -236,6 +243,10 @@ impl MemStoreState {
 
 #[async_trait]
 impl ChunkStore for MemChunkStore {
+    fn is_local(&self) -> bool {
+        self.is_local.load(Ordering::Relaxed)
+    }
+
     async fn put(&self, id: ChunkId, crc: Crc32c, bytes: Bytes) -> Result<Stored, ChunkError> {
         self.pass_write().await?;
         let stored = self.with(|state, identity| {

@@ -1,6 +1,7 @@
 //! A coordinator over real data nodes in real directories.
 
 mod audits;
+mod frames;
 mod heartbeat;
 mod keys;
 mod lost_directories;

@@ -1,6 +1,7 @@
 //! The way from a server to the leader of the coordinators, whichever servers have one.
 
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use api::Admin;
 use api::MetaError;
@@ -13,18 +14,25 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
 use bootstrap::Secret;
-use client::{HttpAdmin, HttpMetadata, http_metadata};
+use client::{HttpAdmin, HttpMetadata, framed_metadata};
 use coord::http::{AdminAuth, admin_router};
 use coord::{Coordinator, Leader};
 use parking_lot::Mutex;
 use serde_json::json;
 use servers::listing;
 use servers::{AddressBook, names};
+use tokio::time::{Instant, timeout};
 
 use super::keys::{self, Keys};
 use crate::bearer;
 use crate::path_router::forward;
 use crate::wiring::Platform;
+
+/// Time in which the tables of a follower must be up to date for a read.
+const READ_HERE_WITHIN: Duration = Duration::from_millis(100);
+
+/// After that has failed, reads go to the leader for this long.
+const AVOID_FOR: Duration = Duration::from_secs(1);
 
 /// Finds the leader. Clones share their state.
 #[derive(Clone)]
@@ -38,6 +46,8 @@ struct Shared {
     /// The address that `kvfs cluster token` prints.
     join: String,
     own: OnceLock<Coordinator>,
+    /// When a read from its tables has last failed.
+    failed_at: Mutex<Option<Instant>>,
     clients: Mutex<Option<Arc<Clients>>>,
 }
 
@@ -58,6 +68,7 @@ impl ToLeader {
             cluster_secret: keys.cluster.clone(),
             join,
             own: OnceLock::new(),
+            failed_at: Mutex::default(),
             clients: Mutex::default(),
         }))
     }
@@ -88,6 +99,28 @@ impl ToLeader {
             .with_state(self.clone())
     }
 
+    /// Reads from the tables of this server, which follows. That is as linearizable as a read at
+    /// the leader, and all reads that wait share one message to it. `None` if the leader should
+    /// answer, because these tables are behind or have failed.
+    async fn read_here(&self, request: &MetaRequest) -> Option<Result<MetaReply, MetaError>> {
+        let own = self.0.own.get()?;
+        if self
+            .0
+            .failed_at
+            .lock()
+            .is_some_and(|at| at.elapsed() < AVOID_FOR)
+        {
+            return None;
+        }
+        match timeout(READ_HERE_WITHIN, rpc::answer(own, request.clone())).await {
+            Ok(answer @ (Ok(_) | Err(MetaError::NotFound))) => Some(answer),
+            _ => {
+                *self.0.failed_at.lock() = Some(Instant::now());
+                None
+            }
+        }
+    }
+
     /// Returns clients for the coordinators that answer. This server must know its cluster.
     fn clients(&self) -> Arc<Clients> {
         let Shared { book, platform, .. } = &*self.0;
@@ -113,7 +146,7 @@ impl ToLeader {
         let admin = HttpAdmin::new(http.clone(), addresses.clone(), keys::text(&secret));
         let auth = AdminAuth::Token(keys::text(&self.0.admin_token).into());
         let clients = Clients {
-            meta: http_metadata(http.clone(), addresses.clone()),
+            meta: framed_metadata(http.clone(), addresses.clone()),
             router: admin_router(Arc::new(admin.clone()), auth),
             admin,
             addresses,
@@ -125,10 +158,15 @@ impl ToLeader {
 #[async_trait]
 impl Carry for ToLeader {
     async fn carry(&self, request: MetaRequest) -> Result<MetaReply, MetaError> {
-        match self.own_leader() {
-            Some(own) => rpc::answer(own, request).await,
-            None => self.clients().meta.0.carry(request).await,
+        if let Some(own) = self.own_leader() {
+            return rpc::answer(own, request).await;
         }
+        if request.is_read()
+            && let Some(answer) = self.read_here(&request).await
+        {
+            return answer;
+        }
+        self.clients().meta.0.carry(request).await
     }
 }
 

@@ -1,0 +1,70 @@
+//! Sends requests to coordinators in frames, with one connection to each.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::frames::{Call, CallResult, MAX_CHUNK_BYTES};
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use crate::frames::{FrameClient, NoAnswer, Silence};
+use crate::http::Http;
+
+/// A silent connection costs a follower one heartbeat. It stays open for longer than a commit on a
+/// slow disk takes.
+const SILENCE: Silence = Silence {
+    avoid_after: Duration::from_millis(50),
+    close_after: Duration::from_secs(10),
+};
+
+/// The most connections. Requests to further addresses close those that are not in use.
+const MAX_CONNECTIONS: usize = 1024;
+
+/// Connections for the requests to one path.
+pub struct Calls {
+    http: Http,
+    path: &'static str,
+    connections: Mutex<HashMap<String, Arc<FrameClient<CallResult>>>>,
+}
+
+impl Calls {
+    /// Returns connections for `path`. None is open yet.
+    pub fn new(http: Http, path: &'static str) -> Self {
+        Self {
+            http,
+            path,
+            connections: Mutex::default(),
+        }
+    }
+
+    /// Returns the body that `address` would return for a `POST` of `call`.
+    pub async fn ask(
+        &self,
+        address: &str,
+        call: &Call,
+        within: Duration,
+    ) -> Result<Bytes, NoAnswer> {
+        if call.len() > MAX_CHUNK_BYTES {
+            return Err(NoAnswer::NotSent);
+        }
+        self.connection(address)
+            .ask(call, within)
+            .await?
+            .ok_or(NoAnswer::Lost)
+    }
+
+    fn connection(&self, address: &str) -> Arc<FrameClient<CallResult>> {
+        let mut connections = self.connections.lock();
+        if let Some(known) = connections.get(address) {
+            return known.clone();
+        }
+        if connections.len() >= MAX_CONNECTIONS {
+            connections.clear();
+        }
+        let place = (address, self.path.to_string());
+        let new = FrameClient::new(self.http.clone(), place, SILENCE, Arc::default());
+        connections.insert(address.into(), new.clone());
+        new
+    }
+}

@@ -61,6 +61,11 @@ pub fn sections() -> Vec<Section> {
             |quick| run(resources::streams(quick)),
         ),
         Section::test(
+            "ranges",
+            "bytes read for a short range after a restart",
+            |_| run(resources::ranges()),
+        ),
+        Section::test(
             "memory",
             "`kvfs up` with 16 writers of small objects",
             |quick| run(resources::small_writers(quick)),

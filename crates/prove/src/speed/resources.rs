@@ -66,6 +66,52 @@ pub async fn streams(quick: bool) -> Result<()> {
     at_most("nodes read for each byte of a get", read, 1.06, "bytes")
 }
 
+/// Reads short ranges of a large object from nodes that were restarted.
+pub async fn ranges() -> Result<()> {
+    const CHUNK: u64 = 4 << 20;
+    let home = tempfile::tempdir()?;
+    let mut fleet = Cluster::hosted(3).start(home.path()).await?;
+    let content = Content {
+        seed: 1,
+        size: 4 * CHUNK,
+    };
+    let put = fleet.native().put(
+        "b",
+        b"large",
+        Some(content.size),
+        HeaderMap::new(),
+        content.body(),
+    );
+    put.await?;
+    fleet.stop_everything().await?;
+    fleet.start_everything().await?;
+
+    // Other reads and hedges only add to a result, so the lowest counts.
+    let mut lowest = u64::MAX;
+    for chunk in 0..4 {
+        // The worst case: it needs two blocks, and the system sees the beginning of a file.
+        let first = chunk * CHUNK + (224 << 10);
+        let range = format!("bytes={first}-{}", first + (64 << 10) - 1);
+        let headers = HeaderMap::from_iter([(http::header::RANGE, range.parse()?)]);
+        let counts = || {
+            anyhow::Ok([
+                bytes_read(&fleet, "rchar")?,
+                bytes_read(&fleet, "read_bytes")?,
+            ])
+        };
+        let before = counts()?;
+        let mut download = fleet.native().get("b", b"large", headers).await?;
+        while download.next().await?.is_some() {}
+        let after = counts()?;
+        ensure!(
+            after[0] - before[0] >= 64 << 10,
+            "the nodes have not read the range"
+        );
+        lowest = lowest.min((after[0] - before[0]).max(after[1] - before[1]));
+    }
+    at_most("nodes read for a range of 64 KiB", lowest >> 10, 512, "KiB")
+}
+
 /// Writes and reads small objects in a `kvfs up`.
 pub async fn small_writers(quick: bool) -> Result<()> {
     let limits = if quick { SHORT } else { LONG };
@@ -100,7 +146,7 @@ async fn reads_of_gets(fleet: &Cluster, size: u64, readers: usize) -> Result<f64
     let put = fleet.native().put("b", b"read", Some(size), headers, body);
     put.await?;
 
-    let before = bytes_read(fleet)?;
+    let before = bytes_read(fleet, "rchar")?;
     let read = |_| async {
         let mut download = fleet.native().get("b", b"read", HeaderMap::new()).await?;
         let mut received = 0;
@@ -111,17 +157,20 @@ async fn reads_of_gets(fleet: &Cluster, size: u64, readers: usize) -> Result<f64
         Ok(received)
     };
     let received: u64 = try_join_all((0..readers).map(read)).await?.iter().sum();
-    Ok((bytes_read(fleet)? - before) as f64 / received as f64)
+    Ok((bytes_read(fleet, "rchar")? - before) as f64 / received as f64)
 }
 
-/// Returns how many bytes all nodes have read from files since their start, also from the page
-/// cache. Linux does not count what is received from sockets.
-fn bytes_read(fleet: &Cluster) -> Result<u64> {
+/// Returns how many bytes all nodes have read from files since their start. The `counter`
+/// `read_bytes` has those from the disk, and `rchar` those that they have asked for. Linux does not
+/// count what is received from sockets.
+fn bytes_read(fleet: &Cluster, counter: &str) -> Result<u64> {
     let mut all = 0;
     for nth in 0..3 {
         let path = format!("/proc/{}/io", fleet.node(nth)?.id());
         let counts = std::fs::read_to_string(path)?;
-        let read = counts.lines().find_map(|line| line.strip_prefix("rchar: "));
+        let read = counts
+            .lines()
+            .find_map(|line| line.strip_prefix(counter)?.strip_prefix(": "));
         all += read.context("the system counts reads")?.parse::<u64>()?;
     }
     Ok(all)

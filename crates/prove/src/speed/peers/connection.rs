@@ -9,7 +9,9 @@ use api::Clock;
 use bootstrap::SystemClock;
 use bytes::Bytes;
 use client::Connector;
-use domain::sigv4::{AccessKey, Unsigned};
+use domain::id::hex;
+use domain::sha256::Sha256;
+use domain::sigv4::{AccessKey, hmac, signing_key};
 use domain::timestamp::stamp;
 use futures_util::stream;
 use http::{HeaderMap, Method, Request};
@@ -18,7 +20,6 @@ use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::Frame;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
-use sha2::{Digest, Sha256};
 use testkit::entropy::random_bytes;
 
 /// A body has a mark of its own in each piece of this length, so that no store finds duplicates.
@@ -26,6 +27,9 @@ const PIECE: u64 = 64 << 10;
 
 /// Length of a mark.
 const MARK: usize = 32;
+
+/// The headers that are signed.
+const SIGNED: &str = "host;x-amz-content-sha256;x-amz-date";
 
 /// How much of a response is kept.
 const KEPT: usize = 1024;
@@ -64,6 +68,8 @@ pub struct Connection {
     sender: SendRequest<BoxBody<Bytes, Infallible>>,
     address: String,
     key: AccessKey,
+    /// The last scope, and its key. The generator shares the processors with the store.
+    day_key: (String, [u8; 32]),
 }
 
 /// Returns the mark of an object at `offset`.
@@ -97,9 +103,9 @@ impl Payload {
 
     /// Adds the hash of the body.
     pub fn signed(mut self) -> Self {
-        let hasher = self.pieces.iter().fold(Sha256::new(), Digest::chain_update);
-        let digits = hasher.finalize().into_iter().map(|it| format!("{it:02x}"));
-        self.hash = Some(digits.collect());
+        let mut hasher = Sha256::new();
+        self.pieces.iter().for_each(|piece| hasher.update(piece));
+        self.hash = Some(hex(&hasher.finalize()));
         self
     }
 }
@@ -115,12 +121,13 @@ impl Endpoint {
             sender,
             address,
             key: self.key.clone(),
+            day_key: Default::default(),
         })
     }
 }
 
 impl Connection {
-    /// Sends a request, and reads the whole response. `query` has encoded pairs.
+    /// Sends a request, and reads the whole response. `query` has encoded pairs, in order.
     pub async fn send(
         &mut self,
         method: Method,
@@ -150,37 +157,39 @@ impl Connection {
     }
 
     fn signed(
-        &self,
+        &mut self,
         method: &Method,
         (path, query): (&str, &[String]),
         Payload { mut pieces, hash }: Payload,
     ) -> Result<Request<BoxBody<Bytes, Infallible>>> {
-        let now_ms = CLOCK.wall_ms();
-        let (date, declared) = (stamp(now_ms), hash.as_deref().unwrap_or("UNSIGNED-PAYLOAD"));
-        let headers = [
-            ("x-amz-date", date.as_bytes()),
-            ("x-amz-content-sha256", declared.as_bytes()),
-        ];
-        let unsigned = Unsigned {
-            method: method.as_str(),
-            host: &self.address,
-            path,
-            query,
-            headers: &[],
-            payload: hash.as_deref(),
-        };
+        let (date, declared) = (
+            stamp(CLOCK.wall_ms()),
+            hash.as_deref().unwrap_or("UNSIGNED-PAYLOAD"),
+        );
+        let scope = format!("{}/{}/s3/aws4_request", &date[..8], self.key.region);
+        if self.day_key.0 != scope {
+            self.day_key = (scope.clone(), signing_key(&self.key.secret, &scope));
+        }
+        let (host, query) = (&self.address, query.join("&"));
+        let canonical = format!(
+            "{method}\n{path}\n{query}\nhost:{host}\nx-amz-content-sha256:{declared}\n\
+             x-amz-date:{date}\n\n{SIGNED}\n{declared}"
+        );
+        let hash = hex(&Sha256::digest(canonical));
+        let text = format!("AWS4-HMAC-SHA256\n{date}\n{scope}\n{hash}");
+        let authorization = format!(
+            "AWS4-HMAC-SHA256 Credential={}/{scope}, SignedHeaders={SIGNED}, Signature={}",
+            self.key.id,
+            hex(&hmac(&self.day_key.1, text.as_bytes()))
+        );
         let separator = if query.is_empty() { "" } else { "?" };
         let mut request = Request::builder()
             .method(method)
-            .uri(format!("{path}{separator}{}", query.join("&")))
-            .header("host", &self.address)
-            .header(
-                "authorization",
-                self.key.authorize(&unsigned, &headers, now_ms),
-            );
-        for (name, value) in headers {
-            request = request.header(name, value);
-        }
+            .uri(format!("{path}{separator}{query}"))
+            .header("host", host)
+            .header("authorization", authorization)
+            .header("x-amz-content-sha256", declared)
+            .header("x-amz-date", date);
         if [Method::PUT, Method::POST].contains(method) {
             let length: usize = pieces.iter().map(Bytes::len).sum();
             request = request.header("content-length", length);

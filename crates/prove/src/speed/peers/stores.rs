@@ -1,4 +1,6 @@
 //! Starts the stores: on loopback, with an empty environment, without update checks or telemetry.
+//!
+//! None logs its requests. kvfs and Garage would do so by default.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -254,7 +256,11 @@ impl Store {
         let cluster: Vec<_> = (0..self.setup.servers())
             .map(address)
             .collect::<Result<_>>()?;
-        let mut variables = vec![("KVFS_ROOT_USER", KEY_ID), ("KVFS_ROOT_PASSWORD", SECRET)];
+        let mut variables = vec![
+            ("KVFS_ROOT_USER", KEY_ID),
+            ("KVFS_ROOT_PASSWORD", SECRET),
+            ("KVFS_LOG", "warn"),
+        ];
         let all = cluster.join(",");
         if self.setup == Setup::Three {
             variables.extend([
@@ -366,7 +372,6 @@ impl Store {
                  [s3_api]\ns3_region = 'us-east-1'\napi_bind_addr = '127.0.0.1:{s3}'\n"
             );
             std::fs::write(self.path(&format!("{nth}.toml")), settings)?;
-            // By default it logs each request.
             let variables = [("LD_PRELOAD", library.as_str()), ("RUST_LOG", "warn")];
             self.spawn("garage", &format!("-c {nth}.toml server"), &variables)?;
         }

@@ -7,7 +7,7 @@ use crate::kernel::Kernel;
 use crate::matrix::Matrix;
 use crate::rebuild::{Cache, Rebuild};
 use crate::rows::Rows;
-use crate::shards::{self, MAX_SHARDS, Slices};
+use crate::shards::{self, MAX_SHARDS};
 use crate::{Error, ShardSet};
 
 /// A Reed–Solomon code with `k` data shards and `m` parity shards. Any `k` of the `k + m` shards
@@ -113,9 +113,9 @@ impl Codec {
         data: &[impl AsRef<[u8]>],
         parity: &mut [impl AsMut<[u8]>],
     ) -> Result<(), Error> {
-        let data = Slices::of("data", data, self.k)?;
-        shards::check_outputs("parity", parity, self.m, data.bytes())?;
-        self.parity.multiply(data.list(), parity);
+        let bytes = shards::check_inputs("data", data, self.k)?;
+        shards::check_outputs("parity", parity, self.m, bytes)?;
+        shards::with_slices(data, |data| self.parity.multiply(data, parity));
         Ok(())
     }
 
@@ -132,10 +132,11 @@ impl Codec {
         data: &[impl AsRef<[u8]>],
         parity: &[impl AsRef<[u8]>],
     ) -> Result<bool, Error> {
-        let data = Slices::of("data", data, self.k)?;
-        let parity = Slices::of("parity", parity, self.m)?;
-        shards::check_length("parity", 0, data.bytes(), parity.bytes())?;
-        Ok(self.parity.matches(data.list(), parity.list()))
+        let bytes = shards::check_inputs("data", data, self.k)?;
+        let parity_bytes = shards::check_inputs("parity", parity, self.m)?;
+        shards::check_length("parity", 0, bytes, parity_bytes)?;
+        let matches = |data: &[&[u8]]| self.parity.matches(data, parity);
+        Ok(shards::with_slices(data, matches))
     }
 
     /// Prepares to compute the shards in `wanted` from the first `k` shards in `present`, in
@@ -202,7 +203,7 @@ impl Codec {
             .filter_map(|(index, shard)| shard.as_ref().map(|_| index))
             .collect();
         let there: Vec<_> = shards.iter().flatten().collect();
-        let bytes = Slices::of("present", &there, there.len())?.bytes();
+        let bytes = shards::check_inputs("present", &there, there.len())?;
 
         let missing = ShardSet::all(shards.len()).without(present);
         if missing.is_empty() {

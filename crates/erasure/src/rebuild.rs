@@ -19,7 +19,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use crate::kernel::Kernel;
 use crate::matrix::Matrix;
 use crate::rows::Rows;
-use crate::shards::{self, Slices};
+use crate::shards;
 use crate::{Error, ShardSet};
 
 /// The coefficients to compute certain shards from K others. Created by
@@ -72,9 +72,9 @@ impl Rebuild {
         sources: &[impl AsRef<[u8]>],
         outputs: &mut [impl AsMut<[u8]>],
     ) -> Result<(), Error> {
-        let sources = Slices::of("source", sources, self.sources.len())?;
-        shards::check_outputs("wanted", outputs, self.wanted.len(), sources.bytes())?;
-        self.rows.multiply(sources.list(), outputs);
+        let bytes = shards::check_inputs("source", sources, self.sources.len())?;
+        shards::check_outputs("wanted", outputs, self.wanted.len(), bytes)?;
+        shards::with_slices(sources, |sources| self.rows.multiply(sources, outputs));
         Ok(())
     }
 }

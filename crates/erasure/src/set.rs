@@ -19,7 +19,10 @@ pub struct ShardSet([u64; 4]);
 impl ShardSet {
     /// Returns the set of the first `shards` shards. There are at most 256.
     pub fn all(shards: usize) -> Self {
-        (0..=u8::MAX).take(shards).collect()
+        Self(std::array::from_fn(|word| {
+            let bits = shards.saturating_sub(64 * word).min(64);
+            ((1_u128 << bits) - 1) as u64
+        }))
     }
 
     /// Adds shard `index`.
@@ -48,8 +51,14 @@ impl ShardSet {
     }
 
     /// Returns the indexes in ascending order.
-    pub fn iter(self) -> impl Iterator<Item = u8> {
-        (0..=u8::MAX).filter(move |&index| self.contains(index))
+    pub fn iter(mut self) -> impl Iterator<Item = u8> {
+        // Jump to the next set bit, because each stripe iterates over several sets.
+        std::iter::from_fn(move || {
+            let word = self.0.iter().position(|&bits| bits != 0)?;
+            let bit = self.0[word].trailing_zeros();
+            self.0[word] &= self.0[word] - 1;
+            Some(64 * word as u8 + bit as u8)
+        })
     }
 }
 
@@ -85,6 +94,11 @@ mod tests {
             );
             assert!(set.without(set).is_empty());
             assert_eq!(ShardSet::all(256).without(set).len(), 255);
+        }
+
+        for shards in 0..=256 {
+            let expected: Vec<_> = (0..=u8::MAX).take(shards).collect();
+            assert_eq!(ShardSet::all(shards).iter().collect::<Vec<_>>(), expected);
         }
 
         assert_eq!(ShardSet::all(3), ShardSet::from_iter([2, 0, 1, 1]));

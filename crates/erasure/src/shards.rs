@@ -6,54 +6,43 @@ use crate::Error;
 /// Maximum number of shards in a stripe.
 pub(crate) const MAX_SHARDS: usize = 255;
 
-/// Shards of the same length as slices. The list is on the stack, so that no call allocates.
-pub(crate) struct Slices<'a> {
-    list: [&'a [u8]; MAX_SHARDS],
-    count: usize,
+/// Length of the list for usual codes. Clearing a list of [`MAX_SHARDS`] entries for each call
+/// would slow down short shards.
+const FEW_SHARDS: usize = 16;
+
+/// Checks that there are `expected` shards of the same length, and returns this length. `kind` is
+/// used in errors.
+pub(crate) fn check_inputs(
+    kind: &'static str,
+    shards: &[impl AsRef<[u8]>],
+    expected: usize,
+) -> Result<usize, Error> {
+    if shards.len() != expected {
+        return Err(Error::Count {
+            kind,
+            expected,
+            found: shards.len(),
+        });
+    }
+    let bytes = shards.first().map_or(0, |shard| shard.as_ref().len());
+    for (index, shard) in shards.iter().enumerate() {
+        check_length(kind, index, bytes, shard.as_ref().len())?;
+    }
+    Ok(bytes)
 }
 
-impl<'a> Slices<'a> {
-    /// Checks that there are `expected` shards of the same length. `kind` is used in errors.
-    pub(crate) fn of(
-        kind: &'static str,
-        shards: &'a [impl AsRef<[u8]>],
-        expected: usize,
-    ) -> Result<Self, Error> {
-        if shards.len() != expected {
-            return Err(Error::Count {
-                kind,
-                expected,
-                found: shards.len(),
-            });
-        }
-
-        let mut slices = Self {
-            list: [&[]; MAX_SHARDS],
-            count: expected,
-        };
-
-        for (slice, shard) in slices.list.iter_mut().zip(shards) {
-            *slice = shard.as_ref();
-        }
-
-        let bytes = slices.bytes();
-        slices
-            .list()
-            .iter()
-            .enumerate()
-            .try_for_each(|(index, slice)| check_length(kind, index, bytes, slice.len()))?;
-        Ok(slices)
+/// Calls `work` with at most [`MAX_SHARDS`] shards as slices. The list is on the stack, so that no
+/// call allocates.
+pub(crate) fn with_slices<T>(shards: &[impl AsRef<[u8]>], work: impl FnOnce(&[&[u8]]) -> T) -> T {
+    let list: &mut [&[u8]] = if shards.len() <= FEW_SHARDS {
+        &mut [&[][..]; FEW_SHARDS]
+    } else {
+        &mut [&[][..]; MAX_SHARDS]
+    };
+    for (slice, shard) in list.iter_mut().zip(shards) {
+        *slice = shard.as_ref();
     }
-
-    /// Returns the shards.
-    pub(crate) fn list(&self) -> &[&'a [u8]] {
-        &self.list[..self.count]
-    }
-
-    /// Returns the length of each shard in bytes.
-    pub(crate) fn bytes(&self) -> usize {
-        self.list[0].len()
-    }
+    work(&list[..shards.len()])
 }
 
 /// Checks that there are `expected` outputs with `bytes` bytes each.

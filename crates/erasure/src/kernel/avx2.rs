@@ -16,7 +16,7 @@
 
 use core::arch::x86_64::*;
 
-use super::{Entry, Group, scalar, tables};
+use super::{Entry, Group, prefetch, scalar, tables};
 
 pub(super) static ENTRY: Entry = Entry {
     name: "avx2",
@@ -104,6 +104,7 @@ unsafe fn columns<const R: usize, const N: usize>(
     let low_half = _mm256_set1_epi8(0x0f);
     let mut sums = [[_mm256_setzero_si256(); N]; R];
     for (j, source) in sources.iter().enumerate() {
+        prefetch::ahead(source, from + at, N * WIDTH);
         let (mut low, mut high) = ([low_half; N], [low_half; N]);
         for n in 0..N {
             // SAFETY: the source has `WIDTH` bytes after `from + at + n * WIDTH`, because of the

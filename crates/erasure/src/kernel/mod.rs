@@ -12,6 +12,7 @@
 //! |---|---|---|---|
 //! | `scalar` | doubling and adding blocks | depends on the compiler | nothing |
 //! | `avx2` | two look-ups of 16 bytes (`vpshufb`) | 32 | AVX2 |
+//! | `avx512` | the same look-ups | 64 | AVX-512F, AVX-512BW |
 //! | `avx2-gfni` | a matrix of bits (`vgf2p8affineqb`) | 32 | AVX2, GFNI |
 //! | `avx512-gfni` | the same | 64 | AVX-512F, GFNI |
 //!
@@ -38,9 +39,13 @@
 #[cfg(target_arch = "x86_64")]
 mod avx2;
 #[cfg(target_arch = "x86_64")]
+mod avx512;
+#[cfg(target_arch = "x86_64")]
 mod gfni256;
 #[cfg(target_arch = "x86_64")]
 mod gfni512;
+#[cfg(target_arch = "x86_64")]
+mod prefetch;
 mod scalar;
 #[cfg(target_arch = "x86_64")]
 mod tables;
@@ -129,7 +134,7 @@ impl Kernel {
         AVAILABLE.get_or_init(detect)
     }
 
-    /// Returns `scalar`, `avx2`, `avx2-gfni` or `avx512-gfni`.
+    /// Returns `scalar`, `avx2`, `avx512`, `avx2-gfni` or `avx512-gfni`.
     pub fn name(self) -> &'static str {
         self.0.name
     }
@@ -209,8 +214,10 @@ fn detect() -> Vec<Kernel> {
     let has_avx2 = is_x86_feature_detected!("avx2");
     let has_gfni = is_x86_feature_detected!("gfni");
     let has_avx512 = is_x86_feature_detected!("avx512f");
+    let has_avx512_bytes = is_x86_feature_detected!("avx512bw");
     let mut found = vec![Kernel::scalar()];
     found.extend(has_avx2.then_some(Kernel(&avx2::ENTRY)));
+    found.extend((has_avx512 && has_avx512_bytes).then_some(Kernel(&avx512::ENTRY)));
     found.extend((has_avx2 && has_gfni).then_some(Kernel(&gfni256::ENTRY)));
     found.extend((has_avx512 && has_gfni).then_some(Kernel(&gfni512::ENTRY)));
     found

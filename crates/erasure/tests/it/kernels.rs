@@ -6,7 +6,7 @@ use crate::{noise, parity_by_definition};
 
 /// Codes with one to four rows in a group, with several groups, with more parity than data, and
 /// with a single data or parity shard.
-const SHAPES: [(usize, usize); 14] = [
+const SHAPES: [(usize, usize); 15] = [
     (1, 1),
     (2, 1),
     (1, 4),
@@ -18,6 +18,7 @@ const SHAPES: [(usize, usize); 14] = [
     (8, 5),
     (2, 7),
     (3, 9),
+    (16, 2),
     (17, 3),
     (32, 8),
     (60, 2),
@@ -161,6 +162,6 @@ fn scalar_is_the_first_available_kernel() {
         .collect();
     assert_eq!(names[0], Kernel::scalar().name());
     assert_eq!(names.last(), Some(&Kernel::best().name()));
-    let known = ["scalar", "avx2", "avx2-gfni", "avx512-gfni"];
+    let known = ["scalar", "avx2", "avx512", "avx2-gfni", "avx512-gfni"];
     assert!(names.iter().all(|name| known.contains(name)), "{names:?}");
 }

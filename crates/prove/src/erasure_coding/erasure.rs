@@ -1,13 +1,15 @@
 //! The speed of erasure coding, compared with ISA-L (in a C program) and with the fastest crates.
 //!
 //! `kvfs bench erasure`, ISA-L and the crates take turns for several rounds. The median of each row
-//! counts.
+//! counts. Our best kernel is compared with the best of ISA-L, and `avx2` with its functions for
+//! AVX2, which is the case of a CPU without AVX-512.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
+use erasure::Kernel;
 use harness::binary;
 use serde_json::Value;
 
@@ -18,6 +20,7 @@ use crate::report::{goal, number};
 type Speeds = BTreeMap<(Task, String), Vec<f64>>;
 
 const ISA_L: &str = "ISA-L";
+const ISA_L_AVX2: &str = "ISA-L with AVX2";
 
 /// The section.
 pub fn run(_quick: bool) -> Result<()> {
@@ -25,9 +28,13 @@ pub fn run(_quick: bool) -> Result<()> {
     let home = tempfile::tempdir()?;
     let isa_l = compile(home.path())?;
     let mut speeds = Speeds::new();
+    let has_avx2 = Kernel::available().iter().any(|it| it.name() == "avx2");
     for _ in 0..5 {
         ours(&mut speeds)?;
-        theirs(&isa_l, &tasks, &mut speeds)?;
+        theirs(&isa_l, ISA_L, &tasks, &mut speeds)?;
+        if has_avx2 {
+            theirs(&isa_l, ISA_L_AVX2, &tasks, &mut speeds)?;
+        }
         for task in &tasks {
             for (who, speed) in crates::speeds(*task)? {
                 speeds
@@ -101,21 +108,21 @@ fn judge(task: Task, speeds: &Speeds, median: impl Fn(&str) -> Option<f64>) -> R
         .iter()
         .filter_map(|who| median(who))
         .fold(0.0, f64::max);
-    for (peer, speed, required) in [(ISA_L, isa_l, 0.9), ("the fastest crate", crates, 1.0)] {
+    for (peer, speed) in [(ISA_L, isa_l), ("the fastest crate", crates)] {
         goal(
             &format!("  the best kernel, compared with {peer}"),
             format!("{:.3} times", best / speed),
-            format!("at least {required} times"),
-            best >= required * speed,
+            "at least 1 times",
+            best >= speed,
         );
     }
     if let Some(avx2) = avx2 {
-        let ratio = avx2 / isa_l;
+        let ratio = avx2 / median(ISA_L_AVX2).context("no row for ISA-L with AVX2")?;
         goal(
-            "  AVX2, compared with ISA-L",
+            "  AVX2, compared with ISA-L with AVX2",
             format!("{ratio:.3} times"),
-            "at least 0.5 times",
-            ratio >= 0.5,
+            "at least 1 times",
+            ratio >= 1.0,
         );
     }
     let promised = 1.2e9 / f64::from(1 << 20);
@@ -131,7 +138,7 @@ fn judge(task: Task, speeds: &Speeds, median: impl Fn(&str) -> Option<f64>) -> R
 }
 
 fn is_ours(who: &str) -> bool {
-    who != ISA_L && !crates::NAMES.contains(&who)
+    ![ISA_L, ISA_L_AVX2].contains(&who) && !crates::NAMES.contains(&who)
 }
 
 /// A round of `kvfs bench erasure`: the rows of every kernel of this CPU.
@@ -194,12 +201,13 @@ fn compile(home: &Path) -> Result<std::path::PathBuf> {
     Ok(program)
 }
 
-/// A round of ISA-L.
-fn theirs(program: &Path, tasks: &[Task], speeds: &mut Speeds) -> Result<()> {
+/// A round of ISA-L. `who` is [`ISA_L`] or [`ISA_L_AVX2`].
+fn theirs(program: &Path, who: &str, tasks: &[Task], speeds: &mut Speeds) -> Result<()> {
     let words = tasks
         .iter()
         .flat_map(|task| [task.k, task.m, task.shard_bytes, task.lost]);
     let output = Command::new(program)
+        .arg(if who == ISA_L { "best" } else { "avx2" })
         .args(words.map(|word| word.to_string()))
         .output()?;
     ensure!(
@@ -221,7 +229,7 @@ fn theirs(program: &Path, tasks: &[Task], speeds: &mut Speeds) -> Result<()> {
             .and_then(|word| word.parse().ok())
             .context("a line of ISA-L's")?;
         speeds
-            .entry((*task, ISA_L.to_string()))
+            .entry((*task, who.to_string()))
             .or_default()
             .push(speed);
     }

@@ -1,4 +1,5 @@
-/* How fast ISA-L codes: a line "K M SHARD_BYTES LOST MIB_PER_S" for each task of the arguments, which come in fours. The time is the thread's own time on a core.
+/* How fast ISA-L codes: a line "K M SHARD_BYTES LOST MIB_PER_S" for each task of the arguments, which come in fours.
+   The first argument is "best", or "avx2" for the functions that ISA-L chooses on a CPU without AVX-512. The time is the thread's own time on a core.
    The matrix is ISA-L's Cauchy matrix, whose inverses exist for every K and M; how long coding takes does not depend on what is in it. */
 #include <isa-l.h>
 #include <stdio.h>
@@ -23,7 +24,9 @@ static unsigned char *shard(size_t bytes, int index) {
     return memory;
 }
 
-static double mib_per_s(int k, int m, int bytes, int lost) {
+typedef void Encode(int bytes, int k, int rows, unsigned char *tables, unsigned char **sources, unsigned char **outputs);
+
+static double mib_per_s(Encode *encode, int k, int m, int bytes, int lost) {
     static unsigned char matrix[MOST * MOST], rows[MOST * MOST], inverse[MOST * MOST], tables[32 * MOST * MOST];
     unsigned char *sources[MOST], *outputs[MOST];
     int wanted = lost ? lost : m;
@@ -39,7 +42,7 @@ static double mib_per_s(int k, int m, int bytes, int lost) {
     for (int i = 0; i < wanted; i++) outputs[i] = shard(bytes, k + i);
     double start = thread_seconds(), seconds, steps = 0;
     do {
-        ec_encode_data(bytes, k, wanted, tables, sources, outputs);
+        encode(bytes, k, wanted, tables, sources, outputs);
         steps++;
     } while ((seconds = thread_seconds() - start) < RUN_SECONDS);
     for (int i = 0; i < k; i++) free(sources[i]);
@@ -48,10 +51,16 @@ static double mib_per_s(int k, int m, int bytes, int lost) {
 }
 
 int main(int count, char **words) {
-    for (int at = 1; at + 3 < count; at += 4) {
+    if (count < 2) return 2;
+    Encode *encode = strcmp(words[1], "best") == 0 ? ec_encode_data : NULL;
+#ifdef __x86_64__
+    if (strcmp(words[1], "avx2") == 0) encode = ec_encode_data_avx2;
+#endif
+    if (!encode) return 2;
+    for (int at = 2; at + 3 < count; at += 4) {
         int k = atoi(words[at]), m = atoi(words[at + 1]), bytes = atoi(words[at + 2]), lost = atoi(words[at + 3]);
         if (k < 1 || m < 1 || k + m > MOST || lost < 0 || lost > m || lost > k || bytes < 1) return 2;
-        printf("%d %d %d %d %.1f\n", k, m, bytes, lost, mib_per_s(k, m, bytes, lost));
+        printf("%d %d %d %d %.1f\n", k, m, bytes, lost, mib_per_s(encode, k, m, bytes, lost));
     }
     return 0;
 }

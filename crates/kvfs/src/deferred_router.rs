@@ -42,17 +42,22 @@ impl DeferredRouter {
     pub fn router(&self) -> Router {
         Router::new().fallback(forward).with_state(self.clone())
     }
+
+    /// Responds to a request.
+    pub async fn respond(&self, request: Request) -> Response {
+        match self.router.get() {
+            Some(router) => match router.clone().oneshot(request).await {
+                Ok(response) => response,
+                Err(never) => match never {},
+            },
+            None => {
+                let error = serde_json::json!({ "error": format!("not ready: {}", (self.why)()) });
+                (StatusCode::SERVICE_UNAVAILABLE, axum::Json(error)).into_response()
+            }
+        }
+    }
 }
 
 async fn forward(State(deferred): State<DeferredRouter>, request: Request) -> Response {
-    match deferred.router.get() {
-        Some(router) => match router.clone().oneshot(request).await {
-            Ok(response) => response,
-            Err(never) => match never {},
-        },
-        None => {
-            let error = serde_json::json!({ "error": format!("not ready: {}", (deferred.why)()) });
-            (StatusCode::SERVICE_UNAVAILABLE, axum::Json(error)).into_response()
-        }
-    }
+    deferred.respond(request).await
 }

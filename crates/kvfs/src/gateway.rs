@@ -16,6 +16,7 @@ use crate::deferred_router::DeferredRouter;
 use crate::path_router::PathRouter;
 use crate::s3_settings::S3;
 use crate::settings::MetricsAccess;
+use crate::traffic::{Api, ByteCounters, Traffic};
 use crate::wiring::Platform;
 use crate::{gateway_admin, measure, metrics_route, s3_front};
 
@@ -103,7 +104,8 @@ impl<'a> Gateway<'a> {
         }
     }
 
-    /// Returns the router of the listener. `add` adds the paths of the role.
+    /// Returns the router of the listener. `add` adds the paths of the role. Call it only once,
+    /// because it registers metrics and starts to sample them.
     pub fn router(
         &self,
         admin_token: Option<&Secret>,
@@ -117,19 +119,31 @@ impl<'a> Gateway<'a> {
             ..
         } = self.parts;
         let domain = settings.front.domain.as_deref();
+        let traffic = Traffic::new(platform.clock.clone());
         let service = gateway_admin::Service {
+            traffic: traffic.clone(),
             store: self.buckets.clone(),
             providers: self.providers.clone(),
             objects: self.parts.objects.clone(),
             is_secret_with_data: self.parts.is_secret_with_data,
         };
-        let front = PathRouter::gateway(self.deferred_s3.router(), domain);
+        let bytes = ByteCounters::register(metrics);
+        let front = PathRouter::gateway(bytes.router(Api::S3, self.deferred_s3.clone()), domain);
         let front = add(gateway_admin::add(front, service, admin_token));
         let front = front
             .with_gateway_health(&self.native)
-            .with("/v1/", self.deferred_native.router());
+            .with(
+                "/v1/",
+                bytes.router(Api::Native, self.deferred_native.clone()),
+            )
+            .router();
+        // Without an admin token, nobody could read the samples.
+        if let Some(token) = admin_token {
+            let sampling = traffic.sample(metrics.clone(), front.clone(), token.clone());
+            tokio::spawn(api::background::essential("traffic", sampling));
+        }
         let router = s3_front::with_console(
-            front.router(),
+            front,
             &self.buckets,
             self.providers.clone(),
             settings,

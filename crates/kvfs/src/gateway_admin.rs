@@ -1,5 +1,5 @@
 //! The endpoints of the admin API that a gateway serves, because coordinators neither decode the
-//! settings of buckets and identities, nor have master keys.
+//! settings of buckets and identities, nor have master keys, nor see the requests of clients.
 //!
 //! `kvfs keys create` warns with the rights of a name, because a new user gets those of an earlier
 //! one with the same name. The ACLs of single objects are not searched.
@@ -28,6 +28,7 @@ use s3::wire::query;
 
 use crate::bearer;
 use crate::path_router::PathRouter;
+use crate::traffic::{self, Traffic};
 
 /// All paths of the administration give this response, so it does not show which of them exist.
 const NO_TOKEN: &str = "the admin token is missing or wrong: send `Authorization: Bearer TOKEN`";
@@ -38,6 +39,7 @@ pub struct Service {
     pub store: Arc<Cluster>,
     pub providers: Arc<Providers>,
     pub objects: Objects,
+    pub traffic: Traffic,
     /// Whether the cluster secret is in the data directory.
     pub is_secret_with_data: bool,
 }
@@ -48,6 +50,7 @@ pub fn add(front: PathRouter, service: Service, token: Option<&Secret>) -> PathR
     let Some(token) = token.cloned() else {
         return front;
     };
+    let history = service.traffic.router();
     let router = Router::new()
         .route(RIGHTS.route.path, get(rights))
         .route(NAMED_KEYS.route.path, get(named_keys))
@@ -55,9 +58,11 @@ pub fn add(front: PathRouter, service: Service, token: Option<&Secret>) -> PathR
         .route(ISSUERS.route.path, get(list_issuers))
         .route(PUT_ISSUER.route.path, post(put_issuer))
         .route(REMOVE_ISSUER.route.path, delete(remove_issuer))
-        .layer(from_fn_with_state(token, admin_only))
-        .with_state(service);
+        .with_state(service)
+        .merge(history)
+        .layer(from_fn_with_state(token, admin_only));
     front
+        .with(traffic::PATH, router.clone())
         .with(RIGHTS.route.path, router.clone())
         .with(ISSUERS.route.path, router.clone())
         .with(NAMED_KEYS.route.path, router)

@@ -32,6 +32,7 @@ mod s3_settings;
 mod server;
 mod settings;
 mod tls;
+mod traffic;
 mod up;
 mod variables;
 mod wiring;

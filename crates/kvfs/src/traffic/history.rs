@@ -1,0 +1,214 @@
+//! The samples of the last hour, and their form in JSON.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use serde::Serialize;
+use tokio::time::Instant;
+
+use super::totals::Totals;
+
+/// The time between two samples. A chart has about as many pixels as an hour has samples.
+pub const PERIOD: Duration = Duration::from_secs(10);
+
+/// The time for which a sample is shown.
+const KEPT: Duration = Duration::from_secs(3600);
+
+/// The most samples in memory. They take about 50 KiB.
+const MAX_SAMPLES: usize = (KEPT.as_secs() / PERIOD.as_secs()) as usize;
+
+/// A ring of samples. Their times are monotonic, so a step of the wall clock changes no rate.
+pub struct History {
+    /// Each sample with the end of its period, oldest first.
+    samples: VecDeque<(Instant, Sample)>,
+    /// The start of the present period, and the totals at that time.
+    last: (Instant, Totals),
+}
+
+/// The response of the admin API.
+#[derive(Serialize)]
+pub struct Report {
+    /// The wall clock of the gateway, in milliseconds since 1970.
+    pub now_ms: u64,
+    /// Oldest first.
+    pub samples: Vec<Sample>,
+}
+
+/// The averages of one period.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct Sample {
+    /// The end of the period, on the clock of [`Report::now_ms`].
+    pub time_ms: u64,
+    /// The length of the period.
+    pub seconds: f64,
+    pub s3_requests_per_s: f64,
+    pub native_requests_per_s: f64,
+    pub client_errors_per_s: f64,
+    pub server_errors_per_s: f64,
+    pub received_bytes_per_s: f64,
+    pub sent_bytes_per_s: f64,
+    /// The median time until a response began. `None` if there was no request.
+    pub p50_seconds: Option<f64>,
+    /// The 99th percentile of that time.
+    pub p99_seconds: Option<f64>,
+    #[serde(flatten)]
+    pub capacity: Capacity,
+}
+
+/// The sums of the disks of all data nodes. They are `None` if no disk's size is known.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Capacity {
+    used_bytes: Option<u64>,
+    total_bytes: Option<u64>,
+    /// The number of nodes in these sums.
+    nodes: usize,
+}
+
+/// The file system of a data node.
+pub struct Disk {
+    pub free_bytes: u64,
+    pub total_bytes: u64,
+}
+
+impl Capacity {
+    /// Adds up the disks that are known.
+    pub fn of(disks: impl Iterator<Item = Option<Disk>>) -> Self {
+        let add = |sum: Option<u64>, bytes| Some(sum.unwrap_or(0).saturating_add(bytes));
+        disks.flatten().fold(Self::default(), |sum, disk| Self {
+            used_bytes: add(
+                sum.used_bytes,
+                disk.total_bytes.saturating_sub(disk.free_bytes),
+            ),
+            total_bytes: add(sum.total_bytes, disk.total_bytes),
+            nodes: sum.nodes + 1,
+        })
+    }
+}
+
+impl History {
+    /// Creates the history of a gateway whose counters are 0 at `start`.
+    pub fn new(start: Instant) -> Self {
+        Self {
+            samples: VecDeque::with_capacity(MAX_SAMPLES),
+            last: (start, Totals::default()),
+        }
+    }
+
+    /// Ends the present period at `now`. An empty period continues, because it has no rates.
+    pub fn add(&mut self, now: Instant, totals: Totals, capacity: Capacity) {
+        let (start, earlier) = &self.last;
+        if now <= *start {
+            return;
+        }
+        let seconds = (now - *start).as_secs_f64();
+        let period = totals.since(earlier);
+        let rate = |count: u64| count as f64 / seconds;
+        let sample = Sample {
+            // `report` sets it.
+            time_ms: 0,
+            seconds,
+            s3_requests_per_s: rate(period.s3_requests),
+            native_requests_per_s: rate(period.native_requests),
+            client_errors_per_s: rate(period.client_errors),
+            server_errors_per_s: rate(period.server_errors),
+            received_bytes_per_s: rate(period.received_bytes),
+            sent_bytes_per_s: rate(period.sent_bytes),
+            p50_seconds: period.latency(0.5),
+            p99_seconds: period.latency(0.99),
+            capacity,
+        };
+
+        if self.samples.len() == MAX_SAMPLES {
+            self.samples.pop_front();
+        }
+        self.samples.push_back((now, sample));
+        self.last = (now, totals);
+    }
+
+    /// Returns the samples of the hour before `now`, at which the wall clock shows `now_ms`.
+    pub fn report(&self, now: Instant, now_ms: u64) -> Report {
+        let recent = self.samples.iter().filter(|(end, _)| now - *end <= KEPT);
+        let samples = recent.map(|(end, sample)| Sample {
+            time_ms: now_ms.saturating_sub((now - *end).as_millis() as u64),
+            ..sample.clone()
+        });
+        Report {
+            now_ms,
+            samples: samples.collect(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns totals in which each counter is another multiple of `count`.
+    fn totals(count: u64) -> Totals {
+        Totals {
+            s3_requests: count,
+            native_requests: 2 * count,
+            client_errors: 3 * count,
+            server_errors: 4 * count,
+            received_bytes: 5 * count,
+            sent_bytes: 6 * count,
+            ..Totals::default()
+        }
+    }
+
+    #[test]
+    fn rates_use_the_real_length_of_a_period() {
+        let start = Instant::now();
+        let mut history = History::new(start);
+        for (periods, count) in [(1, 100), (1, 150), (5, 300)] {
+            history.add(start + periods * PERIOD, totals(count), Capacity::default());
+        }
+        let report = history.report(start + 6 * PERIOD, 1_000_000);
+        let rows = report.samples.iter().map(|it| {
+            let rates = [
+                it.s3_requests_per_s,
+                it.native_requests_per_s,
+                it.client_errors_per_s,
+                it.server_errors_per_s,
+                it.received_bytes_per_s,
+                it.sent_bytes_per_s,
+            ];
+            (it.time_ms, it.seconds, rates)
+        });
+        let expected = [
+            (950_000, 10.0, [10.0, 20.0, 30.0, 40.0, 50.0, 60.0]),
+            (990_000, 40.0, [5.0, 10.0, 15.0, 20.0, 25.0, 30.0]),
+        ];
+        assert_eq!(rows.collect::<Vec<_>>(), expected);
+    }
+
+    #[test]
+    fn only_the_last_hour_is_kept() {
+        let start = Instant::now();
+        let mut history = History::new(start);
+        for nth in 1..=1000 {
+            history.add(start + nth * PERIOD, totals(0), Capacity::default());
+        }
+        assert_eq!(history.samples.len(), 360);
+        let report = history.report(start + 1000 * PERIOD, 10_000_000);
+        let times: Vec<_> = report.samples.iter().map(|it| it.time_ms).collect();
+        assert_eq!((times[0], times[359]), (6_410_000, 10_000_000));
+
+        // Samples also expire if no new ones replace them.
+        assert_eq!(history.report(start + 1359 * PERIOD, 0).samples.len(), 2);
+    }
+
+    #[test]
+    fn capacity_adds_the_known_disks() {
+        let disk = |free_bytes, total_bytes| {
+            Some(Disk {
+                free_bytes,
+                total_bytes,
+            })
+        };
+        let sum = Capacity::of([disk(10, 100), None, disk(150, 200)].into_iter());
+        let found = (sum.used_bytes, sum.total_bytes, sum.nodes);
+        assert_eq!(found, (Some(140), Some(300), 2));
+        assert_eq!(Capacity::of([None].into_iter()).total_bytes, None);
+    }
+}

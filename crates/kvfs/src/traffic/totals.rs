@@ -1,0 +1,197 @@
+//! Reads the counters of clients' requests from the text of the metrics.
+
+use std::collections::BTreeMap;
+
+/// What a gateway has counted for S3 and the native API. Administration, health checks and the
+/// requests between processes are left out.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Totals {
+    /// Includes IAM and STS.
+    pub s3_requests: u64,
+    pub native_requests: u64,
+    /// Responses with a status 4xx.
+    pub client_errors: u64,
+    /// Responses with a status 5xx.
+    pub server_errors: u64,
+    pub received_bytes: u64,
+    pub sent_bytes: u64,
+    /// For each bound in microseconds, the requests that took at most this time. The last bound is
+    /// [`UNBOUNDED`].
+    pub latencies: BTreeMap<u64, u64>,
+}
+
+/// The bound of the bucket that contains all requests.
+const UNBOUNDED: u64 = u64::MAX;
+
+impl Totals {
+    /// Adds up the lines of [`Metrics::render`](bootstrap::metrics::Metrics::render).
+    pub fn parse(text: &str) -> Self {
+        let mut totals = Self::default();
+        for line in text.lines().filter_map(Line::parse) {
+            match line.name {
+                "kvfs_received_bytes_total" => totals.received_bytes += line.value,
+                "kvfs_sent_bytes_total" => totals.sent_bytes += line.value,
+                "kvfs_request_duration_seconds_bucket" => totals.add_bucket(&line),
+                _ => {}
+            }
+        }
+        totals
+    }
+
+    /// Returns what was counted after `earlier`. No difference is below 0.
+    pub fn since(&self, earlier: &Self) -> Self {
+        let more = |count: fn(&Self) -> u64| count(self).saturating_sub(count(earlier));
+        let latencies = self.latencies.iter().map(|(bound, count)| {
+            let before = earlier.latencies.get(bound).copied().unwrap_or(0);
+            (*bound, count.saturating_sub(before))
+        });
+        Self {
+            s3_requests: more(|it| it.s3_requests),
+            native_requests: more(|it| it.native_requests),
+            client_errors: more(|it| it.client_errors),
+            server_errors: more(|it| it.server_errors),
+            received_bytes: more(|it| it.received_bytes),
+            sent_bytes: more(|it| it.sent_bytes),
+            latencies: latencies.collect(),
+        }
+    }
+
+    /// Returns the seconds within which `share` of the responses began, or `None` without requests.
+    ///
+    /// Like `histogram_quantile` of Prometheus, it assumes that the times within a bucket are
+    /// spread evenly, and returns the highest bound for times above it.
+    pub fn latency(&self, share: f64) -> Option<f64> {
+        let all = *self.latencies.get(&UNBOUNDED).filter(|all| **all > 0)?;
+        let rank = share * all as f64;
+        let mut lower_s = 0.0;
+        let mut faster = 0.0;
+        for (&bound, &count) in self.latencies.range(..UNBOUNDED) {
+            let upper_s = bound as f64 / 1e6;
+            let count = count as f64;
+            if count >= rank {
+                return Some(lower_s + (upper_s - lower_s) * (rank - faster) / (count - faster));
+            }
+            lower_s = upper_s;
+            faster = count;
+        }
+        Some(lower_s)
+    }
+
+    fn add_bucket(&mut self, line: &Line<'_>) {
+        let requests = match line.label("operation").split_once('.') {
+            Some(("s3" | "iam" | "sts", _)) => &mut self.s3_requests,
+            Some(("object" | "bucket", _)) => &mut self.native_requests,
+            _ => return,
+        };
+        let bound = match line.label("le").parse::<f64>() {
+            Ok(f64::INFINITY) => UNBOUNDED,
+            Ok(seconds) => (seconds * 1e6).round() as u64,
+            Err(_) => return,
+        };
+        *self.latencies.entry(bound).or_default() += line.value;
+
+        if bound == UNBOUNDED {
+            *requests += line.value;
+            match line.label("status") {
+                "4xx" => self.client_errors += line.value,
+                "5xx" => self.server_errors += line.value,
+                _ => {}
+            }
+        }
+    }
+}
+
+/// A line such as `name{label="text"} 12`.
+struct Line<'a> {
+    name: &'a str,
+    labels: &'a str,
+    value: u64,
+}
+
+impl<'a> Line<'a> {
+    /// Returns `None` for comments, metrics without labels, and values that are not counts.
+    fn parse(line: &'a str) -> Option<Self> {
+        let (name, rest) = line.split_once('{')?;
+        let (labels, value) = rest.rsplit_once("} ")?;
+        Some(Self {
+            name,
+            labels,
+            value: value.parse().ok()?,
+        })
+    }
+
+    /// Returns the text of a label, which is empty if the line does not have it.
+    fn label(&self, name: &str) -> &'a str {
+        let mut pairs = self.labels.split(',').filter_map(|it| it.split_once('='));
+        let found = pairs.find(|(found, _)| *found == name);
+        found.map_or("", |(_, text)| text.trim_matches('"'))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use bootstrap::metrics::Metrics;
+
+    use super::*;
+
+    /// Records `count` requests of `ms` milliseconds each, and returns the new totals.
+    async fn record(metrics: &Metrics, requests: &[(u64, u64)]) -> Totals {
+        for &(count, ms) in requests {
+            (0..count).for_each(|_| metrics.took("s3.GetObject", 200, Duration::from_millis(ms)));
+        }
+        Totals::parse(&metrics.render().await)
+    }
+
+    #[tokio::test]
+    async fn only_requests_of_clients_are_counted() {
+        let metrics = Metrics::new();
+        for (operation, status) in [
+            ("s3.GetObject", 200),
+            ("s3.GetObject", 404),
+            ("s3.PutObject", 503),
+            ("sts.AssumeRole", 200),
+            ("object.put", 201),
+            ("bucket.get", 403),
+            ("admin", 401),
+            ("chunk.put", 500),
+            ("health", 503),
+            ("console", 200),
+        ] {
+            metrics.took(operation, status, Duration::ZERO);
+        }
+        let totals = record(&metrics, &[]).await;
+        assert_eq!((totals.s3_requests, totals.native_requests), (4, 2));
+        assert_eq!((totals.client_errors, totals.server_errors), (2, 1));
+        assert_eq!(totals.latencies[&1000], 6);
+    }
+
+    #[tokio::test]
+    async fn percentiles_are_interpolated_within_buckets() {
+        #[rustfmt::skip]
+        let cases = [
+            // case                  requests and their ms       median and 99 % in µs
+            ("no requests",          vec![],                     None),
+            ("the first bucket",     vec![(100, 0)],             Some((500, 990))),
+            ("5 to 10 ms",           vec![(100, 7)],             Some((7500, 9950))),
+            ("a slow tail",          vec![(98, 0), (2, 700)],    Some((510, 750_000))),
+            ("above the last bound", vec![(1, 0), (9, 60_000)],  Some((30_000_000, 30_000_000))),
+        ];
+        for (case, requests, expected) in cases {
+            let metrics = Metrics::new();
+            // Slow requests of an earlier period must not count.
+            let earlier = record(&metrics, &[(1000, 3000)]).await;
+            let period = record(&metrics, &requests).await.since(&earlier);
+            let micros = |share| period.latency(share).map(|it| (it * 1e6).round() as u64);
+            assert_eq!(micros(0.5).zip(micros(0.99)), expected, "{case}");
+        }
+    }
+
+    #[tokio::test]
+    async fn lower_counters_give_no_traffic() {
+        let earlier = record(&Metrics::new(), &[(5, 1)]).await;
+        let period = record(&Metrics::new(), &[(2, 1)]).await.since(&earlier);
+        assert_eq!((period.s3_requests, period.latency(0.5)), (0, None));
+    }
+}

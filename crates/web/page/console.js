@@ -11,6 +11,7 @@ import * as overview from './overview.js';
 import * as provider from './provider.js';
 import * as refused from './refused.js';
 import * as repair from './repair.js';
+import * as traffic from './traffic.js';
 import { admin, isAdmin, session, signOut, useLink } from './requests.js';
 import { state } from './state.js';
 import { decode } from './text.js';
@@ -21,6 +22,7 @@ import { decode } from './text.js';
  */
 const pages = [
   ['', 'Overview', overview],
+  ['traffic', 'Traffic', traffic],
   ['nodes', 'Nodes', nodes],
   ['buckets', 'Buckets', buckets],
   ['access', 'Access', identities],
@@ -49,7 +51,7 @@ const pageOf = name => available().find(([known]) => known === name) ?? availabl
 
 function frame([name, , page]) {
   const { status } = state;
-  const isReady = loaded === location.hash && (status || !isAdmin());
+  const isReady = loaded === location.hash && (status || !isAdmin() || page === traffic);
   const notice = state.problem ?? problem;
   return html`<button class="skip" @click=${() => document.querySelector('main').focus()}>Skip the navigation</button>
     <header class="bar"><a class="brand" href="#/">${overview.mark(status)}<strong>kvfs</strong></a>
@@ -100,6 +102,8 @@ async function follow() {
   clearTimeout(timer);
   if (!isAdmin() || document.hidden) return;
   try {
+    // The gateway knows its traffic also while no coordinator responds.
+    if (pageOf(place()[0])[2] === traffic) await traffic.refresh();
     state.status = await admin('GET', 'status');
     if (loaded === location.hash) await pageOf(place()[0])[2].follow?.();
     state.problem = undefined;

@@ -39,6 +39,7 @@ const CONSOLE: &[PageFile] = files![
     "activity.js": "text/javascript; charset=utf-8",
     "buckets.js": "text/javascript; charset=utf-8",
     "caller.js": "text/javascript; charset=utf-8",
+    "chart.js": "text/javascript; charset=utf-8",
     "check.js": "text/javascript; charset=utf-8",
     "console.js": "text/javascript; charset=utf-8",
     "controls.js": "text/javascript; charset=utf-8",
@@ -68,6 +69,7 @@ const CONSOLE: &[PageFile] = files![
     "squares.js": "text/javascript; charset=utf-8",
     "state.js": "text/javascript; charset=utf-8",
     "text.js": "text/javascript; charset=utf-8",
+    "traffic.js": "text/javascript; charset=utf-8",
     "uploads.js": "text/javascript; charset=utf-8",
     "user-keys.js": "text/javascript; charset=utf-8",
 ];

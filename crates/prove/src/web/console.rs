@@ -13,8 +13,9 @@ use super::page::{SCHEMES, SIZES, violations};
 use crate::report::number;
 
 /// Addresses of the pages, behind the `#`.
-const PAGES: [(&str, &str); 8] = [
+const PAGES: [(&str, &str); 9] = [
     ("overview", "/"),
+    ("traffic", "/traffic"),
     ("nodes", "/nodes"),
     ("buckets", "/buckets"),
     ("folder", "/buckets/photos/iceland/"),
@@ -47,7 +48,8 @@ pub async fn visit(browser: &Browser) -> Result<()> {
     let page = sign_in(browser, home.path()).await?;
     files(browser, &page).await?;
     honesty(browser, &page).await?;
-    attack(browser, &page).await
+    attack(browser, &page).await?;
+    traffic(browser, &page).await
 }
 
 /// Resumes a large upload, and opens all pages. Pictures go to the directory in `PICTURES`, if it
@@ -228,6 +230,52 @@ async fn honesty(browser: &Browser, page: &str) -> Result<()> {
     let text = text.as_str().context("no text")?.to_lowercase();
     ensure!(!text.contains("safe"), "one disk is not safe: {text}");
     number("\"safe\" is shown", "only if the health report says so");
+    Ok(())
+}
+
+/// The charts show the earlier uploads, and only the administrator may read their samples.
+async fn traffic(browser: &Browser, page: &str) -> Result<()> {
+    open(browser, page, "/traffic").await?;
+    let is_sampled = "import('/ui/requests.js').then(it => it.admin('GET', 'traffic')).then(it => \
+        ['s3_requests_per_s', 'received_bytes_per_s', 'sent_bytes_per_s', 'p99_seconds', \
+        'used_bytes'].every(field => it.samples.some(sample => sample[field] > 0)))";
+    browser.until(is_sampled).await?;
+
+    // Go through the samples with the keyboard, until the legend shows the uploads.
+    open(browser, page, "/").await?;
+    open(browser, page, "/traffic").await?;
+    let charts = "document.querySelectorAll('.plot').length";
+    ensure!(browser.value(charts).await? == 5, "a chart is missing");
+    let readings = "(() => { const plot = document.querySelector('.plot'); \
+        return Array.from({ length: Number(plot.ariaValueMax) + 1 }, (_, nth) => { \
+        plot.dispatchEvent(new KeyboardEvent('keydown', { key: nth ? 'ArrowRight' : 'Home' })); \
+        return document.querySelector('.cursor') \
+        && parseFloat(document.querySelector('.legend strong').textContent) }) })()";
+    let readings: Vec<f64> = serde_json::from_value(browser.value(readings).await?)?;
+    ensure!(
+        readings.iter().any(|rate| *rate > 0.0),
+        "the chart shows no request: {readings:?}"
+    );
+    browser.look(SIZES[1], SCHEMES[1]).await?;
+    browser.fits("traffic", SIZES[1].0).await?;
+
+    let statuses = "import('/ui/requests.js').then(async ({ admin, ask }) => { \
+        const key = { id: 'VISITOR1', secret: 'a-secret-of-more-than-16-bytes' }; \
+        await admin('POST', 'keys', { ...key, user: 'visitor' }).catch(() => {}); \
+        const signedIn = await ask('POST', '/v1/session', key).catch(() => {}); \
+        const status = async headers => (await fetch('/v1/admin/traffic', { headers })).status; \
+        window.statuses = signedIn && [await status({}), \
+        await status({ authorization: `Bearer ${signedIn.session}` })]; return !!signedIn })";
+    // The gateway learns of the new key a moment later.
+    browser.until(statuses).await?;
+    let statuses = browser.value("window.statuses").await?;
+    ensure!(
+        statuses == serde_json::json!([401, 403]),
+        "a stranger and a user got {statuses}"
+    );
+    // The browser reports the refusals as errors.
+    browser.errors().await?;
+    number("charts of traffic, for the administrator only", 5);
     Ok(())
 }
 

@@ -5,6 +5,7 @@
 
 mod cluster;
 mod list;
+mod monitoring;
 mod routes;
 mod script;
 

@@ -2,7 +2,7 @@
 //!
 //! The system clears each page of a fresh buffer at its first use. For a chunk of 4 MiB, this takes
 //! longer than to copy it. So large buffers come from a pool, and return to it when their last
-//! reader drops them. They begin at a page boundary, so a disk can write them without a copy.
+//! reader drops them. They begin at a page boundary, as direct reads and writes require.
 
 use std::io;
 use std::ops::{Deref, DerefMut};

@@ -10,10 +10,9 @@
 //! | only one process uses a directory | `flock` on the directory, which the system releases when
 //! the process ends |
 //!
-//! Long writes from a page boundary, such as chunks in [`api::pages`], use `O_DIRECT`. The disk
-//! then takes them from the buffer. A copy in the page cache would need several times as much
-//! processor time, because the system must first find and clear pages for it. The first reader
-//! fills the cache. Segments use `O_DIRECT` for all writes, because each of them is synced at once.
+//! Segments and the log write with `O_DIRECT`, because each of their short writes is synced at
+//! once. Long chunks go through the page cache. That takes more processor time, but their first
+//! reader then does not wait for the disk.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -195,9 +194,6 @@ struct RealFile {
 /// 4 MiB fits into an inode of ext4.
 const NOTE: &str = "user.kvfs";
 
-/// Shorter writes from the page cache are faster, unless each of them is synced.
-const DIRECT_FROM: usize = 256 << 10;
-
 /// Direct reads and writes need this alignment in memory and in the file. Some disks accept less.
 const BLOCK: usize = 4096;
 
@@ -231,28 +227,22 @@ impl RealFile {
     /// number of bytes that it has written. After an error, the caller writes the rest in the
     /// normal way, and reports its error.
     fn write_directly(&self, bytes: &[u8], offset: u64) -> usize {
-        let whole_blocks = bytes.len() - bytes.len() % BLOCK;
-        let is_aligned = bytes.as_ptr().addr().is_multiple_of(BLOCK);
-        if !offset.is_multiple_of(BLOCK as u64) {
-            0
-        } else if let Some(file) = &self.blocks {
-            if is_aligned {
-                return write_blocks(file, &bytes[..whole_blocks], offset);
-            }
-            let copy = |out: &mut [u8]| {
-                out.copy_from_slice(&bytes[..whole_blocks]);
-                Ok(())
-            };
-            let copy = api::pages::aligned(whole_blocks, copy);
-            copy.map_or(0, |copy| write_blocks(file, &copy, offset))
-        } else if is_aligned && bytes.len() >= DIRECT_FROM {
-            let file = open_directly(&self.file, OpenOptions::new().write(true));
-            file.map_or(0, |file| {
-                write_blocks(&file, &bytes[..whole_blocks], offset)
-            })
-        } else {
-            0
+        let Some(file) = self
+            .blocks
+            .as_ref()
+            .filter(|_| offset.is_multiple_of(BLOCK as u64))
+        else {
+            return 0;
+        };
+        let blocks = &bytes[..bytes.len() - bytes.len() % BLOCK];
+        if blocks.as_ptr().addr().is_multiple_of(BLOCK) {
+            return write_blocks(file, blocks, offset);
         }
+        let copy = api::pages::aligned(blocks.len(), |out| {
+            out.copy_from_slice(blocks);
+            Ok(())
+        });
+        copy.map_or(0, |copy| write_blocks(file, &copy, offset))
     }
 }
 
@@ -362,39 +352,6 @@ mod tests {
         let space = RealDisk.space(home.path())?;
         assert!(space.free > 0 && space.free <= space.total);
         assert!(space.free_inodes > 0);
-        Ok(())
-    }
-
-    #[test]
-    fn long_writes_are_complete_with_and_without_alignment() -> io::Result<()> {
-        let home = tempfile::tempdir()?;
-        let bytes = api::pages::filled(DIRECT_FROM + 5000, |bytes| {
-            (0..)
-                .zip(bytes)
-                .for_each(|(at, byte)| *byte = (at % 251) as u8);
-            Ok(())
-        })?;
-        for (nth, (start, offset, is_direct)) in [
-            (0, 0, true),
-            (0, 8192, true),
-            (1, 0, false),
-            (0, 100, false),
-        ]
-        .into_iter()
-        .enumerate()
-        {
-            let path = home.path().join(nth.to_string());
-            let file = RealFile::new(File::create_new(&path)?);
-            let directly = file.write_directly(&bytes[start..], offset);
-            assert!(is_direct || directly == 0, "{directly} bytes");
-            file.write_at(&bytes[start..], offset)?;
-            file.sync_data()?;
-            let found = fs::read(&path)?;
-            assert!(
-                found[offset as usize..] == bytes[start..],
-                "{start} {offset}"
-            );
-        }
         Ok(())
     }
 

@@ -65,11 +65,9 @@ impl Window {
     }
 
     fn quantile(&self, of_100: usize) -> Option<Duration> {
-        let mut sorted = self.recent.clone();
-        sorted.sort_unstable();
-        sorted
-            .get((sorted.len() * of_100 / 100).min(sorted.len().saturating_sub(1)))
-            .copied()
+        let mut times = self.recent.clone();
+        let at = (times.len() * of_100 / 100).min(times.len().checked_sub(1)?);
+        Some(*times.select_nth_unstable(at).1)
     }
 }
 

@@ -39,6 +39,9 @@
 //! A quarter of a very large chunk may be more than 1/8 of the share. It is then counted as 1/8,
 //! and the memory exceeds the budget a little.
 
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use datapath::{ByteBudget, Reservation};
@@ -55,6 +58,10 @@ const SHORT_UPLOAD_BYTES: u64 = 1 << 20;
 /// Time that an upload waits for the memory of a fast one. If disks write 100 MiB/s, this is enough
 /// for the end of six others.
 const FAST_UPLOAD_WITHIN: Duration = Duration::from_millis(250);
+
+/// It waits up to this many times while others get that memory. Then the disks are the limit, and
+/// more chunks in memory would not make them faster.
+const FAST_UPLOAD_WAITS: u32 = 4;
 
 /// An upload that needs longer than this for a chunk is slow.
 const SLOW_UPLOAD_AFTER: Duration = Duration::from_secs(1);
@@ -78,6 +85,8 @@ pub(crate) struct Memory {
     small: ByteBudget,
     reads: ByteBudget,
     uploads: ByteBudget,
+    /// Number of pieces that have got the memory of a fast upload.
+    fast_pieces: Arc<AtomicU64>,
 }
 
 impl Memory {
@@ -88,6 +97,7 @@ impl Memory {
             small: ByteBudget::new(sixteenth),
             reads: ByteBudget::new(sixteenth * 6),
             uploads: ByteBudget::new(sixteenth * 9),
+            fast_pieces: Arc::default(),
         }
     }
 
@@ -149,9 +159,14 @@ impl Memory {
 
         let leave = self.leave_if_fast();
         if bytes <= self.uploads.capacity() - leave {
-            let whole = timeout(FAST_UPLOAD_WITHIN, self.uploads.reserve(bytes, leave)).await;
-            if let Ok(reservation) = whole {
-                return self.fast_upload_room(bytes, reservation);
+            let mut whole = pin!(self.uploads.reserve(bytes, leave));
+            for _ in 0..FAST_UPLOAD_WAITS {
+                let before = self.fast_pieces.load(Ordering::Relaxed);
+                match timeout(FAST_UPLOAD_WITHIN, &mut whole).await {
+                    Ok(reservation) => return self.fast_upload_room(bytes, reservation),
+                    Err(_) if self.fast_pieces.load(Ordering::Relaxed) == before => break,
+                    Err(_) => {}
+                }
             }
         }
         let leave = self::leave(&self.uploads, 0);
@@ -186,6 +201,7 @@ impl Memory {
     }
 
     fn fast_upload_room(&self, bytes: usize, reservation: Reservation) -> UploadRoom {
+        self.fast_pieces.fetch_add(1, Ordering::Relaxed);
         UploadRoom {
             fast_since: Some(Instant::now()),
             ..self.upload_room(bytes, QUARTERS, reservation)
@@ -252,11 +268,27 @@ impl UploadRoom {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::sync::atomic::AtomicUsize;
 
     use super::*;
 
     const CHUNK: usize = 4 << 20;
+
+    #[tokio::test(start_paused = true)]
+    async fn uploads_that_wait_for_the_disks_stay_in_the_fast_third() {
+        let memory = Memory::new(256 << 20);
+        let disk = tokio::sync::Mutex::new(());
+        let uploads = (0..16).map(|_| async {
+            for _ in 0..5 {
+                let _room = memory.upload(CHUNK, None).await;
+                assert!((256 << 20) - memory.free() <= 48 << 20);
+                let _turn = disk.lock().await;
+                // waits: the clock is paused; the disk writes 40 MiB/s.
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        });
+        futures_util::future::join_all(uploads).await;
+    }
 
     /// Many uploads begin at once, with too little memory for all. Each receives its bytes step by
     /// step.

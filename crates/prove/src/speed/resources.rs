@@ -5,7 +5,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use bootstrap::Process;
+use api::Disk;
+use bootstrap::{Process, RealDisk};
 use futures_util::future::try_join_all;
 use harness::{Cluster, binary};
 use http::HeaderMap;
@@ -37,9 +38,9 @@ const SHORT: Limits = Limits {
 const LONG: Limits = Limits {
     large_bytes: 64 << 20,
     length: Duration::from_secs(12),
-    gateway_mib: 145,
+    gateway_mib: 100,
     node_mib: 128,
-    up_mib: 165,
+    up_mib: 128,
 };
 
 /// Writes and reads large objects through a gateway with three data nodes.
@@ -84,6 +85,13 @@ pub async fn ranges() -> Result<()> {
     );
     put.await?;
     fleet.stop_everything().await?;
+    for nth in 0..3 {
+        for bucket in std::fs::read_dir(fleet.node_dir(nth).join("chunks"))? {
+            for file in std::fs::read_dir(bucket?.path())? {
+                RealDisk.drop_cache(&file?.path())?;
+            }
+        }
+    }
     fleet.start_everything().await?;
 
     // Other reads and hedges only add to a result, so the lowest counts.

@@ -32,6 +32,7 @@ pub mod request_id;
 pub mod routes;
 pub mod rpc;
 pub mod sign_on;
+pub mod traffic;
 pub mod usage;
 pub mod warning;
 

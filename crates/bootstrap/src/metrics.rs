@@ -217,8 +217,8 @@ impl Metrics {
         text
     }
 
-    /// Adds `/metrics` to `inner`. If `shown` is false, it returns 503.
-    pub fn serve(&self, inner: Router, shown: bool) -> Router {
+    /// Returns the route `/metrics`. If `shown` is false, it returns 503.
+    pub fn router(&self, shown: bool) -> Router {
         let metrics = self.clone();
         let show = move || async move {
             if !shown {
@@ -227,9 +227,7 @@ impl Metrics {
             let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
             ([(header::CONTENT_TYPE, kind)], metrics.render().await).into_response()
         };
-        Router::new()
-            .route("/metrics", get(show))
-            .fallback_service(inner)
+        Router::new().route("/metrics", get(show))
     }
 
     /// Counts a request as running until the returned value is dropped.

@@ -3,10 +3,12 @@
 use std::sync::{Arc, OnceLock};
 
 use axum::Router;
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use tower::ServiceExt;
+use futures_util::future::BoxFuture;
+
+use crate::path_router::Respond;
 
 /// A router that is set later.
 #[derive(Clone)]
@@ -40,24 +42,17 @@ impl DeferredRouter {
 
     /// Returns the router for the listener.
     pub fn router(&self) -> Router {
-        Router::new().fallback(forward).with_state(self.clone())
-    }
-
-    /// Responds to a request.
-    pub async fn respond(&self, request: Request) -> Response {
-        match self.router.get() {
-            Some(router) => match router.clone().oneshot(request).await {
-                Ok(response) => response,
-                Err(never) => match never {},
-            },
-            None => {
-                let error = serde_json::json!({ "error": format!("not ready: {}", (self.why)()) });
-                (StatusCode::SERVICE_UNAVAILABLE, axum::Json(error)).into_response()
-            }
-        }
+        self.clone().into_router()
     }
 }
 
-async fn forward(State(deferred): State<DeferredRouter>, request: Request) -> Response {
-    deferred.respond(request).await
+impl Respond for DeferredRouter {
+    fn respond(&self, request: Request) -> BoxFuture<'_, Response> {
+        if let Some(router) = self.router.get() {
+            return router.respond(request);
+        }
+        let error = serde_json::json!({ "error": format!("not ready: {}", (self.why)()) });
+        let response = (StatusCode::SERVICE_UNAVAILABLE, axum::Json(error)).into_response();
+        Box::pin(std::future::ready(response))
+    }
 }

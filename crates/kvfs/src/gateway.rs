@@ -13,7 +13,7 @@ use s3::cluster::Cluster;
 use s3::iam::oidc::Providers;
 
 use crate::deferred_router::DeferredRouter;
-use crate::path_router::PathRouter;
+use crate::path_router::{PathRouter, Respond};
 use crate::s3_settings::S3;
 use crate::settings::MetricsAccess;
 use crate::traffic::{Api, ByteCounters, Traffic};
@@ -128,13 +128,15 @@ impl<'a> Gateway<'a> {
             is_secret_with_data: self.parts.is_secret_with_data,
         };
         let bytes = ByteCounters::register(metrics);
-        let front = PathRouter::gateway(bytes.router(Api::S3, self.deferred_s3.clone()), domain);
+        let front = PathRouter::gateway(bytes.counting(Api::S3, self.deferred_s3.clone()), domain);
         let front = add(gateway_admin::add(front, service, admin_token));
         let front = front
             .with_gateway_health(&self.native)
             .with(
                 "/v1/",
-                bytes.router(Api::Native, self.deferred_native.clone()),
+                bytes
+                    .counting(Api::Native, self.deferred_native.clone())
+                    .into_router(),
             )
             .router();
         // Without an admin token, nobody could read the samples.

@@ -28,7 +28,7 @@ use s3::wire::query;
 
 use crate::bearer;
 use crate::path_router::PathRouter;
-use crate::traffic::{self, Traffic};
+use crate::traffic::Traffic;
 
 /// All paths of the administration give this response, so it does not show which of them exist.
 const NO_TOKEN: &str = "the admin token is missing or wrong: send `Authorization: Bearer TOKEN`";
@@ -62,7 +62,7 @@ pub fn add(front: PathRouter, service: Service, token: Option<&Secret>) -> PathR
         .merge(history)
         .layer(from_fn_with_state(token, admin_only));
     front
-        .with(traffic::PATH, router.clone())
+        .with(api::endpoints::TRAFFIC.route.path, router.clone())
         .with(RIGHTS.route.path, router.clone())
         .with(ISSUERS.route.path, router.clone())
         .with(NAMED_KEYS.route.path, router)

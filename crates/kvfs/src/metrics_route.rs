@@ -28,8 +28,10 @@ pub fn serve(
         domain: domain.map(str::to_string),
         inner: inner.clone(),
     };
-    let router = metrics.serve(inner, access.is_served);
-    router.route_layer(from_fn_with_state(Arc::new(guard), check))
+    let router = metrics.router(access.is_served);
+    router
+        .route_layer(from_fn_with_state(Arc::new(guard), check))
+        .merge(inner)
 }
 
 struct Guard {

@@ -12,6 +12,7 @@ use coord::Coordinator;
 use coord::http::{
     AdminAuth, AskHealth, admin_router, health_router, member_admin_router, rpc_router,
 };
+use futures_util::future::BoxFuture;
 use s3::wire::{address, query};
 use tower::ServiceExt;
 
@@ -39,6 +40,29 @@ pub fn coordinator_admin(coordinator: Coordinator, auth: AdminAuth) -> Router {
     }
 }
 
+/// Responds to requests. Each [`Router`] on the way costs a small request 3 % of its time, so the
+/// layers in front of S3 implement this instead.
+pub trait Respond: Send + Sync + 'static {
+    /// Returns the response.
+    fn respond(&self, request: Request) -> BoxFuture<'_, Response>;
+
+    /// Returns a router that sends all requests here.
+    fn into_router(self) -> Router
+    where
+        Self: Sized,
+    {
+        let respond =
+            async |State(own): State<Arc<Self>>, request: Request| own.respond(request).await;
+        Router::new().fallback(respond).with_state(Arc::new(self))
+    }
+}
+
+impl Respond for Router {
+    fn respond(&self, request: Request) -> BoxFuture<'_, Response> {
+        Box::pin(forward(self, request))
+    }
+}
+
 /// The services of a listener, and their paths. Each service authenticates its own callers.
 #[derive(Clone)]
 pub struct PathRouter {
@@ -46,24 +70,24 @@ pub struct PathRouter {
     /// everything below it.
     by_prefix: Vec<(&'static str, Router)>,
     /// Service for all other paths.
-    rest: Router,
+    rest: Arc<dyn Respond>,
     /// The domain whose subdomains are buckets. All their paths go to `rest`.
     domain: Option<String>,
 }
 
 impl PathRouter {
     /// Creates a listener that sends all paths to `rest`.
-    pub fn new(rest: Router) -> Self {
+    pub fn new(rest: impl Respond) -> Self {
         Self {
             by_prefix: Vec::new(),
-            rest,
+            rest: Arc::new(rest),
             domain: None,
         }
     }
 
     /// Creates the listener of a gateway. `s3` gets all paths without another service, and all
     /// requests to the subdomains of `domain`.
-    pub fn gateway(s3: Router, domain: Option<&str>) -> Self {
+    pub fn gateway(s3: impl Respond, domain: Option<&str>) -> Self {
         Self {
             domain: domain.map(str::to_string),
             ..Self::new(s3)
@@ -192,7 +216,7 @@ pub async fn forward(router: &Router, request: Request) -> Response {
 
 async fn dispatch(State(front): State<Arc<PathRouter>>, request: Request) -> Response {
     if is_for_bucket(&request, front.domain.as_deref()) {
-        return forward(&front.rest, request).await;
+        return front.rest.respond(request).await;
     }
     let path = request.uri().path();
     // A prefix without a slash is a whole path: `/readyzone/key` is an object of S3.
@@ -203,10 +227,8 @@ async fn dispatch(State(front): State<Arc<PathRouter>>, request: Request) -> Res
             path == prefix
         }
     };
-    let surface = front
-        .by_prefix
-        .iter()
-        .find(|(prefix, _)| matches(prefix))
-        .map(|(_, router)| router);
-    forward(surface.unwrap_or(&front.rest), request).await
+    match front.by_prefix.iter().find(|(prefix, _)| matches(prefix)) {
+        Some((_, router)) => forward(router, request).await,
+        None => front.rest.respond(request).await,
+    }
 }

@@ -13,7 +13,8 @@ use std::time::Duration;
 
 use api::Clock;
 use api::admin::NodeInfo;
-use api::endpoints::{NODES, responses::NodeList};
+use api::endpoints::{NODES, TRAFFIC, responses::NodeList};
+use api::traffic::Capacity;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::{HeaderValue, header};
@@ -25,12 +26,9 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, MissedTickBehavior, timeout};
 
 pub use self::bodies::{Api, ByteCounters};
-use self::history::{Capacity, History, PERIOD};
+use self::history::{History, PERIOD, capacity_of};
 use self::totals::Totals;
 use crate::path_router::forward;
-
-/// The path of the history in the admin API.
-pub const PATH: &str = "/v1/admin/traffic";
 
 /// The time for the list of nodes. Traffic must be sampled also while no coordinator responds.
 const CAPACITY_WITHIN: Duration = Duration::from_secs(3);
@@ -53,14 +51,14 @@ impl Traffic {
         Self { history, clock }
     }
 
-    /// Returns the router for [`PATH`]. The caller must check the admin token.
+    /// Returns the router for [`TRAFFIC`]. The caller must check the admin token.
     pub fn router(&self) -> Router {
         let show = |State(traffic): State<Self>| async move {
             let history = traffic.history.lock();
             Json(history.report(Instant::now(), traffic.clock.wall_ms()))
         };
         Router::new()
-            .route(PATH, get(show))
+            .route(TRAFFIC.route.path, get(show))
             .with_state(self.clone())
     }
 
@@ -72,7 +70,7 @@ impl Traffic {
             ticks.tick().await;
             let nodes = timeout(CAPACITY_WITHIN, nodes(&admin, &token)).await;
             let capacity = match nodes {
-                Ok(Some(nodes)) => Capacity::of(nodes.iter().map(disk)),
+                Ok(Some(nodes)) => capacity_of(nodes.iter().map(disk)),
                 Ok(None) | Err(_) => Capacity::default(),
             };
             if let Ok(text) = timeout(METRICS_WITHIN, metrics.render()).await {

@@ -20,6 +20,7 @@ use crate::kms::{KeyChange, NamedKeys};
 use crate::meta_admin::{BackupHistory, HoldAudit, StateHash};
 use crate::repair::{DataReport, GcReport, RepairChange, RepairPlan, RepairRun, WhatIf};
 use crate::sign_on::{Issuer, NewIssuer, WhichIssuer};
+use crate::traffic::TrafficReport;
 use crate::usage::{BucketLimit, QuotaJson, UsageQuery, UsageReport};
 use domain::registry::NodeLabels;
 
@@ -173,6 +174,9 @@ endpoints! {
     REMOVE_ACCESS_KEY: DELETE "/v1/admin/keys" (WhichAccessKey, Nothing) -> Vec<AccessKeyInfo>;
     /// Returns the buckets in which a user has rights.
     RIGHTS: GET "/v1/admin/rights" (WhichUser, Nothing) -> Rights,
+        by: Gateway;
+    /// Returns the traffic of this gateway and the capacity of the cluster, for the last hour.
+    TRAFFIC: GET "/v1/admin/traffic" (Nothing, Nothing) -> TrafficReport,
         by: Gateway;
     /// Lists the named keys of server-side encryption, and whether this gateway can open them.
     NAMED_KEYS: GET "/v1/admin/kms" (Nothing, Nothing) -> NamedKeys,

@@ -52,7 +52,7 @@ pub fn public(gateway: &DeferredRouter, ready: &DeferredRouter, domain: Option<&
     let health = Router::new()
         .route("/healthz", alive)
         .fallback_service(ready.router());
-    let front = PathRouter::gateway(gateway.router(), domain);
+    let front = PathRouter::gateway(gateway.clone(), domain);
     front.with_gateway_health(&health).router()
 }
 

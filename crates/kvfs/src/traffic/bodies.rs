@@ -10,14 +10,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 
 use api::routes::OperationName;
-use axum::Router;
 use axum::body::{Body, Bytes, HttpBody};
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use axum::response::Response;
 use bootstrap::metrics::{Counters, Metrics};
+use futures_util::future::BoxFuture;
 use http_body::{Frame, SizeHint};
 
 use crate::deferred_router::DeferredRouter;
+use crate::path_router::Respond;
 
 /// The longest body that is counted at once. It fits into the buffer of a socket.
 const SHORT_BYTES: u64 = 64 << 10;
@@ -46,18 +47,14 @@ impl ByteCounters {
         }
     }
 
-    /// Returns a router that passes requests to `inner` and counts their bytes. Use it in place of
-    /// [`DeferredRouter::router`]: a layer on top of that would allocate for each request.
-    pub fn router(&self, api: Api, inner: DeferredRouter) -> Router {
-        let counting = Counting {
+    /// Returns a service that passes requests to `inner` and counts their bytes.
+    pub fn counting(&self, api: Api, inner: DeferredRouter) -> impl Respond {
+        Counting {
             api,
             inner,
             received: self.tally(&self.received, api),
             sent: self.tally(&self.sent, api),
-        };
-        Router::new()
-            .fallback(respond)
-            .with_state(Arc::new(counting))
+        }
     }
 
     /// Returns a number that each scrape moves to `counters`, whose look-up is too slow for
@@ -84,15 +81,22 @@ struct Counting {
     sent: Arc<AtomicU64>,
 }
 
-async fn respond(State(counting): State<Arc<Counting>>, request: Request) -> Response {
-    let request = request.map(|body| count(body, &counting.received));
-    let mut response = counting.inner.respond(request).await;
-    // A request that is refused before its operation is known is traffic of S3 too.
-    if counting.api == Api::S3 && response.extensions().get::<OperationName>().is_none() {
-        let name = OperationName("s3.Unknown");
-        response.extensions_mut().insert(name);
+impl Respond for Counting {
+    fn respond(&self, request: Request) -> BoxFuture<'_, Response> {
+        let responding = self
+            .inner
+            .respond(request.map(|body| count(body, &self.received)));
+        Box::pin(async move {
+            let mut response = responding.await;
+            // A request that is refused before its operation is known is traffic of S3 too.
+            if self.api == Api::S3 && response.extensions().get::<OperationName>().is_none() {
+                response
+                    .extensions_mut()
+                    .insert(OperationName("s3.Unknown"));
+            }
+            response.map(|body| count(body, &self.sent))
+        })
     }
-    response.map(|body| count(body, &counting.sent))
 }
 
 fn count(body: Body, tally: &Arc<AtomicU64>) -> Body {
@@ -144,13 +148,16 @@ mod tests {
     use super::super::totals::Totals;
     use super::*;
     use crate::path_router::forward;
+    use axum::Router;
 
     #[tokio::test]
     async fn long_bodies_count_when_they_are_transferred() {
         let metrics = Metrics::new();
         let inner = DeferredRouter::new(String::new);
         inner.set(Router::new().fallback(|body: Bytes| async move { body.repeat(2) }));
-        let router = ByteCounters::register(&metrics).router(Api::S3, inner);
+        let router = ByteCounters::register(&metrics)
+            .counting(Api::S3, inner)
+            .into_router();
         let send = |bytes| forward(&router, Request::new(Body::from(vec![0; bytes])));
         let counted = async || {
             let totals = Totals::parse(&metrics.render().await);
@@ -171,7 +178,9 @@ mod tests {
     async fn early_refusals_are_requests_of_s3() {
         let counters = ByteCounters::register(&Metrics::new());
         for (api, expected) in [(Api::S3, Some("s3.Unknown")), (Api::Native, None)] {
-            let router = counters.router(api, DeferredRouter::new(String::new));
+            let router = counters
+                .counting(api, DeferredRouter::new(String::new))
+                .into_router();
             let response = forward(&router, Request::default()).await;
             let name = response.extensions().get::<OperationName>();
             assert_eq!(name.map(|it| it.0), expected);

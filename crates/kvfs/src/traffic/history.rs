@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use serde::Serialize;
+use api::traffic::{Capacity, TrafficReport, TrafficSample};
 use tokio::time::Instant;
 
 use super::totals::Totals;
@@ -20,48 +20,9 @@ const MAX_SAMPLES: usize = (KEPT.as_secs() / PERIOD.as_secs()) as usize;
 /// A ring of samples. Their times are monotonic, so a step of the wall clock changes no rate.
 pub struct History {
     /// Each sample with the end of its period, oldest first.
-    samples: VecDeque<(Instant, Sample)>,
+    samples: VecDeque<(Instant, TrafficSample)>,
     /// The start of the present period, and the totals at that time.
     last: (Instant, Totals),
-}
-
-/// The response of the admin API.
-#[derive(Serialize)]
-pub struct Report {
-    /// The wall clock of the gateway, in milliseconds since 1970.
-    pub now_ms: u64,
-    /// Oldest first.
-    pub samples: Vec<Sample>,
-}
-
-/// The averages of one period.
-#[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct Sample {
-    /// The end of the period, on the clock of [`Report::now_ms`].
-    pub time_ms: u64,
-    /// The length of the period.
-    pub seconds: f64,
-    pub s3_requests_per_s: f64,
-    pub native_requests_per_s: f64,
-    pub client_errors_per_s: f64,
-    pub server_errors_per_s: f64,
-    pub received_bytes_per_s: f64,
-    pub sent_bytes_per_s: f64,
-    /// The median time until a response began. `None` if there was no request.
-    pub p50_seconds: Option<f64>,
-    /// The 99th percentile of that time.
-    pub p99_seconds: Option<f64>,
-    #[serde(flatten)]
-    pub capacity: Capacity,
-}
-
-/// The sums of the disks of all data nodes. They are `None` if no disk's size is known.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Capacity {
-    used_bytes: Option<u64>,
-    total_bytes: Option<u64>,
-    /// The number of nodes in these sums.
-    nodes: usize,
 }
 
 /// The file system of a data node.
@@ -70,11 +31,12 @@ pub struct Disk {
     pub total_bytes: u64,
 }
 
-impl Capacity {
-    /// Adds up the disks that are known.
-    pub fn of(disks: impl Iterator<Item = Option<Disk>>) -> Self {
-        let add = |sum: Option<u64>, bytes| Some(sum.unwrap_or(0).saturating_add(bytes));
-        disks.flatten().fold(Self::default(), |sum, disk| Self {
+/// Adds up the disks that are known.
+pub fn capacity_of(disks: impl Iterator<Item = Option<Disk>>) -> Capacity {
+    let add = |sum: Option<u64>, bytes| Some(sum.unwrap_or(0).saturating_add(bytes));
+    disks
+        .flatten()
+        .fold(Capacity::default(), |sum, disk| Capacity {
             used_bytes: add(
                 sum.used_bytes,
                 disk.total_bytes.saturating_sub(disk.free_bytes),
@@ -82,7 +44,6 @@ impl Capacity {
             total_bytes: add(sum.total_bytes, disk.total_bytes),
             nodes: sum.nodes + 1,
         })
-    }
 }
 
 impl History {
@@ -103,7 +64,7 @@ impl History {
         let seconds = (now - *start).as_secs_f64();
         let period = totals.since(earlier);
         let rate = |count: u64| count as f64 / seconds;
-        let sample = Sample {
+        let sample = TrafficSample {
             // `report` sets it.
             time_ms: 0,
             seconds,
@@ -126,13 +87,13 @@ impl History {
     }
 
     /// Returns the samples of the hour before `now`, at which the wall clock shows `now_ms`.
-    pub fn report(&self, now: Instant, now_ms: u64) -> Report {
+    pub fn report(&self, now: Instant, now_ms: u64) -> TrafficReport {
         let recent = self.samples.iter().filter(|(end, _)| now - *end <= KEPT);
-        let samples = recent.map(|(end, sample)| Sample {
+        let samples = recent.map(|(end, sample)| TrafficSample {
             time_ms: now_ms.saturating_sub((now - *end).as_millis() as u64),
             ..sample.clone()
         });
-        Report {
+        TrafficReport {
             now_ms,
             samples: samples.collect(),
         }
@@ -206,9 +167,9 @@ mod tests {
                 total_bytes,
             })
         };
-        let sum = Capacity::of([disk(10, 100), None, disk(150, 200)].into_iter());
+        let sum = capacity_of([disk(10, 100), None, disk(150, 200)].into_iter());
         let found = (sum.used_bytes, sum.total_bytes, sum.nodes);
         assert_eq!(found, (Some(140), Some(300), 2));
-        assert_eq!(Capacity::of([None].into_iter()).total_bytes, None);
+        assert_eq!(capacity_of([None].into_iter()).total_bytes, None);
     }
 }

@@ -1,0 +1,54 @@
+//! The traffic of a gateway in the last hour, and the capacity of its cluster.
+
+use serde::{Deserialize, Serialize};
+
+/// The samples that a gateway has taken since its start, for at most an hour.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct TrafficReport {
+    /// The wall clock of the gateway, in milliseconds since 1970.
+    pub now_ms: u64,
+    /// Oldest first.
+    pub samples: Vec<TrafficSample>,
+}
+
+/// The averages of one period.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct TrafficSample {
+    /// The end of the period, on the clock of `now_ms`.
+    pub time_ms: u64,
+    /// The length of the period.
+    pub seconds: f64,
+    /// Requests for S3.
+    pub s3_requests_per_s: f64,
+    /// Requests for the native API.
+    pub native_requests_per_s: f64,
+    /// Responses with the status 4xx.
+    pub client_errors_per_s: f64,
+    /// Responses with the status 5xx.
+    pub server_errors_per_s: f64,
+    /// Bytes in the bodies of requests.
+    pub received_bytes_per_s: f64,
+    /// Bytes in the bodies of responses.
+    pub sent_bytes_per_s: f64,
+    /// The median time until a response began. `null` if there was no request.
+    pub p50_seconds: Option<f64>,
+    /// The 99th percentile of that time.
+    pub p99_seconds: Option<f64>,
+    /// The capacity at the end of the period.
+    #[serde(flatten)]
+    pub capacity: Capacity,
+}
+
+/// The sums of the disks of all data nodes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct Capacity {
+    /// Bytes that are not free. `null` if no disk's size is known.
+    pub used_bytes: Option<u64>,
+    /// All bytes. `null` if no disk's size is known.
+    pub total_bytes: Option<u64>,
+    /// The number of nodes in these sums.
+    pub nodes: usize,
+}

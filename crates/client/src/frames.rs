@@ -173,7 +173,7 @@ pub(crate) struct FrameConnection {
     pub received: Frames,
 }
 
-/// Opens a connection for `protocol`. `None` if the other side does not support it, or does not answer.
+/// Opens a connection for `protocol`. `None` if the other side refuses it, or does not answer.
 pub(crate) async fn open(
     http: &Http,
     address: &str,

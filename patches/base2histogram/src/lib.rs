@@ -1,8 +1,8 @@
 //! Switches off the statistics of openraft and raft-log, which kvfs does not read.
 //!
-//! Both always create histograms of the crate `base2histogram`. The first histogram makes that crate
-//! fill tables for all its precisions: 24 MiB in each coordinator, more than the rest of its idle
-//! heap. This crate has the names that both use, and records nothing. Remove it when a release of
+//! Both always create histograms of the crate `base2histogram`. The first one makes that crate fill
+//! tables for all its precisions: 24 MiB in each coordinator, more than the rest of its idle heap.
+//! This crate has the names that both use, and records nothing. Remove it when a release of
 //! `base2histogram` fills only the tables that are needed.
 
 use std::fmt;

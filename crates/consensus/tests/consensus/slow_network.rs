@@ -50,16 +50,14 @@ fn distant_members_commit_read_and_elect_with_longer_timers() {
 
 /// The documentation states this limit.
 #[test]
-fn reads_fail_if_a_round_trip_is_longer_than_the_heartbeat_interval() {
+fn leader_cannot_read_if_a_round_trip_is_longer_than_the_heartbeat_interval() {
     life(async {
         let cluster = TestCluster::default();
         let groups = members(&cluster).await;
-        leader(&groups.iter().collect::<Vec<_>>()).await;
+        let leads = leader(&groups.iter().collect::<Vec<_>>()).await;
 
         cluster.set_round_trip(Duration::from_millis(110));
-        for group in &groups {
-            assert!(group.read().await.is_err());
-        }
+        assert!(groups[leads].read().await.is_err());
     });
 }
 

@@ -79,7 +79,7 @@ async fn change(meta: &HttpMetadata) -> Result<Changed, MetaError> {
         request: 1,
         lowest: 1,
     };
-    let bucket = "bucket".parse().unwrap();
+    let bucket = domain::BucketName::parse("bucket").unwrap();
     meta.change(session, Change::DeleteBucket { bucket }).await
 }
 

@@ -247,7 +247,7 @@ mod tests {
 
     #[test]
     fn digests_are_compared() {
-        let right = Payload::Digest(Sha256::digest(BODY).into());
+        let right = Payload::Digest(Sha256::digest(BODY));
         let wrong = Payload::Digest([0; 32]);
         let unsigned = Payload::Unsigned;
         #[rustfmt::skip]

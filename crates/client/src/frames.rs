@@ -38,7 +38,7 @@ const READ_BYTES: usize = 64 << 10;
 /// Time before another attempt to open a connection.
 pub(crate) const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// How long a connection may be silent while requests wait for answers. The network may have lost
+/// Time limits for a connection that is silent while requests wait. The network may have lost
 /// it, which a new connection would show much earlier.
 #[derive(Clone, Copy)]
 pub(crate) struct Silence {

@@ -139,7 +139,7 @@ impl<'a> Gateway<'a> {
                     .into_router(),
             )
             .router();
-        // Without an admin token, nobody could read the samples.
+        // Without an admin token, no client could read the samples.
         if let Some(token) = admin_token {
             let sampling = traffic.sample(metrics.clone(), front.clone(), token.clone());
             tokio::spawn(api::background::essential("traffic", sampling));

@@ -7,7 +7,7 @@
 //! its own along, and the fastest others are asked for the rest. With three voters, a read at any
 //! of them costs one round trip. No clock is trusted.
 //!
-//! Second, the index of all that anybody can have seen as committed. That is the largest of:
+//! Second, the last index that any member can have seen as committed. That is the largest of:
 //!
 //! - the index of the leader's tables, from which it answers changes and reads;
 //! - the highest commit index that it has sent, up to which followers may have applied entries;

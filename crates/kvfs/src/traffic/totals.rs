@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-/// What a gateway has counted for S3 and the native API. Administration, health checks and the
+/// The counts of a gateway for S3 and the native API. Administration, health checks and the
 /// requests between processes are left out.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Totals {

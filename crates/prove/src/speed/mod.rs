@@ -39,13 +39,13 @@ pub fn sections() -> Vec<Section> {
             "crashes and planted defects of segments",
             engine::run,
         ),
-        Section::bench("one", "one server, beside other stores", |_| {
+        Section::bench("one", "one server, and other stores", |_| {
             run(peers::compare(Setup::One))
         }),
-        Section::bench("three", "three servers, beside other stores", |_| {
+        Section::bench("three", "three servers, and other stores", |_| {
             run(peers::compare(Setup::Three))
         }),
-        Section::bench("tls", "one server with TLS, beside other stores", |_| {
+        Section::bench("tls", "one server with TLS, and other stores", |_| {
             run(peers::compare(Setup::Tls))
         }),
         Section::bench("small", "objects of 4 KiB", |_| run(small())),

@@ -31,7 +31,7 @@ const MARK: usize = 32;
 /// The headers that are signed.
 const SIGNED: &str = "host;x-amz-content-sha256;x-amz-date";
 
-/// How much of a response is kept.
+/// Number of bytes that are kept of a response.
 const KEPT: usize = 1024;
 
 /// The bytes between the marks. They cannot be compressed.

@@ -20,7 +20,7 @@ const PART: u64 = 8 << 20;
 /// A prime, to read objects in another order than they were written.
 const STRIDE: u64 = 1_000_003;
 
-/// What is done with an object.
+/// An operation on an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
     Put,

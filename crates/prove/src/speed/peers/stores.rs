@@ -23,7 +23,7 @@ use crate::needs::Need;
 const KEY_ID: &str = "GK00112233445566778899aabb";
 const SECRET: &str = "00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff";
 
-/// How a store is run.
+/// The servers and disks of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Setup {
     /// One server with one disk.

@@ -194,6 +194,10 @@ pub struct RepairReport {
     pub replicas: u64,
     /// Their bytes.
     pub bytes: u64,
+    /// Those of these bytes that the leader has read and written itself, because a node is older,
+    /// or cannot reach the others, or runs in its `kvfs up`.
+    #[serde(default)]
+    pub relayed_bytes: u64,
     /// Number of times that all files on the nodes were verified. The first pass may be incomplete,
     /// because each leader begins in the middle.
     #[serde(default)]

@@ -79,6 +79,42 @@ impl PolicyJson {
     }
 }
 
+/// The progress of giving a bucket's existing objects the redundancy of its policy.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct RewriteReport {
+    /// Whether it runs.
+    pub state: RewriteState,
+    /// Number of versions in the bucket.
+    pub objects: u64,
+    /// Number of versions that were checked.
+    pub checked: u64,
+    /// Number of those that were written again, or got fewer copies.
+    pub rewritten: u64,
+    /// Their bytes.
+    pub bytes: u64,
+    /// Number of those that could not be written again. They are as before.
+    pub failed: u64,
+    /// The last of these, and the reason.
+    pub last_error: Option<String>,
+}
+
+/// The state of a rewrite.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[serde(rename_all = "lowercase")]
+pub enum RewriteState {
+    /// There was none since the redundancy of the bucket has changed, or it was stopped.
+    #[default]
+    None,
+    /// No gateway works on it at present.
+    Waiting,
+    /// A gateway works on it.
+    Running,
+    /// All versions were checked.
+    Done,
+}
+
 /// Administration of buckets.
 #[async_trait]
 pub trait BucketAdmin: Send + Sync + 'static {
@@ -91,6 +127,14 @@ pub trait BucketAdmin: Send + Sync + 'static {
         bucket: &BucketName,
         policy: &BucketPolicy,
     ) -> Result<(), AdminError>;
+    /// Returns the progress of the rewrite of a bucket. `Some(true)` first begins a new one, and
+    /// `Some(false)` stops it.
+    async fn rewrite(
+        &self,
+        bucket: &BucketName,
+        switch: Option<bool>,
+    ) -> Result<RewriteReport, AdminError>;
+
     /// Returns the usage and the quotas of one bucket, or of a page of them.
     async fn usage(&self, query: &UsageQuery) -> Result<UsageReport, AdminError>;
     /// Replaces the quota of a bucket. It applies to each write that is committed afterwards.

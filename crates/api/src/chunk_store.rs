@@ -12,6 +12,8 @@ use domain::registry::Stamp;
 use domain::{ChunkId, Crc32c, Incarnation, NodeId, Token};
 use serde::{Deserialize, Serialize};
 
+use crate::fetch::{Fetch, Fetched};
+
 /// The answer of a node that has made a chunk durable, or that has the chunk already.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stored {
@@ -317,6 +319,13 @@ pub trait ChunkStore: Send + Sync + 'static {
     fn is_local(&self) -> bool {
         false
     }
+    /// Reads or computes a file from other nodes, and stores it like [`Self::put`]. An error means
+    /// that the node has not carried the order out, for example because it is older.
+    async fn fetch(&self, _order: &Fetch) -> Result<Fetched, ChunkError> {
+        let reason = "it does not connect to other nodes".into();
+        Err(ChunkError::Unreachable { reason })
+    }
+
     /// Returns length and token of each chunk in `ids` that the node has. Reads no chunk. `ids` can
     /// contain up to 4,096 ids.
     async fn stat(&self, ids: &[ChunkId]) -> Result<Vec<Held>, ChunkError>;
@@ -391,7 +400,7 @@ pub struct Restamp {
     pub boot: u64,
 }
 
-/// The longest list of backups, in bytes. That is enough for two backups of 90 GiB each.
+/// The longest list of backups, in bytes. Each takes about a KiB, whatever its size.
 pub const MAX_BACKUP_LIST_BYTES: usize = 1 << 20;
 
 /// Returns an error if a list of backups is too long.

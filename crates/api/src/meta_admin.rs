@@ -50,13 +50,20 @@ pub struct NodeBackup {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct NodeBackups {
-    /// Time between two backups, as in `5m`. `None` if they are switched off.
+    /// Shortest time between two full backups, as in `5m`. `None` if they are switched off.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interval: Option<String>,
     /// The error of the last attempt, if it failed. Only the leader knows it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_err: Option<String>,
-    /// The backups, newest first.
+    /// The time of the newest state that can be restored: of the last full backup, or of the log
+    /// that continues it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub log_time: Option<String>,
+    /// The bytes of all pieces of the log so far. Each counts as at least 16 KiB.
+    #[serde(default)]
+    pub log_bytes: u64,
+    /// The full backups, newest first.
     #[serde(default)]
     pub history: Vec<NodeBackup>,
 }

@@ -6,6 +6,7 @@ use domain::config::Config;
 use domain::encryption::{BucketEncryption, Envelope};
 use domain::located::LocatedExtent;
 use domain::record::{BucketRow, ObjectName};
+use domain::rewrite::RewriteRow;
 use domain::usage::{Destination, UsageRow};
 use domain::version::{
     Browse, BucketInfo, Listing, PartRef, PartRow, UploadRow, VersionId, VersionRow,
@@ -62,6 +63,8 @@ pub enum Read {
     /// The rows of identities, unless they are still at this generation and revision. Coordinators
     /// before level 6 do not know this read.
     Identities(Option<(u64, u64)>),
+    /// The rewrites of buckets that are not done. Coordinators before level 7 do not know this read.
+    Rewrites,
 }
 
 /// Stands for the known settings of a reader who needs none.
@@ -96,6 +99,7 @@ pub enum ReadResponse {
     Usage(Vec<(BucketName, UsageRow)>),
     /// The generation and the rows. `None` if the caller has them.
     Identities(Option<(u64, Config)>),
+    Rewrites(Vec<(BucketName, RewriteRow)>),
 }
 
 /// The answer to [`Read::Redundancy`].

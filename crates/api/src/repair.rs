@@ -118,7 +118,7 @@ pub struct DataReport {
     pub unreadable_names: Vec<String>,
     /// The repairs that an operator has paused.
     pub paused: Paused,
-    /// Bytes that repairs may copy in a second. 0 if they are switched off.
+    /// Bytes that repairs may read and write on each disk in a second. 0 if they are switched off.
     pub rate: u64,
     /// The last complete check that an operator has asked for.
     pub check: CheckReport,

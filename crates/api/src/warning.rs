@@ -35,6 +35,8 @@ pub enum WarningCode {
     RepairWaits,
     /// Nodes on one of several hosts have no failure domain.
     SharedHost,
+    /// The store is close to the largest supported size.
+    NearLimit,
     /// A kind that only a later version knows.
     #[serde(other)]
     Unknown,
@@ -42,7 +44,7 @@ pub enum WarningCode {
 
 impl WarningCode {
     /// All kinds that this version reports, with their names in JSON and metrics.
-    pub const ALL: [(Self, &str); 8] = [
+    pub const ALL: [(Self, &str); 9] = [
         (Self::CoordinatorDown, "coordinator-down"),
         (Self::CoordinatorFull, "coordinator-full"),
         (Self::CoordinatorDiffers, "coordinator-differs"),
@@ -51,5 +53,6 @@ impl WarningCode {
         (Self::DrainWaits, "drain-waits"),
         (Self::RepairWaits, "repair-waits"),
         (Self::SharedHost, "shared-host"),
+        (Self::NearLimit, "near-limit"),
     ];
 }

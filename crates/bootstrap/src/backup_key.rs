@@ -67,6 +67,18 @@ impl PieceId {
         }
     }
 
+    /// Returns the place of the piece of the log that ends at log index `last`. No backup has a
+    /// piece with its number.
+    pub fn of_log(cluster_id: u128, generation: u64, last: u64) -> Self {
+        Self {
+            cluster_id,
+            generation,
+            index: last,
+            number: u32::MAX,
+            is_last: true,
+        }
+    }
+
     fn to_bytes(self) -> Vec<u8> {
         [
             &b"backup piece"[..],

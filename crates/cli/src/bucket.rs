@@ -5,6 +5,7 @@ mod encrypt;
 mod lifecycle;
 mod limit;
 pub(crate) mod quota;
+mod rewrite;
 pub(crate) mod settings;
 pub(crate) mod versions;
 
@@ -60,6 +61,8 @@ impl Rb {
 pub enum Bucket {
     /// Show how a bucket's objects are stored. With options, change it.
     Policy(Policy),
+    /// Give the existing objects of a bucket the redundancy of its policy, in the background.
+    Rewrite(rewrite::Rewrite),
     /// Show who may use a bucket besides its owner. With options, change it.
     Access(access::Access),
     /// Show whether a bucket keeps old versions. With `on` or `off`, change it.
@@ -79,6 +82,7 @@ impl Bucket {
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         match self {
             Bucket::Policy(policy) => policy.run(session).await,
+            Bucket::Rewrite(rewrite) => rewrite.run(session).await,
             Bucket::Encrypt(encrypt) => encrypt.run(session).await,
             Bucket::Quota(quota) => quota.run(session).await,
             Bucket::Limit(limit) => limit.run(session).await,
@@ -93,7 +97,7 @@ impl Bucket {
 #[derive(Args)]
 #[command(after_help = "\
 Requests can name other values. What neither the request nor the policy names is as each gateway \
-is configured.
+is configured. The policy applies to new objects; `kvfs bucket rewrite` applies it to the others.
 Examples:
   kvfs bucket policy photos                     show it
   kvfs bucket policy photos --ec 4+2            new objects in stripes of 4 + 2 shards

@@ -23,7 +23,8 @@ use crate::terminal::OneLine;
 #[derive(Args)]
 struct Stopped {
     /// A backup of the metadata, from `kvfs meta backup` or the scheduled backups. Without it, the
-    /// newest backup in the directories is used. That may need KVFS_CLUSTER_SECRET.
+    /// newest backup in the directories is used. That may need KVFS_CLUSTER_SECRET, and room for
+    /// the metadata in TMPDIR.
     #[arg(long, value_name = "FILE")]
     meta: Option<PathBuf>,
     /// The directories of all nodes. The nodes must not be running.
@@ -129,19 +130,23 @@ impl Stopped {
             None => {
                 let key = session.cluster_secret()?;
                 let key = key.as_ref().map(BackupKey::derive);
+                let scratch = tempfile::tempdir().context("making a temporary directory")?;
                 let found = backups
-                    .read(key.as_ref(), || Ok(RecordsReader::default()))
+                    .read(
+                        key.as_ref(),
+                        scratch.path(),
+                        || Ok(RecordsReader::default()),
+                    )
                     .await?;
                 for skipped in found.skipped {
                     eprintln!("not used: {skipped}");
                 }
-                let written = timestamp::rfc3339(found.backup.info.written_ms);
+                let written = timestamp::rfc3339(found.info.written_ms);
                 eprintln!("using the backup of {written} in these directories");
                 found.output
             }
         };
-        let files = backups.list().flat_map(|backup| &backup.chunks);
-        records.add_backups(files.map(|chunk| chunk.id));
+        records.add_backups(backups.files().await);
         Ok(records)
     }
 }

@@ -183,8 +183,14 @@ fn show_directory(out: &mut dyn Write, history: &BackupHistory) -> io::Result<()
 /// Shows the backups on the data nodes.
 fn show_on_nodes(out: &mut dyn Write, on_nodes: &NodeBackups) -> io::Result<()> {
     match &on_nodes.interval {
-        Some(every) => writeln!(out, "data nodes every {every}, keeping the newest two")?,
+        Some(every) => writeln!(
+            out,
+            "data nodes in full at most every {every}, keeping the newest two"
+        )?,
         None => writeln!(out, "data nodes switched off")?,
+    }
+    if let Some(time) = &on_nodes.log_time {
+        writeln!(out, "with the log, a restore has all changes until {time}")?;
     }
     if let Some(error) = &on_nodes.last_err {
         writeln!(out, "the last backup to the data nodes failed: {error}")?;

@@ -1,8 +1,12 @@
 //! Finds the backups of the metadata on data nodes, and reads them.
 //!
 //! Each node has a list of the newest backups (`domain::backup`). Their pieces are chunks, each on
-//! some of the nodes. So this needs no metadata, but most of the nodes. The newest backup is used.
-//! If a piece of it cannot be read, the older one is used.
+//! some of the nodes. So this needs no metadata, but most of the nodes. The newest backup is used,
+//! with the log that continues it. If a piece of it cannot be read, the older one is used.
+
+mod log;
+
+use std::path::Path;
 
 use anyhow::{Context, Result, anyhow, bail};
 use api::{AdminError, ChunkError, ChunkStore, NodeDirectory};
@@ -10,8 +14,9 @@ use bootstrap::BackupKey;
 use bootstrap::backup_key::PieceId;
 use bytes::Bytes;
 use client::HttpChunkStore;
-use domain::backup::{BackupRef, decode_list};
+use domain::backup::{BackupInfo, BackupRef, decode_list};
 use domain::record::ChunkRef;
+use domain::{ChunkId, codec};
 
 use crate::progress::Progress;
 
@@ -76,8 +81,8 @@ pub trait Receiver {
 
 /// A backup that was read.
 pub struct LoadedBackup<T> {
-    /// The backup.
-    pub backup: BackupRef,
+    /// The backup, as far as its log was applied.
+    pub info: BackupInfo,
     /// Number of nodes that know it.
     pub nodes: usize,
     /// The reasons why newer backups were not used.
@@ -112,7 +117,9 @@ impl<'a> Backups<'a> {
             }
         }
 
-        found.sort_by_key(|(backup, _)| std::cmp::Reverse(backup.info.age()));
+        found.sort_by_key(|(backup, _)| {
+            std::cmp::Reverse((backup.newest().age(), backup.info.index))
+        });
         Ok(Self {
             nodes: known,
             found,
@@ -125,10 +132,27 @@ impl<'a> Backups<'a> {
         self.found.iter().map(|(backup, _)| backup)
     }
 
-    /// Forgets all backups but the one of this log entry.
+    /// Returns the files of all backups, as far as the lists and the indexes name them.
+    pub async fn files(&self) -> Vec<ChunkId> {
+        let mut files = Vec::new();
+        for backup in self.list() {
+            let pieces = self.pieces(backup).await.unwrap_or_default();
+            files.extend(backup.chunks.iter().chain(&pieces).map(|chunk| chunk.id));
+            files.extend(backup.log.iter().map(|piece| piece.chunk.id));
+        }
+        files
+    }
+
+    /// Forgets all backups but those that end at this log entry, with their log or without it.
     pub fn choose(&mut self, entry: u64) -> Result<()> {
         let all: Vec<_> = self.list().map(describe).collect();
-        self.found.retain(|(backup, _)| backup.info.index == entry);
+        for (backup, _) in &mut self.found {
+            if backup.info.index == entry {
+                backup.log.clear();
+            }
+        }
+        self.found
+            .retain(|(backup, _)| backup.newest().index == entry);
         if self.found.is_empty() && !all.is_empty() {
             let all = all.join(", ");
             let text = format!("no backup of entry {entry} is on these nodes; they have {all}");
@@ -137,10 +161,12 @@ impl<'a> Backups<'a> {
         Ok(())
     }
 
-    /// Reads the newest backup that is complete. `begin` creates the receiver of its bytes.
+    /// Reads the newest backup that is complete. `begin` creates the receiver of its bytes. The
+    /// log is applied in `scratch`, which needs room for the metadata.
     pub async fn read<R: Receiver>(
         &self,
         key: Option<&BackupKey>,
+        scratch: &Path,
         begin: impl Fn() -> Result<R>,
     ) -> Result<LoadedBackup<R::Output>> {
         if self.found.is_empty() {
@@ -155,13 +181,21 @@ impl<'a> Backups<'a> {
             }
 
             let written = domain::timestamp::rfc3339(backup.info.written_ms);
-            let progress = Progress::of_one(Some(backup.info.bytes));
-            let copied = self.copy(backup, key, begin()?, &progress).await;
-            progress.end();
-            match copied {
-                Ok(output) => {
+            let mut receiver = begin()?;
+            let copied = if backup.newest() == backup.info {
+                let copied = self
+                    .copy(backup, key, &mut |bytes| receiver.push(bytes))
+                    .await;
+                copied.map(|()| (backup.info.clone(), None))
+            } else {
+                self.copy_with_log(backup, key, scratch, &mut receiver)
+                    .await
+            };
+            match copied.and_then(|copied| Ok((copied, receiver.finish()?))) {
+                Ok(((info, problem), output)) => {
+                    skipped.extend(problem);
                     return Ok(LoadedBackup {
-                        backup: backup.clone(),
+                        info,
                         nodes: *nodes,
                         skipped,
                         output,
@@ -178,30 +212,52 @@ impl<'a> Backups<'a> {
         )
     }
 
-    async fn copy<R: Receiver>(
+    /// Gives the bytes of a full backup to `push`.
+    async fn copy(
         &self,
         backup: &BackupRef,
         key: Option<&BackupKey>,
-        mut receiver: R,
-        progress: &Progress,
-    ) -> Result<R::Output> {
-        let count = backup.chunks.len();
-        for (number, chunk) in (0..).zip(&backup.chunks) {
-            let is_last = number as usize + 1 == count;
-            let place = PieceId::new(backup.cluster_id, &backup.info, number, is_last);
-            let part = || format!("piece {} of {count}", number + 1);
-            let bytes = self.get(chunk).await.with_context(part)?;
-            let bytes = match key.filter(|_| backup.info.encrypted) {
-                Some(key) => Bytes::from(key.open(place, &bytes).with_context(|| {
-                    let cause = "KVFS_CLUSTER_SECRET is not the secret of this cluster";
-                    format!("{} cannot be decrypted: {cause}", part())
-                })?),
-                None => bytes,
-            };
-            receiver.push(&bytes)?;
-            progress.moved(bytes.len() as u64);
-        }
-        receiver.finish()
+        push: &mut dyn FnMut(&[u8]) -> Result<()>,
+    ) -> Result<()> {
+        let pieces = self.pieces(backup).await?;
+        let (count, key) = (pieces.len(), key.filter(|_| backup.info.encrypted));
+        let progress = Progress::of_one(Some(backup.info.bytes));
+        let copied = async {
+            for (number, chunk) in (0..).zip(&pieces) {
+                let is_last = number as usize + 1 == count;
+                let place = PieceId::new(backup.cluster_id, &backup.info, number, is_last);
+                let bytes = self.open(chunk, key, place).await;
+                let bytes = bytes.with_context(|| format!("piece {} of {count}", number + 1))?;
+                push(&bytes)?;
+                progress.moved(bytes.len() as u64);
+            }
+            Ok(())
+        };
+        let copied = copied.await;
+        progress.end();
+        copied
+    }
+
+    /// Returns the pieces of a full backup.
+    async fn pieces(&self, backup: &BackupRef) -> Result<Vec<ChunkRef>> {
+        let Some(index) = backup.index() else {
+            return Ok(backup.chunks.clone());
+        };
+        let index = self.get(&index).await.context("its index")?;
+        codec::decode(&index).context("its index")
+    }
+
+    /// Reads a piece, and decrypts it if there is a `key`.
+    async fn open(
+        &self,
+        chunk: &ChunkRef,
+        key: Option<&BackupKey>,
+        place: PieceId,
+    ) -> Result<Bytes> {
+        let bytes = self.get(chunk).await?;
+        let Some(key) = key else { return Ok(bytes) };
+        let cause = "it cannot be decrypted: KVFS_CLUSTER_SECRET is not the secret of this cluster";
+        Ok(key.open(place, &bytes).context(cause)?.into())
     }
 
     /// Reads a chunk from the first node that has it intact.
@@ -236,8 +292,9 @@ impl<'a> Backups<'a> {
 
 /// Returns the log entry and the time of a backup, for people.
 pub fn describe(backup: &BackupRef) -> String {
-    let written = domain::timestamp::rfc3339(backup.info.written_ms);
-    format!("entry {} of {written}", backup.info.index)
+    let info = backup.newest();
+    let written = domain::timestamp::rfc3339(info.written_ms);
+    format!("entry {} of {written}", info.index)
 }
 
 /// Adds a backup of one node, or counts it.
@@ -252,8 +309,17 @@ fn add(found: &mut Vec<(BackupRef, usize)>, backup: BackupRef, node: &str) -> Re
         );
         return Err(AdminError::Invalid(text).into());
     }
-    match found.iter_mut().find(|(known, _)| *known == backup) {
-        Some((_, nodes)) => *nodes += 1,
+    match found
+        .iter_mut()
+        .find(|(known, _)| known.info == backup.info)
+    {
+        Some((known, nodes)) => {
+            *nodes += 1;
+            // A node that was away has an older list.
+            if backup.newest().index > known.newest().index {
+                *known = backup;
+            }
+        }
         None => found.push((backup, 1)),
     }
     Ok(())

@@ -33,8 +33,8 @@ use crate::session::Session;
 /// No chunk is deleted until `kvfs meta release-hold` has checked all copies. Data nodes stay
 /// as they are. Stop all old coordinators: the nodes refuse them.
 ///
-/// With --from-nodes, the backup comes from the data nodes, where the coordinator writes one every
-/// five minutes. This needs no other file. Set KVFS_CLUSTER_SECRET as in all processes of the
+/// With --from-nodes, the backup comes from the data nodes, where the coordinator sends its changes
+/// every ten seconds. This needs no other file. Set KVFS_CLUSTER_SECRET as in all processes of the
 /// cluster.
 #[derive(Args)]
 #[command(after_help = "\
@@ -136,12 +136,12 @@ impl Restore {
         let header = &done.restored.summary.header;
         let is_later = |backup: &&BackupRef| {
             backup.cluster_id == header.cluster_id
-                && backup.info.age() > (header.generation, header.index())
+                && backup.newest().age() > (header.generation, header.index())
         };
         let all = found.iter().flat_map(Backups::list);
         let mut later: Vec<_> = all.filter(is_later).cloned().collect();
-        later.sort_by_key(|backup| std::cmp::Reverse(backup.info.age()));
-        later.dedup();
+        later.sort_by_key(|backup| std::cmp::Reverse(backup.newest().age()));
+        later.dedup_by_key(|backup| backup.newest().age());
         later
     }
 
@@ -155,7 +155,7 @@ impl Restore {
         let done = found.await.and_then(|(found, others)| {
             // Without encryption, the coordinator had no cluster secret. Then its URL keys were
             // encrypted with a file in its directory, which may be lost.
-            let sealer = if found.backup.info.encrypted {
+            let sealer = if found.info.encrypted {
                 None
             } else {
                 let secrets = [secret.clone(), self.key_file()?];
@@ -169,7 +169,7 @@ impl Restore {
         let (found, others, done) = done?;
         removed.with_context(|| format!("removing {}", temporary.display()))?;
 
-        let info = &found.backup.info;
+        let info = &found.info;
         let age = Duration::from_millis(now_ms.saturating_sub(info.written_ms));
         let value = json!({
             "from_nodes": found.nodes, "age_seconds": age.as_secs(), "entry": info.index,
@@ -237,9 +237,11 @@ impl Restore {
         if let Some(entry) = self.entry {
             backups.choose(entry)?;
         }
-        let found = backups.read(key.as_ref(), || ToFile::create(file)).await?;
-        let (generation, index) = found.backup.info.age();
-        others.retain(|it| it.info.generation != generation || it.info.index > index);
+        let found = backups.read(key.as_ref(), &self.data_dir, || ToFile::create(file));
+        let found = found.await?;
+        let (generation, index) = found.info.age();
+        others.retain(|it| it.info.generation != generation || it.newest().index > index);
+        others.dedup_by_key(|it| it.newest().age());
         Ok((found, others))
     }
 
@@ -356,7 +358,7 @@ fn show_lost_keys(out: &mut dyn Write, lost: &[String]) -> io::Result<()> {
 
 /// Returns the log entries of these backups.
 fn entries(backups: &[BackupRef]) -> Vec<u64> {
-    backups.iter().map(|backup| backup.info.index).collect()
+    backups.iter().map(|backup| backup.newest().index).collect()
 }
 
 fn show_others(out: &mut dyn Write, others: &[BackupRef], done: &Done) -> io::Result<()> {

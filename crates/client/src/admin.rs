@@ -361,6 +361,20 @@ impl BucketAdmin for HttpAdmin {
         Ok(())
     }
 
+    async fn rewrite(
+        &self,
+        bucket: &BucketName,
+        switch: Option<bool>,
+    ) -> Result<api::bucket_policy::RewriteReport, AdminError> {
+        let endpoint = match switch {
+            None => &endpoints::REWRITE,
+            Some(true) => &endpoints::START_REWRITE,
+            Some(false) => &endpoints::STOP_REWRITE,
+        };
+        let bucket = bucket.as_str().into();
+        self.call(endpoint, &WhichBucket { bucket }, NOTHING).await
+    }
+
     async fn usage(&self, query: &UsageQuery) -> Result<UsageReport, AdminError> {
         self.call(&endpoints::USAGE, query, NOTHING).await
     }

@@ -15,6 +15,7 @@ use api::bulk;
 use api::chunk_store::{
     CHUNK_TIMEOUT, ChunkPart, Held, MerkleSummary, NodeIdentity, Restamp, Stored, check_backup_list,
 };
+use api::fetch::{FETCH_WITHIN, Fetch, Fetched};
 use api::frames::{self, Operation, Outcome};
 use api::routes::{
     HEADER_CRC, HEADER_CRC_AROUND, HEADER_INCARNATION, HEADER_TOKEN, MEDIA_RECORD,
@@ -326,6 +327,11 @@ impl ChunkStore for HttpChunkStore {
 
     fn pieces_received(&self) -> u64 {
         self.pieces.load(Ordering::Relaxed)
+    }
+
+    async fn fetch(&self, order: &Fetch) -> Result<Fetched, ChunkError> {
+        let ask = Ask::new(Method::POST, "/chunks/fetch").body(codec::encode(order));
+        self.record(ask.timeout(FETCH_WITHIN + CHUNK_TIMEOUT)).await
     }
 
     async fn stat(&self, ids: &[ChunkId]) -> Result<Vec<Held>, ChunkError> {

@@ -84,9 +84,10 @@ pub use group::{Group, MemberStatus, MembersError, Proposed, Status};
 pub use growth::grow;
 pub use identity::Identity;
 pub use log::Commits;
+pub use log::holds::LogHold;
 pub use raft::{Alone, Leadership, Transport, Unreachable};
 pub use recovery::{
-    Replayed, Restore, RestoreError, Restored, recover, replay, restore, restore_with,
+    Merge, Replayed, Restore, RestoreError, Restored, recover, replay, restore, restore_with,
     temporary_backup,
 };
 pub use runtime::seed_elections;

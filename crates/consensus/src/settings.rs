@@ -19,10 +19,15 @@ pub struct Settings {
     pub log_keep: Duration,
     /// The largest number of entries that are kept, however new they are.
     pub log_keep_entries: u64,
-    /// If the log is larger than this on disk, fewer entries are kept.
+    /// If the log is larger than this on disk, fewer entries are kept. Entries that are held can
+    /// take as many bytes as the tables in addition.
     pub log_keep_bytes: u64,
     /// Memory for pages of the tables, including changed ones.
     pub table_cache_bytes: usize,
+    /// Interval between two looks at whether the file of the tables is much longer than its rows.
+    pub compact_every: Duration,
+    /// The file is not compacted for fewer bytes than this.
+    pub compact_above_bytes: u64,
     /// A checkpoint is due after this much log payload was applied.
     pub checkpoint_bytes: u64,
     /// A checkpoint is due this long after the first apply.
@@ -80,6 +85,8 @@ impl Settings {
             log_keep_entries: u64::MAX,
             log_keep_bytes: 2 << 30,
             table_cache_bytes: 32 * MIB,
+            compact_every: Duration::from_secs(60),
+            compact_above_bytes: 64 << 20,
             checkpoint_bytes: 32 << 20,
             checkpoint_after: Duration::from_secs(2),
             compare_every: Duration::from_secs(3600),

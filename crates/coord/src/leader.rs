@@ -14,7 +14,7 @@ use api::repair::CheckReport;
 use meta::{Command, Reply, query};
 use tokio::task::JoinSet;
 
-use crate::backups::node_backups;
+use crate::backups::{log_backups, node_backups};
 use crate::core::{Core, Repair};
 use crate::deletion::gc;
 use crate::nodes::heartbeat;
@@ -98,6 +98,10 @@ async fn lead(core: &Arc<Core>, term: u64) {
     loops.spawn(essential(
         "backups on nodes",
         node_backups::run(core.clone()),
+    ));
+    loops.spawn(essential(
+        "backups of the log",
+        log_backups::run(core.clone()),
     ));
     loops.spawn(essential("level", raise_level(core.clone())));
     loops.spawn(essential("events", events::run(core.clone())));

@@ -6,6 +6,7 @@
 use api::MetaError;
 use domain::LogPosition;
 use domain::change::{Change, Session};
+use meta::objects::MAX_CONFIRM;
 use meta::{Command, Reply};
 
 use crate::core::Core;
@@ -27,8 +28,8 @@ pub(crate) async fn open_lease(core: &Core) -> Result<LogPosition, MetaError> {
     }
 }
 
-/// Makes changes under a lease and closes it, in one log entry. So the files are protected until
-/// they are recorded. Fails if a change is refused, for example because the lease has expired.
+/// Makes changes under a lease, and then closes it. So the files are protected until they are
+/// recorded. Fails if a change is refused, for example because the lease has expired.
 pub(crate) async fn change_and_close(
     core: &Core,
     lease: LogPosition,
@@ -41,9 +42,23 @@ pub(crate) async fn change_and_close(
             request,
             lowest: request,
         };
+        let is_long = matches!(&change, Change::Confirm { late } if late.len() >= MAX_CONFIRM);
         commands.push(Command::Change { session, change });
+        // Requests of clients wait while an entry is applied.
+        if is_long || commands.len() >= MAX_CONFIRM {
+            let proposed = propose(core, std::mem::take(&mut commands)).await;
+            if proposed.is_err() {
+                return propose(core, vec![Command::CloseLease { lease }])
+                    .await
+                    .and(proposed);
+            }
+        }
     }
     commands.push(Command::CloseLease { lease });
+    propose(core, commands).await
+}
+
+async fn propose(core: &Core, commands: Vec<Command>) -> Result<(), MetaError> {
     for reply in core.propose_all_in_term(commands).await? {
         let refused = match reply {
             Reply::Changed(Err(refusal)) => refusal.to_string(),

@@ -225,6 +225,11 @@ impl Metadata for Coordinator {
                 clock: query::clock_history(&tables)?,
             }),
             Read::Redundancy(body) => ReadResponse::Redundancy(redundancy(&tables, *body)?),
+            Read::Rewrites => {
+                let mut rewrites = meta::rewrites::all(&tables)?;
+                rewrites.retain(|(_, row)| !row.progress.is_done);
+                ReadResponse::Rewrites(rewrites)
+            }
             Read::Credentials => ReadResponse::Credentials(self.core.open_credentials(&tables)?),
         })
     }
@@ -337,6 +342,7 @@ fn adds_rows(change: &Change) -> bool {
             | Change::SetVersion(_)
             | Change::BeginUpload { .. }
             | Change::PutPart(_)
+            | Change::Rewrite(_)
     )
 }
 

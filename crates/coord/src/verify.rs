@@ -4,7 +4,7 @@ use api::ChunkError;
 use domain::NodeId;
 use domain::change::BadCopy;
 use domain::layout::Layout;
-use domain::record::{RepairCause, Replica, UnitRow};
+use domain::record::{Replica, UnitRow};
 
 use crate::core::Core;
 
@@ -50,12 +50,8 @@ pub(crate) async fn verify(
 }
 
 /// Returns the report about a replica, if `error` shows that it is absent or damaged.
-pub(crate) fn bad_copy(shard: u8, replica: &Replica, error: &ChunkError) -> Option<BadCopy> {
-    let cause = match error {
-        ChunkError::Missing { .. } => RepairCause::Absent,
-        ChunkError::Damaged { .. } | ChunkError::Disk { .. } => RepairCause::Damaged,
-        _ => return None,
-    };
+fn bad_copy(shard: u8, replica: &Replica, error: &ChunkError) -> Option<BadCopy> {
+    let cause = datapath::cause_of(error)?;
     Some(BadCopy {
         shard,
         node: replica.node,

@@ -7,6 +7,7 @@
 //! This crate does not use URLs, buckets or leases.
 
 mod budget;
+mod fetch;
 mod hedges;
 mod nodes;
 mod read;
@@ -17,6 +18,7 @@ mod stripe_write;
 mod write;
 
 pub use budget::{ByteBudget, Reservation};
+pub use fetch::{cause_of, fetch};
 pub use nodes::{Connect, Nodes};
 pub use read::{Part, ReadError};
 pub use stripe::Stripe;

@@ -322,6 +322,14 @@ mod tests {
             Err(AdminError::NotFound("not supported by the fake".into()))
         }
 
+        async fn rewrite(
+            &self,
+            _: &BucketName,
+            _: Option<bool>,
+        ) -> Result<api::bucket_policy::RewriteReport, AdminError> {
+            Err(AdminError::NotFound("not supported by the fake".into()))
+        }
+
         async fn usage(&self, _: &UsageQuery) -> Result<UsageReport, AdminError> {
             Err(AdminError::NotFound("not supported by the fake".into()))
         }

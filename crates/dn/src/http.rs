@@ -46,7 +46,7 @@ pub struct Endpoint {
 
 /// All endpoints that need the cluster secret.
 #[rustfmt::skip]
-pub const ENDPOINTS: [Endpoint; 19] = [
+pub const ENDPOINTS: [Endpoint; 20] = [
     Endpoint { method: "PUT", path: "/chunk/{id}", serve: || put(put_chunk) },
     Endpoint { method: "GET", path: "/chunk/{id}", serve: || get(get_chunk) },
     Endpoint { method: "HEAD", path: "/chunk/{id}", serve: || head(head_chunk) },
@@ -54,6 +54,7 @@ pub const ENDPOINTS: [Endpoint; 19] = [
     Endpoint { method: "POST", path: "/chunk/{id}/touch", serve: || post(touch_chunk) },
     Endpoint { method: "POST", path: "/chunk/{id}/verify", serve: || post(verify_chunk) },
     Endpoint { method: "POST", path: "/chunks/stat", serve: || post(stat) },
+    Endpoint { method: "POST", path: "/chunks/fetch", serve: || post(fetch) },
     Endpoint { method: "GET", path: "/chunks", serve: || get(list) },
     Endpoint { method: "GET", path: "/chunks/merkle", serve: || get(merkle) },
     Endpoint { method: "GET", path: "/chunks/merkle/bucket", serve: || get(merkle_bucket) },
@@ -252,6 +253,17 @@ async fn stat(
 
     let held = node.stat(&ids).await?;
     Ok(form.reply(&held, || held.iter().map(show_held).collect::<Vec<_>>()))
+}
+
+/// `POST /chunks/fetch`: gets a file from other nodes. The body is a record of a `Fetch`.
+async fn fetch(NodeForCaller(node): NodeForCaller, request: Request) -> Result<Response, Failure> {
+    let (body, _share) = wire::body(&node, request, MAX_REQUEST_BYTES).await?;
+    let order = codec::decode(&body).map_err(|error| {
+        Failure::bad(format!(
+            "fetch takes a record, which coordinators send: {error}"
+        ))
+    })?;
+    Ok(Form::Record.reply(&node.fetch(&order).await?, || ()))
 }
 
 /// `GET /chunks?after=&limit=`: returns a page of the inventory.

@@ -21,9 +21,11 @@ use std::time::Duration;
 use api::chunk_store::{
     ChunkPart, Held, MerkleSummary, NodeIdentity, Restamp, Stored, check_backup_list,
 };
+use api::fetch::{Fetch, Fetched};
 use api::{ChunkError, ChunkStore, Clock, Disk, Entropy, NodeStatus, disk};
 use async_trait::async_trait;
 use bytes::Bytes;
+use datapath::Connect;
 use domain::chunking::MAX_CHUNK_BYTES;
 use domain::record::HoldingRow;
 use domain::registry::Directory;
@@ -44,6 +46,9 @@ const MAX_JOBS: usize = 16;
 /// The most of these jobs for background requests.
 const BACKGROUND_JOBS: u32 = 4;
 
+/// The most files that are fetched at the same time: the largest number that a leader can be set
+/// to. Each needs up to 32 MiB.
+const MAX_FETCHES: usize = 32;
 /// If an operation takes longer than this, the disk is not asked for its free space. A sync takes
 /// milliseconds.
 const SLOW_DISK: Duration = Duration::from_secs(1);
@@ -96,6 +101,8 @@ pub struct Node {
     generation: Option<u64>,
     /// The directory that the caller expects, if it is known.
     directory: Option<Directory>,
+    /// Connections to the other nodes, for repairs.
+    peers: Option<Arc<dyn Connect>>,
 }
 
 /// The state that all callers of a node share.
@@ -114,6 +121,8 @@ struct Shared {
     slots: Arc<Semaphore>,
     /// Permits for disk jobs of background requests.
     background_slots: Arc<Semaphore>,
+    /// Permits to fetch a file from other nodes.
+    fetches: Semaphore,
 }
 
 impl Node {
@@ -156,12 +165,14 @@ impl Node {
                 last_status: parking_lot::Mutex::default(),
                 slots: Arc::new(Semaphore::new(MAX_JOBS)),
                 background_slots: Arc::new(Semaphore::new(BACKGROUND_JOBS as usize)),
+                fetches: Semaphore::new(MAX_FETCHES),
             };
             Ok(Self {
                 shared: Arc::new(shared),
                 is_background: false,
                 generation: None,
                 directory: None,
+                peers: None,
             })
         })
     }
@@ -179,6 +190,14 @@ impl Node {
             generation,
             directory,
             ..self.clone()
+        }
+    }
+
+    /// The same node, which can fetch files from the nodes that `peers` connects to.
+    pub fn with_peers(self, peers: Arc<dyn Connect>) -> Self {
+        Self {
+            peers: Some(peers),
+            ..self
         }
     }
 
@@ -582,6 +601,19 @@ impl ChunkStore for Node {
         range: Range<u32>,
     ) -> Result<ChunkPart, ChunkError> {
         self.part(id, crc, range).await.map(|found| found.part)
+    }
+
+    async fn fetch(&self, order: &Fetch) -> Result<Fetched, ChunkError> {
+        self.check_directory()?;
+        let peers = self
+            .peers
+            .as_deref()
+            .ok_or_else(|| ChunkError::Unreachable {
+                reason: "this node does not connect to other nodes".into(),
+            })?;
+        let permit = self.shared.fetches.try_acquire();
+        let _permit = permit.map_err(|_| ChunkError::Busy)?;
+        Ok(datapath::fetch(peers, self, order).await)
     }
 
     async fn stat(&self, ids: &[ChunkId]) -> Result<Vec<Held>, ChunkError> {

@@ -3,6 +3,17 @@
 //! Such a backup is a body: its pieces are chunks with replicas, like those of an object. The
 //! tables contain a [`BackupRow`] for each. If the tables are lost, the same backups are found with
 //! the list of [`BackupRef`] that every node stores.
+//!
+//! Between two full backups, the entries of the log go to the nodes as a chain of [`LogPiece`]s:
+//!
+//! ```text
+//! log index    100            900     1400    1700
+//! full         A              B
+//! pieces        <-- 1 <-- 2 <-- 3 <--- 4 <--- 5      the list names the newest ones
+//! ```
+//!
+//! Each piece names those before it, so the list stays short. A restore follows the chain back to a
+//! full backup, and applies the entries after that one.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,6 +24,9 @@ use crate::{Crc32c, LogPosition};
 /// Number of backups that are kept.
 pub const KEPT_BACKUPS: usize = 2;
 
+/// Number of earlier pieces that each piece of the log names. With fewer than this many lost in a
+/// row, the entries before the loss can still be found.
+pub const NAMED_PIECES: usize = 16;
 /// Length of the checksum before a list.
 const CRC_BYTES: usize = 4;
 
@@ -60,13 +74,109 @@ pub struct BackupRef {
     pub cluster_id: u128,
     /// Facts about it.
     pub info: BackupInfo,
-    /// Its pieces, in order.
+    /// Its pieces in order, or only their [index](Self::index).
     pub chunks: Vec<ChunkRef>,
+    /// The newest pieces of the log that continues it, newest first. They are stored behind the
+    /// list.
+    #[serde(skip)]
+    pub log: Vec<LogPiece>,
+}
+
+impl BackupRef {
+    /// Returns the chunk that lists the pieces, if the backup has one. It contains a record of
+    /// `Vec<ChunkRef>`. No single piece is shorter than its backup.
+    pub fn index(&self) -> Option<ChunkRef> {
+        match self.chunks[..] {
+            [only] if u64::from(only.length) < self.info.bytes => Some(only),
+            _ => None,
+        }
+    }
+
+    /// Returns the facts about the state that the backup and its log lead to.
+    pub fn newest(&self) -> BackupInfo {
+        self.info.continued(self.log.first())
+    }
+}
+
+impl BackupInfo {
+    /// Returns the facts after the log up to `piece` was applied.
+    pub fn continued(&self, piece: Option<&LogPiece>) -> Self {
+        let piece = piece.filter(|piece| piece.last > self.index);
+        Self {
+            index: piece.map_or(self.index, |piece| piece.last),
+            written_ms: piece.map_or(self.written_ms, |piece| piece.written_ms),
+            ..self.clone()
+        }
+    }
+}
+
+/// Consecutive entries of the log, in one chunk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogPiece {
+    /// Generation of the metadata.
+    pub generation: u64,
+    /// Index of the first entry.
+    pub first: u64,
+    /// Index of the last entry.
+    pub last: u64,
+    /// Wall clock when it was written, in milliseconds.
+    pub written_ms: u64,
+    /// Whether it is encrypted with a key from the cluster secret.
+    pub encrypted: bool,
+    /// The chunk, which contains a [`LogContent`].
+    pub chunk: ChunkRef,
+}
+
+/// The content of a [`LogPiece`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogContent {
+    /// At most [`NAMED_PIECES`] pieces before it, newest first.
+    pub earlier: Vec<LogPiece>,
+    /// Its entries, in order.
+    pub entries: Vec<LoggedEntry>,
+}
+
+/// An entry of the log.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LoggedEntry {
+    /// Term of the leader that wrote it.
+    pub term: u64,
+    /// Its index.
+    pub index: u64,
+    /// Its encoded commands. Empty for entries that only concern Raft.
+    pub commands: Vec<u8>,
+}
+
+/// The end of the chain of pieces, as the tables have it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogHead {
+    /// At most [`NAMED_PIECES`] pieces, newest first.
+    pub newest: Vec<LogPiece>,
+    /// The chain has no gap from this log index on.
+    pub since: u64,
+    /// The newest piece of this chain that the lists on the nodes name.
+    pub confirmed: Option<LogPiece>,
+    /// The sum of the costs of all pieces so far, in bytes.
+    pub bytes: u64,
+}
+
+impl LogHead {
+    /// Returns whether the chain has the entry that follows a backup.
+    pub fn continues(&self, backup: &BackupInfo) -> bool {
+        self.newest.first().is_some_and(|newest| {
+            newest.generation == backup.generation
+                && (self.since..=newest.last).contains(&(backup.index + 1))
+        })
+    }
 }
 
 /// Encodes the list that nodes store.
 pub fn encode_list(backups: &[BackupRef]) -> Vec<u8> {
-    let record = codec::encode(&backups);
+    let mut record = codec::encode(&backups);
+    let logs: Vec<_> = backups.iter().map(|backup| &backup.log).collect();
+    if logs.iter().any(|log| !log.is_empty()) {
+        codec::append(&logs, &mut record);
+    }
     let crc = Crc32c::of(&record).0.to_le_bytes();
     [&crc[..], &record].concat()
 }
@@ -78,7 +188,14 @@ pub fn decode_list(bytes: &[u8]) -> Result<Vec<BackupRef>, CodecError> {
     if Crc32c::of(record).0.to_le_bytes() != crc {
         return Err(damaged());
     }
-    codec::decode(record)
+    let (mut backups, rest): (Vec<BackupRef>, _) = codec::decode_first(record)?;
+    if !rest.is_empty() {
+        let logs: Vec<Vec<LogPiece>> = codec::decode(rest)?;
+        for (backup, log) in backups.iter_mut().zip(logs) {
+            backup.log = log;
+        }
+    }
+    Ok(backups)
 }
 
 #[cfg(test)]
@@ -106,6 +223,7 @@ mod tests {
             cluster_id: 9,
             info,
             chunks: vec![chunk; 2],
+            log: Vec::new(),
         };
 
         let list = encode_list(std::slice::from_ref(&backup));

@@ -10,10 +10,11 @@ use serde::{Deserialize, Serialize};
 
 pub use self::body::{EncryptedContent, NewBody};
 use self::guarded::BucketChange;
-use crate::backup::BackupInfo;
+use crate::backup::{BackupInfo, LogPiece};
 pub use crate::condition::Precondition;
-use crate::level::{ENCRYPTION_LEVEL, ENFORCING_LEVEL, LOWEST_LEVEL};
+use crate::level::{ENCRYPTION_LEVEL, ENFORCING_LEVEL, LOWEST_LEVEL, SCALE_LEVEL};
 use crate::record::{BodyKind, ChunkRef, ObjectName, RepairCause};
+use crate::rewrite::Rewrite;
 use crate::stripe::{StripeRef, Unit, rows_of};
 use crate::usage::Limit;
 use crate::version::{Deleted, Deletion, Lock, VersionId, Versioning};
@@ -364,6 +365,15 @@ pub enum Change {
         /// The change.
         change: BucketChange,
     },
+    /// Adds a piece of the log to the backups of the metadata. Only the leader does this.
+    PutBackupLog {
+        /// The piece.
+        piece: LogPiece,
+        /// Its chunk.
+        body: NewBody,
+    },
+    /// Takes a step in the [rewrite](crate::rewrite) of a bucket.
+    Rewrite(Rewrite),
 }
 
 impl Change {
@@ -426,6 +436,7 @@ impl Change {
             | Change::PutPart(_)
             | Change::AbortUpload { .. } => 2,
             Change::Guarded { .. } => ENFORCING_LEVEL,
+            Change::PutBackupLog { .. } | Change::Rewrite(_) => SCALE_LEVEL,
         }
     }
 }

@@ -55,7 +55,7 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     decode_as(FORMAT, bytes)
 }
 
-/// Like [`decode`], for a record that begins with `format`. Only migrations need this.
+/// Like [`decode`], for a record that begins with `format`.
 pub fn decode_as<T: DeserializeOwned>(format: u8, bytes: &[u8]) -> Result<T, CodecError> {
     let (record, rest) = decode_first_as(format, bytes)?;
     if rest.is_empty() {

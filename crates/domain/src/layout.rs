@@ -5,6 +5,8 @@
 //! counting with one change of the node's row, and they count again when the same directory is
 //! back. No record of a chunk has to change for that.
 
+use std::collections::BTreeSet;
+
 use crate::placement::topology::{self, PlacementRequest, Site};
 use crate::record::{Replica, ReplicaState, UnitRow};
 use crate::registry::{NodeRow, NodeState};
@@ -112,6 +114,15 @@ impl Layout {
             node.accepts &= !refuses(node.id);
         }
         layout
+    }
+
+    /// Returns a layout that has only these nodes.
+    pub fn only(&self, nodes: &BTreeSet<NodeId>) -> Self {
+        let nodes = nodes.iter().filter_map(|id| self.node(*id)).cloned();
+        Self {
+            epoch: self.epoch,
+            nodes: nodes.collect(),
+        }
     }
 
     /// Returns whether a replica counts.

@@ -10,7 +10,7 @@
 
 /// The highest level that this version knows. A new command raises it. So does a change of what an
 /// existing command does, and a feature that older gateways would ignore.
-pub const LEVEL: u32 = 6;
+pub const LEVEL: u32 = 7;
 
 /// The level that every version with this record format knows.
 pub const LOWEST_LEVEL: u32 = 1;
@@ -26,6 +26,10 @@ pub const ENCRYPTION_LEVEL: u32 = 5;
 /// From this level on, the state machine counts the [usage](crate::usage) of each bucket and the
 /// buckets of each account. Gateways need it too, as soon as a bucket has a quota.
 pub const USAGE_LEVEL: u32 = 6;
+
+/// From this level on, rows are packed, [backups](crate::backup) include the log, the changed nodes
+/// are recorded, and existing objects can be [rewritten](crate::rewrite).
+pub const SCALE_LEVEL: u32 = 7;
 
 /// The longest name of a lease's holder, in characters, including its level.
 pub const MAX_HOLDER_CHARS: usize = 128;

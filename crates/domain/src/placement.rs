@@ -14,7 +14,7 @@
 //! and storage classes. Chunks are placed by [`topology::place`], which gives this order as long as
 //! there are no labels.
 //!
-//! A lookup costs one hash for each node. That is cheap with up to a few hundred nodes.
+//! A lookup costs one hash for each node. `docs/operations/sizing.md` says what that allows.
 //!
 //! Source: Thaler & Ravishankar, "Using Name-Based Mappings to Increase Hit Rates", IEEE/ACM ToN
 //! 6(1), 1998.
@@ -28,12 +28,17 @@ use crate::ClassId;
 
 /// Returns the score of `node` for `key`.
 pub fn score(key: &str, node: &str) -> u64 {
-    let digest = Sha256::new()
-        .chain_update(key)
-        .chain_update(b"|")
-        .chain_update(node)
-        .finalize();
-    u64::from_be_bytes(std::array::from_fn(|i| digest[i]))
+    scorer(key)(node)
+}
+
+/// Returns the function that computes the scores for `key`. The hex text of an id is one block of
+/// SHA-256, so hashing it only once halves the cost for each node.
+fn scorer(key: &str) -> impl Fn(&str) -> u64 {
+    let begun = Sha256::new().chain_update(key).chain_update(b"|");
+    move |node| {
+        let digest = begun.clone().chain_update(node).finalize();
+        u64::from_be_bytes(std::array::from_fn(|i| digest[i]))
+    }
 }
 
 /// Returns the indexes of `names`, highest score first. The first `r` of them are the placement,

@@ -56,6 +56,9 @@ pub enum BodyKind {
 }
 
 /// A body: the content of object versions. It does not change once it is complete.
+///
+/// From [`SCALE_LEVEL`](crate::level::SCALE_LEVEL) on, a body that was written with one command has
+/// its only extent in the same row, behind this record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BodyRow {
     /// The content of its extents.

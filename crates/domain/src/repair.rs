@@ -18,8 +18,11 @@
 //! different nodes that accept files. Files that were lost do not count, so nothing is released as
 //! long as one is missing.
 
+mod changed_nodes;
+
 use std::collections::BTreeMap;
 
+pub use self::changed_nodes::ChangedNodes;
 use crate::layout::Layout;
 use crate::placement::topology::PlacementRequest;
 use crate::record::UnitRow;

@@ -8,6 +8,8 @@
 //! The state machine interprets only what decides whether a change is possible. Everything else
 //! that a gateway stores with a bucket or object is in `attributes`, which only gateways read.
 
+mod packed;
+
 use std::fmt;
 use std::str::FromStr;
 
@@ -134,8 +136,17 @@ impl VersionRow {
         bytes
     }
 
-    /// Decodes a version.
+    /// Encodes the version in about half as many bytes, for tables of
+    /// [`SCALE_LEVEL`](crate::level::SCALE_LEVEL).
+    pub fn encode_packed(&self) -> Vec<u8> {
+        packed::encode(self)
+    }
+
+    /// Decodes a version in either form.
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
+        if bytes.first() == Some(&packed::MARK) {
+            return packed::decode(bytes);
+        }
         let (object, rest) = codec::decode_first(bytes)?;
         let info = if rest.is_empty() {
             VersionInfo::default()

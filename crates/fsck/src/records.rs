@@ -257,7 +257,7 @@ impl Records {
     }
 
     fn body(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
-        let row = decode(value)?;
+        let (row, extent) = codec::decode_first(value).ok()?;
         let body = Body {
             row,
             units: Vec::new(),
@@ -265,7 +265,10 @@ impl Records {
             envelope: None,
         };
         self.bodies.insert(keys::parse_position(key)?, body);
-        Some(())
+        match extent {
+            [] => Some(()),
+            extent => self.extent(key, extent),
+        }
     }
 
     /// Extents are sorted by body and index, and come after the bodies.

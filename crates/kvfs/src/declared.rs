@@ -85,12 +85,13 @@ const COORDINATOR: &[Setting] = &[
     setting("BUCKET_METRICS", "", "false",
         "Whether /metrics shows the name, the usage and the quota of each bucket"),
     setting("REPAIR_RATE", "", "134217728",
-        "Bytes that repair and rebalancing copy in a second at most; 0 switches both off"),
+        "Bytes that repair and rebalancing read and write on each disk in a second at most; 0 \
+        switches both off"),
     setting("REPAIR_CONCURRENCY", "", "8",
-        "Chunks or stripes that are repaired at the same time, 1 to 32. Each needs up to 32 MiB of \
-        memory"),
+        "Files that repairs create on each disk at the same time, 1 to 32. Each needs up to \
+        32 MiB of memory on its new node"),
     setting("REBALANCE_CONCURRENCY", "", "2",
-        "Chunks or stripes that are moved at the same time, 1 to 32"),
+        "Files that moves create on each disk at the same time, 1 to 32"),
     setting("GC_INTERVAL", "", "5s", "Interval between two garbage collections"),
     setting("SWEEP_INTERVAL", "", "10m",
         "Interval between two comparisons of a node's files with the metadata"),
@@ -103,11 +104,13 @@ const COORDINATOR: &[Setting] = &[
     setting("LOG_KEEP", "", "15m",
         "Time for which log entries are kept for coordinators that lag, up to 2 GiB. One that \
         lags further is sent a snapshot"),
+    setting("TABLE_CACHE_BYTES", "", "33554432",
+        "Memory for pages of the metadata, at least 1048576. The system caches further ones"),
     setting("WAL_PATH", "wal-path", "", "File for the audit log: all changes as lines of JSON"),
 ];
 
 /// Largest value of `REPAIR_CONCURRENCY` and `REBALANCE_CONCURRENCY`. It limits their memory to
-/// 1 GiB.
+/// 1 GiB for each disk.
 pub const MAX_CONCURRENCY: usize = 32;
 
 /// The timers of a group of coordinators.
@@ -126,8 +129,8 @@ const REPAIR_AFTER: &str =
     "Time without an answer after which the replicas of a node are created again on other nodes";
 const GC_DELAY: &str =
     "Time for which garbage is kept for backups. No delay while a node is short of room";
-const NODE_BACKUPS: &str = "Interval between two backups of the metadata to the data nodes; 0s \
-                            for none. They may take a tenth of the time";
+const NODE_BACKUPS: &str = "Shortest interval between two full backups of the metadata to the \
+                            data nodes; 0s for none. In between, the log goes there every 10 s";
 const RESERVE: Setting = setting(
     "RESERVE_BYTES",
     "",

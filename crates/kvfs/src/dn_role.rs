@@ -11,7 +11,7 @@ use bootstrap::{access_log, shutdown};
 
 use crate::metrics_route;
 use crate::tls::Tls;
-use crate::wiring::{Platform, write_ready_file};
+use crate::wiring::{HttpNodes, Platform, write_ready_file};
 use crate::{measure, settings};
 
 /// Runs until a signal. Exits with 74 if a sync failed; then an operator must check the disk before
@@ -46,6 +46,8 @@ pub async fn run(sources: Sources) -> Result<ExitCode> {
     )
     .await
     .with_context(|| format!("opening {}", settings.data_dir.display()))?;
+    let peers = platform.http_to_nodes(settings.common.cluster_secret.as_ref());
+    let node = node.with_peers(std::sync::Arc::new(HttpNodes(peers)));
     let router = dn::http::router(
         node.clone(),
         settings.common.cluster_secret.clone(),

@@ -62,6 +62,12 @@ impl<'a> Gateway<'a> {
             "named keys",
             objects.follow_named_keys(),
         ));
+        if parts.writes_go_to.is_none() {
+            tokio::spawn(api::background::essential(
+                "rewrites",
+                objects.follow_rewrites(),
+            ));
+        }
         let audit = s3_front::audit_log(settings);
         let native = edge::router(Edge {
             objects: objects.clone(),

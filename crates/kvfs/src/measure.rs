@@ -325,8 +325,8 @@ fn backups(metrics: &Metrics, group: Group, settings: &coord::Settings, clock: A
     let is_on = !settings.node_backups.is_zero();
     metrics.before_each_scrape(move || {
         let tables = is_on.then(|| group.stale_read().ok()).flatten();
-        let newest = tables.and_then(|tables| meta::backups::newest_confirmed(&tables).ok()?);
-        let age_ms = newest.and_then(|it| clock.wall_ms().checked_sub(it.info.written_ms));
+        let newest = tables.and_then(|tables| meta::backups::newest_state(&tables).ok()?);
+        let age_ms = newest.and_then(|it| clock.wall_ms().checked_sub(it.written_ms));
         set(&age, age_ms.map(|age_ms| [age_ms / 1000]));
         std::future::ready(())
     });

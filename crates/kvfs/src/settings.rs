@@ -164,6 +164,8 @@ pub struct GroupLog {
     /// Time for which entries are kept for other coordinators. One that is further behind is sent a
     /// snapshot.
     pub keep: Duration,
+    /// Memory for pages of the tables.
+    pub table_cache_bytes: usize,
 }
 
 /// The settings of a role, and the source of each.
@@ -645,7 +647,11 @@ fn backups(reader: &mut RoleReader) -> Option<coord::BackupSchedule> {
 
 pub fn group_log(reader: &mut RoleReader) -> GroupLog {
     let path = reader.path("WAL_PATH");
+    let expected = "a number of bytes, at least 1048576";
+    let parse = |text: &str| text.parse().ok().filter(|bytes| *bytes >= 1 << 20);
+    let cache = reader.optional("TABLE_CACHE_BYTES", expected, parse);
     GroupLog {
+        table_cache_bytes: cache.unwrap_or(consensus::Settings::new("").table_cache_bytes),
         audit: path.and_then(|path| std::path::absolute(path).ok()),
         keep: reader.duration("LOG_KEEP"),
     }

@@ -127,6 +127,7 @@ pub fn group_settings(dir: &Path, log: &GroupLog) -> consensus::Settings {
     consensus::Settings {
         audit_log: log.audit.clone(),
         log_keep: log.keep,
+        table_cache_bytes: log.table_cache_bytes,
         ..consensus::Settings::new(dir)
     }
 }

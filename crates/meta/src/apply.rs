@@ -252,6 +252,8 @@ impl Machine<'_> {
             Command::SetQuota { bucket, quota } => self.set_quota(bucket, *quota),
             Command::SetBucketLimit { limit } => self.set_bucket_limit(*limit),
             Command::ConfirmBackup { body, nodes } => self.confirm_backup(*body, *nodes),
+            Command::ConfirmBackupLog { last } => self.confirm_log(*last),
+            Command::SetRewrite { bucket, is_on } => self.set_rewrite(bucket, *is_on),
         }
     }
 

@@ -11,10 +11,12 @@ use domain::version::PartRow;
 use domain::{BucketName, LogPosition, StripeId, repair};
 
 use crate::accounts::owner_in;
-use crate::machine::{damaged_key, decode, decode_units, decode_version, get, scan_prefix};
+use crate::machine::{
+    damaged_key, decode, decode_body, decode_units, decode_version, get, scan_prefix,
+};
 use crate::tables::{StorageError, Table, Tables};
 use crate::units::shards;
-use crate::{backups, keys, query, totals};
+use crate::{backup_log, backups, keys, query, totals};
 
 /// Records that are read at once.
 const PAGE: usize = 1024;
@@ -51,7 +53,7 @@ fn bodies(tables: &dyn Tables) -> Result<Bodies, StorageError> {
     let rows = tables.scan(Table::Bodies, &[], &[], usize::MAX)?;
     let parse = |(key, value): &(Vec<u8>, Vec<u8>)| {
         let id = keys::parse_position(key).ok_or_else(|| damaged_key(Table::Bodies))?;
-        Ok((id, decode(Table::Bodies, value)?))
+        Ok((id, decode_body(value)?.0))
     };
     rows.iter().map(parse).collect()
 }
@@ -85,6 +87,9 @@ fn audit_uses(
         *uses.entry(backup.body).or_default() += 1;
     }
 
+    for body in backup_log::bodies(tables)? {
+        *uses.entry(body).or_default() += 1;
+    }
     let trash = tables.scan(Table::Trash, &[], &[], usize::MAX)?;
     let trash: BTreeSet<_> = trash
         .iter()
@@ -117,7 +122,12 @@ fn audit_extents(
 ) -> Result<References, StorageError> {
     let mut references = BTreeMap::new();
     let mut extents: BTreeMap<LogPosition, u32> = BTreeMap::new();
-    for (key, value) in tables.scan(Table::Extents, &[], &[], usize::MAX)? {
+    let mut rows = tables.scan(Table::Extents, &[], &[], usize::MAX)?;
+    for (key, value) in tables.scan(Table::Bodies, &[], &[], usize::MAX)? {
+        let (_, inline) = decode_body(&value)?;
+        rows.extend((!inline.is_empty()).then(|| (key, inline.to_vec())));
+    }
+    for (key, value) in rows {
         let body = key
             .get(..8)
             .and_then(keys::parse_position)

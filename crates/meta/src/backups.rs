@@ -12,15 +12,17 @@
 //! So the backups that the nodes name always exist. The list contains at most one that is not
 //! confirmed, which is the newest. If step 2 fails until the next backup, the next one replaces it.
 
+use std::ops::Range;
+
 use domain::LogPosition;
-use domain::backup::{BackupRow, KEPT_BACKUPS};
+use domain::backup::{BackupInfo, BackupRow, KEPT_BACKUPS};
 use domain::change::{Outcome, PutBackup};
 use domain::record::{ChunkRef, Extent};
 
 use crate::command::Reply;
-use crate::keys;
 use crate::machine::{self, CommandError, Machine};
 use crate::tables::{StorageError, Table, Tables};
+use crate::{backup_log, keys};
 
 /// Returns the backups, newest first.
 pub fn list(tables: &dyn Tables) -> Result<Vec<BackupRow>, StorageError> {
@@ -33,15 +35,26 @@ pub fn newest_confirmed(tables: &dyn Tables) -> Result<Option<BackupRow>, Storag
     Ok(backups.find(|backup| backup.nodes > 0))
 }
 
-/// Returns the chunks of a backup, in order.
-pub fn chunks(tables: &dyn Tables, id: LogPosition) -> Result<Vec<ChunkRef>, StorageError> {
+/// Returns the facts about the newest state that can be restored without these tables.
+pub fn newest_state(tables: &dyn Tables) -> Result<Option<BackupInfo>, StorageError> {
+    let head = backup_log::head(tables)?;
+    Ok(newest_confirmed(tables)?.map(|backup| {
+        let piece = head.confirmed.filter(|_| head.continues(&backup.info));
+        backup.info.continued(piece.as_ref())
+    }))
+}
+
+/// Returns the chunks in some extents of a backup, in order. Each extent has one.
+pub fn chunks(
+    tables: &dyn Tables,
+    id: LogPosition,
+    extents: Range<u32>,
+) -> Result<Vec<ChunkRef>, StorageError> {
     let missing = || StorageError(format!("body {id} of a backup is missing"));
-    let body = machine::body(tables, id)?.ok_or_else(missing)?;
     let mut chunks = Vec::new();
-    for extent in 0..body.extents {
-        let key = keys::pair(id, u64::from(extent));
-        let extent: Extent = machine::get(tables, Table::Extents, &key)?.ok_or_else(missing)?;
-        chunks.extend(extent.chunks);
+    for index in extents {
+        let (_, extent) = machine::extent(tables, id, index)?.ok_or_else(missing)?;
+        chunks.extend(machine::decode::<Extent>(Table::Extents, &extent)?.chunks);
     }
     Ok(chunks)
 }
@@ -80,6 +93,7 @@ impl Machine<'_> {
         let surplus = backups.split_off(backups.len().min(KEPT_BACKUPS));
         self.put(Table::Cluster, keys::BACKUPS, &backups)?;
         self.drop_backups(surplus)?;
+        self.trim_log()?;
         Ok(Reply::Done)
     }
 

@@ -4,7 +4,7 @@ use domain::change::{Change, Outcome, Refusal, Renewal, Session};
 use domain::codec::{self, CodecError};
 use domain::config::{IDENTITIES, IDENTITY_LEVEL, SealedValue};
 use domain::event::Event;
-use domain::level::{ENCRYPTION_LEVEL, LOWEST_LEVEL, USAGE_LEVEL};
+use domain::level::{ENCRYPTION_LEVEL, LOWEST_LEVEL, SCALE_LEVEL, USAGE_LEVEL};
 use domain::policy::BucketPolicy;
 use domain::record::{RepairSettings, ScanRow};
 use domain::registry::{LossCause, NodeLabels};
@@ -349,6 +349,18 @@ pub enum Command {
         /// Accounts that have more keep them.
         limit: u64,
     },
+    /// Records that the lists on the nodes name the log up to this piece.
+    ConfirmBackupLog {
+        /// Its last log index.
+        last: u64,
+    },
+    /// Begins to give the existing objects of a bucket the redundancy of its policy, or stops that.
+    SetRewrite {
+        /// The bucket.
+        bucket: BucketName,
+        /// `true` to begin at the first key.
+        is_on: bool,
+    },
 }
 
 impl Command {
@@ -376,6 +388,7 @@ impl Command {
             Self::CountUsage { .. } | Self::SetQuota { .. } | Self::SetBucketLimit { .. } => {
                 USAGE_LEVEL
             }
+            Self::ConfirmBackupLog { .. } | Self::SetRewrite { .. } => SCALE_LEVEL,
             _ => LOWEST_LEVEL,
         }
     }

@@ -56,7 +56,7 @@ impl Machine<'_> {
 
     fn release_extent(&mut self, id: LogPosition, body: &BodyRow) -> Result<(), CommandError> {
         let key = keys::pair(id, u64::from(body.extents));
-        if self.tables.get(Table::Extents, &key)?.is_none() {
+        if machine::extent(&*self.tables, id, body.extents)?.is_none() {
             return Err(contradiction(format!(
                 "extent {} of body {id} is missing",
                 body.extents
@@ -65,7 +65,7 @@ impl Machine<'_> {
         if body.kind == BodyKind::Parts {
             self.release_parts(id, body.extents)?;
         }
-        for unit in machine::units(&*self.tables, id, body.kind, body.extents)? {
+        for unit in machine::units(&*self.tables, id, body.extents)? {
             self.dereference((body.class, unit))?;
         }
         self.delete(Table::Extents, &key)

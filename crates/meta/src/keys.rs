@@ -41,6 +41,14 @@ pub const CLOCK_OFFSET: &[u8] = b"clock-offset";
 /// The key of the list of backups in the same table.
 pub const BACKUPS: &[u8] = b"backups";
 
+/// The key of the end of the log in the backups, in the same table.
+pub const LOG_HEAD: &[u8] = b"backup-log";
+/// The prefix of the pieces of that log.
+pub const LOG_PIECES: &[u8] = b"backup-log/";
+/// The key of the nodes that have changed since all records were planned, in the same table.
+pub const CHANGED_NODES: &[u8] = b"changed-nodes";
+/// The prefix of the rewrites of buckets, in the same table.
+pub const REWRITES: &[u8] = b"rewrite/";
 /// The key of the number of the newest event in the same table.
 pub const EVENTS: &[u8] = b"events";
 
@@ -165,6 +173,16 @@ pub fn parse_part(key: &[u8]) -> Option<u16> {
 /// A row named by a log position: bodies and leases.
 pub fn position(id: LogPosition) -> Vec<u8> {
     id.0.to_be_bytes().to_vec()
+}
+
+/// A piece of the log in the backups, by its last log index.
+pub fn log_piece(last: u64) -> Vec<u8> {
+    [LOG_PIECES, &last.to_be_bytes()].concat()
+}
+
+/// The rewrite of a bucket.
+pub fn rewrite(name: &BucketName) -> Vec<u8> {
+    [REWRITES, name.as_str().as_bytes()].concat()
 }
 
 /// An event: its number.

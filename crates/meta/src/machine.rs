@@ -2,6 +2,7 @@
 
 use domain::change::Refusal;
 use domain::layout::Layout;
+use domain::level::SCALE_LEVEL;
 use domain::record::{
     BodyKind, BodyRow, ChunkRow, ClusterRow, Extent, LeaseRow, ObjectName, StripeExtent, StripeRow,
     TotalsRow, UnitRow,
@@ -35,21 +36,38 @@ pub fn decode<T: DeserializeOwned>(table: Table, bytes: &[u8]) -> Result<T, Stor
 
 /// Returns a body.
 pub fn body(tables: &dyn Tables, id: LogPosition) -> Result<Option<BodyRow>, StorageError> {
-    get(tables, Table::Bodies, &keys::position(id))
+    let value = tables.get(Table::Bodies, &keys::position(id))?;
+    value.map(|value| Ok(decode_body(&value)?.0)).transpose()
+}
+
+/// Decodes a row of `Bodies`. Also returns its encoded extent, which is empty unless the row
+/// contains it.
+pub fn decode_body(value: &[u8]) -> Result<(BodyRow, &[u8]), StorageError> {
+    codec::decode_first(value).map_err(|error| StorageError(format!("table bodies: {error}")))
+}
+
+/// Returns a body and its encoded extent `index`, if both exist.
+pub fn extent(
+    tables: &dyn Tables,
+    id: LogPosition,
+    index: u32,
+) -> Result<Option<(BodyRow, Vec<u8>)>, StorageError> {
+    let Some(value) = tables.get(Table::Bodies, &keys::position(id))? else {
+        return Ok(None);
+    };
+    let (body, inline) = decode_body(&value)?;
+    let extent = match inline {
+        [] => tables.get(Table::Extents, &keys::pair(id, u64::from(index)))?,
+        inline => (index == 0).then(|| inline.to_vec()),
+    };
+    Ok(extent.map(|extent| (body, extent)))
 }
 
 /// Returns the references of extent `index` of a body, in order.
-pub fn units(
-    tables: &dyn Tables,
-    id: LogPosition,
-    kind: BodyKind,
-    index: u32,
-) -> Result<Vec<Unit>, StorageError> {
+pub fn units(tables: &dyn Tables, id: LogPosition, index: u32) -> Result<Vec<Unit>, StorageError> {
     let missing = || StorageError(format!("extent {index} of body {id} is missing"));
-    let value = tables
-        .get(Table::Extents, &keys::pair(id, u64::from(index)))?
-        .ok_or_else(missing)?;
-    decode_units(kind, &value)
+    let (body, value) = extent(tables, id, index)?.ok_or_else(missing)?;
+    decode_units(body.kind, &value)
 }
 
 /// Decodes the references of an extent. `kind` is that of its body. A body of parts has none of its
@@ -298,7 +316,16 @@ impl<'a> Machine<'a> {
         key: &[u8],
         row: &T,
     ) -> Result<(), CommandError> {
-        let before = self.tables.put(table, key, &codec::encode(row))?;
+        self.put_bytes(table, key, &codec::encode(row))
+    }
+
+    pub fn put_bytes(
+        &mut self,
+        table: Table,
+        key: &[u8],
+        value: &[u8],
+    ) -> Result<(), CommandError> {
+        let before = self.tables.put(table, key, value)?;
         self.undo.push((table, key.to_vec(), before));
         Ok(())
     }
@@ -310,9 +337,12 @@ impl<'a> Machine<'a> {
         key: &[u8],
         row: &VersionRow,
     ) -> Result<(), CommandError> {
-        let before = self.tables.put(table, key, &row.encode())?;
-        self.undo.push((table, key.to_vec(), before));
-        Ok(())
+        let value = if self.has_level(SCALE_LEVEL)? {
+            row.encode_packed()
+        } else {
+            row.encode()
+        };
+        self.put_bytes(table, key, &value)
     }
 
     pub fn delete(&mut self, table: Table, key: &[u8]) -> Result<(), CommandError> {
@@ -345,8 +375,13 @@ impl<'a> Machine<'a> {
         Ok(body(&*self.tables, id)?)
     }
 
+    /// Writes the record of a body. An extent in its row stays there.
     pub fn put_body(&mut self, id: LogPosition, row: &BodyRow) -> Result<(), CommandError> {
-        self.put(Table::Bodies, &keys::position(id), row)
+        let (key, mut value) = (keys::position(id), codec::encode(row));
+        if let Some(before) = self.tables.get(Table::Bodies, &key)? {
+            value.extend(decode_body(&before)?.1);
+        }
+        self.put_bytes(Table::Bodies, &key, &value)
     }
 
     /// Returns all registered nodes. After the first call of an entry, they come from memory.

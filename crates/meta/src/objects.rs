@@ -8,12 +8,13 @@ use std::fmt::Display;
 use domain::change::{Change, NewBody, Outcome, Precondition, PutObject, Refusal, WrittenUnits};
 use domain::encryption::Envelope;
 use domain::event::EventKind;
+use domain::level::SCALE_LEVEL;
 use domain::record::{
     BodyKind, BodyRow, BucketRow, Extent, MAX_EXTENT_CHUNKS, ObjectName, ObjectRow, StripeExtent,
 };
 use domain::stripe::MAX_EXTENT_ROWS;
 use domain::version::{MAX_OBJECT_BYTES, VersionId, VersionInfo, VersionRow};
-use domain::{BucketName, ClassId, LogPosition};
+use domain::{BucketName, ClassId, LogPosition, codec};
 
 use crate::keys;
 use crate::machine::{self, CommandError, Machine, contradiction};
@@ -45,6 +46,8 @@ impl Machine<'_> {
             }
             Change::PutObject(put) => return self.put_object(lease, put),
             Change::PutBackup(put) => return self.put_backup(lease, put),
+            Change::PutBackupLog { piece, body } => return self.put_log_piece(lease, piece, body),
+            Change::Rewrite(rewrite) => return self.rewrite(lease, rewrite),
             Change::DeleteObject { name, when } => self.delete_object(name, when)?,
             Change::SetBucket {
                 bucket,
@@ -111,6 +114,7 @@ impl Machine<'_> {
         self.delete(Table::Settings, &keys::bucket_lock(bucket))?;
         self.set_encryption(bucket, &[])?;
         self.remove_usage(bucket)?;
+        self.delete(Table::Cluster, &keys::rewrite(bucket))?;
         self.delete(Table::Buckets, &keys::bucket(bucket))?;
         self.record_bucket(EventKind::BucketRemoved, bucket)
     }
@@ -305,6 +309,15 @@ impl Machine<'_> {
             .into());
         }
 
+        let is_whole = matches!(body, NewBody::Whole { .. }) && !last.is_empty();
+        if is_whole && self.has_level(SCALE_LEVEL)? {
+            // One row instead of two.
+            let extent = self.reference_extent(&mut row, last)?;
+            row.uses = 1;
+            let value = [codec::encode(&row), extent].concat();
+            self.put_bytes(Table::Bodies, &keys::position(id), &value)?;
+            return Ok(id);
+        }
         if !last.is_empty() {
             self.add_extent(id, &mut row, last)?;
         }
@@ -350,22 +363,38 @@ impl Machine<'_> {
         body: &mut BodyRow,
         units: &WrittenUnits,
     ) -> Result<(), CommandError> {
-        self.reference(body.class, units)?;
         let key = keys::pair(id, u64::from(body.extents));
-        match units {
+        let extent = self.reference_extent(body, units)?;
+        self.put_bytes(Table::Extents, &key, &extent)
+    }
+
+    /// Adds the references of the next extent, and counts it in `body`. Returns it encoded.
+    fn reference_extent(
+        &mut self,
+        body: &mut BodyRow,
+        units: &WrittenUnits,
+    ) -> Result<Vec<u8>, CommandError> {
+        self.reference(body.class, units)?;
+        body.extents += 1;
+        body.size += units.bytes();
+        Ok(match units {
             WrittenUnits::Chunks(written) => {
                 let chunks = written.iter().map(|write| write.chunk).collect();
-                self.put(Table::Extents, &key, &Extent { chunks })?;
+                codec::encode(&Extent { chunks })
             }
             WrittenUnits::Stripes(_, written) => {
                 let stripes = written.iter().map(|write| write.stripe).collect();
-                self.put(Table::Extents, &key, &StripeExtent { stripes })?;
+                codec::encode(&StripeExtent { stripes })
             }
-        }
+        })
+    }
 
-        body.extents += 1;
-        body.size += units.bytes();
-        Ok(())
+    /// Adds a use to a body that has one.
+    pub(crate) fn add_use(&mut self, id: LogPosition) -> Result<(), CommandError> {
+        let body = self.body(id)?.filter(|body| body.uses > 0);
+        let mut body = body.ok_or_else(|| contradiction(format!("body {id} is not in use")))?;
+        body.uses += 1;
+        self.put_body(id, &body)
     }
 
     /// Adds a use to the body of an existing version.
@@ -405,7 +434,11 @@ impl Machine<'_> {
     }
 
     /// Returns a body that the holder of `lease` is building.
-    fn building(&mut self, lease: LogPosition, id: LogPosition) -> Result<BodyRow, CommandError> {
+    pub(crate) fn building(
+        &mut self,
+        lease: LogPosition,
+        id: LogPosition,
+    ) -> Result<BodyRow, CommandError> {
         let own = self.body(id)?.filter(|body| body.builder == Some(lease));
         Ok(own.ok_or(Refusal::BodyGone { body: id })?)
     }

@@ -33,6 +33,8 @@ impl Machine<'_> {
         if policy == row.policy {
             return Ok(Reply::Done);
         }
+        let keep = |policy: Option<BucketPolicy>| policy.unwrap_or_default().keep;
+        let has_other_redundancy = keep(policy) != keep(row.policy);
         match policy {
             None => self.delete(Table::Policies, &key)?,
             Some(_) if row.policy.is_some() => {}
@@ -51,6 +53,9 @@ impl Machine<'_> {
             }
         }
 
+        if has_other_redundancy {
+            self.delete(Table::Cluster, &keys::rewrite(bucket))?;
+        }
         self.put(Table::Buckets, &key, &BucketRow { policy, ..row })?;
         Ok(Reply::Done)
     }

@@ -1,6 +1,6 @@
 //! Reads from the tables, as of one moment.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use domain::change::ShardAt;
 use domain::clock_history::ClockHistory;
@@ -9,9 +9,8 @@ use domain::level::LOWEST_LEVEL;
 use domain::located::{LocatedChunk, LocatedExtent, LocatedShard, LocatedStripe};
 use domain::policy::BucketPolicy;
 use domain::record::{
-    BodyKind, BodyRow, BucketRow, ChunkRef, ChunkRow, ClusterRow, Extent, HoldingRow,
-    MAX_EXTENT_CHUNKS, ObjectName, ObjectRow, RepairRow, Replica, ScanRow, ShardRow, StripeExtent,
-    StripeRow, UnitRow,
+    BodyKind, BucketRow, ChunkRef, ChunkRow, ClusterRow, Extent, HoldingRow, MAX_EXTENT_CHUNKS,
+    ObjectName, ObjectRow, RepairRow, Replica, ScanRow, ShardRow, StripeExtent, StripeRow, UnitRow,
 };
 use domain::repair::{self, Rank};
 use domain::secret::{CredentialRow, UrlKeyRow};
@@ -67,7 +66,7 @@ pub fn units_of_body(tables: &dyn Tables, id: LogPosition) -> Result<Vec<ClassUn
             open.extend(parts.iter().rev().map(|part| part.body));
         }
         for index in 0..body.extents {
-            let units = machine::units(tables, id, body.kind, index)?;
+            let units = machine::units(tables, id, index)?;
             found.extend(units.into_iter().map(|unit| (body.class, unit)));
         }
     }
@@ -235,65 +234,6 @@ pub fn records_with(
     Ok(records)
 }
 
-/// Returns the files that records count in a part of a node's present directory, with the chunks
-/// and shards that they are.
-pub fn recorded_files(
-    tables: &dyn Tables,
-    layout: &Layout,
-    node: NodeId,
-    first: u8,
-) -> Result<BTreeMap<ChunkId, Vec<RecordedFile>>, StorageError> {
-    let mut units = Vec::new();
-    let classes = cluster(tables)?.map_or(0, |row| row.classes.len());
-    for class in (0..=u8::MAX).take(classes) {
-        let prefix = [class, first];
-        for (key, _) in machine::scan_prefix(tables, Table::Chunks, &prefix, usize::MAX)? {
-            let (class, id) = keys::parse_chunk(&key).ok_or_else(|| damaged_key(Table::Chunks))?;
-            units.push((class, Unit::Chunk(id)));
-        }
-    }
-    for (key, _) in machine::scan_prefix(tables, Table::Shards, &[first], usize::MAX)? {
-        let is_here = key.get(32..36) == Some(&keys::node(node)[..]);
-        let stripe = key.get(36..).and_then(keys::parse_stripe);
-        let (class, of) = stripe.ok_or_else(|| damaged_key(Table::Shards))?;
-        if is_here {
-            units.push((class, Unit::Stripe(of)));
-        }
-    }
-
-    let mut files: BTreeMap<ChunkId, Vec<RecordedFile>> = BTreeMap::new();
-    for at in units {
-        let Some(row) = machine::unit(tables, at)? else {
-            continue;
-        };
-        for (index, id, copy) in row.replicas() {
-            let is_here = copy.node == node && layout.counts(copy);
-            if is_here && id.as_bytes()[0] == first {
-                files.entry(id).or_default().push(RecordedFile {
-                    at,
-                    index,
-                    bytes: row.file_bytes,
-                    incarnation: copy.incarnation,
-                });
-            }
-        }
-    }
-    Ok(files)
-}
-
-/// A file that a record counts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RecordedFile {
-    /// The chunk or stripe.
-    pub at: ClassUnit,
-    /// Index of the shard. A chunk has only one.
-    pub index: u8,
-    /// Its length.
-    pub bytes: u32,
-    /// The incarnation of the directory.
-    pub incarnation: Incarnation,
-}
-
 /// Returns an extent of a body. For each chunk or shard it lists the nodes that have it, and then
 /// those whose replica does not count. `None` if the body or extent does not exist.
 pub fn extent(
@@ -302,10 +242,7 @@ pub fn extent(
     id: LogPosition,
     index: u32,
 ) -> Result<Option<LocatedExtent>, StorageError> {
-    let Some(body) = body(tables, id)? else {
-        return Ok(None);
-    };
-    let Some(value) = tables.get(Table::Extents, &keys::pair(id, u64::from(index)))? else {
+    let Some((body, value)) = machine::extent(tables, id, index)? else {
         return Ok(None);
     };
     Ok(Some(match body.kind {
@@ -684,30 +621,8 @@ pub fn scrub(tables: &dyn Tables) -> Result<ScanRow, StorageError> {
     Ok(get(tables, Table::Cluster, keys::SCRUB)?.unwrap_or_default())
 }
 
-/// Returns the references of a page of extents, with the class of each body.
-pub fn mark_page(
-    tables: &dyn Tables,
-    after: Option<&[u8]>,
-    limit: usize,
-) -> Result<Page<(ClassId, Unit)>, StorageError> {
-    // The extents of a body follow each other.
-    let mut of: Option<(LogPosition, BodyRow)> = None;
-    let extents = page(tables, Table::Extents, after, limit, |key, value| {
-        let id = key.get(..8).and_then(keys::parse_position);
-        let id = id.ok_or_else(|| damaged_key(Table::Extents))?;
-        let row = match of.take() {
-            Some((known, row)) if known == id => row,
-            _ => body(tables, id)?
-                .ok_or_else(|| StorageError(format!("body {id} has an extent and no row")))?,
-        };
-        let units = machine::decode_units(row.kind, value)?;
-        let class = row.class;
-        of = Some((id, row));
-        Ok(units.into_iter().map(move |unit| (class, unit)))
-    })?;
-
-    Ok(Page {
-        rows: extents.rows.into_iter().flatten().collect(),
-        next: extents.next,
-    })
+/// Returns the nodes that have changed since the last complete pass that compares all records with
+/// placement. `None` if they are not known.
+pub fn changed_nodes(tables: &dyn Tables) -> Result<Option<BTreeSet<NodeId>>, StorageError> {
+    get(tables, Table::Cluster, keys::CHANGED_NODES)
 }

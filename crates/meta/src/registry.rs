@@ -278,6 +278,10 @@ impl Machine<'_> {
     /// Writes a row that can change the placement of chunks.
     pub fn lay_out(&mut self, id: NodeId, row: &NodeRow) -> Result<(), CommandError> {
         self.put(Table::Nodes, &keys::node(id), row)?;
+        if let Some(mut changed) = query::changed_nodes(&*self.tables)? {
+            changed.insert(id);
+            self.put(Table::Cluster, keys::CHANGED_NODES, &changed)?;
+        }
         self.layout_changed()
     }
 

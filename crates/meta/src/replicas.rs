@@ -4,7 +4,10 @@
 //! A replica that does not count stays in the record until there are enough others, because it may
 //! be the last one that can be read.
 
+use std::collections::BTreeSet;
+
 use domain::change::{BadCopy, LateReplica, ShardAt};
+use domain::level::SCALE_LEVEL;
 use domain::record::{RepairCause, Replica, ReplicaState, ScanRow, ShardRow, UnitRow};
 use domain::stripe::ClassUnit;
 use domain::{ChunkId, Incarnation, NodeId, repair};
@@ -100,6 +103,10 @@ impl Machine<'_> {
         }
         if let Some(scan) = scan {
             self.put(Table::Cluster, keys::PLACEMENT_SCAN, scan)?;
+            if scan.is_complete(self.cluster.epoch) && self.has_level(SCALE_LEVEL)? {
+                let none = BTreeSet::<NodeId>::new();
+                self.put(Table::Cluster, keys::CHANGED_NODES, &none)?;
+            }
         }
         Ok(Reply::Done)
     }

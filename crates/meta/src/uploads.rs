@@ -206,21 +206,21 @@ impl Machine<'_> {
         }
         self.count_parts(name, id, Usage::minus, uploaded)?;
         self.delete(Table::Multiparts, &keys::upload(name, id))?;
-        self.put_joined(joined.into_iter().map(|(_, row)| row), size)
-    }
-
-    fn put_joined(
-        &mut self,
-        rows: impl Iterator<Item = PartRow>,
-        size: u64,
-    ) -> Result<LogPosition, CommandError> {
-        let references = rows.map(|row| PartRef {
+        let references = joined.into_iter().map(|(_, row)| PartRef {
             body: row.body,
             class: row.class,
             size: row.size,
             attributes: row.attributes,
         });
-        let references: Vec<PartRef> = references.collect();
+        self.put_joined(references.collect(), size)
+    }
+
+    /// Writes a body of parts with one use. The caller has counted the uses of the parts.
+    pub(crate) fn put_joined(
+        &mut self,
+        references: Vec<PartRef>,
+        size: u64,
+    ) -> Result<LogPosition, CommandError> {
         let mut extents = 0;
         for parts in references.chunks(MAX_EXTENT_CHUNKS) {
             let extent = PartExtent {

@@ -99,6 +99,19 @@ fn null_in_history(
     machine::get(tables, Table::Nulls, &key)
 }
 
+/// Returns the current or old version at this position, unless it is a delete marker.
+pub(crate) fn at_any_position(
+    tables: &dyn Tables,
+    name: &ObjectName,
+    at: LogPosition,
+) -> Result<Option<FoundRow>, StorageError> {
+    let found = match at_position(tables, Table::Objects, name, at)? {
+        None => at_position(tables, Table::History, name, at)?,
+        current => current,
+    };
+    Ok(found.filter(|found| !found.row.info.is_marker))
+}
+
 fn at_position(
     tables: &dyn Tables,
     table: Table,
@@ -192,13 +205,7 @@ impl Machine<'_> {
     /// Changes what is stored with a version.
     pub fn set_version(&mut self, set: &SetVersion) -> Result<(), CommandError> {
         within("bytes of attributes", set.attributes.len(), MAX_ATTRIBUTES)?;
-        let mut found = None;
-        for table in [Table::Objects, Table::History] {
-            if found.is_none() {
-                found = at_position(&*self.tables, table, &set.name, set.at)?;
-            }
-        }
-        let found = found.filter(|found| !found.row.info.is_marker);
+        let found = at_any_position(&*self.tables, &set.name, set.at)?;
         let mut found = found.ok_or(Refusal::NoSuchObject)?;
         let info = &mut found.row.info;
         if info.changed_at != set.seen {

@@ -277,6 +277,23 @@ impl ObjectReader {
         })
     }
 
+    /// Returns its parts, or else its one body, with the lengths that the nodes have.
+    pub(crate) async fn stored_bodies(&self) -> Result<Vec<PartRef>, ObjectError> {
+        let mut bodies = self.parts().await?;
+        if bodies.is_empty() {
+            bodies.push(PartRef {
+                body: self.found.row.body,
+                class: self.found.class,
+                size: self.found.row.size,
+                attributes: Vec::new(),
+            });
+        }
+        for body in bodies.iter_mut().filter(|_| self.envelope().is_some()) {
+            body.size = packets::stored_length(body.size);
+        }
+        Ok(bodies)
+    }
+
     fn has_parts(&self) -> bool {
         self.found.row.size > 0 && self.found.first.references() == 0
     }
@@ -333,7 +350,7 @@ impl ObjectReader {
     }
 
     /// Returns `range` of the bytes that the nodes have. `parts` have their stored lengths.
-    async fn read_stored(
+    pub(crate) async fn read_stored(
         &self,
         parts: Vec<PartRef>,
         range: Range<u64>,

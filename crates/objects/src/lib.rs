@@ -30,6 +30,7 @@ mod put_stripes;
 mod quotas;
 #[cfg(test)]
 mod read_faults;
+mod rewrite;
 mod service;
 mod source;
 mod unfinished;

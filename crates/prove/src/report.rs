@@ -154,6 +154,16 @@ pub fn within(name: &str, took: std::time::Duration, most: std::time::Duration) 
     );
 }
 
+/// Returns the processor time that a process has used, in steps of 10 ms.
+pub fn processor_time(process: u32) -> Result<std::time::Duration> {
+    let stat = std::fs::read_to_string(format!("/proc/{process}/stat"))?;
+    // The name of the program is in parentheses and can contain spaces.
+    let (_, fields) = stat.rsplit_once(") ").unwrap_or_default();
+    let ticks = fields.split(' ').skip(11).take(2);
+    let ticks: u64 = ticks.map(str::parse::<u64>).sum::<Result<_, _>>()?;
+    Ok(std::time::Duration::from_millis(10 * ticks))
+}
+
 /// Runs an async section in its own runtime.
 pub fn run(section: impl Future<Output = Result<()>>) -> Result<()> {
     tokio::runtime::Builder::new_multi_thread()

@@ -325,6 +325,7 @@ impl Cluster {
         )
         .await;
         let node = node.map_err(|error| error.to_string())?;
+        let node = node.with_peers(Arc::new(self.lines(ProcessId::Node(nth))));
         let router = dn::http::router(
             node.clone(),
             Some(parts.secret.clone()),

@@ -19,6 +19,7 @@
 //! | [`checks`] | Checks of the disks and tables |
 //! | [`run_seed`] | Runs one simulation, determined by its seed |
 //! | [`repair_run`] | Simulations of damage that needs repairs |
+//! | [`rebuild_run`] | Simulations of a lost disk among many |
 //! | [`disk_run`] | Simulations of devices that fail behind the page cache |
 //! | [`recorder`] | Records events for people who want to watch |
 //! | [`injected_bug`] | Bugs that the simulation must find |
@@ -44,6 +45,7 @@ mod panics;
 pub mod power;
 pub mod process_id;
 pub mod random;
+pub mod rebuild_run;
 pub mod recorder;
 pub mod repair_run;
 pub mod requests;

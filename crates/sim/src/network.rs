@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use api::chunk_store::{ChunkPart, Held, MerkleSummary, NodeIdentity, Restamp, Stored};
+use api::fetch::{Fetch, Fetched};
 use api::{ChunkError, ChunkStore, NodeStatus};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -376,13 +377,25 @@ impl ChunkStore for NodeLine {
     async fn put(&self, id: ChunkId, crc: Crc32c, bytes: Bytes) -> Result<Stored, ChunkError> {
         match self.planted() {
             Some(InjectedBug::EarlyAnswers) => self.answer_early(id, crc, bytes).await,
-            Some(InjectedBug::CopiesAreNotStored)
-                if matches!(self.lines.from, ProcessId::Coordinator(_)) =>
-            {
-                self.answer_only().await
-            }
             _ => self.put_now(id, crc, bytes).await,
         }
+    }
+
+    async fn fetch(&self, order: &Fetch) -> Result<Fetched, ChunkError> {
+        if self.planted() == Some(InjectedBug::CopiesAreNotStored) {
+            let (stored, bad) = (Ok(self.answer_only().await?), Vec::new());
+            return Ok(Fetched { stored, bad });
+        }
+        let again = order.clone();
+        self.perhaps_again(move |(store, _)| async move { drop(store.fetch(&again).await) });
+        let (node, id) = (
+            ProcessId::Node(self.nth),
+            order.files[usize::from(order.index)].id,
+        );
+        carry!(self, Letter::about("fetch", id), store => async {
+            self.lines.network.recorder.writing(node, id);
+            store.fetch(order).await
+        })
     }
 
     async fn touch(&self, id: ChunkId) -> Result<Stored, ChunkError> {

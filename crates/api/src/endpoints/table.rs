@@ -13,7 +13,7 @@ use super::declaration::{Endpoint, Route};
 use super::requests::*;
 use super::responses::*;
 use crate::admin::{ClusterStatus, CoordChange, CoordInfo, NodeInfo};
-use crate::bucket_policy::PolicyJson;
+use crate::bucket_policy::{PolicyJson, RewriteReport};
 use crate::insight::{Events, Heartbeat, ObjectRecord, RoleInfo};
 use crate::keys::{AccessKeyInfo, NewAccessKey, Rotation, UrlKeyInfo};
 use crate::kms::{KeyChange, NamedKeys};
@@ -155,6 +155,12 @@ endpoints! {
     /// Sets the redundancy of a bucket's new objects.
     SET_BUCKET_POLICY: PUT "/v1/admin/bucket/policy" (WhichBucket, PolicyJson) -> PolicyJson,
         example: r#"{"ec": "4+2", "write_quorum": 2}"#;
+    /// Returns the progress of giving a bucket's existing objects the redundancy of its policy.
+    REWRITE: GET "/v1/admin/bucket/rewrite" (WhichBucket, Nothing) -> RewriteReport;
+    /// Begins to give a bucket's existing objects the redundancy of its policy.
+    START_REWRITE: POST "/v1/admin/bucket/rewrite" (WhichBucket, Nothing) -> RewriteReport;
+    /// Stops the rewrite of a bucket. Objects keep the redundancy that they have by then.
+    STOP_REWRITE: DELETE "/v1/admin/bucket/rewrite" (WhichBucket, Nothing) -> RewriteReport;
     /// Returns the usage and the quotas of buckets.
     USAGE: GET "/v1/admin/usage" (UsageQuery, Nothing) -> UsageReport;
     /// Replaces a bucket's quota. An empty object removes it.

@@ -6,14 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::disk::{self, Disk};
+use openraft::async_runtime::WatchReceiver;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::error::ConsensusError;
 use crate::log::Log;
 use crate::raft::machine::Raft;
+use crate::raft::transfer::Sender;
 use crate::settings::Settings;
-use crate::tables::Store;
+use crate::tables::{FILE, Store};
 
 /// The state of the checkpoint task.
 pub(crate) struct Checkpoints {
@@ -21,6 +23,7 @@ pub(crate) struct Checkpoints {
     pub(crate) home: Arc<Log>,
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) raft: Raft,
+    pub(crate) sender: Arc<Sender>,
     pub(crate) settings: Settings,
     /// Notified after every apply.
     pub(crate) applied: Arc<Notify>,
@@ -82,7 +85,7 @@ impl Checkpoints {
         if self
             .past
             .back()
-            .is_none_or(|(at, _)| at.elapsed() >= REMEMBER_EVERY)
+            .is_none_or(|(at, _)| at.elapsed() >= REMEMBER_EVERY.min(self.settings.log_keep))
         {
             self.past.push_back((Instant::now(), reached));
         }
@@ -120,14 +123,10 @@ impl Checkpoints {
     }
 
     /// Returns the index up to which the log can be purged: old entries, and entries beyond the
-    /// size limits. `None` if too few.
+    /// size limits, unless they are held. `None` if too few.
     fn purgeable(&mut self) -> Option<u64> {
         let last = self.store.checkpointed().last?.index;
-        let first = self
-            .home
-            .bounds()
-            .purged
-            .map_or(0, |purged| purged.index + 1);
+        let first = self.home.first_index();
         let mut old = 0;
         while let Some((at, reached)) = self.past.front()
             && at.elapsed() >= self.settings.log_keep
@@ -137,20 +136,36 @@ impl Checkpoints {
         }
 
         let held = last.saturating_sub(first);
-        let fits = self
-            .settings
-            .log_keep_bytes
-            .checked_mul(held)
-            .map_or(u64::MAX, |product| product / self.home.file_bytes().max(1));
-        let keep = self.settings.log_keep_entries.min(fits);
-        // A margin of a tenth makes purges rare, so that they remove whole files.
-        let surplus = if held > keep + keep / 10 {
-            last - keep
-        } else {
-            0
+        let file_bytes = self.home.file_bytes().max(1);
+        // Returns the index after which `bytes` and `entries` are left.
+        let surplus = |bytes: u64, entries: u64| {
+            let fits = bytes.checked_mul(held);
+            let keep = entries.min(fits.map_or(u64::MAX, |product| product / file_bytes));
+            // A margin of a tenth makes purges rare, so that they remove whole files.
+            if held > keep.saturating_add(keep / 10) {
+                last - keep
+            } else {
+                0
+            }
         };
+        let most_bytes = self.settings.log_keep_bytes;
+        let mut upto = old.max(surplus(most_bytes, self.settings.log_keep_entries));
 
-        Some(old.max(surplus)).filter(|upto| *upto > first)
+        if let Some(needed) = self.first_needed(last) {
+            // A longer log takes more time than another snapshot, and could fill the disk.
+            let tables = self.disk.len(&self.settings.dir.join(FILE)).unwrap_or(0);
+            let too_much = surplus(most_bytes.saturating_add(tables), u64::MAX);
+            upto = upto.min(needed.saturating_sub(1).max(too_much));
+        }
+        Some(upto).filter(|upto| *upto > first)
+    }
+
+    /// Returns the first entry that somebody holds. `last` is the index of the last checkpoint.
+    fn first_needed(&self, last: u64) -> Option<u64> {
+        let replication = self.raft.metrics().borrow_watched().replication.clone();
+        let matched = |member| Some(replication.as_ref()?.get(&member)?.as_ref()?.index());
+        self.sender.follow(last, matched);
+        self.home.holds.first()
     }
 }
 

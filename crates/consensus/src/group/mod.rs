@@ -1,6 +1,8 @@
 //! The handle to a group of coordinators that agree on a log of commands.
 
+mod backups;
 mod checkpoints;
+mod compaction;
 mod comparison;
 mod confirmation;
 mod entries;
@@ -34,7 +36,7 @@ use tokio::task::JoinHandle;
 
 use crate::MAX_ENTRY_BYTES;
 use crate::ballast::Ballast;
-use crate::error::{ConsensusError, ProposeError, ReadError};
+use crate::error::{ConsensusError, ProposeError};
 use crate::failure::Failure;
 use crate::failure_tracking_disk::FailureTrackingDisk;
 use crate::group::checkpoints::{Checkpoints, checkpoint};
@@ -57,7 +59,6 @@ use crate::raft::stall::{HANGS, StallCheck, successor};
 use crate::raft::transfer::{Receiver, Sender};
 use crate::raft::transport::{Alone, Transport};
 use crate::settings::Settings;
-use crate::snapshot;
 use crate::tables::Store;
 use crate::wire::ClusterKey;
 
@@ -217,7 +218,7 @@ impl Group {
         );
         let log = LogStore::new(home.clone(), failure.clone());
         let Identity { key, node, .. } = member.identity;
-        let sender = Arc::new(Sender::new(store.clone(), disk.clone()));
+        let sender = Arc::new(Sender::new(store.clone(), home.clone(), disk.clone()));
         let followers = Arc::new(Followers::default());
         let network = Network {
             transport: member.transport.clone(),
@@ -245,12 +246,20 @@ impl Group {
             home: home.clone(),
             disk: disk.clone(),
             raft: raft.clone(),
+            sender,
             settings: settings.clone(),
             applied,
             past: VecDeque::new(),
             took: Duration::ZERO,
         };
 
+        let compaction = compaction::Compaction {
+            store: store.clone(),
+            log: home.clone(),
+            disk: disk.clone(),
+            tracked,
+            settings: settings.clone(),
+        };
         let entries = Entries {
             raft: raft.clone(),
             store: store.clone(),
@@ -298,6 +307,7 @@ impl Group {
                 proposals::run(queue, Arc::new(entries)),
             )),
             tokio::spawn(essential("checkpoints", checkpoints.run())),
+            tokio::spawn(essential("compaction", compaction.run())),
             tokio::spawn(essential(
                 "failures",
                 stop_on_failure(raft.clone(), failure.clone()),
@@ -444,24 +454,6 @@ impl Group {
         let tables = self.inner.store.snapshot().ok();
         let known = tables.and_then(|tables| meta::query::level(&tables).ok());
         known.unwrap_or(meta::LOWEST_LEVEL)
-    }
-
-    /// Returns all tables as a snapshot stream with all proposals that were answered before this
-    /// call.
-    ///
-    /// Its header contains the time `now_ms`. Until the stream is dropped, the tables keep the
-    /// pages of this moment.
-    pub fn backup(&self, now_ms: u64) -> BoxFuture<'_, Result<snapshot::Stream, ReadError>> {
-        Box::pin(async move {
-            let writer = snapshot::Writer::new(self.read().await?, now_ms);
-            let writer = writer.map_err(|error| ReadError::Failed(error.to_string()))?;
-            Ok(snapshot::Stream::new(writer, self.inner.disk.clone()))
-        })
-    }
-
-    /// Returns a backup of this member's tables. Does not need a leader.
-    pub fn local_backup(&self, now_ms: u64) -> std::io::Result<snapshot::Writer> {
-        snapshot::Writer::new(self.inner.store.snapshot()?, now_ms)
     }
 
     /// Returns the last entry in the audit log; `None` if there is none.

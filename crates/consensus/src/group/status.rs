@@ -46,6 +46,12 @@ impl Group {
         })
     }
 
+    /// Returns the length of the file of the tables; 0 if it cannot be found.
+    pub fn table_bytes(&self) -> u64 {
+        let path = self.inner.settings.dir.join(crate::tables::FILE);
+        self.inner.disk.len(&path).unwrap_or(0)
+    }
+
     /// Returns the space on the file system of the group's directory.
     pub fn disk_space(&self) -> BoxFuture<'_, Result<Space, ConsensusError>> {
         Box::pin(async move {

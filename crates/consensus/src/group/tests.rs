@@ -82,7 +82,11 @@ async fn entries_of_an_earlier_term_are_not_sent_with_a_later_commit() {
     let (inner, follower) = (&group.inner, Arc::new(Follower::default()));
     let mut network = Network {
         transport: follower.clone(),
-        sender: Arc::new(Sender::new(inner.store.clone(), inner.disk.clone())),
+        sender: Arc::new(Sender::new(
+            inner.store.clone(),
+            inner.home.clone(),
+            inner.disk.clone(),
+        )),
         home: inner.home.clone(),
         followers: Arc::default(),
         key: KEY,

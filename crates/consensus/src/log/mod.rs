@@ -16,12 +16,14 @@
 //! | [`files`] | writes frames, and prepares files |
 //! | [`contents`] | the newest entries in memory, and the places of the others |
 //! | [`store`] | the log in openraft's terms |
+//! | [`holds`] | keeps entries that are still needed |
 //! | [`salvage`] | reads what is left of a damaged log |
 //! | [`old`] | converts logs of earlier versions |
 
 mod contents;
 mod files;
 pub(crate) mod frame;
+pub(crate) mod holds;
 pub(crate) mod old;
 pub(crate) mod salvage;
 pub(crate) mod store;
@@ -75,6 +77,7 @@ pub(crate) struct Log {
     state: Mutex<LogState>,
     /// Locked while a job writes. If both locks are needed, this one is locked first.
     files: Mutex<Files>,
+    pub(crate) holds: holds::Holds,
 }
 
 #[derive(Default)]
@@ -175,6 +178,7 @@ impl Log {
             cache_bytes: settings.log_cache_bytes,
             state: Mutex::new(state),
             files: Mutex::new(files),
+            holds: Default::default(),
         }))
     }
 
@@ -185,6 +189,11 @@ impl Log {
             purged: state.contents.purged,
             last: state.contents.last,
         }
+    }
+
+    /// Returns the index of the first entry that was not purged.
+    pub(crate) fn first_index(&self) -> u64 {
+        self.bounds().purged.map_or(0, |purged| purged.index + 1)
     }
 
     /// Returns the last vote that was saved.

@@ -3,7 +3,11 @@
 //! The stream of [`crate::snapshot`] is sent in parts of about 1 MiB. The receiver writes each part
 //! to a new file and then answers. There is one transfer at a time on each side. The new tables are
 //! used only after the last part has arrived, the stream is verified, and the file is durable.
+//!
+//! A transfer can take longer than the log is kept. So the leader holds the entries that follow the
+//! snapshot until the member has caught up. Otherwise it would need the next snapshot at once.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,8 +20,11 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::errors::StreamingError;
 use openraft::raft::SnapshotResponse;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use crate::failure::Failure;
+use crate::log::Log;
+use crate::log::holds::LogHold;
 use crate::log::store::LogStore;
 use crate::raft::machine::{Raft, Snapshot, SnapshotSource};
 use crate::raft::peer::Peer;
@@ -33,8 +40,11 @@ const PART_BYTES: usize = 1 << 20;
 /// Time in which a receiver must write a part. Otherwise the transfer starts again.
 const PART_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Time in which a receiver must verify all tables and make them durable.
+/// Time in which a receiver must verify all tables and make them durable, in addition to the time
+/// that the transfer has taken.
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
+/// A member that gets no further for this long after its snapshot no longer holds the log.
+const GIVE_UP_AFTER: Duration = Duration::from_secs(300);
 
 /// The sender.
 pub(crate) struct Sender {
@@ -42,16 +52,43 @@ pub(crate) struct Sender {
     disk: Arc<dyn Disk>,
     transfers: AtomicU64,
     turn: tokio::sync::Mutex<()>,
+    log: Arc<Log>,
+    /// The members that have got a snapshot, and not yet the entries after it.
+    behind: Mutex<BTreeMap<u64, Behind>>,
+}
+
+struct Behind {
+    hold: LogHold,
+    /// The last entry that the member is known to have, and since when.
+    matched: (u64, Instant),
 }
 
 impl Sender {
-    pub(crate) fn new(store: Arc<Store>, disk: Arc<dyn Disk>) -> Self {
+    pub(crate) fn new(store: Arc<Store>, log: Arc<Log>, disk: Arc<dyn Disk>) -> Self {
         Self {
             store,
+            log,
+            behind: Mutex::default(),
             disk,
             transfers: AtomicU64::new(1),
             turn: tokio::sync::Mutex::default(),
         }
+    }
+
+    /// Releases the entries that members have got since their snapshots. `matched` returns the last
+    /// entry of a member. One that has reached `present` needs no hold.
+    pub(crate) fn follow(&self, present: u64, matched: impl Fn(u64) -> Option<u64>) {
+        self.behind.lock().retain(|member, behind| {
+            let (known, since) = behind.matched;
+            match matched(*member).filter(|index| *index > known) {
+                Some(index) => {
+                    behind.matched = (index, Instant::now());
+                    behind.hold.keep_from(index);
+                    index < present
+                }
+                None => since.elapsed() < GIVE_UP_AFTER,
+            }
+        });
     }
 
     /// Returns the next part of the stream; empty at its end.
@@ -75,7 +112,10 @@ pub(crate) async fn send(
     peer: &Peer,
     vote: Vote,
 ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+    // Openraft continues at the checkpoint that it has chosen, which is older than the tables.
+    let hold = sender.log.holds.hold();
     let _turn = sender.turn.lock().await;
+    let begun = Instant::now();
     let unreachable = |error: &dyn std::error::Error| {
         StreamingError::Unreachable(openraft::errors::Unreachable::from_string(
             error.to_string(),
@@ -84,7 +124,9 @@ pub(crate) async fn send(
 
     let broken = |error: io::Error| unreachable(&error);
     let transfer = sender.transfers.fetch_add(1, Ordering::Relaxed);
-    let rows = sender.store.snapshot().map_err(broken)?;
+    let store = sender.store.clone();
+    let rows = disk::run(&*sender.disk, move || store.lasting_snapshot()).await;
+    let rows = rows.map_err(broken)?;
     // A member with newer metadata must keep it.
     let cluster = meta::query::cluster(&rows).map_err(|error| unreachable(&error))?;
     if let Some(reason) = cluster.and_then(|cluster| cluster.outdated) {
@@ -106,7 +148,11 @@ pub(crate) async fn send(
             bytes: part,
             last,
         };
-        let timeout = if last { INSTALL_TIMEOUT } else { PART_TIMEOUT };
+        let timeout = if last {
+            INSTALL_TIMEOUT + begun.elapsed()
+        } else {
+            PART_TIMEOUT
+        };
         let ballot = match peer
             .ask(ask, timeout)
             .await
@@ -124,6 +170,9 @@ pub(crate) async fn send(
                 whole = last,
                 "snapshot sent"
             );
+            let matched = (sender.log.first_index(), Instant::now());
+            let behind = Behind { hold, matched };
+            sender.behind.lock().insert(peer.id, behind);
             return Ok(SnapshotResponse::new(ballot.to_raft()));
         }
         part = next;

@@ -1,10 +1,12 @@
 //! Ways to continue after metadata are lost: restore a backup, continue with a single survivor, or
 //! replay the audit log.
 
+mod merge;
 mod recover;
 mod replay;
 mod restore;
 
+pub use merge::Merge;
 pub use recover::recover;
 pub use replay::{Replayed, replay};
 pub use restore::{Restore, RestoreError, Restored, restore, restore_with, temporary_backup};

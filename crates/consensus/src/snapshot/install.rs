@@ -27,7 +27,7 @@ const FILL_CACHE_BYTES: usize = 8 << 20;
 /// Fills `tables.new` from a stream. If it is dropped before the end, the next one removes the
 /// file. Blocks.
 pub(crate) struct Installer {
-    dir: PathBuf,
+    path: PathBuf,
     disk: Arc<dyn Disk>,
     failure: Failure,
     database: Database,
@@ -37,10 +37,18 @@ pub(crate) struct Installer {
 impl Installer {
     /// Creates an empty `tables.new` in `dir` and removes an existing one.
     pub(crate) fn begin(dir: &Path, disk: Arc<dyn Disk>, failure: Failure) -> io::Result<Self> {
-        let path = dir.join(NEW_FILE);
+        Self::begin_at(dir.join(NEW_FILE), disk, failure)
+    }
+
+    /// Does the same with another file, whose name must begin like that.
+    pub(crate) fn begin_at(
+        path: PathBuf,
+        disk: Arc<dyn Disk>,
+        failure: Failure,
+    ) -> io::Result<Self> {
         let database = tables::empty(&path, FILL_CACHE_BYTES, disk.as_ref(), &failure)?;
         Ok(Self {
-            dir: dir.to_owned(),
+            path,
             disk,
             failure,
             database,
@@ -55,7 +63,6 @@ impl Installer {
     }
 
     /// Verifies that the stream is complete and makes the file durable.
-    #[cfg_attr(not(test), allow(dead_code))]
     pub(crate) fn finish(self) -> Result<(Ready, Summary), SnapshotError> {
         self.finish_with(|summary, _| Ok(summary.header.applied.clone()))
     }
@@ -74,7 +81,7 @@ impl Installer {
         let applied = change(&summary, &mut Writer::new(&transaction))?;
         transaction.commit().map_err(io::Error::other)?;
         tables::seal(self.database, &applied)?;
-        let path = self.dir.join(NEW_FILE);
+        let path = self.path;
         tables::make_durable(&path, self.disk.as_ref())?;
         let (found, _) = tables::open(&path, FILL_CACHE_BYTES, self.disk.as_ref(), &self.failure)?;
         let reached = tables::read_applied(&found)?;

@@ -19,6 +19,7 @@ mod checksums;
 mod file;
 pub(crate) mod marks;
 mod rows;
+pub(crate) mod spare;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -168,7 +169,7 @@ impl Store {
         self.failure.check()?;
         let _writing = self.writing.lock();
         let result = self.apply_in_transaction(entries);
-        let (applied, replies) = self.failure.noting("applying entries", result)?;
+        let (applied, replies, is_mark) = self.failure.noting("applying entries", result)?;
         let entries = &entries[..replies.len()];
         if let Some(audit_log) = &self.audit_log {
             self.failure
@@ -183,13 +184,17 @@ impl Store {
         let index = applied.index();
         self.state.lock().applied = applied;
         self.applied.send_replace(index);
+        if is_mark {
+            self.marks.offer(self.lasting_snapshot_locked()?);
+        }
         Ok(replies)
     }
 
+    /// Also returns whether the last applied entry is a mark.
     fn apply_in_transaction(
         &self,
         entries: &[LogEntry],
-    ) -> io::Result<(Applied, Vec<Vec<meta::Reply>>)> {
+    ) -> io::Result<(Applied, Vec<Vec<meta::Reply>>, bool)> {
         let database = self.database()?;
         let mut applied = self.state.lock().applied.clone();
         let mut transaction = database.begin_write().map_err(io::Error::other)?;
@@ -205,16 +210,35 @@ impl Store {
         write_applied(&transaction, &applied)?;
         transaction.commit().map_err(io::Error::other)?;
         self.forget_snapshot();
-        if is_mark {
-            self.marks.offer(self.snapshot()?);
-        }
-        Ok((applied, replies))
+        Ok((applied, replies, is_mark))
     }
 
     /// Makes all applied entries durable. Returns the log position on disk.
     pub(crate) fn checkpoint(&self) -> io::Result<Applied> {
         self.failure.check()?;
         let _writing = self.writing.lock();
+        self.checkpoint_locked()
+    }
+
+    /// Returns a snapshot for a reader that needs all rows. Blocks.
+    ///
+    /// While a snapshot between two checkpoints is open, redb reuses no page of any later
+    /// transaction, and the file grows by some hundred KiB with each. One of a checkpoint only
+    /// keeps the pages of later checkpoints.
+    pub(crate) fn lasting_snapshot(&self) -> io::Result<Snapshot> {
+        let _writing = self.writing.lock();
+        self.lasting_snapshot_locked()
+    }
+
+    fn lasting_snapshot_locked(&self) -> io::Result<Snapshot> {
+        if self.unsaved_bytes().is_some() {
+            self.failure.check()?;
+            self.checkpoint_locked()?;
+        }
+        self.snapshot()
+    }
+
+    fn checkpoint_locked(&self) -> io::Result<Applied> {
         if let Some(audit_log) = &self.audit_log {
             audit_log.sync()?;
         }
@@ -261,6 +285,31 @@ impl Store {
         }
         let result = self.exchange(ready, dir, cache_bytes, disk);
         self.failure.noting("installing a snapshot", result)
+    }
+
+    /// Replaces the tables by a copy of themselves. Applies wait while `complete` brings the copy
+    /// to their log position. If that fails, nothing changes.
+    pub(crate) fn replace_by_copy(
+        &self,
+        complete: impl FnOnce(&Applied) -> io::Result<Ready>,
+        dir: &Path,
+        cache_bytes: usize,
+        disk: &dyn Disk,
+    ) -> io::Result<()> {
+        self.failure.check()?;
+        let _writing = self.writing.lock();
+        // The directory may belong to another process after a shutdown.
+        self.file()?;
+        let applied = self.applied();
+        let ready = complete(&applied)?;
+        if ready.applied != applied {
+            return Err(io::Error::other("the copy is at another log position"));
+        }
+        if let Some(audit_log) = &self.audit_log {
+            audit_log.sync()?;
+        }
+        let result = self.exchange(&ready, dir, cache_bytes, disk);
+        self.failure.noting("replacing the tables", result)
     }
 
     /// An error after the rename stops the group.
@@ -388,6 +437,27 @@ impl Drop for Store {
             let _ = audit_log.sync();
         }
     }
+}
+
+/// Applies entries to tables that are not in use, in one transaction.
+pub(crate) fn apply_to(
+    database: &Database,
+    entries: &[LogEntry],
+    applied: &mut Applied,
+) -> io::Result<()> {
+    let mut transaction = database.begin_write().map_err(io::Error::other)?;
+    for entry in entries {
+        if entry.at.index != applied.index() + 1 {
+            let (found, last) = (entry.at.index, applied.index());
+            return Err(damaged(format!(
+                "entry {found} does not follow entry {last}"
+            )));
+        }
+        step(&transaction, entry, applied)?;
+    }
+    write_applied(&transaction, applied)?;
+    transaction.set_quick_repair(true);
+    transaction.commit().map_err(io::Error::other)
 }
 
 /// Applies one entry. Returns its replies, and its ticks if it has commands.

@@ -9,6 +9,7 @@ mod disk_full;
 mod faults;
 mod group_commit;
 mod hangs;
+mod large_tables;
 mod leader_restore;
 mod levels;
 mod reads;

@@ -19,7 +19,7 @@ use domain::{ChunkId, NodeId};
 use meta::query::FileUse;
 use meta::{Command, Reply, Table, Tables, query};
 
-use crate::backups::node_backups;
+use crate::backups::lists;
 use crate::core::Core;
 use crate::core::audits::NodeStart;
 use crate::repair::audit::Differences;
@@ -203,13 +203,17 @@ async fn pieces_of_backups(core: &Core, nodes: impl Iterator<Item = &NodeId>) ->
     let mut pieces = BTreeSet::new();
     for store in nodes.filter_map(|node| core.store(*node)) {
         // Without this list, the pieces count as unknown, which keeps the hold.
-        let listed = node_backups::listed(&*store).await.unwrap_or_default();
-        pieces.extend(
-            listed
-                .iter()
-                .flat_map(|it| &it.chunks)
-                .map(|chunk| chunk.id),
-        );
+        for backup in lists::listed(&*store).await.unwrap_or_default() {
+            pieces.extend(backup.chunks.iter().map(|chunk| chunk.id));
+            pieces.extend(backup.log.iter().map(|piece| piece.chunk.id));
+            // Any node that has the index will do.
+            if let Some(index) = backup.index()
+                && let Ok(bytes) = store.get(index.id, Some(index.crc)).await
+                && let Ok(listed) = domain::codec::decode::<Vec<domain::record::ChunkRef>>(&bytes)
+            {
+                pieces.extend(listed.iter().map(|chunk| chunk.id));
+            }
+        }
     }
     pieces.into_iter().collect()
 }

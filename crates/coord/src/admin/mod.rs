@@ -78,7 +78,7 @@ impl Admin for Coordinator {
             nodes: count(Table::Nodes)?,
             url_keys: count(Table::UrlKeys)?,
             leases: count(Table::Leases)?,
-            file_bytes: self.core.group.status().file_bytes,
+            file_bytes: self.core.group.table_bytes(),
             logical_bytes: totals.logical_bytes,
             unique_bytes: totals.unique_bytes,
             stored_bytes: totals.stored_bytes,

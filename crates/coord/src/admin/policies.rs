@@ -1,5 +1,6 @@
 //! Policies, usage and quotas of buckets, for operators.
 
+use api::bucket_policy::{RewriteReport, RewriteState};
 use api::metadata::MAX_BUCKETS;
 use api::usage::{BucketUsage, UsageQuery, UsageReport};
 use api::{AdminError, BucketAdmin};
@@ -33,6 +34,48 @@ impl BucketAdmin for Coordinator {
         self.core.decide(command).await?;
         // Gateways get the policy with the next view.
         Ok(self.core.refresh_view().await?)
+    }
+
+    async fn rewrite(
+        &self,
+        bucket: &BucketName,
+        switch: Option<bool>,
+    ) -> Result<RewriteReport, AdminError> {
+        if let Some(is_on) = switch {
+            let bucket = bucket.clone();
+            self.core
+                .decide(Command::SetRewrite { bucket, is_on })
+                .await?;
+            self.core.refresh_view().await?;
+        }
+        let tables = self.core.read().await?;
+        if query::bucket(&tables, bucket)?.is_none() {
+            return Err(AdminError::NotFound(format!("bucket {bucket} not found")));
+        }
+        let objects = usage::of_bucket(&tables, bucket)?.usage.objects;
+        let Some(row) = meta::rewrites::of_bucket(&tables, bucket)? else {
+            return Ok(RewriteReport {
+                objects,
+                ..RewriteReport::default()
+            });
+        };
+        let leases = query::leases(&tables)?;
+        let state = if row.progress.is_done {
+            RewriteState::Done
+        } else if leases.iter().any(|(id, _)| Some(*id) == row.worker) {
+            RewriteState::Running
+        } else {
+            RewriteState::Waiting
+        };
+        Ok(RewriteReport {
+            state,
+            objects,
+            checked: row.progress.checked,
+            rewritten: row.progress.rewritten,
+            bytes: row.progress.bytes,
+            failed: row.progress.failed,
+            last_error: row.progress.last_error,
+        })
     }
 
     async fn usage(&self, wanted: &UsageQuery) -> Result<UsageReport, AdminError> {

@@ -15,6 +15,9 @@
 //! deletes only by the time of one piece. If the leader fails, its lease expires, and the
 //! unfinished body goes to the trash.
 //!
+//! A backup of several pieces ends with one more chunk, its index, which lists them. The nodes only
+//! store the id of the index, so their lists do not grow with the store.
+//!
 //! This needs about four times the memory of a piece, which is 32 MiB.
 
 use std::sync::Arc;
@@ -29,17 +32,18 @@ use domain::backup::BackupInfo;
 use domain::change::{
     Change, NewBody, Outcome, PutBackup, Renewal, Session, WrittenChunk, WrittenUnits,
 };
+use domain::level::SCALE_LEVEL;
 use domain::record::{BodyKind, ChunkRef};
 use domain::view::ClusterView;
-use domain::{ChunkId, ClassId, Crc32c, LogPosition, quorum};
-use meta::{Command, Reply};
+use domain::{ChunkId, ClassId, Crc32c, LogPosition, codec, quorum};
+use meta::{Command, Reply, query};
 use tokio::sync::{mpsc, watch};
 
 use crate::core::Core;
 use crate::lease::open_lease;
 
 /// Bytes of the stream in a piece. Encrypted, it has 8 MiB: few chunks, and little memory.
-const PIECE_BYTES: usize = (8 << 20) - OVERHEAD_BYTES;
+pub(super) const PIECE_BYTES: usize = (8 << 20) - OVERHEAD_BYTES;
 
 /// Version of this program, as recorded in backups.
 pub(crate) const PROGRAM: &str = env!("CARGO_PKG_VERSION");
@@ -69,20 +73,10 @@ pub(crate) async fn write(core: &Core, copies: u8) -> Result<LogPosition, MetaEr
         encrypted: core.settings.backup_key.is_some(),
     };
 
+    *core.backups.begun.lock() = Some(info.index);
     let mut upload = Upload::begin(core, copies).await?;
     let written = upload.run(Pieces::new(stream), info, begun).await;
-    match written {
-        Ok(body) => {
-            upload.finish().await?;
-            Ok(body)
-        }
-        Err(error) => {
-            // If this fails, the lease expires by itself.
-            let lease = upload.lease;
-            let _ = core.propose_in_term(Command::CloseLease { lease }).await;
-            Err(error)
-        }
-    }
+    upload.end(written).await
 }
 
 /// The stream of a backup, in pieces.
@@ -116,8 +110,8 @@ impl Pieces {
     }
 }
 
-/// A backup that is being written.
-struct Upload<'a> {
+/// A backup, or pieces of the log, that are being written.
+pub(super) struct Upload<'a> {
     core: &'a Core,
     copies: u8,
     nodes: Nodes,
@@ -132,7 +126,7 @@ struct Upload<'a> {
 }
 
 impl<'a> Upload<'a> {
-    async fn begin(core: &'a Core, copies: u8) -> Result<Self, MetaError> {
+    pub(super) async fn begin(core: &'a Core, copies: u8) -> Result<Self, MetaError> {
         let (view, views) = watch::channel(Arc::new(core.view.borrow().clone()));
         let (late_sender, late) = mpsc::channel(LATE_ANSWERS);
         Ok(Self {
@@ -154,13 +148,26 @@ impl<'a> Upload<'a> {
         mut info: BackupInfo,
         begun: Duration,
     ) -> Result<LogPosition, MetaError> {
-        let (mut body, mut size) = (None, 0);
+        let has_index = query::level(&self.core.read().await?)? >= SCALE_LEVEL;
+        let (mut body, mut size, mut stored) = (None, 0, Vec::new());
+        let mut index: Option<Vec<u8>> = None;
         for number in 0.. {
-            let (piece, is_last) = pieces.next().await?;
-            info.bytes += piece.len() as u64;
-            let cluster_id = self.core.view.borrow().cluster_id;
-            let place = PieceId::new(cluster_id, &info, number, is_last);
-            let written = self.store(piece, place).await?;
+            let (written, is_last) = match index.take() {
+                // It contains only hashes, which the nodes know anyway.
+                Some(index) => (self.store(index.into(), None).await?, true),
+                None => {
+                    let (piece, is_last) = pieces.next().await?;
+                    info.bytes += piece.len() as u64;
+                    let cluster_id = self.core.view.borrow().cluster_id;
+                    let place = PieceId::new(cluster_id, &info, number, is_last);
+                    let written = self.store(piece, Some(place)).await?;
+                    stored.push(written.chunk);
+                    if is_last && has_index && number > 0 {
+                        index = Some(codec::encode(&stored));
+                    }
+                    (written, is_last && index.is_none())
+                }
+            };
             size += u64::from(written.chunk.length);
             let units = WrittenUnits::Chunks(vec![written]);
 
@@ -193,14 +200,18 @@ impl<'a> Upload<'a> {
         Err(failed("the backup has too many pieces"))
     }
 
-    /// Encrypts a piece and stores it on the nodes.
-    async fn store(&self, piece: Bytes, place: PieceId) -> Result<WrittenChunk, MetaError> {
+    /// Stores a piece on the nodes. With its `place`, it is encrypted if there is a key.
+    pub(super) async fn store(
+        &self,
+        piece: Bytes,
+        place: Option<PieceId>,
+    ) -> Result<WrittenChunk, MetaError> {
         let key = self.core.settings.backup_key.clone();
         let entropy = self.core.entropy.clone();
         // This takes some milliseconds, in which the thread could not serve requests.
         let prepare = move || {
-            let bytes = match key {
-                Some(key) => key.seal(&*entropy, place, &piece).into(),
+            let bytes = match key.zip(place) {
+                Some((key, place)) => key.seal(&*entropy, place, &piece).into(),
                 None => piece,
             };
             let chunk = ChunkRef {
@@ -233,7 +244,7 @@ impl<'a> Upload<'a> {
     }
 
     /// Makes a change that begins or completes a body, and returns the body.
-    async fn body_of(&mut self, change: Change) -> Result<LogPosition, MetaError> {
+    pub(super) async fn body_of(&mut self, change: Change) -> Result<LogPosition, MetaError> {
         match self.change(change).await? {
             Outcome::Body(body) => Ok(body),
             other => Err(failed(format!("a body was answered with {other:?}"))),
@@ -282,6 +293,18 @@ impl<'a> Upload<'a> {
         Command::Change { session, change }
     }
 
+    /// Closes the lease after the work that had this `outcome`.
+    pub(super) async fn end<T>(self, outcome: Result<T, MetaError>) -> Result<T, MetaError> {
+        if outcome.is_ok() {
+            self.finish().await?;
+        } else {
+            // If this fails, the lease expires by itself.
+            let close = Command::CloseLease { lease: self.lease };
+            let _ = self.core.propose_in_term(close).await;
+        }
+        outcome
+    }
+
     /// Waits for the last late answers, confirms them, and closes the lease.
     async fn finish(mut self) -> Result<(), MetaError> {
         // The channel ends with the last unfinished put.
@@ -302,7 +325,7 @@ impl<'a> Upload<'a> {
     }
 }
 
-fn failed(error: impl ToString) -> MetaError {
+pub(super) fn failed(error: impl ToString) -> MetaError {
     MetaError::Failed {
         reason: error.to_string(),
     }

@@ -1,7 +1,8 @@
 //! Backups of the metadata on the data nodes, so that the store survives the loss of all
 //! coordinators.
 //!
-//! The leader writes a backup every five minutes, in three steps:
+//! A full backup is due when the log since the last one ([`crate::backups::log_backups`]) is half
+//! as long as that, and at most every five minutes. The leader writes it in three steps:
 //!
 //! 1. Its pieces become a body of the store ([`crate::backups::backup_body`]). So replication,
 //!    placement over failure domains, repair and scrubbing apply to them as to the chunks of
@@ -18,15 +19,15 @@
 //! ([`limit_garbage`]). While a node is short of room, deletes come first.
 //!
 //! **Cost:** up to four backups, with three copies each: two that are listed, one that is garbage,
-//! and one that is being written. A backup reads all metadata. So the next one begins after ten
-//! times the duration of the last one at the earliest. A store without changes is backed up as
-//! well.
+//! and one that is being written. The log since the older one is about as long as one more. A full
+//! backup reads all metadata. So the next one begins after ten times the duration of the last one
+//! at the earliest.
 //!
 //! **More nodes:** a backup of a store with one disk has one copy. When more copies become
 //! possible, new backups replace both listed ones at once. Otherwise the loss of that disk would
 //! still make a chunk unreadable, long after all objects have three copies.
 //!
-//! **Limits:** changes since the last backup are lost. If fewer than half of the copies can be
+//! **Limits:** changes since the last piece of the log are lost. If fewer than half of the copies can be
 //! written, there is no new backup, and garbage accumulates until a node is short of room.
 //!
 //! **After a restore**, the nodes may list backups with later changes than the restored one. They
@@ -36,24 +37,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::meta_admin::{NodeBackup, NodeBackups};
-use api::{AdminError, ChunkError, ChunkStore, MetaError};
+use api::{AdminError, MetaError};
 use bootstrap::durations;
-use domain::backup::{BackupInfo, BackupRef, BackupRow, KEPT_BACKUPS, decode_list, encode_list};
+use domain::backup::{BackupInfo, BackupRow};
+use domain::level::SCALE_LEVEL;
 use domain::registry::{NodeRow, NodeState};
-use domain::view::Health;
 use domain::{ClassId, LogPosition, NodeId, quorum, timestamp};
-use futures_util::future::join_all;
-use meta::{Command, Reply, Tables, backups, query};
+use meta::{Command, Reply, Tables, backup_log, backups, query};
 
 use crate::backups::backup_body::{self, PROGRAM};
+use crate::backups::{lists, log_backups};
 use crate::core::Core;
 
 /// The most copies of each piece.
 const COPIES: usize = 3;
 
-/// The most backups of earlier generations in a list: those of four restores in a row.
-const KEPT_EARLIER: usize = 4 * KEPT_BACKUPS;
-
+/// A full backup of up to this many bytes is repeated in each interval, whatever has changed.
+pub(super) const SMALL_BYTES: u64 = 1 << 20;
 /// A backup may take this part of the time: a tenth.
 const SHARE: u32 = 10;
 
@@ -66,19 +66,18 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// The shortest pause after a failure.
 const RETRY: Duration = Duration::from_secs(10);
 
-/// Time limit for a node to store its list. It only has to write and sync a small file.
-const LIST_WITHIN: Duration = Duration::from_secs(10);
-
 /// Writes backups until it is dropped, if the settings ask for them.
 pub(crate) async fn run(core: Arc<Core>) {
     if core.settings.node_backups.is_zero() {
         return;
     }
+    *core.backups.begun.lock() = None;
     loop {
         let begun = core.clock.monotonic();
         let pause = match step(&core).await {
             Ok(pause) => {
                 // Either the next backup is due, or new nodes make it due.
+                let pause = pause.min(log_backups::EVERY);
                 tokio::time::timeout(pause, until_outgrown(&core))
                     .await
                     .ok();
@@ -105,10 +104,9 @@ async fn step(core: &Core) -> Result<Duration, MetaError> {
     };
     let newest = backups::list(&tables)?.into_iter().next();
     let copies = copies(&query::nodes(&tables)?);
-    let every = if is_outgrown(&tables)? {
-        Duration::ZERO
-    } else {
-        core.settings.node_backups
+    let every = match &newest {
+        Some(newest) if !is_outgrown(&tables)? => interval(core, &tables, &newest.info)?,
+        _ => Duration::ZERO,
     };
     drop(tables);
 
@@ -135,12 +133,33 @@ async fn step(core: &Core) -> Result<Duration, MetaError> {
     }
 }
 
+/// Returns the time after a full backup at which the next one is due.
+fn interval(core: &Core, tables: &dyn Tables, last: &BackupInfo) -> Result<Duration, MetaError> {
+    if query::level(tables)? < SCALE_LEVEL {
+        return Ok(core.settings.node_backups);
+    }
+    let is_continued = log_backups::next_entry(core, tables)?.is_some_and(|next| {
+        next <= last.index + 1
+            || backup_log::head(tables).is_ok_and(|head| {
+                head.continues(last) && head.newest.first().is_some_and(|it| it.last + 1 == next)
+            })
+    });
+    let has_long_log = backup_log::bytes_after(tables, last)? >= last.bytes / 2;
+    Ok(if !is_continued {
+        Duration::ZERO
+    } else if has_long_log || last.bytes <= SMALL_BYTES {
+        core.settings.node_backups
+    } else {
+        Duration::MAX
+    })
+}
+
 /// Returns whether a listed backup has fewer copies than a new one would get.
 fn is_outgrown(tables: &dyn Tables) -> Result<bool, MetaError> {
     let possible = copies(&query::nodes(tables)?).map_or(0, usize::from);
     for backup in backups::list(tables)? {
         // All pieces of a backup have the same number.
-        if let Some(piece) = backups::chunks(tables, backup.body)?.first()
+        if let Some(piece) = backups::chunks(tables, backup.body, 0..1)?.first()
             && let Some(row) = query::chunk(tables, ClassId::default(), &piece.id)?
             && usize::from(row.copies) < possible
         {
@@ -178,7 +197,7 @@ fn until_due(last: Option<&BackupInfo>, now_ms: u64, every: Duration) -> Duratio
 }
 
 /// Returns the number of copies of each piece. `None` if too few nodes accept chunks at present.
-fn copies(nodes: &[(NodeId, NodeRow)]) -> Option<u8> {
+pub(super) fn copies(nodes: &[(NodeId, NodeRow)]) -> Option<u8> {
     let is_expected = |(_, row): &&(_, NodeRow)| row.state == NodeState::In && row.lost.is_none();
     let expected = nodes.iter().filter(is_expected).count();
     let ready = nodes.iter().filter(|(_, row)| row.site().is_some()).count();
@@ -186,46 +205,9 @@ fn copies(nodes: &[(NodeId, NodeRow)]) -> Option<u8> {
     (ready >= usize::from(quorum::default_write(copies))).then_some(copies)
 }
 
-/// Stores the list of backups on all nodes that are up, and records that. Fails if fewer than half
-/// of the copies of a chunk would have the list.
+/// Stores the list of backups on the nodes, and records that it names `body`.
 async fn publish(core: &Core, body: LogPosition) -> Result<(), MetaError> {
-    let tables = core.read().await?;
-    let cluster = query::cluster(&tables)?;
-    let cluster_id = cluster.as_ref().map_or(0, |cluster| cluster.cluster_id);
-    let on_hold = cluster.filter(|cluster| cluster.hold_deletes.is_some());
-    let held_generation = on_hold.map(|cluster| cluster.generation);
-    let newest = backups::list(&tables)?.into_iter().take(KEPT_BACKUPS);
-    let newest = newest.map(|backup| reference(&tables, cluster_id, backup));
-    let list = newest.collect::<Result<Vec<_>, _>>()?;
-    let needed = copies(&query::nodes(&tables)?).map_or(1, quorum::default_write);
-    drop(tables);
-
-    let up: Vec<_> = {
-        let view = core.view.borrow();
-        let up = view.nodes.iter().filter(|node| node.health == Health::Up);
-        up.map(|node| node.id).collect()
-    };
-    let store = |node: NodeId| {
-        let list = list.clone();
-        async move {
-            let store = core.store(node).ok_or("it has no directory")?;
-            let stored = store_list(&*store, list, held_generation);
-            let stored = tokio::time::timeout(LIST_WITHIN, stored).await;
-            let stored = stored.map_err(|_| format!("no answer within {LIST_WITHIN:?}"))?;
-            stored.map_err(|error| error.to_string())
-        }
-    };
-    let results: Vec<Result<(), String>> = join_all(up.into_iter().map(store)).await;
-    let nodes = results.iter().filter(|result| result.is_ok()).count() as u32;
-    if nodes < u32::from(needed) {
-        let problems: Vec<_> = results.into_iter().filter_map(Result::err).collect();
-        let reason = format!(
-            "{nodes} of at least {needed} nodes have stored the list of backups; {}",
-            problems.join("; ")
-        );
-        return Err(MetaError::Unavailable { reason });
-    }
-
+    let nodes = lists::publish(core).await?;
     let confirm = Command::ConfirmBackup { body, nodes };
     match core.propose_in_term(confirm).await?.1 {
         Reply::Done => {}
@@ -240,43 +222,6 @@ async fn publish(core: &Core, body: LogPosition) -> Result<(), MetaError> {
     Ok(())
 }
 
-/// Stores `list` on a node. With a `generation`, keeps the backups of earlier ones that it lists.
-async fn store_list(
-    store: &dyn ChunkStore,
-    mut list: Vec<BackupRef>,
-    generation: Option<u64>,
-) -> Result<(), ChunkError> {
-    if let Some(generation) = generation {
-        let mut earlier = listed(store).await?;
-        earlier.retain(|backup| backup.info.generation != generation && !list.contains(backup));
-        // The oldest generation has what the first restore may have left out.
-        earlier.sort_by_key(|backup| (backup.info.generation, !backup.info.index));
-        list.extend(earlier.into_iter().take(KEPT_EARLIER));
-    }
-    store.set_backups(encode_list(&list).into()).await
-}
-
-/// Returns the backups that a node lists. A damaged list has none.
-pub(crate) async fn listed(store: &dyn ChunkStore) -> Result<Vec<BackupRef>, ChunkError> {
-    let list = store.backups().await?;
-    Ok(list
-        .and_then(|list| decode_list(&list).ok())
-        .unwrap_or_default())
-}
-
-/// Returns a backup with the ids of its chunks.
-fn reference(
-    tables: &dyn Tables,
-    cluster_id: u128,
-    backup: BackupRow,
-) -> Result<BackupRef, MetaError> {
-    Ok(BackupRef {
-        cluster_id,
-        info: backup.info,
-        chunks: backups::chunks(tables, backup.body)?,
-    })
-}
-
 /// Returns the last log index whose garbage can be deleted, at most `old`. Chunks that became
 /// garbage after the newest backup are kept, because a restore would need them.
 pub(crate) fn limit_garbage(core: &Core, old: u64) -> u64 {
@@ -284,9 +229,9 @@ pub(crate) fn limit_garbage(core: &Core, old: u64) -> u64 {
         return old;
     }
     let newest = core.group.stale_read().ok();
-    let newest = newest.and_then(|tables| backups::newest_confirmed(&tables).ok()?);
+    let newest = newest.and_then(|tables| backups::newest_state(&tables).ok()?);
     // Until the first backup is complete, it may contain anything.
-    newest.map_or(0, |backup| old.min(backup.info.index))
+    newest.map_or(0, |state| old.min(state.index))
 }
 
 /// Returns the backups on the nodes, as far as this coordinator knows. `None` if there are none and
@@ -300,6 +245,7 @@ pub(crate) fn history(core: &Core) -> Result<Option<NodeBackups>, AdminError> {
     if every.is_zero() && list.is_empty() {
         return Ok(None);
     }
+    let restorable = backups::newest_state(&tables).map_err(MetaError::from)?;
     let show = |backup: BackupRow| NodeBackup {
         time: timestamp::rfc3339(backup.info.written_ms),
         index: backup.info.index,
@@ -310,7 +256,9 @@ pub(crate) fn history(core: &Core) -> Result<Option<NodeBackups>, AdminError> {
     };
     Ok(Some(NodeBackups {
         interval: (!every.is_zero()).then(|| durations::show(every)),
-        last_err: core.backups.node_error.lock().clone(),
+        last_err: core.backups.error_on_nodes(),
+        log_bytes: backup_log::head(&tables).map_err(MetaError::from)?.bytes,
+        log_time: restorable.map(|state| timestamp::rfc3339(state.written_ms)),
         history: list.into_iter().map(show).collect(),
     }))
 }

@@ -64,13 +64,12 @@ pub struct Settings {
     pub rebalance_after: Duration,
     /// Time in which all files are verified once. 0 switches scrubbing off.
     pub scrub_period: Duration,
-    /// Bytes that repair copies in a second at most. 0 switches it off.
+    /// Bytes that repair reads and writes on each disk in a second at most. 0 switches it off.
     pub repair_rate: u64,
-    /// Units that are repaired at the same time, at least 1. Each needs up to 32 MiB of memory, and
-    /// usually less than 12.
+    /// Files that repairs create on each disk at the same time, at least 1. Each needs up to
+    /// 32 MiB of memory on the node that gets it, and usually less than 12.
     pub repair_concurrency: usize,
-    /// Units that are moved at the same time, at least 1. Nothing is missing, so clients have
-    /// priority.
+    /// The same for moves. Nothing is missing, so clients have priority.
     pub rebalance_concurrency: usize,
     /// Interval between two passes of garbage collection.
     pub gc_every: Duration,
@@ -84,7 +83,8 @@ pub struct Settings {
     pub reserve_bytes: u64,
     /// Scheduled backups of the metadata, if any.
     pub backups: Option<BackupSchedule>,
-    /// Interval between two backups of the metadata to the data nodes. 0 switches them off.
+    /// Shortest interval between two full backups of the metadata to the data nodes. 0 switches all
+    /// backups to them off.
     pub node_backups: Duration,
     /// Encrypts the backups on the data nodes. `None` without a cluster secret.
     pub backup_key: Option<BackupKey>,
@@ -382,10 +382,10 @@ impl Core {
         Some(self.connect.connect_in_background(node))
     }
 
-    /// Returns the store of a registered node for verified reads, even if its directory is lost.
-    pub(crate) fn source(&self, id: NodeId) -> Option<std::sync::Arc<dyn ChunkStore>> {
-        let view = self.view.borrow();
-        Some(self.connect.connect_in_background(view.node(id)?))
+    /// Returns by how much background work can be multiplied, so that each disk gets as much as in
+    /// a cluster of up to four.
+    pub fn width(&self) -> usize {
+        self.view.borrow().nodes.len().div_ceil(4).max(1)
     }
 
     /// Returns whether a node that is up has less than twice its reserve left. Then no garbage is
@@ -424,6 +424,8 @@ pub(crate) struct Repair {
     pub report: RepairReport,
     /// Nodes that refused a file, and the monotonic time at which they did.
     pub refused: BTreeMap<NodeId, Duration>,
+    /// Nodes that could not fetch a file from others, and the monotonic time at which they tried.
+    pub relayed: BTreeMap<NodeId, Duration>,
     /// The nodes that should have got a file and could not, the last time that a unit had to wait.
     pub awaited: BTreeSet<NodeId>,
     /// Bytes that were copied, with the monotonic time.
@@ -477,8 +479,22 @@ pub(crate) struct Backups {
     pub runs: Mutex<Runs>,
     /// The error of the last backup to the data nodes, if it failed.
     pub node_error: Mutex<Option<String>>,
+    /// The same for the last piece of the log.
+    pub log_error: Mutex<Option<String>>,
+    /// The log index of the full backup that this leader has begun last.
+    pub begun: Mutex<Option<u64>>,
+    /// Held while the nodes get the list of backups, so that no older list follows a newer one.
+    pub publishing: tokio::sync::Mutex<()>,
     /// The audit that must precede the end of a hold on deletes.
     pub audit: Mutex<HoldAudit>,
+}
+
+impl Backups {
+    /// Returns the error of the last backup to the data nodes, full or not, if it failed.
+    pub fn error_on_nodes(&self) -> Option<String> {
+        let full = self.node_error.lock().clone();
+        full.or_else(|| self.log_error.lock().clone())
+    }
 }
 
 impl Default for Backups {
@@ -487,6 +503,9 @@ impl Default for Backups {
             room: Arc::new(Semaphore::new(BACKUPS_AT_A_TIME)),
             runs: Default::default(),
             node_error: Default::default(),
+            log_error: Default::default(),
+            begun: Default::default(),
+            publishing: Default::default(),
             audit: Default::default(),
         }
     }

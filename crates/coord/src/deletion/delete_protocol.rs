@@ -26,12 +26,13 @@ use std::time::Duration;
 
 use api::{ChunkError, MetaError};
 use domain::{ChunkId, NodeId, Token};
+use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use meta::{Command, query};
 
 use crate::core::Core;
 
-/// The most deletions of one batch at the same time.
+/// The most deletions of one batch at the same time, for each [`Core::width`].
 const DELETES: usize = 32;
 
 /// Interval at which the floors are read.
@@ -45,24 +46,26 @@ pub(crate) type Tokens = BTreeMap<(NodeId, ChunkId), Token>;
 
 /// Step 1. A node that does not answer keeps its files. An audit finds them when it is back.
 pub(crate) async fn ask_tokens(core: &Core, holders: &BTreeMap<NodeId, Vec<ChunkId>>) -> Tokens {
-    let mut tokens = Tokens::new();
-    for (&node, ids) in holders {
-        let Some(store) = core.store(node) else {
-            continue;
-        };
-        for page in ids.chunks(IDS) {
-            match store.stat(page).await {
-                Ok(held) => {
-                    tokens.extend(held.into_iter().map(|held| ((node, held.id), held.token)))
-                }
-                Err(error) => {
-                    tracing::info!(%node, %error, "a node does not answer, its files stay for now");
-                    break;
+    let ask = |(&node, ids): (&NodeId, &Vec<ChunkId>)| {
+        let (store, ids) = (core.store(node), ids.clone());
+        async move {
+            let mut tokens = Vec::new();
+            let Some(store) = store else { return tokens };
+            for page in ids.chunks(IDS) {
+                match store.stat(page).await {
+                    Ok(held) => tokens.extend(held.iter().map(|it| ((node, it.id), it.token))),
+                    Err(error) => {
+                        tracing::info!(%node, %error, "a node does not answer, its files stay for \
+                            now");
+                        break;
+                    }
                 }
             }
+            tokens
         }
-    }
-    tokens
+    };
+    let answers = join_all(holders.iter().map(ask)).await;
+    answers.into_iter().flatten().collect()
 }
 
 /// Steps 2 and 3. Returns the index of the barrier. A lease that is not renewed is removed after a
@@ -98,7 +101,8 @@ pub(crate) async fn delete(core: &Core, doomed: Vec<(NodeId, ChunkId, Token)>) {
         None
     };
 
-    let outcomes = stream::iter(doomed).map(delete).buffer_unordered(DELETES);
+    let at_a_time = DELETES * core.width();
+    let outcomes = stream::iter(doomed).map(delete).buffer_unordered(at_a_time);
     let failed: Vec<_> = outcomes.filter_map(std::future::ready).collect().await;
     if let Some((node, error)) = failed.first() {
         let files = failed.len();

@@ -2,7 +2,7 @@
 //!
 //! An object that is removed or overwritten leaves its body in the trash. Once no read needs the
 //! body, its references are given back. A chunk or stripe without references is garbage. After a
-//! delay and a last comparison with all references ([`crate::deletion::references`]), its files are
+//! delay and a last comparison with references ([`crate::deletion::references`]), its files are
 //! deleted ([`crate::deletion::release`]).
 //!
 //! Before that, every lease must have passed a barrier, which takes as long as the slowest request.
@@ -39,15 +39,14 @@ const ENTRY_REFERENCES: u64 = 4096;
 pub(crate) async fn run(core: Arc<Core>) {
     let mut collector = Collector::default();
     loop {
-        let is_urgent = core.is_short_of_room();
         // The largest log index: a `LogPosition` has 48 bits for it.
-        let until = if is_urgent {
+        let until = if core.is_short_of_room() {
             u64::MAX >> 16
         } else {
             let old = core.old_entry();
             old.map_or(0, |old| node_backups::limit_garbage(&core, old) + 1)
         };
-        let more = collector.step(&core, until, is_urgent).await;
+        let more = collector.step(&core, until).await;
         if !matches!(more, Ok(true)) {
             tokio::time::sleep(core.settings.gc_every).await;
         }
@@ -60,7 +59,7 @@ pub(crate) async fn all(core: &Arc<Core>) -> Result<(), MetaError> {
     // Bodies that were removed before this call can be emptied once all floors have passed it.
     pass_barrier(core).await?;
     let mut collector = Collector::default();
-    while collector.step(core, u64::MAX >> 16, true).await? {
+    while collector.step(core, u64::MAX >> 16).await? {
         collector.finish().await?;
     }
     collector.finish().await
@@ -88,12 +87,7 @@ struct Collector {
 impl Collector {
     /// Empties the trash, and starts batches for garbage from before log index `until`. Returns
     /// whether there is more to do at once.
-    async fn step(
-        &mut self,
-        core: &Arc<Core>,
-        until: u64,
-        is_urgent: bool,
-    ) -> Result<bool, MetaError> {
+    async fn step(&mut self, core: &Arc<Core>, until: u64) -> Result<bool, MetaError> {
         while let Some(done) = self.batches.try_join_next() {
             ended(done)?;
         }
@@ -105,13 +99,16 @@ impl Collector {
             return Ok(false);
         }
 
-        let until = self.references.check(core, until, is_urgent).await?;
+        let mut may_check = true;
         while self.batches.len() < BATCHES {
-            let tables = core.read().await?;
-            let page = query::garbage_page(&tables, until, self.after.as_deref(), BATCH_UNITS)?;
+            let (tables, checked) = (core.read().await?, self.references.checked(until));
+            let page = query::garbage_page(&tables, checked, self.after.as_deref(), BATCH_UNITS)?;
             drop(tables);
             let Some(last) = page.rows.last() else {
-                return Ok(is_trash_left);
+                if std::mem::take(&mut may_check) && self.references.check(core, until).await? {
+                    continue;
+                }
+                return Ok(is_trash_left || self.references.has_left_some);
             };
             self.after = Some(keys::garbage(last.since, last.class, &last.unit));
             let units = page.rows.iter().map(|it| (it.class, it.unit)).collect();

@@ -1,104 +1,129 @@
-//! Compares garbage with all references once more, before it is deleted.
+//! Compares garbage with the references of bodies once more, before it is deleted.
 //!
 //! A chunk is garbage when its count of references falls to 0. If a bug made a count wrong, an
-//! object would lose its data. So before garbage is deleted, one pass reads the references of all
-//! bodies. If one of them names garbage, the counts are wrong, and deletes are put on hold until an
-//! operator has looked.
+//! object would lose its data. So before garbage is deleted, the leader reads references. If one of
+//! them names garbage, the counts are wrong, and deletes are put on hold until an operator has
+//! looked.
 //!
-//! One pass serves all garbage that existed when it began. It takes some seconds for ten million
-//! objects, and the next one begins 20 times later than that, so it costs 5 % of one core at most.
-//! The ids of the garbage are in memory, 34 bytes for each.
-
-use std::time::Duration;
+//! The number of references that are read depends on the garbage, not on the size of the store.
+//! Each check continues where the last one has ended. In a small store, or after a large delete,
+//! that is all of them. Otherwise it is a sample, which finds a bug that affects many counts, but
+//! not each single wrong count. `kvfs fsck` compares all of them.
 
 use api::MetaError;
+use domain::LogPosition;
 use domain::stripe::ClassUnit;
+use meta::references::{self, Cursor};
 use meta::{Command, Tables, query};
 
 use crate::core::Core;
 
-/// Extents that are read at once.
+/// Rows that are read at once.
 const PAGE: usize = 1000;
+/// The most garbage in one check. Its ids are in memory, 34 bytes for each.
+const MAX_GARBAGE: usize = 1 << 17;
+/// References that each check reads. They take some milliseconds.
+const SAMPLE: usize = 10_000;
+/// Further references for each piece of garbage. They cost less than its delete.
+const SAMPLE_FOR_EACH: usize = 8;
 
-/// The most garbage that one pass compares. The rest waits for the next one.
-const MAX_GARBAGE: usize = 1 << 20;
-
-/// Time between two passes, as a multiple of the duration of the last one.
-const PAUSE: u32 = 20;
-
-/// The result of the last pass.
+/// The progress of the checks.
 #[derive(Debug, Default)]
 pub(crate) struct References {
-    /// Everything that was garbage before this log index has no references.
+    /// All garbage from before this log index was checked.
     checked: u64,
-    took: Duration,
-    ended: Duration,
+    /// Where the next check begins. `None` before the first.
+    next: Option<Cursor>,
+    /// Whether the last check has left garbage for the next one.
+    pub has_left_some: bool,
 }
 
 impl References {
-    /// Returns the log index before which garbage has no references, at most `until`. Starts a pass
-    /// if there is other garbage, and if the last one is long ago or if it is `urgent`.
-    pub async fn check(&mut self, core: &Core, until: u64, urgent: bool) -> Result<u64, MetaError> {
-        let now = core.clock.monotonic();
-        let is_time = urgent || now.saturating_sub(self.ended) >= self.took * PAUSE;
-        if self.checked < until && is_time {
-            let (garbage, checked) = garbage(core, until).await?;
-            if !garbage.is_empty() {
-                compare(core, &garbage).await?;
-                self.took = core.clock.monotonic().saturating_sub(now);
-                self.ended = core.clock.monotonic();
-                self.checked = checked;
-            }
+    /// Returns the log index before which all garbage is checked, at most `until`.
+    pub fn checked(&self, until: u64) -> u64 {
+        until.min(self.checked)
+    }
+
+    /// Checks the next garbage from before log index `until`. Returns `false` if there is none.
+    pub async fn check(&mut self, core: &Core, until: u64) -> Result<bool, MetaError> {
+        let (garbage, checked) = garbage(core, self.checked, until).await?;
+        self.has_left_some = garbage.len() >= MAX_GARBAGE;
+        if garbage.is_empty() {
+            return Ok(false);
         }
-        Ok(until.min(self.checked))
+        self.compare(core, &garbage).await?;
+        self.checked = checked;
+        Ok(true)
+    }
+
+    /// Checks that none of the next references names one of these units.
+    async fn compare(&mut self, core: &Core, garbage: &[ClassUnit]) -> Result<(), MetaError> {
+        // Each leader begins elsewhere, so that frequent elections leave nothing out.
+        let applied = *core.group.applied().borrow();
+        let drawn = || Cursor::at(LogPosition::new(core.entropy.u64() % applied.max(1), 0));
+        let first = self.next.unwrap_or_else(drawn);
+
+        let (mut at, mut has_wrapped) = (first, false);
+        let mut left = SAMPLE + SAMPLE_FOR_EACH * garbage.len();
+        while left > 0 && !(has_wrapped && at >= first) {
+            let (wrong, read, next) = compare_page(core, garbage, at)?;
+            if let Some(wrong) = wrong {
+                return hold_deletes(core, wrong).await;
+            }
+            left = left.saturating_sub(read.max(1));
+            if next.is_none() && std::mem::replace(&mut has_wrapped, true) {
+                break;
+            }
+            at = next.unwrap_or_default();
+            tokio::task::yield_now().await;
+        }
+        self.next = Some(at);
+        Ok(())
     }
 }
 
-/// Returns all garbage from before log index `until`, in order, and the log index before which it
-/// is complete.
-async fn garbage(core: &Core, until: u64) -> Result<(Vec<ClassUnit>, u64), MetaError> {
-    let (mut units, mut after) = (Vec::new(), None);
+/// Returns garbage from log index `from` on and before `until`, in order, and the log index before
+/// which it is complete.
+async fn garbage(core: &Core, from: u64, until: u64) -> Result<(Vec<ClassUnit>, u64), MetaError> {
+    let mut units = Vec::new();
+    let mut after = Some(meta::keys::position(LogPosition::new(from, 0)));
     let tables = core.read().await?;
     let mut complete = until.min(tables.index() + 1);
-    loop {
+    while after.is_some() {
         let page = query::garbage_page(&tables, complete, after.as_deref(), PAGE)?;
-        let last = page.rows.last().map(|garbage| garbage.since.index());
         units.extend(page.rows.iter().map(|it| (it.class, it.unit)));
+        if let Some(last) = page.rows.last().filter(|_| units.len() >= MAX_GARBAGE) {
+            // Only the rest of this log entry follows.
+            complete = last.since.index() + 1;
+        }
         after = page.next;
-        if after.is_none() {
-            break;
-        }
-        if units.len() >= MAX_GARBAGE {
-            complete = last.unwrap_or(complete);
-            break;
-        }
     }
     units.sort_unstable();
     Ok((units, complete))
 }
 
-/// Checks that no reference names one of these units.
-async fn compare(core: &Core, garbage: &[ClassUnit]) -> Result<(), MetaError> {
-    let tables = core.read().await?;
-    let mut next = None;
-    loop {
-        let page = query::mark_page(&tables, next.as_deref(), PAGE)?;
-        for at in page.rows {
-            // If the count is above 0, it was referenced again in the meantime, which is normal.
-            if garbage.binary_search(&at).is_ok() && references(&tables, at)? == 0 {
-                return hold_deletes(core, at).await;
-            }
+/// Returns garbage that one of the references at `from` names, their number, and the next page.
+fn compare_page(
+    core: &Core,
+    garbage: &[ClassUnit],
+    from: Cursor,
+) -> Result<(Option<ClassUnit>, usize, Option<Cursor>), MetaError> {
+    // A reference and its count are in the same state, however old that is.
+    let tables = core.group.stale_read().map_err(|error| MetaError::Failed {
+        reason: error.to_string(),
+    })?;
+    let (named, next) = references::page(&tables, from, PAGE)?;
+    for at in &named {
+        // If the count is above 0, it was referenced again in the meantime, which is normal.
+        if garbage.binary_search(at).is_ok() && count(&tables, *at)? == 0 {
+            return Ok((Some(*at), 0, None));
         }
-        match page.next {
-            Some(key) => next = Some(key),
-            None => return Ok(()),
-        }
-        tokio::task::yield_now().await;
     }
+    Ok((None, named.len(), next))
 }
 
 /// Returns the number of references in its record, or 0 without a record.
-fn references(tables: &dyn Tables, at: ClassUnit) -> Result<u64, MetaError> {
+fn count(tables: &dyn Tables, at: ClassUnit) -> Result<u64, MetaError> {
     Ok(query::unit(tables, at)?.map_or(0, |row| row.count))
 }
 

@@ -25,7 +25,7 @@ use crate::deletion::delete_protocol::{Tokens, ask_tokens, delete, pass_barrier}
 use crate::lease::change_under_lease;
 use crate::verify::verify;
 
-/// Units whose files are verified at the same time.
+/// Units whose files are verified at the same time, for each [`Core::width`].
 const VERIFICATIONS: usize = 4;
 
 /// Units that are verified before the first of them is released. The fewer they are, the less time
@@ -71,7 +71,7 @@ pub(crate) async fn release(
 
     // The barrier can take seconds, in which a disk can fail. So the files that stay are read now.
     let mut released = garbage;
-    for units in surplus.chunks(VERIFIED) {
+    for units in surplus.chunks(VERIFIED * core.width()) {
         let good = with_good_replicas(core, &layout, seen, units.to_vec()).await?;
         release_now(core, &passed, &good).await?;
         released.extend(good);
@@ -146,7 +146,7 @@ pub(crate) async fn with_good_replicas(
             let stays = |index, node| !surplus.contains(&(index, node));
             (at, verify(core, &row, layout, stays).await)
         })
-        .buffer_unordered(VERIFICATIONS);
+        .buffer_unordered(VERIFICATIONS * core.width());
 
     let (mut good, mut reports) = (Vec::new(), Vec::new());
     while let Some((at, verified)) = checked.next().await {

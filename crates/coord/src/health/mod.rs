@@ -24,6 +24,7 @@
 //! that are down already are subtracted. Nodes on one device fail together, whatever their
 //! labels say.
 
+mod limits;
 pub(crate) mod warnings;
 
 use std::collections::{BTreeMap, BTreeSet};

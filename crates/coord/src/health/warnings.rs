@@ -11,8 +11,9 @@ use domain::NodeId;
 use domain::record::{ClusterRow, Paused};
 use domain::registry::{NodeRow, NodeState};
 use domain::view::Health;
-use meta::{Tables, backups, query};
+use meta::{Table, Tables, backups, query};
 
+use super::limits::Size;
 use crate::core::Core;
 use crate::core::probes::DOWN_AFTER;
 use crate::nodes::domains;
@@ -54,6 +55,21 @@ pub(crate) fn all(
         warn(Code::BackupFails, "", problem);
     }
 
+    let rows = [
+        Table::Objects,
+        Table::History,
+        Table::Chunks,
+        Table::Stripes,
+    ];
+    let [objects, old, chunks, stripes] = rows.map(|table| tables.count(table));
+    let size = Size {
+        versions: objects? + old?,
+        units: chunks? + stripes?,
+        disks: nodes.len() as u64,
+    };
+    for text in size.warnings() {
+        warn(Code::NearLimit, "", text);
+    }
     for (host, sharing) in domains::shared_hosts(nodes) {
         let (first, domain) = (&sharing[0].1.addr, domains::domain_of(host, nodes));
         let text = format!(
@@ -104,7 +120,7 @@ pub(crate) fn coordinators_may_fail(core: &Core) -> u32 {
 /// Returns the time since the newest backup, to the nodes or to a file. `None` if there is none, or
 /// if its time is ahead of the clock.
 pub(crate) fn backup_age(core: &Core, tables: &dyn Tables) -> Result<Option<Duration>, MetaError> {
-    let on_nodes = backups::newest_confirmed(tables)?.map(|it| it.info.written_ms);
+    let on_nodes = backups::newest_state(tables)?.map(|it| it.written_ms);
     let newest = on_nodes.max(core.backups.runs.lock().last_good_ms);
     let age_ms = newest.and_then(|newest| core.clock.wall_ms().checked_sub(newest));
     Ok(age_ms.map(Duration::from_millis))
@@ -149,7 +165,7 @@ fn of_member(core: &Core, member: &MemberStatus) -> Option<(Code, String)> {
 
 fn of_backups(core: &Core, tables: &dyn Tables) -> Result<Option<String>, MetaError> {
     let to_files = core.backups.runs.lock().last_error.clone();
-    if let Some(error) = core.backups.node_error.lock().clone().or(to_files) {
+    if let Some(error) = core.backups.error_on_nodes().or(to_files) {
         return Ok(Some(format!(
             "the last backup of the metadata has failed: {error}"
         )));

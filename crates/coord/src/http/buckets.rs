@@ -1,6 +1,6 @@
 //! Policies, usage and quotas of buckets over HTTP.
 
-use api::bucket_policy::PolicyJson;
+use api::bucket_policy::{PolicyJson, RewriteReport};
 use api::endpoints::requests::{Nothing, WhichBucket};
 use api::usage::{BucketLimit, QuotaJson, UsageQuery, UsageReport};
 use api::{AdminError, endpoints};
@@ -13,6 +13,15 @@ pub(super) fn add_to(routes: Routes) -> Routes {
     routes
         .serve(&endpoints::BUCKET_POLICY, show)
         .serve(&endpoints::SET_BUCKET_POLICY, set)
+        .serve(&endpoints::REWRITE, |admin, which, _| {
+            rewrite(admin, which, None)
+        })
+        .serve(&endpoints::START_REWRITE, |admin, which, _| {
+            rewrite(admin, which, Some(true))
+        })
+        .serve(&endpoints::STOP_REWRITE, |admin, which, _| {
+            rewrite(admin, which, Some(false))
+        })
         .serve(&endpoints::USAGE, usage)
         .serve(&endpoints::SET_QUOTA, set_quota)
         .serve(&endpoints::SET_BUCKET_LIMIT, set_limit)
@@ -26,6 +35,14 @@ async fn set(admin: Shared, which: WhichBucket, json: PolicyJson) -> Outcome<Pol
     let policy = json.policy().map_err(AdminError::Invalid)?;
     admin.set_bucket_policy(&name(&which)?, &policy).await?;
     Ok(policy.into())
+}
+
+async fn rewrite(
+    admin: Shared,
+    which: WhichBucket,
+    switch: Option<bool>,
+) -> Outcome<RewriteReport> {
+    admin.rewrite(&name(&which)?, switch).await
 }
 
 async fn usage(admin: Shared, query: UsageQuery, _: Nothing) -> Outcome<UsageReport> {

@@ -32,8 +32,10 @@ use domain::record::{ClusterRow, HoldingRow, RepairCause};
 use domain::stripe::ClassUnit;
 use domain::view::Health;
 use domain::{ChunkId, NodeId, Token};
+use futures_util::future::join_all;
 use meta::objects::MAX_CONFIRM;
 use meta::query::{self, FileUse};
+use meta::recorded_files::Search;
 use tokio::task::JoinSet;
 
 use crate::core::Core;
@@ -48,6 +50,10 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Interval between two audits while a node is short of room.
 const URGENT_EVERY: Duration = Duration::from_secs(15);
 
+/// Records that are read at once.
+const PAGE: usize = 1024;
+/// The most nodes that are audited at the same time. Each needs the list of 1/256 of its files.
+const MAX_AT_A_TIME: usize = 32;
 /// Files that are verified under one lease: 256 MiB of whole chunks, which even a slow disk reads
 /// within the lease's minute.
 const VERIFIED: usize = 64;
@@ -68,7 +74,7 @@ const LOOKS: usize = 10;
 /// less time a disk has to damage a copy that was good a moment ago.
 const DELETED: usize = 256;
 
-/// The most deletions that wait for their barriers at the same time.
+/// The most deletions that wait for their barriers at the same time, for each [`Core::width`].
 const DELETIONS: usize = 4;
 
 /// Audits the nodes until it is dropped.
@@ -76,32 +82,38 @@ pub(crate) async fn run(core: Arc<Core>) {
     // Deletes wait for the slowest request, and audits do not wait for them.
     let mut deletions = JoinSet::new();
     loop {
-        let done = match next(&core) {
-            Some((node, start)) => attempt(&core, node, start).await,
-            None => {
-                tokio::time::timeout(LOOK_EVERY, core.audit_now.notified())
-                    .await
-                    .ok();
-                continue;
-            }
-        };
+        let due = due(&core);
+        if due.is_empty() {
+            tokio::time::timeout(LOOK_EVERY, core.audit_now.notified())
+                .await
+                .ok();
+            continue;
+        }
+        let attempts = due.into_iter();
+        let results = join_all(attempts.map(|(node, start)| attempt(&core, node, start))).await;
         while deletions.try_join_next().is_some() {}
-        match done {
-            // The next audit finds the others.
-            Ok((_, doomed)) if deletions.len() < DELETIONS => {
-                let core = core.clone();
-                deletions.spawn(async move {
-                    if let Err(error) = delete_unrecorded(&core, doomed).await {
-                        tracing::warn!(%error, "files without a record were not deleted, will \
-                        retry");
-                    }
-                });
+        let mut has_failed = false;
+        for done in results {
+            match done {
+                // The next audit finds the others.
+                Ok((_, doomed)) if deletions.len() < DELETIONS * core.width() => {
+                    let core = core.clone();
+                    deletions.spawn(async move {
+                        if let Err(error) = delete_unrecorded(&core, doomed).await {
+                            tracing::warn!(%error, "files without a record were not deleted, will \
+                                retry");
+                        }
+                    });
+                }
+                Ok(_) => {}
+                Err(error) => {
+                    tracing::warn!(%error, "an audit was interrupted, will retry");
+                    has_failed = true;
+                }
             }
-            Ok(_) => {}
-            Err(error) => {
-                tracing::warn!(%error, "an audit was interrupted, will retry");
-                tokio::time::sleep(LOOK_EVERY).await;
-            }
+        }
+        if has_failed {
+            tokio::time::sleep(LOOK_EVERY).await;
         }
     }
 }
@@ -154,15 +166,15 @@ pub(crate) fn present(core: &Core) -> Vec<(NodeId, NodeStart)> {
     view.nodes.iter().filter_map(start).collect()
 }
 
-/// Returns the node that should be audited next, if one is due.
-fn next(core: &Core) -> Option<(NodeId, NodeStart)> {
+/// Returns the nodes that should be audited next, at the same time.
+fn due(core: &Core) -> Vec<(NodeId, NodeStart)> {
     let now = core.clock.monotonic();
     let every = if core.is_short_of_room() {
         core.settings.sweep_every.min(URGENT_EVERY)
     } else {
         core.settings.sweep_every
     };
-    let present = present(core);
+    let (present, at_a_time) = (present(core), core.width().min(MAX_AT_A_TIME));
     let audits = core.audits.lock();
     let is_due = |(node, start): &(NodeId, NodeStart)| {
         audits
@@ -170,9 +182,11 @@ fn next(core: &Core) -> Option<(NodeId, NodeStart)> {
             .get(node)
             .is_none_or(|last| last.of != *start || now.saturating_sub(last.begun) >= every)
     };
-    let due = present.into_iter().filter(is_due);
+    let mut due: Vec<_> = present.into_iter().filter(is_due).collect();
     // A node that cannot be audited must not hold up the others.
-    due.min_by_key(|(node, _)| audits.attempts.get(node).map(|last| last.begun))
+    due.sort_by_key(|(node, _)| audits.attempts.get(node).map(|last| last.begun));
+    due.truncate(at_a_time);
+    due
 }
 
 /// Files without a record that can be deleted.
@@ -268,7 +282,11 @@ async fn compare(
     let held: BTreeMap<ChunkId, Held> = held.into_iter().map(|held| (held.id, held)).collect();
     let tables = core.read().await?;
     let layout = core.layout(&tables)?;
-    let recorded = query::recorded_files(&tables, &layout, node, first)?;
+    let mut search = Search::new(&tables, node, first)?;
+    while search.read_page(&tables, &layout, PAGE)? {
+        tokio::task::yield_now().await;
+    }
+    let recorded = search.files;
 
     let mut bad = BTreeMap::<ClassUnit, Vec<BadCopy>>::new();
     for (id, files) in &recorded {

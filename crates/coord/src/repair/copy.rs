@@ -1,36 +1,39 @@
-//! Creates the missing files of chunks and stripes, and records them.
+//! Lets nodes create the missing files of chunks and stripes, and records them.
 //!
-//! The leader does this like a gateway: under a lease, it reads a good replica, or enough shards to
-//! compute the missing ones, writes them to other nodes, and confirms them. Nothing is deleted
-//! here, so each step can be interrupted and repeated. Everything that is read is compared with its
-//! id, so a bad source does no harm. It is reported, and repaired next.
+//! The leader opens a lease, like a gateway. It tells the node that should have a file where the
+//! other files are, and that node fetches it (`datapath::fetch`). Then the leader confirms the new
+//! files. So it moves no data, and the speed grows with the number of disks. Nothing is deleted
+//! here, so each step can be interrupted and repeated.
+//!
+//! If a node is older, or cannot reach the others, the leader runs the same function itself.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use api::{ChunkError, ChunkStore, MetaError, Stored};
-use bytes::Bytes;
+use api::fetch::{Fetch, FetchError, Fetched, SourceFile};
+use api::{ChunkStore, MetaError, Stored};
+use domain::NodeId;
 use domain::change::{BadCopy, Change, LateReplica, ShardAt};
 use domain::layout::Layout;
-use domain::record::{Replica, ShardRow, UnitRow};
+use domain::record::{ShardRow, UnitRow};
 use domain::repair::Rank;
 use domain::stripe::ClassUnit;
-use domain::{NodeId, Scheme};
-use erasure::Codec;
-use futures_util::{StreamExt, stream};
+use domain::view::{ClusterView, Health, NodeView};
+use futures_util::future::join_all;
 use meta::objects::MAX_CONFIRM;
 use meta::query;
-use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 
 use crate::core::Core;
 use crate::lease::{change_and_close, change_under_lease, open_lease};
-use crate::verify::bad_copy;
 
-/// Time limit for a unit.
-const UNIT_WITHIN: Duration = Duration::from_secs(10);
-
-/// Time after which no further unit of a batch is started. With the limit for a unit, this is less
+/// Time limit for a file: for the node, and then for the leader.
+const FILE_WITHIN: Duration = Duration::from_secs(25);
+/// Time after which no further file of a batch is started. With the limit for a file, this is less
 /// than the timeout of the lease.
-const BATCH_WITHIN: Duration = Duration::from_secs(30);
+const BATCH_WITHIN: Duration = Duration::from_secs(20);
+/// Time for which the leader copies the files of a node that could not fetch one.
+const RELAY_FOR: Duration = Duration::from_secs(60);
 
 /// Files to create for a chunk or stripe.
 pub(crate) struct Task {
@@ -47,8 +50,68 @@ pub(crate) struct Done {
     pub at: ClassUnit,
     /// Number of files that were created, or the reason why none was.
     pub files: Result<u64, String>,
-    /// Bytes that were sent.
-    pub bytes: u64,
+    /// The bytes that were read or written, by disk.
+    pub load: Vec<(NodeId, u64)>,
+}
+
+impl Task {
+    /// Returns the disks that are read or written for each file, if no read fails.
+    pub fn disks(&self, view: &ClusterView, layout: &Layout) -> Vec<NodeId> {
+        let of = |(index, node): &(u8, NodeId)| disks(&self.order(*index, view, layout), *node);
+        self.targets.iter().flat_map(of).collect()
+    }
+
+    /// Returns the order for a file. The first sources depend on its id, so that all disks share
+    /// the reads.
+    fn order(&self, index: u8, view: &ClusterView, layout: &Layout) -> Fetch {
+        let turn = usize::from(self.row.files[usize::from(index)].id.as_bytes()[30]);
+        let is_away = |node: &NodeView| node.health != Health::Up;
+        let source = |file: &ShardRow| {
+            let nodes = |is_counted: bool| {
+                let replicas = file.replicas.iter();
+                let replicas = replicas.filter(|copy| layout.counts(copy) == is_counted);
+                let nodes = replicas.filter_map(|copy| view.node(copy.node).cloned());
+                let mut nodes = rotated(nodes.collect(), turn);
+                nodes.sort_by_key(is_away);
+                nodes
+            };
+            SourceFile {
+                id: file.id,
+                crc: file.crc,
+                counted: nodes(true),
+                doubtful: nodes(false),
+            }
+        };
+        let files: Vec<_> = self.row.files.iter().map(source).collect();
+        let others = (0..=u8::MAX).take(files.len()).filter(|it| *it != index);
+        let mut others = rotated(others.collect(), turn);
+        others.sort_by_key(|it| files[usize::from(*it)].counted.first().is_none_or(is_away));
+        Fetch {
+            scheme: self.row.scheme,
+            files,
+            index,
+            others,
+        }
+    }
+}
+
+fn rotated<T>(mut items: Vec<T>, turn: usize) -> Vec<T> {
+    let first = turn.checked_rem(items.len()).unwrap_or(0);
+    items.rotate_left(first);
+    items
+}
+
+/// Returns the disks that an order reads or writes, if no read fails.
+fn disks(order: &Fetch, target: NodeId) -> BTreeSet<NodeId> {
+    let first = |index: &u8| Some(order.files[usize::from(*index)].counted.first()?.id);
+    let shards = order.others.iter().filter_map(first);
+    let sources = match first(&order.index) {
+        Some(source) => vec![source],
+        None => shards
+            .take(order.scheme.map_or(0, |it| it.data()))
+            .collect(),
+    };
+    sources.into_iter().chain([target]).collect()
 }
 
 /// Carries out tasks under one lease, and records the new files. Returns a result for each task
@@ -65,39 +128,41 @@ pub(crate) async fn copy(
         core.settings.repair_concurrency
     };
     let lease = open_lease(core).await?;
-    let begun = core.clock.monotonic();
-    let in_time = || core.clock.monotonic().saturating_sub(begun) < BATCH_WITHIN;
-    let mut results = stream::iter(tasks)
-        .map(|task| async move {
-            if !in_time() {
-                return None;
-            }
-            let sources = Sources::new(core, layout, &task);
-            let created = tokio::time::timeout(UNIT_WITHIN, carry_out(&sources, &task)).await;
-            let late = || Err(format!("not done within {UNIT_WITHIN:?}"));
-            Some((
-                task.at,
-                created.unwrap_or_else(|_| late()),
-                sources.report(&task),
-            ))
-        })
-        .buffer_unordered(at_a_time);
+    let permits = |node: &domain::layout::LayoutNode| (node.id, Semaphore::new(at_a_time));
+    let view = core.view.borrow().clone();
+    let batch = Batch {
+        core,
+        layout,
+        view,
+        begun: core.clock.monotonic(),
+        disks: layout.nodes().iter().map(permits).collect(),
+        relays: Semaphore::new(at_a_time),
+    };
+    let results = join_all(tasks.iter().map(|task| batch.carry_out(task))).await;
 
-    let (mut done, mut late, mut reports) = (Vec::new(), Vec::new(), Vec::new());
-    while let Some(result) = results.next().await {
-        let Some((at, created, report)) = result else {
+    let (mut done, mut late, mut reports, mut bytes) = (Vec::new(), Vec::new(), Vec::new(), 0);
+    for (task, created) in tasks.iter().zip(results) {
+        if !created.has_begun {
             continue;
+        }
+        let ((class, unit), seen, copies) = (task.at, task.seen, created.bad);
+        if !copies.is_empty() {
+            reports.push(Change::Report {
+                class,
+                unit,
+                seen,
+                copies,
+            });
+        }
+        let files = match created.problem {
+            Some(problem) if created.replicas.is_empty() => Err(problem),
+            _ => Ok(created.replicas.len() as u64),
         };
-        reports.extend(report);
-        let bytes = created.as_ref().map_or(0, |created| created.bytes);
-        let files = created.map(|created| {
-            let count = created.replicas.len() as u64;
-            late.extend(created.replicas);
-            count
-        });
-        done.push(Done { at, files, bytes });
+        late.extend(created.replicas);
+        bytes += created.bytes;
+        let (at, load) = (task.at, created.load);
+        done.push(Done { at, files, load });
     }
-    drop(results);
 
     // A report is ignored if the replicas have changed, so the new ones come afterwards.
     let confirm = |late: &[LateReplica]| Change::Confirm {
@@ -108,10 +173,8 @@ pub(crate) async fn copy(
     change_and_close(core, lease, changes).await?;
     report_again(core, reports).await?;
 
-    let (now, bytes) = (core.clock.monotonic(), done.iter().map(|done| done.bytes));
-    let mut repair = core.repair.lock();
-    repair.copied(now, late.len() as u64, bytes.sum());
-    drop(repair);
+    let now = core.clock.monotonic();
+    core.repair.lock().copied(now, late.len() as u64, bytes);
     Ok(done)
 }
 
@@ -149,61 +212,148 @@ async fn report_again(core: &Core, mut reports: Vec<Change>) -> Result<(), MetaE
     Ok(())
 }
 
-/// New files of a unit.
-struct Created {
-    replicas: Vec<LateReplica>,
-    /// Bytes that were sent.
-    bytes: u64,
+/// What the tasks under one lease share.
+struct Batch<'a> {
+    core: &'a Core,
+    layout: &'a Layout,
+    view: ClusterView,
+    begun: Duration,
+    /// Permits to write a file, for each disk.
+    disks: BTreeMap<NodeId, Semaphore>,
+    /// Permits for files that pass through the memory of the leader.
+    relays: Semaphore,
 }
 
-/// Creates the missing files of a unit. If only some of them can be created, the others stay in the
-/// queue.
-async fn carry_out(sources: &Sources<'_>, task: &Task) -> Result<Created, String> {
-    let (core, (class, unit)) = (sources.core, task.at);
-    let mut created = Created {
-        replicas: Vec::new(),
-        bytes: 0,
-    };
-    let mut problem = None;
-    let mut files: Option<Vec<Option<Bytes>>> = None;
-    for &(index, node) in &task.targets {
-        let file = &task.row.files[usize::from(index)];
-        let Some(store) = core.background_store(node) else {
-            continue;
-        };
+/// New files of a unit.
+#[derive(Default)]
+struct Created {
+    has_begun: bool,
+    replicas: Vec<LateReplica>,
+    /// Bytes that were written.
+    bytes: u64,
+    load: Vec<(NodeId, u64)>,
+    /// Replicas that the record counts, and that turned out to be absent or damaged.
+    bad: Vec<BadCopy>,
+    /// The reason why a file was not created. It stays in the queue.
+    problem: Option<String>,
+}
 
-        // A node that was away may have the file already.
-        let mut stored = find(&*store, file).await;
-        if stored.is_none() {
-            let bytes = match &files {
-                Some(files) => files[usize::from(index)].clone(),
-                None => {
-                    let read = sources.read_files(&task.targets).await?;
-                    files.insert(read)[usize::from(index)].clone()
+impl Batch<'_> {
+    /// Creates the missing files of a unit.
+    async fn carry_out(&self, task: &Task) -> Created {
+        let mut created = Created::default();
+        for &(index, node) in &task.targets {
+            let order = task.order(index, &self.view, self.layout);
+            let disks = disks(&order, node);
+            // The size of the batch limits the reads of each source.
+            let Some(permits) = self.disks.get(&node) else {
+                continue;
+            };
+            let _permit = permits.acquire().await;
+            if self.core.clock.monotonic().saturating_sub(self.begun) >= BATCH_WITHIN {
+                break;
+            }
+            created.has_begun = true;
+            let Some(store) = self.core.background_store(node) else {
+                continue;
+            };
+
+            let bytes = u64::from(task.row.file_bytes);
+            let create = async {
+                // A node that was away may have the file already.
+                match find(&*store, &task.row.files[usize::from(index)]).await {
+                    Some(stored) => (
+                        Fetched {
+                            stored: Ok(stored),
+                            bad: Vec::new(),
+                        },
+                        0,
+                    ),
+                    None => (self.fetch(node, &*store, &order, bytes).await, bytes),
                 }
             };
-            let bytes = bytes.ok_or("a file could not be computed")?;
-            match store.put(file.id, file.crc, bytes).await {
-                Ok(answer) => {
-                    created.bytes += u64::from(task.row.file_bytes);
-                    stored = Some(answer);
+            let Ok((fetched, bytes)) = tokio::time::timeout(FILE_WITHIN, create).await else {
+                created.problem = Some(format!("not done within {FILE_WITHIN:?}"));
+                break;
+            };
+            created.add_bad(&task.row, &fetched);
+            match fetched.stored {
+                Ok(Stored { incarnation, .. }) => {
+                    let (class, unit) = task.at;
+                    let shard = ShardAt { class, unit, index };
+                    created.replicas.push(LateReplica {
+                        shard,
+                        node,
+                        incarnation,
+                    });
+                    created.bytes += bytes;
+                    created.load.extend(disks.iter().map(|disk| (*disk, bytes)));
+                }
+                Err(FetchError::Refused(error)) => {
+                    let now = self.core.clock.monotonic();
+                    self.core.repair.lock().refused.insert(node, now);
+                    created.problem = Some(format!("node {node}: {error}"));
                 }
                 Err(error) => {
-                    let now = core.clock.monotonic();
-                    core.repair.lock().refused.insert(node, now);
-                    problem = Some(format!("node {node}: {error}"));
+                    created.problem = Some(error.to_string());
+                    break;
                 }
             }
         }
-        created.replicas.extend(stored.map(|stored| LateReplica {
-            shard: ShardAt { class, unit, index },
-            node,
-            incarnation: stored.incarnation,
-        }));
+        created
     }
-    match problem {
-        Some(problem) if created.replicas.is_empty() => Err(problem),
-        _ => Ok(created),
+
+    /// Lets a node fetch a file of this many `bytes`, or else reads and writes it here.
+    async fn fetch(
+        &self,
+        node: NodeId,
+        store: &dyn ChunkStore,
+        order: &Fetch,
+        bytes: u64,
+    ) -> Fetched {
+        let now = self.core.clock.monotonic();
+        let since = self.core.repair.lock().relayed.get(&node).copied();
+        let mut problem = None;
+        if since.is_none_or(|since| now.saturating_sub(since) >= RELAY_FOR) {
+            problem = Some(match store.fetch(order).await {
+                Ok(Fetched {
+                    stored: Err(FetchError::CutOff(problem)),
+                    ..
+                }) => problem,
+                Ok(fetched) => return fetched,
+                Err(error) => error.to_string(),
+            });
+        }
+
+        let _permit = self.relays.acquire().await;
+        let fetched = datapath::fetch(&*self.core.connect, store, order).await;
+        if fetched.stored.is_ok() {
+            let mut repair = self.core.repair.lock();
+            repair.report.relayed_bytes += bytes;
+            if let Some(problem) = problem
+                && repair.relayed.insert(node, now).is_none()
+                && !store.is_local()
+            {
+                tracing::warn!(%node, problem, "a node could not fetch a file, so the leader \
+                    copies its files for a minute");
+            }
+        }
+        fetched
+    }
+}
+
+impl Created {
+    fn add_bad(&mut self, row: &UnitRow, fetched: &Fetched) {
+        for (shard, _, replica) in row.replicas() {
+            let is_it = |bad: &&(u8, NodeId, _)| (bad.0, bad.1) == (shard, replica.node);
+            let bad = fetched.bad.iter().find(is_it).map(|(.., cause)| BadCopy {
+                shard,
+                node: replica.node,
+                incarnation: replica.incarnation,
+                cause: *cause,
+            });
+            self.bad.extend(bad);
+        }
     }
 }
 
@@ -213,129 +363,4 @@ async fn find(store: &dyn ChunkStore, file: &ShardRow) -> Option<Stored> {
     let stored = store.touch(file.id).await.ok()?;
     store.verify(file.id, true).await.ok()?;
     Some(stored)
-}
-
-/// The replicas from which the files of a unit are created.
-struct Sources<'a> {
-    core: &'a Core,
-    layout: &'a Layout,
-    row: &'a UnitRow,
-    /// Replicas that the record counts, and that turned out to be absent or damaged.
-    bad: Mutex<Vec<BadCopy>>,
-}
-
-impl<'a> Sources<'a> {
-    fn new(core: &'a Core, layout: &'a Layout, task: &'a Task) -> Self {
-        Self {
-            core,
-            layout,
-            row: &task.row,
-            bad: Mutex::default(),
-        }
-    }
-
-    /// Returns the report about bad replicas, if there are any.
-    fn report(self, task: &Task) -> Option<Change> {
-        let (class, unit) = task.at;
-        let copies = self.bad.into_inner();
-        (!copies.is_empty()).then_some(Change::Report {
-            class,
-            unit,
-            seen: task.seen,
-            copies,
-        })
-    }
-
-    /// Returns the contents of the files that `targets` need, by index.
-    async fn read_files(&self, targets: &[(u8, NodeId)]) -> Result<Vec<Option<Bytes>>, String> {
-        match self.row.scheme {
-            None => Ok(vec![Some(self.read(0).await?)]),
-            Some(scheme) => self.read_shards(scheme, targets).await,
-        }
-    }
-
-    /// Reads a file from the first node that has it intact. Replicas that count are tried first,
-    /// and then the others, which may be slow to fail.
-    async fn read(&self, index: u8) -> Result<Bytes, String> {
-        match self.read_from(index, true).await {
-            Ok(bytes) => Ok(bytes),
-            Err(_) => self.read_from(index, false).await,
-        }
-    }
-
-    /// Reads a file from the nodes whose replica counts, or from the others.
-    async fn read_from(&self, index: u8, counted: bool) -> Result<Bytes, String> {
-        let file = &self.row.files[usize::from(index)];
-        let mut problem = "no node with a copy can be reached".to_string();
-        let is_source = |replica: &&Replica| self.layout.counts(replica) == counted;
-        for source in file.replicas.iter().filter(is_source) {
-            let Some(store) = self.core.source(source.node) else {
-                continue;
-            };
-            let error = match store.get(file.id, Some(file.crc)).await {
-                Ok(bytes) if file.id.names(&bytes) => return Ok(bytes),
-                Ok(_) => ChunkError::Damaged { id: file.id },
-                Err(error) => error,
-            };
-            problem = format!("node {}: {error}", source.node);
-            if counted {
-                self.bad.lock().extend(bad_copy(index, source, &error));
-            }
-        }
-        Err(problem)
-    }
-
-    /// Returns the shards that `targets` need, by index. Computes those that cannot be read.
-    async fn read_shards(
-        &self,
-        scheme: Scheme,
-        targets: &[(u8, NodeId)],
-    ) -> Result<Vec<Option<Bytes>>, String> {
-        let needed = scheme.data();
-        let (mut found, mut problem) = (0, String::new());
-        let mut shards: Vec<Option<Vec<u8>>> = vec![None; self.row.files.len()];
-        for counted in [true, false] {
-            // Read as many at once as are needed, and others only if some of these fail.
-            let missing = (0..=u8::MAX)
-                .zip(&shards)
-                .filter(|(_, shard)| shard.is_none());
-            let missing: Vec<u8> = missing.map(|(index, _)| index).collect();
-            let mut reads = stream::iter(missing)
-                .map(|index| async move { (index, self.read_from(index, counted).await) })
-                .buffered(needed - found);
-            while found < needed
-                && let Some((index, read)) = reads.next().await
-            {
-                match read {
-                    Ok(read) => {
-                        shards[usize::from(index)] = Some(read.to_vec());
-                        found += 1;
-                    }
-                    Err(error) => problem = error,
-                }
-            }
-            if found == needed {
-                break;
-            }
-        }
-        if found < needed {
-            return Err(format!("{found} of {needed} shards can be read; {problem}"));
-        }
-
-        let codec = Codec::new(needed, scheme.parity()).map_err(|error| error.to_string())?;
-        codec
-            .reconstruct(&mut shards)
-            .map_err(|error| error.to_string())?;
-        for (index, _) in targets {
-            let index = usize::from(*index);
-            let bytes = shards[index].as_deref().unwrap_or_default();
-            if !self.row.files[index].id.names(bytes) {
-                return Err(format!("the computed shard {index} does not match its id"));
-            }
-        }
-        Ok(shards
-            .into_iter()
-            .map(|bytes| bytes.map(Bytes::from))
-            .collect())
-    }
 }

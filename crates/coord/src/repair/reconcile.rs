@@ -6,6 +6,9 @@
 //! are missing on the wanted nodes ([`crate::repair::copy`]), and then releases those that are not
 //! needed ([`crate::deletion::release`]). So a chunk always has all its replicas while it moves.
 //!
+//! The limits apply to each disk. A batch takes units until most disks have their share, so twice as
+//! many disks do twice as much in the same time.
+//!
 //! All state is in the queue. A new leader continues, and an interruption leaves at most an
 //! additional copy or a file without a record.
 //!
@@ -34,16 +37,18 @@ use crate::repair::copy::{Done, Task, copy};
 /// Entries of the queue that are read at once.
 const PAGE: usize = 256;
 
-/// Units and bytes that are copied under one lease. If the next failure cannot destroy them, they
-/// are also at most half of what is allowed in a second, so that urgent ones never wait long.
-const BATCH_UNITS: usize = 256;
-const BATCH_BYTES: u64 = 64 << 20;
-
+/// Files and bytes that are read or written on one disk under one lease. If the next failure cannot
+/// destroy them, they are also at most half of what is allowed in a second, so that urgent ones
+/// never wait long.
+const DISK_FILES: u64 = 256;
+const DISK_BYTES: u64 = 64 << 20;
+/// The most units under one lease, on all disks. Their records need about 10 MiB.
+const BATCH_UNITS: usize = 16_384;
 /// Units that cannot be read at present, in one batch. Each attempt can take until a timeout, and
 /// must not hold up the others.
 const BATCH_UNREADABLE: usize = 16;
 
-/// Units that are released together. They share one barrier.
+/// Units that are released together, for each [`Core::width`]. They share one barrier.
 const RELEASE_UNITS: usize = 1024;
 
 /// Releases that wait for their barriers at the same time.
@@ -127,8 +132,8 @@ pub(crate) struct Reconciler {
     layout: (u64, Duration),
     /// The last unreadable unit that was tried. The next pass continues after it.
     last_unreadable: Option<ClassUnit>,
-    /// The bytes of the last batch that was not urgent, and the monotonic time at which it began.
-    /// Only urgent repairs run before they should have been copied at the present limit.
+    /// The monotonic time at which the last batch began that was not urgent, and its bytes on the
+    /// busiest disk. Only urgent repairs run before they should have been copied at the present limit.
     paced: (Duration, u64),
     /// Number of units for which files were created or released.
     done: u64,
@@ -188,14 +193,14 @@ impl Reconciler {
                     urgent.insert(task.at);
                 }
             }
-            let mut bytes = 0;
+            let mut load: BTreeMap<NodeId, u64> = BTreeMap::new();
             for done in copy(&core, &layout, tasks).await? {
-                if !urgent.contains(&done.at) {
-                    bytes += done.bytes;
+                for (disk, bytes) in done.load.iter().filter(|_| !urgent.contains(&done.at)) {
+                    *load.entry(*disk).or_default() += bytes;
                 }
                 self.note(done);
             }
-            if bytes > 0 {
+            if let Some(bytes @ 1..) = load.into_values().max() {
                 self.paced = (begun, bytes);
             }
         }
@@ -224,7 +229,7 @@ impl Reconciler {
     ) -> Result<(Vec<Task>, Vec<ClassUnit>, Arc<Layout>), MetaError> {
         let (tasks, mut surplus, layout) = self.search(limit).await?;
         let can_wait = !tasks.is_empty() && !self.releases.is_empty();
-        if can_wait && surplus.len() < RELEASE_UNITS && limit.is_none() {
+        if can_wait && surplus.len() < self.release_units() && limit.is_none() {
             surplus.clear();
         }
         Ok((tasks, surplus, layout))
@@ -237,10 +242,13 @@ impl Reconciler {
     ) -> Result<(Vec<Task>, Vec<ClassUnit>, Arc<Layout>), MetaError> {
         let core = self.core.clone();
         let now = core.clock.monotonic();
-        let (mut tasks, mut surplus, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let (mut tasks, mut surplus) = (Vec::new(), Vec::new());
+        // The files and bytes on each disk, and the units that wait because one has enough.
+        let (mut load, mut skipped) = (BTreeMap::<NodeId, (u64, u64)>::new(), 0);
+        let (view, release_units) = (core.view.borrow().clone(), self.release_units());
         let (mut after, mut unreadable) = (None, 0);
         let last_unreadable = self.last_unreadable.take();
-        let paced_bytes = (core.repair_rate() / 2).min(BATCH_BYTES);
+        let paced_bytes = (core.repair_rate() / 2).min(DISK_BYTES);
         loop {
             let tables = core.read().await?;
             let seen = tables.index();
@@ -259,14 +267,14 @@ impl Reconciler {
             let page = query::repair_page(&tables, after.as_deref(), PAGE)?;
             for entry in page.rows {
                 let most_bytes = if is_urgent(Some(entry.rank)) {
-                    BATCH_BYTES
+                    DISK_BYTES
                 } else {
                     paced_bytes
                 };
                 let is_full = limit.is_some_and(|limit| tasks.len() + surplus.len() >= limit)
                     || tasks.len() >= BATCH_UNITS
-                    || bytes > 0 && bytes >= most_bytes
-                    || surplus.len() >= RELEASE_UNITS;
+                    || skipped > tasks.len()
+                    || surplus.len() >= release_units;
                 let is_over =
                     entry.rank == Rank::Waiting || entry.rank == Rank::Misplaced && !limits.moves;
                 if is_full || is_over {
@@ -284,18 +292,33 @@ impl Reconciler {
                 };
                 match next_step(&core, &layout, entry.at, &row) {
                     Step::Copy(targets) => {
-                        bytes += targets.len() as u64 * u64::from(row.file_bytes);
                         let at = entry.at;
-                        if is_unreadable {
-                            unreadable += 1;
-                            self.last_unreadable = Some(at);
-                        }
-                        tasks.push(Task {
+                        let task = Task {
                             at,
                             row,
                             seen,
                             targets,
-                        });
+                        };
+                        let disks = task.disks(&view, &layout);
+                        let has_enough = |disk: &NodeId| {
+                            load.get(disk).is_some_and(|(files, bytes)| {
+                                *files >= DISK_FILES || *bytes >= most_bytes
+                            })
+                        };
+                        if disks.iter().any(has_enough) {
+                            skipped += 1;
+                            continue;
+                        }
+                        for disk in disks {
+                            let (files, bytes) = load.entry(disk).or_default();
+                            *files += 1;
+                            *bytes += u64::from(task.row.file_bytes);
+                        }
+                        if is_unreadable {
+                            unreadable += 1;
+                            self.last_unreadable = Some(at);
+                        }
+                        tasks.push(task);
                     }
                     Step::Release if limits.moves && self.releases.len() < RELEASES => {
                         surplus.push(entry.at);
@@ -309,6 +332,10 @@ impl Reconciler {
                 return Ok((tasks, surplus, layout));
             }
         }
+    }
+
+    fn release_units(&self) -> usize {
+        (RELEASE_UNITS * self.core.width()).min(BATCH_UNITS)
     }
 
     fn limits(&self, cluster: &ClusterRow, is_ordered: bool, now: Duration) -> Limits {
@@ -471,7 +498,7 @@ fn next_step(core: &Core, layout: &Layout, at: ClassUnit, row: &UnitRow) -> Step
 }
 
 impl Core {
-    /// Returns the bytes that repair may copy in a second.
+    /// Returns the bytes that repair may read and write on each disk in a second.
     pub fn repair_rate(&self) -> u64 {
         let tables = self.group.stale_read().ok();
         let cluster = tables.and_then(|tables| query::cluster(&tables).ok()?);

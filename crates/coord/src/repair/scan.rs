@@ -2,9 +2,9 @@
 //!
 //! A node that is lost, added, drained or labelled changes what its chunks need. The records do not
 //! say which ones these are, because an index by node would cost every write. So the leader reads
-//! all records, plans each of them, and lets the state machine correct those whose plan has
-//! changed. That takes some seconds for ten million chunks, and less than copying the data of the
-//! node.
+//! all records, plans those that the change can affect (`domain::repair::ChangedNodes`), and lets
+//! the state machine correct those whose plan has changed. That takes less time than copying the
+//! data of the node.
 //!
 //! The progress is in the tables, so another leader continues. If the nodes change during a scan,
 //! it continues to the end, begins at the first record again, and ends where the change happened:
@@ -69,10 +69,18 @@ pub(crate) async fn complete(core: &Core) -> Result<(), MetaError> {
 
         let after = Some(&scan.at[..]).filter(|at| !at.is_empty());
         let page = query::unit_page(&tables, after, PAGE)?;
+        let changed_nodes = query::changed_nodes(&tables)?;
+        let changed_nodes = changed_nodes.map(|nodes| repair::ChangedNodes::new(&layout, nodes));
         drop(tables);
         unsaved += page.rows.len();
         let mut changed = Vec::new();
         for (at, row) in &page.rows {
+            if changed_nodes
+                .as_ref()
+                .is_some_and(|it| !it.may_affect(*at, row))
+            {
+                continue;
+            }
             let (class, unit) = *at;
             let is_stale = || row.replicas().any(|(_, _, copy)| !layout.counts(copy));
             let planned = repair::plan(class, &unit, row, &layout).standing();

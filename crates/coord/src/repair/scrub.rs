@@ -5,9 +5,10 @@
 //! which may be years later. So the leader goes through all records and lets the nodes compare each
 //! file with its id. Damage is reported to the metadata, like the result of a read, and repaired.
 //!
-//! One unit is verified at a time, at the speed at which all files take `Settings::scrub_period`
-//! (14 days). The progress is in the tables, so frequent elections leave nothing out. A check that
-//! an operator has started does not pause, and verifies several units at the same time.
+//! About one file on each disk is verified at a time, at the speed at which all files take
+//! `Settings::scrub_period` (14 days). The progress is in the tables, so frequent elections leave
+//! nothing out. A check that an operator has started does not pause, and verifies several files on
+//! each disk at the same time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -114,7 +115,7 @@ async fn step(core: &Core, scan: &ScanRow, is_paced: bool) -> Result<ScanRow, Me
         scan = scan.restarted(last_bytes, core.clock.wall_ms());
     }
 
-    let records = if is_paced { 1 } else { CHECKED_TOGETHER };
+    let records = core.width() * if is_paced { 1 } else { CHECKED_TOGETHER };
     let begun = core.clock.monotonic();
     for _ in 0..LOOKS {
         let tables = core.read().await?;

@@ -29,8 +29,10 @@
 //!
 //! Left out: domains within domains, such as racks within rooms.
 
+use std::collections::BTreeMap;
+
 use super::weights::{WeightedScore, distance};
-use super::{ClassId, score};
+use super::{ClassId, scorer};
 
 /// A node that accepts chunks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,8 +69,9 @@ pub struct Ranked {
 /// is returned once.
 pub fn rank(key: &str, sites: &[Site]) -> Vec<usize> {
     let equal = sites.iter().all(|site| site.weight == sites[0].weight);
+    let score_of = scorer(key);
     let standing = |(index, site): (usize, &Site<'_>)| {
-        let score = score(key, site.name);
+        let score = score_of(site.name);
         let weigh = if equal { 0 } else { distance(score) };
         (
             WeightedScore {
@@ -82,7 +85,7 @@ pub fn rank(key: &str, sites: &[Site]) -> Vec<usize> {
     };
 
     let mut standings: Vec<_> = sites.iter().enumerate().map(standing).collect();
-    standings.sort_by(|(a, _), (b, _)| a.cmp(b));
+    standings.sort_unstable_by(|(a, i), (b, j)| a.cmp(b).then(i.cmp(j)));
     standings.dedup_by(|(a, _), (b, _)| a.name == b.name);
     standings.into_iter().map(|(_, index)| index).collect()
 }
@@ -102,25 +105,24 @@ pub fn place(key: &str, request: PlacementRequest, sites: &[Site]) -> Vec<Ranked
 
     let mut order: Vec<_> = rank(key, sites).into_iter().map(ranked).collect();
     order.sort_by_key(|ranked| ranked.last_resort);
-    let domains: Vec<_> = order
-        .iter()
-        .map(|ranked| sites[ranked.site].domain)
-        .collect();
-    let round = |place: usize| match domains[place] {
-        "" => 0,
-        domain => domains[..place]
-            .iter()
-            .filter(|before| **before == domain)
-            .count(),
-    };
-
-    let mut rounds: Vec<_> = order
-        .iter()
-        .enumerate()
-        .map(|(place, ranked)| (ranked.last_resort, round(place), *ranked))
-        .collect();
-    rounds.sort_by_key(|(last_resort, round, _)| (*last_resort, *round));
-    rounds.into_iter().map(|(.., ranked)| ranked).collect()
+    // The round of a node is the number of better nodes in its domain.
+    let mut better: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut rounds: [Vec<Vec<Ranked>>; 2] = Default::default();
+    for ranked in order {
+        let round = match sites[ranked.site].domain {
+            "" => 0,
+            domain => {
+                let count = better.entry(domain).or_default();
+                std::mem::replace(count, *count + 1)
+            }
+        };
+        let rounds = &mut rounds[usize::from(ranked.last_resort)];
+        if rounds.len() <= round {
+            rounds.resize_with(round + 1, Vec::new);
+        }
+        rounds[round].push(ranked);
+    }
+    rounds.into_iter().flatten().flatten().collect()
 }
 
 /// Returns the next node to ask. `taken` are the domains of the nodes that have the chunk or are

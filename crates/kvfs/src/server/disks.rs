@@ -96,6 +96,7 @@ impl Disks {
                 .await
                 {
                     Ok(node) => {
+                        let node = node.with_peers(Arc::new(HttpNodes(self.others.0.clone())));
                         slot.router.set(dn::http::router(
                             node.clone(),
                             Some(self.secret.clone()),

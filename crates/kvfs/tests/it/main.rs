@@ -17,6 +17,7 @@ mod quotas;
 mod real_clients;
 mod repair;
 mod restores;
+mod rewrites;
 mod roles;
 mod s3_data;
 mod s3_guards;

@@ -11,6 +11,11 @@ use super::support::{self, SECRETS, kvfs, noise, wait};
 
 /// Starts three data nodes, a coordinator without a group, and a gateway.
 fn start() -> Cluster {
+    start_with("100ms")
+}
+
+/// Does the same with this interval between full backups.
+fn start_with(interval: &str) -> Cluster {
     let shape = Shape {
         coords: 1,
         edges: 1,
@@ -20,7 +25,7 @@ fn start() -> Cluster {
         ("COORD_PEERS", ""),
         ("COORD_SELF_URL", ""),
         ("COORD_DATA_DIR", "meta"),
-        ("COORD_NODE_BACKUPS", "100ms"),
+        ("COORD_NODE_BACKUPS", interval),
         ("COORD_GC_INTERVAL", "100ms"),
         ("COORD_GC_DELAY", "0s"),
     ];
@@ -268,4 +273,53 @@ fn new_nodes_replace_backups_with_too_few_copies() {
     let address = cluster.node(nth).unwrap().address.clone();
     ask(&cluster, &["node", "add", &address]);
     until_listed_on(&cluster, &[2, 2]);
+}
+
+/// The second full backup is an hour away, so only the log has the objects.
+#[test]
+fn log_on_the_nodes_restores_what_no_full_backup_has() {
+    let mut cluster = start_with("1h");
+    let endpoint = cluster.edge().address.clone();
+    let run = |cluster: &Cluster, arguments: &[&str]| {
+        offline(cluster, &[arguments, &["--endpoint", &endpoint]].concat())
+    };
+    let history = |cluster: &Cluster| ask(cluster, &["meta", "history"])["on_nodes"].clone();
+    let deadline = Instant::now() + Duration::from_secs(120);
+    while history(&cluster)["history"][0]["nodes"].as_u64() < Some(1) {
+        assert!(Instant::now() < deadline, "there is no first backup");
+    }
+
+    // Each object is in another piece.
+    for key in ["b/first", "b/second"] {
+        std::fs::write(cluster.dir.join("file"), key).unwrap();
+        assert!(run(&cluster, &["put", "file", key]).status.success());
+        let now = domain::timestamp::rfc3339(api::Clock::wall_ms(&bootstrap::SystemClock::new()));
+        while history(&cluster)["log_time"].as_str() < Some(&now) {
+            assert!(Instant::now() < deadline, "{now}: {}", history(&cluster));
+            assert!(run(&cluster, &["put", "file", "b/filler"]).status.success());
+        }
+    }
+    let full = history(&cluster)["history"].clone();
+    assert_eq!(full.as_array().unwrap().len(), 1, "{full}");
+
+    wait(cluster.kill_coord(0));
+    std::fs::remove_dir_all(cluster.dir.join("meta")).unwrap();
+    let nodes: Vec<_> = cluster.node_addrs.iter().map(String::as_str).collect();
+    let restored = json(&restore(&cluster, &nodes));
+    assert!(
+        restored["entry"].as_u64() > full[0]["index"].as_u64(),
+        "{restored}"
+    );
+    assert_eq!(restored["skipped"], serde_json::json!([]));
+    wait(cluster.restart_coord(0));
+    for key in ["b/first", "b/second"] {
+        // The gateway needs a moment to get a new lease.
+        while run(&cluster, &["get", key, "-"]).stdout != key.as_bytes() {
+            assert!(
+                Instant::now() < deadline,
+                "{:?}",
+                run(&cluster, &["get", key])
+            );
+        }
+    }
 }

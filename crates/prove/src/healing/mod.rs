@@ -10,6 +10,7 @@ mod fleet;
 mod flips;
 mod honesty;
 mod lost_coordinator;
+mod many_disks;
 mod model;
 mod moves;
 mod overwrites;
@@ -47,6 +48,11 @@ pub fn sections() -> Vec<Section> {
             run(moves::run(quick))
         })
         .with_goals(),
+        Section::test(
+            "disks",
+            "the rebuild of one of many simulated disks",
+            many_disks::run,
+        ),
         Section::long("rebuild", "the speed of repairs", |quick| {
             run(rebuild::run(quick))
         })

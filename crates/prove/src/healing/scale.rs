@@ -62,14 +62,8 @@ pub async fn run(_quick: bool) -> Result<()> {
     Ok(())
 }
 
-/// Returns the processor time that this process has used, in steps of 10 ms.
 fn processor_time() -> Result<Duration> {
-    let stat = std::fs::read_to_string("/proc/self/stat")?;
-    // The name of the program is in parentheses and can contain spaces.
-    let (_, fields) = stat.rsplit_once(") ").context("an unknown format")?;
-    let ticks = fields.split(' ').skip(11).take(2);
-    let ticks: u64 = ticks.map(str::parse::<u64>).sum::<Result<_, _>>()?;
-    Ok(Duration::from_millis(10 * ticks))
+    crate::report::processor_time(std::process::id())
 }
 
 /// Data nodes in memory.

@@ -7,8 +7,10 @@
 mod bare_server;
 mod disk;
 mod engine;
+mod growth;
 mod many_objects;
 mod peers;
+mod placement;
 mod resources;
 
 use std::time::Duration;
@@ -47,6 +49,12 @@ pub fn sections() -> Vec<Section> {
         }),
         Section::bench("tls", "one server with TLS, and other stores", |_| {
             run(peers::compare(Setup::Tls))
+        }),
+        Section::bench("growth", "a store at ten times its size", |_| {
+            run(growth::run())
+        }),
+        Section::bench("placement", "placement with 1,000 nodes", |_| {
+            placement::run()
         }),
         Section::bench("small", "objects of 4 KiB", |_| run(small())),
         Section::bench("large", "objects of 64 MiB", |_| run(large())),

@@ -28,7 +28,7 @@ const TABLE: &[(&str, &[&str])] = &[
     ("demos", &["client", "bootstrap"]),
     ("bootstrap", &["api"]),
     // Processes.
-    ("dn", &["api", "bootstrap"]),
+    ("dn", &["datapath", "bootstrap"]),
     ("coord", &["consensus", "plan", "datapath", "client", "bootstrap"]),
     ("edge", &["objects", "client", "bootstrap"]),
     ("s3", &["objects", "bootstrap"]),

@@ -27,6 +27,7 @@ pub fn store(to: &Path) {
         requests.extend(write_s3(&store));
         requests.extend(write_encrypted(&store));
         requests.extend(write_identities(&store));
+        requests.extend(write_rewritten(&store));
         requests.extend(write_quota(&store));
         requests.push(command(&format!("meta replay {AUDIT_LOG}")));
         requests.push(command("meta hash kvfs-data/backup"));
@@ -300,6 +301,29 @@ fn write_quota(store: &Cluster) -> Vec<Request> {
         command("bucket limit"),
         Request::S3(owner.request("PUT limited/more", &[], "12")),
         owner.later("PUT another"),
+    ]
+}
+
+/// Gives an object, and one of parts, another redundancy.
+fn write_rewritten(store: &Cluster) -> Vec<Request> {
+    let owner = User::create(store, "thrifty");
+    owner.send("PUT rewritten", &[], "");
+    run(
+        &store.dir,
+        &["bucket", "policy", "rewritten", "--copies", "1"],
+    );
+    owner.send("PUT rewritten/whole", &[], "whole");
+    let (line, document) = owner.upload("rewritten/parts", &["part".into()]);
+    owner.send(&format!("POST {line}"), &[], &document);
+    run(
+        &store.dir,
+        &["bucket", "policy", "rewritten", "--copies", "3"],
+    );
+    run(&store.dir, &["bucket", "rewrite", "rewritten", "--wait"]);
+    vec![
+        command("bucket rewrite rewritten --status"),
+        owner.later("GET rewritten/whole"),
+        owner.later("GET rewritten/parts"),
     ]
 }
 

@@ -90,8 +90,10 @@ struct World {
     contents: Contents,
     paused: Vec<Paused>,
     is_skewed: bool,
-    /// The key of the envelope that has had each salt.
-    salts: BTreeMap<Salt, Vec<u8>>,
+    /// Whether this program changes the redundancy of buckets.
+    rewrites: bool,
+    /// Key and value of the envelope that has had each salt.
+    salts: BTreeMap<Salt, meta::Row>,
     steps: Vec<String>,
 }
 
@@ -125,6 +127,7 @@ pub async fn program(seed: u64) -> Result<(), Violation> {
         contents: Contents::new(),
         paused: Vec::new(),
         is_skewed: false,
+        rewrites: seed.is_multiple_of(3),
         salts: BTreeMap::new(),
         steps: Vec::new(),
     };
@@ -187,6 +190,9 @@ impl World {
             if self.random.chance(80) {
                 self.set_quota().await?;
             }
+            if self.rewrites && self.random.chance(60) {
+                self.rewrite().await?;
+            }
             // A new retention must be in the future for both gateways.
             let now_ms = self.gateways[1].clock.wall_ms();
             for step in draw::steps(&mut self.random, &self.state, now_ms) {
@@ -212,6 +218,67 @@ impl World {
             .set_quota(&name, bucket.quota)
             .await;
         set.map_err(|error| format!("the quota was not set: {error}"))
+    }
+
+    /// Gives a bucket another redundancy, perhaps with a fault. Nothing that a client sees changes.
+    async fn rewrite(&mut self) -> Checked {
+        use domain::policy::{BucketPolicy, Redundancy};
+        let name = *self.random.pick(&state::BUCKETS);
+        let Some(bucket) = self.state.get(name).cloned() else {
+            return Ok(());
+        };
+        let stripes = Redundancy::Stripes("2+1".parse().unwrap());
+        let keep = *self
+            .random
+            .pick(&[Redundancy::Copies(2), Redundancy::Copies(4), stripes]);
+        self.steps.push(format!("{name} is rewritten as {keep:?}"));
+        let (leader, id) = (
+            leader_of(&self.cluster),
+            domain::BucketName::parse(name).unwrap(),
+        );
+        let policy = BucketPolicy {
+            keep,
+            ..Default::default()
+        };
+        let begun = leader
+            .set_bucket_policy(&id, &policy)
+            .await
+            .and(leader.rewrite(&id, Some(true)).await);
+        begun.map_err(|error| format!("the rewrite did not begin: {error}"))?;
+        drop(leader);
+
+        for attempt in 0.. {
+            // waits: in simulated time, until the gateways have the policy, or a lease has ended.
+            sleep(Duration::from_secs(1)).await;
+            let gateway = self.cluster.gateway(attempt % GATEWAYS).unwrap();
+            let work = tokio::spawn(async move {
+                drop(gateway.rewrite_buckets().await);
+                Response::Success
+            });
+            if attempt == 0 && self.random.chance(400) {
+                self.disturb(work).await?;
+            } else {
+                work.await.unwrap();
+            }
+            let report = leader_of(&self.cluster).rewrite(&id, None).await;
+            if report
+                .as_ref()
+                .is_ok_and(|it| it.state == api::bucket_policy::RewriteState::Done)
+            {
+                break;
+            }
+            if attempt > 60 {
+                return Err(format!("the rewrite does not end: {report:?}"));
+            }
+        }
+
+        if state::observe(&*self.gateways[0].store).await.ok().as_ref() != Some(&self.state) {
+            return Err("the rewrite has changed the store".into());
+        }
+        for (key, version) in bucket.versions().filter(|(_, it)| it.size.is_some()) {
+            self.read(name, key, version).await?;
+        }
+        Ok(())
     }
 
     /// Takes a step: plainly, with a fault, or only up to its last byte.
@@ -368,7 +435,12 @@ impl World {
         let tables = checks::tables(&self.cluster).await?;
         for (body, row) in tables.scan(Table::Envelopes, &[], &[], usize::MAX).unwrap() {
             let salt = domain::codec::decode::<Envelope>(&row).unwrap().salt;
-            if *self.salts.entry(salt).or_insert(body.clone()) != body {
+            let first = self
+                .salts
+                .entry(salt)
+                .or_insert((body.clone(), row.clone()));
+            // A rewrite copies the ciphertext with its envelope.
+            if first.0 != body && !(self.rewrites && first.1 == row) {
                 return Err("two bodies have the same salt".into());
             }
         }

@@ -1,0 +1,62 @@
+//! The order to a node to get a file from other nodes, for repairs and moves.
+
+use domain::record::RepairCause;
+use domain::view::NodeView;
+use domain::{ChunkId, Crc32c, NodeId, Scheme};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+use crate::ChunkError;
+use crate::chunk_store::Stored;
+
+/// Time limit for a [`Fetch`].
+pub const FETCH_WITHIN: Duration = Duration::from_secs(10);
+
+/// The file to create, and where its chunk or stripe is.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Fetch {
+    /// The scheme of a stripe. `None` for a chunk.
+    pub scheme: Option<Scheme>,
+    /// All shards of the stripe, or the one file of the chunk.
+    pub files: Vec<SourceFile>,
+    /// Index of the file to create.
+    pub index: u8,
+    /// The other shards, in the order in which they are read if that file cannot be.
+    pub others: Vec<u8>,
+}
+
+/// A file, and the nodes that may have it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SourceFile {
+    /// Its id.
+    pub id: ChunkId,
+    /// CRC-32C of its bytes.
+    pub crc: Crc32c,
+    /// The nodes whose replica counts, in the order in which they are asked.
+    pub counted: Vec<NodeView>,
+    /// Nodes whose replica does not count. They are asked last, because they may be slow to fail.
+    pub doubtful: Vec<NodeView>,
+}
+
+/// The result of a [`Fetch`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Fetched {
+    /// The answer of the node that has stored the file.
+    pub stored: Result<Stored, FetchError>,
+    /// Replicas that count, and are absent or damaged: the index of the file, and its node.
+    pub bad: Vec<(u8, NodeId, RepairCause)>,
+}
+
+/// The reason why a file was not created.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum FetchError {
+    /// Too few good files exist.
+    #[error("{0}")]
+    Unreadable(String),
+    /// Nodes with the files did not answer. Another process may reach them.
+    #[error("{0}")]
+    CutOff(String),
+    /// The node has refused the file.
+    #[error(transparent)]
+    Refused(ChunkError),
+}

@@ -1,0 +1,102 @@
+//! `kvfs bucket rewrite`: gives existing objects the redundancy of their bucket's policy.
+
+use std::io::{self, IsTerminal, Write};
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+use api::BucketAdmin;
+use api::bucket_policy::{RewriteReport, RewriteState};
+use clap::Args;
+use domain::BucketName;
+
+use crate::output::human;
+use crate::session::Session;
+use crate::terminal::OneLine;
+
+/// Time between two looks at the progress.
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+
+/// Give the existing objects of a bucket the redundancy of its policy, in the background.
+#[derive(Args)]
+#[command(after_help = "\
+A gateway writes each object and old version again, unless it has this redundancy already. Objects \
+stay readable, and keep their entity tags, times, version ids, locks and encryption. The old copies \
+are deleted like those of deleted objects.
+
+Examples:
+  kvfs bucket policy photos --ec 4+2 && kvfs bucket rewrite photos --wait
+  kvfs bucket rewrite photos --status
+  kvfs bucket rewrite photos --stop")]
+pub struct Rewrite {
+    /// Name of the bucket.
+    bucket: String,
+    /// Show the progress, and begin nothing.
+    #[arg(long, conflicts_with = "stop")]
+    status: bool,
+    /// Stop. Objects keep the redundancy that they have by then.
+    #[arg(long)]
+    stop: bool,
+    /// Return when all objects are done. Fails if one of them could not be written again.
+    #[arg(long, conflicts_with = "stop")]
+    wait: bool,
+}
+
+impl Rewrite {
+    /// Runs the command.
+    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        let name = BucketName::parse(&self.bucket)?;
+        let admin = session.admin()?;
+        let runs =
+            |it: &RewriteReport| matches!(it.state, RewriteState::Waiting | RewriteState::Running);
+        let mut report = admin.rewrite(&name, self.stop.then_some(false)).await?;
+        if !self.status && !self.stop && !runs(&report) {
+            report = admin.rewrite(&name, Some(true)).await?;
+        }
+
+        let shows_progress = self.wait && runs(&report) && io::stderr().is_terminal();
+        while self.wait && runs(&report) {
+            if shows_progress {
+                eprint!("\r{} of {} objects", report.checked, report.objects);
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+            report = admin.rewrite(&name, None).await?;
+        }
+        if shows_progress {
+            eprintln!();
+        }
+
+        session.show(&report, |out, report| show(out, &name, report))?;
+        match report.state {
+            RewriteState::Done if self.wait && report.failed > 0 => {
+                bail!(
+                    "{} objects were not rewritten; run this again",
+                    report.failed
+                )
+            }
+            RewriteState::None if self.wait && !self.status => {
+                bail!("the rewrite was stopped, or the policy has changed")
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+fn show(out: &mut dyn Write, bucket: &BucketName, report: &RewriteReport) -> io::Result<()> {
+    let state = match report.state {
+        RewriteState::None => return writeln!(out, "{bucket}: no rewrite"),
+        RewriteState::Waiting => "waits for a gateway",
+        RewriteState::Running => "runs",
+        RewriteState::Done => "is done",
+    };
+    writeln!(
+        out,
+        "{bucket}: the rewrite {state}; {} of {} objects checked, {} rewritten ({}), {} failed",
+        report.checked,
+        report.objects,
+        report.rewritten,
+        human(report.bytes),
+        report.failed
+    )?;
+    let mut errors = report.last_error.iter();
+    errors.try_for_each(|error| writeln!(out, "last error: {}", OneLine(error)))
+}

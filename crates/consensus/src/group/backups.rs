@@ -1,0 +1,74 @@
+//! Reads the tables and the log for backups.
+
+use std::io;
+
+use api::disk;
+use domain::backup::LoggedEntry;
+use futures_util::future::BoxFuture;
+
+use crate::error::ReadError;
+use crate::group::Group;
+use crate::log::holds::LogHold;
+use crate::record::{Kind, LogEntry};
+use crate::{MAX_ENTRY_BYTES, snapshot};
+
+impl Group {
+    /// Returns all tables as a snapshot stream with all proposals that were answered before this
+    /// call.
+    ///
+    /// Its header contains the time `now_ms`. Until the stream is dropped, the tables keep the
+    /// pages of this moment.
+    pub fn backup(&self, now_ms: u64) -> BoxFuture<'_, Result<snapshot::Stream, ReadError>> {
+        Box::pin(async move {
+            self.read().await?;
+            let store = self.inner.store.clone();
+            let begin = move || snapshot::Writer::new(store.lasting_snapshot()?, now_ms);
+            let writer = disk::run(&*self.inner.disk, begin).await;
+            let writer = writer.map_err(|error| ReadError::Failed(error.to_string()))?;
+            Ok(snapshot::Stream::new(writer, self.inner.disk.clone()))
+        })
+    }
+
+    /// Returns a backup of this member's tables. Does not need a leader.
+    pub fn local_backup(&self, now_ms: u64) -> io::Result<snapshot::Writer> {
+        snapshot::Writer::new(self.inner.store.snapshot()?, now_ms)
+    }
+
+    /// Returns the index of the oldest entry that the log still has.
+    pub fn first_entry(&self) -> u64 {
+        self.inner.home.first_index()
+    }
+
+    /// Returns a hold on all entries of the log.
+    pub fn hold_log(&self) -> LogHold {
+        self.inner.home.holds.hold()
+    }
+
+    /// Returns the applied entries from index `from` on, with at most [`MAX_ENTRY_BYTES`] in all.
+    /// Fails if the log no longer has the first.
+    pub fn applied_entries(&self, from: u64) -> BoxFuture<'_, io::Result<Vec<LoggedEntry>>> {
+        let (log, to) = (self.inner.home.clone(), self.inner.store.applied().index());
+        let read = move || {
+            let entries = log.read(from, to + 1, MAX_ENTRY_BYTES)?;
+            if from <= to && entries.first().is_none_or(|first| first.at.index != from) {
+                return Err(io::Error::other(format!("the log has no entry {from}")));
+            }
+            let mut bytes = 0;
+            let fits = |entry: &LogEntry| {
+                // Its term, index and length take at most 24 bytes.
+                bytes += entry.body.len() + 24;
+                entry.at.index == from || bytes <= MAX_ENTRY_BYTES
+            };
+            let logged = |entry: LogEntry| LoggedEntry {
+                term: entry.at.term,
+                index: entry.at.index,
+                commands: match entry.kind {
+                    Kind::Commands => entry.body.into(),
+                    Kind::Blank | Kind::Members => Vec::new(),
+                },
+            };
+            Ok(entries.into_iter().take_while(fits).map(logged).collect())
+        };
+        Box::pin(disk::run(&*self.inner.disk, read))
+    }
+}

@@ -1,0 +1,100 @@
+//! Makes one backup from a full backup and the entries of the log that follow it.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use api::disk::Disk;
+use domain::backup::LoggedEntry;
+
+use crate::failure::Failure;
+use crate::record::{EntryId, Kind, LogEntry};
+use crate::snapshot::{Installer, Writer};
+use crate::tables::NEW_FILE;
+use crate::tables::spare::{self, Spare};
+
+/// Temporary tables for a merge. They are removed when this is dropped. All methods block.
+pub struct Merge {
+    stage: Option<Stage>,
+    path: PathBuf,
+    disk: Arc<dyn Disk>,
+    failure: Failure,
+}
+
+enum Stage {
+    Filling(Box<Installer>),
+    Filled(Box<Spare>),
+}
+
+impl Merge {
+    /// Begins a merge in `dir`, which needs room for the tables.
+    pub fn begin(dir: &Path, disk: Arc<dyn Disk>) -> io::Result<Self> {
+        let path = dir.join(format!("{NEW_FILE}.merge"));
+        let failure = Failure::new(dir, disk.clone());
+        let installer = Installer::begin_at(path.clone(), disk.clone(), failure.clone())?;
+        Ok(Self {
+            stage: Some(Stage::Filling(Box::new(installer))),
+            path,
+            disk,
+            failure,
+        })
+    }
+
+    /// Takes the next bytes of the full backup.
+    pub fn push(&mut self, bytes: &[u8]) -> io::Result<()> {
+        match &mut self.stage {
+            Some(Stage::Filling(installer)) => Ok(installer.push(bytes)?),
+            _ => Err(io::Error::other("the full backup has ended")),
+        }
+    }
+
+    /// Applies the next entries, after the end of the full backup. Skips those that it contains.
+    pub fn apply(&mut self, entries: Vec<LoggedEntry>) -> io::Result<()> {
+        let tables = self.filled()?;
+        let reached = tables.index();
+        let new = entries.into_iter().filter(|entry| entry.index > reached);
+        // A restore gives the tables another membership anyway.
+        let new = new.map(
+            |LoggedEntry {
+                 term,
+                 index,
+                 commands,
+             }| LogEntry {
+                at: EntryId { term, index },
+                kind: if commands.is_empty() {
+                    Kind::Blank
+                } else {
+                    Kind::Commands
+                },
+                body: commands.into(),
+            },
+        );
+        tables.apply(&new.collect::<Vec<_>>())
+    }
+
+    /// Returns the result as a backup with the time `written_ms`. It can be read until this is
+    /// dropped.
+    pub fn result(&mut self, written_ms: u64) -> io::Result<Writer> {
+        Writer::new(self.filled()?.rows()?, written_ms)
+    }
+
+    fn filled(&mut self) -> io::Result<&mut Spare> {
+        let is_filling = |stage: &mut Stage| matches!(stage, Stage::Filling(_));
+        if let Some(Stage::Filling(installer)) = self.stage.take_if(is_filling) {
+            let (ready, _) = installer.finish()?;
+            let spare = Spare::open(ready, &self.disk, &self.failure)?;
+            self.stage = Some(Stage::Filled(Box::new(spare)));
+        }
+        match &mut self.stage {
+            Some(Stage::Filled(spare)) => Ok(spare),
+            _ => Err(io::Error::other("the full backup is incomplete")),
+        }
+    }
+}
+
+impl Drop for Merge {
+    fn drop(&mut self) {
+        self.stage = None;
+        spare::remove(self.disk.as_ref(), &self.path);
+    }
+}

@@ -1,0 +1,133 @@
+//! Tables whose copy takes longer than the log is kept, and a file that has become mostly empty.
+
+use std::time::Duration;
+
+use consensus::{Group, Settings};
+use domain::LogPosition;
+use meta::{Command, Reply};
+use testkit::sim_disk::SimDisk;
+
+use crate::common::*;
+use crate::test_cluster::{TestCluster, address, leader};
+
+/// Adds rows of 16 KiB each. Returns their leases.
+async fn fill(group: &Group, rows: usize) -> Vec<LogPosition> {
+    let mut leases = Vec::new();
+    for nth in 0..rows {
+        let name = format!("{nth:16384}");
+        let Reply::Lease(lease) = propose(group, &name).await.unwrap().replies[0] else {
+            panic!("no lease was opened");
+        };
+        leases.push(lease);
+    }
+    leases
+}
+
+#[test]
+fn member_catches_up_with_one_snapshot_that_outlasts_the_log() {
+    life(async {
+        let cluster = TestCluster::default();
+        let mut groups = Vec::new();
+        for (_, formation) in &cluster.initialized().await {
+            groups.push(formation.joined().await.unwrap());
+        }
+        let first = &groups[leader(&groups.iter().collect::<Vec<_>>()).await];
+        fill(first, 400).await;
+        until("the log was purged", || first.status().purged > 0).await;
+
+        // The snapshot has seven parts. The log keeps 20 entries, and gets 100 in that time.
+        cluster.set_round_trip(Duration::from_millis(40));
+        let newcomer = cluster
+            .start(4, &SimDisk::new(4), &[1, 2, 3])
+            .await
+            .unwrap();
+        first.add_member(&address(4)).await.unwrap();
+        let joined = newcomer.joined().await.unwrap();
+        let writers = (0..16).map(|writer| async move {
+            for nth in 0..40 {
+                let term = first.leadership().term;
+                let command = mark(&format!("{writer} {nth:3000}"));
+                // Proposals for other terms do not share an entry.
+                let expected = (writer % 2 == 0).then_some(term);
+                first.propose_in(expected, vec![command]).await.unwrap();
+            }
+        });
+        futures_util::future::join_all(writers).await;
+
+        until("it has caught up", || {
+            joined.status().applied >= first.status().applied
+        })
+        .await;
+        assert_eq!(marks(&joined).await, marks(first).await);
+        assert!(
+            (1..=8).contains(&cluster.sent("snapshot")),
+            "{}",
+            cluster.sent("snapshot")
+        );
+        // Then nothing holds the log.
+        fill(first, 100).await;
+        let is_short = || first.status().purged + 60 > first.status().applied;
+        until("the log is short again", is_short).await;
+    });
+}
+
+#[test]
+fn held_entries_stay_in_the_log() {
+    life(async {
+        let group = open_sim(&SimDisk::new(1)).await.unwrap();
+        let (hold, first) = (
+            group.hold_log(),
+            propose(&group, "held").await.unwrap().index,
+        );
+        hold.keep_from(first);
+        fill(&group, 100).await;
+        assert_eq!(group.applied_entries(first).await.unwrap()[0].index, first);
+
+        drop(hold);
+        fill(&group, 3).await;
+        until("the entry is purged", || group.first_entry() > first).await;
+        assert!(group.applied_entries(first).await.is_err());
+    });
+}
+
+#[test]
+fn file_shrinks_after_large_deletes_and_survives_a_crash() {
+    let settings = Settings {
+        compact_every: Duration::from_secs(1),
+        compact_above_bytes: 2 << 20,
+        checkpoint_bytes: 1 << 20,
+        ..sim_settings()
+    };
+    let disk = SimDisk::new(1);
+    let kept = life(async {
+        let group = open_sim_with(&disk, settings.clone()).await.unwrap();
+        let leases = fill(&group, 600).await;
+        let full = group.table_bytes();
+        let close = |lease: &LogPosition| Command::CloseLease { lease: *lease };
+        // Every page keeps a row, so the end of the file is in use.
+        let closed = leases.chunks(50).flat_map(|some| &some[..49]).map(close);
+        group.propose(closed.collect()).await.unwrap();
+
+        let mut written = 0;
+        while group.table_bytes() > full / 3 {
+            assert!(written < 1000, "{} of {full} bytes", group.table_bytes());
+            propose(&group, &format!("meanwhile {written}"))
+                .await
+                .unwrap();
+            written += 1;
+            // waits: in simulated time, for the next look at the file.
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        propose(&group, "afterwards").await.unwrap();
+        let kept = marks(&group).await;
+        assert_eq!(kept.len(), 12 + written + 1);
+        disk.crash();
+        kept
+    });
+
+    disk.restart();
+    life(async {
+        let group = open_sim_with(&disk, settings).await.unwrap();
+        assert_eq!(marks(&group).await, kept);
+    });
+}

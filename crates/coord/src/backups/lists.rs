@@ -1,0 +1,109 @@
+//! The list of backups that each data node stores, so that they can be found without the metadata.
+
+use std::time::Duration;
+
+use api::{ChunkError, ChunkStore, MetaError};
+use domain::backup::{BackupRef, BackupRow, KEPT_BACKUPS, decode_list, encode_list};
+use domain::view::Health;
+use domain::{NodeId, quorum};
+use futures_util::future::join_all;
+use meta::{Tables, backup_log, backups, query};
+
+use super::backup_body::PIECE_BYTES;
+use super::node_backups::copies;
+use crate::core::Core;
+
+/// The most backups of earlier generations in a list: those of four restores in a row.
+const KEPT_EARLIER: usize = 4 * KEPT_BACKUPS;
+/// Time limit for a node to store its list. It only has to write and sync a small file.
+const LIST_WITHIN: Duration = Duration::from_secs(10);
+
+/// Stores the list of backups on all nodes that are up, and returns their number. Fails if fewer
+/// than half of the copies of a chunk would have the list.
+pub(super) async fn publish(core: &Core) -> Result<u32, MetaError> {
+    let _turn = core.backups.publishing.lock().await;
+    let tables = core.read().await?;
+    let cluster = query::cluster(&tables)?;
+    let cluster_id = cluster.as_ref().map_or(0, |cluster| cluster.cluster_id);
+    let on_hold = cluster.filter(|cluster| cluster.hold_deletes.is_some());
+    let held_generation = on_hold.map(|cluster| cluster.generation);
+    let newest = backups::list(&tables)?.into_iter().take(KEPT_BACKUPS);
+    let newest = newest.map(|backup| reference(&tables, cluster_id, backup));
+    let list = newest.collect::<Result<Vec<_>, _>>()?;
+    let needed = copies(&query::nodes(&tables)?).map_or(1, quorum::default_write);
+    drop(tables);
+
+    let up: Vec<_> = {
+        let view = core.view.borrow();
+        let up = view.nodes.iter().filter(|node| node.health == Health::Up);
+        up.map(|node| node.id).collect()
+    };
+    let store = |node: NodeId| {
+        let list = list.clone();
+        async move {
+            let store = core.store(node).ok_or("it has no directory")?;
+            let stored = store_list(&*store, list, held_generation);
+            let stored = tokio::time::timeout(LIST_WITHIN, stored).await;
+            let stored = stored.map_err(|_| format!("no answer within {LIST_WITHIN:?}"))?;
+            stored.map_err(|error| error.to_string())
+        }
+    };
+    let results: Vec<Result<(), String>> = join_all(up.into_iter().map(store)).await;
+    let nodes = results.iter().filter(|result| result.is_ok()).count() as u32;
+    if nodes < u32::from(needed) {
+        let problems: Vec<_> = results.into_iter().filter_map(Result::err).collect();
+        let reason = format!(
+            "{nodes} of at least {needed} nodes have stored the list of backups; {}",
+            problems.join("; ")
+        );
+        return Err(MetaError::Unavailable { reason });
+    }
+
+    Ok(nodes)
+}
+
+/// Stores `list` on a node. With a `generation`, keeps the backups of earlier ones that it lists.
+async fn store_list(
+    store: &dyn ChunkStore,
+    mut list: Vec<BackupRef>,
+    generation: Option<u64>,
+) -> Result<(), ChunkError> {
+    if let Some(generation) = generation {
+        let mut earlier = listed(store).await?;
+        earlier.retain(|backup| backup.info.generation != generation && !list.contains(backup));
+        // The oldest generation has what the first restore may have left out.
+        earlier.sort_by_key(|backup| (backup.info.generation, !backup.info.index));
+        list.extend(earlier.into_iter().take(KEPT_EARLIER));
+    }
+    store.set_backups(encode_list(&list).into()).await
+}
+
+/// Returns the backups that a node lists. A damaged list has none.
+pub(crate) async fn listed(store: &dyn ChunkStore) -> Result<Vec<BackupRef>, ChunkError> {
+    let list = store.backups().await?;
+    Ok(list
+        .and_then(|list| decode_list(&list).ok())
+        .unwrap_or_default())
+}
+
+/// Returns a backup with the ids of its chunks, and the log that continues it.
+fn reference(
+    tables: &dyn Tables,
+    cluster_id: u128,
+    backup: BackupRow,
+) -> Result<BackupRef, MetaError> {
+    let extents = query::body(tables, backup.body)?.map_or(1, |body| body.extents);
+    let has_index = u64::from(extents) > backup.info.bytes.div_ceil(PIECE_BYTES as u64);
+    let first = if has_index { extents - 1 } else { 0 };
+    let head = backup_log::head(tables)?;
+    Ok(BackupRef {
+        cluster_id,
+        chunks: backups::chunks(tables, backup.body, first..extents)?,
+        log: if head.continues(&backup.info) {
+            head.newest
+        } else {
+            Vec::new()
+        },
+        info: backup.info,
+    })
+}

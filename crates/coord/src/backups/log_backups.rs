@@ -1,0 +1,206 @@
+//! Incremental backups: sends the new entries of the log to the data nodes, every ten seconds.
+//!
+//! So the loss of all coordinators loses only the last seconds, and the cost of backups depends on
+//! the changes, not on the size of the store. `domain::backup` shows how the pieces are chained to
+//! the full backups of [`crate::backups::node_backups`].
+//!
+//! Entries that only renew leases, or that these backups have caused, wait for the next change or
+//! for `Settings::node_backups`. The log holds all entries until they are on the nodes. If a leader
+//! lacks some, for example after a snapshot, a full backup follows.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::MetaError;
+use bootstrap::backup_key::PieceId;
+use consensus::LogHold;
+use domain::backup::{LogContent, LogPiece, LoggedEntry};
+use domain::change::{Change, NewBody, WrittenUnits};
+use domain::level::SCALE_LEVEL;
+use domain::{ClassId, codec};
+use meta::{Batch, Command, Tables, backup_log, backups, query};
+
+use super::backup_body::{Upload, failed};
+use super::lists;
+use super::node_backups::{SMALL_BYTES, copies};
+use crate::core::Core;
+
+/// Time from one round to the next. With the time of a round, this keeps the loss below 30 s.
+pub(crate) const EVERY: Duration = Duration::from_secs(10);
+
+/// Sends the log to the nodes until it is dropped, if the settings ask for backups there.
+pub(crate) async fn run(core: Arc<Core>) {
+    if core.settings.node_backups.is_zero() {
+        return;
+    }
+    let hold = core.group.hold_log();
+    let mut begun = core.clock.monotonic();
+    loop {
+        let took = core.clock.monotonic().saturating_sub(begun);
+        tokio::time::sleep(EVERY.saturating_sub(took)).await;
+        begun = core.clock.monotonic();
+        let error = round(&core, &hold).await.err();
+        if let Some(error) = &error {
+            tracing::warn!(%error, "the log could not be backed up to the data nodes, will retry");
+        }
+        *core.backups.log_error.lock() = error.map(|error| error.to_string());
+    }
+}
+
+/// Returns the entry with which the next piece begins. `None` if the log has no entry that would
+/// continue a backup.
+pub(super) fn next_entry(core: &Core, tables: &dyn Tables) -> Result<Option<u64>, MetaError> {
+    let generation = query::cluster(tables)?.map_or(0, |row| row.generation);
+    let sent = backup_log::head(tables)?
+        .newest
+        .first()
+        .map_or(0, |it| it.last);
+    // The oldest backup comes first: if the log continues it, it can replace a damaged newer one.
+    let listed = backups::list(tables)?.into_iter().rev();
+    let listed = listed.filter(|backup| backup.info.generation == generation);
+    let ends = listed.map(|backup| backup.info.index);
+    let mut firsts = ends
+        .chain(*core.backups.begun.lock())
+        .map(|end| end.max(sent) + 1);
+    Ok(firsts.find(|first| *first >= core.group.first_entry()))
+}
+
+async fn round(core: &Core, hold: &LogHold) -> Result<(), MetaError> {
+    let tables = core.read().await?;
+    let cluster = query::cluster(&tables)?.filter(|row| row.outdated.is_none());
+    let restorable = backups::newest_state(&tables)?;
+    // Full backups of a small store can be set to be more frequent.
+    let is_needless = core.settings.node_backups <= EVERY
+        && restorable
+            .as_ref()
+            .is_some_and(|it| it.bytes <= SMALL_BYTES);
+    let is_on = query::level(&tables)? >= SCALE_LEVEL && !is_needless;
+    let first = next_entry(core, &tables)?.filter(|_| is_on);
+    let (Some(cluster), Some(first)) = (cluster, first) else {
+        hold.keep_from(tables.index());
+        return Ok(());
+    };
+    hold.keep_from(first);
+    let (last, copies) = (tables.index(), copies(&query::nodes(&tables)?));
+    drop(tables);
+
+    let age_ms = |written_ms| core.clock.wall_ms().checked_sub(written_ms);
+    let idle_ms = core.settings.node_backups.as_millis() as u64;
+    let fresh = restorable.filter(|it| age_ms(it.written_ms).is_some_and(|age| age < idle_ms));
+    let is_due = match fresh {
+        Some(fresh) => has_changes(core, first.max(fresh.index + 1), last).await?,
+        None => true,
+    };
+    if is_due && first <= last {
+        let copies = copies.ok_or_else(|| failed("too few nodes accept chunks"))?;
+        let mut upload = Upload::begin(core, copies).await?;
+        let place = (cluster.cluster_id, cluster.generation);
+        let written = write(core, &mut upload, place, first..=last).await;
+        hold.keep_from(upload.end(written).await? + 1);
+    }
+    publish(core).await
+}
+
+/// Returns whether one of these entries changes something that a restore should have.
+async fn has_changes(core: &Core, mut first: u64, last: u64) -> Result<bool, MetaError> {
+    while first <= last {
+        for entry in entries(core, first).await? {
+            first = entry.index + 1;
+            if !entry.commands.is_empty() {
+                let batch = Batch::decode(&entry.commands).map_err(failed)?;
+                if !batch.commands.iter().all(is_routine) {
+                    return Ok(true);
+                }
+            }
+        }
+    }
+    Ok(false)
+}
+
+fn is_routine(command: &Command) -> bool {
+    match command {
+        Command::Change { change, .. } => matches!(
+            change,
+            Change::Confirm { .. } | Change::PutBackup(_) | Change::PutBackupLog { .. }
+        ),
+        Command::OpenLease { .. }
+        | Command::RenewLease { .. }
+        | Command::CloseLease { .. }
+        | Command::Barrier
+        | Command::WitnessNode { .. }
+        | Command::SaveScrub { .. }
+        | Command::ConfirmBackup { .. }
+        | Command::ConfirmBackupLog { .. } => true,
+        _ => false,
+    }
+}
+
+/// Returns at least one applied entry, from `first` on.
+async fn entries(core: &Core, first: u64) -> Result<Vec<LoggedEntry>, MetaError> {
+    let entries = core.group.applied_entries(first).await.map_err(failed)?;
+    if entries.is_empty() {
+        return Err(failed(format!("entry {first} is not applied")));
+    }
+    Ok(entries)
+}
+
+/// Writes pieces with at least the `wanted` entries. Returns the index of the last one.
+async fn write(
+    core: &Core,
+    upload: &mut Upload<'_>,
+    (cluster_id, generation): (u128, u64),
+    wanted: std::ops::RangeInclusive<u64>,
+) -> Result<u64, MetaError> {
+    let mut first = *wanted.start();
+    while wanted.contains(&first) {
+        let mut earlier = backup_log::head(&core.read().await?)?.newest;
+        if earlier
+            .first()
+            .is_some_and(|newest| newest.last + 1 != first)
+        {
+            earlier.clear();
+        }
+        let written_ms = core.clock.wall_ms();
+        let entries = entries(core, first).await?;
+        let last = first + entries.len() as u64 - 1;
+        let content = codec::encode(&LogContent { earlier, entries });
+        let place = PieceId::of_log(cluster_id, generation, last);
+        let written = upload.store(content.into(), Some(place)).await?;
+        let piece = LogPiece {
+            generation,
+            first,
+            last,
+            written_ms,
+            encrypted: core.settings.backup_key.is_some(),
+            chunk: written.chunk,
+        };
+        let body = NewBody::Whole {
+            class: ClassId::default(),
+            units: WrittenUnits::Chunks(vec![written]),
+        };
+        upload.body_of(Change::PutBackupLog { piece, body }).await?;
+        first = last + 1;
+    }
+    Ok(first - 1)
+}
+
+/// Lets the lists on the nodes name the newest piece, unless they do.
+async fn publish(core: &Core) -> Result<(), MetaError> {
+    let tables = core.read().await?;
+    let (head, full) = (
+        backup_log::head(&tables)?,
+        backups::newest_confirmed(&tables)?,
+    );
+    drop(tables);
+    let is_usable = full.is_some_and(|full| head.continues(&full.info));
+    let newest = head
+        .newest
+        .first()
+        .filter(|it| is_usable && head.confirmed != Some(**it));
+    let Some(&LogPiece { last, .. }) = newest else {
+        return Ok(());
+    };
+    lists::publish(core).await?;
+    let confirm = Command::ConfirmBackupLog { last };
+    core.propose_in_term(confirm).await.map(drop)
+}

@@ -1,0 +1,62 @@
+//! The largest supported store. `docs/operations/sizing.md` gives the reasons for these numbers.
+//!
+//! Nothing is refused beyond them, but restores, joins and repairs take longer than it says.
+
+/// A warning begins at this share of a limit, in percent.
+const WARN_PERCENT: u64 = 80;
+
+/// The size of a store.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Size {
+    /// Objects, old versions and delete markers.
+    pub versions: u64,
+    /// Chunks and stripes.
+    pub units: u64,
+    pub disks: u64,
+}
+
+const SUPPORTED: Size = Size {
+    versions: 100_000_000,
+    units: 200_000_000,
+    disks: 1_000,
+};
+
+impl Size {
+    /// Returns a sentence for each limit that is near.
+    pub(super) fn warnings(self) -> Vec<String> {
+        let sizes = [
+            (self.versions, SUPPORTED.versions, "objects and versions"),
+            (self.units, SUPPORTED.units, "chunks and stripes"),
+            (self.disks, SUPPORTED.disks, "disks"),
+        ];
+        let near = sizes
+            .into_iter()
+            .filter(|(has, most, _)| *has >= most / 100 * WARN_PERCENT);
+        near.map(|(has, most, what)| {
+            format!("the store has {has} {what}, and {most} are supported: plan a second store")
+        })
+        .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn warns_at_four_fifths_of_a_limit() {
+        let below = Size {
+            versions: 79_999_999,
+            units: 159_999_999,
+            disks: 799,
+        };
+        assert_eq!(below.warnings(), [""; 0]);
+        let near = Size {
+            disks: 800,
+            ..below
+        };
+        let text = "the store has 800 disks, and 1000 are supported: plan a second store";
+        assert_eq!(near.warnings(), [text]);
+        assert_eq!(SUPPORTED.warnings().len(), 3);
+    }
+}

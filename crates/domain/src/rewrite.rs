@@ -1,0 +1,110 @@
+//! Gives the existing objects of a bucket the redundancy of its policy.
+//!
+//! A body never changes, because readers and copies share it. So a gateway reads the stored bytes,
+//! writes them as a new body, and then lets the version point at that one. The old body goes to the
+//! trash like that of a deleted object, and stays there while somebody reads it. The entity tag,
+//! the time, the version id and the lock stay the same. Ciphertext is copied as it is, so no key is
+//! needed.
+//!
+//! The progress is in the tables. One gateway works on a bucket at a time, and another one
+//! continues when its lease has ended. Each step can be repeated.
+
+use serde::{Deserialize, Serialize};
+
+use crate::change::NewBody;
+use crate::policy::Redundancy;
+use crate::record::ObjectName;
+use crate::{BucketName, LogPosition};
+
+/// The most buckets whose rewrites are recorded.
+pub const MAX_REWRITES: usize = 1000;
+/// The most parts that one [`RewriteStep::Swap`] replaces. Each swap copies the list of all parts.
+pub const MAX_SWAPPED: usize = 64;
+
+/// The rewrite of a bucket.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RewriteRow {
+    /// The position at which it began.
+    pub id: LogPosition,
+    /// The redundancy in the policy of the bucket.
+    pub keep: Redundancy,
+    /// The lease of the gateway that does the work.
+    pub worker: Option<LogPosition>,
+    /// How far it is.
+    pub progress: RewriteProgress,
+}
+
+/// The progress of a rewrite.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RewriteProgress {
+    /// Key and position of the last version that was checked.
+    pub after: Option<(Vec<u8>, LogPosition)>,
+    /// Number of versions that were checked.
+    pub checked: u64,
+    /// Number of those that were written again, or got fewer copies.
+    pub rewritten: u64,
+    /// Their bytes.
+    pub bytes: u64,
+    /// Number of those that could not be written again.
+    pub failed: u64,
+    /// The last of these, and the reason.
+    pub last_error: Option<String>,
+    /// Whether all versions were checked.
+    pub is_done: bool,
+}
+
+/// A change by the gateway that rewrites a bucket.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rewrite {
+    /// The bucket.
+    pub bucket: BucketName,
+    /// The change is refused unless this rewrite still exists, and no other gateway works on it.
+    pub id: LogPosition,
+    /// What to do.
+    pub step: RewriteStep,
+}
+
+/// A step of a rewrite.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RewriteStep {
+    /// Stores the progress.
+    Save(RewriteProgress),
+    /// Records all extents of a new body. It stays under construction until a swap.
+    Stage {
+        /// The stored bytes.
+        body: NewBody,
+        /// Their length.
+        size: u64,
+    },
+    /// Lets a version point at staged bodies.
+    Swap {
+        /// The version.
+        of: RewrittenVersion,
+        /// The staged bodies, each with the index of the part that it replaces. The index is 0 if
+        /// the version has no parts.
+        bodies: Vec<(u16, LogPosition)>,
+    },
+    /// Lowers the number of copies of the chunks in an extent that nothing else refers to. Repair
+    /// then releases the other copies.
+    Lower {
+        /// The version.
+        of: RewrittenVersion,
+        /// Index of the part. 0 if the version has no parts.
+        part: u16,
+        /// Index of the extent.
+        extent: u32,
+        /// The number of copies.
+        copies: u8,
+    },
+}
+
+/// A version, as the gateway has read it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RewrittenVersion {
+    /// Bucket and key.
+    pub name: ObjectName,
+    /// Its position.
+    pub at: LogPosition,
+    /// Its body.
+    pub body: LogPosition,
+}

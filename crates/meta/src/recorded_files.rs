@@ -1,0 +1,105 @@
+//! Finds the files that records count in a part of a node's directory, for audits.
+//!
+//! There is no index by node, because it would cost every write. So this reads all records whose
+//! ids begin with the same byte, in pages, and keeps only those of the node.
+
+use std::collections::BTreeMap;
+
+use domain::layout::Layout;
+use domain::record::{ChunkRow, UnitRow};
+use domain::stripe::{ClassUnit, Unit};
+use domain::{ChunkId, Incarnation, NodeId};
+
+use crate::machine::{self, damaged_key, decode};
+use crate::tables::{StorageError, Table, Tables};
+use crate::{keys, query};
+
+/// A file that a record counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RecordedFile {
+    /// The chunk or stripe.
+    pub at: ClassUnit,
+    /// Index of the shard. A chunk has only one.
+    pub index: u8,
+    /// Its length.
+    pub bytes: u32,
+    /// The incarnation of the directory.
+    pub incarnation: Incarnation,
+}
+
+/// A search for the files on a node whose ids begin with the same byte.
+#[derive(Debug)]
+pub struct Search {
+    node: NodeId,
+    /// The ranges of keys that are left: table, first key, and end.
+    ranges: Vec<(Table, Vec<u8>, Vec<u8>)>,
+    /// The files so far, with the chunks and shards that they are.
+    pub files: BTreeMap<ChunkId, Vec<RecordedFile>>,
+}
+
+impl Search {
+    /// Begins a search.
+    pub fn new(tables: &dyn Tables, node: NodeId, first: u8) -> Result<Self, StorageError> {
+        let classes = query::cluster(tables)?.map_or(0, |row| row.classes.len());
+        let chunks = (0..=u8::MAX).take(classes);
+        let chunks = chunks.map(|class| (Table::Chunks, vec![class, first]));
+        let prefixes = chunks.chain([(Table::Shards, vec![first])]);
+        let range = |(table, prefix): (Table, Vec<u8>)| {
+            let end = keys::after_prefix(&prefix);
+            (table, prefix, end)
+        };
+        Ok(Self {
+            node,
+            ranges: prefixes.map(range).collect(),
+            files: BTreeMap::new(),
+        })
+    }
+
+    /// Reads at most `limit` further rows. Returns `false` if the search is complete.
+    pub fn read_page(
+        &mut self,
+        tables: &dyn Tables,
+        layout: &Layout,
+        limit: usize,
+    ) -> Result<bool, StorageError> {
+        let Some((table, from, to)) = self.ranges.pop() else {
+            return Ok(false);
+        };
+        let rows = tables.scan(table, &from, &to, limit)?;
+        if let Some((last, _)) = rows.last().filter(|_| rows.len() == limit) {
+            self.ranges.push((table, [last, &[0][..]].concat(), to));
+        }
+        for (key, value) in rows {
+            if table == Table::Chunks {
+                let (class, id) = keys::parse_chunk(&key).ok_or_else(|| damaged_key(table))?;
+                let row = decode::<ChunkRow>(table, &value)?.into_unit(id);
+                self.add(layout, (class, Unit::Chunk(id)), &row, id);
+                continue;
+            }
+            // The key contains the file, a node, and the stripe.
+            let stripe = key.get(36..).and_then(keys::parse_stripe);
+            let (class, of) = stripe.ok_or_else(|| damaged_key(table))?;
+            let at = (class, Unit::Stripe(of));
+            if let Some((id, rest)) = key.split_first_chunk()
+                && rest.starts_with(&keys::node(self.node))
+                && let Some(row) = machine::unit(tables, at)?
+            {
+                self.add(layout, at, &row, ChunkId::from_bytes(*id));
+            }
+        }
+        Ok(!self.ranges.is_empty())
+    }
+
+    fn add(&mut self, layout: &Layout, at: ClassUnit, row: &UnitRow, file: ChunkId) {
+        for (index, id, copy) in row.replicas() {
+            if id == file && copy.node == self.node && layout.counts(copy) {
+                self.files.entry(id).or_default().push(RecordedFile {
+                    at,
+                    index,
+                    bytes: row.file_bytes,
+                    incarnation: copy.incarnation,
+                });
+            }
+        }
+    }
+}

@@ -1,0 +1,50 @@
+//! Goes through the references of all bodies, in pages.
+
+use domain::LogPosition;
+use domain::stripe::ClassUnit;
+
+use crate::keys;
+use crate::machine::{self, damaged_key, decode_body, decode_units};
+use crate::tables::{StorageError, Table, Tables};
+
+/// An extent of a body. The default is before the first one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Cursor {
+    body: LogPosition,
+    extent: u32,
+}
+
+impl Cursor {
+    /// Returns the beginning of the first body from this position on.
+    pub fn at(body: LogPosition) -> Self {
+        Self { body, extent: 0 }
+    }
+}
+
+/// Returns about `limit` references from `from` on, and where the next page begins. That is `None`
+/// after the last body.
+pub fn page(
+    tables: &dyn Tables,
+    from: Cursor,
+    limit: usize,
+) -> Result<(Vec<ClassUnit>, Option<Cursor>), StorageError> {
+    let rows = tables.scan(Table::Bodies, &keys::position(from.body), &[], limit)?;
+    let (mut found, mut next) = (Vec::new(), None);
+    for (key, value) in &rows {
+        let id = keys::parse_position(key).ok_or_else(|| damaged_key(Table::Bodies))?;
+        let (body, inline) = decode_body(value)?;
+        let first = if id == from.body { from.extent } else { 0 };
+        for extent in first..body.extents {
+            if found.len() >= limit {
+                return Ok((found, Some(Cursor { body: id, extent })));
+            }
+            let units = match inline {
+                [] => machine::units(tables, id, extent)?,
+                inline => decode_units(body.kind, inline)?,
+            };
+            found.extend(units.into_iter().map(|unit| (body.class, unit)));
+        }
+        next = Some(Cursor::at(LogPosition(id.0 + 1)));
+    }
+    Ok((found, next.filter(|_| rows.len() == limit)))
+}

@@ -1,0 +1,257 @@
+//! The steps that give existing objects another redundancy (see [`domain::rewrite`]).
+//!
+//! A swap changes only which body a version points at. The new body must have the same length, and
+//! gets the envelope of the old one. A body of parts is copied with some parts replaced, so that
+//! readers and other versions keep the old one.
+
+use std::collections::BTreeMap;
+
+use domain::change::{NewBody, Outcome, Refusal};
+use domain::record::{BodyKind, BodyRow, RepairCause};
+use domain::rewrite::{
+    MAX_REWRITES, MAX_SWAPPED, Rewrite, RewriteRow, RewriteStep, RewrittenVersion,
+};
+use domain::stripe::Unit;
+use domain::{BucketName, LogPosition};
+
+use crate::command::Reply;
+use crate::machine::{self, CommandError, Machine, contradiction, damaged_key, decode};
+use crate::objects::within;
+use crate::tables::{StorageError, Table, Tables};
+use crate::versions::{FoundRow, at_any_position};
+use crate::{keys, query};
+
+/// Returns the rewrite of a bucket, also if it is done.
+pub fn of_bucket(
+    tables: &dyn Tables,
+    bucket: &BucketName,
+) -> Result<Option<RewriteRow>, StorageError> {
+    machine::get(tables, Table::Cluster, &keys::rewrite(bucket))
+}
+
+/// Returns all rewrites, by bucket.
+pub fn all(tables: &dyn Tables) -> Result<Vec<(BucketName, RewriteRow)>, StorageError> {
+    let rows = machine::scan_prefix(tables, Table::Cluster, keys::REWRITES, usize::MAX)?;
+    let parse = |(key, value): (Vec<u8>, Vec<u8>)| {
+        let name = String::from_utf8_lossy(&key[keys::REWRITES.len()..]);
+        let name = BucketName::parse(&name).map_err(|_| damaged_key(Table::Cluster))?;
+        Ok((name, decode(Table::Cluster, &value)?))
+    };
+    rows.into_iter().map(parse).collect()
+}
+
+impl Machine<'_> {
+    /// Carries out [`Command::SetRewrite`](crate::Command::SetRewrite).
+    pub(crate) fn set_rewrite(
+        &mut self,
+        bucket: &BucketName,
+        is_on: bool,
+    ) -> Result<Reply, CommandError> {
+        let Some(row) = query::bucket(&*self.tables, bucket)? else {
+            return Ok(Reply::NoSuch(format!("bucket {bucket} not found")));
+        };
+        self.delete(Table::Cluster, &keys::rewrite(bucket))?;
+        if !is_on {
+            return Ok(Reply::Done);
+        }
+
+        let others = all(&*self.tables)?;
+        if others.len() >= MAX_REWRITES {
+            let Some((done, _)) = others.iter().find(|(_, it)| it.progress.is_done) else {
+                let reason = format!("{MAX_REWRITES} buckets are being rewritten already");
+                return Ok(Reply::Refused(reason));
+            };
+            self.delete(Table::Cluster, &keys::rewrite(done))?;
+        }
+        let row = RewriteRow {
+            id: self.at,
+            keep: row.policy.unwrap_or_default().keep,
+            worker: None,
+            progress: Default::default(),
+        };
+        self.put(Table::Cluster, &keys::rewrite(bucket), &row)?;
+        // The next view makes the gateways look for work.
+        self.keys_changed()
+    }
+
+    /// Takes a step for the holder of `lease`.
+    pub(crate) fn rewrite(
+        &mut self,
+        lease: LogPosition,
+        Rewrite { bucket, id, step }: &Rewrite,
+    ) -> Result<Outcome, CommandError> {
+        let row = of_bucket(&*self.tables, bucket)?;
+        let row = row.filter(|row| row.id == *id && !row.progress.is_done);
+        let mut row = row.ok_or(Refusal::Changed)?;
+        if !self.may_take_over(row.worker, lease)? {
+            return Err(Refusal::Changed.into());
+        }
+
+        match step {
+            RewriteStep::Save(progress) => {
+                (row.worker, row.progress) = (Some(lease), progress.clone());
+                self.put(Table::Cluster, &keys::rewrite(bucket), &row)?;
+                Ok(Outcome::Done)
+            }
+            RewriteStep::Stage { body, size } => self.stage(lease, body, *size),
+            RewriteStep::Swap { of, bodies } => self.swap(lease, of, bodies),
+            RewriteStep::Lower {
+                of,
+                part,
+                extent,
+                copies,
+            } => self.lower(of, *part, *extent, *copies),
+        }
+    }
+
+    /// Returns whether `lease` may do the work that `worker` has done so far.
+    pub(crate) fn may_take_over(
+        &self,
+        worker: Option<LogPosition>,
+        lease: LogPosition,
+    ) -> Result<bool, CommandError> {
+        match worker {
+            Some(worker) if worker != lease => Ok(self.lease(worker)?.is_none()),
+            _ => Ok(true),
+        }
+    }
+
+    fn stage(
+        &mut self,
+        lease: LogPosition,
+        body: &NewBody,
+        size: u64,
+    ) -> Result<Outcome, CommandError> {
+        if !matches!(body, NewBody::Whole { .. } | NewBody::Finish { .. }) {
+            return Err(Refusal::BodyKind { body: self.at }.into());
+        }
+        let id = self.complete_body(lease, body, size)?;
+        let row = BodyRow {
+            uses: 0,
+            builder: Some(lease),
+            ..self.existing_body(id)?
+        };
+        self.put_body(id, &row)?;
+        self.put(Table::Uploads, &keys::pair(lease, id.0), &())?;
+        Ok(Outcome::Body(id))
+    }
+
+    /// Returns the new body of the version.
+    fn swap(
+        &mut self,
+        lease: LogPosition,
+        of: &RewrittenVersion,
+        staged: &[(u16, LogPosition)],
+    ) -> Result<Outcome, CommandError> {
+        within("parts", staged.len(), MAX_SWAPPED)?;
+        let mut found = self.rewritten(of)?;
+        let old = self.existing_body(of.body)?;
+        let mut bodies = self.bodies_in(of.body, &old)?;
+
+        // Each staged body replaces another one of the same length.
+        let mut replaced = BTreeMap::new();
+        for (index, id) in staged {
+            let new = self.building(lease, *id)?;
+            let before = bodies.get_mut(usize::from(*index));
+            let before = before.filter(|before| !replaced.contains_key(*before));
+            let before = std::mem::replace(before.ok_or(Refusal::Changed)?, *id);
+            let size = self.existing_body(before)?.size;
+            if new.size != size || replaced.insert(*id, (before, new)).is_some() {
+                return Err(Refusal::Changed.into());
+            }
+        }
+        if replaced.is_empty() {
+            return Err(Refusal::Changed.into());
+        }
+
+        for (id, (before, new)) in &replaced {
+            let row = BodyRow {
+                uses: 1,
+                builder: None,
+                ..new.clone()
+            };
+            self.put_body(*id, &row)?;
+            self.delete(Table::Uploads, &keys::pair(lease, id.0))?;
+            self.copy_envelope(*before, *id)?;
+        }
+        let mut body = bodies[0];
+        if old.kind == BodyKind::Parts {
+            let mut parts = query::parts_of_body(&*self.tables, of.body, &old)?;
+            for (part, id) in parts.iter_mut().zip(bodies) {
+                match replaced.get(&id) {
+                    Some((_, new)) => (part.body, part.class) = (id, new.class),
+                    None => self.add_use(id)?,
+                }
+            }
+            body = self.put_joined(parts, old.size)?;
+            self.copy_envelope(of.body, body)?;
+        }
+
+        found.row.object.body = body;
+        self.put_version(found.table, &keys::object(&of.name, of.at), &found.row)?;
+        self.drop_use(of.body, &of.name)?;
+        Ok(Outcome::Body(body))
+    }
+
+    fn lower(
+        &mut self,
+        of: &RewrittenVersion,
+        part: u16,
+        extent: u32,
+        copies: u8,
+    ) -> Result<Outcome, CommandError> {
+        self.rewritten(of)?;
+        let whole = self.existing_body(of.body)?;
+        let bodies = self.bodies_in(of.body, &whole)?;
+        let id = *bodies.get(usize::from(part)).ok_or(Refusal::Changed)?;
+        let body = self.existing_body(id)?;
+        // Another object may need more copies.
+        if whole.uses > 1 || body.uses > 1 || extent >= body.extents {
+            return Ok(Outcome::Done);
+        }
+
+        let mut references: BTreeMap<Unit, u64> = BTreeMap::new();
+        for unit in machine::units(&*self.tables, id, extent)? {
+            *references.entry(unit).or_default() += 1;
+        }
+        for (unit, count) in references {
+            let at = (body.class, unit);
+            let before = self.unit(at)?;
+            let before = before.filter(|it| it.scheme.is_none() && it.count == count);
+            if let Some(before) = before.filter(|it| (1..it.copies).contains(&copies)) {
+                let mut after = before.clone();
+                after.copies = copies;
+                self.put_unit(at, Some(&before), after, RepairCause::Nodes)?;
+            }
+        }
+        Ok(Outcome::Done)
+    }
+
+    /// Returns the version, unless it is gone or has another body.
+    fn rewritten(&self, of: &RewrittenVersion) -> Result<FoundRow, CommandError> {
+        let found = at_any_position(&*self.tables, &of.name, of.at)?;
+        let found = found.filter(|found| found.row.object.body == of.body);
+        Ok(found.ok_or(Refusal::NoSuchObject)?)
+    }
+
+    /// Returns the parts of a body, or the body itself if it has none.
+    fn bodies_in(&self, id: LogPosition, body: &BodyRow) -> Result<Vec<LogPosition>, CommandError> {
+        if body.kind != BodyKind::Parts {
+            return Ok(vec![id]);
+        }
+        let parts = query::parts_of_body(&*self.tables, id, body)?;
+        Ok(parts.into_iter().map(|part| part.body).collect())
+    }
+
+    fn existing_body(&self, id: LogPosition) -> Result<BodyRow, CommandError> {
+        self.body(id)?
+            .ok_or_else(|| contradiction(format!("body {id} is missing")))
+    }
+
+    fn copy_envelope(&mut self, from: LogPosition, to: LogPosition) -> Result<(), CommandError> {
+        match query::envelope(&*self.tables, from)? {
+            Some(envelope) => self.put(Table::Envelopes, &keys::position(to), &envelope),
+            None => Ok(()),
+        }
+    }
+}

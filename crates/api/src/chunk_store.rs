@@ -1,6 +1,8 @@
 //! The interface to stored chunks. It is implemented by `dn::Node` in this process, by
 //! `client::HttpChunkStore` for a node in another process, and by simulated nodes with faults.
 
+pub mod fetch;
+
 use std::ops::Range;
 use std::time::Duration;
 
@@ -12,7 +14,7 @@ use domain::registry::Stamp;
 use domain::{ChunkId, Crc32c, Incarnation, NodeId, Token};
 use serde::{Deserialize, Serialize};
 
-use crate::fetch::{Fetch, Fetched};
+use self::fetch::{Fetch, Fetched};
 
 /// The answer of a node that has made a chunk durable, or that has the chunk already.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

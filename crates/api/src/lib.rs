@@ -15,7 +15,6 @@ pub mod disk;
 pub mod endpoints;
 pub mod entropy;
 pub mod error;
-pub mod fetch;
 pub mod frames;
 pub mod insight;
 pub mod keys;

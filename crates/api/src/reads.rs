@@ -1,12 +1,12 @@
 //! Reads of versions, settings, lists and uploads, for S3.
 
 use domain::change::Refusal;
+use domain::change::rewrite::RewriteRow;
 use domain::clock_history::ClockHistory;
 use domain::config::Config;
 use domain::encryption::{BucketEncryption, Envelope};
 use domain::located::LocatedExtent;
 use domain::record::{BucketRow, ObjectName};
-use domain::rewrite::RewriteRow;
 use domain::usage::{Destination, UsageRow};
 use domain::version::{
     Browse, BucketInfo, Listing, PartRef, PartRow, UploadRow, VersionId, VersionRow,
@@ -63,7 +63,8 @@ pub enum Read {
     /// The rows of identities, unless they are still at this generation and revision. Coordinators
     /// before level 6 do not know this read.
     Identities(Option<(u64, u64)>),
-    /// The rewrites of buckets that are not done. Coordinators before level 7 do not know this read.
+    /// The rewrites of buckets that are not done. Coordinators before level 7 do not know this
+    /// read.
     Rewrites,
 }
 

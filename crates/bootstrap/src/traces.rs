@@ -1,9 +1,9 @@
 //! Traces for a collector that supports OTLP. Each process adds a span for each request.
 //!
-//! Traces are only sent if a variable names a collector (`http://127.0.0.1:4318`). Without the cargo
-//! feature `otlp`, this module is not compiled. Spans are sent in batches as protobuf over HTTP. If
-//! the collector does not accept them, they are dropped, so that tracing cannot slow down the
-//! process.
+//! Traces are only sent if a variable names a collector (`http://127.0.0.1:4318`). Without the
+//! cargo feature `otlp`, this module is not compiled. Spans are sent in batches as protobuf over
+//! HTTP. If the collector does not accept them, they are dropped, so that tracing cannot slow down
+//! the process.
 //!
 //! Processes need not exchange trace ids, because the trace id is derived from the request id
 //! ([`adopt`]), which is sent anyway. So a put through a gateway, three nodes and a coordinator is

@@ -12,10 +12,10 @@ use std::time::Duration;
 
 use ::http::{Method, StatusCode};
 use api::bulk;
+use api::chunk_store::fetch::{FETCH_WITHIN, Fetch, Fetched};
 use api::chunk_store::{
     CHUNK_TIMEOUT, ChunkPart, Held, MerkleSummary, NodeIdentity, Restamp, Stored, check_backup_list,
 };
-use api::fetch::{FETCH_WITHIN, Fetch, Fetched};
 use api::frames::{self, Operation, Outcome};
 use api::routes::{
     HEADER_CRC, HEADER_CRC_AROUND, HEADER_INCARNATION, HEADER_TOKEN, MEDIA_RECORD,

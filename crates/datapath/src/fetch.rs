@@ -4,7 +4,7 @@
 //! It reads a good replica, or enough shards to compute the missing one. Everything that is read or
 //! computed is compared with its id, so a bad source does no harm. It is named in the result.
 
-use api::fetch::{FETCH_WITHIN, Fetch, FetchError, Fetched};
+use api::chunk_store::fetch::{FETCH_WITHIN, Fetch, FetchError, Fetched};
 use api::{ChunkError, ChunkStore};
 use bytes::Bytes;
 use domain::record::RepairCause;

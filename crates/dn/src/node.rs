@@ -18,10 +18,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use api::chunk_store::fetch::{Fetch, Fetched};
 use api::chunk_store::{
     ChunkPart, Held, MerkleSummary, NodeIdentity, Restamp, Stored, check_backup_list,
 };
-use api::fetch::{Fetch, Fetched};
 use api::{ChunkError, ChunkStore, Clock, Disk, Entropy, NodeStatus, disk};
 use async_trait::async_trait;
 use bytes::Bytes;

@@ -5,16 +5,17 @@
 
 mod body;
 pub mod guarded;
+pub mod rewrite;
 
 use serde::{Deserialize, Serialize};
 
 pub use self::body::{EncryptedContent, NewBody};
 use self::guarded::BucketChange;
+use self::rewrite::Rewrite;
 use crate::backup::{BackupInfo, LogPiece};
 pub use crate::condition::Precondition;
 use crate::level::{ENCRYPTION_LEVEL, ENFORCING_LEVEL, LOWEST_LEVEL, SCALE_LEVEL};
 use crate::record::{BodyKind, ChunkRef, ObjectName, RepairCause};
-use crate::rewrite::Rewrite;
 use crate::stripe::{StripeRef, Unit, rows_of};
 use crate::usage::Limit;
 use crate::version::{Deleted, Deletion, Lock, VersionId, Versioning};
@@ -372,7 +373,7 @@ pub enum Change {
         /// Its chunk.
         body: NewBody,
     },
-    /// Takes a step in the [rewrite](crate::rewrite) of a bucket.
+    /// Takes a step in the [rewrite] of a bucket.
     Rewrite(Rewrite),
 }
 

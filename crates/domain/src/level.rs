@@ -28,7 +28,7 @@ pub const ENCRYPTION_LEVEL: u32 = 5;
 pub const USAGE_LEVEL: u32 = 6;
 
 /// From this level on, rows are packed, [backups](crate::backup) include the log, the changed nodes
-/// are recorded, and existing objects can be [rewritten](crate::rewrite).
+/// are recorded, and existing objects can be [rewritten](crate::change::rewrite).
 pub const SCALE_LEVEL: u32 = 7;
 
 /// The longest name of a lease's holder, in characters, including its level.

@@ -32,7 +32,6 @@ pub mod quorum;
 pub mod record;
 pub mod registry;
 pub mod repair;
-pub mod rewrite;
 pub mod secret;
 pub mod sha256;
 pub mod sigv4;

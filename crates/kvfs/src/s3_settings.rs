@@ -78,7 +78,8 @@ pub fn s3_api(reader: &mut RoleReader, is_tls: bool) -> S3 {
     }
 }
 
-/// Returns the domain in `s3.example.org`, and in spellings such as `https://*.s3.example.org:9000/`.
+/// Returns the domain in `s3.example.org`, and in spellings such as
+/// `https://*.s3.example.org:9000/`.
 fn domain_of(text: &str) -> Option<String> {
     let host = text.split_once("://").map_or(text, |(_, rest)| rest);
     let host = host.trim_end_matches('/');

@@ -16,7 +16,7 @@ use crate::machine::{
 };
 use crate::tables::{StorageError, Table, Tables};
 use crate::units::shards;
-use crate::{backup_log, backups, keys, query, totals};
+use crate::{backups, keys, query, totals};
 
 /// Records that are read at once.
 const PAGE: usize = 1024;
@@ -87,7 +87,7 @@ fn audit_uses(
         *uses.entry(backup.body).or_default() += 1;
     }
 
-    for body in backup_log::bodies(tables)? {
+    for body in backups::log::bodies(tables)? {
         *uses.entry(body).or_default() += 1;
     }
     let trash = tables.scan(Table::Trash, &[], &[], usize::MAX)?;

@@ -12,6 +12,8 @@
 //! So the backups that the nodes name always exist. The list contains at most one that is not
 //! confirmed, which is the newest. If step 2 fails until the next backup, the next one replaces it.
 
+pub mod log;
+
 use std::ops::Range;
 
 use domain::LogPosition;
@@ -20,9 +22,9 @@ use domain::change::{Outcome, PutBackup};
 use domain::record::{ChunkRef, Extent};
 
 use crate::command::Reply;
+use crate::keys;
 use crate::machine::{self, CommandError, Machine};
 use crate::tables::{StorageError, Table, Tables};
-use crate::{backup_log, keys};
 
 /// Returns the backups, newest first.
 pub fn list(tables: &dyn Tables) -> Result<Vec<BackupRow>, StorageError> {
@@ -37,7 +39,7 @@ pub fn newest_confirmed(tables: &dyn Tables) -> Result<Option<BackupRow>, Storag
 
 /// Returns the facts about the newest state that can be restored without these tables.
 pub fn newest_state(tables: &dyn Tables) -> Result<Option<BackupInfo>, StorageError> {
-    let head = backup_log::head(tables)?;
+    let head = log::head(tables)?;
     Ok(newest_confirmed(tables)?.map(|backup| {
         let piece = head.confirmed.filter(|_| head.continues(&backup.info));
         backup.info.continued(piece.as_ref())

@@ -26,7 +26,6 @@
 mod accounts;
 mod apply;
 pub mod audit;
-pub mod backup_log;
 pub mod backups;
 pub mod browse;
 pub mod command;

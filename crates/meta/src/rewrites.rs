@@ -1,4 +1,4 @@
-//! The steps that give existing objects another redundancy (see [`domain::rewrite`]).
+//! The steps that give existing objects another redundancy (see [`domain::change::rewrite`]).
 //!
 //! A swap changes only which body a version points at. The new body must have the same length, and
 //! gets the envelope of the old one. A body of parts is copied with some parts replaced, so that
@@ -6,11 +6,11 @@
 
 use std::collections::BTreeMap;
 
-use domain::change::{NewBody, Outcome, Refusal};
-use domain::record::{BodyKind, BodyRow, RepairCause};
-use domain::rewrite::{
+use domain::change::rewrite::{
     MAX_REWRITES, MAX_SWAPPED, Rewrite, RewriteRow, RewriteStep, RewrittenVersion,
 };
+use domain::change::{NewBody, Outcome, Refusal};
+use domain::record::{BodyKind, BodyRow, RepairCause};
 use domain::stripe::Unit;
 use domain::{BucketName, LogPosition};
 

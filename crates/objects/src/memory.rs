@@ -26,8 +26,8 @@
 //! always continue. (Ordering resources prevents deadlocks: Havender, "Avoiding deadlock in
 //! multitasking systems", 1968.)
 //!
-//! **Fast uploads.** Uploads could use all of their share, but a quarter of it is enough to keep the
-//! disks busy. So an upload first tries to reserve a whole chunk in this part, and waits a moment
+//! **Fast uploads.** Uploads could use all of their share, but a third of it is enough to keep the
+//! disks busy. So an upload first tries to reserve a whole chunk in this third, and waits a moment
 //! for the end of others. It receives a chunk while it writes the previous one only if there is
 //! room for both. An upload that needs more than a second for a chunk is slow. It keeps only the
 //! quarters that it uses, so it does not stop the fast ones.
@@ -187,7 +187,7 @@ impl Memory {
 
     /// Returns how many bytes fast uploads leave for slow ones.
     fn leave_if_fast(&self) -> usize {
-        self.uploads.capacity() / 4 * 3
+        self.uploads.capacity() / 3 * 2
     }
 
     fn upload_room(&self, bytes: usize, quarters: usize, reservation: Reservation) -> UploadRoom {
@@ -275,13 +275,13 @@ mod tests {
     const CHUNK: usize = 4 << 20;
 
     #[tokio::test(start_paused = true)]
-    async fn uploads_that_wait_for_the_disks_stay_in_the_fast_part() {
+    async fn uploads_that_wait_for_the_disks_stay_in_the_fast_third() {
         let memory = Memory::new(256 << 20);
         let disk = tokio::sync::Mutex::new(());
         let uploads = (0..16).map(|_| async {
             for _ in 0..5 {
                 let _room = memory.upload(CHUNK, None).await;
-                assert!((256 << 20) - memory.free() <= 36 << 20);
+                assert!((256 << 20) - memory.free() <= 48 << 20);
                 let _turn = disk.lock().await;
                 // waits: the clock is paused; the disk writes 40 MiB/s.
                 tokio::time::sleep(Duration::from_millis(100)).await;
@@ -344,7 +344,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_slow_uploads_take_much_memory() {
         let fast = most_memory_of(32, Duration::from_millis(10)).await;
-        assert_eq!(fast, 36 << 20);
+        assert_eq!(fast, 48 << 20);
         let slow = most_memory_of(64, Duration::from_secs(1)).await;
         assert!(slow >= 72 << 20, "{slow} bytes");
     }

@@ -1,4 +1,5 @@
-//! Gives the existing objects of a bucket the redundancy of its policy (see [`domain::rewrite`]).
+//! Gives the existing objects of a bucket the redundancy of its policy (see
+//! [`domain::change::rewrite`]).
 //!
 //! The bytes pass through this gateway, within its budget of memory, a few objects at a time.
 
@@ -6,10 +7,10 @@ use std::time::Duration;
 
 use api::MetaError;
 use api::reads::{Read, ReadResponse};
+use domain::change::rewrite::{MAX_SWAPPED, Rewrite, RewriteRow, RewriteStep, RewrittenVersion};
 use domain::change::{Change, Outcome, Refusal};
 use domain::policy::Redundancy;
 use domain::record::ObjectName;
-use domain::rewrite::{MAX_SWAPPED, Rewrite, RewriteRow, RewriteStep, RewrittenVersion};
 use domain::version::{Browse, Entry, Listed, PartRef, VersionId};
 use domain::{BucketName, LogPosition, ObjectKey};
 use futures_util::future::BoxFuture;

@@ -15,8 +15,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use api::chunk_store::fetch::{Fetch, Fetched};
 use api::chunk_store::{ChunkPart, Held, MerkleSummary, NodeIdentity, Restamp, Stored};
-use api::fetch::{Fetch, Fetched};
 use api::{ChunkError, ChunkStore, NodeStatus};
 use async_trait::async_trait;
 use bytes::Bytes;

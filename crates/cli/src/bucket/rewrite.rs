@@ -20,8 +20,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 #[derive(Args)]
 #[command(after_help = "\
 A gateway writes each object and old version again, unless it has this redundancy already. Objects \
-stay readable, and keep their entity tags, times, version ids, locks and encryption. The old copies \
-are deleted like those of deleted objects.
+stay readable, and keep their entity tags, times, version ids, locks and encryption. The old \
+copies are deleted like those of deleted objects.
 
 Examples:
   kvfs bucket policy photos --ec 4+2 && kvfs bucket rewrite photos --wait

@@ -1,13 +1,13 @@
 //! Gives the free pages of the tables back to the file system, after large deletes.
 //!
-//! Redb reuses free pages, but can only shrink its file while nobody reads or writes. So each member
-//! copies its rows into a new file while it goes on working, applies the log entries since then to
-//! the copy, and replaces the old file, as it would with a received snapshot. Applies only wait for
-//! the last few entries.
+//! Redb reuses free pages, but can only shrink its file while nobody reads or writes. So each
+//! member copies its rows into a new file while it goes on working, applies the log entries since
+//! then to the copy, and replaces the old file, as it would with a received snapshot. Applies only
+//! wait for the last few entries.
 //!
 //! This happens when the file is four times as long as its rows. Most rows were deleted then, so
-//! the copy costs less than the deletes did. After a crash, either file is complete, and the log has
-//! what it lacks.
+//! the copy costs less than the deletes did. After a crash, either file is complete, and the log
+//! has what it lacks.
 
 use std::io;
 use std::sync::Arc;

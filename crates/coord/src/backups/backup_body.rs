@@ -34,8 +34,9 @@ use domain::change::{
 };
 use domain::level::SCALE_LEVEL;
 use domain::record::{BodyKind, ChunkRef};
+use domain::registry::{NodeRow, NodeState};
 use domain::view::ClusterView;
-use domain::{ChunkId, ClassId, Crc32c, LogPosition, codec, quorum};
+use domain::{ChunkId, ClassId, Crc32c, LogPosition, NodeId, codec, quorum};
 use meta::{Command, Reply, query};
 use tokio::sync::{mpsc, watch};
 
@@ -47,6 +48,21 @@ pub(super) const PIECE_BYTES: usize = (8 << 20) - OVERHEAD_BYTES;
 
 /// Version of this program, as recorded in backups.
 pub(crate) const PROGRAM: &str = env!("CARGO_PKG_VERSION");
+
+/// The most copies of each piece.
+const COPIES: usize = 3;
+
+/// A full backup of up to this many bytes is repeated in each interval, whatever has changed.
+pub(super) const SMALL_BYTES: u64 = 1 << 20;
+
+/// Returns the number of copies of each piece. `None` if too few nodes accept chunks at present.
+pub(super) fn copies(nodes: &[(NodeId, NodeRow)]) -> Option<u8> {
+    let is_expected = |(_, row): &&(_, NodeRow)| row.state == NodeState::In && row.lost.is_none();
+    let expected = nodes.iter().filter(is_expected).count();
+    let ready = nodes.iter().filter(|(_, row)| row.site().is_some()).count();
+    let copies = expected.min(COPIES) as u8;
+    (ready >= usize::from(quorum::default_write(copies))).then_some(copies)
+}
 
 /// The most late answers that wait for the next piece. Each piece has up to two.
 const LATE_ANSWERS: usize = 16;

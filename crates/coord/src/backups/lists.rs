@@ -7,10 +7,9 @@ use domain::backup::{BackupRef, BackupRow, KEPT_BACKUPS, decode_list, encode_lis
 use domain::view::Health;
 use domain::{NodeId, quorum};
 use futures_util::future::join_all;
-use meta::{Tables, backup_log, backups, query};
+use meta::{Tables, backups, query};
 
-use super::backup_body::PIECE_BYTES;
-use super::node_backups::copies;
+use super::backup_body::{PIECE_BYTES, copies};
 use crate::core::Core;
 
 /// The most backups of earlier generations in a list: those of four restores in a row.
@@ -95,7 +94,7 @@ fn reference(
     let extents = query::body(tables, backup.body)?.map_or(1, |body| body.extents);
     let has_index = u64::from(extents) > backup.info.bytes.div_ceil(PIECE_BYTES as u64);
     let first = if has_index { extents - 1 } else { 0 };
-    let head = backup_log::head(tables)?;
+    let head = backups::log::head(tables)?;
     Ok(BackupRef {
         cluster_id,
         chunks: backups::chunks(tables, backup.body, first..extents)?,

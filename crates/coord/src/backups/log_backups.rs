@@ -18,11 +18,10 @@ use domain::backup::{LogContent, LogPiece, LoggedEntry};
 use domain::change::{Change, NewBody, WrittenUnits};
 use domain::level::SCALE_LEVEL;
 use domain::{ClassId, codec};
-use meta::{Batch, Command, Tables, backup_log, backups, query};
+use meta::{Batch, Command, Tables, backups, query};
 
-use super::backup_body::{Upload, failed};
+use super::backup_body::{SMALL_BYTES, Upload, copies, failed};
 use super::lists;
-use super::node_backups::{SMALL_BYTES, copies};
 use crate::core::Core;
 
 /// Time from one round to the next. With the time of a round, this keeps the loss below 30 s.
@@ -51,7 +50,7 @@ pub(crate) async fn run(core: Arc<Core>) {
 /// continue a backup.
 pub(super) fn next_entry(core: &Core, tables: &dyn Tables) -> Result<Option<u64>, MetaError> {
     let generation = query::cluster(tables)?.map_or(0, |row| row.generation);
-    let sent = backup_log::head(tables)?
+    let sent = backups::log::head(tables)?
         .newest
         .first()
         .map_or(0, |it| it.last);
@@ -153,7 +152,7 @@ async fn write(
 ) -> Result<u64, MetaError> {
     let mut first = *wanted.start();
     while wanted.contains(&first) {
-        let mut earlier = backup_log::head(&core.read().await?)?.newest;
+        let mut earlier = backups::log::head(&core.read().await?)?.newest;
         if earlier
             .first()
             .is_some_and(|newest| newest.last + 1 != first)
@@ -188,7 +187,7 @@ async fn write(
 async fn publish(core: &Core) -> Result<(), MetaError> {
     let tables = core.read().await?;
     let (head, full) = (
-        backup_log::head(&tables)?,
+        backups::log::head(&tables)?,
         backups::newest_confirmed(&tables)?,
     );
     drop(tables);

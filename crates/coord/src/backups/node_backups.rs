@@ -27,8 +27,8 @@
 //! possible, new backups replace both listed ones at once. Otherwise the loss of that disk would
 //! still make a chunk unreadable, long after all objects have three copies.
 //!
-//! **Limits:** changes since the last piece of the log are lost. If fewer than half of the copies can be
-//! written, there is no new backup, and garbage accumulates until a node is short of room.
+//! **Limits:** changes since the last piece of the log are lost. If fewer than half of the copies
+//! can be written, there is no new backup, and garbage accumulates until a node is short of room.
 //!
 //! **After a restore**, the nodes may list backups with later changes than the restored one. They
 //! stay in the lists while deletes are on hold, so that the operator can still choose them.
@@ -41,19 +41,13 @@ use api::{AdminError, MetaError};
 use bootstrap::durations;
 use domain::backup::{BackupInfo, BackupRow};
 use domain::level::SCALE_LEVEL;
-use domain::registry::{NodeRow, NodeState};
-use domain::{ClassId, LogPosition, NodeId, quorum, timestamp};
-use meta::{Command, Reply, Tables, backup_log, backups, query};
+use domain::{ClassId, LogPosition, timestamp};
+use meta::{Command, Reply, Tables, backups, query};
 
-use crate::backups::backup_body::{self, PROGRAM};
+use crate::backups::backup_body::{self, PROGRAM, SMALL_BYTES, copies};
 use crate::backups::{lists, log_backups};
 use crate::core::Core;
 
-/// The most copies of each piece.
-const COPIES: usize = 3;
-
-/// A full backup of up to this many bytes is repeated in each interval, whatever has changed.
-pub(super) const SMALL_BYTES: u64 = 1 << 20;
 /// A backup may take this part of the time: a tenth.
 const SHARE: u32 = 10;
 
@@ -140,11 +134,11 @@ fn interval(core: &Core, tables: &dyn Tables, last: &BackupInfo) -> Result<Durat
     }
     let is_continued = log_backups::next_entry(core, tables)?.is_some_and(|next| {
         next <= last.index + 1
-            || backup_log::head(tables).is_ok_and(|head| {
+            || backups::log::head(tables).is_ok_and(|head| {
                 head.continues(last) && head.newest.first().is_some_and(|it| it.last + 1 == next)
             })
     });
-    let has_long_log = backup_log::bytes_after(tables, last)? >= last.bytes / 2;
+    let has_long_log = backups::log::bytes_after(tables, last)? >= last.bytes / 2;
     Ok(if !is_continued {
         Duration::ZERO
     } else if has_long_log || last.bytes <= SMALL_BYTES {
@@ -194,15 +188,6 @@ fn until_due(last: Option<&BackupInfo>, now_ms: u64, every: Duration) -> Duratio
         return Duration::ZERO;
     };
     interval.saturating_sub(Duration::from_millis(age_ms))
-}
-
-/// Returns the number of copies of each piece. `None` if too few nodes accept chunks at present.
-pub(super) fn copies(nodes: &[(NodeId, NodeRow)]) -> Option<u8> {
-    let is_expected = |(_, row): &&(_, NodeRow)| row.state == NodeState::In && row.lost.is_none();
-    let expected = nodes.iter().filter(is_expected).count();
-    let ready = nodes.iter().filter(|(_, row)| row.site().is_some()).count();
-    let copies = expected.min(COPIES) as u8;
-    (ready >= usize::from(quorum::default_write(copies))).then_some(copies)
 }
 
 /// Stores the list of backups on the nodes, and records that it names `body`.
@@ -257,7 +242,7 @@ pub(crate) fn history(core: &Core) -> Result<Option<NodeBackups>, AdminError> {
     Ok(Some(NodeBackups {
         interval: (!every.is_zero()).then(|| durations::show(every)),
         last_err: core.backups.error_on_nodes(),
-        log_bytes: backup_log::head(&tables).map_err(MetaError::from)?.bytes,
+        log_bytes: backups::log::head(&tables).map_err(MetaError::from)?.bytes,
         log_time: restorable.map(|state| timestamp::rfc3339(state.written_ms)),
         history: list.into_iter().map(show).collect(),
     }))

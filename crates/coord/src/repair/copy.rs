@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use api::fetch::{Fetch, FetchError, Fetched, SourceFile};
+use api::chunk_store::fetch::{Fetch, FetchError, Fetched, SourceFile};
 use api::{ChunkStore, MetaError, Stored};
 use domain::NodeId;
 use domain::change::{BadCopy, Change, LateReplica, ShardAt};

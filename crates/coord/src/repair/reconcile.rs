@@ -6,8 +6,8 @@
 //! are missing on the wanted nodes ([`crate::repair::copy`]), and then releases those that are not
 //! needed ([`crate::deletion::release`]). So a chunk always has all its replicas while it moves.
 //!
-//! The limits apply to each disk. A batch takes units until most disks have their share, so twice as
-//! many disks do twice as much in the same time.
+//! The limits apply to each disk. A batch takes units until most disks have their share, so twice
+//! as many disks do twice as much in the same time.
 //!
 //! All state is in the queue. A new leader continues, and an interruption leaves at most an
 //! additional copy or a file without a record.
@@ -133,7 +133,8 @@ pub(crate) struct Reconciler {
     /// The last unreadable unit that was tried. The next pass continues after it.
     last_unreadable: Option<ClassUnit>,
     /// The monotonic time at which the last batch began that was not urgent, and its bytes on the
-    /// busiest disk. Only urgent repairs run before they should have been copied at the present limit.
+    /// busiest disk. Only urgent repairs run before they should have been copied at the present
+    /// limit.
     paced: (Duration, u64),
     /// Number of units for which files were created or released.
     done: u64,

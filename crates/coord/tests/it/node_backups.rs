@@ -124,23 +124,35 @@ async fn until_backed_up(cluster: &Cluster, index: u64) -> BackupRef {
     until("a backup is on all nodes", look).await
 }
 
+/// Reads a chunk from any node. The slowest one may still lack it.
+async fn read(cluster: &Cluster, chunk: &ChunkRef) -> Bytes {
+    let mut found = None;
+    for node in &cluster.coordinator.view(0).await.expect("view").nodes {
+        let copy = cluster.machines.connect(node).get(chunk.id, None).await;
+        found = found.or(copy.ok());
+    }
+    found.expect("on most nodes")
+}
+
+/// Returns the pieces of a full backup.
+async fn pieces(cluster: &Cluster, backup: &BackupRef) -> Vec<ChunkRef> {
+    match backup.index() {
+        Some(index) => domain::codec::decode(&read(cluster, &index).await).unwrap(),
+        None => backup.chunks.clone(),
+    }
+}
+
 /// Restores a backup from the nodes into the directory of a new coordinator.
 async fn restore(cluster: &Cluster, backup: &BackupRef) -> SimDisk {
     let disk = SimDisk::new(7);
     disk.create_dir_all(Path::new("/kvfs")).unwrap();
     let file = disk.create(Path::new("/backup")).unwrap();
-    let view = cluster.coordinator.view(0).await.expect("view");
+    let pieces = pieces(cluster, backup).await;
     let mut offset = 0;
-    for (number, chunk) in (0..).zip(&backup.chunks) {
-        // The slowest node may still lack it.
-        let mut sealed = None;
-        for node in &view.nodes {
-            let copy = cluster.machines.connect(node).get(chunk.id, None).await;
-            sealed = sealed.or(copy.ok());
-        }
-        let is_last = number as usize + 1 == backup.chunks.len();
+    for (number, chunk) in (0..).zip(&pieces) {
+        let is_last = number as usize + 1 == pieces.len();
         let place = PieceId::new(backup.cluster_id, &backup.info, number, is_last);
-        let piece = key().open(place, &sealed.expect("on most nodes"));
+        let piece = key().open(place, &read(cluster, chunk).await);
         let piece = piece.expect("encrypted with the cluster secret");
         file.write_at(&piece, offset).unwrap();
         offset += piece.len() as u64;
@@ -170,7 +182,12 @@ async fn backup_replaces_a_lost_coordinator() {
     let index = delete(&cluster, "deleted before").await;
     let cluster = cluster.restart_coordinator(eager(HOUR)).await;
     let backup = until_backed_up(&cluster, index).await;
-    assert_eq!(backup.chunks.len(), 2, "{:?}", backup.info);
+    assert_eq!(
+        pieces(&cluster, &backup).await.len(),
+        2,
+        "{:?}",
+        backup.info
+    );
 
     let before = cluster.coordinator.lookup(&name("large1")).await.unwrap();
     let disk = restore(&cluster, &backup).await;

@@ -115,7 +115,10 @@ async fn a_damaged_source_of_a_repair_is_reported() {
     cluster.coordinator.run_repairs(None).await.unwrap();
     let report = status(&cluster).await;
     assert_eq!(report.degraded, 0);
-    assert_eq!(report.repair.replicas, 2 * u64::from(CHUNKS));
+    // The sources take turns, so some repairs read the damaged copy first, and replace it as well.
+    let chunks = u64::from(CHUNKS);
+    let replicas = report.repair.replicas;
+    assert!((chunks + 1..=2 * chunks).contains(&replicas), "{replicas}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

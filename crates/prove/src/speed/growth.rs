@@ -12,11 +12,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use api::admin::CoordChange;
 use api::{Admin, MetaAdmin};
-use bytes::Bytes;
-use client::Native;
+use client::S3;
+use client::s3::Target;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use harness::{Cluster, Role, Shape};
-use http::HeaderMap;
+use http::{HeaderMap, Method};
 use testkit::entropy::split_mix;
 
 use crate::report::{goal, number};
@@ -59,10 +59,10 @@ pub async fn run() -> Result<()> {
     let cluster = Cluster::of(shape).variables(Role::Coord, &SETTINGS);
     let cluster = cluster.variables(Role::Edge, &[("EDGE_REPLICAS", "1")]);
     let cluster = cluster.start(home.path()).await?;
-    let s3 = cluster.native().over_s3(cluster.access_key().await?);
+    let s3 = cluster.s3().await?;
     let begun = Instant::now();
     // The gateway learns of the key within a second.
-    while let Err(error) = s3.create_bucket(BUCKET).await {
+    while let Err(error) = send(&s3, Method::PUT, "", Vec::new()).await {
         ensure!(begun.elapsed() < Duration::from_secs(30), "{error}");
     }
 
@@ -100,7 +100,7 @@ enum Kind {
 
 struct Store {
     cluster: Cluster,
-    s3: Native,
+    s3: S3,
     sample: u64,
     /// The numbers of the objects.
     stored: Range<u64>,
@@ -181,11 +181,7 @@ impl Store {
         let put = |nth: u64| async move {
             let mut bytes = vec![7; 1024];
             bytes[..8].copy_from_slice(&nth.to_le_bytes());
-            let body = stream::iter([Ok::<_, std::io::Error>(Bytes::from(bytes))]);
-            let (key, headers) = (key(nth), HeaderMap::new());
-            s3.put(BUCKET, key.as_bytes(), Some(1024), headers, body)
-                .await
-                .map(drop)
+            send(s3, Method::PUT, &key(nth), bytes).await
         };
         let puts = stream::iter(self.stored.end..self.stored.end + count).map(put);
         puts.buffer_unordered(CLIENTS).try_collect::<()>().await?;
@@ -201,11 +197,7 @@ impl Store {
             if lists {
                 self.cluster.native().list(BUCKET, b"", Some(&key)).await?;
             } else {
-                let mut download = self
-                    .s3
-                    .get(BUCKET, key.as_bytes(), HeaderMap::new())
-                    .await?;
-                while download.next().await?.is_some() {}
+                send(&self.s3, Method::GET, &key, Vec::new()).await?;
             }
             anyhow::Ok(1.0)
         };
@@ -220,7 +212,7 @@ impl Store {
         let admin = self.cluster.admin();
         let busy = self.processor_us()?;
         let (s3, records) = (&self.s3, admin.status().await?.gc.records);
-        let delete = |nth| async move { s3.delete(BUCKET, key(nth).as_bytes()).await };
+        let delete = |nth| async move { send(s3, Method::DELETE, &key(nth), Vec::new()).await };
         let deletes = stream::iter(self.stored.start..self.stored.start + count).map(delete);
         deletes
             .buffer_unordered(CLIENTS)
@@ -345,6 +337,17 @@ impl Store {
         let time = crate::report::processor_time(self.coordinator()?.id())?;
         Ok(time.as_secs_f64() * 1e6)
     }
+}
+
+/// Sends a request about a key, or without one about the bucket.
+async fn send(s3: &S3, method: Method, key: &str, body: Vec<u8>) -> Result<()> {
+    let target = Target {
+        bucket: BUCKET,
+        key: key.as_bytes(),
+        query: &[],
+    };
+    s3.ask(method, target, HeaderMap::new(), body).await?;
+    Ok(())
 }
 
 /// Returns a name of 30 bytes. Neighbours in the order of creation are far apart in that of names.

@@ -76,3 +76,19 @@ tests:
         exp_samples:
           - { labels: '{alertname="KvfsDataCritical"}', value: 1 }
           - { labels: '{alertname="KvfsDataNotSafe"}', value: 1 }
+
+  - name: a mirror that stays behind, and a full history
+    interval: 1m
+    input_series:
+      - { series: kvfs_ready, values: 1x20 }
+      - { series: 'kvfs_warnings{code="reader-behind"}', values: 1x20 }
+      - { series: 'kvfs_warnings{code="history-full"}', values: 0x10 1x9 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="KvfsFeedReaderBehind"}', value: 1 }
+          - { labels: '{alertname="KvfsHistoryFull"}', value: 1 }

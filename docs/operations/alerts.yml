@@ -255,3 +255,22 @@ groups:
           summary: A coordinator has lost changes that it acknowledged
           description: It was probably restored from an old copy, and must be replaced.
           runbook_url: docs/operations/coordinators.md#one-was-restored-from-an-old-copy
+
+      - alert: KvfsFeedReaderBehind
+        expr: max(kvfs_warnings{code="reader-behind"}) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: A mirror or a webhook is behind, or has left out changes
+          description: The copy is out of date, or events wait. `kvfs status` shows which, and why.
+          runbook_url: docs/operations/repair.md#warnings
+
+      - alert: KvfsHistoryFull
+        expr: max(kvfs_warnings{code="history-full"}) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: The history of a bucket is near its limit
+          description: At the limit, it loses its oldest changes, or the bucket refuses writes.
+          runbook_url: docs/operations/restore.md#limits

@@ -118,6 +118,9 @@ pub struct ClusterStatus {
     /// Time since the newest backup of the metadata that the leader knows. `None` if there is none.
     #[serde(default)]
     pub backup_age_seconds: Option<u64>,
+    /// The 100 targets and mirrors of buckets that are furthest behind.
+    #[serde(default)]
+    pub readers: Vec<crate::history::CursorInfo>,
 }
 
 /// The state of the replicated log.

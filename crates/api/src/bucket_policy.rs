@@ -7,6 +7,7 @@ use domain::{BucketName, Scheme};
 use serde::{Deserialize, Serialize};
 
 use crate::error::AdminError;
+use crate::history::{HistoryChange, HistoryReport};
 use crate::usage::{UsageQuery, UsageReport};
 
 /// The JSON of a policy. The gateway's configuration decides about fields that are absent. An empty
@@ -134,6 +135,13 @@ pub trait BucketAdmin: Send + Sync + 'static {
         bucket: &BucketName,
         switch: Option<bool>,
     ) -> Result<RewriteReport, AdminError>;
+
+    /// Returns the history of a bucket, after a change if there is one.
+    async fn history(
+        &self,
+        bucket: &BucketName,
+        change: Option<&HistoryChange>,
+    ) -> Result<HistoryReport, AdminError>;
 
     /// Returns the usage and the quotas of one bucket, or of a page of them.
     async fn usage(&self, query: &UsageQuery) -> Result<UsageReport, AdminError>;

@@ -5,6 +5,7 @@ use domain::change::rewrite::RewriteRow;
 use domain::clock_history::ClockHistory;
 use domain::config::Config;
 use domain::encryption::{BucketEncryption, Envelope};
+use domain::feed::{ChangeRow, Cursor, Page, PageQuery, Waiting};
 use domain::located::LocatedExtent;
 use domain::record::{BucketRow, ObjectName};
 use domain::usage::{Destination, UsageRow};
@@ -66,6 +67,13 @@ pub enum Read {
     /// The rewrites of buckets that are not done. Coordinators before level 7 do not know this
     /// read.
     Rewrites,
+    /// A page of the feed of a bucket. Coordinators before level 8 know none of the reads from here
+    /// on.
+    Changes(BucketName, PageQuery),
+    /// The changes before these places, with the versions that they keep.
+    Kept(BucketName, Vec<Cursor>),
+    /// The targets that have changes to get.
+    Waiting,
 }
 
 /// Stands for the known settings of a reader who needs none.
@@ -101,6 +109,9 @@ pub enum ReadResponse {
     /// The generation and the rows. `None` if the caller has them.
     Identities(Option<(u64, Config)>),
     Rewrites(Vec<(BucketName, RewriteRow)>),
+    Changes(Result<Page, Refusal>),
+    Kept(Vec<Option<KeptChange>>),
+    Waiting(Vec<Waiting>),
 }
 
 /// The answer to [`Read::Redundancy`].
@@ -187,3 +198,6 @@ impl std::fmt::Debug for Credential {
             .finish_non_exhaustive()
     }
 }
+
+/// A change, and the version that it keeps.
+pub type KeptChange = (ChangeRow, Option<domain::version::VersionRow>);

@@ -45,6 +45,9 @@ pub struct BucketUsage {
     pub upload_bytes: u64,
     /// The limits for `bytes` and `objects`.
     pub quota: QuotaJson,
+    /// The bytes that its history keeps in addition. They do not count for the quota.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub history_bytes: Option<u64>,
 }
 
 impl BucketUsage {
@@ -59,6 +62,16 @@ impl BucketUsage {
             bytes: shown(row.usage.bytes()),
             upload_bytes: shown(row.usage.part_bytes),
             quota: row.quota.into(),
+            history_bytes: None,
+        }
+    }
+
+    /// Adds what the feed of the bucket keeps.
+    pub fn with_feed(self, feed: Option<domain::feed::FeedRow>) -> Self {
+        let history_bytes = feed.filter(|it| it.rule.keeps_data).map(|it| it.kept_bytes);
+        Self {
+            history_bytes,
+            ..self
         }
     }
 }

@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 pub struct Warning {
     /// Its kind.
     pub code: WarningCode,
-    /// The address of the coordinator or node. Empty if it concerns none.
+    /// The address of the coordinator or node, or the name of the bucket. Empty if it concerns
+    /// none.
     pub subject: String,
     /// A full sentence for people.
     pub text: String,
@@ -37,6 +38,10 @@ pub enum WarningCode {
     SharedHost,
     /// The store is close to the largest supported size.
     NearLimit,
+    /// The history of a bucket is at its limit or close to it, or has lost a snapshot.
+    HistoryFull,
+    /// A target or a mirror is far behind, or has missed changes.
+    ReaderBehind,
     /// A kind that only a later version knows.
     #[serde(other)]
     Unknown,
@@ -44,7 +49,7 @@ pub enum WarningCode {
 
 impl WarningCode {
     /// All kinds that this version reports, with their names in JSON and metrics.
-    pub const ALL: [(Self, &str); 9] = [
+    pub const ALL: [(Self, &str); 11] = [
         (Self::CoordinatorDown, "coordinator-down"),
         (Self::CoordinatorFull, "coordinator-full"),
         (Self::CoordinatorDiffers, "coordinator-differs"),
@@ -54,5 +59,7 @@ impl WarningCode {
         (Self::RepairWaits, "repair-waits"),
         (Self::SharedHost, "shared-host"),
         (Self::NearLimit, "near-limit"),
+        (Self::HistoryFull, "history-full"),
+        (Self::ReaderBehind, "reader-behind"),
     ];
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod access;
 mod encrypt;
+mod history;
 mod lifecycle;
 mod limit;
 pub(crate) mod quota;
@@ -56,7 +57,7 @@ impl Rb {
     }
 }
 
-/// Buckets: storage policy, access, versions, lifecycle, encryption, quotas.
+/// Buckets: storage policy, access, history, versions, lifecycle, encryption, quotas.
 #[derive(Subcommand)]
 pub enum Bucket {
     /// Show how a bucket's objects are stored. With options, change it.
@@ -65,6 +66,8 @@ pub enum Bucket {
     Rewrite(rewrite::Rewrite),
     /// Show who may use a bucket besides its owner. With options, change it.
     Access(access::Access),
+    /// Show how far back a bucket can be restored. With options, change it.
+    History(history::History),
     /// Show whether a bucket keeps old versions. With `on` or `off`, change it.
     Versions(versions::Versions),
     /// Show the rules that delete objects of a bucket. With options, add or replace a rule.
@@ -87,6 +90,7 @@ impl Bucket {
             Bucket::Quota(quota) => quota.run(session).await,
             Bucket::Limit(limit) => limit.run(session).await,
             Bucket::Access(access) => access.run(session).await,
+            Bucket::History(history) => history.run(session).await,
             Bucket::Versions(versions) => versions.run(session).await,
             Bucket::Lifecycle(lifecycle) => lifecycle.run(session).await,
         }

@@ -56,6 +56,11 @@ impl std::fmt::Display for NowhereToKeep {
 
 impl std::error::Error for NowhereToKeep {}
 
+/// A time on the command line cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct WrongTime(pub String);
+
 /// A store lacks replicas or objects.
 #[derive(Debug, thiserror::Error)]
 #[error("{}", match .0 {
@@ -75,10 +80,15 @@ impl Incomplete {
     }
 }
 
-/// This store differs from the source of an import.
+/// This store differs from the source of an import, or from the target of a mirror.
 #[derive(Debug, thiserror::Error)]
 #[error("{0} differences from the other store remain")]
 pub(crate) struct DifferentCopies(pub u64);
+
+/// A restore has left keys as they are.
+#[derive(Debug, thiserror::Error)]
+#[error("{0} objects were not restored")]
+pub(crate) struct NotRestored(pub usize);
 
 /// The data of a running store is not known to be safe.
 #[derive(Debug, thiserror::Error)]
@@ -131,6 +141,7 @@ pub fn exit_code(error: &anyhow::Error) -> u8 {
         || error.is::<NoStore>()
         || error.is::<NoKey>()
         || error.is::<NoAccessKey>()
+        || error.is::<WrongTime>()
         || error.is::<domain::id::ParseError>()
     {
         return 2;
@@ -139,7 +150,7 @@ pub fn exit_code(error: &anyhow::Error) -> u8 {
     if let Some(incomplete) = error.downcast_ref::<Incomplete>() {
         return incomplete.exit_code();
     }
-    if error.is::<DifferentCopies>() {
+    if error.is::<DifferentCopies>() || error.is::<NotRestored>() {
         return 10;
     }
     if let Some(failed) = error.downcast_ref::<transfer::TransferError>() {
@@ -181,7 +192,7 @@ pub fn exit_code(error: &anyhow::Error) -> u8 {
 
 fn of_status(status: StatusCode) -> u8 {
     match status {
-        StatusCode::NOT_FOUND => 3,
+        StatusCode::NOT_FOUND | StatusCode::GONE => 3,
         StatusCode::UNAUTHORIZED
         | StatusCode::FORBIDDEN
         | StatusCode::CONFLICT

@@ -3,24 +3,18 @@
 mod progress;
 
 use std::io::Write;
-use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
-use bootstrap::text::variable;
 use clap::{Args, ValueEnum};
-use transfer::remote::{Credentials, Endpoint, FarConnector, Remote, Settings};
+use transfer::remote::{Endpoint, Remote};
 use transfer::{Options, Report, Skipped, Transfer};
 
-use crate::client_file::DEFAULT_REGION;
 use crate::errors::DifferentCopies;
 use crate::output::{Output, human};
+use crate::remotes::{OtherStore, own_store};
 use crate::session::Session;
 use crate::terminal::OneLine;
-
-/// The shortest timeout for this store. A commit can take 10 s.
-const OWN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Copy buckets from another S3 store, such as MinIO, AWS, Garage or Ceph.
 #[derive(Args)]
@@ -44,22 +38,8 @@ pub struct Import {
     /// Address of the other store, for example http://minio:9000 or https://s3.amazonaws.com.
     #[arg(long, value_name = "URL")]
     from: String,
-    /// Sign with this region, until the other store names another one. Default: that of the
-    /// profile, or us-east-1.
-    #[arg(long, env = "AWS_REGION")]
-    region: Option<String>,
-    /// Use this profile of ~/.aws instead of the variables.
-    #[arg(long, value_name = "NAME")]
-    profile: Option<String>,
-    /// Name the bucket in the host instead of the path. This is the default for AWS.
-    #[arg(long)]
-    virtual_host: bool,
-    /// CA of the other store, as a PEM file. Default: the authorities that this system trusts.
-    #[arg(long, value_name = "FILE")]
-    ca: Option<PathBuf>,
-    /// Repeat a request to the other store if no byte arrives for this time.
-    #[arg(long, default_value = "30s", value_name = "DURATION", value_parser = timeout)]
-    timeout: Duration,
+    #[command(flatten)]
+    other: OtherStore,
     /// Number of keys to copy at the same time.
     #[arg(short, long, default_value_t = 16)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=256))]
@@ -106,18 +86,15 @@ impl From<Skip> for Skipped {
     }
 }
 
-fn timeout(text: &str) -> Result<Duration, &'static str> {
-    let found = bootstrap::durations::parse(text).ok();
-    let found = found.filter(|it| (1..=86_400).contains(&it.as_secs()));
-    found.ok_or("expected 1s to 24h")
-}
-
 impl Import {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        let endpoint = Endpoint::parse(&self.from);
+        let endpoint =
+            endpoint.context("--from: expected http://HOST:PORT or https://HOST:PORT")?;
         let transfer = Transfer {
-            source: self.source().await?,
-            target: target(session)?,
+            source: self.other.remote("source", endpoint, None).await?,
+            target: own_store(session)?,
             options: Options {
                 jobs: self.jobs.into(),
                 only_compares: self.compare,
@@ -164,26 +141,6 @@ impl Import {
         Err(DifferentCopies(reports.iter().map(Report::differences).sum()).into())
     }
 
-    /// Returns a client for the other store.
-    async fn source(&self) -> Result<Remote> {
-        let endpoint = Endpoint::parse(&self.from);
-        let endpoint =
-            endpoint.context("--from: expected http://HOST:PORT or https://HOST:PORT")?;
-        let (credentials, region) =
-            Credentials::discover(&endpoint, self.profile.as_deref()).await?;
-        let named = self.region.clone().filter(|it| !it.is_empty());
-        let region = named.or(variable("AWS_DEFAULT_REGION")).or(region);
-        Ok(Remote::new(Settings {
-            name: format!("the source at {}", endpoint.address()),
-            connector: Arc::new(FarConnector::to(&endpoint, self.ca.as_deref())?),
-            endpoint,
-            credentials,
-            region: region.unwrap_or_else(|| DEFAULT_REGION.into()),
-            is_virtual: self.virtual_host,
-            timeout: self.timeout,
-        }))
-    }
-
     /// Returns the buckets to copy, with the prefix of their keys.
     async fn buckets(&self, source: &Remote) -> Result<Vec<(String, String)>> {
         let mut buckets = Vec::new();
@@ -201,22 +158,6 @@ impl Import {
         }
         Ok(buckets)
     }
-}
-
-/// Returns a client for this store.
-fn target(session: &Session<'_>) -> Result<Remote> {
-    let (address, connector) = session.gateway()?;
-    let endpoint = Endpoint::at(&address, session.scheme() == "https");
-    let key = session.access_key()?;
-    Ok(Remote::new(Settings {
-        name: format!("kvfs at {address}"),
-        endpoint: endpoint.with_context(|| format!("{address}: expected HOST:PORT"))?,
-        connector,
-        credentials: Credentials::fixed(key.id, String::from_utf8(key.secret)?),
-        region: key.region,
-        is_virtual: false,
-        timeout: OWN_TIMEOUT,
-    }))
 }
 
 fn show(out: &mut dyn Write, report: &Report) -> std::io::Result<()> {

@@ -16,6 +16,7 @@ mod files;
 mod fsck;
 mod get;
 mod go_commands;
+mod history;
 mod iam;
 mod import;
 mod insight;
@@ -26,6 +27,7 @@ mod ls;
 mod members;
 mod meta;
 pub mod migrate;
+mod mirror;
 mod node;
 mod node_backups;
 mod offline;
@@ -36,6 +38,7 @@ pub mod progress;
 mod put;
 mod ready;
 mod recovery_keys;
+mod remotes;
 mod repair;
 mod restore;
 mod rm;
@@ -50,6 +53,7 @@ mod urlkey;
 mod usage;
 mod user;
 mod users;
+mod webhooks;
 
 use std::path::PathBuf;
 
@@ -75,6 +79,18 @@ pub enum Command {
     Cp(cp::Cp),
     /// Copy buckets from another S3 store, such as MinIO, AWS, Garage or Ceph.
     Import(import::Import),
+    /// Keep a copy of a bucket in another S3 store.
+    Mirror(mirror::Mirror),
+    /// Put objects back to an earlier time.
+    Restore(history::restore::Restore),
+    /// Named states of a bucket that can be restored: create, list, remove.
+    #[command(subcommand)]
+    Snapshot(history::snapshot::Snapshot),
+    /// Show the changes of a bucket as they happen.
+    Watch(history::watch::Watch),
+    /// Webhooks for event notifications: add, list, remove, skip.
+    #[command(subcommand)]
+    Target(webhooks::Webhooks),
     /// List buckets, or a bucket's objects.
     Ls(ls::Ls),
     /// Show an object. Without a name, show the totals of all objects and the space that
@@ -99,7 +115,7 @@ pub enum Command {
     /// Data nodes: list, add, remove, class, domain.
     #[command(subcommand)]
     Dns(node::Dns),
-    /// Buckets: storage policy, access, versions, lifecycle, encryption, quotas.
+    /// Buckets: storage policy, access, history, versions, lifecycle, encryption, quotas.
     #[command(subcommand)]
     Bucket(bucket::Bucket),
     /// Show what each bucket contains, and its quota.
@@ -180,6 +196,11 @@ impl Command {
                 Command::Get(get) => get.run(session).await,
                 Command::Cp(cp) => cp.run(session).await,
                 Command::Import(import) => import.run(session).await,
+                Command::Mirror(mirror) => mirror.run(session).await,
+                Command::Restore(restore) => restore.run(session).await,
+                Command::Snapshot(snapshot) => snapshot.run(session).await,
+                Command::Watch(watch) => watch.run(session).await,
+                Command::Target(webhooks) => webhooks.run(session).await,
                 Command::Ls(ls) => ls.run(session).await,
                 Command::Stat(stat) => stat.run(session).await,
                 Command::Rm(rm) => rm.run(session).await,

@@ -106,6 +106,19 @@ impl Session<'_> {
         Ok(self.output.write(&mut *self.out, value, text)?)
     }
 
+    /// Like [`Self::show`], for a command that keeps running: its JSON has one value in each line.
+    pub(crate) fn show_line<T: Serialize>(
+        &mut self,
+        value: &T,
+        text: impl FnOnce(&mut dyn Write, &T) -> io::Result<()>,
+    ) -> Result<()> {
+        match self.output {
+            Output::Text => text(self.out, value)?,
+            Output::Json => writeln!(self.out, "{}", serde_json::to_string(value)?)?,
+        }
+        Ok(self.out.flush()?)
+    }
+
     /// Returns a client for the gateway.
     pub fn native(&self) -> Result<Native> {
         let (address, connector) = self.gateway()?;

@@ -56,6 +56,10 @@ impl Status {
             if let Some(roots) = keys.as_ref().and_then(crate::kms::about_roots) {
                 writeln!(out, "keys      {roots}")?;
             }
+            // The ones that are furthest behind come first.
+            for reader in status.readers.iter().take(10) {
+                writeln!(out, "{}", crate::history::describe(reader))?;
+            }
             for warning in &status.warnings {
                 writeln!(out, "warning   {}", OneLine(&warning.text))?;
             }

@@ -63,6 +63,11 @@ pub(crate) fn table(out: &mut dyn Write, buckets: &[BucketUsage]) -> io::Result<
             "{bucket:first$}  {owner:second$}  {objects:>third$}  {size:>9}  {uploads:>9}  {quota}"
         )?;
     }
+    for usage in buckets {
+        if let Some(size) = usage.history_bytes.map(human) {
+            writeln!(out, "the history of {} keeps another {size}", usage.bucket)?;
+        }
+    }
     if buckets.iter().any(|it| !it.is_counted) {
         writeln!(
             out,

@@ -375,6 +375,20 @@ impl BucketAdmin for HttpAdmin {
         self.call(endpoint, &WhichBucket { bucket }, NOTHING).await
     }
 
+    async fn history(
+        &self,
+        bucket: &BucketName,
+        change: Option<&api::history::HistoryChange>,
+    ) -> Result<api::history::HistoryReport, AdminError> {
+        let which = &WhichBucket {
+            bucket: bucket.as_str().into(),
+        };
+        match change {
+            None => self.call(&endpoints::HISTORY, which, NOTHING).await,
+            Some(change) => self.call(&endpoints::CHANGE_HISTORY, which, change).await,
+        }
+    }
+
     async fn usage(&self, query: &UsageQuery) -> Result<UsageReport, AdminError> {
         self.call(&endpoints::USAGE, query, NOTHING).await
     }

@@ -314,6 +314,15 @@ impl Coordinators {
             {
                 Ok(MetaReply::Answer(ReadResponse::Identities(None)))
             }
+            // A coordinator before level 7 has no rewrites.
+            StatusCode::BAD_REQUEST if matches!(request, MetaRequest::Read(Read::Rewrites)) => {
+                Ok(MetaReply::Answer(ReadResponse::Rewrites(Vec::new())))
+            }
+            StatusCode::BAD_REQUEST if matches!(request, MetaRequest::Read(Read::Changes(..))) => {
+                let why = format!("the coordinator {address} has no change feeds: upgrade it");
+                let refusal = domain::feed::Problem::Missing.because(why);
+                Ok(MetaReply::Answer(ReadResponse::Changes(Err(refusal))))
+            }
             StatusCode::BAD_REQUEST if request.changes() => Err(MetaError::Unavailable {
                 reason: format!("the coordinator {address} does not know this request: upgrade it"),
             }),

@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 
 use crate::backups::{log_backups, node_backups};
 use crate::core::{Core, Repair};
-use crate::deletion::gc;
+use crate::deletion::{gc, trim};
 use crate::nodes::heartbeat;
 use crate::repair::{audit, damaged_objects, reconcile, scan, scrub};
 use crate::{events, leases, usage};
@@ -103,6 +103,7 @@ async fn lead(core: &Arc<Core>, term: u64) {
         "backups of the log",
         log_backups::run(core.clone()),
     ));
+    loops.spawn(essential("trimming feeds", trim::run(core.clone())));
     loops.spawn(essential("level", raise_level(core.clone())));
     loops.spawn(essential("events", events::run(core.clone())));
     loops.spawn(essential("usage", usage::run(core.clone())));

@@ -9,8 +9,9 @@ use api::metadata::{
 use api::reads::{self, FoundBucket, FoundObject, FoundVersion, Read, ReadResponse};
 use async_trait::async_trait;
 use consensus::Snapshot;
-use domain::change::{Change, Renewal, Session};
+use domain::change::{Change, FeedChange, Renewal, Session};
 use domain::config::Value;
+use domain::feed::Step;
 use domain::level::MAX_HOLDER_CHARS;
 use domain::record::BucketRow;
 use domain::urlkey::UrlKey;
@@ -230,6 +231,14 @@ impl Metadata for Coordinator {
                 rewrites.retain(|(_, row)| !row.progress.is_done);
                 ReadResponse::Rewrites(rewrites)
             }
+            Read::Changes(bucket, wanted) => {
+                let now_ms = self.core.clock.wall_ms();
+                ReadResponse::Changes(meta::feed::page(&tables, bucket, wanted, now_ms)?)
+            }
+            Read::Kept(bucket, places) => {
+                ReadResponse::Kept(meta::feed::rows_before(&tables, bucket, places)?)
+            }
+            Read::Waiting => ReadResponse::Waiting(meta::feed::waiting(&tables)?),
             Read::Credentials => ReadResponse::Credentials(self.core.open_credentials(&tables)?),
         })
     }
@@ -343,6 +352,14 @@ fn adds_rows(change: &Change) -> bool {
             | Change::BeginUpload { .. }
             | Change::PutPart(_)
             | Change::Rewrite(_)
+            | Change::Feed(
+                FeedChange::Put(..)
+                    | FeedChange::Set { .. }
+                    | FeedChange::Step {
+                        step: Step::Open | Step::Revert { .. },
+                        ..
+                    }
+            )
     )
 }
 

@@ -20,6 +20,9 @@ pub const SECRETS: [(&str, &str); 3] = [
     ("EDGE_URLKEY_SECRET", URL_SECRET),
 ];
 
+/// The secret of the access key that the commands of a demo use.
+pub const ACCESS_SECRET: &str = "the access key of a demo";
+
 /// Short names of gateway settings, and their environment variables without the prefix `EDGE_`.
 const OF_GATEWAYS: &[(&str, &str)] = &[
     ("copies", "REPLICAS"),

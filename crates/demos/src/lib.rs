@@ -27,6 +27,7 @@
 //! instead.
 
 mod catalog;
+mod changes;
 mod cluster;
 mod content;
 mod disks;
@@ -51,6 +52,7 @@ mod stage;
 mod urls;
 mod verbs;
 pub mod vocabulary;
+mod webhook;
 pub mod words;
 
 pub use catalog::{all, find};

@@ -192,7 +192,11 @@ impl Stage {
     }
 
     /// Shows the output of a command, and returns `done` if the command succeeded.
-    fn command_answer(&mut self, ran: CommandOutput, done: &str) -> Result<String, DemoError> {
+    pub(crate) fn command_answer(
+        &mut self,
+        ran: CommandOutput,
+        done: &str,
+    ) -> Result<String, DemoError> {
         let said = if ran.code == Some(0) {
             ran.stdout
         } else {

@@ -330,6 +330,14 @@ mod tests {
             Err(AdminError::NotFound("not supported by the fake".into()))
         }
 
+        async fn history(
+            &self,
+            _: &BucketName,
+            _: Option<&api::history::HistoryChange>,
+        ) -> Result<api::history::HistoryReport, AdminError> {
+            Err(AdminError::NotFound("not supported by the fake".into()))
+        }
+
         async fn usage(&self, _: &UsageQuery) -> Result<UsageReport, AdminError> {
             Err(AdminError::NotFound("not supported by the fake".into()))
         }

@@ -15,6 +15,7 @@ use crate::cluster::{Cluster, Condition, DemoError, GatewaySettings, ProcessId};
 use crate::content::Content;
 use crate::hrw;
 use crate::load::Load;
+use crate::webhook::Webhook;
 use crate::words::Variables;
 
 /// Default for the number of copies of a chunk.
@@ -106,6 +107,10 @@ pub struct Stage {
     pub load: Option<Load>,
     /// Paused downloads, by the name of their reader.
     pub readers: BTreeMap<String, Download>,
+    /// The cursor after the last change that `watch` has shown.
+    pub cursor: Option<String>,
+    /// The receiver of events.
+    pub webhook: Option<Webhook>,
     /// Texts that excuse an error in the logs.
     pub allowed_errors: Vec<String>,
     /// Notes about the current line, which are printed but not compared.
@@ -130,6 +135,8 @@ impl Stage {
             registry: Vec::new(),
             load: None,
             readers: BTreeMap::new(),
+            cursor: None,
+            webhook: None,
             allowed_errors: Vec::new(),
             notes: Vec::new(),
         }

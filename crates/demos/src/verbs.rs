@@ -56,6 +56,13 @@ impl Stage {
             "restore" => self.restore(words).await?,
             "release-hold" => self.release_hold(words).await?,
             "replay" => self.replay(words).await?,
+            "history" => self.history(words).await?,
+            "snapshot" => self.snapshot(words).await?,
+            "rewind" => self.rewind(words).await?,
+            "watch" => self.watch().await?,
+            "mirror" => self.mirror().await?,
+            "webhook" => self.webhook(words).await?,
+            "received" => self.received()?.join(", "),
             "put" => self.put(words).await?,
             "cut-put" => self.cut_put(words).await?,
             "get" => self.get(words).await?,
@@ -117,6 +124,11 @@ impl Stage {
             "chunks" => Ok(self.cluster.admin()?.meta_info().await?.chunks),
             "misplaced" => Ok(self.cluster.admin()?.status().await?.misplaced),
             "objects" => Ok(self.cluster.admin()?.meta_info().await?.objects),
+            "events" => Ok(self.received()?.len() as u64),
+            "waiting" => {
+                let readers = self.cluster.admin()?.status().await?.readers;
+                Ok(readers.iter().map(|it| it.waiting).sum())
+            }
             "failures" => self.failures(words).await,
             "status" => self.status_number(words).await,
             "metric" => self.metric(words).await,

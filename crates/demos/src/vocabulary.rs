@@ -75,6 +75,16 @@ pub const VERBS: &[Verb] = verbs! {
     "backups" "PROCESS" &[], true;
     "runs" "PROCESS" &[], true;
     "objects" "" &[], true;
+    // Changes.
+    "history" "TIME" &["max"], true;
+    "snapshot" "NAME" &[], true;
+    "rewind" "NAME" &[], true;
+    "watch" "" &[], true;
+    "mirror" "" &[], true;
+    "webhook" "ACTION" &[], true;
+    "received" "" &[], true;
+    "events" "" &[], true;
+    "waiting" "" &[], true;
     // Objects.
     "put" "OBJECT" &[
         "text", "size", "seed", "period", "in-front", "cut", "ec", "w", "through",
@@ -162,6 +172,8 @@ pub const NUMBERS: &[&str] = &[
     "backups",
     "runs",
     "objects",
+    "events",
+    "waiting",
 ];
 
 /// Verbs that return a name. `let` can use these and `NUMBERS`.

@@ -5,7 +5,10 @@
 
 mod body;
 pub mod guarded;
+mod of_feed;
 pub mod rewrite;
+
+pub use self::of_feed::FeedChange;
 
 use serde::{Deserialize, Serialize};
 
@@ -14,7 +17,8 @@ use self::guarded::BucketChange;
 use self::rewrite::Rewrite;
 use crate::backup::{BackupInfo, LogPiece};
 pub use crate::condition::Precondition;
-use crate::level::{ENCRYPTION_LEVEL, ENFORCING_LEVEL, LOWEST_LEVEL, SCALE_LEVEL};
+use crate::feed;
+use crate::level::{ENCRYPTION_LEVEL, ENFORCING_LEVEL, FEED_LEVEL, LOWEST_LEVEL, SCALE_LEVEL};
 use crate::record::{BodyKind, ChunkRef, ObjectName, RepairCause};
 use crate::stripe::{StripeRef, Unit, rows_of};
 use crate::usage::Limit;
@@ -375,6 +379,8 @@ pub enum Change {
     },
     /// Takes a step in the [rewrite] of a bucket.
     Rewrite(Rewrite),
+    /// A change that concerns the [feed] of a bucket.
+    Feed(FeedChange),
 }
 
 impl Change {
@@ -397,6 +403,18 @@ impl Change {
                 deletions.iter().map(named).collect()
             }
             Change::Guarded { change, .. } => change.unguarded().objects(),
+            Change::Feed(FeedChange::Put(_, put)) => vec![put.put.name.clone()],
+            Change::Feed(FeedChange::Step {
+                bucket,
+                step: feed::Step::Revert { keys, .. },
+                ..
+            }) => {
+                let named = |reversal: &feed::Reversal| ObjectName {
+                    bucket: bucket.clone(),
+                    key: reversal.key.clone(),
+                };
+                keys.iter().map(named).collect()
+            }
             _ => Vec::new(),
         }
     }
@@ -418,6 +436,7 @@ impl Change {
     /// Returns the level that a coordinator must have to apply the change.
     pub fn level(&self) -> u32 {
         match self {
+            Change::Feed(_) => FEED_LEVEL,
             _ if matches!(self.body(), Some(NewBody::Encrypted { .. })) => ENCRYPTION_LEVEL,
             Change::CreateBucket { .. }
             | Change::DeleteBucket { .. }
@@ -469,6 +488,15 @@ pub enum Outcome {
     Deleted(Vec<Result<Deleted, Refusal>>),
     /// An upload was begun. This is its id.
     Upload(LogPosition),
+    /// The result for each key of a restore, in order.
+    Reverted(Vec<Result<(), Refusal>>),
+    /// The cursor of a mirror.
+    Cursor {
+        /// Its place.
+        at: feed::Cursor,
+        /// Whether both buckets must be compared before it moves.
+        is_comparing: bool,
+    },
 }
 
 /// The reason why a change was refused. It is the same on every coordinator, and a retry gives the
@@ -639,6 +667,14 @@ pub enum Refusal {
         bucket: BucketName,
         /// The limit that would be exceeded.
         limit: Limit,
+    },
+    /// The feed of the bucket does not allow it.
+    #[error("{why}")]
+    Feed {
+        /// The reason, for programs.
+        problem: feed::Problem,
+        /// The reason, and what to do.
+        why: String,
     },
 }
 

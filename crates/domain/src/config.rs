@@ -26,6 +26,9 @@ pub const IDENTITIES: &str = "iam/";
 /// The beginning of the paths of users' access keys. The id of the key follows.
 pub const USER_KEYS: &str = "iam//key/";
 
+/// The beginning of the paths of the targets of notifications. The name of the target follows.
+pub const TARGETS: &str = "iam//target/";
+
 /// The level that coordinators and gateways need for identities.
 pub const IDENTITY_LEVEL: u32 = 6;
 

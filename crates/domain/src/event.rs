@@ -65,6 +65,8 @@ pub enum EventKind {
     KeyChanged,
     /// An access key or URL key was removed.
     KeyRemoved,
+    /// The history of a bucket has reached its limit, and loses its oldest changes.
+    HistoryShortened,
 }
 
 impl EventKind {
@@ -73,7 +75,12 @@ impl EventKind {
         use EventKind::{BucketChanged, BucketCreated, BucketRemoved, KeyChanged, KeyRemoved};
         !matches!(
             self,
-            BucketCreated | BucketRemoved | BucketChanged | KeyChanged | KeyRemoved
+            BucketCreated
+                | BucketRemoved
+                | BucketChanged
+                | KeyChanged
+                | KeyRemoved
+                | Self::HistoryShortened
         )
     }
 }
@@ -172,6 +179,10 @@ impl Event {
             EventKind::BucketCreated => ("bucket-created", format!("Bucket {it} was created")),
             EventKind::BucketRemoved => ("bucket-removed", format!("Bucket {it} was removed")),
             EventKind::BucketChanged => ("bucket-changed", format!("Bucket {it} has new settings")),
+            EventKind::HistoryShortened => (
+                "history-shortened",
+                format!("The history of bucket {it} is full, and loses its oldest changes"),
+            ),
             EventKind::KeyChanged => ("key-changed", format!("Key {it} was created or changed")),
             EventKind::KeyRemoved => ("key-removed", format!("Key {it} was removed")),
         };

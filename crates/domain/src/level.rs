@@ -10,7 +10,7 @@
 
 /// The highest level that this version knows. A new command raises it. So does a change of what an
 /// existing command does, and a feature that older gateways would ignore.
-pub const LEVEL: u32 = 7;
+pub const LEVEL: u32 = 8;
 
 /// The level that every version with this record format knows.
 pub const LOWEST_LEVEL: u32 = 1;
@@ -30,6 +30,10 @@ pub const USAGE_LEVEL: u32 = 6;
 /// From this level on, rows are packed, [backups](crate::backup) include the log, the changed nodes
 /// are recorded, and existing objects can be [rewritten](crate::change::rewrite).
 pub const SCALE_LEVEL: u32 = 7;
+
+/// From this level on, a bucket can have a [feed](crate::feed) of its changes. Gateways need it
+/// too, as soon as there is a feed or a target.
+pub const FEED_LEVEL: u32 = 8;
 
 /// The longest name of a lease's holder, in characters, including its level.
 pub const MAX_HOLDER_CHARS: usize = 128;

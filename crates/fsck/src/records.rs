@@ -209,6 +209,7 @@ impl Records {
                 Table::Objects => self.object(key, value),
                 Table::History => self.old_version(key, value),
                 Table::Parts => self.part(value),
+                Table::Changes => self.change(key, value),
                 Table::Bodies => self.body(key, value),
                 Table::Extents => self.extent(key, value),
                 Table::Chunks => self.chunk(key, value),
@@ -248,6 +249,15 @@ impl Records {
             self.old_versions.push((name, row.id(at), row.object.body));
             self.named_bodies.insert(row.object.body);
         }
+        Some(())
+    }
+
+    /// Changes come after all versions. One that a history keeps is listed if nothing else has its
+    /// body.
+    fn change(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
+        let kept = meta::holders::in_history(key, value).ok()?;
+        let kept = kept.filter(|(_, _, body)| self.named_bodies.insert(*body));
+        self.old_versions.extend(kept);
         Some(())
     }
 

@@ -162,6 +162,9 @@ const S3: &[Setting] = &[
     setting("OIDC_CA_FILE", "", "",
         "PEM file with the authorities of the certificates of OIDC providers. Without it, those of \
         the system"),
+    setting("WEBHOOK_CA_FILE", "", "",
+        "PEM file with the authorities of the certificates of webhooks. Without it, those of the \
+        system"),
     setting("S3_DAY", "", "24h", "Length of a day in lifecycle rules. Shorter days are for tests"),
     setting("TRUSTED_PROXIES", "", "",
         "Addresses or networks of reverse proxies, separated by commas. Only their Forwarded and \

@@ -84,6 +84,9 @@ impl<'a> Gateway<'a> {
             audit.clone(),
             platform,
         );
+        if parts.writes_go_to.is_none() {
+            s3_front::notify(&buckets, settings);
+        }
         let providers = s3_front::providers(settings, platform);
         let s3 = s3_front::router(
             buckets.clone(),

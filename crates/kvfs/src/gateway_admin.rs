@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use api::endpoints::responses::{Failure, Rights};
 use api::endpoints::{CHANGE_NAMED_KEYS, ISSUERS, NAMED_KEYS, PUT_ISSUER, REMOVE_ISSUER, RIGHTS};
+use api::endpoints::{PUT_TARGET, REMOVE_TARGET, TARGETS};
 use api::kms::{NamedKeyInfo, NamedKeys, Root};
-use api::sign_on::Issuer;
 use axum::body::Bytes;
 use axum::extract::{RawQuery, Request, State};
 use axum::http::StatusCode;
@@ -22,8 +22,8 @@ use bootstrap::Secret;
 use objects::encryption::{Keyring, NamedKey};
 use objects::{ObjectError, Objects};
 use s3::cluster::Cluster;
-use s3::iam::issuers;
 use s3::iam::oidc::Providers;
+use s3::iam::{issuers, targets};
 use s3::wire::query;
 
 use crate::bearer;
@@ -58,6 +58,9 @@ pub fn add(front: PathRouter, service: Service, token: Option<&Secret>) -> PathR
         .route(ISSUERS.route.path, get(list_issuers))
         .route(PUT_ISSUER.route.path, post(put_issuer))
         .route(REMOVE_ISSUER.route.path, delete(remove_issuer))
+        .route(TARGETS.route.path, get(list_targets))
+        .route(PUT_TARGET.route.path, post(put_target))
+        .route(REMOVE_TARGET.route.path, delete(remove_target))
         .with_state(service)
         .merge(history)
         .layer(from_fn_with_state(token, admin_only));
@@ -65,6 +68,7 @@ pub fn add(front: PathRouter, service: Service, token: Option<&Secret>) -> PathR
         .with(api::endpoints::TRAFFIC.route.path, router.clone())
         .with(RIGHTS.route.path, router.clone())
         .with(ISSUERS.route.path, router.clone())
+        .with(TARGETS.route.path, router.clone())
         .with(NAMED_KEYS.route.path, router)
 }
 
@@ -103,26 +107,44 @@ async fn change_named_keys(State(service): State<Service>, body: Bytes) -> Respo
 }
 
 async fn list_issuers(State(service): State<Service>) -> Response {
-    show_issuers(issuers::list(&*service.store).await)
+    show(issuers::list(&*service.store).await)
 }
 
 async fn put_issuer(State(service): State<Service>, body: Bytes) -> Response {
     match serde_json::from_slice(&body) {
-        Ok(new) => show_issuers(issuers::put(&*service.store, &service.providers, &new).await),
+        Ok(new) => show(issuers::put(&*service.store, &service.providers, &new).await),
         Err(error) => wrong_body(PUT_ISSUER.route.example, &error),
     }
 }
 
 async fn remove_issuer(State(service): State<Service>, RawQuery(query): RawQuery) -> Response {
     match parameter(query, "url") {
-        Some(url) => show_issuers(issuers::remove(&*service.store, &url).await),
+        Some(url) => show(issuers::remove(&*service.store, &url).await),
         None => refusal(StatusCode::BAD_REQUEST, "expected ?url=URL"),
     }
 }
 
-fn show_issuers(issuers: s3::wire::error::Result<Vec<Issuer>>) -> Response {
-    match issuers {
-        Ok(issuers) => Json(issuers).into_response(),
+async fn list_targets(State(service): State<Service>) -> Response {
+    show(targets::list(&*service.store).await)
+}
+
+async fn put_target(State(service): State<Service>, body: Bytes) -> Response {
+    match serde_json::from_slice(&body) {
+        Ok(new) => show(targets::put(&*service.store, &new).await),
+        Err(error) => wrong_body(PUT_TARGET.route.example, &error),
+    }
+}
+
+async fn remove_target(State(service): State<Service>, RawQuery(query): RawQuery) -> Response {
+    match parameter(query, "name") {
+        Some(name) => show(targets::remove(&*service.store, &name).await),
+        None => refusal(StatusCode::BAD_REQUEST, "expected ?name=NAME"),
+    }
+}
+
+fn show(list: s3::wire::error::Result<impl serde::Serialize>) -> Response {
+    match list {
+        Ok(list) => Json(list).into_response(),
         Err(error) => refusal(error.code.status(), &error.message),
     }
 }

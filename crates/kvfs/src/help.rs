@@ -5,10 +5,11 @@ use clap::{Command, CommandFactory};
 use crate::args::Cli;
 
 #[rustfmt::skip]
-const GROUPS: [(&str, &[&str]); 8] = [
+const GROUPS: [(&str, &[&str]); 9] = [
     ("Run a store", &["server", "cluster", "status", "ready", "ui", "events", "config"]),
     ("Objects", &["put", "get", "cp", "ls", "stat", "rm", "sign", "import"]),
     ("Buckets and keys", &["mb", "rb", "bucket", "usage", "keys", "urlkey", "kms"]),
+    ("Changes", &["restore", "snapshot", "watch", "target", "mirror"]),
     ("Users", &["user", "oidc", "apply"]),
     ("Repair and backup",
         &["node", "repair", "gc", "inspect", "meta", "fsck", "recover", "migrate"]),

@@ -125,10 +125,11 @@ fn coordinator(metrics: &Metrics, admin: Arc<dyn Admin>, group: Group) {
         ),
     ];
     let health = HealthMetrics::new(metrics);
+    let readers = ReaderMetrics::new(metrics);
     metrics.before_each_scrape(move || {
         let (admin, rows, bytes, state) =
             (admin.clone(), rows.clone(), bytes.clone(), state.clone());
-        let (health, group) = (health.clone(), group.clone());
+        let (health, readers, group) = (health.clone(), readers.clone(), group.clone());
         async move {
             let info = admin.meta_info().await.ok();
             set(
@@ -152,6 +153,7 @@ fn coordinator(metrics: &Metrics, admin: Arc<dyn Admin>, group: Group) {
             let status = admin.status().await.ok();
             let report = status.as_ref().map(|status| &status.data);
             health.set_warnings(status.as_ref());
+            readers.set(status.as_ref().filter(|_| group.leads_a_majority()));
             health.set(report, group.leads_a_majority());
             let numbers = status.map(|status| {
                 let (gc, log) = (status.gc, status.consensus);
@@ -271,6 +273,39 @@ impl HealthMetrics {
     }
 }
 
+/// How far the targets and mirrors in the status are behind. Their label is `KIND/BUCKET/NAME`.
+#[derive(Clone)]
+struct ReaderMetrics([Gauges; 2]);
+
+impl ReaderMetrics {
+    fn new(metrics: &Metrics) -> Self {
+        let all = [
+            (
+                "kvfs_feed_lag_seconds",
+                "Age of the oldest change that waits for a target or mirror",
+            ),
+            (
+                "kvfs_feed_waiting_changes",
+                "Changes that wait for a target or mirror",
+            ),
+        ];
+        Self(all.map(|(name, help)| metrics.gauges(name, help, "reader")))
+    }
+
+    fn set(&self, status: Option<&ClusterStatus>) {
+        for (nth, gauges) in self.0.iter().enumerate() {
+            let readers = status.iter().flat_map(|status| &status.readers);
+            let numbers = readers.map(|it| {
+                (
+                    format!("{}/{}/{}", it.kind, it.bucket, it.name),
+                    [it.lag_seconds, it.waiting][nth],
+                )
+            });
+            gauges.replace(numbers.collect());
+        }
+    }
+}
+
 /// Adds the metrics of a coordinator's log.
 fn log(metrics: &Metrics, group: Group) {
     let last = metrics.gauge("kvfs_wal_last_seq", "Last entry of the metadata's log");
@@ -332,29 +367,34 @@ fn backups(metrics: &Metrics, group: Group, settings: &coord::Settings, clock: A
     });
 }
 
-/// The most buckets in the metrics. Each has up to five time series.
+/// The most buckets in the metrics. Each has up to six time series.
 const MAX_MEASURED_BUCKETS: usize = 10_000;
 
 /// Adds the usage and the quota of each bucket that is counted, from this coordinator's tables.
 fn buckets(metrics: &Metrics, group: Group) {
     type Number = fn(&BucketUsage) -> Option<u64>;
     #[rustfmt::skip]
-    let declared: [(&str, &str, Number); 5] = [
+    let declared: [(&str, &str, Number); 6] = [
         ("kvfs_bucket_bytes", "Bytes of all versions and unfinished uploads", |it| Some(it.bytes)),
         ("kvfs_bucket_upload_bytes", "Bytes of unfinished uploads", |it| Some(it.upload_bytes)),
         ("kvfs_bucket_objects", "Versions, without delete markers", |it| Some(it.objects)),
         ("kvfs_bucket_quota_bytes", "Limit for the bytes", |it| it.quota.bytes),
         ("kvfs_bucket_quota_objects", "Limit for the versions", |it| it.quota.objects),
+        ("kvfs_bucket_history_bytes", "Bytes that its history keeps", |it| it.history_bytes),
     ];
     let all = declared.map(|(name, help, number)| (metrics.gauges(name, help, "bucket"), number));
     metrics.before_each_scrape(move || {
         // If the tables cannot be read, no bucket is shown.
         let tables = group.stale_read().ok();
-        let rows = tables.and_then(|it| meta::usage::page(&it, None, MAX_MEASURED_BUCKETS).ok());
-        let buckets = rows
-            .into_iter()
-            .flatten()
-            .map(|(name, row)| BucketUsage::of(&name, row));
+        let rows = tables
+            .as_ref()
+            .and_then(|it| meta::usage::page(it, None, MAX_MEASURED_BUCKETS).ok());
+        let buckets = rows.into_iter().flatten().map(|(name, row)| {
+            let feed = tables
+                .as_ref()
+                .and_then(|it| meta::feed::of_bucket(it, &name).ok()?);
+            BucketUsage::of(&name, row).with_feed(feed)
+        });
         let buckets: Vec<_> = buckets.filter(|it| it.is_counted).collect();
         for (gauges, number) in &all {
             let numbers = buckets

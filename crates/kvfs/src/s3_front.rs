@@ -14,7 +14,7 @@ use axum::response::{IntoResponse, Response};
 use bootstrap::Secret;
 use bootstrap::audit::{self, Audit};
 use objects::Objects;
-use s3::cluster::{ADMIN, Cluster};
+use s3::cluster::{ADMIN, Cluster, Notifier};
 use s3::front::Front;
 use s3::iam::oidc::Providers;
 use s3::iam::sign_on::ConsoleSignOn;
@@ -27,6 +27,9 @@ use crate::wiring::Platform;
 
 /// The time for a request to an OIDC provider. A client waits meanwhile.
 const PROVIDER_WITHIN: Duration = Duration::from_secs(5);
+
+/// The time in which a webhook must respond.
+const WEBHOOK_WITHIN: Duration = Duration::from_secs(10);
 
 /// Opens the audit log of a gateway, if it has one.
 pub fn audit_log(settings: &S3) -> Option<Audit> {
@@ -49,12 +52,22 @@ pub fn store(
     store
 }
 
+/// Starts to send the events of buckets to their webhooks.
+pub fn notify(store: &Arc<Cluster>, settings: &S3) {
+    let notifier = Notifier {
+        store: Arc::downgrade(store),
+        outside: Arc::new(OutsideClient::new(
+            settings.webhook_ca.clone(),
+            WEBHOOK_WITHIN,
+        )),
+        region: settings.front.own_region().into(),
+    };
+    tokio::spawn(api::background::essential("notifications", notifier.run()));
+}
+
 /// Returns a gateway's connection to OIDC providers.
 pub fn providers(settings: &S3, platform: &Platform) -> Arc<Providers> {
-    let outside = OutsideClient {
-        ca: settings.oidc_ca.clone(),
-        timeout: PROVIDER_WITHIN,
-    };
+    let outside = OutsideClient::new(settings.oidc_ca.clone(), PROVIDER_WITHIN);
     Arc::new(Providers::new(Arc::new(outside), platform.clock.clone()))
 }
 

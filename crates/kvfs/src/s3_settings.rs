@@ -22,6 +22,8 @@ pub struct S3 {
     pub is_audit_required: bool,
     /// The authorities of OIDC providers, in place of those of the system.
     pub oidc_ca: Option<PathBuf>,
+    /// Those of webhooks.
+    pub webhook_ca: Option<PathBuf>,
     /// Whether the console is served.
     pub has_console: bool,
     /// The id of an access key that signs in to the console as the administrator.
@@ -71,6 +73,7 @@ pub fn s3_api(reader: &mut RoleReader, is_tls: bool) -> S3 {
         audit_log: audit_log.map(PathBuf::from),
         is_audit_required,
         oidc_ca: reader.path("OIDC_CA_FILE"),
+        webhook_ca: reader.path("WEBHOOK_CA_FILE"),
         root_key: None,
         has_console: reader.switch("UI"),
         proxies: proxies.unwrap_or_default(),

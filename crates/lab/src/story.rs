@@ -362,7 +362,11 @@ impl fmt::Display for Story {
 
 /// Demos that need real processes: they measure memory, run commands, or use files, metrics and
 /// settings that the simulated processes do not have.
-pub const NOT_HERE: [&str; 7] = [
+pub const NOT_HERE: [&str; 11] = [
+    "a-bucket-goes-back-in-time",
+    "a-feed-never-skips",
+    "a-mirror-continues-at-its-cursor",
+    "events-wait-for-their-receiver",
     "backups-are-taken-by-themselves",
     "each-body-has-its-own-key",
     "lost-data-is-named",

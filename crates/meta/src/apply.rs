@@ -254,6 +254,8 @@ impl Machine<'_> {
             Command::ConfirmBackup { body, nodes } => self.confirm_backup(*body, *nodes),
             Command::ConfirmBackupLog { last } => self.confirm_log(*last),
             Command::SetRewrite { bucket, is_on } => self.set_rewrite(bucket, *is_on),
+            Command::SetFeed { bucket, action } => self.set_feed(bucket, action),
+            Command::TrimFeed { bucket, feed } => self.trim_feed(bucket, *feed),
         }
     }
 

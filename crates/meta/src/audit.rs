@@ -58,8 +58,8 @@ fn bodies(tables: &dyn Tables) -> Result<Bodies, StorageError> {
     rows.iter().map(parse).collect()
 }
 
-/// Checks that each body counts the versions, parts, other bodies and backups that point at it. A
-/// body without any is under construction or in the trash.
+/// Checks that each body counts the versions, parts, other bodies, changes and backups that point
+/// at it. A body without any is under construction or in the trash.
 fn audit_uses(
     tables: &dyn Tables,
     bodies: &Bodies,
@@ -83,11 +83,9 @@ fn audit_uses(
             *uses.entry(part.body).or_default() += 1;
         }
     }
-    for backup in backups::list(tables)? {
-        *uses.entry(backup.body).or_default() += 1;
-    }
 
-    for body in backups::log::bodies(tables)? {
+    let kept = crate::feed::audit::audit(tables, problems)?;
+    for body in backups::bodies(tables)?.into_iter().chain(kept) {
         *uses.entry(body).or_default() += 1;
     }
     let trash = tables.scan(Table::Trash, &[], &[], usize::MAX)?;

@@ -46,6 +46,12 @@ pub fn newest_state(tables: &dyn Tables) -> Result<Option<BackupInfo>, StorageEr
     }))
 }
 
+/// Returns the bodies of all backups and of the pieces of their log.
+pub fn bodies(tables: &dyn Tables) -> Result<Vec<LogPosition>, StorageError> {
+    let full = list(tables)?.into_iter().map(|backup| backup.body);
+    Ok(full.chain(log::bodies(tables)?).collect())
+}
+
 /// Returns the chunks in some extents of a backup, in order. Each extent has one.
 pub fn chunks(
     tables: &dyn Tables,

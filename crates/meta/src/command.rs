@@ -2,9 +2,9 @@
 
 use domain::change::{Change, Outcome, Refusal, Renewal, Session};
 use domain::codec::{self, CodecError};
-use domain::config::{IDENTITIES, IDENTITY_LEVEL, SealedValue};
+use domain::config::{IDENTITIES, IDENTITY_LEVEL, SealedValue, TARGETS};
 use domain::event::Event;
-use domain::level::{ENCRYPTION_LEVEL, LOWEST_LEVEL, SCALE_LEVEL, USAGE_LEVEL};
+use domain::level::{ENCRYPTION_LEVEL, FEED_LEVEL, LOWEST_LEVEL, SCALE_LEVEL, USAGE_LEVEL};
 use domain::policy::BucketPolicy;
 use domain::record::{RepairSettings, ScanRow};
 use domain::registry::{LossCause, NodeLabels};
@@ -361,6 +361,21 @@ pub enum Command {
         /// `true` to begin at the first key.
         is_on: bool,
     },
+    /// Changes the history of a bucket, or a named cursor. It requires gateways of its level.
+    SetFeed {
+        /// The bucket.
+        bucket: BucketName,
+        /// The change.
+        action: domain::feed::Action,
+    },
+    /// Removes the oldest versions and changes that a feed no longer keeps. Replies [`Reply::More`]
+    /// if there may be others.
+    TrimFeed {
+        /// The bucket.
+        bucket: BucketName,
+        /// The id of the feed, which may be switched off.
+        feed: LogPosition,
+    },
 }
 
 impl Command {
@@ -389,6 +404,7 @@ impl Command {
                 USAGE_LEVEL
             }
             Self::ConfirmBackupLog { .. } | Self::SetRewrite { .. } => SCALE_LEVEL,
+            Self::SetFeed { .. } | Self::TrimFeed { .. } => FEED_LEVEL,
             _ => LOWEST_LEVEL,
         }
     }
@@ -396,7 +412,9 @@ impl Command {
 
 /// Returns the level that a change of these rows of the configuration needs.
 pub(crate) fn level_of_rows(rows: &[(String, SealedValue)]) -> u32 {
-    if rows.iter().any(|(path, _)| path.starts_with(IDENTITIES)) {
+    if rows.iter().any(|(path, _)| path.starts_with(TARGETS)) {
+        FEED_LEVEL
+    } else if rows.iter().any(|(path, _)| path.starts_with(IDENTITIES)) {
         IDENTITY_LEVEL
     } else {
         ENCRYPTION_LEVEL

@@ -88,6 +88,9 @@ impl Machine<'_> {
             Command::SetQuota { bucket, quota } => {
                 Event::new(Kind::BucketChanged, bucket).with(quota)
             }
+            Command::SetFeed { bucket, action } => {
+                Event::new(Kind::BucketChanged, bucket).with(crate::feed::describe(action))
+            }
             Command::SeedUrlKey { kid, .. } | Command::PutUrlKey { kid, .. } => {
                 Event::new(Kind::KeyChanged, kid)
             }

@@ -1,16 +1,22 @@
-//! Goes through everything that has a body with data of users: objects, old versions, and the parts
-//! of uploads.
+//! Goes through everything that has a body with data of users: objects, old versions, the parts of
+//! uploads, and the versions in histories.
 
 use domain::LogPosition;
+use domain::feed::ChangeRow;
 use domain::record::ObjectName;
 use domain::version::{VersionId, VersionRow};
 
-use crate::machine::damaged_key;
+use crate::machine::{damaged_key, decode};
 use crate::tables::{StorageError, Table, Tables};
 use crate::{keys, uploads};
 
 /// The tables that [`page`] reads.
-pub const TABLES: [Table; 3] = [Table::Objects, Table::History, Table::Multiparts];
+pub const TABLES: [Table; 4] = [
+    Table::Objects,
+    Table::History,
+    Table::Multiparts,
+    Table::Changes,
+];
 
 /// The names and bodies of some rows, and the key of the last row if more may follow.
 pub type Page = (Vec<(String, LogPosition)>, Option<Vec<u8>>);
@@ -27,6 +33,12 @@ pub fn page(
     let rows = tables.scan(table, &from, &[], limit)?;
     let mut found = Vec::new();
     for (key, value) in &rows {
+        if table == Table::Changes {
+            found.extend(
+                in_history(key, value)?.map(|(name, id, body)| (old_version(&name, id), body)),
+            );
+            continue;
+        }
         let (name, at) = keys::parse_name(key).ok_or_else(|| damaged_key(table))?;
         if table == Table::Multiparts {
             let upload = LogPosition(!at.0);
@@ -48,6 +60,23 @@ pub fn page(
     }
     let last = rows.last().filter(|_| rows.len() == limit);
     Ok((found, last.map(|(key, _)| key.clone())))
+}
+
+/// Returns the name, an id and the body of the version that a row of `Changes` keeps, if any.
+pub fn in_history(
+    key: &[u8],
+    value: &[u8],
+) -> Result<Option<(ObjectName, VersionId, LogPosition)>, StorageError> {
+    let (bucket, _) = keys::parse_bucket(key).ok_or_else(|| damaged_key(Table::Changes))?;
+    let row: ChangeRow = decode(Table::Changes, value)?;
+    let kept = crate::feed::kept(&row)?.zip(row.before);
+    Ok(kept.map(|(version, before)| {
+        let name = ObjectName {
+            bucket,
+            key: row.key,
+        };
+        (name, VersionId::Number(before.state.0), version.object.body)
+    }))
 }
 
 /// Returns the name of an old version, for people.

@@ -4,6 +4,7 @@
 //! 00, so it cannot be confused with a longer one, and the order is kept. Versions are stored as
 //! complements, so the newest comes first.
 
+use domain::feed::Reader;
 use domain::record::ObjectName;
 use domain::repair::Rank;
 use domain::stripe::Unit;
@@ -183,6 +184,35 @@ pub fn log_piece(last: u64) -> Vec<u8> {
 /// The rewrite of a bucket.
 pub fn rewrite(name: &BucketName) -> Vec<u8> {
     [REWRITES, name.as_str().as_bytes()].concat()
+}
+
+/// A feed that is switched off. It is also the prefix of the changes of any feed.
+pub fn closed_feed(name: &BucketName, id: LogPosition) -> Vec<u8> {
+    [name.as_str().as_bytes(), &[0], &id.0.to_be_bytes()].concat()
+}
+
+/// A change in a feed.
+pub fn change(name: &BucketName, feed: LogPosition, number: u64) -> Vec<u8> {
+    let mut key = closed_feed(name, feed);
+    key.extend(number.to_be_bytes());
+    key
+}
+
+/// Returns the prefix of all named cursors of a bucket.
+pub fn cursors_of(bucket: &BucketName) -> Vec<u8> {
+    [bucket.as_str().as_bytes(), &[0]].concat()
+}
+
+/// A named cursor.
+pub fn cursor(bucket: &BucketName, reader: Reader, name: &str) -> Vec<u8> {
+    [&cursors_of(bucket)[..], &[reader as u8], name.as_bytes()].concat()
+}
+
+/// Returns the bucket in the key of a feed, a change or a cursor, and what follows its zero byte.
+pub fn parse_bucket(key: &[u8]) -> Option<(BucketName, &[u8])> {
+    let mut parts = key.splitn(2, |byte| *byte == 0);
+    let name = BucketName::parse(std::str::from_utf8(parts.next()?).ok()?).ok()?;
+    Some((name, parts.next().unwrap_or_default()))
 }
 
 /// An event: its number.

@@ -18,6 +18,8 @@
 //! A bucket can keep old versions of its objects (see [`versions`]), and an object can be uploaded
 //! in parts (see [`uploads`]). [`usage`] counts what each bucket contains, and enforces quotas.
 //!
+//! A bucket can have a [`feed`] of its changes, which can keep the versions that they replace.
+//!
 //! `events` keeps a list of what has happened, for operators.
 //!
 //! Wall time is only stored as data. Ticks are only used for timeouts. No correctness depends on
@@ -32,10 +34,12 @@ pub mod command;
 mod config;
 mod encryption;
 pub mod events;
+pub mod feed;
 pub mod gc;
 pub mod holders;
 pub mod keys;
 mod levels;
+mod limits;
 mod locks;
 pub mod lost_secrets;
 mod machine;

@@ -171,7 +171,7 @@ impl Machine<'_> {
         lock.is_held || (self.is_retained(lock) && !(bypass && lock.can_bypass))
     }
 
-    fn is_retained(&self, lock: &Lock) -> bool {
+    pub(crate) fn is_retained(&self, lock: &Lock) -> bool {
         let is_over = lock.until_ms <= self.now_ms && lock.until_ticks <= self.ticks_ms;
         lock.until_ms > 0 && !is_over
     }

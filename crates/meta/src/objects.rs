@@ -8,6 +8,7 @@ use std::fmt::Display;
 use domain::change::{Change, NewBody, Outcome, Precondition, PutObject, Refusal, WrittenUnits};
 use domain::encryption::Envelope;
 use domain::event::EventKind;
+use domain::feed::ChangeKind;
 use domain::level::SCALE_LEVEL;
 use domain::record::{
     BodyKind, BodyRow, BucketRow, Extent, MAX_EXTENT_CHUNKS, ObjectName, ObjectRow, StripeExtent,
@@ -16,7 +17,9 @@ use domain::stripe::MAX_EXTENT_ROWS;
 use domain::version::{MAX_OBJECT_BYTES, VersionId, VersionInfo, VersionRow};
 use domain::{BucketName, ClassId, LogPosition, codec};
 
+use crate::feed::Label;
 use crate::keys;
+use crate::limits::within;
 use crate::machine::{self, CommandError, Machine, contradiction};
 use crate::tables::Table;
 
@@ -55,8 +58,9 @@ impl Machine<'_> {
                 versioning,
                 attributes,
             } => self.set_bucket(bucket, *seen, *versioning, attributes)?,
-            Change::PutVersion(put) => return self.put_version_of(lease, put),
-            Change::SetVersion(set) => self.set_version(set)?,
+            Change::PutVersion(put) => return self.put_version_of(lease, put, None),
+            Change::Feed(change) => return self.change_feed(lease, change),
+            Change::SetVersion(set) => self.set_version(set, ChangeKind::Attributes)?,
             Change::DeleteVersions {
                 bucket,
                 deletions,
@@ -108,6 +112,7 @@ impl Machine<'_> {
             }
         }
 
+        self.end_feed_of_deleted(bucket)?;
         self.delete(Table::Policies, &keys::bucket(bucket))?;
         self.delete(Table::Settings, &keys::bucket_info(bucket))?;
         self.delete(Table::Settings, &keys::bucket_attributes(bucket))?;
@@ -178,7 +183,7 @@ impl Machine<'_> {
     }
 
     fn put_object(&mut self, lease: LogPosition, put: &PutObject) -> Result<Outcome, CommandError> {
-        let (revision, _) = self.write_object(lease, put, VersionInfo::default())?;
+        let (revision, _) = self.write_object(lease, put, VersionInfo::default(), None)?;
         Ok(Outcome::Put {
             version: self.at,
             revision,
@@ -186,12 +191,14 @@ impl Machine<'_> {
         })
     }
 
-    /// Writes a new version. Returns its revision and its id.
+    /// Writes a new version. Returns its revision and its id. Without a `label`, the feed gets the
+    /// kind that fits the body.
     pub(crate) fn write_object(
         &mut self,
         lease: LogPosition,
         put: &PutObject,
         mut info: VersionInfo,
+        label: Option<Label>,
     ) -> Result<(u64, VersionId), CommandError> {
         let name = &put.name;
         let is_new_bucket = put.make_bucket && !self.bucket_exists(&name.bucket)?;
@@ -205,6 +212,7 @@ impl Machine<'_> {
         info.lock = self.with_default(info.lock, self.check_replaced(name)?);
         self.check_encryption(&name.bucket, &put.body)?;
         self.check_quota_of_version(put)?;
+        let feed = self.feed_with_room(&name.bucket)?;
         let body =
             self.with_envelope(&put.body, put.size, |machine, body, envelope| match body {
                 NewBody::Parts { upload, parts } => {
@@ -226,7 +234,10 @@ impl Machine<'_> {
             revision,
             created_ms: self.now_ms,
         };
-        let id = self.add_version(name, VersionRow { object, info })?;
+        let label = label.unwrap_or_else(|| Label::of_body(&put.body));
+        let id = self.recorded(feed, name, label, |machine| {
+            machine.add_version(name, VersionRow { object, info })
+        })?;
         Ok((revision, id))
     }
 
@@ -484,16 +495,4 @@ pub(crate) fn stored_size(size: u64, envelope: Option<&Envelope>) -> u64 {
 /// Converts a size. No store has 2⁶³ bytes.
 pub(crate) fn signed(size: u64) -> i64 {
     i64::try_from(size).unwrap_or(i64::MAX)
-}
-
-pub(crate) fn within(what: &str, found: usize, limit: usize) -> Result<(), Refusal> {
-    if found <= limit {
-        Ok(())
-    } else {
-        Err(Refusal::TooMany {
-            what: what.into(),
-            found: found as u64,
-            limit: limit as u64,
-        })
-    }
 }

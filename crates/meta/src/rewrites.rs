@@ -15,8 +15,8 @@ use domain::stripe::Unit;
 use domain::{BucketName, LogPosition};
 
 use crate::command::Reply;
+use crate::limits::within;
 use crate::machine::{self, CommandError, Machine, contradiction, damaged_key, decode};
-use crate::objects::within;
 use crate::tables::{StorageError, Table, Tables};
 use crate::versions::{FoundRow, at_any_position};
 use crate::{keys, query};

@@ -63,11 +63,17 @@ pub enum Table {
     Usage,
     /// The number of buckets of each account that has any, by name.
     Accounts,
+    /// The feeds of buckets, by name. One that is switched off has its id behind the name.
+    Feeds,
+    /// The changes in feeds, by bucket, feed and number.
+    Changes,
+    /// The named cursors of feeds, by bucket, kind and name.
+    Cursors,
 }
 
 impl Table {
     /// All tables, in a fixed order.
-    pub const ALL: [Table; 30] = [
+    pub const ALL: [Table; 33] = [
         Table::Cluster,
         Table::Buckets,
         Table::Objects,
@@ -98,6 +104,9 @@ impl Table {
         Table::Config,
         Table::Usage,
         Table::Accounts,
+        Table::Feeds,
+        Table::Changes,
+        Table::Cursors,
     ];
 
     /// Returns the table's name on disk and in snapshots.
@@ -133,6 +142,9 @@ impl Table {
             Table::Config => "config",
             Table::Usage => "usage",
             Table::Accounts => "accounts",
+            Table::Feeds => "feeds",
+            Table::Changes => "changes",
+            Table::Cursors => "cursors",
         }
     }
 }

@@ -19,8 +19,9 @@ use domain::usage::Usage;
 use domain::version::{MAX_ATTRIBUTES, MAX_PARTS, PartExtent, PartRef, PartRow, UploadRow};
 
 use crate::keys;
+use crate::limits::within;
 use crate::machine::{self, CommandError, Machine, contradiction, damaged_key, decode};
-use crate::objects::{stored_size, within};
+use crate::objects::stored_size;
 use crate::tables::{StorageError, Table, Tables};
 
 /// Returns an upload.

@@ -17,6 +17,7 @@
 //! Each of these changes costs the same, however many versions a key has.
 
 use domain::change::{Outcome, PutVersion, Refusal, SetVersion};
+use domain::feed::ChangeKind;
 use domain::record::{ObjectName, ObjectRow};
 use domain::usage::Usage;
 use domain::version::{
@@ -25,9 +26,11 @@ use domain::version::{
 };
 use domain::{BucketName, LogPosition};
 
+use crate::feed::Label;
 use crate::keys;
+use crate::limits::within;
 use crate::machine::{self, CommandError, Machine, contradiction};
-use crate::objects::{signed, within};
+use crate::objects::signed;
 use crate::tables::{StorageError, Table, Tables};
 
 /// Returns the settings of a bucket that the state machine interprets.
@@ -151,7 +154,9 @@ impl Machine<'_> {
             }
         }
 
-        if let Some(lock) = self.check_bucket_lock(bucket, versioning, attributes)? {
+        let lock = self.check_bucket_lock(bucket, versioning, attributes)?;
+        self.follow_targets(bucket, attributes)?;
+        if let Some(lock) = lock {
             self.put(Table::Settings, &keys::bucket_lock(bucket), &lock)?;
         }
         if seen.is_none() {
@@ -187,6 +192,7 @@ impl Machine<'_> {
         &mut self,
         lease: LogPosition,
         put: &PutVersion,
+        kind: Option<ChangeKind>,
     ) -> Result<Outcome, CommandError> {
         within("bytes of attributes", put.attributes.len(), MAX_ATTRIBUTES)?;
         self.check_settings(&put.put.name.bucket, put.settings)?;
@@ -195,7 +201,7 @@ impl Machine<'_> {
             attributes: put.attributes.clone(),
             ..VersionInfo::default()
         };
-        let (_, id) = self.write_object(lease, &put.put, info)?;
+        let (_, id) = self.write_object(lease, &put.put, info, kind.map(Label::from))?;
         Ok(Outcome::Stored {
             version: Some(id),
             created_ms: self.now_ms,
@@ -203,7 +209,7 @@ impl Machine<'_> {
     }
 
     /// Changes what is stored with a version.
-    pub fn set_version(&mut self, set: &SetVersion) -> Result<(), CommandError> {
+    pub fn set_version(&mut self, set: &SetVersion, kind: ChangeKind) -> Result<(), CommandError> {
         within("bytes of attributes", set.attributes.len(), MAX_ATTRIBUTES)?;
         let found = at_any_position(&*self.tables, &set.name, set.at)?;
         let mut found = found.ok_or(Refusal::NoSuchObject)?;
@@ -214,7 +220,12 @@ impl Machine<'_> {
         info.changed_at = self.at;
         info.lock = self.relocked(info.lock, set.lock)?;
         info.attributes = set.attributes.clone();
-        self.put_version(found.table, &keys::object(&set.name, set.at), &found.row)
+        let feed = self.feed_with_room(&set.name.bucket)?;
+        self.recorded(feed, &set.name, kind.into(), |machine| {
+            machine.put_version(found.table, &keys::object(&set.name, set.at), &found.row)?;
+            Ok(found.row.id(set.at))
+        })?;
+        Ok(())
     }
 
     /// Makes `row` the current version of a key. Returns its id. `row.info.has_id` is set here.
@@ -336,8 +347,11 @@ impl Machine<'_> {
                 return Err(Refusal::Locked.into());
             }
             is_marker = found.row.info.is_marker;
-            self.drop_version(name, &found)?;
-            self.promote(name)?;
+            let feed = self.feed_with_room(&name.bucket)?;
+            self.recorded(feed, name, ChangeKind::Delete.into(), |machine| {
+                machine.drop_version(name, &found)?;
+                machine.promote(name).map(|()| id)
+            })?;
         }
         Ok(Deleted {
             version: Some(id),
@@ -353,8 +367,14 @@ impl Machine<'_> {
     ) -> Result<Deleted, CommandError> {
         let versioning = bucket_info(&*self.tables, &name.bucket)?.versioning;
         self.check_replaced(name)?;
-        self.retire_current(name)?;
+        let feed = self.feed_with_room(&name.bucket)?;
         if versioning == Versioning::Never {
+            // A delete of a missing key is no change.
+            let is_missing = feed.is_some() && machine::current(&*self.tables, name)?.is_none();
+            let feed = feed.filter(|_| !is_missing);
+            self.recorded(feed, name, ChangeKind::Delete.into(), |machine| {
+                machine.retire_current(name).map(|()| VersionId::Null)
+            })?;
             return Ok(Deleted {
                 version: None,
                 is_marker: false,
@@ -378,9 +398,13 @@ impl Machine<'_> {
                 ..VersionInfo::default()
             },
         };
-        self.put_in_history(name, self.at, &marker)?;
+        let id = self.recorded(feed, name, ChangeKind::Marker.into(), |machine| {
+            machine.retire_current(name)?;
+            machine.put_in_history(name, machine.at, &marker)?;
+            Ok(marker.id(machine.at))
+        })?;
         Ok(Deleted {
-            version: Some(marker.id(self.at)),
+            version: Some(id),
             is_marker: true,
         })
     }

@@ -4,6 +4,7 @@ use api::pace::TooSlow;
 use api::{ErrorCode, MetaError};
 use datapath::{ReadError, WriteError};
 use domain::change::Refusal;
+use domain::feed::Problem;
 use domain::quorum::QuorumError;
 
 use crate::encryption::KeyError;
@@ -169,6 +170,13 @@ fn code_of_refusal(refusal: &Refusal) -> ErrorCode {
         Refusal::Changed | Refusal::PartDiffers { .. } => ErrorCode::Conflict,
         Refusal::Locked => ErrorCode::Forbidden,
         Refusal::QuotaExceeded { .. } => ErrorCode::QuotaExceeded,
+        Refusal::Feed { problem, .. } => match problem {
+            Problem::Full => ErrorCode::QuotaExceeded,
+            Problem::KeepsData => ErrorCode::BucketNotEmpty,
+            Problem::NotOwner => ErrorCode::Forbidden,
+            Problem::OldGateway => ErrorCode::Unavailable,
+            Problem::Missing | Problem::Gone | Problem::Invalid => ErrorCode::BadRequest,
+        },
         Refusal::LeaseGone
         | Refusal::NotEncrypted
         | Refusal::CannotEncrypt { .. }

@@ -254,6 +254,11 @@ impl Objects {
         self.inner.view.borrow().clone()
     }
 
+    /// Returns the id of the present lease, if there is one.
+    pub fn lease(&self) -> Option<domain::LogPosition> {
+        self.inner.keeper.lease()
+    }
+
     /// Returns the settings.
     pub fn settings(&self) -> &Settings {
         &self.inner.settings

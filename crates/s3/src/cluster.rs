@@ -9,14 +9,16 @@
 
 mod attributes;
 mod expiry;
+mod feeds;
 mod identities;
+mod notify;
 mod objects;
 mod uploads;
 
 use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use ::objects::encryption::KeyError;
 use ::objects::{ObjectError, ObjectReader, Objects};
@@ -27,6 +29,7 @@ use async_trait::async_trait;
 use domain::change::guarded::BucketChange;
 use domain::change::{Change, Outcome, Precondition, Refusal};
 use domain::encryption::{BucketEncryption, ClientKey, Encryption, Envelope};
+use domain::feed::Problem;
 use domain::level::ENFORCING_LEVEL;
 use domain::record::ObjectName;
 use domain::{BucketName, LogPosition};
@@ -35,9 +38,10 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use self::attributes::Outline;
+pub use self::notify::Notifier;
 use crate::store::{
     Attribute, Attributes, Body, Browse, Bucket, Completion, Content, DecidedAt, Deleted, Deletion,
-    Listed, ListedBucket, NewMarker, Object, ObjectLookup, ObjectPart, Page, Part, Readable,
+    Feeds, Listed, ListedBucket, NewMarker, Object, ObjectLookup, ObjectPart, Page, Part, Readable,
     Setting, Store, Stored, Upload, VersionId,
 };
 use crate::wire::checksum::Algorithm;
@@ -53,9 +57,9 @@ pub struct Cluster {
     buckets: RecentBuckets,
     /// The revision of the keys when `buckets` was last emptied.
     keys_revision: AtomicU64,
-    /// Whether the metadata is known to have [`ENFORCING_LEVEL`].
-    is_enforced: AtomicBool,
-    /// Whether all gateways were seen to have that level.
+    /// The level that the metadata is known to have.
+    level: AtomicU32,
+    /// Whether all gateways were seen to have [`ENFORCING_LEVEL`].
     are_gateways_new: AtomicBool,
     clock: Arc<dyn Clock>,
     entropy: Arc<dyn Entropy>,
@@ -113,7 +117,7 @@ impl Cluster {
             directory,
             buckets: RecentBuckets::default(),
             keys_revision: AtomicU64::new(0),
-            is_enforced: AtomicBool::new(false),
+            level: AtomicU32::new(0),
             are_gateways_new: AtomicBool::new(false),
             clock,
             entropy,
@@ -166,11 +170,15 @@ impl Cluster {
     /// Returns whether the state machine knows guards and default retentions. It does unless an
     /// upgrade of the coordinators is under way.
     async fn is_enforced(&self) -> Result<bool> {
-        if !self.is_enforced.load(Ordering::Relaxed) {
-            let is_enforced = self.facts().await?.level >= ENFORCING_LEVEL;
-            self.is_enforced.fetch_or(is_enforced, Ordering::Relaxed);
+        self.has_level(ENFORCING_LEVEL).await
+    }
+
+    async fn has_level(&self, level: u32) -> Result<bool> {
+        if self.level.load(Ordering::Relaxed) < level {
+            self.level
+                .fetch_max(self.facts().await?.level, Ordering::Relaxed);
         }
-        Ok(self.is_enforced.load(Ordering::Relaxed))
+        Ok(self.level.load(Ordering::Relaxed) >= level)
     }
 
     /// Returns whether all gateways know upload ids with a secret.
@@ -252,6 +260,18 @@ fn refused(error: ObjectError) -> S3Error {
             return S3Error::new(Code::AccessDenied, error.to_string());
         }
         ObjectError::Key(KeyError::Unknown(_) | KeyError::OfClient) => Code::InvalidArgument,
+        ObjectError::Refused(Refusal::Feed { problem, why }) => {
+            let code = match problem {
+                Problem::Missing => Code::NoSuchFeed,
+                Problem::Gone => Code::ChangesGone,
+                Problem::Full => Code::QuotaExceeded,
+                Problem::KeepsData => Code::BucketNotEmpty,
+                Problem::NotOwner => Code::AccessDenied,
+                Problem::Invalid => Code::InvalidArgument,
+                Problem::OldGateway => Code::ServiceUnavailable,
+            };
+            return S3Error::new(code, why.clone());
+        }
         ObjectError::Refused(Refusal::NoSuchUpload) => Code::NoSuchUpload,
         ObjectError::Refused(Refusal::PartDiffers { .. }) => Code::InvalidPart,
         error => match error.code() {
@@ -491,6 +511,10 @@ impl Store for Cluster {
             ReadResponse::Browse(listing) => attributes::page(listing),
             other => Err(unexpected(&other)),
         }
+    }
+
+    fn feeds(&self) -> Result<&dyn Feeds> {
+        Ok(self)
     }
 
     async fn begin_upload(

@@ -13,6 +13,7 @@ mod body;
 mod buckets;
 mod budget;
 mod call;
+mod changes;
 mod checksums;
 mod copy;
 mod deletes;
@@ -22,10 +23,12 @@ mod headers;
 mod identities;
 mod list;
 mod list_metadata;
+mod notifications;
 mod objects;
 mod origin;
 mod properties;
 mod refusal;
+mod revert;
 mod rights;
 mod signer;
 mod source_marks;
@@ -44,6 +47,7 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::Response;
 use bootstrap::audit::{Audit, Unwritable, reserve, to_its_end};
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 
 use crate::iam::oidc::Providers;
 use crate::store::Store;
@@ -103,10 +107,15 @@ impl From<Unwritable> for S3Error {
 /// Attempts of a request while others change the same bucket. Each time, one of them succeeds.
 const ATTEMPTS: usize = 20;
 
+/// The most requests that wait for changes. Each reads its feed five times a second.
+const MAX_WATCHERS: usize = 256;
+
 /// A listener with the state that its requests share.
 struct Listener {
     front: Front,
     documents: DocumentBudget,
+    /// Places for requests that wait for changes.
+    watchers: Arc<Semaphore>,
     /// Held by a request that is repeated, so that those of one gateway do not compete again.
     turn: tokio::sync::Mutex<()>,
 }
@@ -118,6 +127,7 @@ pub fn router(front: Front) -> Router {
         .with_state(Arc::new(Listener {
             front,
             documents: DocumentBudget::default(),
+            watchers: Arc::new(Semaphore::new(MAX_WATCHERS)),
             turn: tokio::sync::Mutex::default(),
         }))
 }
@@ -275,6 +285,14 @@ async fn carry_out(
         CompleteMultipartUpload => uploads::complete(call).await,
         AbortMultipartUpload => uploads::abort(call).await,
 
+        ListChanges => changes::list(call).await,
+        MoveMirror => changes::mirror(call).await,
+        RevertChanges => revert::revert(call).await,
+        ListenBucketNotification => notifications::listen(call).await,
+        GetBucketNotificationConfiguration | PutBucketNotificationConfiguration => {
+            notifications::rules(call).await
+        }
+
         PostObject => forms::post(call).await,
         GetBucketCors | PutBucketCors | DeleteBucketCors => buckets::cors(call).await,
         GetBucketLifecycleConfiguration
@@ -336,6 +354,13 @@ fn document(text: String) -> Response {
     let xml = HeaderValue::from_static("application/xml");
     response.headers_mut().insert(header::CONTENT_TYPE, xml);
     response
+}
+
+/// Returns a response with JSON.
+fn json(value: &impl serde::Serialize) -> Result<Response> {
+    let mut response = document(serde_json::to_string(value).map_err(|_| Code::InternalError)?);
+    set(&mut response, "content-type", "application/json");
+    Ok(response)
 }
 
 /// Returns a response without a body.

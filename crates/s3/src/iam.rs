@@ -29,6 +29,7 @@ mod simulation;
 mod sts;
 mod tagging;
 mod tags;
+pub mod targets;
 
 use std::sync::Arc;
 

@@ -68,6 +68,7 @@ impl Contents {
             bytes: upload_bytes + objects.map(|(object, _)| object.size).sum::<u64>(),
             upload_bytes,
             quota: QuotaJson::default(),
+            history_bytes: None,
         }
     }
 }

@@ -4,6 +4,8 @@
 //! without a network or a disk. It is the model for every other implementation, and lets the
 //! conformance tests of S3 run against the front alone.
 
+mod feeds;
+
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -17,14 +19,15 @@ use domain::{BucketName, LogPosition};
 use futures_util::stream::BoxStream;
 use serde::{Deserialize, Serialize};
 
+pub use self::feeds::{Feeds, Replaced};
 use crate::access::acl::Acl;
 use crate::access::lock::{BucketLock, ObjectLock, Retention};
 use crate::access::policy::Policy;
 use crate::access::{Ownership, PublicAccess};
 pub use crate::iam::{AccessKey, Identities};
 use crate::wire::checksum::Algorithm;
-use crate::wire::error::Result;
-use crate::wire::{cors, lifecycle};
+use crate::wire::error::{Code, Result};
+use crate::wire::{cors, lifecycle, notification};
 
 /// The [`Bucket::changed_at`] of the settings with which a change was allowed. If the bucket has
 /// other settings at the commit, the change fails with `OperationAborted`, and must be decided
@@ -69,7 +72,10 @@ pub struct Bucket {
     /// The encryption of new objects whose requests ask for none. The state machine reads it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub encryption: Option<BucketEncryption>,
-    /// The position at which these rules were stored, if that is not `changed_at`.
+    /// The events that it sends. The state machine reads their targets.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub notifications: Vec<notification::Rule>,
+    /// The position at which the lifecycle rules were stored, if that is not `changed_at`.
     pub lifecycle_at: Option<LogPosition>,
     /// The position of its last change. `None` if the store does not compare it.
     #[serde(skip)]
@@ -101,6 +107,7 @@ pub enum Setting {
     Cors(Vec<cors::Rule>),
     Lifecycle(Vec<lifecycle::Rule>, Option<String>),
     Encryption(Option<BucketEncryption>),
+    Notifications(Vec<notification::Rule>),
 }
 
 impl Bucket {
@@ -116,6 +123,7 @@ impl Bucket {
             Setting::Tags(tags) => self.tags = tags,
             Setting::Lock(lock) => self.lock = Some(lock),
             Setting::Encryption(encryption) => self.encryption = encryption,
+            Setting::Notifications(rules) => self.notifications = rules,
             Setting::Cors(rules) => self.cors = rules,
             Setting::Lifecycle(rules, minimum) => {
                 self.lifecycle = rules;
@@ -149,6 +157,9 @@ pub struct Attributes {
     /// The encryption that a new object or upload gets. Stored ones have an envelope instead.
     #[serde(skip)]
     pub encryption: Option<Encryption>,
+    /// Whether a new object comes from a form. Only its event says so.
+    #[serde(skip)]
+    pub is_from_form: bool,
 }
 
 /// Names the version in another store from which a version was copied.
@@ -589,6 +600,11 @@ pub trait Store: Identities {
     ) -> Result<Vec<Result<Deleted>>>;
     /// Returns a page of a list.
     async fn browse(&self, bucket: &BucketName, query: &Browse) -> Result<Page>;
+
+    /// Returns the change feeds of the buckets, if this store has any.
+    fn feeds(&self) -> Result<&dyn Feeds> {
+        Err(Code::NotImplemented.into())
+    }
 
     /// Begins an upload in parts. Returns its id.
     async fn begin_upload(

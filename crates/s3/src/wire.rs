@@ -11,6 +11,7 @@ pub mod error;
 pub mod form;
 pub mod form_policy;
 pub mod lifecycle;
+pub mod notification;
 pub mod operation;
 pub mod pattern;
 pub mod query;

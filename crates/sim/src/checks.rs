@@ -142,6 +142,9 @@ pub fn empty(cluster: &Cluster) -> BoxFuture<'_, Result<(), String>> {
             Table::Holdings,
             Table::Stripes,
             Table::Shards,
+            Table::Feeds,
+            Table::Changes,
+            Table::Cursors,
         ];
         for table in of_objects {
             let rows = tables.count(table).map_err(|error| error.to_string())?;

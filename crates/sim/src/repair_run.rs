@@ -170,6 +170,14 @@ pub fn compare(
     fsck::check(records, &nodes)
 }
 
+/// Fails unless `fsck` finds all files of a cluster that runs.
+pub fn fsck_agrees(
+    cluster: &Cluster,
+) -> futures_util::future::LocalBoxFuture<'_, Result<(), String>> {
+    let open = |nth| Ok(cluster.node_directory(nth));
+    Box::pin(compare_files(cluster, 0..cluster.options().nodes, open))
+}
+
 /// Compares the metadata with the directories that `open` returns for these nodes.
 pub(crate) async fn compare_files(
     cluster: &Cluster,

@@ -111,6 +111,7 @@ pub fn name_of(change: &Change) -> Cow<'static, str> {
         Change::Report { .. } => "a copy is bad".into(),
         Change::PutBackup(_) | Change::PutBackupLog { .. } => "a backup".into(),
         Change::Rewrite(_) => "a rewrite".into(),
+        Change::Feed(_) => "a change with its feed".into(),
         Change::SetBucket { .. } => "set up a bucket".into(),
         Change::PutVersion(put) => format!("put {}", text_of(&put.put.name)).into(),
         Change::SetVersion(set) => format!("describe {}", text_of(&set.name)).into(),

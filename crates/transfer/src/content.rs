@@ -49,7 +49,8 @@ const COPIED: [&str; 6] = [
 pub(crate) struct NewCopy<'a> {
     pub key: &'a str,
     pub version: &'a Version,
-    pub mark: String,
+    /// `None` for a mirror, which uses only what every S3 store has, and overwrites.
+    pub mark: Option<String>,
     pub properties: Properties,
     /// The newest version here. The copy fails if a client has written another one.
     pub newest: Option<&'a Version>,
@@ -59,12 +60,17 @@ pub(crate) struct NewCopy<'a> {
 pub(crate) struct Written {
     pub id: Option<String>,
     pub etag: String,
+    /// Whether `etag` can be a hash of the content.
+    is_hashed: bool,
 }
 
 impl NewCopy<'_> {
     /// Adds the mark and the condition to the request that makes the copy visible.
     fn commit<'r>(&self, request: Request<'r>) -> Result<Request<'r>> {
-        let request = request.header(MARK, &self.mark)?;
+        let Some(mark) = &self.mark else {
+            return Ok(request);
+        };
+        let request = request.header(MARK, mark)?;
         match self.newest.filter(|it| !it.is_marker) {
             Some(newest) => request.header("if-match", &format!("\"{}\"", newest.etag)),
             None => request.header("if-none-match", "*"),
@@ -110,6 +116,7 @@ impl Job {
         }
         if let Some((algorithm, value)) = checksum(&found.headers)
             && md5.is_none()
+            && new.mark.is_some()
             && !value.contains('-')
         {
             request = request.header(algorithm.header(), value)?;
@@ -126,6 +133,9 @@ impl Job {
     ) -> Result<Request<'r>> {
         let mut request = self.request(method, new.key);
         request.headers = own_headers(found);
+        let Some(mark) = &new.mark else {
+            return new.properties.add_to(request);
+        };
         let class = text(found, s3::store::STORAGE_CLASS);
         if let Some(class) = class.filter(|it| s3::store::STORAGE_CLASSES.contains(it)) {
             request = request.header(s3::store::STORAGE_CLASS, class)?;
@@ -133,7 +143,7 @@ impl Job {
         if let Some((algorithm, _)) = checksum(found) {
             request = request.header("x-amz-checksum-algorithm", algorithm.name())?;
         }
-        new.properties.add_to(request.header(MARK, &new.mark)?)
+        new.properties.add_to(request.header(MARK, mark)?)
     }
 
     async fn copy_parts(&self, new: &NewCopy<'_>, count: u64) -> Result<Written> {
@@ -143,7 +153,7 @@ impl Job {
         let mut request = self
             .describe(Method::POST, new, &found)?
             .with("uploads", "");
-        if let Some((algorithm, value)) = checksum(&found) {
+        if let Some((algorithm, value)) = checksum(&found).filter(|_| new.mark.is_some()) {
             let is_full = text(&found, "x-amz-checksum-type")
                 .map_or(!value.contains('-'), |it| it == "FULL_OBJECT");
             if is_full && !matches!(algorithm, Algorithm::Sha1 | Algorithm::Sha256) {
@@ -222,13 +232,15 @@ impl Job {
                     .await?;
                 let request = self.request(Method::PUT, new.key).with("uploadId", upload);
                 let request = request.with("partNumber", (at + 1).to_string());
-                Ok(self.write(request, found, sizes[at]).await?.etag)
+                self.write(request, found, sizes[at]).await
             })
         };
         let parts = stream::iter(0..sizes.len())
             .map(part)
             .buffered(PARTS_AT_ONCE);
-        let tags: Vec<String> = parts.try_collect().await?;
+        let parts: Vec<Written> = parts.try_collect().await?;
+        let is_checkable = is_checkable && parts.iter().all(|it| it.is_hashed);
+        let tags: Vec<String> = parts.into_iter().map(|it| it.etag).collect();
 
         if is_checkable && tag_of_parts(&tags) != new.version.etag {
             for (at, tag) in tags.iter().enumerate() {
@@ -424,6 +436,7 @@ fn checksum(headers: &HeaderMap) -> Option<(Algorithm, &str)> {
 
 fn written(headers: &HeaderMap) -> Written {
     Written {
+        is_hashed: is_hashed(headers),
         id: text(headers, "x-amz-version-id").map(str::to_string),
         etag: text(headers, "etag")
             .unwrap_or_default()

@@ -19,7 +19,7 @@ pub(crate) const MARK: &str = "x-amz-kvfs-source";
 pub struct Transfer {
     /// The store that is read.
     pub source: Remote,
-    /// The kvfs that is changed.
+    /// The store that is changed. For an import, it is a kvfs.
     pub target: Remote,
     /// The options.
     pub options: Options,
@@ -28,7 +28,7 @@ pub struct Transfer {
 }
 
 /// The options of a transfer.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Options {
     /// The number of keys that are worked on at the same time.
     pub jobs: usize,

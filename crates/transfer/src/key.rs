@@ -187,7 +187,7 @@ impl KeyWork<'_> {
         let new = NewCopy {
             key: self.key,
             version,
-            mark: job.mark(&version.identity()),
+            mark: Some(job.mark(&version.identity())),
             properties,
             newest: self.here.last(),
         };

@@ -51,6 +51,16 @@ impl<'a> Listing<'a> {
         }
     }
 
+    /// Lets a list of current versions begin after this key.
+    pub fn after(mut self, key: Option<&str>) -> Self {
+        self.next = Some(
+            key.map(|it| ("start-after", it.into()))
+                .into_iter()
+                .collect(),
+        );
+        self
+    }
+
     /// Returns the next key. `None` at the end. A call that has failed can be repeated.
     pub async fn next(&mut self) -> Result<Option<Entry>> {
         // The versions of a key can continue on the next page.

@@ -37,6 +37,16 @@ pub(crate) struct Version {
 }
 
 impl Version {
+    /// Returns the current version of a key.
+    pub fn current(etag: String, bytes: u64) -> Self {
+        Self {
+            id: NULL.into(),
+            etag,
+            bytes,
+            ..Self::default()
+        }
+    }
+
     /// Returns a property as the list shows it.
     pub fn shown(&self, kind: Kind) -> &str {
         self.listed.as_ref().map_or("", |it| &it.0[kind as usize])

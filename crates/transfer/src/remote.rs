@@ -64,6 +64,8 @@ pub struct Settings {
     pub region: String,
     /// Whether the host names the bucket, and not the path.
     pub is_virtual: bool,
+    /// The bucket that all requests go to, whichever they name.
+    pub bucket: Option<String>,
     /// The longest time without a byte.
     pub timeout: Duration,
 }
@@ -101,6 +103,10 @@ impl Remote {
             places: Mutex::default(),
             clock: SystemClock::new(),
         }))
+    }
+
+    pub(crate) fn settings(&self) -> &Settings {
+        &self.0.settings
     }
 
     /// Returns a short name for the store's address. Lists show it, so it is a hash.
@@ -164,7 +170,12 @@ impl Remote {
         self.retrying(attempt).await
     }
 
-    async fn exchange(&self, request: &Request<'_>, document: &[u8]) -> Result<(HeaderMap, Bytes)> {
+    /// Like [`Self::call`], with one attempt.
+    pub(crate) async fn exchange(
+        &self,
+        request: &Request<'_>,
+        document: &[u8],
+    ) -> Result<(HeaderMap, Bytes)> {
         let body = Full::new(Bytes::copy_from_slice(document)).map_err(|never| match never {});
         let mut download = self.send(request, body.boxed(), None).await?;
         let body = download.all(MAX_DOCUMENT).await?;
@@ -183,6 +194,11 @@ impl Remote {
         moved: Option<&Mutex<Instant>>,
     ) -> Result<Download> {
         let settings = &self.0.settings;
+        let renamed = settings.bucket.as_deref().map(|bucket| Request {
+            bucket,
+            ..request.clone()
+        });
+        let request = renamed.as_ref().unwrap_or(request);
         let known = self.0.places.lock().get(request.bucket).cloned();
         let place = known.unwrap_or_else(|| Place::first(settings, request.bucket));
         let key = settings.credentials.get().await?;

@@ -1,6 +1,7 @@
 // The page of a bucket: a folder, uploads into it, and the details of the chosen object.
 import { html, nothing } from './view.js';
 import * as access from './access.js';
+import * as deleted from './deleted.js';
 import * as details from './details.js';
 import { address, folder, list, nameOf, reload } from './folder.js';
 import * as lifecycle from './lifecycle.js';
@@ -23,7 +24,7 @@ export async function load(bucket, key) {
   if (key === prefix || loaded !== place) {
     loaded = undefined;
     Object.assign(folder, { bucket, prefix, find: '', problem: undefined });
-    await Promise.all([list(), access.load(), lifecycle.load(), redundancy.load()]);
+    await Promise.all([list(), access.load(), lifecycle.load(), redundancy.load(), deleted.load()]);
     loaded = place;
   }
   folder.chosen = undefined;
@@ -117,7 +118,7 @@ export function view() {
     <div class=${chosen ? 'browser has-chosen' : 'browser'}>
       <section class=${isOver ? 'over' : ''} aria-label="Objects"
           @dragover=${hover(true)} @dragleave=${hover(false)} @drop=${drop}>
-        ${tools()}${uploads()}${entries()}
+        ${tools()}${uploads()}${entries()}${deleted.view()}
       </section>
       <aside>${chosen ? details.view() : [access.view(), lifecycle.view(), redundancy.view()]}</aside>
     </div>`;

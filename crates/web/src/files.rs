@@ -43,6 +43,7 @@ const CONSOLE: &[PageFile] = files![
     "check.js": "text/javascript; charset=utf-8",
     "console.js": "text/javascript; charset=utf-8",
     "controls.js": "text/javascript; charset=utf-8",
+    "deleted.js": "text/javascript; charset=utf-8",
     "details.js": "text/javascript; charset=utf-8",
     "dialog.js": "text/javascript; charset=utf-8",
     "folder.js": "text/javascript; charset=utf-8",

@@ -170,7 +170,8 @@ mod tests {
     #[test]
     fn packaged_settings_exist() {
         let root = crate::root().unwrap();
-        let known = fs::read_to_string(root.join("docs/operations/settings.md")).unwrap();
+        let read = |page| fs::read_to_string(root.join("docs/operations").join(page)).unwrap();
+        let known = read("settings.md") + &read("mirror.md");
         let known: BTreeSet<_> = known.split('`').collect();
         for name in names(&root.join("packaging/etc")).unwrap() {
             let text = fs::read_to_string(root.join("packaging/etc").join(&name)).unwrap();

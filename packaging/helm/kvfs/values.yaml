@@ -25,6 +25,11 @@ apply: ""
 # service accounts, that is kube-root-ca.crt.
 oidcCaConfigMap: ""
 
+# Continuous copies of buckets, each with `name`, `from`, `to`, `existingSecret` and optionally `args`.
+# The Secret has KVFS_ACCESS_KEY_ID and KVFS_SECRET_ACCESS_KEY for the source, and AWS_ACCESS_KEY_ID
+# and AWS_SECRET_ACCESS_KEY for the target.
+mirrors: []
+
 # An empty storageClass means the default one.
 metadata:
   size: 10Gi

@@ -14,6 +14,7 @@ use super::requests::*;
 use super::responses::*;
 use crate::admin::{ClusterStatus, CoordChange, CoordInfo, NodeInfo};
 use crate::bucket_policy::{PolicyJson, RewriteReport};
+use crate::history::{HistoryChange, HistoryReport, NewTarget, Target, WhichTarget};
 use crate::insight::{Events, Heartbeat, ObjectRecord, RoleInfo};
 use crate::keys::{AccessKeyInfo, NewAccessKey, Rotation, UrlKeyInfo};
 use crate::kms::{KeyChange, NamedKeys};
@@ -161,6 +162,11 @@ endpoints! {
     START_REWRITE: POST "/v1/admin/bucket/rewrite" (WhichBucket, Nothing) -> RewriteReport;
     /// Stops the rewrite of a bucket. Objects keep the redundancy that they have by then.
     STOP_REWRITE: DELETE "/v1/admin/bucket/rewrite" (WhichBucket, Nothing) -> RewriteReport;
+    /// Returns a bucket's history, with its snapshots, targets and mirrors.
+    HISTORY: GET "/v1/admin/bucket/history" (WhichBucket, Nothing) -> HistoryReport;
+    /// Changes a bucket's history, a snapshot, or the place of a target or mirror.
+    CHANGE_HISTORY: POST "/v1/admin/bucket/history" (WhichBucket, HistoryChange) -> HistoryReport,
+        example: r#"{"action": "keep", "seconds": 604800}"#, timeout: LONG;
     /// Returns the usage and the quotas of buckets.
     USAGE: GET "/v1/admin/usage" (UsageQuery, Nothing) -> UsageReport;
     /// Replaces a bucket's quota. An empty object removes it.
@@ -200,6 +206,17 @@ endpoints! {
     /// Removes an OIDC issuer. The credentials that came from its tokens end.
     REMOVE_ISSUER: DELETE "/v1/admin/oidc" (WhichIssuer, Nothing) -> Vec<Issuer>,
         by: Gateway;
+    /// Lists the webhooks that buckets can send events to.
+    TARGETS: GET "/v1/admin/targets" (Nothing, Nothing) -> Vec<Target>,
+        by: Gateway;
+    /// Adds or changes such a webhook.
+    PUT_TARGET: POST "/v1/admin/targets" (Nothing, NewTarget) -> Vec<Target>,
+        by: Gateway,
+        example: r#"{"target": {"name": "thumbs", "url": "https://…", "accounts": ["admin"]}}"#;
+    /// Removes such a webhook. The events of buckets that still name it wait.
+    REMOVE_TARGET: DELETE "/v1/admin/targets" (WhichTarget, Nothing) -> Vec<Target>,
+        by: Gateway;
+
     /// Lists the URL keys.
     URL_KEYS: GET "/v1/admin/urlkey" (Nothing, Nothing) -> UrlKeyList;
     /// Adds a URL key, and makes it primary.

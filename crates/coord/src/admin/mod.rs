@@ -1,6 +1,7 @@
 //! Implements the admin seam.
 
 pub(crate) mod backup;
+pub(crate) mod history;
 pub(crate) mod hold;
 pub(crate) mod insight;
 pub(crate) mod members;
@@ -33,7 +34,9 @@ impl Admin for Coordinator {
         let data = health::report(&self.core, &tables, &cluster, &nodes, check)?;
         let incomplete =
             data.unreadable + data.critical + data.reduced + data.arriving + data.waiting;
-        let warnings = warnings::all(&self.core, &tables, (&cluster, &nodes), &data)?;
+        let mut warnings = warnings::all(&self.core, &tables, (&cluster, &nodes), &data)?;
+        let (readers, of_feeds) = health::feeds::report(&tables, self.core.clock.wall_ms())?;
+        warnings.extend(of_feeds.into_iter().filter(|_| self.core.term().is_ok()));
         let backup_age = warnings::backup_age(&self.core, &tables)?;
         let unreachable = health::unreachable(&self.core, &tables, &nodes)?;
         Ok(ClusterStatus {
@@ -54,6 +57,7 @@ impl Admin for Coordinator {
             gc: self.core.gc.lock().clone(),
             repair: self.core.repair.lock().report.clone(),
             warnings,
+            readers,
             backup_age_seconds: backup_age.map(|age| age.as_secs()),
             consensus: ConsensusInfo {
                 term: status.term,

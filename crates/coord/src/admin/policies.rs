@@ -1,6 +1,7 @@
 //! Policies, usage and quotas of buckets, for operators.
 
 use api::bucket_policy::{RewriteReport, RewriteState};
+use api::history::{HistoryChange, HistoryReport};
 use api::metadata::MAX_BUCKETS;
 use api::usage::{BucketUsage, UsageQuery, UsageReport};
 use api::{AdminError, BucketAdmin};
@@ -78,6 +79,17 @@ impl BucketAdmin for Coordinator {
         })
     }
 
+    async fn history(
+        &self,
+        bucket: &BucketName,
+        change: Option<&HistoryChange>,
+    ) -> Result<HistoryReport, AdminError> {
+        if let Some(change) = change {
+            super::history::change(&self.core, bucket, change).await?;
+        }
+        super::history::report(&self.core, bucket).await
+    }
+
     async fn usage(&self, wanted: &UsageQuery) -> Result<UsageReport, AdminError> {
         let tables = self.core.read().await?;
         let rows = match &wanted.bucket {
@@ -92,12 +104,15 @@ impl BucketAdmin for Coordinator {
                 vec![(bucket, row)]
             }
         };
+        let next = rows.get(MAX_BUCKETS - 1).map(|(last, _)| last.to_string());
+        let mut buckets = Vec::new();
+        for (name, row) in rows {
+            let feed = meta::feed::of_bucket(&tables, &name)?;
+            buckets.push(BucketUsage::of(&name, row).with_feed(feed));
+        }
         Ok(UsageReport {
-            next: rows.get(MAX_BUCKETS - 1).map(|(last, _)| last.to_string()),
-            buckets: rows
-                .into_iter()
-                .map(|(name, row)| BucketUsage::of(&name, row))
-                .collect(),
+            next,
+            buckets,
             bucket_limit: query::bucket_limit(&tables)?,
         })
     }

@@ -4,3 +4,4 @@ pub(crate) mod delete_protocol;
 pub(crate) mod gc;
 pub(crate) mod references;
 pub(crate) mod release;
+pub(crate) mod trim;

@@ -2,6 +2,7 @@
 
 use api::bucket_policy::{PolicyJson, RewriteReport};
 use api::endpoints::requests::{Nothing, WhichBucket};
+use api::history::{HistoryChange, HistoryReport};
 use api::usage::{BucketLimit, QuotaJson, UsageQuery, UsageReport};
 use api::{AdminError, endpoints};
 use domain::BucketName;
@@ -21,6 +22,12 @@ pub(super) fn add_to(routes: Routes) -> Routes {
         })
         .serve(&endpoints::STOP_REWRITE, |admin, which, _| {
             rewrite(admin, which, Some(false))
+        })
+        .serve(&endpoints::HISTORY, |admin, which, _| {
+            history(admin, which, None)
+        })
+        .serve(&endpoints::CHANGE_HISTORY, |admin, which, change| {
+            history(admin, which, Some(change))
         })
         .serve(&endpoints::USAGE, usage)
         .serve(&endpoints::SET_QUOTA, set_quota)
@@ -43,6 +50,14 @@ async fn rewrite(
     switch: Option<bool>,
 ) -> Outcome<RewriteReport> {
     admin.rewrite(&name(&which)?, switch).await
+}
+
+async fn history(
+    admin: Shared,
+    which: WhichBucket,
+    change: Option<HistoryChange>,
+) -> Outcome<HistoryReport> {
+    admin.history(&name(&which)?, change.as_ref()).await
 }
 
 async fn usage(admin: Shared, query: UsageQuery, _: Nothing) -> Outcome<UsageReport> {

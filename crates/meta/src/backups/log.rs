@@ -43,7 +43,7 @@ pub fn bytes_after(tables: &dyn Tables, backup: &BackupInfo) -> Result<u64, Stor
 }
 
 /// Returns the bodies of all pieces.
-pub(crate) fn bodies(tables: &dyn Tables) -> Result<Vec<LogPosition>, StorageError> {
+pub(super) fn bodies(tables: &dyn Tables) -> Result<Vec<LogPosition>, StorageError> {
     let rows = machine::scan_prefix(tables, Table::Cluster, keys::LOG_PIECES, usize::MAX)?;
     let rows = rows.iter().map(|(_, value)| decode(Table::Cluster, value));
     rows.map(|row| row.map(|row: PieceRow| row.body)).collect()

@@ -2,7 +2,9 @@
 
 mod clients;
 mod conformance;
+mod delivery;
 mod first_minute;
+mod history_speed;
 mod lists;
 mod programs;
 mod quotas;
@@ -106,6 +108,32 @@ pub fn sections() -> Vec<Section> {
             Need::Program("time"),
             MINIO,
         ]),
+        Section::test(
+            "history",
+            "a restic repository is destroyed and restored; rights, limits and webhooks",
+            |_| run(programs::script("history.py")),
+        )
+        .needs(&[Need::Python("boto3"), Need::Program("restic")]),
+        Section::bench("history-speed", "puts with a history, and restores", |_| {
+            run(history_speed::run())
+        }),
+        Section::test(
+            "events",
+            "each put reaches a webhook, while gateways, leaders and the webhook fail",
+            |quick| run(delivery::run(quick)),
+        ),
+        Section::long("events-mc", "`mc watch` and `mc event`", |_| {
+            run(programs::script("events_mc.py"))
+        })
+        .needs(&[Need::Python("boto3"), Need::Program("mc")]),
+        Section::test("mirror", "to another kvfs, with kills on all sides", |_| {
+            run(programs::script("mirror_live.py kvfs 3"))
+        })
+        .needs(&[Need::Python("boto3"), Need::Program("rclone")]),
+        Section::long("mirror-minio", "to MinIO, with kills on all sides", |_| {
+            run(programs::script("mirror_live.py minio 15"))
+        })
+        .needs(&[Need::Python("boto3"), Need::Program("rclone"), MINIO]),
         Section::test(
             "encryption",
             "no plaintext on disk, keys and their roots, recovery, the format",

@@ -188,6 +188,22 @@ globalThis.checks = {
     }
   },
 
+  async deletedRecently() {
+    const { admin, s3: send } = await import('/ui/requests.js');
+    await s3('PUT', 'past');
+    await admin('POST', 'bucket/history?bucket=past', { action: 'keep', seconds: 3600 });
+    for (const key of ['%3Cb%3E', 'b', 'c']) {
+      await send('PUT', `/past/${key}`, { body: key });
+      await send('DELETE', `/past/${key}`);
+    }
+    location.hash = '#/buckets/past';
+    await click('Restore <b>');
+    await shows('.objects', /<b>/);
+    await click('Restore all 2');
+    await shows('section', /0 deleted files in the history/);
+    equal((await send('GET', '/past/c')).responseText, 'c');
+  },
+
   async deadServer() {
     location.hash = '#/nodes';
     await shows('h1', /^1 of 2 servers and 2 of 4 disks are up$/);

@@ -32,6 +32,7 @@ pub async fn run() -> Result<()> {
         "foreignRules",
         "concurrentRules",
         "redundancy",
+        "deletedRecently",
     ] {
         check(&browser, name).await?;
     }

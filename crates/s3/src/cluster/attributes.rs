@@ -216,6 +216,7 @@ pub(super) fn object(at: LogPosition, row: &VersionRow) -> Result<Object> {
             source,
             decided_at: None,
             encryption: None,
+            is_from_form: false,
         },
     })
 }
@@ -225,7 +226,7 @@ const NATIVE: usize = 64;
 
 /// Returns the entity tag as S3 shows it. Clients take a tag without a dash for the MD5 of the
 /// object, and those of the native API are no MD5.
-fn shown_etag(etag: &str) -> String {
+pub(super) fn shown_etag(etag: &str) -> String {
     if etag.len() == NATIVE {
         format!("{etag}-1")
     } else {

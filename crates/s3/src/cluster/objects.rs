@@ -6,10 +6,12 @@ use ::objects::{ObjectError, StoredBody};
 use domain::BucketName;
 use domain::change::guarded::BucketChange;
 use domain::change::{
-    Change, NewBody, Outcome, Precondition, PutObject, PutVersion, Refusal, SetVersion,
+    Change, FeedChange, NewBody, Outcome, Precondition, PutObject, PutVersion, Refusal, SetVersion,
 };
 use domain::encryption::Encryption;
+use domain::feed::ChangeKind;
 use domain::id::hex;
+use domain::level::FEED_LEVEL;
 use domain::record::ObjectName;
 use domain::usage::Destination;
 use futures_util::StreamExt;
@@ -36,8 +38,20 @@ impl Cluster {
             .await?;
         let when = with_stored_tags(when);
         let condition = when.clone();
-        let put = |body: NewBody, size, summary: &Summary| {
-            new_version(name, &attributes, summary, body, size, condition)
+        // The state machine cannot tell these from a put.
+        let kind = match content {
+            Content::Copy { .. } => Some(ChangeKind::Copy),
+            Content::New(_) => attributes.is_from_form.then_some(ChangeKind::Post),
+        };
+        let is_labelled = kind.is_some() && self.has_level(FEED_LEVEL).await?;
+        let put = |body: NewBody, size, summary: &Summary| match (
+            new_version(name, &attributes, summary, body, size, condition),
+            kind,
+        ) {
+            (Change::PutVersion(put), Some(kind)) if is_labelled => {
+                Change::Feed(FeedChange::Put(kind, Box::new(put)))
+            }
+            (change, _) => change,
         };
         let to = Destination::Version(name.clone(), when.clone());
         let (outcome, size, summary) = self
@@ -160,15 +174,27 @@ impl Cluster {
             return Err(Code::OperationAborted.into());
         }
 
+        let kind = kind_of(&attribute);
         attributes.set(attribute, self.clock.wall_ms())?;
-        let change = BucketChange::SetVersion(SetVersion {
+        let set = SetVersion {
             name: name.clone(),
             at: opened.at,
             seen: opened.row.info.changed_at,
             lock: lock(&attributes.lock),
             attributes: StoredAttributes::new(&attributes, checksum, upload).encode(),
+        };
+        if !self.has_level(FEED_LEVEL).await? {
+            return self
+                .commit(BucketChange::SetVersion(set), decided_at)
+                .await
+                .map(drop);
+        }
+        let change = Change::Feed(FeedChange::Set {
+            kind,
+            settings: decided_at,
+            set,
         });
-        self.commit(change, decided_at).await.map(drop)
+        self.objects.commit(change).await.map(drop).map_err(refused)
     }
 
     pub(super) async fn delete_objects(
@@ -198,6 +224,17 @@ impl Cluster {
             result.map_err(|refusal| refused_condition(refusal.into(), when))
         };
         Ok(results.into_iter().zip(&conditions).map(result).collect())
+    }
+}
+
+fn kind_of(attribute: &Attribute) -> ChangeKind {
+    match attribute {
+        Attribute::Acl(_) => ChangeKind::Acl,
+        Attribute::Tags(tags) if tags.is_empty() => ChangeKind::NoTags,
+        Attribute::Tags(_) => ChangeKind::Tags,
+        Attribute::Retention { .. } => ChangeKind::Retention,
+        Attribute::LegalHold(_) => ChangeKind::LegalHold,
+        Attribute::Source(_, change) => change.as_deref().map_or(ChangeKind::Attributes, kind_of),
     }
 }
 

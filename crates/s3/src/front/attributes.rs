@@ -32,6 +32,7 @@ pub(super) fn attributes(call: &Call<'_>, bucket: &Bucket) -> Result<Attributes>
             .map(str::to_string),
         decided_at: bucket.changed_at,
         encryption: encryption::of_new(call, bucket)?,
+        is_from_form: false,
     })
 }
 

@@ -11,10 +11,11 @@ use domain::record::ObjectName;
 use domain::{BucketName, ObjectKey};
 use parking_lot::Mutex;
 use percent_encoding::percent_encode;
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::audit::Seen;
 use super::body::CheckedBody;
-use super::budget::{DocumentBudget, Room};
+use super::budget::Room;
 use super::headers::{self, MAX_TAGS};
 use super::origin::Origin;
 use super::rights::allows;
@@ -68,7 +69,7 @@ pub(super) struct Call<'a> {
     origin: Origin,
     payload: Payload,
     seed: Option<Seed>,
-    signer: Option<Signer>,
+    pub signer: Option<Signer>,
     /// Taken when it is read.
     body: &'a Mutex<Option<Body>>,
     /// For the audit log.
@@ -79,7 +80,7 @@ pub(super) struct Call<'a> {
     header_tags: OnceLock<Result<Tags>>,
     /// That of the upload that the request continues.
     upload_envelope: OnceLock<Envelope>,
-    documents: &'a DocumentBudget,
+    listener: &'a Listener,
     /// The body, once it was read as a document.
     document: OnceLock<(Vec<u8>, Option<Room>)>,
 }
@@ -119,7 +120,7 @@ impl<'a> Call<'a> {
             new_tags: OnceLock::new(),
             header_tags: OnceLock::new(),
             upload_envelope: OnceLock::new(),
-            documents: &listener.documents,
+            listener,
             document: OnceLock::new(),
         };
 
@@ -254,7 +255,7 @@ impl<'a> Call<'a> {
             new_tags: tags.map_or_else(OnceLock::new, OnceLock::from),
             header_tags: OnceLock::new(),
             upload_envelope: OnceLock::new(),
-            documents: self.documents,
+            listener: self.listener,
             document: OnceLock::new(),
         })
     }
@@ -288,6 +289,18 @@ impl<'a> Call<'a> {
         pairs
             .find(|(found, _)| found == name)
             .map(|(_, value)| value.as_str())
+    }
+
+    /// Returns all values of a parameter.
+    pub fn parameters(&self, name: &str) -> Vec<String> {
+        let named = self.query.iter().filter(|(found, _)| found == name);
+        named.map(|(_, value)| value.clone()).collect()
+    }
+
+    /// Returns a place among the requests that wait for changes.
+    pub fn watcher(&self) -> Result<OwnedSemaphorePermit> {
+        let place = self.listener.watchers.clone().try_acquire_owned();
+        place.map_err(|_| S3Error::new(Code::SlowDown, "Too many clients wait for changes."))
     }
 
     /// Returns the number in a parameter.
@@ -644,6 +657,7 @@ impl<'a> Call<'a> {
             .length()
             .map_or(most, |it| it.min(most as u64) as usize);
         let room = self
+            .listener
             .documents
             .reserve(self.caller.account().unwrap_or_default(), bytes)?;
         let document = body.read(most).await?;

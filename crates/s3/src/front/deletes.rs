@@ -115,7 +115,7 @@ pub(super) async fn delete_many(call: &Call<'_>) -> Result<Response> {
     Ok(document(text))
 }
 
-fn marker(call: &Call<'_>, bucket: &Bucket) -> Result<NewMarker> {
+pub(super) fn marker(call: &Call<'_>, bucket: &Bucket) -> Result<NewMarker> {
     Ok(NewMarker {
         owner: call.caller.account().unwrap_or_default().into(),
         source: super::source_marks::sent(call, bucket)?,
@@ -124,7 +124,7 @@ fn marker(call: &Call<'_>, bucket: &Bucket) -> Result<NewMarker> {
 
 /// Returns the error if the caller cannot delete an object. An ACL only gives the right to hide it
 /// behind a newer version, not to destroy it.
-fn check_deletion(call: &Call<'_>, bucket: &Bucket, target: Target<'_>) -> Result<()> {
+pub(super) fn check_deletion(call: &Call<'_>, bucket: &Bucket, target: Target<'_>) -> Result<()> {
     let write = (&bucket.acl, Permission::Write);
     let grant = target.version.is_none().then_some(write);
     // Unless versioning is enabled, both actions destroy the version `null`. So a Deny of either

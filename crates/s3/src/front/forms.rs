@@ -68,7 +68,8 @@ pub(super) async fn post(call: &Call<'_>) -> Result<Response> {
     };
     let put = call.in_form(&headers, tags, signer.as_ref(), key)?;
     let bucket = put.bucket("s3:PutObject", Some(Permission::Write)).await?;
-    let attributes = attributes(&put, &bucket)?;
+    let mut attributes = attributes(&put, &bucket)?;
+    attributes.is_from_form = true;
 
     let digests = Digests::expect(&headers, Payload::Unsigned)?.with(checksums::wanted(&put)?);
     let (tags, encryption) = (attributes.tags.clone(), attributes.encryption.clone());

@@ -51,6 +51,11 @@ impl Signer {
             .ok_or(Code::InvalidAccessKeyId.into())
     }
 
+    /// Returns the signer of a request that begins at this time.
+    pub fn at(self, begun_ms: u64) -> Self {
+        Self { begun_ms, ..self }
+    }
+
     /// A client can hold its body back for a long time. So the credentials must still exist at the
     /// end of the body, for the same caller with the same policies.
     pub fn check_still_valid(&self) -> Result<()> {

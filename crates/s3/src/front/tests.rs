@@ -423,6 +423,7 @@ mod simulated {
     scripts! {
         access
         buckets
+        changes
         copies
         encryption
         expiry

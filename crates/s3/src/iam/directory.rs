@@ -10,7 +10,7 @@ use api::sign_on::Issuer;
 use domain::config::{Config, MAX_IDENTITY_BYTES, Value};
 use serde::de::DeserializeOwned;
 
-use super::rows::{self, Entity, Kind, Managed, Provider, Row, UserKey};
+use super::rows::{self, Entity, Kind, Managed, Provider, Row, StoredTarget, UserKey};
 use super::sessions::Sessions;
 use crate::access::caller::{Identity, Member, NamedPolicy, Session};
 use crate::access::policy::{self, Policy};
@@ -48,6 +48,8 @@ pub struct Directory {
     pub(super) keys: HashMap<Arc<str>, Arc<WithSecret<UserKey>>>,
     /// The issuers by their hosts, with the secret of the console's client.
     pub(super) issuers: BTreeMap<String, WithSecret<Issuer>>,
+    /// The webhooks by their names, with their tokens.
+    pub(super) targets: BTreeMap<String, WithSecret<StoredTarget>>,
     pub(super) token_key: Option<Vec<u8>>,
     pub(super) sessions: Sessions,
 }
@@ -240,6 +242,7 @@ impl Directory {
                     .insert(name.into(), Arc::new((read(value)?, secret))),
             ),
             "issuer" => drop(self.issuers.insert(name.into(), (read(value)?, secret))),
+            "target" => drop(self.targets.insert(name.into(), (read(value)?, secret))),
             "token" => self.token_key = secret,
             _ => return None,
         }
@@ -259,6 +262,7 @@ impl Directory {
             "provider" => drop(self.own(account).providers.remove(name)),
             "key" => drop(self.keys.remove(name)),
             "issuer" => drop(self.issuers.remove(name)),
+            "target" => drop(self.targets.remove(name)),
             "token" => self.token_key = None,
             _ => {}
         }

@@ -7,6 +7,7 @@
 //! | `iam/ACCOUNT/provider/HOST` | [`Provider`] | |
 //! | `iam//key/ID` | [`UserKey`] | the secret access key |
 //! | `iam//issuer/HOST` | [`Issuer`](api::sign_on::Issuer) | that of the console's client |
+//! | `iam//target/NAME` | a [webhook](super::targets) | its bearer token |
 //! | `iam//token/key` | `{}` | the key of session tokens |
 //!
 //! Keys, tokens and memberships refer to ids. So a name that is used again inherits nothing. A
@@ -116,6 +117,15 @@ pub struct UserKey {
     pub is_active: bool,
     /// Wall clock at its creation, in milliseconds.
     pub created_ms: u64,
+}
+
+/// The document of a target's row.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct StoredTarget {
+    pub target: api::history::Target,
+    /// Tells a row without a secret from one whose secret cannot be opened.
+    pub has_token: bool,
 }
 
 impl Kind {

@@ -112,6 +112,10 @@ codes! {
     UserKeyMustBeSpecified BAD_REQUEST "The form must contain the field key.",
     XAmzContentSHA256Mismatch BAD_REQUEST "The body does not match x-amz-content-sha256.",
 
+    // The change feed.
+    ChangesGone GONE "The feed no longer has these changes.",
+    NoSuchFeed NOT_FOUND "The bucket has no change feed, history or cursor of this name.",
+
     // Temporary credentials, and the IAM and STS APIs.
     ConcurrentModification CONFLICT "The policy was changed in the meantime. Try again.",
     DeleteConflict CONFLICT "Something still depends on it.",

@@ -58,6 +58,7 @@ operations! {
     GetBucketEncryption,
     GetBucketLifecycleConfiguration,
     GetBucketLocation,
+    GetBucketNotificationConfiguration,
     GetBucketOwnershipControls,
     GetBucketPolicy,
     GetBucketPolicyStatus,
@@ -74,11 +75,17 @@ operations! {
     HeadBucket,
     HeadObject,
     ListBuckets,
+    /// Reads the change feed. Only kvfs has this operation.
+    ListChanges,
+    /// Streams events. This operation is MinIO's.
+    ListenBucketNotification,
     ListMultipartUploads,
     ListObjects,
     ListObjectsV2,
     ListObjectVersions,
     ListParts,
+    /// Moves or removes the cursor of a mirror. Only kvfs has this operation.
+    MoveMirror,
     PostObject,
     /// The question of a browser whether another site may send a request.
     Preflight,
@@ -86,6 +93,7 @@ operations! {
     PutBucketCors,
     PutBucketEncryption,
     PutBucketLifecycleConfiguration,
+    PutBucketNotificationConfiguration,
     PutBucketOwnershipControls,
     PutBucketPolicy,
     PutBucketTagging,
@@ -99,6 +107,8 @@ operations! {
     PutObjectSource,
     PutObjectTagging,
     PutPublicAccessBlock,
+    /// Gives keys an earlier state. Only kvfs has this operation.
+    RevertChanges,
     UploadPart,
     UploadPartCopy,
 }
@@ -115,14 +125,14 @@ enum On {
 /// the other parameters that it takes.
 type Route = (Method, On, &'static str, Operation, &'static [&'static str]);
 
-/// Subresources of buckets that this store lacks. The last four are MinIO's.
+/// Subresources of buckets that this store lacks. The last three are MinIO's.
 #[rustfmt::skip]
 const LACKING_ON_BUCKETS: &[&str] = &[
     "abac", "accelerate", "analytics", "default-storage-class", "intelligent-tiering", "inventory",
     "logging", "metadataAnnotationTable", "metadataConfiguration", "metadataInventoryTable",
-    "metadataJournalTable", "metadataTable", "metrics", "notification", "replication",
+    "metadataJournalTable", "metadataTable", "metrics", "replication",
     "requestPayment", "session", "website",
-    "events", "replication-check", "replication-metrics", "replication-reset-status",
+    "replication-check", "replication-metrics", "replication-reset-status",
 ];
 
 /// Subresources of objects that this store lacks.
@@ -156,6 +166,10 @@ const PAGE_BUCKETS: &[&str] = &[
     "prefix",
     "bucket-region",
 ];
+const CHANGES: &[&str] = &[
+    "prefix", "after", "since", "snapshot", "last", "history", "wait",
+];
+const MIRROR: &[&str] = &["mirror", "step", "prefix", "to", "missed", "problem"];
 const VERSION: &[&str] = &["versionId"];
 /// A reader can choose the headers of the response, for example the name of the downloaded file.
 #[rustfmt::skip]
@@ -182,6 +196,12 @@ const ROUTES: &[Route] = &[
     (Method::POST, On::Bucket, "delete", Operation::DeleteObjects, &[]),
     (Method::GET, On::Bucket, "acl", Operation::GetBucketAcl, &[]),
     (Method::PUT, On::Bucket, "acl", Operation::PutBucketAcl, &[]),
+    (Method::GET, On::Bucket, "changes", Operation::ListChanges, CHANGES),
+    (Method::PUT, On::Bucket, "changes", Operation::MoveMirror, MIRROR),
+    (Method::POST, On::Bucket, "revert", Operation::RevertChanges, &["prefix"]),
+    (Method::GET, On::Bucket, "events", Operation::ListenBucketNotification, &[]),
+    (Method::GET, On::Bucket, "notification", Operation::GetBucketNotificationConfiguration, &[]),
+    (Method::PUT, On::Bucket, "notification", Operation::PutBucketNotificationConfiguration, &[]),
     (Method::GET, On::Bucket, "cors", Operation::GetBucketCors, &[]),
     (Method::PUT, On::Bucket, "cors", Operation::PutBucketCors, &[]),
     (Method::DELETE, On::Bucket, "cors", Operation::DeleteBucketCors, &[]),

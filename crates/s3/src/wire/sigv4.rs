@@ -496,7 +496,11 @@ fn canonical_query(query: &str, spelling: Spelling) -> String {
         .filter(|(name, _)| *name != "X-Amz-Signature")
         .map(|(name, value)| (encode(name), encode(value)))
         .collect();
-    pairs.sort();
+    match spelling {
+        Spelling::Uniform => pairs.sort(),
+        // MinIO's SDK for Go leaves the values of a repeated parameter in their order.
+        Spelling::AsSent => pairs.sort_by(|a, b| a.0.cmp(&b.0)),
+    }
     let pairs: Vec<String> = pairs
         .into_iter()
         .map(|(name, value)| format!("{name}={value}"))

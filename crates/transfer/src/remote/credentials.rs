@@ -156,10 +156,7 @@ impl HttpSend for System {
         &self,
         request: http::Request<Bytes>,
     ) -> reqsign_core::Result<http::Response<Bytes>> {
-        let client = OutsideClient {
-            ca: None,
-            timeout: TIMEOUT,
-        };
+        let client = OutsideClient::new(None, TIMEOUT);
         client.send(request).await.map_err(Error::unexpected)
     }
 }

@@ -1,5 +1,6 @@
 //! Single requests to any HTTP or HTTPS address.
 
+use std::collections::HashMap;
 use std::error::Error;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,19 +13,51 @@ use client::Connecting;
 use http::{Request, Response};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper_util::client::legacy::Client;
-use hyper_util::rt::TokioExecutor;
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+use parking_lot::Mutex;
 
 use super::{Endpoint, FarConnector};
 
-/// Opens a connection for each request.
+/// An idle connection is closed after this time. Many servers close theirs after 5 s.
+const IDLE: Duration = Duration::from_secs(2);
+
+/// The most addresses whose connections are kept.
+const MAX_ADDRESSES: usize = 256;
+
+type Pool = Client<Connecting, Full<Bytes>>;
+
+/// A client that keeps its connections for a moment.
 pub struct OutsideClient {
-    /// The authorities that TLS trusts. Without a file, those of the system.
-    pub ca: Option<PathBuf>,
-    /// The time for a request and its whole response.
-    pub timeout: Duration,
+    ca: Option<PathBuf>,
+    timeout: Duration,
+    /// By address, and whether it has TLS.
+    pools: Mutex<HashMap<(String, bool), Pool>>,
 }
 
 impl OutsideClient {
+    /// Creates a client whose TLS trusts the authorities in `ca`, or else those of the system.
+    /// `timeout` is for a request and its whole response.
+    pub fn new(ca: Option<PathBuf>, timeout: Duration) -> Self {
+        let pools = Mutex::default();
+        Self { ca, timeout, pools }
+    }
+
+    fn pool(&self, endpoint: &Endpoint) -> crate::error::Result<Pool> {
+        let (key, mut pools) = ((endpoint.address(), endpoint.is_tls), self.pools.lock());
+        if let Some(pool) = pools.get(&key) {
+            return Ok(pool.clone());
+        }
+        if pools.len() >= MAX_ADDRESSES {
+            pools.clear();
+        }
+        let connector = Arc::new(FarConnector::to(endpoint, self.ca.as_deref())?);
+        let pool = Client::builder(TokioExecutor::new())
+            .pool_timer(TokioTimer::new())
+            .pool_idle_timeout(IDLE)
+            .build(Connecting(connector));
+        Ok(pools.entry(key).or_insert(pool).clone())
+    }
+
     async fn exchange(
         &self,
         request: Request<Bytes>,
@@ -38,9 +71,9 @@ impl OutsideClient {
         let host = endpoint.authority().parse()?;
         head.headers.entry("host").or_insert(host);
 
-        let connector = Arc::new(FarConnector::to(&endpoint, self.ca.as_deref())?);
-        let client = Client::builder(TokioExecutor::new()).build(Connecting(connector));
-        let response = client.request(Request::from_parts(head, Full::new(body)));
+        let response = self
+            .pool(&endpoint)?
+            .request(Request::from_parts(head, Full::new(body)));
         let (head, body) = response.await?.into_parts();
         let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await?;
         Ok(Response::from_parts(head, body.to_bytes()))

@@ -139,6 +139,7 @@ impl fmt::Display for Request<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.query.first() {
             Some(("list-type" | "versions", _)) => f.write_str("the list of keys"),
+            Some(("changes", _)) => f.write_str("the change feed"),
             Some((name, value)) if value.is_empty() => write!(f, "{} ?{name}", self.method),
             _ if self.bucket.is_empty() => f.write_str("the list of buckets"),
             _ => write!(f, "{}", self.method),

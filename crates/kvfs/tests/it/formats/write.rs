@@ -28,6 +28,7 @@ pub fn store(to: &Path) {
         requests.extend(write_encrypted(&store));
         requests.extend(write_identities(&store));
         requests.extend(write_rewritten(&store));
+        requests.extend(write_feeds(&store));
         requests.extend(write_quota(&store));
         requests.push(command(&format!("meta replay {AUDIT_LOG}")));
         requests.push(command("meta hash kvfs-data/backup"));
@@ -324,6 +325,41 @@ fn write_rewritten(store: &Cluster) -> Vec<Request> {
         command("bucket rewrite rewritten --status"),
         owner.later("GET rewritten/whole"),
         owner.later("GET rewritten/parts"),
+    ]
+}
+
+/// Writes a history with a snapshot, a target that no event matches, and the cursor of a mirror.
+fn write_feeds(store: &Cluster) -> Vec<Request> {
+    fs::write(store.dir.join("file"), "as-it-was").unwrap();
+    for line in [
+        "put file past/deleted",
+        "bucket history past --keep 5000w --strict",
+        "snapshot create past before",
+        "rm past/deleted",
+        "put file past/new",
+        "target add hook http://127.0.0.1:1/ --account teller --token-file file",
+    ] {
+        run(&store.dir, &line.split(' ').collect::<Vec<_>>());
+    }
+    let owner = User::create(store, "teller");
+    let rules = "<NotificationConfiguration><QueueConfiguration><Id>a</Id>\
+        <Queue>arn:kvfs:sqs:::hook</Queue><Event>s3:ObjectRemoved:*</Event>\
+        </QueueConfiguration></NotificationConfiguration>";
+    let resume = "PUT told?changes&mirror=copy&step=resume";
+    for (line, body) in [
+        ("PUT told", ""),
+        ("PUT told?notification", rules),
+        (resume, ""),
+        ("PUT told/k", ""),
+    ] {
+        owner.send(line, &[], body);
+    }
+    vec![
+        command("target list"),
+        owner.later("GET told?notification"),
+        owner.later(resume),
+        command("restore past --snapshot before --delete-new"),
+        command("get past/deleted restored"),
     ]
 }
 

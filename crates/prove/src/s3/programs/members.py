@@ -8,6 +8,7 @@ import copy
 import datetime
 import os
 import re
+import subprocess
 import sys
 import urllib.error
 import urllib.request
@@ -21,6 +22,7 @@ INERT = {
     r"\.RequestPayer$": "only buckets with requester pays need it",
     r"^\w+\.BucketKeyEnabled$": "it only saves calls of a key service",
     r"^ListParts\.SSECustomer": "only encrypted uploads need it",
+    r"\.SkipDestinationValidation$": "no test event is sent",
     r"\.MFA$": "only buckets with MFA delete need it, and that is refused",
     r"\.Token$": "AWS no longer needs it to enable object lock",
     r"\.ConfirmRemoveSelfBucketAccess$": "the owner can always change the policy",
@@ -36,7 +38,7 @@ INERT = {
 ABSENT = {
     r"\.RequestCharged$": "requester pays",
     r"^\w+\.(ServerSideEncryption$|SSE|BucketKeyEnabled)": "encrypted objects, which the scripts of the crate s3 check",
-    r"\.BlockedEncryptionTypes": "they are refused",
+    r"\.BlockedEncryptionTypes|\.(Topic|LambdaFunction|EventBridge)Configuration": "they are refused",
     r"\.Checksum(?!CRC32$|Type|Algorithm)\w+$": "the samples use CRC32",
     r"Transitions\.|\.Restore|\.ArchiveStatus$": "archived objects",
     r"\.(ReplicationStatus|WebsiteRedirectLocation|MFADelete|MissingMeta)$|EventHold": "features that are refused",
@@ -75,12 +77,14 @@ EFFECTS = {
     "LockConf": "GetObjectLockConfiguration", "Ownership": "GetBucketOwnershipControls", "Policy": "GetBucketPolicy",
     "PublicAccess": "GetPublicAccessBlock", "BucketTagging": "GetBucketTagging", "Versioning": "GetBucketVersioning",
     "DeleteObject": "ListObjectVersions", "Object": "HeadObject GetObjectAcl GetObjectTagging", "Part": "ListParts",
+    "Notification": "GetBucketNotificationConfiguration",
     "CreateMultipart": "HeadObject GetObjectAcl GetObjectTagging",
 }
 
 os.environ["AWS_RESPONSE_CHECKSUM_VALIDATION"] = "when_required"
 s3 = boto3.client("s3", endpoint_url=os.environ["AWS_ENDPOINT_URL"], config=Config(retries={"total_max_attempts": 1}))
 seen = set()
+subprocess.run([os.environ["KVFS"], "target", "add", "hook", "http://127.0.0.1:1/"], check=True, capture_output=True)
 
 
 def members(shape, path=()):
@@ -209,7 +213,7 @@ def accepted_operations():
     for operation in set(model.operation_names) - set(operations):
         http = model.operation_model(operation).http
         # Old names of supported operations, and those on other hosts.
-        if "?" not in http["requestUri"] or http["requestUri"].endswith("?lifecycle"):
+        if "?" not in http["requestUri"] or http["requestUri"].endswith(("?lifecycle", "?notification")):
             continue
         path = http["requestUri"].replace("{Bucket}", it.name).replace("{Key+}", "a")
         try:

@@ -28,6 +28,7 @@ BLOCK = dict(BlockPublicAcls=False, IgnorePublicAcls=False, BlockPublicPolicy=Fa
 OWNERSHIP = {"Rules": [{"ObjectOwnership": "ObjectWriter"}]}
 HEADERS = dict(CacheControl="no-cache", ContentDisposition="inline", ContentEncoding="br", ContentLanguage="de", ContentType="a/b", Expires=FUTURE)
 ENCRYPTION = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "aws:kms", "KMSMasterKeyID": "default"}}]}
+QUEUE = dict(Id="a", QueueArn="arn:kvfs:sqs:::hook", Events=["s3:ObjectAcl:Put"], Filter={"Key": {"FilterRules": [{"Name": "prefix", "Value": "a"}]}})
 NUMBERS = itertools.count()
 
 
@@ -35,7 +36,7 @@ def supported():
     """Returns the names of the operations in the manual."""
     manual = (pathlib.Path(os.environ["MANUAL"]) / "s3.md").read_text()
     names = re.findall(r"^\| `[A-Z]+ /[^|]*\| (\w+) \|", manual, re.M)
-    return sorted({*names, "CopyObject", "UploadPartCopy"} - {"PostObject", "PutObjectSource"})
+    return sorted({*names, "CopyObject", "UploadPartCopy"} - {"PostObject", "PutObjectSource", "ListChanges", "MoveMirror", "RevertChanges", "ListenBucketNotification"})
 
 
 def lock(**period):
@@ -72,6 +73,7 @@ class Fixture:
             "Cors": ("put_bucket_cors", {"CORSConfiguration": {"CORSRules": [CORS]}}),
             "Encryption": ("put_bucket_encryption", {"ServerSideEncryptionConfiguration": ENCRYPTION}),
             "Lifecycle": ("put_bucket_lifecycle_configuration", {"LifecycleConfiguration": {"Rules": RULES}}),
+            "Notification": ("put_bucket_notification_configuration", {"NotificationConfiguration": {"QueueConfigurations": [QUEUE]}}),
             "ObjectLock": ("put_object_lock_configuration", {"ObjectLockConfiguration": lock(Days=1)}),
             "Ownership": ("put_bucket_ownership_controls", {"OwnershipControls": OWNERSHIP}),
             "Policy": ("put_bucket_policy", {"Policy": policy(self.name)}),

@@ -21,6 +21,7 @@ pub(super) const ACTIONS: &[&str] = &[
     "s3:PutLifecycleConfiguration", "s3:PutObject",
     "s3:PutObjectAcl", "s3:PutObjectLegalHold", "s3:PutObjectRetention", "s3:PutObjectTagging",
     "s3:PutObjectVersionAcl", "s3:PutObjectVersionTagging", "s3:ReplicateObject",
+    "s3:GetBucketNotification", "s3:ListenBucketNotification", "s3:PutBucketNotification",
 ];
 
 /// The actions that concern no existing bucket, so that only an identity policy can allow them.

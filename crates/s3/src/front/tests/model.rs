@@ -5,7 +5,8 @@
 //! results of earlier steps are inputs of later ones. A request can stop before its last byte while
 //! other steps run, and then continue or hang up. Machines crash, the network is cut, and the wall
 //! clock of all machines, or of one gateway, jumps by 400 days. The operator sets quotas that are
-//! close to what a bucket contains.
+//! close to what a bucket contains. In half of the programs, buckets have a history. The model then
+//! keeps each past state, replays the feed, and restores to any of these states.
 //!
 //! After each step, the whole store is read and compared with the model ([`rules`]):
 //!

@@ -343,3 +343,16 @@ fn an_error_does_not_repeat_the_key_of_a_client() {
     let shown = super::without_secrets(format!("GET\n/\na=b&{name}=secret\nhost:h").as_bytes());
     assert_eq!(shown, format!("GET\n/\na=b&{name}=(hidden)\nhost:h"));
 }
+
+#[test]
+fn values_of_a_repeated_parameter_can_be_signed_in_their_order() {
+    let query = "ping=10&events=b&events=a";
+    assert_eq!(
+        canonical_query(query, Spelling::Uniform),
+        "events=a&events=b&ping=10"
+    );
+    assert_eq!(
+        canonical_query(query, Spelling::AsSent),
+        "events=b&events=a&ping=10"
+    );
+}

@@ -110,6 +110,19 @@ impl Bucket {
         Some(())
     }
 
+    /// Gives a key the object that it had, or none. Returns `None` if a rule forbids that.
+    pub fn restore(&mut self, key: Name, then: Option<&Version>) -> Option<()> {
+        let (Some(then), before) = (then, self.usage()) else {
+            return self.write(key, None, None);
+        };
+        require(then.is_encrypted || !self.is_encrypted)?;
+        self.write(key, then.size, then.retention)?;
+        let new = &mut self.keys.get_mut(key)?[0];
+        (new.is_held, new.is_encrypted) = (then.is_held, then.is_encrypted);
+        new.tag.clone_from(&then.tag);
+        require(self.obeys_quota(before))
+    }
+
     /// Writes a version. Without a size, deletes the key.
     fn write(&mut self, key: Name, size: Option<u64>, own: Option<Retention>) -> Option<()> {
         if self.versioning != Versioning::Enabled {

@@ -1,5 +1,7 @@
 //! Runs a program: sends its requests, causes the faults, and compares the store with the model.
 
+mod history;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -92,6 +94,8 @@ struct World {
     is_skewed: bool,
     /// Whether this program changes the redundancy of buckets.
     rewrites: bool,
+    /// The past states of each bucket that has a history. `None` if this program has none.
+    pasts: Option<BTreeMap<Name, Vec<history::Past>>>,
     /// Key and value of the envelope that has had each salt.
     salts: BTreeMap<Salt, meta::Row>,
     steps: Vec<String>,
@@ -128,6 +132,7 @@ pub async fn program(seed: u64) -> Result<(), Violation> {
         paused: Vec::new(),
         is_skewed: false,
         rewrites: seed.is_multiple_of(3),
+        pasts: (seed % 8 >= 4).then(BTreeMap::new),
         salts: BTreeMap::new(),
         steps: Vec::new(),
     };
@@ -192,6 +197,9 @@ impl World {
             }
             if self.rewrites && self.random.chance(60) {
                 self.rewrite().await?;
+            }
+            if self.pasts.is_some() && self.random.chance(250) {
+                self.use_history().await?;
             }
             // A new retention must be in the future for both gateways.
             let now_ms = self.gateways[1].clock.wall_ms();
@@ -283,6 +291,7 @@ impl World {
 
     /// Takes a step: plainly, with a fault, or only up to its last byte.
     async fn take(&mut self, step: Step) -> Checked {
+        self.before_removal(&step, false).await?;
         // A date that is still ahead when a request begins may be past after a jump of the clock.
         let has_date = matches!(step.action, Action::Put(_, Some(_)) | Action::Retain { .. });
         let has_body = step
@@ -418,6 +427,7 @@ impl World {
 
         self.state = observed;
         self.check_salts().await?;
+        self.replay_feeds().await?;
         if let (Some(owner), Some(effect)) = (created, effect) {
             self.contents.insert(owner, effect.bytes);
             if let Owner::Version(_) = owner {
@@ -484,6 +494,7 @@ impl World {
                 self.read(name, key, version).await?;
             }
             for step in draw::removal(name, &bucket) {
+                self.before_removal(&step, true).await?;
                 let response = self.send(&step, None).await.unwrap();
                 self.judge(&step, response, false).await?;
             }
@@ -499,6 +510,9 @@ impl World {
             }
         }
         space?;
+        if self.pasts.is_some() {
+            sim::repair_run::fsck_agrees(&self.cluster).await?;
+        }
         // Garbage collection must not have taken the chunks of the locked versions.
         for (name, bucket) in self.state.clone() {
             for (key, version) in bucket.versions().filter(|(_, it)| it.size.is_some()) {

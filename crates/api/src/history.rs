@@ -1,0 +1,139 @@
+//! The histories of buckets, their named cursors, and the targets of notifications, for operators.
+
+use serde::{Deserialize, Serialize};
+
+/// The feed of a bucket.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct HistoryReport {
+    /// Whether the changes of the bucket are recorded.
+    pub has_feed: bool,
+    /// The earliest time to which the bucket can be restored. `null` without a history.
+    pub restorable_since: Option<String>,
+    /// How long a change is kept.
+    pub keep_seconds: u64,
+    /// The number of changes in the feed.
+    pub changes: u64,
+    /// The limit for that number.
+    pub max_changes: u64,
+    /// Whether changes of the bucket are refused at the limit. Otherwise, the oldest are removed.
+    pub is_strict: bool,
+    /// The number of replaced and deleted objects that the history keeps.
+    pub kept_objects: u64,
+    /// Their bytes.
+    pub kept_bytes: u64,
+    /// Its snapshots, targets and mirrors.
+    pub cursors: Vec<CursorInfo>,
+}
+
+/// A snapshot, or the place of a target or mirror in the feed of a bucket.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct CursorInfo {
+    /// The bucket.
+    pub bucket: String,
+    /// `snapshot`, `target` or `mirror`.
+    pub kind: String,
+    /// Its name.
+    pub name: String,
+    /// When it was created, or when a mirror has last begun to compare.
+    pub created_at: String,
+    /// The number of changes after it.
+    pub waiting: u64,
+    /// The age of the oldest of these, or the duration of a mirror's comparison so far.
+    pub lag_seconds: u64,
+    /// Whether a mirror still compares both buckets.
+    pub is_comparing: bool,
+    /// Whether the feed no longer has what it needs.
+    pub is_lost: bool,
+    /// The number of changes that were left out.
+    pub missed: u64,
+    /// What its reader has last failed at, until it succeeds again.
+    pub problem: Option<String>,
+}
+
+/// A change of a history.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[serde(tag = "action", rename_all = "kebab-case", deny_unknown_fields)]
+pub enum HistoryChange {
+    /// Switches it on, or changes it. What is absent stays as it is.
+    Keep {
+        /// How long a change is kept. A new history needs this.
+        seconds: Option<u64>,
+        /// The most changes.
+        max_changes: Option<u64>,
+        /// Whether changes of the bucket are refused at that limit.
+        is_strict: Option<bool>,
+    },
+    /// Ends it, and removes its snapshots.
+    Off,
+    /// Gives up all earlier objects of a key.
+    Forget {
+        /// The key.
+        key: String,
+    },
+    /// Creates a snapshot.
+    CreateSnapshot {
+        /// Its name.
+        name: String,
+    },
+    /// Removes a snapshot.
+    RemoveSnapshot {
+        /// Its name.
+        name: String,
+    },
+    /// Removes the cursor of a mirror that no longer runs.
+    RemoveMirror {
+        /// Its name.
+        name: String,
+    },
+    /// Gives up the event that a target refuses.
+    Skip {
+        /// The name of the target.
+        target: String,
+        /// Whether all events that wait are given up.
+        #[serde(default)]
+        all: bool,
+    },
+}
+
+/// A webhook that buckets can send events to.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct Target {
+    /// Its name, as in `arn:kvfs:sqs:::NAME`.
+    pub name: String,
+    /// Its address.
+    pub url: String,
+    /// The accounts whose buckets may use it. `*` stands for all.
+    pub accounts: Vec<String>,
+}
+
+impl Target {
+    /// Returns whether the buckets of an account may use it.
+    pub fn admits(&self, account: &str) -> bool {
+        self.accounts.iter().any(|it| it == "*" || it == account)
+    }
+}
+
+/// A request to add a target, or to change it.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewTarget {
+    /// The target.
+    pub target: Target,
+    /// The bearer token of its requests.
+    #[serde(default)]
+    pub token: Option<String>,
+}
+
+/// Names a target.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct WhichTarget {
+    /// Its name.
+    pub name: String,
+}

@@ -1,0 +1,109 @@
+//! `kvfs bucket history`: how long a bucket keeps what is replaced and deleted.
+
+use std::io::{self, Write};
+
+use anyhow::Result;
+use api::BucketAdmin;
+use api::history::{HistoryChange, HistoryReport};
+use clap::Args;
+use domain::BucketName;
+
+use crate::history::{describe, moment};
+use crate::output::{human, span};
+use crate::session::Session;
+
+const RULE: [&str; 4] = ["keep", "max_changes", "strict", "no_strict"];
+
+/// Show how far back a bucket can be restored. With options, change it.
+#[derive(Args)]
+#[command(after_help = "\
+A history keeps each object that is deleted or replaced, so that `kvfs restore` can bring it back. \
+It needs no versioning, and does not count for the quota. No access key can change it.
+Examples:
+  kvfs bucket history photos                       show it, with snapshots, targets and mirrors
+  kvfs bucket history photos --keep 7d
+  kvfs bucket history backups --keep 30d --strict
+  kvfs bucket history photos --forget private/a.jpg")]
+pub struct History {
+    /// Name of the bucket.
+    bucket: String,
+    /// Keep changes for this time, such as 36h or 7d.
+    #[arg(long, value_name = "DURATION", value_parser = moment::seconds)]
+    keep: Option<u64>,
+    /// Keep at most this many changes. Default: ten million.
+    #[arg(long, value_name = "NUMBER")]
+    max_changes: Option<u64>,
+    /// At that limit, refuse writes and deletes, so that a flood cannot shorten the history.
+    #[arg(long)]
+    strict: bool,
+    /// At that limit, remove the oldest changes. This is the default.
+    #[arg(long, conflicts_with = "strict")]
+    no_strict: bool,
+    /// End the history, and give up its objects and snapshots.
+    #[arg(long, group = "other", conflicts_with_all = RULE)]
+    off: bool,
+    /// Give up all earlier objects of this key.
+    #[arg(long, value_name = "KEY", group = "other", conflicts_with_all = RULE)]
+    forget: Option<String>,
+    /// Remove the cursor of a mirror that no longer runs.
+    #[arg(long, value_name = "NAME", group = "other", conflicts_with_all = RULE)]
+    remove_mirror: Option<String>,
+}
+
+impl History {
+    /// Runs the command.
+    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        let name = BucketName::parse(&self.bucket)?;
+        let is_strict = (self.strict || self.no_strict).then_some(self.strict);
+        let has_rule = self.keep.is_some() || self.max_changes.is_some() || is_strict.is_some();
+        let changes = [
+            has_rule.then_some(HistoryChange::Keep {
+                seconds: self.keep,
+                max_changes: self.max_changes,
+                is_strict,
+            }),
+            self.off.then_some(HistoryChange::Off),
+            self.forget.map(|key| HistoryChange::Forget { key }),
+            self.remove_mirror
+                .map(|name| HistoryChange::RemoveMirror { name }),
+        ];
+        let change = changes.into_iter().flatten().next();
+        let report = session.admin()?.history(&name, change.as_ref()).await?;
+        session.show(&report, |out, report| show(out, &self.bucket, report))
+    }
+}
+
+fn show(out: &mut dyn Write, bucket: &str, report: &HistoryReport) -> io::Result<()> {
+    let keep = span(report.keep_seconds);
+    match &report.restorable_since {
+        Some(since) => {
+            writeln!(
+                out,
+                "history   {bucket} keeps changes for {keep}, and can be restored back to {since}"
+            )?;
+            writeln!(
+                out,
+                "kept      {} objects, {}",
+                report.kept_objects,
+                human(report.kept_bytes)
+            )?;
+        }
+        None => writeln!(out, "history   {bucket} has none; --keep 7d begins one")?,
+    }
+    if report.has_feed {
+        let then = if report.is_strict {
+            "writes are refused"
+        } else {
+            "the oldest are removed"
+        };
+        writeln!(
+            out,
+            "feed      {} changes; at {}, {then}",
+            report.changes, report.max_changes
+        )?;
+    }
+    report
+        .cursors
+        .iter()
+        .try_for_each(|it| writeln!(out, "{}", describe(it)))
+}

@@ -1,0 +1,176 @@
+//! Reads times and durations as people write them.
+
+use jiff::civil::{DateTime, Time};
+use jiff::tz::TimeZone;
+use jiff::{Span, SpanRelativeTo, Timestamp, Unit, ZonedDateTime};
+
+use crate::errors::WrongTime;
+use crate::output::span;
+
+const EXPECTED: &str = "expected a time such as \"2026-12-24 14:00\", \"2026-12-24 14:00 UTC\", \
+                        \"yesterday 14:00\" or \"2h ago\"";
+
+/// A moment in the past.
+pub(crate) struct Moment {
+    /// The moment in UTC, in the format of RFC 3339.
+    pub utc: String,
+    /// How it was read, for people.
+    pub shown: String,
+}
+
+impl Moment {
+    /// Reads `text`. `now` is the time of the store, because this machine's clock may be wrong.
+    pub fn parse(text: &str, now: &str) -> anyhow::Result<Self> {
+        let zone = TimeZone::try_system().unwrap_or(TimeZone::UTC);
+        let now = now.parse::<Timestamp>()?.to_zoned_datetime(zone);
+        Ok(Self::at(text, &now).map_err(|why| WrongTime(format!("{text:?}: {why}")))?)
+    }
+
+    fn at(text: &str, now: &ZonedDateTime) -> Result<Self, String> {
+        let moment = read(text.trim(), now)?;
+        let (local, utc) = (
+            moment.strftime("%Y-%m-%d %H:%M:%S%.f %:z"),
+            moment.timestamp(),
+        );
+        let ago = now.timestamp().duration_since(utc);
+        if ago.is_negative() {
+            return Err(format!(
+                "{local} is in the future: the store's time is {}",
+                now.timestamp()
+            ));
+        }
+        Ok(Self {
+            utc: format!("{utc:.3}"),
+            shown: format!(
+                "{local} ({utc}, {} ago)",
+                span(ago.as_secs().unsigned_abs())
+            ),
+        })
+    }
+}
+
+fn read(text: &str, now: &ZonedDateTime) -> Result<ZonedDateTime, String> {
+    if let Some(span) = text.parse::<Span>().ok().filter(|it| it.is_negative()) {
+        return now.checked_add(span).map_err(|error| error.to_string());
+    }
+    if text.contains('[') {
+        return text.parse().map_err(|error: jiff::Error| error.to_string());
+    }
+    let unix = text
+        .strip_prefix('@')
+        .and_then(|it| Timestamp::from_second(it.parse().ok()?).ok());
+    let with_offset = || {
+        text.replace(" +", "+")
+            .replace(" -", "-")
+            .replace(" Z", "Z")
+            .parse()
+            .ok()
+    };
+    if let Some(moment) = unix.or_else(with_offset) {
+        return Ok(moment.to_zoned_datetime(now.time_zone().clone()));
+    }
+
+    let named = text
+        .rsplit_once(' ')
+        .and_then(|(rest, name)| Some((rest, TimeZone::get(name).ok()?)));
+    let (text, zone) = named.unwrap_or((text, now.time_zone().clone()));
+    let on_clock = civil(text.trim(), &now.with_time_zone(zone.clone())).ok_or(EXPECTED)?;
+    zone.to_ambiguous_zoned_datetime(on_clock)
+        .unambiguous()
+        .map_err(|_| {
+            "clocks have skipped or repeated this time: add an offset such as +01:00".to_string()
+        })
+}
+
+/// Reads a time on a clock, with or without a day.
+fn civil(text: &str, now: &ZonedDateTime) -> Option<DateTime> {
+    let lower = text.to_lowercase();
+    let words: Vec<&str> = lower.split_whitespace().filter(|it| *it != "at").collect();
+    let (day, time) = match words[..] {
+        ["yesterday", time] => (now.date().yesterday().ok()?, time),
+        [day, time] if day != "today" => (day.parse().ok()?, time),
+        [day] if day.contains('-') => return day.parse().ok().filter(|_| !day.contains('+')),
+        [_, time] | [time] => (now.date(), time),
+        _ => return None,
+    };
+    // A number alone could be anything, and an offset here would be ignored.
+    let hour = time.find(':').filter(|_| !time.contains(['+', '-']))?;
+    let time: Time = format!("{}{time}", if hour == 1 { "0" } else { "" })
+        .parse()
+        .ok()?;
+    Some(day.to_datetime(time))
+}
+
+/// Returns the seconds of a duration such as `7d`, `36h` or `2 weeks`.
+pub(crate) fn seconds(text: &str) -> Result<u64, &'static str> {
+    let total = |span: Span| {
+        span.total((Unit::Second, SpanRelativeTo::days_are_24_hours()))
+            .ok()
+    };
+    let seconds = text
+        .trim()
+        .parse()
+        .ok()
+        .and_then(total)
+        .filter(|it| *it >= 1.0);
+    seconds
+        .map(|it| it as u64)
+        .ok_or("expected hours, days or weeks, such as 36h, 7d or 2w")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_read_as_people_write_them() {
+        let berlin = TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap();
+        let now = "2026-12-25T09:30:00Z"
+            .parse::<Timestamp>()
+            .unwrap()
+            .to_zoned_datetime(berlin);
+        #[rustfmt::skip]
+        let cases = [
+            ("2026-12-24 14:00",          Ok("2026-12-24T13:00:00.000Z")),
+            (" 2026-12-24T14:00:05 ",     Ok("2026-12-24T13:00:05.000Z")),
+            ("2026-07-01 9:00",           Ok("2026-07-01T07:00:00.000Z")),
+            ("2026-12-24",                Ok("2026-12-23T23:00:00.000Z")),
+            ("2026-12-24 14:00 UTC",      Ok("2026-12-24T14:00:00.000Z")),
+            ("2026-12-24T14:00:00.123Z",  Ok("2026-12-24T14:00:00.123Z")),
+            ("2026-12-24 14:00:00 -0500", Ok("2026-12-24T19:00:00.000Z")),
+            ("2026-10-25 02:30 +01:00",   Ok("2026-10-25T01:30:00.000Z")),
+            ("Yesterday at 14:00",        Ok("2026-12-24T13:00:00.000Z")),
+            ("today 8:15",                Ok("2026-12-25T07:15:00.000Z")),
+            ("08:15",                     Ok("2026-12-25T07:15:00.000Z")),
+            ("2h ago",                    Ok("2026-12-25T07:30:00.000Z")),
+            ("1 day 5 minutes ago",       Ok("2026-12-24T09:25:00.000Z")),
+            ("@1798000000",               Ok("2026-12-23T04:26:40.000Z")),
+            ("2026-10-25 02:30",          Err("skipped or repeated")),
+            ("2026-03-29 02:30",          Err("skipped or repeated")),
+            ("14:00",                     Err("in the future")),
+            ("08:15 +05:00",              Err("expected a time")),
+            ("2026-12-24 14:00 XYZ",      Err("expected a time")),
+            ("12/24/2026",                Err("expected a time")),
+            ("yesterday",                 Err("expected a time")),
+            ("2h",                        Err("expected a time")),
+            ("8",                         Err("expected a time")),
+        ];
+        for (text, expected) in cases {
+            match (Moment::at(text, &now), expected) {
+                (Ok(found), Ok(utc)) => assert_eq!(found.utc, utc, "{text}"),
+                (Err(why), Err(part)) => assert!(why.contains(part), "{text}: {why}"),
+                (found, _) => panic!("{text}: {:?}", found.map(|it| it.utc)),
+            }
+        }
+    }
+
+    #[test]
+    fn durations_have_days_and_weeks() {
+        let found = [
+            "7d", "36h", "2 weeks", "1h30m", "7", "0s", "1 month", "2h ago",
+        ]
+        .map(|it| seconds(it).ok());
+        let expected = [604_800, 129_600, 1_209_600, 5400].map(Some);
+        assert_eq!(found[..], [expected, [None; 4]].concat());
+    }
+}

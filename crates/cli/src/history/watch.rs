@@ -1,0 +1,99 @@
+//! `kvfs watch`: prints the change feed of a bucket.
+
+use std::io::{self, Write};
+use std::time::Duration;
+
+use anyhow::Result;
+use api::changes::ChangeJson;
+use clap::Args;
+
+use super::Keys;
+use super::moment::Moment;
+use crate::errors::exit_code;
+use crate::output::{Output, human};
+use crate::session::Session;
+use crate::terminal::OneLine;
+
+/// The exit code of errors that end by themselves.
+const UNAVAILABLE: u8 = 5;
+
+/// Show the changes of a bucket as they happen.
+#[derive(Args)]
+#[command(after_help = "\
+The first watch switches the feed of a bucket on. Changes stay in it for a day, or as long as its \
+history. With --output json, each line is one change. To continue without a gap, give its cursor \
+to --after. If changes are gone by then, the exit code is 3.
+Examples:
+  kvfs watch photos
+  kvfs watch photos/2026/ --since '2h ago' --no-follow
+  kvfs watch photos --after g1-2a0000-17 --output json")]
+pub struct Watch {
+    /// The bucket, or the keys in it that have a prefix.
+    #[arg(value_name = "BUCKET[/PREFIX]", value_parser = Keys::parse)]
+    keys: Keys,
+    /// Begin after the change with this cursor.
+    #[arg(long, value_name = "CURSOR")]
+    after: Option<String>,
+    /// Begin at this time, such as "2026-12-24 14:00" or "2h ago".
+    #[arg(long, value_name = "TIME", conflicts_with = "after")]
+    since: Option<String>,
+    /// End after the newest change.
+    #[arg(long)]
+    no_follow: bool,
+}
+
+impl Watch {
+    /// Runs the command.
+    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        let (s3, keys, is_text) = (session.s3()?, &self.keys, session.output == Output::Text);
+        let mut page = match &self.after {
+            Some(cursor) => keys.page(&s3, &[("after", cursor)]).await?,
+            None => keys.page(&s3, &[]).await?,
+        };
+        if let Some(since) = &self.since {
+            let moment = Moment::parse(since, &page.now)?;
+            if is_text {
+                eprintln!("since {}", moment.shown);
+            }
+            page = keys.page(&s3, &[("since", &moment.utc)]).await?;
+        }
+        eprintln!("changes of {} after the cursor {}", keys.bucket, page.start);
+
+        loop {
+            page.changes
+                .iter()
+                .try_for_each(|it| session.show_line(it, show))?;
+            if self.no_follow && !page.more {
+                return Ok(());
+            }
+            page = loop {
+                let wait = if self.no_follow { "0" } else { "10" };
+                match keys
+                    .page(&s3, &[("after", &page.cursor), ("wait", wait)])
+                    .await
+                {
+                    Err(error) if exit_code(&error) == UNAVAILABLE && !self.no_follow => {
+                        eprintln!("will retry: {}", OneLine(&error));
+                        tokio::time::sleep(Duration::from_secs(2)).await;
+                    }
+                    next => break next?,
+                }
+            };
+        }
+    }
+}
+
+fn show(out: &mut dyn Write, change: &ChangeJson) -> io::Result<()> {
+    let size = change
+        .after
+        .as_ref()
+        .map_or(String::new(), |it| human(it.size));
+    let ChangeJson {
+        time, kind, cursor, ..
+    } = change;
+    writeln!(
+        out,
+        "{time}  {cursor}  {kind:<13} {size:>9}  {}",
+        OneLine(&change.key)
+    )
+}

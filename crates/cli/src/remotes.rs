@@ -1,0 +1,100 @@
+//! The clients for the two stores of an import or a mirror.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use bootstrap::text::variable;
+use clap::Args;
+use client::Connector;
+use transfer::remote::{Credentials, Endpoint, FarConnector, Remote, Settings};
+
+use crate::client_file::DEFAULT_REGION;
+use crate::session::Session;
+
+/// The timeout for this store. A commit can take 10 s, and a request for changes 30 s.
+const OWN_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The options for the other store.
+#[derive(Args)]
+pub(crate) struct OtherStore {
+    /// Sign with this region, until the other store names another one. Default: that of the
+    /// profile, or us-east-1.
+    #[arg(long, env = "AWS_REGION")]
+    region: Option<String>,
+    /// Use this profile of ~/.aws instead of the variables.
+    #[arg(long, value_name = "NAME")]
+    profile: Option<String>,
+    /// Name the bucket in the host instead of the path. This is the default for AWS.
+    #[arg(long)]
+    virtual_host: bool,
+    /// CA of the other store, as a PEM file. Default: the authorities that this system trusts.
+    #[arg(long, value_name = "FILE")]
+    ca: Option<PathBuf>,
+    /// Repeat a request to the other store if no byte arrives for this time.
+    #[arg(long, default_value = "30s", value_name = "DURATION", value_parser = timeout)]
+    timeout: Duration,
+}
+
+fn timeout(text: &str) -> Result<Duration, &'static str> {
+    let found = bootstrap::durations::parse(text).ok();
+    let found = found.filter(|it| (1..=86_400).contains(&it.as_secs()));
+    found.ok_or("expected 1s to 24h")
+}
+
+impl OtherStore {
+    /// Returns a client for the store that is the `role` of a copy.
+    pub async fn remote(
+        &self,
+        role: &str,
+        endpoint: Endpoint,
+        bucket: Option<String>,
+    ) -> Result<Remote> {
+        let (credentials, region) =
+            Credentials::discover(&endpoint, self.profile.as_deref()).await?;
+        let named = self.region.clone().filter(|it| !it.is_empty());
+        let region = named.or(variable("AWS_DEFAULT_REGION")).or(region);
+        Ok(Remote::new(Settings {
+            name: format!("the {role} at {}", endpoint.address()),
+            connector: Arc::new(FarConnector::to(&endpoint, self.ca.as_deref())?),
+            endpoint,
+            credentials,
+            region: region.unwrap_or_else(|| DEFAULT_REGION.into()),
+            is_virtual: self.virtual_host,
+            bucket,
+            timeout: self.timeout,
+        }))
+    }
+}
+
+/// Returns the address of the store of a session.
+pub(crate) fn own_endpoint(session: &Session<'_>) -> Result<Endpoint> {
+    let (address, _) = session.gateway()?;
+    let endpoint = Endpoint::at(&address, session.scheme() == "https");
+    endpoint.with_context(|| format!("{address}: expected HOST:PORT"))
+}
+
+/// Returns a client for the store of a session.
+pub(crate) fn own_store(session: &Session<'_>) -> Result<Remote> {
+    kvfs_at(session, own_endpoint(session)?, session.gateway()?.1)
+}
+
+/// Returns a client that has the access key of a session.
+pub(crate) fn kvfs_at(
+    session: &Session<'_>,
+    endpoint: Endpoint,
+    connector: Arc<dyn Connector>,
+) -> Result<Remote> {
+    let key = session.access_key()?;
+    Ok(Remote::new(Settings {
+        name: format!("kvfs at {}", endpoint.address()),
+        endpoint,
+        connector,
+        credentials: Credentials::fixed(key.id, String::from_utf8(key.secret)?),
+        region: key.region,
+        is_virtual: false,
+        bucket: None,
+        timeout: OWN_TIMEOUT,
+    }))
+}

@@ -1,0 +1,44 @@
+//! Removes the changes of feeds that have expired. The command decides; this loop only proposes it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::MetaError;
+use meta::{Command, Reply, feed};
+
+use crate::core::Core;
+
+/// Time between two looks at all feeds. The ticks of an idle store advance about as often.
+const LOOK_EVERY: Duration = Duration::from_secs(5);
+
+/// Trims all feeds until it is dropped.
+pub(crate) async fn run(core: Arc<Core>) {
+    loop {
+        let has_more = trim_all(&core).await.unwrap_or_else(|error| {
+            tracing::warn!(%error, "trimming the feeds failed, will retry");
+            false
+        });
+        if !has_more {
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    }
+}
+
+/// Takes one step in each feed that needs one. Returns whether any needs another.
+async fn trim_all(core: &Core) -> Result<bool, MetaError> {
+    let tables = core.read().await?;
+    let mut commands = Vec::new();
+    for (bucket, row) in feed::all(&tables)? {
+        if feed::is_due(&tables, &bucket, &row)? {
+            let feed = row.id;
+            commands.push(Command::TrimFeed { bucket, feed });
+        }
+    }
+    drop(tables);
+
+    let mut has_more = false;
+    for command in commands {
+        has_more |= core.propose(command).await?.1 == Reply::More;
+    }
+    Ok(has_more)
+}

@@ -1,0 +1,130 @@
+//! How far the readers of feeds are behind, and which histories are at their limit.
+
+use api::history::CursorInfo;
+use api::warning::{Warning, WarningCode};
+use domain::feed::{FeedRow, Now, Reader};
+use domain::record::StorageError;
+use domain::timestamp::rfc3339;
+use meta::feed::{self, NamedCursor};
+use meta::{Tables, query};
+
+/// A reader is behind after this time. It is longer than the failover of a gateway.
+const BEHIND_SECONDS: u64 = 300;
+
+/// Time for which changes that a reader has missed are a warning, in milliseconds.
+const MISSED_FOR_MS: u64 = 86_400_000;
+
+/// A warning begins at this share of the limit of a history, in percent.
+const WARN_PERCENT: u64 = 90;
+
+/// The most readers in the status, and the most warnings of each kind.
+const MAX_LISTED: usize = 100;
+
+/// Describes a cursor of `feed`. `wall_ms` is the present time.
+pub(crate) fn info(
+    tables: &dyn Tables,
+    feed: &FeedRow,
+    cursor: &NamedCursor,
+    wall_ms: u64,
+) -> Result<CursorInfo, StorageError> {
+    let NamedCursor {
+        bucket,
+        reader,
+        name,
+        row,
+    } = cursor;
+    let cluster = query::cluster(tables)?;
+    let (generation, ticks_ms) = cluster.map_or((0, 0), |it| (it.generation, it.ticks_ms));
+    let oldest = row.after.max(feed.removed) + 1;
+    let since_ms = if row.is_comparing {
+        row.created_ms
+    } else if oldest <= feed.newest {
+        let time = feed::change(tables, bucket, feed, oldest)?.time;
+        time.shown_ms(Now { wall_ms, ticks_ms })
+    } else {
+        wall_ms
+    };
+    Ok(CursorInfo {
+        bucket: bucket.to_string(),
+        kind: reader.name().into(),
+        name: name.clone(),
+        created_at: rfc3339(row.created_ms),
+        waiting: feed.newest.saturating_sub(row.after),
+        lag_seconds: wall_ms.saturating_sub(since_ms) / 1000,
+        is_comparing: row.is_comparing,
+        is_lost: row.is_lost(*reader, feed, generation),
+        missed: row.missed,
+        problem: row.problem.clone(),
+    })
+}
+
+/// Returns the targets and mirrors that are furthest behind, and the warnings about all feeds.
+pub(crate) fn report(
+    tables: &dyn Tables,
+    wall_ms: u64,
+) -> Result<(Vec<CursorInfo>, Vec<Warning>), StorageError> {
+    let (mut readers, mut full, mut behind) = (Vec::new(), Vec::new(), Vec::new());
+    for (bucket, feed) in feed::all(tables)?.iter().filter(|it| !it.1.is_closed) {
+        let warning = |code, text| Warning {
+            code,
+            subject: bucket.to_string(),
+            text,
+        };
+        let about_limit = of_history(feed).map(|it| format!("the history of bucket {bucket} {it}"));
+        full.extend(about_limit.map(|text| warning(WarningCode::HistoryFull, text)));
+
+        for cursor in feed::cursors(tables, Some(bucket))? {
+            let info = info(tables, feed, &cursor, wall_ms)?;
+            let text =
+                |what: &str| format!("the {} {} of bucket {bucket} {what}", info.kind, info.name);
+            if cursor.reader == Reader::Snapshot {
+                let lost = text("is lost, because the history was full: remove it");
+                full.extend(
+                    info.is_lost
+                        .then(|| warning(WarningCode::HistoryFull, lost)),
+                );
+                continue;
+            }
+            let has_missed = wall_ms.saturating_sub(cursor.row.missed_ms) < MISSED_FOR_MS;
+            let problem = of_reader(&info, has_missed && info.missed > 0);
+            behind.extend(problem.map(|it| warning(WarningCode::ReaderBehind, text(&it))));
+            readers.push(info);
+        }
+    }
+
+    readers.sort_by_key(|it| std::cmp::Reverse((it.lag_seconds, it.waiting)));
+    readers.truncate(MAX_LISTED);
+    full.truncate(MAX_LISTED);
+    behind.truncate(MAX_LISTED);
+    Ok((readers, [full, behind].concat()))
+}
+
+fn of_history(feed: &FeedRow) -> Option<String> {
+    let (changes, most) = (feed.newest - feed.earliest?.after, feed.rule.max_changes);
+    let then = if feed.rule.is_strict {
+        "refuses changes"
+    } else {
+        "loses its oldest ones"
+    };
+    let is_near = changes.saturating_mul(100) >= most.saturating_mul(WARN_PERCENT);
+    is_near.then(|| format!("has {changes} changes, and {then} at {most}: raise its --max-changes"))
+}
+
+fn of_reader(info: &CursorInfo, has_missed: bool) -> Option<String> {
+    let cause = info
+        .problem
+        .as_ref()
+        .map_or(String::new(), |it| format!(": {it}"));
+    if info.is_lost {
+        Some(format!("has lost its place in the feed{cause}"))
+    } else if info.lag_seconds >= BEHIND_SECONDS {
+        let state = if info.is_comparing {
+            "has compared for"
+        } else {
+            "is behind by"
+        };
+        Some(format!("{state} {} min{cause}", info.lag_seconds / 60))
+    } else {
+        has_missed.then(|| format!("has left out {} changes", info.missed))
+    }
+}

@@ -1,0 +1,375 @@
+//! The change feed: a numbered list of the changes of a bucket's objects.
+//!
+//! The state machine adds a row in the same transaction as the change. So a change is in the feed
+//! if and only if it was committed, and the order is that of the commits. Readers provide the rest:
+//! a restore, notifications and mirrors.
+//!
+//! A feed with a *history* also keeps the version that each change has replaced. The state of a key
+//! at any moment is then the one before its first later change. Example: `a` is written (change 1),
+//! overwritten (2) and deleted (3). To go back to the moment after 1, take what 2 has replaced.
+//!
+//! A reader's [`Cursor`] names the last change that it has seen. If later changes are gone, the
+//! cursor is refused, so a reader never skips any without knowing.
+//!
+//! Source: Kleppmann, "Designing Data-Intensive Applications", 2017, chapter 11.
+
+mod requests;
+
+use std::fmt;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+
+pub use self::requests::*;
+use crate::version::VersionId;
+use crate::{LogPosition, ObjectKey};
+
+/// The most changes in a page, in a step of trimming, and in a request to revert.
+pub const MAX_CHANGES: usize = 1000;
+
+/// The most snapshots of a bucket. It can have as many targets, and as many mirrors.
+pub const MAX_CURSORS_OF_KIND: usize = 100;
+
+/// The most cursors of a store, beyond which only snapshots are added. The status reads all.
+pub const MAX_CURSORS: u64 = 10_000;
+
+/// The longest description of a reader's problem, in characters.
+pub const MAX_PROBLEM_CHARS: usize = 300;
+
+/// Wall clocks of coordinators may differ by this much, in milliseconds.
+const SKEW_MS: u64 = 5 * 60 * 1000;
+
+/// What a feed keeps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rule {
+    /// A change stays for this many cluster ticks, and until all named cursors have passed it.
+    pub keep_ms: u64,
+    /// Whether it is a history, which keeps the versions that were replaced.
+    pub keeps_data: bool,
+    /// The most changes. Beyond that, the oldest are removed, even if a cursor needs them.
+    pub max_changes: u64,
+    /// Whether a full history refuses changes of its bucket instead.
+    pub is_strict: bool,
+}
+
+impl Default for Rule {
+    /// Returns the rule of a feed that a reader has switched on.
+    fn default() -> Self {
+        Self {
+            keep_ms: 86_400_000,
+            keeps_data: false,
+            max_changes: 10_000_000,
+            is_strict: false,
+        }
+    }
+}
+
+/// The state of a feed. Changes have the numbers 1, 2, 3, and `removed` ≤ `released` ≤ `newest`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FeedRow {
+    /// The position at which it was switched on. A later feed of the same name has another id.
+    pub id: LogPosition,
+    /// What it keeps.
+    pub rule: Rule,
+    /// Whether it was switched off, and only waits for the removal of its rows.
+    pub is_closed: bool,
+    /// The changes up to this number are gone.
+    pub removed: u64,
+    /// The changes up to this number keep no version.
+    pub released: u64,
+    /// The number of the newest change.
+    pub newest: u64,
+    /// The earliest state that can be restored. `None` without a history.
+    pub earliest: Option<Point>,
+    /// See [`Time::highest_ms`].
+    pub highest_ms: u64,
+    /// The number of versions that its changes keep.
+    pub kept_versions: u64,
+    /// Their bytes.
+    pub kept_bytes: u64,
+    /// Cluster ticks of the last event that says that the limit shortens the history.
+    pub overflow_ticks: Option<u64>,
+}
+
+impl FeedRow {
+    /// Returns the number of changes that it contains.
+    pub fn changes(&self) -> u64 {
+        self.newest - self.removed
+    }
+
+    /// Returns whether the limit may remove the oldest change before its time.
+    pub fn may_drop_oldest(&self) -> bool {
+        !self.rule.is_strict || self.earliest.is_none_or(|it| self.removed < it.after)
+    }
+
+    /// Returns whether the state after this change can be restored.
+    pub fn can_restore(&self, after: u64) -> bool {
+        self.earliest.is_some_and(|it| it.after <= after)
+    }
+}
+
+/// The state of a bucket after a change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Point {
+    /// The number of that change.
+    pub after: u64,
+    /// A moment at which the bucket had this state.
+    pub time: Time,
+}
+
+/// The time of a change, on all clocks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Time {
+    /// Wall clock of the leader.
+    pub wall_ms: u64,
+    /// The highest wall clock of the feed so far. It never goes back, so it can be searched.
+    pub highest_ms: u64,
+    /// Cluster ticks. Only they decide when a change expires, so no wall clock shortens a history.
+    pub ticks_ms: u64,
+}
+
+/// The present moment.
+#[derive(Clone, Copy, Debug)]
+pub struct Now {
+    /// Wall clock.
+    pub wall_ms: u64,
+    /// Cluster ticks.
+    pub ticks_ms: u64,
+}
+
+impl Time {
+    /// Returns the time for people and for searches, in Unix milliseconds.
+    ///
+    /// At least the ticks since then have really passed. A later time comes from a clock that was
+    /// ahead. Without this limit, one such jump would give its time to all later changes.
+    pub fn shown_ms(&self, now: Now) -> u64 {
+        let passed_ms = now.ticks_ms.saturating_sub(self.ticks_ms);
+        let latest_ms = now.wall_ms.saturating_sub(passed_ms);
+        if self.highest_ms <= latest_ms.saturating_add(SKEW_MS) {
+            self.highest_ms
+        } else {
+            self.wall_ms.min(latest_ms)
+        }
+    }
+}
+
+/// What has happened to a key. New kinds are added at the end, because their order is stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ChangeKind {
+    /// An object was written.
+    Put,
+    /// It was written by a form.
+    Post,
+    /// It was written as a copy.
+    Copy,
+    /// A multipart upload was completed.
+    Complete,
+    /// A restore has written an earlier state again.
+    Restore,
+    /// An object, a version or a delete marker was removed.
+    Delete,
+    /// A delete marker was added.
+    Marker,
+    /// Tags were set.
+    Tags,
+    /// All tags were removed.
+    NoTags,
+    /// An ACL was set.
+    Acl,
+    /// A retention was set.
+    Retention,
+    /// A legal hold was set or removed.
+    LegalHold,
+    /// Something else that is stored with a version was changed.
+    Attributes,
+}
+
+impl ChangeKind {
+    /// Returns its name in JSON.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Put => "put",
+            Self::Post => "post",
+            Self::Copy => "copy",
+            Self::Complete => "complete",
+            Self::Restore => "restore",
+            Self::Delete => "delete",
+            Self::Marker => "delete-marker",
+            Self::Tags => "tags",
+            Self::NoTags => "delete-tags",
+            Self::Acl => "acl",
+            Self::Retention => "retention",
+            Self::LegalHold => "legal-hold",
+            Self::Attributes => "attributes",
+        }
+    }
+}
+
+/// The current object of a key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Summary {
+    /// The position at which it was written, or at which its attributes were last changed.
+    pub state: LogPosition,
+    /// Length in bytes.
+    pub size: u64,
+    /// Entity tag, as it is stored.
+    pub etag: String,
+}
+
+/// A change of a key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChangeRow {
+    /// The position of its command.
+    pub at: LogPosition,
+    /// Its time.
+    pub time: Time,
+    /// The key.
+    pub key: ObjectKey,
+    /// What has happened.
+    pub kind: ChangeKind,
+    /// The version that was written, changed or removed, unless it has no number.
+    pub version: Option<VersionId>,
+    /// The current object before. It equals `after` if the change concerns an old version.
+    pub before: Option<Summary>,
+    /// The current object afterwards.
+    pub after: Option<Summary>,
+    /// For a restore: the [`Summary::state`] that it has written again.
+    pub restored: Option<LogPosition>,
+    /// The encoded [`VersionRow`](crate::version::VersionRow) of `before`, as long as a history
+    /// keeps it. It is one use of its body.
+    pub kept: Option<Vec<u8>>,
+}
+
+/// A place in a feed. As text, it is `GENERATION-FEED-NUMBER`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Cursor {
+    /// The generation of the metadata. After their restore, numbers are used again.
+    pub generation: u64,
+    /// See [`FeedRow::id`].
+    pub feed: LogPosition,
+    /// The number of the last change before this place.
+    pub after: u64,
+}
+
+impl fmt::Display for Cursor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "g{:x}-{:x}-{}", self.generation, self.feed.0, self.after)
+    }
+}
+
+impl FromStr for Cursor {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let parse = || {
+            let (generation, rest) = text.strip_prefix('g')?.split_once('-')?;
+            let (feed, after) = rest.split_once('-')?;
+            Some(Self {
+                generation: u64::from_str_radix(generation, 16).ok()?,
+                feed: LogPosition(u64::from_str_radix(feed, 16).ok()?),
+                after: after.parse().ok()?,
+            })
+        };
+        parse().ok_or_else(|| "expected a cursor such as g1-2a0000-17".into())
+    }
+}
+
+/// The kind of a named cursor. Its number is part of the cursor's key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Reader {
+    /// It never moves, and keeps the later changes with their versions.
+    Snapshot,
+    /// A gateway moves it after it has sent the events to a webhook.
+    Target,
+    /// `kvfs mirror` moves it after it has copied the objects.
+    Mirror,
+}
+
+impl Reader {
+    /// All kinds, in the order of their numbers.
+    pub const ALL: [Self; 3] = [Self::Snapshot, Self::Target, Self::Mirror];
+
+    /// Returns its name for people and programs.
+    pub fn name(self) -> &'static str {
+        ["snapshot", "target", "mirror"][self as usize]
+    }
+}
+
+/// A named cursor.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CursorRow {
+    /// See [`Cursor::after`].
+    pub after: u64,
+    /// The generation in which it was set.
+    pub generation: u64,
+    /// Wall clock when it was set.
+    pub created_ms: u64,
+    /// The ARN of the only caller that may move a mirror's cursor.
+    pub owner: String,
+    /// The lease of the gateway that delivers to a target.
+    pub worker: Option<LogPosition>,
+    /// Whether a mirror still compares both buckets.
+    pub is_comparing: bool,
+    /// The number of changes that its reader has left out, or has lost to the limit.
+    pub missed: u64,
+    /// Wall clock when the last of these was counted.
+    pub missed_ms: u64,
+    /// What its reader has last failed at, until it succeeds again.
+    pub problem: Option<String>,
+}
+
+impl CursorRow {
+    /// Returns whether the feed no longer has what this reader needs. A target continues anyway.
+    pub fn is_lost(&self, reader: Reader, feed: &FeedRow, generation: u64) -> bool {
+        match reader {
+            Reader::Snapshot => !feed.can_restore(self.after),
+            Reader::Target => self.after < feed.removed,
+            Reader::Mirror => self.after < feed.removed || self.generation != generation,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_clock_that_was_ahead_does_not_date_later_changes() {
+        const HOUR: u64 = 3_600_000;
+        let now = Now {
+            wall_ms: 100 * HOUR,
+            ticks_ms: 10 * HOUR,
+        };
+        #[rustfmt::skip]
+        let cases = [
+            // case                        wall   highest ticks shown
+            ("a right clock",              92,    92,     2,    92),
+            ("the store was stopped since", 50,   50,     2,    50),
+            ("the clock has gone back",    1,     92,     3,    92),
+            ("the clock is ahead",         9000,  9000,   4,    94),
+            ("it is right again",          95,    9000,   5,    95),
+        ];
+        for (case, wall, highest, ticks, shown) in cases {
+            let time = Time {
+                wall_ms: wall * HOUR,
+                highest_ms: highest * HOUR,
+                ticks_ms: ticks * HOUR,
+            };
+            assert_eq!(time.shown_ms(now), shown * HOUR, "{case}");
+        }
+    }
+
+    #[test]
+    fn cursors_are_read_as_they_are_written() {
+        let cursor = Cursor {
+            generation: 26,
+            feed: LogPosition::new(42, 0),
+            after: 17,
+        };
+        assert_eq!(cursor.to_string(), "g1a-2a0000-17");
+        assert_eq!("g1a-2a0000-17".parse(), Ok(cursor));
+        for wrong in ["", "2026-12-24", "g1-2", "g1-2-x", "g1-2-3-4"] {
+            assert!(wrong.parse::<Cursor>().is_err(), "{wrong}");
+        }
+    }
+}

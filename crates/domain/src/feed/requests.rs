@@ -1,0 +1,174 @@
+//! What gateways and operators ask about feeds, and the responses.
+
+use serde::{Deserialize, Serialize};
+
+use super::{ChangeRow, Cursor, Reader, Rule};
+use crate::{BucketName, LogPosition, ObjectKey};
+
+/// What a reader does with a feed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Step {
+    /// Switches it on, unless it exists.
+    Open,
+    /// Gives keys an earlier state.
+    Revert {
+        /// The keys, each once.
+        keys: Vec<Reversal>,
+        /// Attributes of new delete markers.
+        marker: Vec<u8>,
+    },
+    /// Moves the cursor of a target. Refused while another gateway delivers to it.
+    Deliver {
+        /// The name of the target.
+        target: String,
+        /// Where the gateway has begun to read.
+        from: Cursor,
+        /// All changes up to this number were delivered.
+        to: u64,
+        /// Why the next one was not.
+        problem: Option<String>,
+    },
+    /// Creates, moves or removes the cursor of a mirror.
+    Mirror {
+        /// The name of the cursor.
+        name: String,
+        /// The ARN of the caller.
+        owner: String,
+        /// What to do.
+        step: MirrorStep,
+    },
+}
+
+/// A key that a restore changes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Reversal {
+    /// The key.
+    pub key: ObjectKey,
+    /// The place after its first change that is undone. It gets the state before that change.
+    pub first: Cursor,
+    /// The place after its last change that the plan has seen. It must still be in that state.
+    pub last: Cursor,
+}
+
+/// A step of a mirror.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MirrorStep {
+    /// Returns its cursor. A new or lost one is first set to the end, and begins a comparison.
+    Resume,
+    /// Sets its cursor to the end, and begins a comparison.
+    Compare,
+    /// Ends the comparison, and moves its cursor.
+    Move {
+        /// The new place.
+        to: Cursor,
+        /// The number of keys that could not be copied.
+        missed: u64,
+    },
+    /// Says why it does not get on.
+    Report(String),
+    /// Removes its cursor.
+    Remove,
+}
+
+/// A change that only an operator can make.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Action {
+    /// Switches a history on, or changes its rule.
+    Keep(Rule),
+    /// Ends the history and its snapshots. The feed ends too, unless it has other cursors.
+    Off,
+    /// Gives up the versions that the changes with these numbers keep.
+    Forget(LogPosition, Vec<u64>),
+    /// Creates a snapshot with this name.
+    Snapshot(String),
+    /// Removes a named cursor.
+    Remove(Reader, String),
+    /// Moves the cursor of a target past its oldest change, or with `true` past all.
+    Skip(String, bool),
+}
+
+/// A request for a page of a feed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PageQuery {
+    /// Where it begins.
+    pub start: Start,
+    /// Only the changes of keys that begin with these bytes.
+    pub prefix: Vec<u8>,
+    /// The most changes that are looked at, up to [`MAX_CHANGES`](super::MAX_CHANGES).
+    pub limit: usize,
+    /// Whether the request fails unless the state at `start` can be restored.
+    pub is_for_restore: bool,
+}
+
+/// The beginning of a page.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Start {
+    /// At most this many changes before the end. 0 is the end.
+    Last(u64),
+    /// At a cursor.
+    After(Cursor),
+    /// After the last change up to this time, in Unix milliseconds.
+    Time(u64),
+    /// At a named cursor.
+    Named(Reader, String),
+}
+
+/// Some changes of a feed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Page {
+    /// The place before the first one.
+    pub start: Cursor,
+    /// Where the next page begins.
+    pub end: Cursor,
+    /// The number of the newest change of the feed.
+    pub newest: u64,
+    /// Wall clock of the coordinator.
+    pub now_ms: u64,
+    /// The earliest time to which the bucket can be restored.
+    pub earliest_ms: Option<u64>,
+    /// The changes, oldest first.
+    pub changes: Vec<Listed>,
+}
+
+/// A change in a page.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Listed {
+    /// Its number.
+    pub number: u64,
+    /// See [`Time::shown_ms`](super::Time::shown_ms).
+    pub time_ms: u64,
+    /// Whether the version before it is kept. `row` is without that version.
+    pub is_kept: bool,
+    /// The change.
+    pub row: ChangeRow,
+}
+
+/// A target that has changes to get.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Waiting {
+    /// The bucket.
+    pub bucket: BucketName,
+    /// The name of the target.
+    pub target: String,
+    /// The lease of the gateway that delivers to it, unless that has ended.
+    pub worker: Option<LogPosition>,
+}
+
+/// The reason of a [`Refusal::Feed`](crate::change::Refusal::Feed).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Problem {
+    /// The bucket has no feed, no history, or no such cursor.
+    Missing,
+    /// The feed no longer has these changes or versions.
+    Gone,
+    /// A strict history has reached its limit.
+    Full,
+    /// The bucket cannot be deleted, because its history has versions.
+    KeepsData,
+    /// The cursor belongs to another caller.
+    NotOwner,
+    /// The request is invalid, or exceeds a limit.
+    Invalid,
+    /// A gateway must be upgraded first.
+    OldGateway,
+}

@@ -1,0 +1,220 @@
+//! Writes the [feed](domain::feed) of a bucket, in the same command as each change.
+//!
+//! Every change of a version goes through `Machine::recorded`, for both APIs and for lifecycle
+//! rules. It compares the current object before and afterwards, so it needs to know nothing about
+//! versioning. In a history, the row keeps the version that was replaced, as one more use of its
+//! body. So garbage collection leaves the data alone, and repair protects it like any other.
+//!
+//! A change in a bucket without a feed costs one more lookup in a small table. With a feed, it
+//! costs two more reads and two more writes, and with a history two writes of the old body.
+
+pub(crate) mod audit;
+mod cursors;
+mod read;
+mod revert;
+mod rules;
+mod trim;
+
+use domain::change::{FeedChange, NewBody, Outcome};
+use domain::feed::{ChangeKind, ChangeRow, FeedRow, Problem, Step, Summary, Time};
+use domain::record::ObjectName;
+use domain::version::{VersionId, VersionRow};
+use domain::{BucketName, LogPosition};
+
+pub use self::read::{
+    NamedCursor, all, change, changes, cursors, of_bucket, page, rows_before, waiting,
+};
+pub(crate) use self::rules::describe;
+pub use self::trim::is_due;
+use crate::keys;
+use crate::machine::{self, CommandError, Machine};
+use crate::tables::{StorageError, Table};
+
+/// What a row says besides the states of its key.
+#[derive(Clone, Copy)]
+pub(crate) struct Label {
+    kind: ChangeKind,
+    restored: Option<LogPosition>,
+}
+
+impl Label {
+    /// Returns the label of a put whose gateway has named none.
+    pub fn of_body(body: &NewBody) -> Self {
+        Self::from(match body {
+            NewBody::Share(_) => ChangeKind::Copy,
+            _ if body.upload().is_some() => ChangeKind::Complete,
+            _ => ChangeKind::Put,
+        })
+    }
+}
+
+impl From<ChangeKind> for Label {
+    fn from(kind: ChangeKind) -> Self {
+        let restored = None;
+        Self { kind, restored }
+    }
+}
+
+/// Returns the version that a change keeps, if any.
+pub fn kept(row: &ChangeRow) -> Result<Option<VersionRow>, StorageError> {
+    let decode = |bytes| machine::decode_version(Table::Changes, bytes);
+    row.kept.as_deref().map(decode).transpose()
+}
+
+fn summary((at, row): &(LogPosition, VersionRow)) -> Summary {
+    Summary {
+        state: row.info.changed_at.max(*at),
+        size: row.object.size,
+        etag: row.object.etag.clone(),
+    }
+}
+
+impl Machine<'_> {
+    /// Runs `change`, and adds it to the feed. `change` returns the version that it concerns, and
+    /// must refuse nothing.
+    pub(crate) fn recorded(
+        &mut self,
+        feed: Option<FeedRow>,
+        name: &ObjectName,
+        label: Label,
+        change: impl FnOnce(&mut Self) -> Result<VersionId, CommandError>,
+    ) -> Result<VersionId, CommandError> {
+        let Some(mut feed) = feed else {
+            return change(self);
+        };
+
+        // The use comes first. Otherwise, the change would move the body to the trash.
+        let replaced = machine::current(&*self.tables, name)?;
+        let before = replaced.as_ref().map(summary);
+        let mut kept = replaced.filter(|_| feed.rule.keeps_data);
+        if let Some((_, row)) = &kept {
+            self.add_use(row.object.body)?;
+        }
+        let version = change(self)?;
+        let after = machine::current(&*self.tables, name)?.as_ref().map(summary);
+
+        // The current object is the same after a change of an old version.
+        if let Some((_, row)) = kept.take_if(|_| before == after) {
+            self.drop_use(row.object.body, name)?;
+        }
+
+        if let Some((_, row)) = &kept {
+            feed.kept_versions += 1;
+            feed.kept_bytes = feed.kept_bytes.wrapping_add(row.object.size);
+        }
+        let row = ChangeRow {
+            at: self.at,
+            time: self.time_in(&mut feed),
+            key: name.key.clone(),
+            kind: label.kind,
+            version: Some(version).filter(|it| *it != VersionId::Null),
+            before,
+            after,
+            restored: label.restored,
+            kept: kept.map(|(_, row)| row.encode_packed()),
+        };
+        self.append_change(&name.bucket, feed, &row)?;
+        Ok(version)
+    }
+
+    fn append_change(
+        &mut self,
+        bucket: &BucketName,
+        mut feed: FeedRow,
+        row: &ChangeRow,
+    ) -> Result<(), CommandError> {
+        feed.newest += 1;
+        let key = keys::change(bucket, feed.id, feed.newest);
+        self.put(Table::Changes, &key, row)?;
+        if feed.earliest.is_none() && feed.kept_versions == 0 {
+            feed.released = feed.newest;
+        }
+        if feed.changes() > feed.rule.max_changes && feed.may_drop_oldest() {
+            self.drop_oldest(bucket, &mut feed)?;
+        }
+        self.put_feed(bucket, &feed)
+    }
+
+    /// Returns the feed of a bucket, if it has one. Refuses if it can take no further change.
+    pub(crate) fn feed_with_room(
+        &self,
+        bucket: &BucketName,
+    ) -> Result<Option<FeedRow>, CommandError> {
+        match of_bucket(&*self.tables, bucket)? {
+            Some(feed) if feed.changes() >= feed.rule.max_changes && !feed.may_drop_oldest() => {
+                let why = format!(
+                    "the history of bucket {bucket} has its {} changes, and is strict: wait until \
+                     some expire, or have the limit raised with `kvfs bucket history`",
+                    feed.rule.max_changes
+                );
+                Err(Problem::Full.because(why).into())
+            }
+            feed => Ok(feed),
+        }
+    }
+
+    /// Carries out [`Change::Feed`](domain::change::Change::Feed) for the holder of `lease`.
+    pub(crate) fn change_feed(
+        &mut self,
+        lease: LogPosition,
+        change: &FeedChange,
+    ) -> Result<Outcome, CommandError> {
+        match change {
+            FeedChange::Put(kind, put) => self.put_version_of(lease, put, Some(*kind)),
+            FeedChange::Set {
+                kind,
+                settings,
+                set,
+            } => {
+                self.check_settings(&set.name.bucket, *settings)?;
+                self.set_version(set, *kind).map(|()| Outcome::Done)
+            }
+            FeedChange::Step {
+                bucket,
+                settings,
+                step,
+            } => {
+                self.must_exist(bucket)?;
+                self.check_settings(bucket, *settings)?;
+                self.take_step(lease, bucket, step)
+            }
+        }
+    }
+
+    fn take_step(
+        &mut self,
+        lease: LogPosition,
+        bucket: &BucketName,
+        step: &Step,
+    ) -> Result<Outcome, CommandError> {
+        match step {
+            Step::Open => self.open_feed(bucket).map(|_| Outcome::Done),
+            Step::Revert { keys, marker } => self.revert(lease, bucket, keys, marker),
+            Step::Deliver {
+                target,
+                from,
+                to,
+                problem,
+            } => self.deliver(lease, (bucket, target), (*from, *to), problem.as_deref()),
+            Step::Mirror { name, owner, step } => self.mirror(bucket, name, owner, step),
+        }
+    }
+
+    /// Returns the present time, and notes it in the feed.
+    fn time_in(&self, feed: &mut FeedRow) -> Time {
+        feed.highest_ms = feed.highest_ms.max(self.now_ms);
+        Time {
+            wall_ms: self.now_ms,
+            highest_ms: feed.highest_ms,
+            ticks_ms: self.ticks_ms,
+        }
+    }
+
+    fn put_feed(&mut self, bucket: &BucketName, feed: &FeedRow) -> Result<(), CommandError> {
+        if feed.is_closed {
+            self.put(Table::Feeds, &keys::closed_feed(bucket, feed.id), feed)
+        } else {
+            self.put(Table::Feeds, &keys::bucket(bucket), feed)
+        }
+    }
+}

@@ -1,0 +1,47 @@
+//! Compares the counters of all feeds with their rows.
+
+use domain::LogPosition;
+
+use super::{all, changes, cursors, kept, of_bucket};
+use crate::tables::{StorageError, Table, Tables};
+
+/// Adds the contradictions to `problems`. Returns the body of each version that a change keeps.
+pub(crate) fn audit(
+    tables: &dyn Tables,
+    problems: &mut Vec<String>,
+) -> Result<Vec<LogPosition>, StorageError> {
+    let (mut bodies, mut counted) = (Vec::new(), 0);
+    for (bucket, feed) in all(tables)? {
+        let rows = changes(tables, (&bucket, feed.id), 0, usize::MAX)?;
+        counted += rows.len() as u64;
+        let numbers = rows.iter().map(|(number, _)| *number);
+        if !numbers.eq(feed.removed + 1..=feed.newest) {
+            problems.push(format!("bucket {bucket} has other changes than {feed:?}"));
+        }
+
+        let (mut versions, mut bytes, mut is_early) = (0, 0u64, false);
+        for (number, row) in &rows {
+            if let Some(version) = kept(row)? {
+                versions += 1;
+                bytes = bytes.wrapping_add(version.object.size);
+                is_early |= *number <= feed.released;
+                bodies.push(version.object.body);
+            }
+        }
+        if is_early || (versions, bytes) != (feed.kept_versions, feed.kept_bytes) {
+            problems.push(format!(
+                "bucket {bucket} keeps other versions than {feed:?}"
+            ));
+        }
+    }
+
+    if counted != tables.count(Table::Changes)? {
+        problems.push("some changes belong to no feed".into());
+    }
+    for cursor in cursors(tables, None)? {
+        if of_bucket(tables, &cursor.bucket)?.is_none_or(|it| it.newest < cursor.row.after) {
+            problems.push(format!("{cursor:?} is outside of its feed"));
+        }
+    }
+    Ok(bodies)
+}

@@ -1,0 +1,269 @@
+//! Named cursors: those of snapshots, of the targets of notifications, and of mirrors.
+//!
+//! The targets of a bucket are in the JSON of its settings. Their cursors are created and removed
+//! in the command that saves these settings, so no change after it can miss its notification.
+
+use std::collections::BTreeSet;
+
+use domain::change::{Outcome, Refusal};
+use domain::event::{Event, EventKind};
+use domain::feed::{
+    Cursor, CursorRow, FeedRow, MAX_CURSORS, MAX_CURSORS_OF_KIND, MAX_PROBLEM_CHARS, MirrorStep,
+    Problem, Reader,
+};
+use domain::level::FEED_LEVEL;
+use domain::secret::is_key_name;
+use domain::{BucketName, LogPosition};
+use serde::Deserialize;
+
+use super::read::{check_cursor, no_cursor, no_feed};
+use super::{cursors, of_bucket};
+use crate::keys;
+use crate::machine::{CommandError, Machine};
+use crate::tables::Table;
+
+/// The document of a bucket's settings, without the other fields.
+#[derive(Default, Deserialize)]
+struct Settings {
+    #[serde(default)]
+    notifications: Vec<Notification>,
+}
+
+#[derive(Deserialize)]
+struct Notification {
+    target: String,
+}
+
+impl Machine<'_> {
+    /// Gives a bucket a cursor for each target in its new settings, and no others.
+    pub(crate) fn follow_targets(
+        &mut self,
+        bucket: &BucketName,
+        attributes: &[u8],
+    ) -> Result<(), CommandError> {
+        if !self.has_level(FEED_LEVEL)? {
+            return Ok(());
+        }
+        let settings: Settings = serde_json::from_slice(attributes).unwrap_or_default();
+        let wanted = settings.notifications.into_iter().map(|it| it.target);
+        let wanted: BTreeSet<String> = wanted.collect();
+        let known = self.names(bucket, Reader::Target)?;
+
+        let new: Vec<_> = wanted.difference(&known).collect();
+        for name in &new {
+            self.check_new_cursor(Reader::Target, name, wanted.len())?;
+        }
+        for name in new {
+            let feed = self.open_feed(bucket)?;
+            self.put_cursor(bucket, Reader::Target, name, &self.at_end(&feed))?;
+        }
+        for name in known.difference(&wanted) {
+            self.remove_cursor(bucket, Reader::Target, name)?;
+        }
+        Ok(())
+    }
+
+    /// Removes a cursor. An event says so if a target has not got all its changes.
+    pub(super) fn remove_cursor(
+        &mut self,
+        bucket: &BucketName,
+        reader: Reader,
+        name: &str,
+    ) -> Result<(), CommandError> {
+        let places = of_bucket(&*self.tables, bucket)?.zip(self.cursor(bucket, reader, name)?);
+        let waiting = places.map_or(0, |(feed, row)| feed.newest.saturating_sub(row.after));
+        if reader == Reader::Target && waiting > 0 {
+            let detail =
+                format!("{waiting} changes that waited for the target {name} are given up");
+            self.record(Event::new(EventKind::BucketChanged, bucket).with(detail))?;
+        }
+        self.delete(Table::Cursors, &keys::cursor(bucket, reader, name))
+    }
+
+    pub(super) fn snapshot(
+        &mut self,
+        bucket: &BucketName,
+        feed: &FeedRow,
+        name: &str,
+    ) -> Result<(), CommandError> {
+        let known = self.names(bucket, Reader::Snapshot)?;
+        if known.contains(name) {
+            let why = format!("bucket {bucket} has a snapshot {name} already");
+            return Err(Problem::Invalid.because(why).into());
+        }
+        self.check_new_cursor(Reader::Snapshot, name, known.len() + 1)?;
+        self.put_cursor(bucket, Reader::Snapshot, name, &self.at_end(feed))
+    }
+
+    /// Moves the cursor of a target for the holder of `lease`, who works on it from now on.
+    pub(super) fn deliver(
+        &mut self,
+        lease: LogPosition,
+        (bucket, target): (&BucketName, &str),
+        (from, to): (Cursor, u64),
+        problem: Option<&str>,
+    ) -> Result<Outcome, CommandError> {
+        let feed = of_bucket(&*self.tables, bucket)?;
+        let feed = feed.filter(|it| it.id == from.feed && from.after <= to && to <= it.newest);
+        let row = self.cursor(bucket, Reader::Target, target)?;
+        let mut row = feed.and(row).ok_or(Refusal::Changed)?;
+        if from.generation != self.cluster.generation || !self.may_take_over(row.worker, lease)? {
+            return Err(Refusal::Changed.into());
+        }
+
+        // The limit has removed the changes before the place at which the gateway has begun.
+        let lost = from.after.saturating_sub(row.after);
+        self.count_missed(&mut row, lost);
+        row.after = row.after.max(to);
+        row.worker = Some(lease);
+        // An operator may have skipped the change that has failed.
+        row.problem = problem.filter(|_| row.after == to).map(shortened);
+        self.put_cursor(bucket, Reader::Target, target, &row)?;
+        Ok(Outcome::Done)
+    }
+
+    pub(super) fn skip(
+        &mut self,
+        bucket: &BucketName,
+        feed: &FeedRow,
+        target: &str,
+        is_all: bool,
+    ) -> Result<(), CommandError> {
+        let row = self.cursor(bucket, Reader::Target, target)?;
+        let mut row = row.ok_or_else(|| no_cursor(bucket, Reader::Target, target))?;
+        if row.after == feed.newest || !is_all && row.problem.is_none() {
+            let why = format!("no event of bucket {bucket} has failed at the target {target}");
+            return Err(Problem::Invalid.because(why).into());
+        }
+
+        let next = (row.after.max(feed.removed) + 1).min(feed.newest);
+        let to = if is_all { feed.newest } else { next };
+        row.missed += to - row.after;
+        (row.after, row.problem) = (to, None);
+        self.put_cursor(bucket, Reader::Target, target, &row)
+    }
+
+    pub(super) fn mirror(
+        &mut self,
+        bucket: &BucketName,
+        name: &str,
+        owner: &str,
+        step: &MirrorStep,
+    ) -> Result<Outcome, CommandError> {
+        let feed = of_bucket(&*self.tables, bucket)?.ok_or_else(|| no_feed(bucket))?;
+        let generation = self.cluster.generation;
+        let known = self.cursor(bucket, Reader::Mirror, name)?;
+        if known.as_ref().is_some_and(|row| row.owner != owner) {
+            let why = format!("the cursor of the mirror {name} belongs to another user");
+            return Err(Problem::NotOwner.because(why).into());
+        }
+
+        let row = match (step, known) {
+            (MirrorStep::Resume, Some(row)) if !row.is_lost(Reader::Mirror, &feed, generation) => {
+                row
+            }
+            (MirrorStep::Resume | MirrorStep::Compare, known) => {
+                if known.is_none() {
+                    let count = self.names(bucket, Reader::Mirror)?.len() + 1;
+                    self.check_new_cursor(Reader::Mirror, name, count)?;
+                }
+                CursorRow {
+                    owner: owner.into(),
+                    is_comparing: true,
+                    ..self.at_end(&feed)
+                }
+            }
+            (_, None) => return Err(no_cursor(bucket, Reader::Mirror, name).into()),
+            (MirrorStep::Move { to, missed }, Some(mut row)) => {
+                row.after = check_cursor(&feed, generation, *to)?;
+                (row.is_comparing, row.problem) = (false, None);
+                self.count_missed(&mut row, *missed);
+                row
+            }
+            (MirrorStep::Report(problem), Some(row)) => CursorRow {
+                problem: Some(shortened(problem)),
+                ..row
+            },
+            (MirrorStep::Remove, Some(_)) => {
+                self.delete(Table::Cursors, &keys::cursor(bucket, Reader::Mirror, name))?;
+                return Ok(Outcome::Done);
+            }
+        };
+        self.put_cursor(bucket, Reader::Mirror, name, &row)?;
+        Ok(Outcome::Cursor {
+            at: Cursor {
+                generation,
+                feed: feed.id,
+                after: row.after,
+            },
+            is_comparing: row.is_comparing,
+        })
+    }
+
+    pub(super) fn cursor(
+        &self,
+        bucket: &BucketName,
+        reader: Reader,
+        name: &str,
+    ) -> Result<Option<CursorRow>, CommandError> {
+        self.get(Table::Cursors, &keys::cursor(bucket, reader, name))
+    }
+
+    fn names(&self, bucket: &BucketName, reader: Reader) -> Result<BTreeSet<String>, CommandError> {
+        let all = cursors(&*self.tables, Some(bucket))?.into_iter();
+        Ok(all
+            .filter(|it| it.reader == reader)
+            .map(|it| it.name)
+            .collect())
+    }
+
+    /// Refuses a new cursor with which its bucket would have `count` of its kind.
+    fn check_new_cursor(
+        &self,
+        reader: Reader,
+        name: &str,
+        count: usize,
+    ) -> Result<(), CommandError> {
+        let kind = reader.name();
+        let why = if !is_key_name(name) {
+            format!("the name of a {kind} has 1 to 64 letters, digits, '.', '_' or '-'")
+        } else if count > MAX_CURSORS_OF_KIND {
+            format!("a bucket has at most {MAX_CURSORS_OF_KIND} {kind}s")
+        } else if reader != Reader::Snapshot && self.tables.count(Table::Cursors)? >= MAX_CURSORS {
+            format!("the store has its {MAX_CURSORS} snapshots, targets and mirrors of buckets")
+        } else {
+            return Ok(());
+        };
+        Err(Problem::Invalid.because(why).into())
+    }
+
+    fn at_end(&self, feed: &FeedRow) -> CursorRow {
+        CursorRow {
+            after: feed.newest,
+            generation: self.cluster.generation,
+            created_ms: self.now_ms,
+            ..CursorRow::default()
+        }
+    }
+
+    fn count_missed(&self, row: &mut CursorRow, missed: u64) {
+        if missed > 0 {
+            row.missed = row.missed.saturating_add(missed);
+            row.missed_ms = self.now_ms;
+        }
+    }
+
+    fn put_cursor(
+        &mut self,
+        bucket: &BucketName,
+        reader: Reader,
+        name: &str,
+        row: &CursorRow,
+    ) -> Result<(), CommandError> {
+        self.put(Table::Cursors, &keys::cursor(bucket, reader, name), row)
+    }
+}
+
+fn shortened(problem: &str) -> String {
+    problem.chars().take(MAX_PROBLEM_CHARS).collect()
+}

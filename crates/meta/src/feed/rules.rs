@@ -1,0 +1,168 @@
+//! Switches feeds and histories on and off, and carries out what only operators may do.
+
+use domain::BucketName;
+use domain::change::Refusal;
+use domain::feed::{Action, FeedRow, MAX_CHANGES, Point, Problem, Reader, Rule};
+use domain::level::FEED_LEVEL;
+
+use super::read::{no_cursor, no_history};
+use super::{change, cursors, of_bucket};
+use crate::command::Reply;
+use crate::keys;
+use crate::limits::within;
+use crate::machine::{CommandError, Machine};
+use crate::tables::Table;
+
+/// Returns the detail of the event for an action.
+pub(crate) fn describe(action: &Action) -> String {
+    match action {
+        Action::Keep(rule) => format!("its history lasts {} s", rule.keep_ms / 1000),
+        Action::Off => "it has no history".into(),
+        Action::Forget(..) => "its history has forgotten a key".into(),
+        Action::Snapshot(name) => format!("it has the snapshot {name}"),
+        Action::Remove(reader, name) => format!("its {} {name} was removed", reader.name()),
+        Action::Skip(name, _) => format!("events for the target {name} were skipped"),
+    }
+}
+
+impl Machine<'_> {
+    /// Carries out [`Command::SetFeed`](crate::Command::SetFeed).
+    pub(crate) fn set_feed(
+        &mut self,
+        bucket: &BucketName,
+        action: &Action,
+    ) -> Result<Reply, CommandError> {
+        match self
+            .must_exist(bucket)
+            .and_then(|()| self.act(bucket, action))
+        {
+            Ok(()) => Ok(Reply::Done),
+            Err(CommandError::Refused(
+                refusal @ (Refusal::NoSuchBucket { .. }
+                | Refusal::Feed {
+                    problem: Problem::Missing,
+                    ..
+                }),
+            )) => Ok(Reply::NoSuch(refusal.to_string())),
+            Err(CommandError::Refused(refusal)) => Ok(Reply::Refused(refusal.to_string())),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn act(&mut self, bucket: &BucketName, action: &Action) -> Result<(), CommandError> {
+        let feed = of_bucket(&*self.tables, bucket)?;
+        match action {
+            Action::Keep(rule) => self.keep(bucket, *rule),
+            Action::Off => feed.map_or(Ok(()), |feed| self.end_history(bucket, feed)),
+            Action::Forget(id, numbers) => {
+                within("changes", numbers.len(), MAX_CHANGES)?;
+                let feed = feed.filter(|feed| feed.id == *id);
+                let mut feed = feed.ok_or_else(|| no_history(bucket))?;
+                let holding = feed.released + 1..=feed.newest;
+                for number in numbers.iter().filter(|it| holding.contains(it)) {
+                    let row = change(&*self.tables, bucket, &feed, *number)?;
+                    self.release_version(bucket, &mut feed, *number, row)?;
+                }
+                self.put_feed(bucket, &feed)
+            }
+            Action::Snapshot(name) => {
+                let feed = feed.filter(|feed| feed.rule.keeps_data);
+                self.snapshot(bucket, &feed.ok_or_else(|| no_history(bucket))?, name)
+            }
+            Action::Remove(reader, name) => {
+                let row = self.cursor(bucket, *reader, name)?;
+                row.ok_or_else(|| no_cursor(bucket, *reader, name))?;
+                self.delete(Table::Cursors, &keys::cursor(bucket, *reader, name))
+            }
+            Action::Skip(name, is_all) => {
+                let feed = feed.ok_or_else(|| no_cursor(bucket, Reader::Target, name))?;
+                self.skip(bucket, &feed, name, *is_all)
+            }
+        }
+    }
+
+    /// Returns the feed of a bucket. Switches it on if necessary.
+    pub(super) fn open_feed(&mut self, bucket: &BucketName) -> Result<FeedRow, CommandError> {
+        if let Some(feed) = of_bucket(&*self.tables, bucket)? {
+            return Ok(feed);
+        }
+        // The name is part of keys that must be parsed again.
+        BucketName::parse(bucket.as_str())
+            .map_err(|it| Problem::Invalid.because(it.to_string()))?;
+        // An older gateway would drop the notifications of a bucket, and cannot decode refusals.
+        if let Reply::Refused(why) = self.require_gateways(FEED_LEVEL)? {
+            return Err(Problem::OldGateway.because(why).into());
+        }
+
+        let feed = FeedRow {
+            id: self.at,
+            rule: Rule::default(),
+            is_closed: false,
+            removed: 0,
+            released: 0,
+            newest: 0,
+            earliest: None,
+            highest_ms: 0,
+            kept_versions: 0,
+            kept_bytes: 0,
+            overflow_ticks: None,
+        };
+        self.put_feed(bucket, &feed)?;
+        Ok(feed)
+    }
+
+    fn keep(&mut self, bucket: &BucketName, rule: Rule) -> Result<(), CommandError> {
+        let mut feed = self.open_feed(bucket)?;
+        let now = Point {
+            after: feed.newest,
+            time: self.time_in(&mut feed),
+        };
+        feed.earliest = feed.earliest.or(Some(now)).filter(|_| rule.keeps_data);
+        feed.rule = rule;
+        self.put_feed(bucket, &feed)
+    }
+
+    fn end_history(&mut self, bucket: &BucketName, feed: FeedRow) -> Result<(), CommandError> {
+        let all = cursors(&*self.tables, Some(bucket))?;
+        if all.iter().all(|it| it.reader == Reader::Snapshot) {
+            return self.close_feed(bucket, feed);
+        }
+        for snapshot in all.iter().filter(|it| it.reader == Reader::Snapshot) {
+            let key = keys::cursor(bucket, Reader::Snapshot, &snapshot.name);
+            self.delete(Table::Cursors, &key)?;
+        }
+        self.keep(bucket, Rule::default())
+    }
+
+    /// Ends the feed of a bucket that is being deleted. Refuses while it has versions to restore.
+    pub(crate) fn end_feed_of_deleted(&mut self, bucket: &BucketName) -> Result<(), CommandError> {
+        match of_bucket(&*self.tables, bucket)? {
+            None => Ok(()),
+            // With a strict history, a stolen key must not get a new bucket without one.
+            Some(feed)
+                if feed.rule.keeps_data && (feed.kept_versions > 0 || feed.rule.is_strict) =>
+            {
+                let why = format!(
+                    "bucket {bucket} has a history: an administrator must first end it with `kvfs \
+                     bucket history {bucket} --off`"
+                );
+                Err(Problem::KeepsData.because(why).into())
+            }
+            Some(feed) => self.close_feed(bucket, feed),
+        }
+    }
+
+    /// Removes the cursors of a feed, and leaves its rows to [`Self::trim_feed`].
+    fn close_feed(&mut self, bucket: &BucketName, feed: FeedRow) -> Result<(), CommandError> {
+        for cursor in cursors(&*self.tables, Some(bucket))? {
+            self.remove_cursor(bucket, cursor.reader, &cursor.name)?;
+        }
+        self.delete(Table::Feeds, &keys::bucket(bucket))?;
+        let closed = FeedRow {
+            is_closed: true,
+            earliest: None,
+            ..feed
+        };
+        self.put_feed(bucket, &closed)
+    }
+}

@@ -1,0 +1,123 @@
+//! The change feeds of a cluster.
+
+use api::reads::{Read, ReadResponse};
+use async_trait::async_trait;
+use domain::BucketName;
+use domain::change::{Change, FeedChange, Outcome, Refusal};
+use domain::feed::{Cursor, MirrorStep, Page, PageQuery, Reversal, Step};
+use domain::level::FEED_LEVEL;
+
+use super::attributes::{self, shown_etag};
+use super::{Cluster, refused, unexpected};
+use crate::store::{DecidedAt, Feeds, NewMarker, Replaced};
+use crate::wire::error::{Code, Result, S3Error};
+
+impl Cluster {
+    pub(super) async fn step(
+        &self,
+        bucket: &BucketName,
+        step: Step,
+        settings: DecidedAt,
+    ) -> Result<Outcome> {
+        if !self.has_level(FEED_LEVEL).await? {
+            let message = "Change feeds need newer coordinators: upgrade all.";
+            return Err(S3Error::new(Code::ServiceUnavailable, message));
+        }
+        let change = Change::Feed(FeedChange::Step {
+            bucket: bucket.clone(),
+            settings,
+            step,
+        });
+        self.objects.commit(change).await.map_err(refused)
+    }
+}
+
+#[async_trait]
+impl Feeds for Cluster {
+    async fn open(&self, bucket: &BucketName, decided_at: DecidedAt) -> Result<()> {
+        self.step(bucket, Step::Open, decided_at).await.map(drop)
+    }
+
+    async fn changes(&self, bucket: &BucketName, query: &PageQuery) -> Result<Page> {
+        let mut page = match self
+            .read(Read::Changes(bucket.clone(), query.clone()))
+            .await?
+        {
+            ReadResponse::Changes(page) => page.map_err(|refusal| refused(refusal.into()))?,
+            other => return Err(unexpected(&other)),
+        };
+        for change in &mut page.changes {
+            for object in change.row.before.iter_mut().chain(&mut change.row.after) {
+                object.etag = shown_etag(&object.etag);
+            }
+        }
+        Ok(page)
+    }
+
+    async fn replaced(
+        &self,
+        bucket: &BucketName,
+        places: Vec<Cursor>,
+    ) -> Result<Vec<Option<Replaced>>> {
+        let rows = match self.read(Read::Kept(bucket.clone(), places)).await? {
+            ReadResponse::Kept(rows) => rows,
+            other => return Err(unexpected(&other)),
+        };
+        let replaced = |(row, version): api::reads::KeptChange| {
+            let object = version.map(|it| attributes::object(row.at, &it));
+            Ok(Replaced {
+                attributes: object.transpose()?.map(|it| it.attributes),
+                existed: row.before.is_some(),
+                key: row.key,
+            })
+        };
+        rows.into_iter()
+            .map(|it| it.map(replaced).transpose())
+            .collect()
+    }
+
+    async fn revert(
+        &self,
+        bucket: &BucketName,
+        keys: Vec<Reversal>,
+        marker: NewMarker,
+        decided_at: DecidedAt,
+    ) -> Result<Vec<Result<()>>> {
+        let marker = attributes::of_marker(marker);
+        let of_key = |refusal: Refusal| match refusal {
+            Refusal::Changed => S3Error::new(
+                Code::PreconditionFailed,
+                "A client has changed it since the plan.",
+            ),
+            refusal => refused(refusal.into()),
+        };
+        match self
+            .step(bucket, Step::Revert { keys, marker }, decided_at)
+            .await?
+        {
+            Outcome::Reverted(results) => {
+                Ok(results.into_iter().map(|it| it.map_err(of_key)).collect())
+            }
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    async fn mirror(
+        &self,
+        bucket: &BucketName,
+        name: &str,
+        owner: String,
+        step: MirrorStep,
+        decided_at: DecidedAt,
+    ) -> Result<Option<(Cursor, bool)>> {
+        let name = name.into();
+        match self
+            .step(bucket, Step::Mirror { name, owner, step }, decided_at)
+            .await?
+        {
+            Outcome::Cursor { at, is_comparing } => Ok(Some((at, is_comparing))),
+            Outcome::Done => Ok(None),
+            other => Err(unexpected(&other)),
+        }
+    }
+}

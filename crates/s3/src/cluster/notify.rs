@@ -1,0 +1,309 @@
+//! Sends the events of buckets to their targets, which are webhooks.
+//!
+//! Each pair of bucket and target has a cursor in the bucket's feed, with the lease of the gateway
+//! that works on it. A *round* reads a page at the cursor, sends its events, and moves the cursor
+//! to the first one that has not arrived. A put never waits for this.
+//!
+//! **Guarantee:** each event arrives at least once, and none is sent before the earlier ones of its
+//! key have arrived. When a gateway fails, another one takes over after its lease has ended, and
+//! repeats the last round.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use api::outside::Outside;
+use api::reads::{Read, ReadResponse};
+use bytes::Bytes;
+use domain::BucketName;
+use domain::feed::{Cursor, MAX_CHANGES, PageQuery, Reader, Start, Step, Waiting};
+use futures_util::future::BoxFuture;
+use futures_util::stream::{self, FuturesUnordered};
+use futures_util::{FutureExt, StreamExt};
+use http::header::{AUTHORIZATION, CONTENT_TYPE, USER_AGENT};
+use tokio::time::{Instant, timeout};
+
+use super::Cluster;
+use crate::iam::Identities;
+use crate::iam::targets::Webhook;
+use crate::store::{Feeds, Store};
+use crate::wire::error::Result;
+use crate::wire::notification::Source;
+
+/// Time between two looks for events. A round that has caught up waits as long.
+const LOOK_EVERY: Duration = Duration::from_millis(200);
+
+/// A round begins no request after this time, so that a failover repeats little.
+const ROUND: Duration = Duration::from_secs(1);
+
+/// The pause after a failure doubles up to this time.
+const MAX_PAUSE: Duration = Duration::from_secs(10);
+
+/// The most rounds of a gateway at a time, and the most open requests of each.
+const MAX_ROUNDS: usize = 32;
+const MAX_REQUESTS: usize = 16;
+
+/// The sender of events in a gateway.
+pub struct Notifier {
+    /// The store. The work ends with it.
+    pub store: Weak<Cluster>,
+    /// The client for the webhooks.
+    pub outside: Arc<dyn Outside>,
+    /// The region in the events.
+    pub region: String,
+}
+
+/// A bucket, and the name of a target.
+type Pair = (BucketName, String);
+
+/// What a gateway remembers between two rounds.
+struct Progress {
+    /// The events behind the cursor that have arrived, by their numbers, and the feed of these.
+    arrived: BTreeSet<u64>,
+    feed: Option<Cursor>,
+    pause: Duration,
+    not_before: Instant,
+}
+
+/// The events of one key with their numbers, in order.
+type Events = Vec<(u64, Bytes)>;
+
+impl Notifier {
+    /// Sends events until the store is dropped.
+    pub async fn run(self) {
+        // A pair whose round runs has `None`.
+        let mut pairs: BTreeMap<Pair, Option<Progress>> = BTreeMap::new();
+        let mut rounds: FuturesUnordered<BoxFuture<'_, (Pair, Progress)>> = FuturesUnordered::new();
+        while let Some(store) = self.store.upgrade() {
+            // The rounds go on during the read, because they may hold what it waits for.
+            let mut read = std::pin::pin!(waiting(&store));
+            let waiting = loop {
+                tokio::select! {
+                    biased;
+                    waiting = &mut read => break waiting,
+                    Some((pair, progress)) = rounds.next() => {
+                        pairs.insert(pair, Some(progress));
+                    }
+                }
+            };
+            for (pair, is_claimed, mut progress) in
+                due(&mut pairs, waiting, MAX_ROUNDS - rounds.len())
+            {
+                let (this, store) = (&self, store.clone());
+                let round = async move {
+                    let has_more = this.round(&store, &pair, is_claimed, &mut progress).await;
+                    progress.plan_next(has_more.unwrap_or_else(|error| {
+                        tracing::debug!(bucket = %pair.0, %error, "sending events failed");
+                        None
+                    }));
+                    (pair, progress)
+                };
+                rounds.push(round.boxed());
+            }
+
+            match timeout(LOOK_EVERY, rounds.next()).await {
+                Ok(Some((pair, progress))) => drop(pairs.insert(pair, Some(progress))),
+                Ok(None) => tokio::time::sleep(LOOK_EVERY).await,
+                Err(_) => {}
+            }
+        }
+    }
+
+    /// Returns whether more events wait, or `None` if the target has failed.
+    async fn round(
+        &self,
+        store: &Cluster,
+        (bucket, target): &Pair,
+        is_claimed: bool,
+        progress: &mut Progress,
+    ) -> Result<Option<bool>> {
+        let query = PageQuery {
+            start: Start::Named(Reader::Target, target.clone()),
+            prefix: Vec::new(),
+            limit: MAX_CHANGES,
+            is_for_restore: false,
+        };
+        let page = store.changes(bucket, &query).await?;
+        let save = |to, problem| {
+            let step = Step::Deliver {
+                target: target.clone(),
+                from: page.start,
+                to,
+                problem,
+            };
+            store.step(bucket, step, None)
+        };
+        if !is_claimed {
+            save(page.start.after, None).await?;
+        }
+        progress.begin_at(page.start);
+
+        // The settings are read after the page, so they are at least as new as its changes.
+        let settings = store.bucket(bucket).await?;
+        let source = Source {
+            bucket,
+            owner: &settings.acl.owner,
+            region: &self.region,
+            feed: page.start,
+        };
+        let rules: Vec<_> = settings
+            .notifications
+            .iter()
+            .filter(|it| it.target == *target)
+            .collect();
+        let mut keys: BTreeMap<&[u8], Events> = BTreeMap::new();
+        for change in page
+            .changes
+            .iter()
+            .filter(|it| !progress.arrived.contains(&it.number))
+        {
+            if let Some(document) = rules.iter().find_map(|it| it.document(&source, change)) {
+                let event = (change.number, document.to_string().into());
+                keys.entry(change.row.key.as_bytes())
+                    .or_default()
+                    .push(event);
+            }
+        }
+        let mut keys: Vec<Events> = keys.into_values().collect();
+        keys.sort_by_key(|events| events[0].0);
+
+        let webhook = store.directory().webhook(target, source.owner);
+        let (first_left, problem) = match webhook {
+            Ok(webhook) => self.send_all(&webhook, keys, &mut progress.arrived).await,
+            Err(why) => (keys.first().map(|it| it[0].0), keys.first().map(|_| why)),
+        };
+        let has_failed = problem.is_some();
+        let to = first_left.map_or(page.end.after, |number| number - 1);
+        save(to, problem).await?;
+        Ok((!has_failed).then_some(to < page.newest))
+    }
+
+    /// Returns the number of the first event that has not arrived, and why if it has failed.
+    async fn send_all(
+        &self,
+        webhook: &Webhook,
+        keys: Vec<Events>,
+        arrived: &mut BTreeSet<u64>,
+    ) -> (Option<u64>, Option<String>) {
+        let (deadline, failures) = (Instant::now() + ROUND, parking_lot::Mutex::new(0));
+        // A target that is down gets a few requests in each round, not a thousand.
+        let goes_on = || Instant::now() < deadline && *failures.lock() < MAX_REQUESTS;
+        let send_key = async |events: Events| {
+            let mut done = Vec::new();
+            for (number, document) in events {
+                if !goes_on() {
+                    return (done, Some((number, None)));
+                }
+                if let Err(why) = self.send(webhook, document).await {
+                    *failures.lock() += 1;
+                    return (done, Some((number, Some(why))));
+                }
+                done.push(number);
+            }
+            (done, None)
+        };
+        let sends: Vec<_> = keys
+            .into_iter()
+            .map(|events| send_key(events).boxed())
+            .collect();
+        let results: Vec<_> = stream::iter(sends)
+            .buffer_unordered(MAX_REQUESTS)
+            .collect()
+            .await;
+
+        arrived.extend(results.iter().flat_map(|(done, _)| done));
+        let first = results.into_iter().filter_map(|(_, left)| left).min();
+        first.map_or((None, None), |(number, why)| (Some(number), why))
+    }
+
+    async fn send(&self, webhook: &Webhook, document: Bytes) -> std::result::Result<(), String> {
+        let mut request = http::Request::post(&webhook.url)
+            .header(CONTENT_TYPE, "application/json")
+            .header(USER_AGENT, "kvfs");
+        if let Some(token) = &webhook.token {
+            request = request.header(AUTHORIZATION, format!("Bearer {token}"));
+        }
+        let request = request.body(document).map_err(|error| error.to_string())?;
+        match self.outside.send(request).await?.status() {
+            status if status.is_success() => Ok(()),
+            status => Err(format!("it responds with {status}")),
+        }
+    }
+}
+
+/// Returns the pairs with events on which no other gateway works, and whether this one does. `None`
+/// if they are not known.
+async fn waiting(store: &Cluster) -> Option<BTreeMap<Pair, bool>> {
+    if !store.directory().has_targets() {
+        return Some(BTreeMap::new());
+    }
+    let all = match store.read(Read::Waiting).await.ok()? {
+        ReadResponse::Waiting(all) => all,
+        _ => return None,
+    };
+    let own = store.objects.lease();
+    let free = all
+        .into_iter()
+        .filter(|it| it.worker.is_none() || it.worker == own);
+    let entry = |it: Waiting| ((it.bucket, it.target), it.worker.is_some());
+    Some(free.map(entry).collect())
+}
+
+/// Takes at most `room` pairs whose next round is due. Those that have waited longest come first.
+fn due(
+    pairs: &mut BTreeMap<Pair, Option<Progress>>,
+    waiting: Option<BTreeMap<Pair, bool>>,
+    room: usize,
+) -> Vec<(Pair, bool, Progress)> {
+    let Some(waiting) = waiting else {
+        return Vec::new();
+    };
+    let now = Instant::now();
+    pairs.retain(|pair, it| {
+        waiting.contains_key(pair) || it.as_ref().is_none_or(|it| now < it.not_before)
+    });
+    let mut due = Vec::new();
+    for (pair, is_claimed) in waiting {
+        let progress = pairs
+            .entry(pair.clone())
+            .or_insert_with(|| Some(Progress::new(now)));
+        let since = progress
+            .as_ref()
+            .map(|it| it.not_before)
+            .filter(|it| *it <= now);
+        due.extend(since.map(|since| (since, pair, is_claimed)));
+    }
+    due.sort();
+    let take = |(_, pair, is_claimed): (Instant, Pair, bool)| {
+        let progress = pairs.get_mut(&pair)?.take()?;
+        Some((pair, is_claimed, progress))
+    };
+    due.into_iter().take(room).filter_map(take).collect()
+}
+
+impl Progress {
+    fn new(now: Instant) -> Self {
+        Self {
+            arrived: BTreeSet::new(),
+            feed: None,
+            pause: LOOK_EVERY,
+            not_before: now,
+        }
+    }
+
+    /// Forgets the events up to a cursor, and those of another feed.
+    fn begin_at(&mut self, cursor: Cursor) {
+        let feed = Some(Cursor { after: 0, ..cursor });
+        let is_same = std::mem::replace(&mut self.feed, feed) == feed;
+        self.arrived
+            .retain(|number| is_same && *number > cursor.after);
+    }
+
+    fn plan_next(&mut self, has_more: Option<bool>) {
+        self.pause = has_more.map_or(MAX_PAUSE.min(2 * self.pause), |_| LOOK_EVERY);
+        self.not_before = Instant::now();
+        if has_more != Some(true) {
+            self.not_before += self.pause;
+        }
+    }
+}

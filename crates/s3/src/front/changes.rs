@@ -1,0 +1,212 @@
+//! `GET /BUCKET?changes` reads the change feed. `PUT` moves the cursor of a mirror in it.
+
+use std::time::Duration;
+
+use api::changes::{ChangeJson, ChangesPage, MirrorCursor, ObjectJson};
+use axum::http::StatusCode;
+use axum::response::Response;
+use domain::feed::{
+    Cursor, Listed, MAX_CHANGES, MirrorStep, Page, PageQuery, Reader, Start, Summary,
+};
+use domain::id::hex;
+use domain::timestamp::{parse_rfc3339_ms, rfc3339};
+use tokio::time::Instant;
+
+use super::call::Call;
+use super::{empty, json};
+use crate::store::Bucket;
+use crate::wire::error::{Code, Result, S3Error};
+
+/// The right to read the feed. It shows as much as a list of versions.
+pub(super) const READ: &str = "s3:ListBucketVersions";
+
+/// The right to switch the feed on.
+pub(super) const CONFIGURE: &str = "s3:PutBucketNotification";
+
+/// Time between two looks of a request that waits.
+pub(super) const LOOK_EVERY: Duration = Duration::from_millis(200);
+
+/// The longest wait, in seconds.
+const MAX_WAIT: usize = 30;
+
+pub(super) async fn list(call: &Call<'_>) -> Result<Response> {
+    let bucket = call.bucket(READ, None).await?;
+    let wait = call.number("wait")?.unwrap_or(0);
+    if wait > MAX_WAIT {
+        return Err(invalid(format!("wait is at most {MAX_WAIT} seconds.")));
+    }
+    let mut query = PageQuery {
+        start: start(call)?,
+        prefix: call.parameter("prefix").unwrap_or_default().into(),
+        limit: MAX_CHANGES,
+        is_for_restore: call.asks_for("history"),
+    };
+    let mut page = first_page(call, &bucket, &query).await?;
+
+    let is_idle = |page: &Page| page.changes.is_empty() && page.end.after == page.newest;
+    if wait > 0 && is_idle(&page) {
+        let _place = call.watcher()?;
+        let (start, deadline) = (
+            page.start,
+            Instant::now() + Duration::from_secs(wait as u64),
+        );
+        while is_idle(&page) && Instant::now() < deadline {
+            tokio::time::sleep(LOOK_EVERY).await;
+            query.start = Start::After(page.end);
+            page = call
+                .store()
+                .feeds()?
+                .changes(call.bucket_name()?, &query)
+                .await?;
+        }
+        page.start = start;
+        // The caller may have lost the right in the meantime.
+        call.signer
+            .as_ref()
+            .map_or(Ok(()), |it| it.check_still_valid())?;
+        call.bucket(READ, None).await?;
+    }
+    json(&shown(page))
+}
+
+/// Returns a page. Switches the feed on if it is missing, and the caller may do so.
+pub(super) async fn first_page(
+    call: &Call<'_>,
+    bucket: &Bucket,
+    query: &PageQuery,
+) -> Result<Page> {
+    let (feeds, name) = (call.store().feeds()?, call.bucket_name()?);
+    let could_begin = !query.is_for_restore && matches!(query.start, Start::Last(_));
+    match feeds.changes(name, query).await {
+        Err(error) if error.code == Code::NoSuchFeed && could_begin => open(call, bucket).await?,
+        page => return page,
+    }
+    feeds.changes(name, query).await
+}
+
+async fn open(call: &Call<'_>, bucket: &Bucket) -> Result<()> {
+    if !call.may(bucket, CONFIGURE, None, call.target()?) {
+        let message = format!(
+            "The bucket has no change feed, and switching it on needs the right {CONFIGURE}. Its \
+             owner can do that with `kvfs watch BUCKET --no-follow`."
+        );
+        return Err(S3Error::new(Code::NoSuchFeed, message));
+    }
+    call.store()
+        .feeds()?
+        .open(call.bucket_name()?, bucket.changed_at)
+        .await
+}
+
+fn start(call: &Call<'_>) -> Result<Start> {
+    let named = ["after", "since", "snapshot", "last"].map(|it| Some((it, call.parameter(it)?)));
+    match named.into_iter().flatten().collect::<Vec<_>>()[..] {
+        [] => Ok(Start::Last(0)),
+        [("after", text)] => cursor(text).map(Start::After),
+        [("since", text)] => {
+            let ms = parse_rfc3339_ms(text).map(|it| Start::Time(it.max(0) as u64));
+            ms.ok_or_else(|| invalid("since: expected a time such as 2026-12-24T14:00:00Z.".into()))
+        }
+        [("snapshot", name)] => Ok(Start::Named(Reader::Snapshot, name.into())),
+        [_] => Ok(Start::Last(call.number("last")?.unwrap_or(0) as u64)),
+        _ => Err(invalid(
+            "Name only one of after, since, snapshot and last.".into(),
+        )),
+    }
+}
+
+pub(super) fn cursor(text: &str) -> Result<Cursor> {
+    text.parse()
+        .map_err(|why| invalid(format!("Invalid cursor: {why}.")))
+}
+
+fn shown(page: Page) -> ChangesPage {
+    let place = |after| {
+        Cursor {
+            after,
+            ..page.start
+        }
+        .to_string()
+    };
+    let object = |it: Summary| ObjectJson {
+        state: format!("{:x}", it.state.0),
+        size: it.size,
+        etag: it.etag,
+    };
+    let change = |listed: Listed| {
+        let (row, key) = (&listed.row, listed.row.key.as_bytes());
+        ChangeJson {
+            cursor: place(listed.number),
+            time: rfc3339(listed.time_ms),
+            kind: row.kind.name().into(),
+            key: String::from_utf8_lossy(key).into(),
+            key_hex: std::str::from_utf8(key).is_err().then(|| hex(key)),
+            version: row.version.map(|it| it.to_string()),
+            before: row.before.clone().map(object),
+            after: row.after.clone().map(object),
+            is_kept: listed.is_kept,
+            restored: row.restored.map(|it| format!("{:x}", it.0)),
+        }
+    };
+    ChangesPage {
+        start: page.start.to_string(),
+        cursor: page.end.to_string(),
+        end: place(page.newest),
+        more: page.end.after < page.newest,
+        now: rfc3339(page.now_ms),
+        restorable_since: page.earliest_ms.map(rfc3339),
+        changes: page.changes.into_iter().map(change).collect(),
+    }
+}
+
+/// A cursor keeps rows, and their number is limited. So a stranger who may list a public bucket
+/// gets none.
+pub(super) async fn mirror(call: &Call<'_>) -> Result<Response> {
+    let bucket = call.bucket(READ, None).await?;
+    let account = call.caller.account().ok_or(Code::AccessDenied)?;
+    if account != bucket.acl.owner && !call.may(&bucket, CONFIGURE, None, call.target()?) {
+        let message = format!("A mirror of another account needs the right {CONFIGURE}.");
+        return Err(S3Error::new(Code::AccessDenied, message));
+    }
+
+    let text = |name| call.parameter(name).unwrap_or_default();
+    let step = match text("step") {
+        "resume" => MirrorStep::Resume,
+        "compare" => MirrorStep::Compare,
+        "move" => MirrorStep::Move {
+            to: cursor(text("to"))?,
+            missed: call.number("missed")?.unwrap_or(0) as u64,
+        },
+        "report" => MirrorStep::Report(text("problem").into()),
+        "remove" => MirrorStep::Remove,
+        _ => {
+            return Err(invalid(
+                "step is resume, compare, move, report or remove.".into(),
+            ));
+        }
+    };
+    let (feeds, name) = (call.store().feeds()?, call.bucket_name()?);
+    let take = || {
+        let owner = call.caller.arn_in(account);
+        feeds.mirror(name, text("mirror"), owner, step.clone(), bucket.changed_at)
+    };
+    let could_begin = matches!(step, MirrorStep::Resume | MirrorStep::Compare);
+    let place = match take().await {
+        Err(error) if error.code == Code::NoSuchFeed && could_begin => {
+            open(call, &bucket).await?;
+            take().await?
+        }
+        place => place?,
+    };
+    match place {
+        None => Ok(empty(StatusCode::NO_CONTENT)),
+        Some((at, is_comparing)) => json(&MirrorCursor {
+            cursor: at.to_string(),
+            is_comparing,
+        }),
+    }
+}
+
+pub(super) fn invalid(message: String) -> S3Error {
+    S3Error::new(Code::InvalidArgument, message)
+}

@@ -1,0 +1,158 @@
+//! The rules for event notifications, and the stream of events that `mc watch` reads.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::http::StatusCode;
+use axum::response::Response;
+use domain::BucketName;
+use domain::feed::{Cursor, Listed, MAX_CHANGES, PageQuery, Start};
+use futures_util::stream;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::Instant;
+
+use super::call::Call;
+use super::changes::{CONFIGURE, LOOK_EVERY, first_page, invalid};
+use super::signer::Signer;
+use super::{Front, document, empty, set};
+use crate::store::{Bucket, Setting};
+use crate::wire::error::{Code, Result};
+use crate::wire::notification::{self, Rule, Source};
+use crate::wire::operation::Operation;
+
+/// The longest document with rules, in bytes.
+const MAX_DOCUMENT: usize = 64 << 10;
+
+/// Time after which an idle stream gets an empty line, so that proxies keep it open.
+const PING_EVERY: Duration = Duration::from_secs(5);
+const PING: &str = "{\"Records\":[]}\n";
+
+pub(super) async fn rules(call: &Call<'_>) -> Result<Response> {
+    if call.operation == Operation::GetBucketNotificationConfiguration {
+        let bucket = call.bucket("s3:GetBucketNotification", None).await?;
+        return Ok(document(notification::document(&bucket.notifications)));
+    }
+    let bucket = call.bucket(CONFIGURE, None).await?;
+    let rules = notification::parse(call.document(MAX_DOCUMENT).await?)?;
+    let directory = call.store().fresh_directory().await?;
+    for rule in &rules {
+        let webhook = directory.webhook(&rule.target, &bucket.acl.owner);
+        webhook.map_err(|why| invalid(format!("The Queue {} cannot be used: {why}.", rule.arn)))?;
+    }
+    let setting = Setting::Notifications(rules);
+    call.store()
+        .set_bucket(call.bucket_name()?, &bucket, setting)
+        .await?;
+    Ok(empty(StatusCode::OK))
+}
+
+pub(super) async fn listen(call: &Call<'_>) -> Result<Response> {
+    let bucket = call.bucket("s3:ListenBucketNotification", None).await?;
+    // `mc watch` also asks for reads unless it is told not to.
+    let mut events = call.parameters("events");
+    events.retain(|it| !it.starts_with("s3:ObjectAccessed:"));
+    events
+        .iter()
+        .try_for_each(|it| notification::check_event(it))?;
+    if events.is_empty() {
+        return Err(invalid("This store sends no events for reads.".into()));
+    }
+    let rule = Rule {
+        arn: "arn:minio:".into(),
+        events,
+        prefix: call.parameter("prefix").unwrap_or_default().into(),
+        suffix: call.parameter("suffix").unwrap_or_default().into(),
+        ..Rule::default()
+    };
+
+    let watcher = Watcher {
+        _place: call.watcher()?,
+        cursor: first_page(call, &bucket, &query(Start::Last(0))).await?.end,
+        front: call.front.clone(),
+        signer: call.signer.clone(),
+        name: call.bucket_name()?.clone(),
+        bucket,
+        rule,
+        ping_at: Instant::now(),
+    };
+    // After an error the stream ends, and the client asks again.
+    let lines = stream::unfold(watcher, |mut watcher| async move {
+        let lines = watcher.next().await.ok()?;
+        Some((Ok::<_, Infallible>(lines), watcher))
+    });
+    let mut response = Response::new(Body::from_stream(lines));
+    set(&mut response, "content-type", "text/event-stream");
+    set(&mut response, "cache-control", "no-cache");
+    set(&mut response, "x-accel-buffering", "no");
+    Ok(response)
+}
+
+fn query(start: Start) -> PageQuery {
+    PageQuery {
+        start,
+        prefix: Vec::new(),
+        limit: MAX_CHANGES,
+        is_for_restore: false,
+    }
+}
+
+/// A client that reads the stream.
+struct Watcher {
+    _place: OwnedSemaphorePermit,
+    front: Front,
+    signer: Option<Signer>,
+    name: BucketName,
+    /// The settings that have allowed the request.
+    bucket: Arc<Bucket>,
+    rule: Rule,
+    cursor: Cursor,
+    ping_at: Instant,
+}
+
+impl Watcher {
+    /// Returns the next lines. Fails if the rights of the client may have changed.
+    async fn next(&mut self) -> Result<String> {
+        let store = &self.front.store;
+        let lines = loop {
+            let page = store
+                .feeds()?
+                .changes(&self.name, &query(Start::After(self.cursor)))
+                .await?;
+            self.cursor = page.end;
+            let source = Source {
+                bucket: &self.name,
+                owner: &self.bucket.acl.owner,
+                region: self.front.settings.own_region(),
+                feed: page.start,
+            };
+            let line = |change: &Listed| {
+                // As in MinIO, a stream has the key as it is. Only webhooks get it encoded.
+                let mut document = self.rule.document(&source, change)?;
+                let key = String::from_utf8_lossy(change.row.key.as_bytes());
+                document["Records"][0]["s3"]["object"]["key"] = key.into();
+                Some(document.to_string() + "\n")
+            };
+            let lines: String = page.changes.iter().filter_map(line).collect();
+            if !lines.is_empty() {
+                break lines;
+            }
+            if self.ping_at <= Instant::now() {
+                break PING.into();
+            }
+            if page.end.after == page.newest {
+                tokio::time::sleep(LOOK_EVERY).await;
+            }
+        };
+
+        self.ping_at = Instant::now() + PING_EVERY;
+        if let Some(signer) = self.signer.clone() {
+            signer.at(self.front.clock.wall_ms()).check_still_valid()?;
+        }
+        let is_same = store.bucket(&self.name).await?.changed_at == self.bucket.changed_at;
+        is_same
+            .then_some(lines)
+            .ok_or(Code::OperationAborted.into())
+    }
+}

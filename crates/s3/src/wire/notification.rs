@@ -1,0 +1,267 @@
+//! The rules about which events a bucket sends to which target, and the documents of these events.
+
+use domain::BucketName;
+use domain::feed::{ChangeKind, Cursor, Listed};
+use domain::timestamp::rfc3339;
+use percent_encoding::percent_encode;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::error::{Code, Result, S3Error};
+use super::query::ENCODED_PATH;
+use super::xml::{Element, NAMESPACE, XmlWriter, malformed};
+
+/// The most rules of a bucket.
+const MAX_RULES: usize = 100;
+
+/// The longest id, prefix or suffix, in bytes.
+const MAX_TEXT: usize = 1024;
+
+/// The events, without `s3:`. A pattern with `*` does not stand for the last two, which only MinIO
+/// has, because they create no object.
+const EVENTS: [(ChangeKind, &str); 12] = [
+    (ChangeKind::Put, "ObjectCreated:Put"),
+    (ChangeKind::Post, "ObjectCreated:Post"),
+    (ChangeKind::Copy, "ObjectCreated:Copy"),
+    (ChangeKind::Restore, "ObjectCreated:Copy"),
+    (
+        ChangeKind::Complete,
+        "ObjectCreated:CompleteMultipartUpload",
+    ),
+    (ChangeKind::Delete, "ObjectRemoved:Delete"),
+    (ChangeKind::Marker, "ObjectRemoved:DeleteMarkerCreated"),
+    (ChangeKind::Tags, "ObjectTagging:Put"),
+    (ChangeKind::NoTags, "ObjectTagging:Delete"),
+    (ChangeKind::Acl, "ObjectAcl:Put"),
+    (ChangeKind::Retention, "ObjectCreated:PutRetention"),
+    (ChangeKind::LegalHold, "ObjectCreated:PutLegalHold"),
+];
+
+/// A rule.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rule {
+    /// Its name, which each of its events has.
+    pub id: String,
+    /// The name of the target. The state machine reads it.
+    pub target: String,
+    /// The ARN of the target, as the client has written it.
+    pub arn: String,
+    /// Names of events, or patterns such as `s3:ObjectCreated:*`.
+    pub events: Vec<String>,
+    /// The beginning of the keys.
+    pub prefix: String,
+    /// Their end.
+    pub suffix: String,
+}
+
+/// The bucket that an event comes from.
+pub struct Source<'a> {
+    /// Its name.
+    pub bucket: &'a BucketName,
+    /// Its owner.
+    pub owner: &'a str,
+    /// The region of the store.
+    pub region: &'a str,
+    /// Any place in its feed.
+    pub feed: Cursor,
+}
+
+impl Rule {
+    /// Returns the document for a change, if the rule wants it.
+    pub fn document(&self, source: &Source<'_>, change: &Listed) -> Option<Value> {
+        let (row, key) = (&change.row, change.row.key.as_bytes());
+        let (_, name) = EVENTS.into_iter().find(|(kind, _)| *kind == row.kind)?;
+        let is_wanted = key.starts_with(self.prefix.as_bytes())
+            && key.ends_with(self.suffix.as_bytes())
+            && self.events.iter().any(|it| stands_for(it, row.kind, name));
+        if !is_wanted {
+            return None;
+        }
+
+        let (bucket, feed) = (source.bucket, source.feed);
+        let sequencer = format!(
+            "{:08X}{:016X}{:016X}",
+            feed.generation, feed.feed.0, change.number
+        );
+        let mut object = json!({
+            "key": percent_encode(key, ENCODED_PATH).to_string().replace("%20", "+"),
+            "sequencer": sequencer,
+        });
+        let is_about_after = row.kind != ChangeKind::Delete && row.before != row.after;
+        if let Some(after) = row.after.as_ref().filter(|_| is_about_after) {
+            object["size"] = after.size.into();
+            object["eTag"] = after.etag.clone().into();
+        }
+        if let Some(version) = row.version {
+            object["versionId"] = version.to_string().into();
+        }
+
+        // A receiver that was written for MinIO gets the names that it knows.
+        let is_for_minio = self.arn.starts_with("arn:minio:");
+        let name = format!("{}{name}", if is_for_minio { "s3:" } else { "" });
+        let mut document = json!({ "Records": [{
+            "eventVersion": "2.1",
+            "eventSource": if is_for_minio { "minio:s3" } else { "aws:s3" },
+            "awsRegion": source.region,
+            "eventTime": rfc3339(change.time_ms),
+            "eventName": name,
+            "userIdentity": { "principalId": "" },
+            "requestParameters": { "sourceIPAddress": "" },
+            "responseElements": { "x-amz-request-id": "", "x-amz-id-2": "" },
+            "s3": {
+                "s3SchemaVersion": "1.0",
+                "configurationId": self.id,
+                "bucket": {
+                    "name": bucket.as_str(),
+                    "ownerIdentity": { "principalId": source.owner },
+                    "arn": format!("arn:aws:s3:::{bucket}"),
+                },
+                "object": object,
+            },
+        }]});
+        if is_for_minio {
+            document["EventName"] = name.into();
+            document["Key"] = format!("{bucket}/{}", String::from_utf8_lossy(key)).into();
+        }
+        Some(document)
+    }
+}
+
+fn stands_for(pattern: &str, kind: ChangeKind, name: &str) -> bool {
+    let pattern = pattern.strip_prefix("s3:").unwrap_or_default();
+    let is_in_group = !matches!(kind, ChangeKind::Retention | ChangeKind::LegalHold);
+    let group = name.split_once(':').map(|(group, _)| group);
+    pattern == name || is_in_group && pattern.strip_suffix(":*") == group
+}
+
+/// Fails unless this store sends an event that a name or pattern stands for.
+pub fn check_event(pattern: &str) -> Result<()> {
+    if EVENTS.iter().any(|it| stands_for(pattern, it.0, it.1)) {
+        return Ok(());
+    }
+    Err(invalid(format!(
+        "This store sends no event {pattern}. It has s3:ObjectCreated:*, s3:ObjectRemoved:*, \
+         s3:ObjectTagging:* and s3:ObjectAcl:Put."
+    )))
+}
+
+/// Parses the document of `PutBucketNotificationConfiguration`.
+pub fn parse(document: &[u8]) -> Result<Vec<Rule>> {
+    let root = Element::parse(document, "NotificationConfiguration")?;
+    if let Some(other) = root
+        .children
+        .iter()
+        .find(|it| it.name != "QueueConfiguration")
+    {
+        let name = &other.name;
+        return Err(invalid(format!(
+            "This store has no {name}. Name a webhook in a QueueConfiguration."
+        )));
+    }
+    if root.children.len() > MAX_RULES {
+        return Err(malformed(format!("expected at most {MAX_RULES} rules")));
+    }
+
+    let mut rules: Vec<Rule> = Vec::new();
+    for (nth, element) in root.children.iter().enumerate() {
+        let rule = rule(element, nth + 1)?;
+        if rules.iter().any(|it| it.id == rule.id) {
+            return Err(invalid(format!("Two rules have the id {}.", rule.id)));
+        }
+        rules.push(rule);
+    }
+    Ok(rules)
+}
+
+fn rule(element: &Element<'_>, number: usize) -> Result<Rule> {
+    element.only(&["Id", "Queue", "Event", "Filter"])?;
+    let arn = element.required("Queue")?.trim();
+    let target = match arn.split(':').collect::<Vec<_>>()[..] {
+        ["arn", "minio", "sqs", _, name, "webhook"]
+        | ["arn", "kvfs" | "aws", "sqs", _, _, name] => name,
+        _ => {
+            return Err(invalid(format!(
+                "The Queue is {arn}; expected arn:kvfs:sqs:::NAME."
+            )));
+        }
+    };
+    let id = element.text_of("Id")?.filter(|it| !it.is_empty());
+    let events = element.all("Event").map(|it| it.text.trim().to_string());
+    let mut rule = Rule {
+        id: id.map_or_else(|| format!("{target}-{number}"), str::to_string),
+        target: target.into(),
+        arn: arn.into(),
+        events: events.collect(),
+        ..Rule::default()
+    };
+    if rule.events.is_empty() {
+        return Err(malformed("a rule needs an Event"));
+    }
+    rule.events.iter().try_for_each(|it| check_event(it))?;
+
+    if let Some(filter) = element.child("Filter")? {
+        read_filter(filter, &mut rule)?;
+    }
+    let texts = [&rule.id, &rule.arn, &rule.prefix, &rule.suffix];
+    if texts.iter().any(|it| it.len() > MAX_TEXT) {
+        return Err(invalid(format!(
+            "An id, ARN or filter has at most {MAX_TEXT} bytes."
+        )));
+    }
+    Ok(rule)
+}
+
+fn read_filter(filter: &Element<'_>, rule: &mut Rule) -> Result<()> {
+    filter.only(&["S3Key"])?;
+    let Some(key) = filter.child("S3Key")? else {
+        return Ok(());
+    };
+    key.only(&["FilterRule"])?;
+    for part in &key.children {
+        let text = match &*part.required("Name")?.trim().to_ascii_lowercase() {
+            "prefix" if rule.prefix.is_empty() => &mut rule.prefix,
+            "suffix" if rule.suffix.is_empty() => &mut rule.suffix,
+            _ => {
+                return Err(invalid(
+                    "A filter has at most one prefix and one suffix.".into(),
+                ));
+            }
+        };
+        *text = part.text_of("Value")?.unwrap_or_default().into();
+    }
+    Ok(())
+}
+
+/// Returns the document of `GetBucketNotificationConfiguration`.
+pub fn document(rules: &[Rule]) -> String {
+    XmlWriter::document("NotificationConfiguration", NAMESPACE, |xml| {
+        for rule in rules {
+            xml.element("QueueConfiguration", |xml| write(rule, xml));
+        }
+    })
+}
+
+fn write(rule: &Rule, xml: &mut XmlWriter) {
+    xml.text("Id", &rule.id);
+    xml.text("Queue", &rule.arn);
+    rule.events.iter().for_each(|it| xml.text("Event", it));
+    let parts = [("prefix", &rule.prefix), ("suffix", &rule.suffix)];
+    let parts: Vec<_> = parts.iter().filter(|it| !it.1.is_empty()).collect();
+    if parts.is_empty() {
+        return;
+    }
+    xml.element("Filter", |xml| {
+        xml.element("S3Key", |xml| {
+            for (name, value) in parts {
+                xml.element("FilterRule", |xml| {
+                    xml.text("Name", name);
+                    xml.text("Value", value);
+                });
+            }
+        });
+    });
+}
+
+fn invalid(message: String) -> S3Error {
+    S3Error::new(Code::InvalidArgument, message)
+}

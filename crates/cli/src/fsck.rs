@@ -63,7 +63,7 @@ Examples:
 
 Encrypted objects need the root of their keys: KVFS_CLUSTER_SECRET or --master-key-file.
 Exit code 11 means that some objects are lost, or locked because their key is missing. They are \
-listed.")]
+listed. It also means that the newest backup is incomplete, so that later objects are missing.")]
 pub struct Recover {
     #[command(flatten)]
     store: Stopped,
@@ -82,6 +82,8 @@ pub struct Recover {
 struct Opened {
     records: Records,
     nodes: Nodes,
+    /// Whether the nodes list later changes, which cannot be read.
+    lacks_changes: bool,
     _locks: Vec<Box<dyn Send + Sync>>,
 }
 
@@ -97,7 +99,7 @@ impl Stopped {
             directories.push((name, dn::directory::open(disk.clone(), path)?));
         }
 
-        let records = self.records(session, &directories).await?;
+        let (records, lacks_changes) = self.records(session, &directories).await?;
         let mut nodes = Nodes::new();
         for (name, directory) in directories {
             let node = records.owner(&*directory, &name)?;
@@ -108,16 +110,19 @@ impl Stopped {
         Ok(Opened {
             records,
             nodes,
+            lacks_changes,
             _locks: locks,
         })
     }
 
-    /// Reads the backup: the given file, or the newest one in the directories.
+    /// Reads the backup: the given file, or the newest one in the directories. Also returns
+    /// whether a later one has failed.
     async fn records(
         &self,
         session: &Session<'_>,
         directories: &[(String, Box<dyn NodeDirectory>)],
-    ) -> Result<Records> {
+    ) -> Result<(Records, bool)> {
+        let mut lacks_changes = false;
         let nodes = directories.iter();
         let nodes = nodes.map(|(name, open)| DataNode::Directory(&**open, name.clone()));
         let backups = Backups::find(nodes.collect()).await?;
@@ -138,7 +143,8 @@ impl Stopped {
                         || Ok(RecordsReader::default()),
                     )
                     .await?;
-                for skipped in found.skipped {
+                lacks_changes = !found.skipped.is_empty();
+                for skipped in found.skipped.iter().chain(&found.silent_nodes) {
                     eprintln!("not used: {skipped}");
                 }
                 let written = timestamp::rfc3339(found.info.written_ms);
@@ -147,7 +153,7 @@ impl Stopped {
             }
         };
         records.add_backups(backups.files().await);
-        Ok(records)
+        Ok((records, lacks_changes))
     }
 }
 
@@ -252,7 +258,7 @@ impl Recover {
             }
             Ok(())
         })?;
-        if recovered.lost.is_empty() && recovered.locked.is_empty() {
+        if recovered.lost.is_empty() && recovered.locked.is_empty() && !store.lacks_changes {
             Ok(())
         } else {
             Err(Incomplete(Verdict::Unreadable).into())

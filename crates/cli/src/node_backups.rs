@@ -87,6 +87,10 @@ pub struct LoadedBackup<T> {
     pub nodes: usize,
     /// The reasons why newer backups were not used.
     pub skipped: Vec<String>,
+    /// The errors of the nodes that have not answered. They may have a later backup.
+    pub silent_nodes: Vec<String>,
+    /// Number of nodes that have answered.
+    pub answers: usize,
     /// The result of the receiver.
     pub output: T,
 }
@@ -107,7 +111,10 @@ impl<'a> Backups<'a> {
         let (mut known, mut found, mut problems) = (Vec::new(), Vec::new(), Vec::new());
         for node in nodes {
             match node.list().await {
-                Ok(list) => {
+                Ok(mut list) => {
+                    // After a restore, a node can list a backup twice, with logs of two lengths.
+                    list.sort_by_key(|it| (it.info.age(), !it.newest().index));
+                    list.dedup_by(|a, b| a.info == b.info);
                     for backup in list {
                         add(&mut found, backup, node.name())?;
                     }
@@ -198,6 +205,8 @@ impl<'a> Backups<'a> {
                         info,
                         nodes: *nodes,
                         skipped,
+                        silent_nodes: self.problems.clone(),
+                        answers: self.nodes.len(),
                         output,
                     });
                 }

@@ -169,17 +169,30 @@ impl Restore {
         let (found, others, done) = done?;
         removed.with_context(|| format!("removing {}", temporary.display()))?;
 
-        let info = &found.info;
+        let (info, not_asked) = (&found.info, done.nodes.len().saturating_sub(found.answers));
         let age = Duration::from_millis(now_ms.saturating_sub(info.written_ms));
         let value = json!({
             "from_nodes": found.nodes, "age_seconds": age.as_secs(), "entry": info.index,
             "skipped": found.skipped, "lost_keys": done.lost_keys,
-            "other_backups": entries(&others),
+            "other_backups": entries(&others), "silent_nodes": found.silent_nodes,
+            "nodes_not_asked": not_asked,
         });
         let value = self.describe(&done, value);
         session.show(&value, |out, _| {
             for skipped in &found.skipped {
                 writeln!(out, "not used: {skipped}")?;
+            }
+            for silent in &found.silent_nodes {
+                writeln!(out, "no answer: {silent}")?;
+            }
+            if not_asked > 0 {
+                writeln!(
+                    out,
+                    "warning: {not_asked} of the {} data nodes were not asked, or have not \
+                    answered. They may have a later backup: if they still exist, restore again \
+                    with all of them and --force",
+                    done.nodes.len()
+                )?;
             }
             let age = if info.written_ms > now_ms {
                 "of unknown age, because its time is ahead of this clock".to_string()
@@ -240,7 +253,9 @@ impl Restore {
         let found = backups.read(key.as_ref(), &self.data_dir, || ToFile::create(file));
         let found = found.await?;
         let (generation, index) = found.info.age();
-        others.retain(|it| it.info.generation != generation || it.newest().index > index);
+        // Without a choice, all later ones have failed.
+        let is_untried = |end| end > index && self.entry.is_some_and(|entry| entry != end);
+        others.retain(|it| it.info.generation != generation || is_untried(it.newest().index));
         others.dedup_by_key(|it| it.newest().age());
         Ok((found, others))
     }

@@ -92,7 +92,8 @@ fn show(out: &mut dyn Write, bucket: &BucketName, report: &RewriteReport) -> io:
         out,
         "{bucket}: the rewrite {state}; {} of {} objects checked, {} rewritten ({}), {} failed",
         report.checked,
-        report.objects,
+        // Clients may have deleted objects that were checked.
+        report.objects.max(report.checked),
         report.rewritten,
         human(report.bytes),
         report.failed

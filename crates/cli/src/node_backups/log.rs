@@ -47,7 +47,7 @@ impl Backups<'_> {
                 Ok(content) => merge.apply(content.entries)?,
                 Err(error) => {
                     let time = timestamp::rfc3339(info.written_ms);
-                    let remedy = "name the other nodes, too";
+                    let remedy = "if there are other nodes, name them, too";
                     problem = Some(format!("the log after {time}: {error:#}; {remedy}"));
                     break;
                 }

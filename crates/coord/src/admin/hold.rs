@@ -110,9 +110,9 @@ fn objection(report: &HoldAudit, hold: &str, force: bool) -> Option<String> {
     if report.copies_unknown > 0 {
         return Some(format!(
             "{} copies belong to no object of these metadata. They were written after the backup, \
-            for objects or for other backups. If objects are missing and the restore has named a \
-            later backup, restore that one. Otherwise --force lifts the hold, and these copies are \
-            deleted for good",
+            for objects or for other backups. If objects are missing, look for a later backup \
+            with `kvfs meta restore --from-nodes` and all nodes. Otherwise --force lifts the hold, \
+            and these copies are deleted for good",
             report.copies_unknown
         ));
     }

@@ -27,6 +27,9 @@
 //! possible, new backups replace both listed ones at once. Otherwise the loss of that disk would
 //! still make a chunk unreadable, long after all objects have three copies.
 //!
+//! **Damage:** a restore cannot get past a lost piece. So when all copies of one are gone, new
+//! backups replace both listed ones.
+//!
 //! **Limits:** changes since the last piece of the log are lost. If fewer than half of the copies
 //! can be written, there is no new backup, and garbage accumulates until a node is short of room.
 //!
@@ -141,6 +144,8 @@ fn interval(core: &Core, tables: &dyn Tables, last: &BackupInfo) -> Result<Durat
     let has_long_log = backups::log::bytes_after(tables, last)? >= last.bytes / 2;
     Ok(if !is_continued {
         Duration::ZERO
+    } else if core.backups.is_damaged(tables)? {
+        log_backups::EVERY.min(core.settings.node_backups)
     } else if has_long_log || last.bytes <= SMALL_BYTES {
         core.settings.node_backups
     } else {

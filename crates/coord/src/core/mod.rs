@@ -481,6 +481,8 @@ pub(crate) struct Backups {
     pub node_error: Mutex<Option<String>>,
     /// The same for the last piece of the log.
     pub log_error: Mutex<Option<String>>,
+    /// The bodies of backups that have lost a chunk.
+    pub damaged: Mutex<std::collections::BTreeSet<domain::LogPosition>>,
     /// The log index of the full backup that this leader has begun last.
     pub begun: Mutex<Option<u64>>,
     /// Held while the nodes get the list of backups, so that no older list follows a newer one.
@@ -495,6 +497,15 @@ impl Backups {
         let full = self.node_error.lock().clone();
         full.or_else(|| self.log_error.lock().clone())
     }
+
+    /// Returns whether a backup that is still in use has lost a chunk.
+    pub fn is_damaged(&self, tables: &dyn meta::Tables) -> Result<bool, MetaError> {
+        let damaged = self.damaged.lock().clone();
+        Ok(!damaged.is_empty()
+            && meta::backups::bodies(tables)?
+                .iter()
+                .any(|it| damaged.contains(it)))
+    }
 }
 
 impl Default for Backups {
@@ -504,6 +515,7 @@ impl Default for Backups {
             runs: Default::default(),
             node_error: Default::default(),
             log_error: Default::default(),
+            damaged: Default::default(),
             begun: Default::default(),
             publishing: Default::default(),
             audit: Default::default(),

@@ -170,6 +170,10 @@ fn of_backups(core: &Core, tables: &dyn Tables) -> Result<Option<String>, MetaEr
             "the last backup of the metadata has failed: {error}"
         )));
     }
+    if core.backups.is_damaged(tables)? {
+        let text = "a chunk of a backup on the data nodes is lost; new backups will replace it";
+        return Ok(Some(text.into()));
+    }
     let every = core.settings.node_backups;
     let limit = (every * OVERDUE_INTERVALS).max(MIN_OVERDUE);
     let leads_for = core

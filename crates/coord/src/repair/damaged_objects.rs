@@ -14,7 +14,7 @@ use api::meta_admin::DamagedObject;
 use domain::LogPosition;
 use domain::repair::Rank;
 use domain::stripe::ClassUnit;
-use meta::{Tables, holders, query};
+use meta::{Tables, backups, holders, query};
 
 use crate::core::{Core, Damaged};
 
@@ -40,6 +40,7 @@ pub(crate) async fn run(core: Arc<Core>) {
             if units == known {
                 return Ok(None);
             }
+            *core.backups.damaged.lock() = in_backups(&core, &units).await?;
             let damaged = find(&core, &units).await?;
             Ok::<_, MetaError>(Some((units, damaged)))
         };
@@ -71,6 +72,25 @@ pub(crate) async fn unreadable(core: &Core) -> Result<BTreeSet<ClassUnit>, MetaE
         }
     }
     Ok(units)
+}
+
+/// Returns the bodies of backups that contain one of these units.
+async fn in_backups(
+    core: &Core,
+    units: &BTreeSet<ClassUnit>,
+) -> Result<BTreeSet<LogPosition>, MetaError> {
+    let (tables, mut found) = (core.read().await?, BTreeSet::new());
+    for body in backups::bodies(&tables)?
+        .into_iter()
+        .filter(|_| !units.is_empty())
+    {
+        let is_damaged = query::units_of_body(&tables, body)?
+            .iter()
+            .any(|it| units.contains(it));
+        found.extend(is_damaged.then_some(body));
+        tokio::task::coop::consume_budget().await;
+    }
+    Ok(found)
 }
 
 /// Returns the objects that contain one of these units.

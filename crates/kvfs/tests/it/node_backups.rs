@@ -30,6 +30,8 @@ fn start_with(interval: &str) -> Cluster {
         ("COORD_GC_DELAY", "0s"),
     ];
     let builder = Cluster::of(shape).variables(Role::Coord, &variables);
+    // Each chunk is a file, so that a test can remove it.
+    let builder = builder.variables(Role::Node, &[("DN_SEGMENTS", "false")]);
     support::cluster(builder, tempfile::tempdir().unwrap())
 }
 
@@ -311,6 +313,17 @@ fn log_on_the_nodes_restores_what_no_full_backup_has() {
         "{restored}"
     );
     assert_eq!(restored["skipped"], serde_json::json!([]));
+    assert_eq!(restored["nodes_not_asked"], 0);
+    let from = ["--from-nodes", nodes[0], "mistyped", "--output", "json"];
+    let partial = json(&offline(
+        &cluster,
+        &[&["meta", "restore", "--data-dir", "other"], &from[..]].concat(),
+    ));
+    assert_eq!(partial["nodes_not_asked"], 2);
+    assert!(
+        partial["silent_nodes"][0].to_string().contains("mistyped"),
+        "{partial}"
+    );
     wait(cluster.restart_coord(0));
     for key in ["b/first", "b/second"] {
         // The gateway needs a moment to get a new lease.
@@ -321,5 +334,57 @@ fn log_on_the_nodes_restores_what_no_full_backup_has() {
                 run(&cluster, &["get", key])
             );
         }
+    }
+}
+
+/// No further full backup is due for an hour.
+#[test]
+fn lost_piece_of_the_log_is_replaced_by_full_backups() {
+    let cluster = start_with("1h");
+    let deadline = Instant::now() + Duration::from_secs(180);
+    let newest_piece = || {
+        let list = std::fs::read(cluster.node_dir(0).join("backups")).ok()?;
+        domain::backup::decode_list(&list)
+            .ok()?
+            .first()?
+            .log
+            .first()
+            .copied()
+    };
+    let piece = loop {
+        let bucket = ["mb", "b", "--endpoint", &cluster.edge().address];
+        offline(&cluster, &bucket);
+        offline(&cluster, &[&["rb"], &bucket[1..]].concat());
+        if let Some(piece) = newest_piece() {
+            break piece;
+        }
+        assert!(Instant::now() < deadline, "there is no piece");
+    };
+    let id = piece.chunk.id.to_string();
+    for nth in 0..3 {
+        let file = cluster
+            .node_dir(nth)
+            .join("chunks")
+            .join(&id[..2])
+            .join(&id[2..]);
+        while std::fs::remove_file(&file).is_err() {
+            assert!(Instant::now() < deadline, "there is no {file:?}");
+        }
+    }
+
+    offline(&cluster, &["repair", "check", "--coord", host(&cluster)]);
+    loop {
+        let history = ask(&cluster, &["meta", "history"])["on_nodes"].clone();
+        let is_replaced = history["history"][1]["index"].as_u64() >= Some(piece.last);
+        let status = ask(&cluster, &["status"]);
+        if is_replaced && status["data"]["state"] == "safe" {
+            break assert!(
+                !status["warnings"].to_string().contains("backup"),
+                "{status}"
+            );
+        }
+        assert!(Instant::now() < deadline, "{history} {status}");
+        // waits: between two looks, within the deadline.
+        std::thread::sleep(Duration::from_millis(500));
     }
 }

@@ -84,7 +84,7 @@ impl PolicyJson {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct RewriteReport {
-    /// Whether it runs.
+    /// Whether the rewrite runs.
     pub state: RewriteState,
     /// Number of versions in the bucket.
     pub objects: u64,

@@ -100,7 +100,7 @@ pub struct RevertError {
 pub struct MirrorCursor {
     /// The place of the mirror.
     pub cursor: String,
-    /// Whether it must compare both buckets before it follows the feed.
+    /// Whether the mirror must compare both buckets before it follows the feed.
     pub is_comparing: bool,
 }
 
@@ -110,7 +110,7 @@ pub struct RestorePlan {
     keys: BTreeMap<(String, Option<String>), PlannedKey>,
 }
 
-/// What a restore does with a key.
+/// A key in the plan of a restore.
 #[derive(Clone, Debug)]
 pub struct PlannedKey {
     /// The request for it.
@@ -119,7 +119,7 @@ pub struct PlannedKey {
     pub then: Option<ObjectJson>,
     /// Whether that object is kept.
     pub is_kept: bool,
-    /// Whether it has an object now.
+    /// Whether the key has an object now.
     pub exists: bool,
     is_as_then: bool,
 }

@@ -10,7 +10,7 @@ pub struct HistoryReport {
     pub has_feed: bool,
     /// The earliest time to which the bucket can be restored. `null` without a history.
     pub restorable_since: Option<String>,
-    /// How long a change is kept.
+    /// The time for which a change is kept.
     pub keep_seconds: u64,
     /// The number of changes in the feed.
     pub changes: u64,
@@ -48,7 +48,7 @@ pub struct CursorInfo {
     pub is_lost: bool,
     /// The number of changes that were left out.
     pub missed: u64,
-    /// What its reader has last failed at, until it succeeds again.
+    /// The last error of the cursor's reader, until it succeeds again.
     pub problem: Option<String>,
 }
 
@@ -59,7 +59,7 @@ pub struct CursorInfo {
 pub enum HistoryChange {
     /// Switches it on, or changes it. What is absent stays as it is.
     Keep {
-        /// How long a change is kept. A new history needs this.
+        /// The time for which a change is kept. A new history needs this.
         seconds: Option<u64>,
         /// The most changes.
         max_changes: Option<u64>,

@@ -37,7 +37,7 @@ Current objects are copied with their metadata and tags, and replace those in th
 runs until it is stopped, waits for a store that is down, and continues where it was. \
 `kvfs status` at the source shows its lag. With --output json, each line is a round of work.")]
 pub struct Mirror {
-    /// What to copy: BUCKET or BUCKET/PREFIX of this store, or the URL of one in another kvfs.
+    /// The source: BUCKET or BUCKET/PREFIX of this store, or the URL of one in another kvfs.
     #[arg(long, env = "KVFS_MIRROR_FROM", value_name = "BUCKET")]
     from: String,
     /// The URL of the bucket to copy to. It is created if it is missing.

@@ -121,7 +121,7 @@ pub struct LogPiece {
     pub last: u64,
     /// Wall clock when it was written, in milliseconds.
     pub written_ms: u64,
-    /// Whether it is encrypted with a key from the cluster secret.
+    /// Whether the piece is encrypted with a key from the cluster secret.
     pub encrypted: bool,
     /// The chunk, which contains a [`LogContent`].
     pub chunk: ChunkRef,

@@ -39,12 +39,12 @@ pub const MAX_PROBLEM_CHARS: usize = 300;
 /// Wall clocks of coordinators may differ by this much, in milliseconds.
 const SKEW_MS: u64 = 5 * 60 * 1000;
 
-/// What a feed keeps.
+/// The settings of a feed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rule {
     /// A change stays for this many cluster ticks, and until all named cursors have passed it.
     pub keep_ms: u64,
-    /// Whether it is a history, which keeps the versions that were replaced.
+    /// Whether the feed is a history, which keeps the versions that were replaced.
     pub keeps_data: bool,
     /// The most changes. Beyond that, the oldest are removed, even if a cursor needs them.
     pub max_changes: u64,
@@ -69,9 +69,9 @@ impl Default for Rule {
 pub struct FeedRow {
     /// The position at which it was switched on. A later feed of the same name has another id.
     pub id: LogPosition,
-    /// What it keeps.
+    /// The settings.
     pub rule: Rule,
-    /// Whether it was switched off, and only waits for the removal of its rows.
+    /// Whether the feed was switched off, and only waits for the removal of its rows.
     pub is_closed: bool,
     /// The changes up to this number are gone.
     pub removed: u64,
@@ -153,7 +153,7 @@ impl Time {
     }
 }
 
-/// What has happened to a key. New kinds are added at the end, because their order is stored.
+/// The operation that has changed a key. Add new kinds at the end, because their order is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ChangeKind {
     /// An object was written.
@@ -225,7 +225,7 @@ pub struct ChangeRow {
     pub time: Time,
     /// The key.
     pub key: ObjectKey,
-    /// What has happened.
+    /// The operation.
     pub kind: ChangeKind,
     /// The version that was written, changed or removed, unless it has no number.
     pub version: Option<VersionId>,
@@ -314,7 +314,7 @@ pub struct CursorRow {
     pub missed: u64,
     /// Wall clock when the last of these was counted.
     pub missed_ms: u64,
-    /// What its reader has last failed at, until it succeeds again.
+    /// The last error of the cursor's reader, until it succeeds again.
     pub problem: Option<String>,
 }
 

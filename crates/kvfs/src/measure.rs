@@ -273,7 +273,7 @@ impl HealthMetrics {
     }
 }
 
-/// How far the targets and mirrors in the status are behind. Their label is `KIND/BUCKET/NAME`.
+/// The lag of the targets and mirrors in the status. Their label is `KIND/BUCKET/NAME`.
 #[derive(Clone)]
 struct ReaderMetrics([Gauges; 2]);
 

@@ -1,7 +1,7 @@
 //! Writes the [feed](domain::feed) of a bucket, in the same command as each change.
 //!
 //! Every change of a version goes through `Machine::recorded`, for both APIs and for lifecycle
-//! rules. It compares the current object before and afterwards, so it needs to know nothing about
+//! rules. It compares the current object before and afterwards, so it does not depend on
 //! versioning. In a history, the row keeps the version that was replaced, as one more use of its
 //! body. So garbage collection leaves the data alone, and repair protects it like any other.
 //!
@@ -30,7 +30,7 @@ use crate::keys;
 use crate::machine::{self, CommandError, Machine};
 use crate::tables::{StorageError, Table};
 
-/// What a row says besides the states of its key.
+/// The fields of a row that do not follow from the states of its key.
 #[derive(Clone, Copy)]
 pub(crate) struct Label {
     kind: ChangeKind,

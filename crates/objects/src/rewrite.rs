@@ -173,7 +173,7 @@ impl Job<'_> {
     }
 
     /// Rewrites a version if it needs that, and returns whether it did. Leaves in `staged` what was
-    /// written in vain.
+    /// written but not committed.
     async fn version(
         &self,
         name: &ObjectName,

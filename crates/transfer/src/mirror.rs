@@ -35,7 +35,7 @@ const KEYS_IN_A_ROUND: usize = 5000;
 /// Time for which the source holds a request while nothing changes.
 const WAIT_SECONDS: &str = "20";
 
-/// What a mirror copies, and how.
+/// The settings of a mirror.
 #[derive(Clone, Debug)]
 pub struct MirrorOptions {
     /// The bucket in the source.
@@ -56,10 +56,10 @@ pub struct MirrorOptions {
     pub skips_tags: bool,
 }
 
-/// What one round has done.
+/// The report of one round.
 #[derive(Debug, Default, Serialize)]
 pub struct Round {
-    /// Whether it was a part of a comparison. Otherwise, it has followed the feed.
+    /// Whether the round was a part of a comparison. Otherwise, it has followed the feed.
     pub is_comparison: bool,
     /// Whether the target now has all changes that the source had at the start of the round.
     pub is_caught_up: bool,
@@ -94,7 +94,7 @@ pub struct Mirror {
     has_reported: bool,
 }
 
-/// How far a comparison has come.
+/// The progress of a comparison.
 #[derive(Default)]
 struct Comparison {
     /// The cursor at which it has begun.

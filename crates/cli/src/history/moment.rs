@@ -14,7 +14,7 @@ const EXPECTED: &str = "expected a time such as \"2026-12-24 14:00\", \"2026-12-
 pub(crate) struct Moment {
     /// The moment in UTC, in the format of RFC 3339.
     pub utc: String,
-    /// How it was read, for people.
+    /// The time with the zone in which it was read, for people.
     pub shown: String,
 }
 

@@ -66,7 +66,7 @@ struct Point {
     cursor: Option<String>,
 }
 
-/// What happens to a key.
+/// The action of a restore on one key.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 enum Action {

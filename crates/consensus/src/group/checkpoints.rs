@@ -160,7 +160,7 @@ impl Checkpoints {
         Some(upto).filter(|upto| *upto > first)
     }
 
-    /// Returns the first entry that somebody holds. `last` is the index of the last checkpoint.
+    /// Returns the first entry that is still needed. `last` is the index of the last checkpoint.
     fn first_needed(&self, last: u64) -> Option<u64> {
         let replication = self.raft.metrics().borrow_watched().replication.clone();
         let matched = |member| Some(replication.as_ref()?.get(&member)?.as_ref()?.index());

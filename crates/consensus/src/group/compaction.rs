@@ -1,7 +1,7 @@
 //! Gives the free pages of the tables back to the file system, after large deletes.
 //!
-//! Redb reuses free pages, but can only shrink its file while nobody reads or writes. So each
-//! member copies its rows into a new file while it goes on working, applies the log entries since
+//! Redb reuses free pages, but can only shrink its file while no transaction is open. So each
+//! member copies its rows into a new file while it keeps working, applies the log entries since
 //! then to the copy, and replaces the old file, as it would with a received snapshot. Applies only
 //! wait for the last few entries.
 //!

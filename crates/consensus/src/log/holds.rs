@@ -1,4 +1,4 @@
-//! Keeps entries of the log that somebody still needs, however old they are: a member that is
+//! Keeps entries of the log that are still needed, however old they are: by a member that is
 //! being sent a snapshot, a backup of the log, or a copy of the tables.
 
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,4 +1,4 @@
-//! Tables beside those in use, which follow the log: a smaller copy, or a backup with its log.
+//! A second set of tables, which follows the log: a smaller copy, or a backup with its log.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! How far the readers of feeds are behind, and which histories are at their limit.
+//! Reports the lag of the readers of feeds, and the histories that are at their limit.
 
 use api::history::CursorInfo;
 use api::warning::{Warning, WarningCode};

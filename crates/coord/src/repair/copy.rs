@@ -212,7 +212,7 @@ async fn report_again(core: &Core, mut reports: Vec<Change>) -> Result<(), MetaE
     Ok(())
 }
 
-/// What the tasks under one lease share.
+/// The shared state of the tasks under one lease.
 struct Batch<'a> {
     core: &'a Core,
     layout: &'a Layout,

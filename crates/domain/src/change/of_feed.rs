@@ -13,7 +13,7 @@ pub enum FeedChange {
     Put(ChangeKind, Box<PutVersion>),
     /// A change of attributes, which only the gateway can read.
     Set {
-        /// Which of them it changes.
+        /// The attribute that changes.
         kind: ChangeKind,
         /// The position of the settings with which the gateway has allowed it.
         settings: Option<LogPosition>,

@@ -2,7 +2,7 @@
 //!
 //! A body never changes, because readers and copies share it. So a gateway reads the stored bytes,
 //! writes them as a new body, and then lets the version point at that one. The old body goes to the
-//! trash like that of a deleted object, and stays there while somebody reads it. The entity tag,
+//! trash like that of a deleted object, and stays there while a client reads it. The entity tag,
 //! the time, the version id and the lock stay the same. Ciphertext is copied as it is, so no key is
 //! needed.
 //!
@@ -30,7 +30,7 @@ pub struct RewriteRow {
     pub keep: Redundancy,
     /// The lease of the gateway that does the work.
     pub worker: Option<LogPosition>,
-    /// How far it is.
+    /// The part of the bucket that is done.
     pub progress: RewriteProgress,
 }
 
@@ -60,7 +60,7 @@ pub struct Rewrite {
     pub bucket: BucketName,
     /// The change is refused unless this rewrite still exists, and no other gateway works on it.
     pub id: LogPosition,
-    /// What to do.
+    /// The next step of the rewrite.
     pub step: RewriteStep,
 }
 

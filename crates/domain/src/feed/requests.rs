@@ -1,11 +1,11 @@
-//! What gateways and operators ask about feeds, and the responses.
+//! The requests of gateways and operators about feeds, and the responses.
 
 use serde::{Deserialize, Serialize};
 
 use super::{ChangeRow, Cursor, Reader, Rule};
 use crate::{BucketName, LogPosition, ObjectKey};
 
-/// What a reader does with a feed.
+/// An operation of a reader on a feed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Step {
     /// Switches it on, unless it exists.
@@ -34,7 +34,7 @@ pub enum Step {
         name: String,
         /// The ARN of the caller.
         owner: String,
-        /// What to do.
+        /// The operation on the cursor.
         step: MirrorStep,
     },
 }

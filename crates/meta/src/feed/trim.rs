@@ -37,7 +37,7 @@ enum Stage {
     Drop,
 }
 
-/// How far a feed may be trimmed.
+/// The time and the cursors that limit the trimming of a feed.
 struct Limits {
     ticks_ms: u64,
     /// The place of the oldest snapshot.

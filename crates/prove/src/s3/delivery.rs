@@ -34,8 +34,15 @@ const WITHIN: Duration = Duration::from_secs(600);
 const RULES: &str = "<NotificationConfiguration><QueueConfiguration><Queue>arn:kvfs:sqs:::hook\
     </Queue><Event>s3:ObjectCreated:*</Event></QueueConfiguration></NotificationConfiguration>";
 
-/// The sequencer and the length of the events of each key, as they have arrived.
-type Events = Arc<Mutex<BTreeMap<String, Vec<(String, u64)>>>>;
+/// The events that have arrived, in their order.
+#[derive(Default)]
+struct Arrivals {
+    /// The sequencer and the length of the events of each key.
+    keys: BTreeMap<String, Vec<(String, u64)>>,
+    times: Vec<Instant>,
+}
+
+type Events = Arc<Mutex<Arrivals>>;
 
 /// The section.
 pub async fn run(quick: bool) -> Result<()> {
@@ -92,10 +99,16 @@ pub async fn run(quick: bool) -> Result<()> {
         }
         anyhow::Ok(())
     };
+    let first_put = Instant::now();
     tokio::try_join!(
         writing.buffer_unordered(WRITERS).try_collect::<()>(),
         faults
     )?;
+
+    number(
+        "the puts have taken",
+        format!("{:.0?}", first_put.elapsed()),
+    );
 
     let begun = Instant::now();
     while !cluster
@@ -120,17 +133,28 @@ pub async fn run(quick: bool) -> Result<()> {
         "the last event has arrived after",
         format!("{:.0?}", begun.elapsed()),
     );
-    check(&events, keys)
+    let arrivals = events.lock();
+    report_pace(&arrivals.times);
+    check(&arrivals, keys)
 }
 
-fn check(events: &Events, keys: usize) -> Result<()> {
-    let (events, mut repeats) = (events.lock(), 0);
+/// Reports the pauses, which the faults cause, apart from the rate between them.
+fn report_pace(times: &[Instant]) {
+    let gaps = times.windows(2).map(|it| it[1] - it[0]);
+    let (pauses, others): (Vec<_>, Vec<_>) = gaps.partition(|it| it.as_secs() >= 2);
+    number("pauses of 2 s or more", format!("{pauses:.0?}"));
+    let rate = others.len() as f64 / others.iter().sum::<Duration>().as_secs_f64();
+    number("events a second between them", format!("{rate:.0}"));
+}
+
+fn check(arrivals: &Arrivals, keys: usize) -> Result<()> {
+    let (events, mut repeats) = (&arrivals.keys, 0);
     ensure!(
         events.len() == keys,
         "{} of {keys} keys have events",
         events.len()
     );
-    for (key, all) in events.iter() {
+    for (key, all) in events {
         let lengths: BTreeSet<u64> = all.iter().map(|it| it.1).collect();
         ensure!(
             lengths.into_iter().eq(1..=PUTS_OF_KEY),
@@ -161,11 +185,9 @@ async fn receive(address: &str, events: &Events) -> Result<Option<oneshot::Sende
             object["sequencer"].to_string(),
             object["size"].as_u64().unwrap_or(0),
         );
-        events
-            .lock()
-            .entry(object["key"].to_string())
-            .or_default()
-            .push(event);
+        let (mut arrivals, key) = (events.lock(), object["key"].to_string());
+        arrivals.keys.entry(key).or_default().push(event);
+        arrivals.times.push(Instant::now());
         StatusCode::OK
     };
     let (stop, stopped) = oneshot::channel::<()>();

@@ -1,4 +1,4 @@
-//! What a history costs a put, and how a restore depends on the size of its bucket.
+//! Measures puts with and without a history, and restores in a small and a large bucket.
 
 use std::ops::Range;
 use std::time::Instant;

@@ -89,7 +89,7 @@ pub async fn run() -> Result<()> {
     store.join().await
 }
 
-/// How a figure may change.
+/// The rule for the change of a figure.
 #[derive(Clone, Copy)]
 enum Kind {
     Rate,

@@ -56,7 +56,7 @@ pub struct Notifier {
 /// A bucket, and the name of a target.
 type Pair = (BucketName, String);
 
-/// What a gateway remembers between two rounds.
+/// The state of a pair between two rounds.
 struct Progress {
     /// The events behind the cursor that have arrived, by their numbers, and the feed of these.
     arrived: BTreeSet<u64>,
@@ -75,7 +75,7 @@ impl Notifier {
         let mut pairs: BTreeMap<Pair, Option<Progress>> = BTreeMap::new();
         let mut rounds: FuturesUnordered<BoxFuture<'_, (Pair, Progress)>> = FuturesUnordered::new();
         while let Some(store) = self.store.upgrade() {
-            // The rounds go on during the read, because they may hold what it waits for.
+            // The rounds are polled during the read, because they may hold what it waits for.
             let mut read = std::pin::pin!(waiting(&store));
             let waiting = loop {
                 tokio::select! {

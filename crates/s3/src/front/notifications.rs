@@ -50,7 +50,7 @@ pub(super) async fn rules(call: &Call<'_>) -> Result<Response> {
 
 pub(super) async fn listen(call: &Call<'_>) -> Result<Response> {
     let bucket = call.bucket("s3:ListenBucketNotification", None).await?;
-    // `mc watch` also asks for reads unless it is told not to.
+    // By default, `mc watch` also subscribes to reads.
     let mut events = call.parameters("events");
     events.retain(|it| !it.starts_with("s3:ObjectAccessed:"));
     events

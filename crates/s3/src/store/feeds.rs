@@ -11,7 +11,7 @@ use crate::wire::error::Result;
 pub struct Replaced {
     /// The key.
     pub key: ObjectKey,
-    /// Whether it had an object.
+    /// Whether the key had an object.
     pub existed: bool,
     /// The attributes of that object, if a history keeps it.
     pub attributes: Option<Attributes>,

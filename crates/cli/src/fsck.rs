@@ -35,7 +35,7 @@ struct Stopped {
 /// Compare a backup of the metadata with the files of all nodes.
 ///
 /// Reads every file and changes nothing. Exit codes: 0 if all replicas and shards are good, 10 if
-/// some are missing, 11 if objects cannot be read.
+/// some are missing, 11 if objects or the newest changes in the backup cannot be read.
 #[derive(Args)]
 #[command(after_help = "\
 Examples:
@@ -116,7 +116,7 @@ impl Stopped {
     }
 
     /// Reads the backup: the given file, or the newest one in the directories. Also returns
-    /// whether a later one has failed.
+    /// whether they list later changes.
     async fn records(
         &self,
         session: &Session<'_>,
@@ -143,7 +143,9 @@ impl Stopped {
                         || Ok(RecordsReader::default()),
                     )
                     .await?;
-                lacks_changes = !found.skipped.is_empty();
+                // An older backup with its log can replace a damaged one without any loss.
+                let mut listed = backups.list();
+                lacks_changes = listed.any(|it| it.newest().age() > found.info.age());
                 for skipped in found.skipped.iter().chain(&found.silent_nodes) {
                     eprintln!("not used: {skipped}");
                 }
@@ -173,7 +175,12 @@ impl Fsck {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let store = self.store.open(session).await?;
-        let report = fsck::check(&store.records, &store.nodes)?;
+        let mut report = fsck::check(&store.records, &store.nodes)?;
+        if store.lacks_changes {
+            report.verdict = Verdict::Unreadable;
+            let problem = "the newest backup is incomplete, so later objects were not checked";
+            report.problems.insert(0, problem.into());
+        }
         session.show(&report, |out, report| show(out, report))?;
         match report.verdict {
             Verdict::Complete => Ok(()),

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::process::Output;
 use std::time::{Duration, Instant};
 
+use domain::backup::{BackupRef, decode_list};
+use domain::record::ChunkRef;
 use harness::{Cluster, Role, Shape};
 use serde_json::Value;
 
@@ -337,45 +339,49 @@ fn log_on_the_nodes_restores_what_no_full_backup_has() {
     }
 }
 
-/// No further full backup is due for an hour.
-#[test]
-fn lost_piece_of_the_log_is_replaced_by_full_backups() {
-    let cluster = start_with("1h");
-    let deadline = Instant::now() + Duration::from_secs(180);
-    let newest_piece = || {
-        let list = std::fs::read(cluster.node_dir(0).join("backups")).ok()?;
-        domain::backup::decode_list(&list)
-            .ok()?
-            .first()?
-            .log
-            .first()
-            .copied()
-    };
-    let piece = loop {
-        let bucket = ["mb", "b", "--endpoint", &cluster.edge().address];
-        offline(&cluster, &bucket);
-        offline(&cluster, &[&["rb"], &bucket[1..]].concat());
-        if let Some(piece) = newest_piece() {
-            break piece;
+/// Changes the metadata until the first node lists a backup with a log, and returns that backup.
+fn backup_with_log(cluster: &Cluster) -> BackupRef {
+    let deadline = Instant::now() + Duration::from_secs(120);
+    loop {
+        for verb in ["mb", "rb"] {
+            offline(cluster, &[verb, "b", "--endpoint", &cluster.edge().address]);
         }
-        assert!(Instant::now() < deadline, "there is no piece");
-    };
-    let id = piece.chunk.id.to_string();
+        if let Some(backup) = listed(cluster, 0).filter(|it| it.newest() != it.info) {
+            return backup;
+        }
+        assert!(Instant::now() < deadline, "there is no piece of the log");
+    }
+}
+
+/// Returns the newest backup in the list of a node.
+fn listed(cluster: &Cluster, node: usize) -> Option<BackupRef> {
+    let list = std::fs::read(cluster.node_dir(node).join("backups")).ok()?;
+    decode_list(&list).ok()?.into_iter().next()
+}
+
+/// Removes all three copies of a chunk.
+fn lose(cluster: &Cluster, chunk: ChunkRef) {
+    let (id, begun) = (chunk.id.to_string(), Instant::now());
     for nth in 0..3 {
-        let file = cluster
-            .node_dir(nth)
-            .join("chunks")
-            .join(&id[..2])
-            .join(&id[2..]);
+        let file = cluster.node_dir(nth).join("chunks");
+        let file = file.join(&id[..2]).join(&id[2..]);
         while std::fs::remove_file(&file).is_err() {
-            assert!(Instant::now() < deadline, "there is no {file:?}");
+            assert!(begun.elapsed().as_secs() < 60, "there is no {file:?}");
         }
     }
+}
+
+/// Loses a chunk of the only backup, although no further full backup is due for an hour.
+fn assert_replaced(lost: fn(&BackupRef) -> ChunkRef) {
+    let cluster = start_with("1h");
+    let backup = backup_with_log(&cluster);
+    lose(&cluster, lost(&backup));
 
     offline(&cluster, &["repair", "check", "--coord", host(&cluster)]);
+    let deadline = Instant::now() + Duration::from_secs(120);
     loop {
         let history = ask(&cluster, &["meta", "history"])["on_nodes"].clone();
-        let is_replaced = history["history"][1]["index"].as_u64() >= Some(piece.last);
+        let is_replaced = history["history"][1]["index"].as_u64() >= Some(backup.newest().index);
         let status = ask(&cluster, &["status"]);
         if is_replaced && status["data"]["state"] == "safe" {
             break assert!(
@@ -386,5 +392,32 @@ fn lost_piece_of_the_log_is_replaced_by_full_backups() {
         assert!(Instant::now() < deadline, "{history} {status}");
         // waits: between two looks, within the deadline.
         std::thread::sleep(Duration::from_millis(500));
+    }
+}
+
+#[test]
+fn lost_piece_of_the_log_is_replaced_by_full_backups() {
+    assert_replaced(|backup| backup.log[0].chunk);
+}
+
+#[test]
+fn lost_chunk_of_a_full_backup_is_replaced() {
+    assert_replaced(|backup| backup.chunks[0]);
+}
+
+#[test]
+fn fsck_and_recover_fail_if_the_log_is_cut() {
+    let mut cluster = start_with("1h");
+    let backup = backup_with_log(&cluster);
+    wait(cluster.stop_everything());
+    let run = |verb: &[&str]| offline(&cluster, &[verb, &["--node", "dn0", "dn1", "dn2"]].concat());
+    let whole = run(&["recover", "--to", "whole"]);
+    assert!(whole.status.success(), "{whole:?}");
+
+    lose(&cluster, backup.log[0].chunk);
+    for verb in [&["fsck"][..], &["recover", "--to", "cut"]] {
+        let cut = run(verb);
+        assert_eq!(cut.status.code(), Some(11), "{cut:?}");
+        assert!(stderr(&cut).contains("not used: the log after"), "{cut:?}");
     }
 }

@@ -14,12 +14,13 @@ use testkit::entropy::split_mix;
 
 use crate::report::goal;
 
-const RUNS: u64 = 3;
+/// The turns of each bucket, and the puts in a turn. Turns are short, so that a checkpoint or a
+/// slow moment of the disk hits both buckets alike.
+const TURNS: u64 = 100;
+const PUTS: u64 = 500;
 
-/// Puts of one measurement.
-const PUTS: u64 = 5000;
-
-/// Changes that a restore undoes.
+/// The restores in each bucket, and the changes that each one undoes.
+const RUNS: u64 = 5;
 const CHANGES: u64 = 1000;
 
 /// The section.
@@ -35,13 +36,14 @@ pub async fn run() -> Result<()> {
 
     // The second pass writes the same keys again. Only then does the history keep objects.
     for name in ["puts of new keys", "puts that replace an object"] {
-        let mut seconds = [Vec::new(), Vec::new()];
-        for run in 0..RUNS {
-            for (bucket, seconds) in ["plain", "kept"].into_iter().zip(&mut seconds) {
-                seconds.push(put(&s3, bucket, run * PUTS..(run + 1) * PUTS, 4096).await?);
+        let mut seconds = [0.0; 2];
+        for turn in 0..TURNS {
+            for nth in if turn % 2 == 0 { [0, 1] } else { [1, 0] } {
+                let keys = turn * PUTS..(turn + 1) * PUTS;
+                seconds[nth] += put(&s3, ["plain", "kept"][nth], keys, 4096).await?;
             }
         }
-        let [without, with] = seconds.map(|it| PUTS as f64 / median(it));
+        let [without, with] = seconds.map(|it| (TURNS * PUTS) as f64 / it);
         let value = format!(
             "{without:.0} a second, with a history {with:.0}: {:.2}",
             with / without

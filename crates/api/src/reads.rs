@@ -5,7 +5,7 @@ use domain::change::rewrite::RewriteRow;
 use domain::clock_history::ClockHistory;
 use domain::config::Config;
 use domain::encryption::{BucketEncryption, Envelope};
-use domain::feed::{ChangeRow, Cursor, Page, PageQuery, Waiting};
+use domain::feed::{Cursor, KeptChange, Page, PageQuery, Waiting};
 use domain::located::LocatedExtent;
 use domain::record::{BucketRow, ObjectName};
 use domain::usage::{Destination, UsageRow};
@@ -198,6 +198,3 @@ impl std::fmt::Debug for Credential {
             .finish_non_exhaustive()
     }
 }
-
-/// A change, and the version that it keeps.
-pub type KeptChange = (ChangeRow, Option<domain::version::VersionRow>);

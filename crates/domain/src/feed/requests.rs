@@ -3,6 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::{ChangeRow, Cursor, Reader, Rule};
+use crate::encryption::Envelope;
+use crate::version::VersionRow;
 use crate::{BucketName, LogPosition, ObjectKey};
 
 /// An operation of a reader on a feed.
@@ -171,4 +173,15 @@ pub enum Problem {
     Invalid,
     /// A gateway must be upgraded first.
     OldGateway,
+}
+
+/// A change with the version that it keeps.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeptChange {
+    /// The change, without the encoded version.
+    pub row: ChangeRow,
+    /// The version, if the history has it.
+    pub version: Option<VersionRow>,
+    /// The envelope of its body, if that is encrypted.
+    pub envelope: Option<Envelope>,
 }

@@ -2,14 +2,14 @@
 
 use domain::change::Refusal;
 use domain::feed::{
-    ChangeRow, Cursor, CursorRow, FeedRow, Listed, MAX_CHANGES, Now, Page, PageQuery, Problem,
-    Reader, Start, Waiting,
+    ChangeRow, Cursor, CursorRow, FeedRow, KeptChange, Listed, MAX_CHANGES, Now, Page, PageQuery,
+    Problem, Reader, Start, Waiting,
 };
 use domain::record::ClusterRow;
 use domain::timestamp::rfc3339;
-use domain::version::VersionRow;
 use domain::{BucketName, LogPosition};
 
+use crate::encryption::envelope;
 use crate::keys;
 use crate::machine::{self, CommandError, damaged_key, decode};
 use crate::tables::{Row, StorageError, Table, Tables};
@@ -23,9 +23,6 @@ pub struct NamedCursor {
     pub name: String,
     pub row: CursorRow,
 }
-
-/// A change, and the version that it keeps.
-type WithVersion = (ChangeRow, Option<VersionRow>);
 
 /// Returns the feed of a bucket, unless it is switched off.
 pub fn of_bucket(
@@ -134,14 +131,19 @@ pub fn rows_before(
     tables: &dyn Tables,
     bucket: &BucketName,
     places: &[Cursor],
-) -> Result<Vec<Option<WithVersion>>, StorageError> {
+) -> Result<Vec<Option<KeptChange>>, StorageError> {
     let read = |place: &Cursor| {
         let key = keys::change(bucket, place.feed, place.after);
         let Some(row) = machine::get::<ChangeRow>(tables, Table::Changes, &key)? else {
             return Ok(None);
         };
         let version = super::kept(&row)?;
-        Ok(Some((ChangeRow { kept: None, ..row }, version)))
+        let envelope = version.as_ref().map(|it| envelope(tables, it.object.body));
+        Ok(Some(KeptChange {
+            row: ChangeRow { kept: None, ..row },
+            envelope: envelope.transpose()?.flatten(),
+            version,
+        }))
     };
     places.iter().take(MAX_CHANGES).map(read).collect()
 }

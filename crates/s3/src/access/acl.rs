@@ -1,5 +1,7 @@
 //! Access control lists: rights of users and groups on one bucket or object.
 
+use std::collections::BTreeSet;
+
 use http::HeaderMap;
 use serde::{Deserialize, Serialize};
 
@@ -9,6 +11,16 @@ use crate::wire::xml::{Element, XmlWriter};
 
 /// The most grants in an ACL.
 const MAX_GRANTS: usize = 100;
+
+/// The names that `x-amz-acl` can have.
+const CANNED: [&str; 6] = [
+    "private",
+    "public-read",
+    "public-read-write",
+    "authenticated-read",
+    "bucket-owner-read",
+    "bucket-owner-full-control",
+];
 
 const EVERYBODY: &str = "http://acs.amazonaws.com/groups/global/AllUsers";
 const SIGNED_IN: &str = "http://acs.amazonaws.com/groups/global/AuthenticatedUsers";
@@ -150,6 +162,38 @@ impl Acl {
                 )),
             },
         }
+    }
+
+    /// Returns each set of headers with which a put gets this ACL. Headers with single grants are
+    /// only returned if the ACL has no name.
+    pub fn spellings(&self, bucket_owner: &str) -> Vec<Vec<(&'static str, String)>> {
+        // The objects of the native API belong to the owner of their bucket.
+        if self.owner.is_empty() && !bucket_owner.is_empty() {
+            return Self::private(bucket_owner).spellings(bucket_owner);
+        }
+        let has_name = |name: &str| {
+            Self::canned(name, &self.owner, bucket_owner)
+                .is_some_and(|it| BTreeSet::from_iter(&it.grants) == self.grants.iter().collect())
+        };
+        let names = CANNED.into_iter().filter(|name| has_name(name));
+        let named = names.map(|name| vec![("x-amz-acl", name.to_string())]);
+        let without = has_name("private").then(Vec::new);
+        let spellings: Vec<_> = without.into_iter().chain(named).collect();
+        if !spellings.is_empty() {
+            return spellings;
+        }
+
+        let header = |permission: Permission| {
+            let grants = self.grants.iter().filter(|it| it.1 == permission);
+            let grantees = grants.map(|(grantee, _)| match grantee {
+                Grantee::User(name) => format!("id={name}"),
+                Grantee::Everybody => format!("uri={EVERYBODY}"),
+                Grantee::SignedIn => format!("uri={SIGNED_IN}"),
+            });
+            let value = grantees.collect::<Vec<_>>().join(",");
+            (!value.is_empty()).then_some((permission.header(), value))
+        };
+        vec![Permission::ALL.into_iter().filter_map(header).collect()]
     }
 
     /// Parses a document. Its owner must be `owner`.
@@ -364,6 +408,32 @@ mod tests {
             let parsed = Acl::parse(document.as_bytes(), "alice", &is_user);
             assert_eq!(parsed.map_err(|error| error.code), Err(expected), "{new}");
         }
+    }
+
+    #[test]
+    fn each_spelling_gives_the_same_acl() {
+        let canned = |name, bucket_owner| Acl::canned(name, "alice", bucket_owner).unwrap();
+        let mut shared = canned("public-read", "bob");
+        shared
+            .grants
+            .push((Grantee::User("bob".into()), Permission::Read));
+        for (acl, bucket_owner, count) in [
+            (canned("private", "bob"), "bob", 2),
+            (canned("private", "alice"), "alice", 3),
+            (canned("public-read", "bob"), "bob", 1),
+            (canned("bucket-owner-full-control", "bob"), "bob", 1),
+            (shared, "bob", 1),
+        ] {
+            let spellings = acl.spellings(bucket_owner);
+            assert_eq!(spellings.len(), count, "{spellings:?}");
+            for pairs in spellings {
+                let pairs: Vec<_> = pairs.iter().map(|(name, it)| (*name, &**it)).collect();
+                let parsed = Acl::in_headers(&headers(&pairs), "alice", bucket_owner, &is_user);
+                assert_eq!(parsed.unwrap().unwrap_or(Acl::private("alice")), acl);
+            }
+        }
+        let native = Acl::default().spellings("bob");
+        assert_eq!(native, Acl::private("bob").spellings("bob"));
     }
 
     #[test]

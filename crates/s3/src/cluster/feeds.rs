@@ -4,7 +4,7 @@ use api::reads::{Read, ReadResponse};
 use async_trait::async_trait;
 use domain::BucketName;
 use domain::change::{Change, FeedChange, Outcome, Refusal};
-use domain::feed::{Cursor, MirrorStep, Page, PageQuery, Reversal, Step};
+use domain::feed::{Cursor, KeptChange, MirrorStep, Page, PageQuery, Reversal, Step};
 use domain::level::FEED_LEVEL;
 
 use super::attributes::{self, shown_etag};
@@ -63,12 +63,13 @@ impl Feeds for Cluster {
             ReadResponse::Kept(rows) => rows,
             other => return Err(unexpected(&other)),
         };
-        let replaced = |(row, version): api::reads::KeptChange| {
-            let object = version.map(|it| attributes::object(row.at, &it));
+        let replaced = |kept: KeptChange| {
+            let object = kept.version.map(|it| attributes::object(kept.row.at, &it));
             Ok(Replaced {
                 attributes: object.transpose()?.map(|it| it.attributes),
-                existed: row.before.is_some(),
-                key: row.key,
+                envelope: kept.envelope,
+                existed: kept.row.before.is_some(),
+                key: kept.row.key,
             })
         };
         rows.into_iter()

@@ -1,12 +1,14 @@
 //! A request whose signature was checked.
 
+mod conditions;
+
 use std::sync::{Arc, OnceLock};
 
 use axum::body::{Body, BodyDataStream};
 use axum::http::HeaderMap;
 use axum::http::request::Parts;
 use domain::change::Precondition;
-use domain::encryption::{Envelope, Parent};
+use domain::encryption::Envelope;
 use domain::record::ObjectName;
 use domain::{BucketName, ObjectKey};
 use parking_lot::Mutex;
@@ -18,17 +20,14 @@ use super::body::CheckedBody;
 use super::budget::Room;
 use super::headers::{self, MAX_TAGS};
 use super::origin::Origin;
-use super::rights::allows;
 use super::signer::Signer;
 use super::{Front, Listener};
-use crate::access::acl::{Acl, Permission};
+use crate::access::Caller;
+use crate::access::acl::Permission;
 use crate::access::arn::is_account;
-use crate::access::caller::OwnRight;
-use crate::access::policy::{Decision, Policy, with_version};
-use crate::access::{AccessRequest, Caller};
 use crate::iam::credentials::stray_token;
-use crate::store::{Bucket, ObjectLookup, Store, Tags, VersionId, Versioning};
-use crate::wire::address::{Address, bucket_in, parse_source};
+use crate::store::{Bucket, ObjectLookup, Store, Tags, VersionId};
+use crate::wire::address::{Address, bucket_in};
 use crate::wire::checksum::Algorithm;
 use crate::wire::digests::Digests;
 use crate::wire::documents;
@@ -52,10 +51,6 @@ pub(super) struct Target<'a> {
 /// The header with the owner that the client expects.
 pub(super) const EXPECTED_OWNER: &str = "x-amz-expected-bucket-owner";
 
-fn is_list(action: &str) -> bool {
-    action.starts_with("s3:ListBucket")
-}
-
 /// A request whose signature was checked.
 pub(super) struct Call<'a> {
     pub front: &'a Front,
@@ -78,8 +73,8 @@ pub(super) struct Call<'a> {
     new_tags: OnceLock<Tags>,
     /// Those in the header. A policy can ask for them for each condition and key.
     header_tags: OnceLock<Result<Tags>>,
-    /// That of the upload that the request continues.
-    upload_envelope: OnceLock<Envelope>,
+    /// That of the upload that the request continues, or of the object that it restores.
+    envelope: OnceLock<Envelope>,
     listener: &'a Listener,
     /// The body, once it was read as a document.
     document: OnceLock<(Vec<u8>, Option<Room>)>,
@@ -119,7 +114,7 @@ impl<'a> Call<'a> {
             seen,
             new_tags: OnceLock::new(),
             header_tags: OnceLock::new(),
-            upload_envelope: OnceLock::new(),
+            envelope: OnceLock::new(),
             listener,
             document: OnceLock::new(),
         };
@@ -240,10 +235,23 @@ impl<'a> Call<'a> {
         }
         self.seen.form_key.set(key.to_string()).ok();
         Ok(Call {
+            caller: signer.map_or(Caller::Anonymous, |it| it.caller.clone()),
+            ..self.as_put(headers, tags, key)?
+        })
+    }
+
+    /// Returns a put of the same caller, with these headers and tags.
+    pub fn as_put<'b>(
+        &'b self,
+        headers: &'b HeaderMap,
+        tags: Option<Tags>,
+        key: ObjectKey,
+    ) -> Result<Call<'b>> {
+        Ok(Call {
             front: self.front,
             operation: Operation::PutObject,
             headers,
-            caller: signer.map_or(Caller::Anonymous, |it| it.caller.clone()),
+            caller: self.caller.clone(),
             address: Address::Object(self.bucket_name()?.clone(), key),
             query: Vec::new(),
             origin: self.origin,
@@ -254,7 +262,7 @@ impl<'a> Call<'a> {
             seen: self.seen,
             new_tags: tags.map_or_else(OnceLock::new, OnceLock::from),
             header_tags: OnceLock::new(),
-            upload_envelope: OnceLock::new(),
+            envelope: OnceLock::new(),
             listener: self.listener,
             document: OnceLock::new(),
         })
@@ -365,11 +373,11 @@ impl<'a> Call<'a> {
         self.new_tags.set(tags).ok();
     }
 
-    /// Lets conditions on the encryption see that of an upload. Call it before permissions are
-    /// checked.
-    pub fn set_upload_envelope(&self, envelope: Envelope) {
+    /// Lets conditions on the encryption see that of an upload or a kept object. Call it before
+    /// permissions are checked.
+    pub fn set_envelope(&self, envelope: Envelope) {
         // A second attempt finds the same one.
-        self.upload_envelope.set(envelope).ok();
+        self.envelope.set(envelope).ok();
     }
 
     /// Returns whether nobody on the network can read the request.
@@ -475,51 +483,6 @@ impl<'a> Call<'a> {
         })
     }
 
-    /// Returns whether the caller has a right. The ACL in `grant` can give it, if there is one.
-    pub fn may(
-        &self,
-        bucket: &Bucket,
-        action: &'static str,
-        grant: Option<(&Acl, Permission)>,
-        target: Target<'_>,
-    ) -> bool {
-        // Without versioning, `versionId=null` is only another name for the object.
-        let is_alias = target.version.is_some() && bucket.versioning == Versioning::Never;
-        if is_alias && self.is_denied(bucket, action, target) {
-            return false;
-        }
-        let action = target.version.map_or(action, |_| with_version(action));
-        self.judge(action, grant, target, |access| allows(bucket, access))
-    }
-
-    /// Returns whether a policy denies exactly this action.
-    pub fn is_denied(&self, bucket: &Bucket, action: &'static str, target: Target<'_>) -> bool {
-        self.judge(action, None, target, |access| {
-            let denies =
-                |it: &Policy| matches!(it.judge(access, &bucket.acl.owner), Decision::Deny(_));
-            bucket.policy.as_ref().is_some_and(denies)
-                || matches!(self.caller.own_right(access), OwnRight::Denied(_))
-        })
-    }
-
-    /// Returns what the caller's own policies say about an action on a bucket that need not exist,
-    /// or on `*` for all buckets.
-    pub fn own_right(&self, action: &'static str, bucket: &str) -> OwnRight<'_> {
-        let now_ms = self.front.clock.wall_ms();
-        self.caller.own_right(&AccessRequest {
-            caller: &self.caller,
-            action,
-            resource: &format!("arn:aws:s3:::{bucket}"),
-            grant: None,
-            values: &|name, _| match name.strip_prefix("s3:") {
-                Some(header) if header.starts_with("x-amz-") => {
-                    Some(vec![self.header(header)?.into()])
-                }
-                _ => self.origin.value(name, self.headers, now_ms),
-            },
-        })
-    }
-
     /// Returns who has begun an upload of this caller: the account, or the ARN of a user or role.
     pub fn initiator(&self) -> Option<String> {
         let account = self.caller.account()?;
@@ -527,94 +490,6 @@ impl<'a> Call<'a> {
             Some(_) => self.caller.arn_in(account),
             None => account.into(),
         })
-    }
-
-    fn judge(
-        &self,
-        action: &'static str,
-        grant: Option<(&Acl, Permission)>,
-        target: Target<'_>,
-        verdict: impl FnOnce(&AccessRequest<'_>) -> bool,
-    ) -> bool {
-        let resource = match target.key {
-            Some(key) if !is_list(action) => format!("arn:aws:s3:::{}/{key}", target.bucket),
-            _ => format!("arn:aws:s3:::{}", target.bucket),
-        };
-        let access = AccessRequest {
-            caller: &self.caller,
-            action,
-            resource: &resource,
-            grant,
-            values: &|name, any_case| self.value(name, any_case, action, target),
-        };
-        verdict(&access)
-    }
-
-    /// Returns the value for a condition of a policy.
-    fn value(
-        &self,
-        name: &str,
-        any_case: bool,
-        action: &str,
-        target: Target<'_>,
-    ) -> Option<Vec<String>> {
-        let one = |value: Option<&str>| value.map(|value| vec![value.to_string()]);
-        let tag = |tags: &[(String, String)], key: &str| {
-            let fits = |found: &str| found == key || any_case && found.eq_ignore_ascii_case(key);
-            let found = tags.iter().filter(|(found, _)| fits(found));
-            let values: Vec<String> = found.map(|(_, value)| value.clone()).collect();
-            (!values.is_empty()).then_some(values)
-        };
-        if let Some((group, key)) = name.split_once('/') {
-            return match group {
-                "s3:existingobjecttag" => tag(target.tags, key),
-                _ => tag(&self.new_tags().ok()?, key),
-            };
-        }
-        if let Some(rest) = name.strip_prefix("s3:x-amz-server-side-encryption")
-            && let Some(envelope) = self.upload_envelope.get()
-        {
-            return one(match (rest, &envelope.parent) {
-                ("", Parent::Named { is_kms: true, .. }) => Some("aws:kms"),
-                ("", Parent::Named { .. }) | ("-customer-algorithm", Parent::Client { .. }) => {
-                    Some("AES256")
-                }
-                (
-                    "-aws-kms-key-id",
-                    Parent::Named {
-                        name, is_kms: true, ..
-                    },
-                ) => Some(name),
-                _ => None,
-            });
-        }
-        match name {
-            // All spellings of a key are the same key.
-            "s3:x-amz-server-side-encryption-aws-kms-key-id" => {
-                one(self.header(&name[3..]).map(domain::encryption::key_name))
-            }
-            _ if name.starts_with("aws:") => {
-                self.origin
-                    .value(name, self.headers, self.front.clock.wall_ms())
-            }
-            "s3:prefix" | "s3:delimiter" | "s3:max-keys" if !is_list(action) => None,
-            "s3:prefix" => match target.key {
-                // Users who may list a prefix may know whether an object in it exists.
-                Some(key) => Some(vec![key.to_string()]),
-                None => one(Some(self.parameter("prefix").unwrap_or_default())),
-            },
-            "s3:delimiter" | "s3:max-keys" => one(self.parameter(&name[3..])),
-            "s3:versionid" => target.version.map(|version| vec![version.to_string()]),
-            "s3:x-amz-copy-source" => {
-                let (source, _) = parse_source(self.header("x-amz-copy-source")?).ok()?;
-                Some(vec![source.to_string()])
-            }
-            "s3:requestobjecttagkeys" => {
-                let tags = self.new_tags().ok().filter(|tags| !tags.is_empty())?;
-                Some(tags.into_iter().map(|(key, _)| key).collect())
-            }
-            _ => one(self.header(name.strip_prefix("s3:")?)),
-        }
     }
 
     /// Takes the body as it arrives.

@@ -41,7 +41,7 @@ pub(super) async fn bucket_of_upload(call: &Call<'_>) -> Result<Arc<Bucket>> {
             ..
         }) = call.store().upload(&name, id).await
         {
-            call.set_upload_envelope(envelope);
+            call.set_envelope(envelope);
         }
     }
     let grant = Some((&bucket.acl, Permission::Write));

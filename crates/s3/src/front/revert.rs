@@ -1,9 +1,12 @@
 //! `POST /BUCKET?revert` gives keys the state that they had before a change.
 //!
 //! A client names changes, never bodies. For each key, it needs the rights to read the old object
-//! and to write it with all its attributes.
+//! and to write it with all its attributes. Conditions of policies see the encryption, tags, ACL
+//! and storage class of that object, as if a put had named them. The headers of the request have no
+//! effect on the object, so they must not satisfy a condition.
 
 use api::changes::{RevertError, RevertRequest, RevertResponse};
+use axum::http::{HeaderMap, HeaderName};
 use axum::response::Response;
 use bootstrap::audit::NamedKey;
 use domain::feed::{MAX_CHANGES, Reversal};
@@ -14,11 +17,14 @@ use super::changes::{READ, cursor, invalid};
 use super::deletes::{check_deletion, marker};
 use super::json;
 use crate::access::acl::Permission;
-use crate::store::{Bucket, Replaced};
+use crate::store::{Attributes, Bucket, Replaced, STORAGE_CLASS};
 use crate::wire::error::{Code, Result, S3Error};
 
 /// The longest request, in bytes.
 const MAX_DOCUMENT: usize = 256 << 10;
+
+/// The headers that conditions can ask for, and that describe the request and not an object.
+const OF_REQUEST: [&str; 3] = ["referer", "user-agent", "x-amz-content-sha256"];
 
 pub(super) async fn revert(call: &Call<'_>) -> Result<Response> {
     let bucket = call.bucket(READ, None).await?;
@@ -88,12 +94,53 @@ fn check(call: &Call<'_>, bucket: &Bucket, old: &Replaced) -> Result<()> {
         return if old.existed { Err(forgotten) } else { Ok(()) };
     };
 
+    refuse_public(bucket, Some(&attributes.acl))?;
+    let mut missing = "s3:PutObject";
+    for acl in attributes.acl.spellings(&bucket.acl.owner) {
+        let headers = headers_of_put(call, attributes, acl)?;
+        let put = call.as_put(&headers, Some(attributes.tags.clone()), old.key.clone())?;
+        if let Some(envelope) = &old.envelope {
+            put.set_envelope(envelope.clone());
+        }
+        match missing_right(&put, bucket, attributes, target) {
+            Some(action) => missing = action,
+            None => return Ok(()),
+        }
+    }
+    let message = format!("The policies do not allow {missing} of this object.");
+    Err(S3Error::new(Code::AccessDenied, message))
+}
+
+/// Returns the headers that conditions can see in a put of an object with these attributes.
+fn headers_of_put(
+    call: &Call<'_>,
+    attributes: &Attributes,
+    acl: Vec<(&'static str, String)>,
+) -> Result<HeaderMap> {
+    let of_request = OF_REQUEST.into_iter();
+    let of_request = of_request.filter_map(|name| Some((name, call.header(name)?.to_string())));
+    let class = Some(attributes.storage_class()).filter(|it| *it != "STANDARD");
+    let class = class.map(|it| (STORAGE_CLASS, it.to_string()));
+    let header = |(name, value): (&'static str, String)| {
+        let value = value.try_into().map_err(|_| Code::InternalError)?;
+        Ok((HeaderName::from_static(name), value))
+    };
+    of_request.chain(class).chain(acl).map(header).collect()
+}
+
+/// Returns a right that the caller lacks to read an old object, or to write it with this put.
+fn missing_right(
+    put: &Call<'_>,
+    bucket: &Bucket,
+    attributes: &Attributes,
+    target: Target<'_>,
+) -> Option<&'static str> {
     let (acl, lock, tags) = (&attributes.acl, &attributes.lock, &attributes.tags[..]);
     let (read, write) = (
         Some((acl, Permission::Read)),
         Some((&bucket.acl, Permission::Write)),
     );
-    let (stored, now_ms) = (Target { tags, ..target }, call.front.clock.wall_ms());
+    let (stored, now_ms) = (Target { tags, ..target }, put.front.clock.wall_ms());
     let is_shared = acl.gives_to_others(&[&acl.owner, &bucket.acl.owner]);
     let is_retained = lock.retention.is_some_and(|it| it.until_ms > now_ms);
     for (is_needed, action, grant, target) in [
@@ -111,13 +158,10 @@ fn check(call: &Call<'_>, bucket: &Bucket, old: &Replaced) -> Result<()> {
         ),
     ] {
         // The owner of the bucket can also bring back what other accounts have written.
-        let may = |grant| call.may(bucket, action, grant, target);
+        let may = |grant| put.may(bucket, action, grant, target);
         if is_needed && !may(grant) && !may(None) {
-            return Err(S3Error::new(
-                Code::AccessDenied,
-                format!("The policies do not allow {action} of this key without further headers."),
-            ));
+            return Some(action);
         }
     }
-    refuse_public(bucket, Some(acl))
+    None
 }

@@ -1,6 +1,7 @@
 //! The interface to the [change feeds](domain::feed) of a store.
 
 use async_trait::async_trait;
+use domain::encryption::Envelope;
 use domain::feed::{Cursor, MirrorStep, Page, PageQuery, Reversal};
 use domain::{BucketName, ObjectKey};
 
@@ -15,6 +16,8 @@ pub struct Replaced {
     pub existed: bool,
     /// The attributes of that object, if a history keeps it.
     pub attributes: Option<Attributes>,
+    /// Its envelope, if it is encrypted.
+    pub envelope: Option<Envelope>,
 }
 
 /// The feeds of all buckets.

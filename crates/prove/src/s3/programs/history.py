@@ -1,11 +1,15 @@
 """Histories, restores and notifications, with the commands, restic and boto3."""
+import json
 import os
 import pathlib
 import subprocess
+import urllib.request
 
-from botocore.exceptions import ClientError
+from botocore.auth import S3SigV4Auth
+from botocore.awsrequest import AWSRequest
+from botocore.credentials import Credentials
 from receiver import Receiver, kvfs
-from stores import Store, here, until
+from stores import Store, here, refusal, until
 
 root = here()
 
@@ -13,14 +17,6 @@ root = here()
 def user(name, *rights):
     key = kvfs("user", "add", name, *rights)
     return Store(root.url, key["id"], key["secret"]).wait()
-
-
-def refusal(call, **arguments):
-    try:
-        call(**arguments)
-    except ClientError as error:
-        return error.response["Error"]["Code"]
-    return None
 
 
 def read(bucket, key):
@@ -102,6 +98,34 @@ def rights_and_limits():
     assert "history-shortened" in str(kvfs("events"))
 
 
+def conditions():
+    kvfs("mb", "ruled")
+    good = dict(ServerSideEncryption="AES256", Tagging="team=a", StorageClass="STANDARD_IA")
+    objects = {"good": good, "other-team": good | {"Tagging": "team=b"}, "public": good | {"ACL": "public-read"}}
+    objects |= {name: {key: value for key, value in good.items() if key != name} for name in good}
+    for key, attributes in objects.items():
+        root.s3.put_object(Bucket="ruled", Key=key, Body=b"x", **attributes)
+    kvfs("bucket", "history", "ruled", "--keep", "1d")
+    kvfs("snapshot", "create", "ruled", "full")
+    root.s3.delete_objects(Bucket="ruled", Delete={"Objects": [{"Key": key} for key in objects]})
+    demands = {"x-amz-server-side-encryption": "AES256", "x-amz-acl": "bucket-owner-full-control", "x-amz-storage-class": "STANDARD_IA"}
+    deny = {"Effect": "Deny", "Principal": "*", "Action": "s3:PutObject", "Resource": "arn:aws:s3:::ruled/*"}
+    statements = [deny | {"Condition": {"StringNotEquals": {f"s3:{name}": value}}} for name, value in (demands | {"RequestObjectTag/team": "a"}).items()]
+    root.s3.put_bucket_policy(Bucket="ruled", Policy=json.dumps({"Statement": statements}))
+
+    # Headers of the request do not change an object, so they satisfy no condition.
+    deletes = kvfs("watch", "ruled", "--no-follow", "--since", kvfs("bucket", "history", "ruled")["restorable_since"])
+    document = json.dumps({"changes": [{"first": it["cursor"], "last": it["cursor"]} for it in deletes if it["key"] != "good"]}).encode()
+    request = AWSRequest("POST", f"{root.url}/ruled?revert", demands | {"x-amz-tagging": "team=a"}, document)
+    S3SigV4Auth(Credentials(root.key, root.secret), "s3", root.region).add_auth(request)
+    errors = json.load(urllib.request.urlopen(urllib.request.Request(request.url, document, dict(request.headers))))["errors"]
+    assert [it and it["code"] for it in errors] == ["AccessDenied"] * 5, errors
+
+    done = kvfs("restore", "ruled", "--snapshot", "full", code=10)
+    assert {it["key"] for it in done["failed"]} == set(objects) - {"good"}, done
+    assert read("ruled", "good") == b"x"
+
+
 def webhooks():
     receiver = Receiver()
     pathlib.Path("token").write_text("sesame\r\n")
@@ -133,4 +157,5 @@ def webhooks():
 
 ransomware()
 rights_and_limits()
+conditions()
 webhooks()

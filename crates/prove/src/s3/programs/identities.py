@@ -11,8 +11,7 @@ import urllib.request
 
 import boto3
 from botocore.config import Config
-from botocore.exceptions import ClientError
-from stores import KVFS, here
+from stores import KVFS, here, refusal
 
 root = here()
 
@@ -26,14 +25,6 @@ def kvfs(*arguments, code=0, **variables):
 def client(key, secret, token=None, service="s3", signature="s3v4"):
     config = Config(signature_version=signature) if service == "s3" else None
     return boto3.client(service, endpoint_url=root.url, aws_access_key_id=key, aws_secret_access_key=secret, aws_session_token=token, config=config)
-
-
-def refusal(call, **arguments):
-    try:
-        call(**arguments)
-    except ClientError as error:
-        return error.response["Error"]["Code"]
-    return None
 
 
 def status(url, **options):

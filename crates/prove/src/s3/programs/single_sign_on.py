@@ -13,9 +13,8 @@ import urllib.parse
 import urllib.request
 
 import boto3
-from botocore.exceptions import ClientError
 from chromium import chromium
-from stores import KVFS, Store, free_address, here, running, until
+from stores import KVFS, Store, free_address, here, refusal, running, until
 
 ORIGIN = os.environ["AWS_ENDPOINT_URL"]
 CONSOLE = f"{ORIGIN}/ui/"
@@ -33,15 +32,6 @@ def kvfs(*arguments):
 def fetch(url, body=None):
     with urllib.request.urlopen(url, body and body.encode()) as response:
         return response.read().decode()
-
-
-def refusal(call, **arguments):
-    """Returns the error code of a request, or `None` if it succeeds."""
-    try:
-        call(**arguments)
-    except ClientError as error:
-        return error.response["Error"]["Code"]
-    return None
 
 
 def writable(store, key="probe"):

@@ -87,6 +87,15 @@ def compare(source, target, bucket, has_versions):
     return sum(map(len, theirs.values()))
 
 
+def refusal(call, **arguments):
+    """Returns the error code of a request, or `None` if it succeeds."""
+    try:
+        call(**arguments)
+    except ClientError as error:
+        return error.response["Error"]["Code"]
+    return None
+
+
 def until(condition):
     deadline = time.monotonic() + 120
     while time.monotonic() < deadline:

@@ -24,6 +24,8 @@ const ABOUT_ONE_OBJECT: [&str; 10] = [
     "XMinioObjectExistsAsDirectory", "XMinioParentIsObject",
 ];
 
+const RENAMED: &str = "the target stores this name as another key";
+
 /// The work on a key.
 pub(super) enum Task {
     /// The feed says that it has this object.
@@ -40,7 +42,7 @@ enum Done {
     Equal,
     /// The source has another object by now. The feed will bring that change.
     Outdated,
-    Missed(TransferError),
+    Missed(String),
 }
 
 impl Job {
@@ -49,17 +51,25 @@ impl Job {
     pub(super) async fn mirror_all(&self, tasks: Vec<(String, Task)>) -> Result<Round> {
         let failure = std::sync::OnceLock::new();
         let work = async |(key, task): (String, Task)| {
-            let mut done = self.mirror(&key, &task).await;
+            let mut done = if may_be_renamed(&key) {
+                self.mirror_unless_renamed(&key, &task).await
+            } else {
+                self.mirror(&key, &task).await
+            };
             if let Err(TransferError::Refused { request, .. }) = &mut done {
                 *request += &format!(" of {key}");
             }
             Some((key, done.map_err(|error| failure.set(error)).ok()?))
         };
-        let tasks = tasks.into_iter().take_while(|_| failure.get().is_none());
-        let all = stream::iter(tasks)
-            .map(work)
-            .buffer_unordered(self.transfer.options.jobs);
-        let all: Vec<_> = all.collect().await;
+        // `/a` must not be tried while `a` is written, because the target may take them for one.
+        let (odd, usual): (Vec<_>, _) = tasks.into_iter().partition(|it| may_be_renamed(&it.0));
+        let mut all = Vec::new();
+        for tasks in [usual, odd] {
+            let tasks = tasks.into_iter().take_while(|_| failure.get().is_none());
+            let done = stream::iter(tasks).map(&work);
+            let done = done.buffer_unordered(self.transfer.options.jobs);
+            all.extend(done.collect::<Vec<_>>().await);
+        }
 
         let mut round = Round::default();
         for (key, done) in all.into_iter().flatten() {
@@ -76,6 +86,37 @@ impl Job {
             }
         }
         failure.into_inner().map_or(Ok(round), Err)
+    }
+
+    /// Works on a key without harm to another one for which the target may take it. Only a list
+    /// shows under which name the target has an object.
+    async fn mirror_unless_renamed(&self, key: &str, task: &Task) -> Result<Done> {
+        if matches!(task, Task::Compare(_, Some(_))) || self.is_in_list_of_target(key).await? {
+            return self.mirror(key, task).await;
+        }
+        if matches!(task, Task::Delete) {
+            return Ok(Done::Equal);
+        }
+        if self.copy_in_target(key).await?.is_some() {
+            return Ok(Done::Missed(RENAMED.into()));
+        }
+
+        let done = self.mirror(key, task).await?;
+        if matches!(done, Done::Copied(_)) && !self.is_in_list_of_target(key).await? {
+            // Without the right to delete, the copy stays under a name that was free.
+            self.delete_copy(key).await.ok();
+            return Ok(Done::Missed(RENAMED.into()));
+        }
+        Ok(done)
+    }
+
+    async fn is_in_list_of_target(&self, key: &str) -> Result<bool> {
+        let mut list = Listing::new(&self.transfer.target, &self.bucket, key, false);
+        list.wants_metadata = false;
+        match list.next().await {
+            Err(error) if self.is_about_one_object(&error) => Ok(false),
+            first => Ok(first?.is_some_and(|it| it.0 == key)),
+        }
     }
 
     async fn mirror(&self, key: &str, task: &Task) -> Result<Done> {
@@ -98,7 +139,9 @@ impl Job {
             Task::Delete => (None, self.delete_copy(key).await),
         };
         match (done, version) {
-            (Err(error), _) if self.is_about_one_object(&error) => Ok(Done::Missed(error)),
+            (Err(error), _) if self.is_about_one_object(&error) => {
+                Ok(Done::Missed(error.to_string()))
+            }
             (Err(error), Some(version)) if error.is_race() => {
                 // Such an error can also come from the target.
                 let present = Listing::new(&self.transfer.source, &self.bucket, key, false)
@@ -225,5 +268,26 @@ impl Job {
                 .await?;
         }
         Ok(true)
+    }
+}
+
+/// Returns whether a store that treats keys as paths may change this one. MinIO stores `/a` as `a`.
+fn may_be_renamed(key: &str) -> bool {
+    let mut segments = key.strip_suffix('/').unwrap_or(key).split('/');
+    key.contains('\\') || segments.any(|it| matches!(it, "" | "." | ".."))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_that_are_no_clean_paths_may_be_renamed() {
+        for key in ["/", "/a", "a//b", "a//", "./a", "a/../b", "a/.", "a\\b"] {
+            assert!(may_be_renamed(key), "{key}");
+        }
+        for key in ["a", "a/b", "a/", ".a/b..", "..."] {
+            assert!(!may_be_renamed(key), "{key}");
+        }
     }
 }

@@ -122,3 +122,21 @@ with contextlib.ExitStack() as stack:
     target.s3.delete_objects(Bucket="other", Delete={"Objects": [{"Key": it} for it in KEYS]})
     assert once("--name", "copy") == {"copied": count}
     assert "same bucket" in kvfs("mirror", "--from", f"{source.url}/photos", "--to", f"{source.url}/photos", key=source, code=1)
+
+    # MinIO takes `/a` for `a`. Such a key must harm neither the copy of the other one, nor pass as copied.
+    mirror[2], mirror[4] = f"{source.url}/paths", f"{target.url}/paths"
+    source.s3.create_bucket(Bucket="paths")
+    source.s3.put_object(Bucket="paths", Key="a", Body=b"a")
+    assert once() == {"copied": 1}
+    odd = ["/a", "/b", "c//d", "e/../a"]
+    for key in odd:
+        source.s3.put_object(Bucket="paths", Key=key, Body=key.encode())
+    if KIND == "minio":
+        assert once(code=10) == once("--prune", code=10) == {"missed": len(odd)}
+        assert target.contents("paths", False) == {"a": [source.described(Bucket="paths", Key="a")]}
+    else:
+        assert (once(), once("--prune")) == ({"copied": len(odd)}, {})
+        assert compare(source, target, "paths", False) == len(odd) + 1
+    source.s3.delete_objects(Bucket="paths", Delete={"Objects": [{"Key": it} for it in odd]})
+    once()
+    assert compare(source, target, "paths", False) == 1

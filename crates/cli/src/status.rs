@@ -14,6 +14,9 @@ use crate::output::{human, span};
 use crate::session::Session;
 use crate::terminal::OneLine;
 
+/// The most targets and mirrors in the text.
+const SHOWN_READERS: usize = 10;
+
 /// Show whether the data is safe, and the state of the cluster.
 #[derive(Args)]
 #[command(after_help = "\
@@ -57,8 +60,12 @@ impl Status {
                 writeln!(out, "keys      {roots}")?;
             }
             // The ones that are furthest behind come first.
-            for reader in status.readers.iter().take(10) {
+            for reader in status.readers.iter().take(SHOWN_READERS) {
                 writeln!(out, "{}", crate::history::describe(reader))?;
+            }
+            if status.readers.len() > SHOWN_READERS {
+                let rest = "`kvfs bucket history BUCKET` lists further targets and mirrors";
+                writeln!(out, "          {rest}")?;
             }
             for warning in &status.warnings {
                 writeln!(out, "warning   {}", OneLine(&warning.text))?;

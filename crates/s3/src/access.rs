@@ -77,6 +77,8 @@ pub struct AccessRequest<'a> {
     /// The ACL that can give the right, and its name there. `None` if only the owner of the bucket
     /// and its policy can give it.
     pub grant: Option<(&'a Acl, Permission)>,
+    /// Whether the request must be allowed with any tags that the object might have.
+    pub has_unknown_tags: bool,
     /// The values for conditions, except those about the caller.
     pub values: Values<'a>,
 }

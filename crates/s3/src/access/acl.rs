@@ -164,8 +164,8 @@ impl Acl {
         }
     }
 
-    /// Returns each set of headers with which a put gets this ACL. Headers with single grants are
-    /// only returned if the ACL has no name.
+    /// Returns each set of headers with which a put gets this ACL. A public ACL that has a name is
+    /// only spelled with that, because policies forbid it by its name.
     pub fn spellings(&self, bucket_owner: &str) -> Vec<Vec<(&'static str, String)>> {
         // The objects of the native API belong to the owner of their bucket.
         if self.owner.is_empty() && !bucket_owner.is_empty() {
@@ -178,22 +178,26 @@ impl Acl {
         let names = CANNED.into_iter().filter(|name| has_name(name));
         let named = names.map(|name| vec![("x-amz-acl", name.to_string())]);
         let without = has_name("private").then(Vec::new);
-        let spellings: Vec<_> = without.into_iter().chain(named).collect();
-        if !spellings.is_empty() {
+        let mut spellings: Vec<_> = without.into_iter().chain(named).collect();
+        if self.is_public() && !spellings.is_empty() {
             return spellings;
         }
 
-        let header = |permission: Permission| {
+        let header = |permission: Permission, quote: &str| {
             let grants = self.grants.iter().filter(|it| it.1 == permission);
             let grantees = grants.map(|(grantee, _)| match grantee {
-                Grantee::User(name) => format!("id={name}"),
-                Grantee::Everybody => format!("uri={EVERYBODY}"),
-                Grantee::SignedIn => format!("uri={SIGNED_IN}"),
+                Grantee::User(name) => format!("id={quote}{name}{quote}"),
+                Grantee::Everybody => format!("uri={quote}{EVERYBODY}{quote}"),
+                Grantee::SignedIn => format!("uri={quote}{SIGNED_IN}{quote}"),
             });
             let value = grantees.collect::<Vec<_>>().join(",");
             (!value.is_empty()).then_some((permission.header(), value))
         };
-        vec![Permission::ALL.into_iter().filter_map(header).collect()]
+        for quote in ["", "\""] {
+            let headers = Permission::ALL.into_iter();
+            spellings.push(headers.filter_map(|it| header(it, quote)).collect());
+        }
+        spellings
     }
 
     /// Parses a document. Its owner must be `owner`.
@@ -418,11 +422,11 @@ mod tests {
             .grants
             .push((Grantee::User("bob".into()), Permission::Read));
         for (acl, bucket_owner, count) in [
-            (canned("private", "bob"), "bob", 2),
-            (canned("private", "alice"), "alice", 3),
+            (canned("private", "bob"), "bob", 4),
+            (canned("private", "alice"), "alice", 5),
             (canned("public-read", "bob"), "bob", 1),
-            (canned("bucket-owner-full-control", "bob"), "bob", 1),
-            (shared, "bob", 1),
+            (canned("bucket-owner-full-control", "bob"), "bob", 3),
+            (shared, "bob", 2),
         ] {
             let spellings = acl.spellings(bucket_owner);
             assert_eq!(spellings.len(), count, "{spellings:?}");

@@ -94,10 +94,11 @@ fn check(call: &Call<'_>, bucket: &Bucket, old: &Replaced) -> Result<()> {
         return if old.existed { Err(forgotten) } else { Ok(()) };
     };
 
+    check_read(call, bucket, attributes, target)?;
     refuse_public(bucket, Some(&attributes.acl))?;
     let mut missing = "s3:PutObject";
-    for acl in attributes.acl.spellings(&bucket.acl.owner) {
-        let headers = headers_of_put(call, attributes, acl)?;
+    for spelling in spellings(bucket, attributes) {
+        let headers = headers_of_put(call, spelling)?;
         let put = call.as_put(&headers, Some(attributes.tags.clone()), old.key.clone())?;
         if let Some(envelope) = &old.envelope {
             put.set_envelope(envelope.clone());
@@ -111,57 +112,88 @@ fn check(call: &Call<'_>, bucket: &Bucket, old: &Replaced) -> Result<()> {
     Err(S3Error::new(Code::AccessDenied, message))
 }
 
-/// Returns the headers that conditions can see in a put of an object with these attributes.
-fn headers_of_put(
+/// Fails unless the caller may read an old object.
+///
+/// A later tag or ACL may have hidden the object from the caller, and a restore would undo that. So
+/// its old tags only count for the bucket's owner, and its old ACL only for the object's owner.
+fn check_read(
     call: &Call<'_>,
-    attributes: &Attributes,
-    acl: Vec<(&'static str, String)>,
-) -> Result<HeaderMap> {
+    bucket: &Bucket,
+    Attributes { acl, tags, .. }: &Attributes,
+    target: Target<'_>,
+) -> Result<()> {
+    let account = call.caller.account();
+    let is_owner = account == Some(&bucket.acl.owner) && call.caller.member().is_none();
+    let own = (account == Some(&acl.owner)).then_some((acl, Permission::Read));
+    for action in ["s3:GetObject", "s3:GetObjectVersion"] {
+        let may = |grant| {
+            if is_owner {
+                call.may(bucket, action, grant, Target { tags, ..target })
+            } else {
+                call.may_with_any_tags(bucket, action, grant, target)
+            }
+        };
+        // The owner of the bucket can also bring back what other accounts have written.
+        if !may(own) && !may(None) {
+            let message = format!(
+                "The policies do not allow {action} of this object. A right that depends on its \
+                 tags or ACL is enough only for the owner."
+            );
+            return Err(S3Error::new(Code::AccessDenied, message));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the sets of headers with which a put gives an object its ACL and storage class.
+fn spellings(bucket: &Bucket, attributes: &Attributes) -> Vec<Vec<(&'static str, String)>> {
+    let (acls, class) = (
+        attributes.acl.spellings(&bucket.acl.owner),
+        attributes.storage_class(),
+    );
+    let with_class = |acl: &Vec<_>| [acl.clone(), vec![(STORAGE_CLASS, class.into())]].concat();
+    let named: Vec<_> = acls.iter().map(with_class).collect();
+    if class == "STANDARD" {
+        [acls, named].concat()
+    } else {
+        named
+    }
+}
+
+/// Returns the headers that conditions can see in a put with these attributes.
+fn headers_of_put(call: &Call<'_>, spelling: Vec<(&'static str, String)>) -> Result<HeaderMap> {
     let of_request = OF_REQUEST.into_iter();
     let of_request = of_request.filter_map(|name| Some((name, call.header(name)?.to_string())));
-    let class = Some(attributes.storage_class()).filter(|it| *it != "STANDARD");
-    let class = class.map(|it| (STORAGE_CLASS, it.to_string()));
     let header = |(name, value): (&'static str, String)| {
         let value = value.try_into().map_err(|_| Code::InternalError)?;
         Ok((HeaderName::from_static(name), value))
     };
-    of_request.chain(class).chain(acl).map(header).collect()
+    of_request.chain(spelling).map(header).collect()
 }
 
-/// Returns a right that the caller lacks to read an old object, or to write it with this put.
+/// Returns a right that the caller lacks to write an old object with this put.
 fn missing_right(
     put: &Call<'_>,
     bucket: &Bucket,
-    attributes: &Attributes,
+    Attributes {
+        acl, lock, tags, ..
+    }: &Attributes,
     target: Target<'_>,
 ) -> Option<&'static str> {
-    let (acl, lock, tags) = (&attributes.acl, &attributes.lock, &attributes.tags[..]);
-    let (read, write) = (
-        Some((acl, Permission::Read)),
+    let (write, now_ms) = (
         Some((&bucket.acl, Permission::Write)),
+        put.front.clock.wall_ms(),
     );
-    let (stored, now_ms) = (Target { tags, ..target }, put.front.clock.wall_ms());
     let is_shared = acl.gives_to_others(&[&acl.owner, &bucket.acl.owner]);
     let is_retained = lock.retention.is_some_and(|it| it.until_ms > now_ms);
-    for (is_needed, action, grant, target) in [
-        (true, "s3:GetObject", read, stored),
-        (true, "s3:GetObjectVersion", read, stored),
-        (true, "s3:PutObject", write, target),
-        (!tags.is_empty(), "s3:PutObjectTagging", write, target),
-        (is_shared, "s3:PutObjectAcl", write, target),
-        (is_retained, "s3:PutObjectRetention", None, target),
-        (
-            lock.legal_hold == Some(true),
-            "s3:PutObjectLegalHold",
-            None,
-            target,
-        ),
-    ] {
-        // The owner of the bucket can also bring back what other accounts have written.
-        let may = |grant| put.may(bucket, action, grant, target);
-        if is_needed && !may(grant) && !may(None) {
-            return Some(action);
-        }
-    }
-    None
+    let rights = [
+        (true, "s3:PutObject", write),
+        (!tags.is_empty(), "s3:PutObjectTagging", write),
+        (is_shared, "s3:PutObjectAcl", write),
+        (is_retained, "s3:PutObjectRetention", None),
+        (lock.legal_hold == Some(true), "s3:PutObjectLegalHold", None),
+    ];
+    let mut needed = rights.into_iter().filter(|it| it.0);
+    let missing = needed.find(|(_, action, grant)| !put.may(bucket, action, *grant, target));
+    missing.map(|it| it.1)
 }

@@ -182,6 +182,7 @@ mod tests {
                     action: "s3:GetObject",
                     resource: "arn:aws:s3:::b/k",
                     grant: Some((&acl, Permission::Read)),
+                    has_unknown_tags: false,
                     values: &|_, _| None,
                 };
                 allows(&bucket, &access)

@@ -117,6 +117,7 @@ impl<'a> Request<'a> {
             action,
             resource,
             grant: None,
+            has_unknown_tags: false,
             values: &values,
         })
     }

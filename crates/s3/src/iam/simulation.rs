@@ -67,6 +67,7 @@ pub(super) fn simulate(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
                 action,
                 resource: target,
                 grant: None,
+                has_unknown_tags: false,
                 values: &values,
             });
             xml.text("EvalActionName", action);

@@ -159,6 +159,7 @@ pub(super) fn trust(
         action,
         resource: "",
         grant: None,
+        has_unknown_tags: false,
         values,
     };
     match role.trust.as_ref()?.judge(&access, account) {

@@ -126,6 +126,22 @@ def conditions():
     assert read("ruled", "good") == b"x"
 
 
+def hidden_by_a_tag():
+    kvfs("mb", "tagged")
+    kvfs("bucket", "history", "tagged", "--keep", "1d")
+    root.s3.put_object(Bucket="tagged", Key="k", Body=b"x")
+    kvfs("snapshot", "create", "tagged", "open")
+    root.s3.put_object_tagging(Bucket="tagged", Key="k", Tagging={"TagSet": [{"Key": "c", "Value": "secret"}]})
+    app = user("app", "--write", "tagged")
+    deny = {"Effect": "Deny", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::tagged/*"}
+    deny["Condition"] = {"StringEquals": {"s3:ExistingObjectTag/c": "secret"}}
+    root.s3.put_bucket_policy(Bucket="tagged", Policy=json.dumps({"Statement": deny}))
+    for _ in ("while it exists", "after its deletion"):
+        assert [it["code"] for it in kvfs("restore", "tagged", "--snapshot", "open", key=app, code=10)["failed"]] == ["AccessDenied"]
+        app.s3.delete_object(Bucket="tagged", Key="k")
+    assert kvfs("restore", "tagged", "--snapshot", "open")["undeleted"] == 1
+
+
 def webhooks():
     receiver = Receiver()
     pathlib.Path("token").write_text("sesame\r\n")
@@ -158,4 +174,5 @@ def webhooks():
 ransomware()
 rights_and_limits()
 conditions()
+hidden_by_a_tag()
 webhooks()

@@ -135,8 +135,13 @@ impl Statement {
         let if_unknown = self.resources.is_negated && self.effect == Effect::Allow;
         let hits = |it: &Template| it.matches(access.resource, values).unwrap_or(if_unknown);
         let has_resource = self.resources.patterns.iter().any(hits) != self.resources.is_negated;
-        let mut conditions = self.conditions.iter();
-        (has_resource && conditions.all(|it| it.holds(values, self.effect))).then_some(meant)
+        let holds = |it: &Condition| {
+            if access.has_unknown_tags && it.key.starts_with("s3:existingobjecttag/") {
+                return self.effect == Effect::Deny;
+            }
+            it.holds(values, self.effect)
+        };
+        (has_resource && self.conditions.iter().all(holds)).then_some(meant)
     }
 
     /// Returns all its texts that can have wildcards or variables.

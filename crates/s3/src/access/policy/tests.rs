@@ -43,6 +43,7 @@ fn judge(statement: &str, caller: &str) -> Result<Decision> {
             action: "s3:GetObject",
             resource: "arn:aws:s3:::b/public/k",
             grant: None,
+            has_unknown_tags: false,
             values: &values,
         },
     ))
@@ -212,6 +213,7 @@ fn an_unknown_address_opens_nothing() {
                     action: "s3:GetObject",
                     resource: "arn:aws:s3:::b/k",
                     grant: None,
+                    has_unknown_tags: false,
                     values: &|_, _| None,
                 },
             );
@@ -278,6 +280,7 @@ fn policies_for_minio_keep_their_meaning() {
                 action,
                 resource: &format!("arn:aws:s3:::{resource}"),
                 grant: None,
+                has_unknown_tags: false,
                 values: &|key, _| (key == "s3:prefix").then(|| vec!["ann/".into()]),
             };
             decide(&policy, &access) == Decision::Allow

@@ -29,6 +29,26 @@ impl Call<'_> {
         self.judge(action, grant, target, |access| allows(bucket, access))
     }
 
+    /// Returns whether the caller has a right, whichever tags the object has.
+    pub fn may_with_any_tags(
+        &self,
+        bucket: &Bucket,
+        action: &'static str,
+        grant: Option<(&Acl, Permission)>,
+        target: Target<'_>,
+    ) -> bool {
+        self.judge(action, grant, target, |access| {
+            let has_unknown_tags = true;
+            allows(
+                bucket,
+                &AccessRequest {
+                    has_unknown_tags,
+                    ..*access
+                },
+            )
+        })
+    }
+
     /// Returns whether a policy denies exactly this action.
     pub fn is_denied(&self, bucket: &Bucket, action: &'static str, target: Target<'_>) -> bool {
         self.judge(action, None, target, |access| {
@@ -48,6 +68,7 @@ impl Call<'_> {
             action,
             resource: &format!("arn:aws:s3:::{bucket}"),
             grant: None,
+            has_unknown_tags: false,
             values: &|name, _| match name.strip_prefix("s3:") {
                 Some(header) if header.starts_with("x-amz-") => {
                     Some(vec![self.header(header)?.into()])
@@ -73,6 +94,7 @@ impl Call<'_> {
             action,
             resource: &resource,
             grant,
+            has_unknown_tags: false,
             values: &|name, any_case| self.value(name, any_case, action, target),
         };
         verdict(&access)

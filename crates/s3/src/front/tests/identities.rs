@@ -373,6 +373,7 @@ impl Case {
                     action,
                     resource,
                     grant,
+                    has_unknown_tags: false,
                     values,
                 },
             )

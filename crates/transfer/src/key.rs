@@ -46,6 +46,7 @@ impl KeyWork<'_> {
 
     async fn steps(&mut self) -> Result<()> {
         self.protect_other_imports();
+        self.wait_until_unambiguous().await;
         self.adopt().await?;
         let mut plan = self.plan();
         let pairs = plan
@@ -99,6 +100,22 @@ impl KeyWork<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Waits before an object is read that a write in the same second could replace. With the same
+    /// bytes and other metadata, that write would have the identity in the mark of the copy.
+    async fn wait_until_unambiguous(&self) {
+        let is_copied = |version: &Version| {
+            let mut marks = self.here.iter().filter_map(|it| it.mark.as_ref());
+            marks.any(|mark| mark.id == version.identity())
+        };
+        let newest = self.source.last().filter(|_| self.repairs);
+        if let Some(version) = newest
+            && let Some(end) = version.ambiguous_until
+            && !is_copied(version)
+        {
+            tokio::time::sleep_until(end).await;
+        }
     }
 
     /// Treats copies from another address like those that a client has changed, unless this source

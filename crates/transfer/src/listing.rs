@@ -2,17 +2,18 @@
 
 use std::collections::{HashSet, VecDeque};
 
-use domain::timestamp::parse_rfc3339_ms;
-use http::Method;
+use domain::timestamp::{parse_http_date, parse_rfc3339_ms};
+use http::{HeaderMap, Method};
 use s3::store::SourceMark;
 use s3::wire::error::Result as Parsed;
 use s3::wire::query::decode;
 use s3::wire::xml::{Element, malformed};
+use tokio::time::Instant;
 
 use crate::error::{Result, TransferError};
 use crate::plan::{NULL, Version};
 use crate::properties::Properties;
-use crate::remote::{Remote, Request};
+use crate::remote::{Remote, Request, text};
 
 /// A key and its versions, the oldest first.
 pub(crate) type Entry = (String, Vec<Version>);
@@ -95,7 +96,15 @@ impl<'a> Listing<'a> {
             request = request.with("metadata", "true");
         }
         request.query.extend(self.next.clone().unwrap_or_default());
-        let (entries, next) = self.remote.ask(&request, b"", root, page).await?;
+        let read = |root: &Element<'_>, headers: &HeaderMap| {
+            Ok((page(root)?, text(headers, "date").and_then(parse_http_date)))
+        };
+        let asking = self.remote.ask_with_headers(&request, b"", root, read);
+        let ((mut entries, next), date) = asking.await?;
+        for (_, version) in &mut entries {
+            let left = date.and_then(|date| version.ambiguous_for(date));
+            version.ambiguous_until = left.map(|left| Instant::now() + left);
+        }
 
         // Two lists are compared key by key, so their order matters.
         let is_in_order = self
@@ -215,6 +224,7 @@ fn version(element: &Element<'_>) -> Parsed<Version> {
             is_changed,
         }),
         listed: Properties::in_list(element)?,
+        ambiguous_until: None,
     })
 }
 

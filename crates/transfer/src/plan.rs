@@ -8,14 +8,19 @@
 //! source's versions, in their order.
 
 use std::collections::HashMap;
+use std::time::Duration;
 
 use s3::store::SourceMark;
 use s3::wire::query::encode;
+use tokio::time::Instant;
 
 use crate::properties::{Kind, Properties};
 
 /// The id of a version that was written without versioning.
 pub(crate) const NULL: &str = "null";
+
+/// Time that a store may need between dating a write and showing it.
+const COMMIT_MS: i64 = 250;
 
 /// A version of a key, as a list shows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -34,6 +39,8 @@ pub(crate) struct Version {
     pub origin: String,
     /// Its tags and locks, if the list has them.
     pub listed: Option<Properties>,
+    /// Until this time, a later write could get the same [identity](Self::identity).
+    pub ambiguous_until: Option<Instant>,
 }
 
 impl Version {
@@ -61,6 +68,14 @@ impl Version {
         } else {
             format!("{etag}/{id}")
         }
+    }
+
+    /// Returns the time for which a later write could get the same identity, because the store's
+    /// times are whole seconds. `date` is the store's time of the list, in Unix seconds.
+    pub fn ambiguous_for(&self, date: i64) -> Option<Duration> {
+        let age_ms = date.saturating_mul(1000).saturating_sub(self.modified_ms);
+        let is_ambiguous = self.id == NULL && matches!(age_ms, 0 | 1000);
+        is_ambiguous.then(|| Duration::from_millis((1000 + COMMIT_MS - age_ms).unsigned_abs()))
     }
 }
 
@@ -141,6 +156,24 @@ mod tests {
             &here.chars().map(copy).collect::<Vec<_>>(),
             fills_gaps,
         )
+    }
+
+    #[test]
+    fn only_fresh_objects_with_coarse_times_are_ambiguous() {
+        let left_ms = |id: &str, modified_ms| {
+            let version = Version {
+                id: id.into(),
+                modified_ms,
+                ..Version::default()
+            };
+            version.ambiguous_for(10).map(|it| it.as_millis())
+        };
+        let times = [8000, 9000, 10_000, 10_123, 99_000];
+        assert_eq!(
+            times.map(|it| left_ms(NULL, it)),
+            [None, Some(250), Some(1250), None, None]
+        );
+        assert_eq!(left_ms("1", 10_000), None);
     }
 
     #[test]

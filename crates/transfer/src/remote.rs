@@ -162,9 +162,21 @@ impl Remote {
         root: &str,
         read: impl Fn(&Element<'_>) -> s3::wire::error::Result<T>,
     ) -> Result<T> {
+        let read = |root: &Element<'_>, _: &HeaderMap| read(root);
+        self.ask_with_headers(request, document, root, read).await
+    }
+
+    /// Like [`Self::ask`]. `read` also gets the headers of the response.
+    pub(crate) async fn ask_with_headers<T>(
+        &self,
+        request: &Request<'_>,
+        document: &[u8],
+        root: &str,
+        read: impl Fn(&Element<'_>, &HeaderMap) -> s3::wire::error::Result<T>,
+    ) -> Result<T> {
         let attempt = || async {
-            let (_, body) = self.exchange(request, document).await?;
-            let found = Element::parse(&body, root).and_then(|root| read(&root));
+            let (headers, body) = self.exchange(request, document).await?;
+            let found = Element::parse(&body, root).and_then(|root| read(&root, &headers));
             found.map_err(|error| self.broken(format!("{request}: {}", error.message)))
         };
         self.retrying(attempt).await

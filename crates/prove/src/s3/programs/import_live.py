@@ -196,6 +196,14 @@ def clients_here(source):
     compare(source, here, "plain", False)
 
 
+def same_second(source):
+    """An import notices new metadata, although the list of the source may show the same bytes and time."""
+    for nth in range(6):
+        source.s3.put_object(Bucket="plain", Key="quick", Body=b"same", ContentType=f"a/b{nth}")
+        source.imported("s3://plain/quick")
+        assert here.s3.head_object(Bucket="plain", Key="quick")["ContentType"] == f"a/b{nth}", nth
+
+
 def mistakes(source):
     """A wrong source deletes nothing, and what the source has lost is named."""
     here.imported("s3://plain", code=1)
@@ -252,6 +260,7 @@ with getattr(stores, KIND)() as store, watched(store) as (source, paths):
     source.s3 = store.s3
     settings(source)
     clients_here(source)
+    same_second(source)
     mistakes(source)
     if IS_FULL:
         without_locks(source)

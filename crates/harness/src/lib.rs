@@ -1,6 +1,8 @@
 //! Clusters of real `kvfs` processes, for the tests of `kvfs` and the sections of `prove`.
 //!
-//! A [`Builder`] describes a cluster: a `kvfs up`, or data nodes, coordinators and gateways. The
+//! [`Servers`] are machines that run `kvfs server`. Tests wait with [`eventually`].
+//!
+//! A [`Builder`] describes the others: a `kvfs up`, or data nodes, coordinators and gateways. The
 //! [`Cluster`] that it starts can stop, kill and restart each process, and has clients for the
 //! native API, S3 and the admin API. Dropping it kills the processes.
 //!
@@ -20,9 +22,12 @@ mod builder;
 mod clients;
 mod cluster;
 mod launch;
+mod machine;
 mod observe;
 mod operator;
 mod plan;
+mod servers;
+mod wait;
 
 pub use bootstrap::ports::free_port;
 pub use builder::Builder;
@@ -31,5 +36,8 @@ pub use cluster::Cluster;
 pub use launch::{
     ADMIN_TOKEN, CLUSTER_SECRET, SECRETS, URL_SECRET, binary, launch, launch_of, start, start_by,
 };
+pub use machine::{Machine, ROOT_PASSWORD, ROOT_USER};
 pub use operator::Operator;
 pub use plan::{Role, Shape, USUAL};
+pub use servers::{RANDOM_SECRET, Servers};
+pub use wait::eventually;

@@ -1,8 +1,8 @@
 //! Asks the processes of a cluster for their state, and waits for states.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use api::Admin;
 use api::admin::{ClusterStatus, NodeInfo};
 use client::Ask;
@@ -11,9 +11,7 @@ use http::{Method, StatusCode};
 
 use crate::cluster::Cluster;
 use crate::plan::Role;
-
-/// Time in which all coordinators of a new cluster must vote. Generous, for busy machines.
-const VOTERS_WITHIN: Duration = Duration::from_secs(30);
+use crate::wait::eventually;
 
 impl Cluster {
     /// Waits until the coordinators say that node `nth` is up.
@@ -28,24 +26,20 @@ impl Cluster {
     /// Waits until coordinator `nth` says at `/readyz` that it is not ready, for a reason with
     /// `why` in it.
     pub async fn until_waiting(&self, nth: usize, why: &str) -> Result<()> {
-        let ask = Ask::new(Method::GET, "/readyz").timeout(Duration::from_millis(500));
-        let (begun, mut last) = (Instant::now(), String::new());
-        while begun.elapsed() < Duration::from_secs(20) {
-            if let Ok(reply) = self.http.send(&self.coord_addrs[nth], &ask).await {
-                last = format!("{}: {}", reply.status, String::from_utf8_lossy(&reply.body));
-                if reply.status == StatusCode::SERVICE_UNAVAILABLE && last.contains(why) {
-                    return Ok(());
-                }
-            }
-            // waits: between two polls
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-        bail!("coordinator {nth} does not say {why:?}; it says {last}")
+        let ask = Ask::new(Method::GET, "/readyz");
+        eventually(&format!("coordinator {nth} says {why:?}"), || async {
+            let reply = self.http.send(&self.coord_addrs[nth], &ask).await?;
+            let text = String::from_utf8_lossy(&reply.body);
+            let is_unready = reply.status == StatusCode::SERVICE_UNAVAILABLE;
+            ensure!(is_unready && text.contains(why), "{}: {text}", reply.status);
+            Ok(())
+        })
+        .await
     }
 
     /// Errs if coordinator `nth` does not say at `/readyz` that it is ready.
     pub async fn ready(&self, nth: usize) -> Result<()> {
-        let ask = Ask::new(Method::GET, "/readyz").timeout(Duration::from_millis(500));
+        let ask = Ask::new(Method::GET, "/readyz");
         let reply = self.http.send(&self.coord_addrs[nth], &ask).await?;
         match reply.status {
             StatusCode::OK => Ok(()),
@@ -77,17 +71,10 @@ impl Cluster {
 
     /// The leader, as soon as there is one.
     pub async fn until_led(&self) -> Result<usize> {
-        let deadline = Instant::now() + Duration::from_secs(20);
-        loop {
-            if let Some(leader) = self.leader().await {
-                return Ok(leader);
-            }
-            if Instant::now() > deadline {
-                bail!("no coordinator leads for 20 s");
-            }
-            // waits: between two polls
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        eventually("a coordinator leads", || async {
+            self.leader().await.context("none does")
+        })
+        .await
     }
 
     /// Returns the Raft term.
@@ -104,17 +91,12 @@ impl Cluster {
         let operator = self.operator();
         operator.until("all nodes have joined", all_joined).await?;
 
-        let begun = Instant::now();
-        loop {
+        eventually("all coordinators vote", || async {
             let members = operator.admin.coordinators().await;
             let voters = members.iter().flatten().filter(|member| member.voter);
-            if voters.count() >= self.coords.len() {
-                return Ok(());
-            }
-            let is_in_time = begun.elapsed() < VOTERS_WITHIN;
-            ensure!(is_in_time, "not all coordinators vote: {members:?}");
-            // waits: between two polls
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+            ensure!(voters.count() >= self.coords.len(), "{members:?}");
+            Ok(())
+        })
+        .await
     }
 }

@@ -1,13 +1,14 @@
 //! Waits for states of a cluster, as its admin API reports them.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, ensure};
 use api::Admin;
 use api::admin::{ClusterStatus, NodeInfo};
 use bootstrap::SystemClock;
 use client::{Http, HttpAdmin, TcpConnector};
+
+use crate::wait::eventually;
 
 /// An operator with the admin token.
 pub struct Operator {
@@ -24,24 +25,18 @@ impl Operator {
         }
     }
 
-    /// Waits until the status is as it should be, at most 30 s.
+    /// Waits until the status is as it should be.
     pub async fn until(
         &self,
         what: &str,
         holds: impl Fn(&ClusterStatus) -> bool,
     ) -> Result<ClusterStatus> {
-        let begun = Instant::now();
-        loop {
-            let status = self.admin.status().await;
-            match status {
-                Ok(status) if holds(&status) => return Ok(status),
-                _ if begun.elapsed() < Duration::from_secs(30) => {
-                    // waits: between two polls
-                    tokio::time::sleep(Duration::from_millis(20)).await
-                }
-                status => bail!("timed out after 30 s: {what}; the status is {status:?}"),
-            }
-        }
+        eventually(what, || async {
+            let status = self.admin.status().await?;
+            ensure!(holds(&status), "the status is {status:?}");
+            Ok(status)
+        })
+        .await
     }
 
     /// Waits until the node at `addr` is as it should be.

@@ -16,6 +16,7 @@ mod connector;
 pub mod greeting;
 pub mod listing;
 pub mod names;
+pub mod secret;
 pub mod start;
 pub mod trust;
 pub mod votes;

@@ -90,6 +90,11 @@ pub(crate) struct DifferentCopies(pub u64);
 #[error("{0} objects were not restored")]
 pub(crate) struct NotRestored(pub usize);
 
+/// A restore of the metadata lacks changes that the nodes list.
+#[derive(Debug, thiserror::Error)]
+#[error("the newest changes on the nodes could not be read, and were not restored")]
+pub(crate) struct ChangesDropped;
+
 /// The data of a running store is not known to be safe.
 #[derive(Debug, thiserror::Error)]
 #[error("{}", match .0 {
@@ -150,7 +155,7 @@ pub fn exit_code(error: &anyhow::Error) -> u8 {
     if let Some(incomplete) = error.downcast_ref::<Incomplete>() {
         return incomplete.exit_code();
     }
-    if error.is::<DifferentCopies>() || error.is::<NotRestored>() {
+    if error.is::<DifferentCopies>() || error.is::<NotRestored>() || error.is::<ChangesDropped>() {
         return 10;
     }
     if let Some(failed) = error.downcast_ref::<transfer::TransferError>() {
@@ -181,7 +186,11 @@ pub fn exit_code(error: &anyhow::Error) -> u8 {
         None => {}
     }
 
-    match error.downcast_ref::<AdminError>() {
+    let refusal = match error.downcast_ref() {
+        Some(recovery::RecoveryError::Request(refusal)) => Some(refusal),
+        _ => error.downcast_ref::<AdminError>(),
+    };
+    match refusal {
         Some(AdminError::NotFound(_)) => 3,
         Some(AdminError::Invalid(_)) => 2,
         Some(AdminError::Conflict(_) | AdminError::Refused(_)) => 4,

@@ -7,13 +7,14 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use api::{Disk, NodeDirectory};
-use bootstrap::{BackupKey, RealDisk};
+use bootstrap::RealDisk;
 use clap::Args;
 use domain::timestamp;
 use fsck::{Nodes, Records, RecordsReader, Report, Verdict};
+use recovery::{Backups, DataNode};
 
 use crate::errors::Incomplete;
-use crate::node_backups::{Backups, DataNode, Receiver};
+use crate::node_backups;
 use crate::output::human;
 use crate::recovery_keys::RecoveryKeys;
 use crate::session::Session;
@@ -122,6 +123,7 @@ impl Stopped {
         session: &Session<'_>,
         directories: &[(String, Box<dyn NodeDirectory>)],
     ) -> Result<(Records, bool)> {
+        let keys = node_backups::keys(session)?;
         let mut lacks_changes = false;
         let nodes = directories.iter();
         let nodes = nodes.map(|(name, open)| DataNode::Directory(&**open, name.clone()));
@@ -133,41 +135,24 @@ impl Stopped {
                 Records::read(&mut file)?
             }
             None => {
-                let key = session.cluster_secret()?;
-                let key = key.as_ref().map(BackupKey::derive);
                 let scratch = tempfile::tempdir().context("making a temporary directory")?;
-                let found = backups
-                    .read(
-                        key.as_ref(),
-                        scratch.path(),
-                        || Ok(RecordsReader::default()),
-                    )
-                    .await?;
-                // An older backup with its log can replace a damaged one without any loss.
-                let mut listed = backups.list();
-                lacks_changes = listed.any(|it| it.newest().age() > found.info.age());
+                let mut found = node_backups::read(&backups, &keys, scratch.path()).await?;
+                lacks_changes = found.lacks_changes;
                 for skipped in found.skipped.iter().chain(&found.silent_nodes) {
                     eprintln!("not used: {skipped}");
                 }
                 let written = timestamp::rfc3339(found.info.written_ms);
                 eprintln!("using the backup of {written} in these directories");
-                found.output
+                let mut backup = found.candidate.backup(found.info.written_ms)?;
+                let mut records = RecordsReader::default();
+                while let Some(block) = backup.next_block()? {
+                    records.push(&block)?;
+                }
+                records.finish()?
             }
         };
-        records.add_backups(backups.files().await);
+        records.add_backups(backups.files(&keys).await);
         Ok((records, lacks_changes))
-    }
-}
-
-impl Receiver for RecordsReader {
-    type Output = Records;
-
-    fn push(&mut self, bytes: &[u8]) -> Result<()> {
-        Ok(RecordsReader::push(self, bytes)?)
-    }
-
-    fn finish(self) -> Result<Records> {
-        Ok(RecordsReader::finish(self)?)
     }
 }
 

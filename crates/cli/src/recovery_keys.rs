@@ -29,8 +29,8 @@ impl RecoveryKeys {
         master_file: Option<&Path>,
         client_files: &[PathBuf],
     ) -> Result<Self> {
-        let secret = session.cluster_secret()?;
-        let sealer = Sealer::new(secret.iter().map(Secret::expose));
+        let secrets = crate::node_backups::secrets(session)?;
+        let sealer = Sealer::new(secrets.iter().map(Secret::expose));
         let open = |(path, row): &(String, ConfigRow)| {
             let sealed = row.value.secret.as_ref();
             let value = Value {

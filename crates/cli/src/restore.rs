@@ -1,9 +1,7 @@
 //! `kvfs meta restore`: writes a backup into the directory of a coordinator that does not run.
 
 use std::cmp::Ordering;
-use std::fs::File;
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,16 +11,18 @@ use api::{Clock, Disk, NodeDirectory};
 use bootstrap::seal::{Purpose, Sealer};
 use bootstrap::{BackupKey, RealDisk, Secret, SystemClock, durations, secrets};
 use clap::Args;
-use consensus::snapshot::{Reader, Summary};
+use consensus::snapshot::Summary;
 use consensus::{Restored, Settings};
 use domain::backup::BackupRef;
 use domain::secret::Sealed;
 use domain::timestamp;
 use futures_util::future::join_all;
 use meta::lost_secrets::{self, SecretKind};
+use recovery::{Backups, DataNode, LoadedBackup};
 use serde_json::{Value, json};
 
-use crate::node_backups::{self, Backups, DataNode, LoadedBackup, Receiver};
+use crate::errors::ChangesDropped;
+use crate::node_backups;
 use crate::offline::{host_port, keep_private};
 use crate::output::human;
 use crate::session::Session;
@@ -35,7 +35,8 @@ use crate::session::Session;
 ///
 /// With --from-nodes, the backup comes from the data nodes, where the coordinator sends its changes
 /// every ten seconds. This needs no other file. Set KVFS_CLUSTER_SECRET as in all processes of the
-/// cluster.
+/// cluster, and KVFS_OLD_CLUSTER_SECRET if it has just changed. The exit code is 10 if the newest
+/// changes cannot be read. For `kvfs server`, use `kvfs cluster recover`.
 #[derive(Args)]
 #[command(after_help = "\
 Examples:
@@ -89,9 +90,9 @@ impl Restore {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let dir = &self.data_dir;
-        if dir.join("secrets").exists() && dir.join("nodes").exists() {
+        if dir.join("secrets").exists() {
             bail!(
-                "{} is the directory of a `kvfs up`; its metadata are in {}",
+                "{} is the directory of a `kvfs up` or `kvfs server`; its metadata are in {}",
                 dir.display(),
                 dir.join("meta").display()
             );
@@ -123,9 +124,9 @@ impl Restore {
             .iter()
             .map(|it| DataNode::Directory(&**it, String::new()));
         let running = done.nodes.iter().filter(|addr| addr.contains(':'));
-        let running = running.filter_map(|addr| session.data_node(addr).ok());
+        let running = running.filter_map(|addr| running_node(session, addr).ok());
 
-        let asked = stopped.chain(running.map(DataNode::Running));
+        let asked = stopped.chain(running);
         let asked = asked.map(|node| tokio::time::timeout(LOOK_WITHIN, Backups::find(vec![node])));
         let found: Vec<_> = join_all(asked)
             .await
@@ -146,27 +147,32 @@ impl Restore {
     }
 
     async fn restore_from_nodes(&self, session: &mut Session<'_>, now_ms: u64) -> Result<()> {
-        let secret = session.cluster_secret()?;
+        let secrets = node_backups::secrets(session)?;
         let dir = &self.data_dir;
         std::fs::create_dir_all(dir).with_context(|| format!("making {}", dir.display()))?;
         let temporary = consensus::temporary_backup(dir);
         let directories = self.directories()?;
-        let found = self.fetch(session, &directories, secret.as_ref(), &temporary);
-        let done = found.await.and_then(|(found, others)| {
-            // Without encryption, the coordinator had no cluster secret. Then its URL keys were
-            // encrypted with a file in its directory, which may be lost.
-            let sealer = if found.info.encrypted {
-                None
-            } else {
-                let secrets = [secret.clone(), self.key_file()?];
-                let secrets = secrets.iter().flatten().map(Secret::expose);
-                Some(Sealer::new(secrets))
-            };
-            let done = self.restore(&temporary, now_ms, sealer.as_ref())?;
-            Ok((found, others, done))
-        });
+        let (mut found, others) = self.fetch(session, &directories, &secrets).await?;
+        // Without encryption, the coordinator had no cluster secret. Then its URL keys were
+        // encrypted with a file in its directory, which may be lost.
+        let key_file = self.key_file()?;
+        let sealer = Sealer::new(secrets.iter().chain(&key_file).map(Secret::expose));
+        // The keys of a server stay, because its secret can still come with the next start.
+        let of_server = meta::query::plain_config(&found.candidate.tables()?)?
+            .iter()
+            .any(|(path, _)| path == domain::config::UNCONFIRMED_SECRET);
+        let sealer = Some(&sealer).filter(|_| !found.info.encrypted && !of_server);
+
+        // An interrupted restore may have left the file.
+        std::fs::remove_file(&temporary).ok();
+        let saved = found
+            .candidate
+            .save(temporary.clone(), found.info.written_ms)
+            .await;
+        let saved = saved.with_context(|| format!("writing {}", temporary.display()));
+        let done = saved.and_then(|()| self.restore(&temporary, now_ms, sealer));
         let removed = std::fs::remove_file(&temporary);
-        let (found, others, done) = done?;
+        let done = done?;
         removed.with_context(|| format!("removing {}", temporary.display()))?;
 
         let (info, not_asked) = (&found.info, done.nodes.len().saturating_sub(found.answers));
@@ -212,7 +218,11 @@ impl Restore {
             self.show(out, &done)?;
             show_lost_keys(out, &done.lost_keys)?;
             show_others(out, &others, &done)
-        })
+        })?;
+        if found.lacks_changes {
+            return Err(ChangesDropped.into());
+        }
+        Ok(())
     }
 
     /// Opens those nodes that are directories.
@@ -227,31 +237,29 @@ impl Restore {
         paths.map(open).collect()
     }
 
-    /// Writes the newest or chosen backup of the nodes to `file`. Also returns the backups that may
+    /// Reads the newest or chosen backup of the nodes. Also returns the backups that may
     /// have changes which it lacks: later ones, and those of other generations.
     async fn fetch(
         &self,
         session: &Session<'_>,
         directories: &[(Box<dyn NodeDirectory>, String)],
-        secret: Option<&Secret>,
-        file: &Path,
-    ) -> Result<(LoadedBackup<()>, Vec<BackupRef>)> {
+        secrets: &[Secret],
+    ) -> Result<(LoadedBackup, Vec<BackupRef>)> {
         let stopped = directories.iter();
         let stopped = stopped.map(|(open, path)| DataNode::Directory(&**open, path.clone()));
         let mut nodes: Vec<_> = stopped.collect();
         for name in &self.from_nodes {
             if !Path::new(name).is_dir() {
-                nodes.push(DataNode::Running(session.data_node(name)?));
+                nodes.push(running_node(session, name)?);
             }
         }
-        let key = secret.map(BackupKey::derive);
+        let keys: Vec<_> = secrets.iter().map(BackupKey::derive).collect();
         let mut backups = Backups::find(nodes).await?;
         let mut others: Vec<_> = backups.list().cloned().collect();
         if let Some(entry) = self.entry {
             backups.choose(entry)?;
         }
-        let found = backups.read(key.as_ref(), &self.data_dir, || ToFile::create(file));
-        let found = found.await?;
+        let found = node_backups::read(&backups, &keys, &self.data_dir).await?;
         let (generation, index) = found.info.age();
         // Without a choice, all later ones have failed.
         let is_untried = |end| end > index && self.entry.is_some_and(|entry| entry != end);
@@ -392,7 +400,12 @@ fn show_others(out: &mut dyn Write, others: &[BackupRef], done: &Done) -> io::Re
             Ordering::Less => "from before an earlier restore: it may have what that one left out",
             Ordering::Greater => "from after another restore: it may lack what this one has",
         };
-        writeln!(out, "  {}, {relation}", node_backups::describe(backup))?;
+        let entry = backup.newest().index;
+        writeln!(
+            out,
+            "  {}, {relation} (--entry {entry})",
+            recovery::describe(backup)
+        )?;
     }
     Ok(())
 }
@@ -406,34 +419,10 @@ fn why_held(summary: &Summary, now_ms: u64) -> String {
     )
 }
 
-/// Verifies a backup and writes it to a file.
-struct ToFile {
-    file: File,
-    reader: Reader,
-}
-
-impl ToFile {
-    fn create(path: &Path) -> Result<Self> {
-        let mut options = File::options();
-        options.write(true).create(true).truncate(true).mode(0o600);
-        let file = options.open(path);
-        Ok(Self {
-            file: file.with_context(|| format!("writing {}", path.display()))?,
-            reader: Reader::new(),
-        })
-    }
-}
-
-impl Receiver for ToFile {
-    type Output = ();
-
-    fn push(&mut self, bytes: &[u8]) -> Result<()> {
-        self.reader.push(bytes, &mut |_| Ok(()))?;
-        Ok(self.file.write_all(bytes)?)
-    }
-
-    fn finish(self) -> Result<()> {
-        self.reader.finish()?;
-        Ok(())
-    }
+/// Returns the running node at `address`.
+fn running_node(session: &Session<'_>, address: &str) -> Result<DataNode<'static>> {
+    Ok(DataNode::Running(
+        Arc::new(session.data_node(address)?),
+        address.into(),
+    ))
 }

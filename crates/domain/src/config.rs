@@ -20,6 +20,13 @@ pub const MAX_ROW_BYTES: usize = 4096;
 /// The most rows in one change.
 pub const MAX_CHANGED_ROWS: usize = 256;
 
+/// The beginning of the paths of named keys for encryption.
+pub const NAMED_KEYS: &str = "kms/";
+
+/// The path of a row that names a generated cluster secret of which nobody may have a copy. Its
+/// document is the id of that secret's backup key as a JSON string, or `null` after a confirmation.
+pub const UNCONFIRMED_SECRET: &str = "servers/unconfirmed-secret";
+
 /// The beginning of the paths of identities.
 pub const IDENTITIES: &str = "iam/";
 

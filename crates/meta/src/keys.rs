@@ -42,6 +42,9 @@ pub const CLOCK_OFFSET: &[u8] = b"clock-offset";
 /// The key of the list of backups in the same table.
 pub const BACKUPS: &[u8] = b"backups";
 
+/// Key of the backups from which the tables were restored.
+pub const ANCESTORS: &[u8] = b"ancestors";
+
 /// The key of the end of the log in the backups, in the same table.
 pub const LOG_HEAD: &[u8] = b"backup-log";
 /// The prefix of the pieces of that log.

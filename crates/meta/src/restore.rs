@@ -5,13 +5,18 @@
 //! hold** until the records were compared with the nodes. All leases end, with their replies.
 //! Bodies under construction go to the trash, as when a lease expires.
 
-use domain::LogPosition;
+use std::collections::BTreeMap;
+
 use domain::record::ClusterRow;
+use domain::{LogPosition, codec};
 
 use crate::keys;
 use crate::machine::{self, CommandError, Machine};
-use crate::tables::{StorageError, Table, TablesMut};
+use crate::tables::{StorageError, Table, Tables, TablesMut};
 use crate::totals;
+
+/// The most generations that are remembered. The nodes list the backups of fewer.
+const MAX_ANCESTORS: usize = 16;
 
 /// The result of a restore.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,6 +40,28 @@ pub fn restore(
     reason: String,
 ) -> Result<Restored, StorageError> {
     begin_generation(tables, index, reason).map_err(CommandError::fatal)
+}
+
+/// Returns the generations from which these tables were restored, each with the last log index
+/// that they contain of it.
+pub fn ancestors(tables: &dyn Tables) -> Result<BTreeMap<u64, u64>, StorageError> {
+    Ok(machine::get(tables, Table::Cluster, keys::ANCESTORS)?.unwrap_or_default())
+}
+
+/// Records the backup of a restore. No command reads this row, so it needs no level.
+pub fn add_ancestor(
+    tables: &mut dyn TablesMut,
+    generation: u64,
+    index: u64,
+) -> Result<(), StorageError> {
+    let mut all = ancestors(&*tables)?;
+    all.insert(generation, index);
+    if all.len() > MAX_ANCESTORS {
+        all.pop_first();
+    }
+    tables
+        .put(Table::Cluster, keys::ANCESTORS, &codec::encode(&all))
+        .map(drop)
 }
 
 fn begin_generation(

@@ -6,24 +6,26 @@
 
 mod log;
 
-use std::path::Path;
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use anyhow::{Context, Result, anyhow, bail};
 use api::{AdminError, ChunkError, ChunkStore, NodeDirectory};
 use bootstrap::BackupKey;
 use bootstrap::backup_key::PieceId;
 use bytes::Bytes;
-use client::HttpChunkStore;
 use domain::backup::{BackupInfo, BackupRef, decode_list};
 use domain::record::ChunkRef;
 use domain::{ChunkId, codec};
+use futures_util::future::{BoxFuture, join_all};
+use meta::Tables;
 
-use crate::progress::Progress;
+use crate::candidate::{Candidate, Workspace};
+use crate::{RecoveryError, Result, about};
 
 /// A data node that may have backups.
 pub enum DataNode<'a> {
-    /// A running node.
-    Running(HttpChunkStore),
+    /// A running node, and its address.
+    Running(Arc<dyn ChunkStore>, String),
     /// The directory of a node, and its path.
     Directory(&'a dyn NodeDirectory, String),
 }
@@ -31,7 +33,7 @@ pub enum DataNode<'a> {
 impl DataNode<'_> {
     fn name(&self) -> &str {
         match self {
-            Self::Running(store) => store.address(),
+            Self::Running(_, address) => address,
             Self::Directory(_, path) => path,
         }
     }
@@ -39,11 +41,14 @@ impl DataNode<'_> {
     /// Returns the backups that the node knows.
     async fn list(&self) -> Result<Vec<BackupRef>> {
         let list = match self {
-            Self::Running(store) => store.backups().await?,
+            Self::Running(store, _) => store
+                .backups()
+                .await
+                .map_err(about("its list of backups"))?,
             Self::Directory(directory, _) => directory.backups()?.map(Bytes::from),
         };
         match list {
-            Some(list) => decode_list(&list).context("its list of backups"),
+            Some(list) => decode_list(&list).map_err(about("its list of backups")),
             None => Ok(Vec::new()),
         }
     }
@@ -52,7 +57,7 @@ impl DataNode<'_> {
     async fn get(&self, chunk: &ChunkRef) -> Result<Bytes, ChunkError> {
         let id = chunk.id;
         let bytes = match self {
-            Self::Running(store) => store.get(id, Some(chunk.crc)).await?,
+            Self::Running(store, _) => store.get(id, Some(chunk.crc)).await?,
             Self::Directory(directory, _) => match directory.read(id) {
                 Ok(bytes) => bytes.ok_or(ChunkError::Missing { id })?.into(),
                 Err(error) => {
@@ -69,18 +74,8 @@ impl DataNode<'_> {
     }
 }
 
-/// Takes the bytes of a backup and verifies them.
-pub trait Receiver {
-    /// The result of a complete backup.
-    type Output;
-    /// Takes the next bytes.
-    fn push(&mut self, bytes: &[u8]) -> Result<()>;
-    /// Ends the backup. Fails if it is incomplete.
-    fn finish(self) -> Result<Self::Output>;
-}
-
 /// A backup that was read.
-pub struct LoadedBackup<T> {
+pub struct LoadedBackup {
     /// The backup, as far as its log was applied.
     pub info: BackupInfo,
     /// Number of nodes that know it.
@@ -91,8 +86,10 @@ pub struct LoadedBackup<T> {
     pub silent_nodes: Vec<String>,
     /// Number of nodes that have answered.
     pub answers: usize,
-    /// The result of the receiver.
-    pub output: T,
+    /// Whether the nodes list later changes, which could not be read.
+    pub lacks_changes: bool,
+    /// The metadata.
+    pub candidate: Candidate,
 }
 
 /// Backups on data nodes.
@@ -109,8 +106,9 @@ impl<'a> Backups<'a> {
     /// Asks all nodes for their lists.
     pub async fn find(nodes: Vec<DataNode<'a>>) -> Result<Self> {
         let (mut known, mut found, mut problems) = (Vec::new(), Vec::new(), Vec::new());
-        for node in nodes {
-            match node.list().await {
+        let lists = join_all(nodes.iter().map(DataNode::list).collect::<Vec<_>>()).await;
+        for (node, list) in nodes.into_iter().zip(lists) {
+            match list {
                 Ok(mut list) => {
                     // After a restore, a node can list a backup twice, with logs of two lengths.
                     list.sort_by_key(|it| (it.info.age(), !it.newest().index));
@@ -139,15 +137,34 @@ impl<'a> Backups<'a> {
         self.found.iter().map(|(backup, _)| backup)
     }
 
-    /// Returns the files of all backups, as far as the lists and the indexes name them.
-    pub async fn files(&self) -> Vec<ChunkId> {
-        let mut files = Vec::new();
-        for backup in self.list() {
+    /// Returns the files of all backups, as far as they can be found with these keys.
+    pub async fn files(&self, keys: &[BackupKey]) -> BTreeSet<ChunkId> {
+        let mut files = BTreeSet::new();
+        for (backup, _) in &self.found {
             let pieces = self.pieces(backup).await.unwrap_or_default();
             files.extend(backup.chunks.iter().chain(&pieces).map(|chunk| chunk.id));
-            files.extend(backup.log.iter().map(|piece| piece.chunk.id));
+            let chain = self.chain(backup, keys).await;
+            files.extend(backup.log.iter().chain(&chain).map(|piece| piece.chunk.id));
         }
         files
+    }
+
+    /// Returns the newest backup of each other generation that has changes which `tables` lack,
+    /// because a restore has left them out. None once the operator has released the hold.
+    pub fn left_out(&self, tables: &dyn Tables) -> Result<Vec<BackupRef>> {
+        let on_hold = meta::query::cluster(tables)?.filter(|it| it.hold_deletes.is_some());
+        let Some(cluster) = on_hold else {
+            return Ok(Vec::new());
+        };
+        let ancestors = meta::ancestors(tables)?;
+        let is_left_out = |backup: &&BackupRef| {
+            let (generation, index) = backup.newest().age();
+            generation != cluster.generation
+                && ancestors.get(&generation).is_none_or(|last| index > *last)
+        };
+        let mut others: Vec<_> = self.list().filter(is_left_out).cloned().collect();
+        others.dedup_by_key(|it| it.info.generation);
+        Ok(others)
     }
 
     /// Forgets all backups but those that end at this log entry, with their log or without it.
@@ -168,83 +185,78 @@ impl<'a> Backups<'a> {
         Ok(())
     }
 
-    /// Reads the newest backup that is complete. `begin` creates the receiver of its bytes. The
-    /// log is applied in `scratch`, which needs room for the metadata.
-    pub async fn read<R: Receiver>(
-        &self,
-        key: Option<&BackupKey>,
-        scratch: &Path,
-        begin: impl Fn() -> Result<R>,
-    ) -> Result<LoadedBackup<R::Output>> {
-        if self.found.is_empty() {
-            return Err(self.nothing().into());
-        }
-        let mut skipped = Vec::new();
-        for (backup, nodes) in &self.found {
-            if backup.info.encrypted && key.is_none() {
+    /// Reads the newest backup that is complete. Each piece can have another one of the `keys`,
+    /// because the secret can change between a backup and its log.
+    pub fn read<'b>(
+        &'b self,
+        keys: &'b [BackupKey],
+        workspace: &'b Workspace<'b>,
+    ) -> BoxFuture<'b, Result<LoadedBackup>> {
+        Box::pin(async move {
+            if self.found.is_empty() {
+                return Err(self.nothing().into());
+            }
+            if keys.is_empty() && self.list().all(|backup| backup.info.encrypted) {
                 let remedy = "set KVFS_CLUSTER_SECRET to the secret of the cluster";
                 let invalid = format!("the backup on these nodes is encrypted: {remedy}");
                 return Err(AdminError::Invalid(invalid).into());
             }
 
-            let written = domain::timestamp::rfc3339(backup.info.written_ms);
-            let mut receiver = begin()?;
-            let copied = if backup.newest() == backup.info {
-                let copied = self
-                    .copy(backup, key, &mut |bytes| receiver.push(bytes))
-                    .await;
-                copied.map(|()| (backup.info.clone(), None))
-            } else {
-                self.copy_with_log(backup, key, scratch, &mut receiver)
+            let mut skipped = Vec::new();
+            for (backup, nodes) in &self.found {
+                match self
+                    .read_with_log(backup, keys, workspace, &mut skipped)
                     .await
-            };
-            match copied.and_then(|copied| Ok((copied, receiver.finish()?))) {
-                Ok(((info, problem), output)) => {
-                    skipped.extend(problem);
-                    return Ok(LoadedBackup {
-                        info,
-                        nodes: *nodes,
-                        skipped,
-                        silent_nodes: self.problems.clone(),
-                        answers: self.nodes.len(),
-                        output,
-                    });
+                {
+                    Ok((candidate, info)) => {
+                        return Ok(LoadedBackup {
+                            // An older backup with its log can replace a damaged one without any
+                            // loss.
+                            lacks_changes: self.list().any(|it| it.newest().age() > info.age()),
+                            info,
+                            nodes: *nodes,
+                            skipped,
+                            silent_nodes: self.problems.clone(),
+                            answers: self.nodes.len(),
+                            candidate,
+                        });
+                    }
+                    Err(error) => {
+                        let written = domain::timestamp::rfc3339(backup.info.written_ms);
+                        skipped.push(format!("the backup of {written}: {error}"));
+                    }
                 }
-                Err(error) => skipped.push(format!("the backup of {written}: {error:#}")),
             }
-        }
 
-        skipped.extend(self.problems.iter().cloned());
-        bail!(
-            "no backup on these nodes is complete; name the other nodes, too: {}",
-            skipped.join("; ")
-        )
+            skipped.extend(self.problems.iter().cloned());
+            Err(about("no backup on these nodes is complete")(
+                skipped.join("; "),
+            ))
+        })
     }
 
-    /// Gives the bytes of a full backup to `push`.
-    async fn copy(
+    /// Reads a full backup.
+    async fn read_full(
         &self,
         backup: &BackupRef,
-        key: Option<&BackupKey>,
-        push: &mut dyn FnMut(&[u8]) -> Result<()>,
-    ) -> Result<()> {
+        keys: &[BackupKey],
+        workspace: &Workspace<'_>,
+    ) -> Result<Candidate> {
         let pieces = self.pieces(backup).await?;
-        let (count, key) = (pieces.len(), key.filter(|_| backup.info.encrypted));
-        let progress = Progress::of_one(Some(backup.info.bytes));
-        let copied = async {
-            for (number, chunk) in (0..).zip(&pieces) {
-                let is_last = number as usize + 1 == count;
-                let place = PieceId::new(backup.cluster_id, &backup.info, number, is_last);
-                let bytes = self.open(chunk, key, place).await;
-                let bytes = bytes.with_context(|| format!("piece {} of {count}", number + 1))?;
-                push(&bytes)?;
-                progress.moved(bytes.len() as u64);
-            }
-            Ok(())
-        };
-        let copied = copied.await;
-        progress.end();
-        copied
+        let count = pieces.len();
+        let keys = backup.info.encrypted.then_some(keys);
+        let begun = Candidate::begin(workspace).await;
+        let mut candidate =
+            begun.map_err(about(format!("writing to {}", workspace.dir.display())))?;
+        for (number, chunk) in (0..).zip(&pieces) {
+            let is_last = number as usize + 1 == count;
+            let place = PieceId::new(backup.cluster_id, &backup.info, number, is_last);
+            let bytes = self.open(chunk, keys, place).await;
+            let bytes = bytes.map_err(about(format!("piece {} of {count}", number + 1)))?;
+            candidate = candidate.push(bytes).await?;
+            workspace.progress.advance(chunk.length.into()).await;
+        }
+        Ok(candidate.apply(Vec::new()).await?)
     }
 
     /// Returns the pieces of a full backup.
@@ -252,33 +264,40 @@ impl<'a> Backups<'a> {
         let Some(index) = backup.index() else {
             return Ok(backup.chunks.clone());
         };
-        let index = self.get(&index).await.context("its index")?;
-        codec::decode(&index).context("its index")
+        let index = self.get(&index).await.map_err(about("its index"))?;
+        codec::decode(&index).map_err(about("its index"))
     }
 
-    /// Reads a piece, and decrypts it if there is a `key`.
+    /// Reads a piece. With `keys`, it is decrypted.
     async fn open(
         &self,
         chunk: &ChunkRef,
-        key: Option<&BackupKey>,
+        keys: Option<&[BackupKey]>,
         place: PieceId,
     ) -> Result<Bytes> {
         let bytes = self.get(chunk).await?;
-        let Some(key) = key else { return Ok(bytes) };
-        let cause = "it cannot be decrypted: KVFS_CLUSTER_SECRET is not the secret of this cluster";
-        Ok(key.open(place, &bytes).context(cause)?.into())
+        let Some(keys) = keys else { return Ok(bytes) };
+        let plain = keys.iter().find_map(|key| key.open(place, &bytes));
+        let cause = "KVFS_CLUSTER_SECRET is not the secret of this cluster; if that was changed, \
+            set KVFS_OLD_CLUSTER_SECRET too";
+        Ok(plain
+            .ok_or(cause)
+            .map_err(about("it cannot be decrypted"))?
+            .into())
     }
 
     /// Reads a chunk from the first node that has it intact.
     async fn get(&self, chunk: &ChunkRef) -> Result<Bytes> {
-        let mut problem = anyhow!("no node has answered");
+        let mut problem = "no node has answered".to_string();
         for node in &self.nodes {
             match node.get(chunk).await {
                 Ok(bytes) => return Ok(bytes),
-                Err(error) => problem = anyhow!("{}: {error}", node.name()),
+                Err(error) => problem = format!("{}: {error}", node.name()),
             }
         }
-        Err(problem)
+        Err(RecoveryError::Unreadable(format!(
+            "{problem}; other nodes may have it"
+        )))
     }
 
     /// Returns the error for nodes without any backup.
@@ -289,7 +308,8 @@ impl<'a> Backups<'a> {
         }
         let nodes: Vec<_> = self.nodes.iter().map(DataNode::name).collect();
         let mut text = format!(
-            "no backup of the metadata is on {}; they are written if COORD_NODE_BACKUPS is not 0s",
+            "no backup of the metadata is on {}; they are written unless KVFS_NODE_BACKUPS \
+            or COORD_NODE_BACKUPS is 0s",
             nodes.join(", ")
         );
         if !problems.is_empty() {

@@ -1,6 +1,7 @@
 //! Reads the tables and the log for backups.
 
 use std::io;
+use std::ops::RangeInclusive;
 
 use api::disk;
 use domain::backup::LoggedEntry;
@@ -47,7 +48,25 @@ impl Group {
     /// Returns the applied entries from index `from` on, with at most [`MAX_ENTRY_BYTES`] in all.
     /// Fails if the log no longer has the first.
     pub fn applied_entries(&self, from: u64) -> BoxFuture<'_, io::Result<Vec<LoggedEntry>>> {
-        let (log, to) = (self.inner.home.clone(), self.inner.store.applied().index());
+        self.entries(from..=self.inner.store.applied().index())
+    }
+
+    /// Returns the term and the index of the last entry in the log.
+    pub fn end_of_log(&self) -> (u64, u64) {
+        let bounds = self.inner.home.bounds();
+        bounds
+            .last
+            .or(bounds.purged)
+            .map_or((0, 0), |it| (it.term, it.index))
+    }
+
+    /// Does the same as [`Self::applied_entries`] for entries that need not be committed.
+    pub fn entries(
+        &self,
+        wanted: RangeInclusive<u64>,
+    ) -> BoxFuture<'_, io::Result<Vec<LoggedEntry>>> {
+        let log = self.inner.home.clone();
+        let (from, to) = wanted.into_inner();
         let read = move || {
             let entries = log.read(from, to + 1, MAX_ENTRY_BYTES)?;
             if from <= to && entries.first().is_none_or(|first| first.at.index != from) {

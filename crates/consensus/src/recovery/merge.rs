@@ -9,9 +9,9 @@ use domain::backup::LoggedEntry;
 
 use crate::failure::Failure;
 use crate::record::{EntryId, Kind, LogEntry};
-use crate::snapshot::{Installer, Writer};
-use crate::tables::NEW_FILE;
+use crate::snapshot::Installer;
 use crate::tables::spare::{self, Spare};
+use crate::tables::{NEW_FILE, Snapshot};
 
 /// Temporary tables for a merge. They are removed when this is dropped. All methods block.
 pub struct Merge {
@@ -72,10 +72,9 @@ impl Merge {
         tables.apply(&new.collect::<Vec<_>>())
     }
 
-    /// Returns the result as a backup with the time `written_ms`. It can be read until this is
-    /// dropped.
-    pub fn result(&mut self, written_ms: u64) -> io::Result<Writer> {
-        Writer::new(self.filled()?.rows()?, written_ms)
+    /// Returns the rows, which can be read until this is dropped.
+    pub fn rows(&mut self) -> io::Result<Snapshot> {
+        self.filled()?.rows()
     }
 
     fn filled(&mut self) -> io::Result<&mut Spare> {

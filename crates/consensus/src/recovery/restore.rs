@@ -220,6 +220,8 @@ fn fill(
     let (ready, summary) = installer.finish_with(|summary, rows| {
         let applied = applied(summary, how)?;
         let reason = change(summary, rows)?;
+        meta::add_ancestor(rows, summary.header.generation, summary.header.index())
+            .map_err(io::Error::other)?;
         restored = Some(begin_life(rows, &applied, reason)?);
         Ok(applied)
     })?;

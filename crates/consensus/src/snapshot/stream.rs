@@ -18,7 +18,8 @@ pub struct Stream {
 }
 
 impl Stream {
-    pub(crate) fn new(writer: Writer, disk: Arc<dyn Disk>) -> Self {
+    /// Returns the stream of `writer`, whose jobs run on `disk`.
+    pub fn new(writer: Writer, disk: Arc<dyn Disk>) -> Self {
         Self {
             disk,
             header: writer.header().clone(),

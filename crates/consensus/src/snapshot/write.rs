@@ -93,7 +93,7 @@ impl Writer {
     }
 
     /// Writes the stream to the new file `path`, and syncs it.
-    pub(crate) fn save(mut self, disk: &dyn Disk, path: &Path) -> io::Result<()> {
+    pub fn save(mut self, disk: &dyn Disk, path: &Path) -> io::Result<()> {
         let file = disk.create(path)?;
         let mut offset = 0;
         while let Some(block) = self.next_block()? {

@@ -1,0 +1,109 @@
+//! Metadata that could be restored, in temporary tables.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use api::{Disk, disk};
+use async_trait::async_trait;
+use bytes::Bytes;
+use consensus::snapshot::{Stream, Writer};
+use consensus::{Group, Merge, Snapshot};
+use domain::backup::LoggedEntry;
+
+/// Shows progress, or slows the work down.
+#[async_trait]
+pub trait Progress: Send + Sync {
+    /// Is called after each piece, with its length.
+    async fn advance(&self, bytes: u64);
+}
+
+/// The place for a candidate.
+pub struct Workspace<'a> {
+    /// The file system.
+    pub disk: Arc<dyn Disk>,
+    /// A directory with room for the tables. It holds one candidate at a time.
+    pub dir: &'a Path,
+    /// Learns of each piece.
+    pub progress: &'a dyn Progress,
+}
+
+/// Temporary tables. They are removed when this is dropped.
+pub struct Candidate {
+    merge: Merge,
+    disk: Arc<dyn Disk>,
+}
+
+impl Candidate {
+    /// Copies the tables of a member that has lost its majority, and applies the rest of its log.
+    /// The lost leader may have acknowledged entries that this member never saw committed.
+    pub async fn of_survivor(group: &Group, workspace: &Workspace<'_>) -> io::Result<Self> {
+        let _hold = group.hold_log();
+        let mut stream = Stream::new(group.local_backup(0)?, workspace.disk.clone());
+        let mut candidate = Self::begin(workspace).await?;
+        while let Some(block) = stream.next_block().await? {
+            workspace.progress.advance(block.len() as u64).await;
+            candidate = candidate.push(block).await?;
+        }
+
+        let mut next = stream.header().index() + 1;
+        loop {
+            let entries = group.entries(next..=group.status().last_log).await?;
+            let count = entries.len() as u64;
+            candidate = candidate.apply(entries).await?;
+            if count == 0 {
+                return Ok(candidate);
+            }
+            next += count;
+        }
+    }
+
+    /// Returns its rows, which can be read until this is dropped.
+    pub fn tables(&mut self) -> io::Result<Snapshot> {
+        self.merge.rows()
+    }
+
+    /// Returns it as a backup with the time `written_ms`, which can be read until this is dropped.
+    pub fn backup(&mut self, written_ms: u64) -> io::Result<Writer> {
+        Writer::new(self.tables()?, written_ms)
+    }
+
+    /// Writes it durably to a new file.
+    pub async fn save(mut self, path: PathBuf, written_ms: u64) -> io::Result<()> {
+        let disk = self.disk.clone();
+        disk::run(&*disk, move || {
+            self.backup(written_ms)?.save(&*self.disk, &path)
+        })
+        .await
+    }
+
+    pub(crate) async fn begin(workspace: &Workspace<'_>) -> io::Result<Self> {
+        let dir = workspace.dir.to_path_buf();
+        let disk = workspace.disk.clone();
+        let begin = move || {
+            Ok(Self {
+                merge: Merge::begin(&dir, disk.clone())?,
+                disk,
+            })
+        };
+        disk::run(&*workspace.disk, begin).await
+    }
+
+    /// Takes the next bytes of a full backup.
+    pub(crate) async fn push(self, bytes: Bytes) -> io::Result<Self> {
+        self.change(move |merge| merge.push(&bytes)).await
+    }
+
+    /// Applies entries. The first call verifies that the full backup is complete.
+    pub(crate) async fn apply(self, entries: Vec<LoggedEntry>) -> io::Result<Self> {
+        self.change(|merge| merge.apply(entries)).await
+    }
+
+    async fn change(
+        mut self,
+        change: impl FnOnce(&mut Merge) -> io::Result<()> + Send + 'static,
+    ) -> io::Result<Self> {
+        let disk = self.disk.clone();
+        disk::run(&*disk, move || change(&mut self.merge).map(|()| self)).await
+    }
+}

@@ -1,0 +1,37 @@
+//! Gets the metadata back from the disks of the data nodes.
+//!
+//! [`Backups`] finds the backups there, and reads one into temporary tables, a [`Candidate`].
+//! `kvfs cluster recover`, `kvfs meta restore`, `kvfs fsck` and the leader's daily rehearsal all
+//! use this code, so a rehearsal that works shows that a restore would. [`losses`] compares a
+//! candidate with the disks before anything is changed.
+
+mod backups;
+mod candidate;
+pub mod losses;
+
+pub use backups::{Backups, DataNode, LoadedBackup, describe};
+pub use candidate::{Candidate, Progress, Workspace};
+
+/// Why the metadata cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub enum RecoveryError {
+    /// The operator must name other nodes, or give a secret.
+    #[error(transparent)]
+    Request(#[from] api::AdminError),
+    /// A backup lacks a piece, or cannot be decrypted.
+    #[error("{0}")]
+    Unreadable(String),
+    /// A backup is damaged, or the temporary tables cannot be written.
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
+    /// A row is damaged.
+    #[error(transparent)]
+    Tables(#[from] meta::StorageError),
+}
+
+type Result<T, E = RecoveryError> = std::result::Result<T, E>;
+
+/// Returns a function that puts `what` in front of an error.
+fn about<E: std::fmt::Display>(what: impl std::fmt::Display) -> impl FnOnce(E) -> RecoveryError {
+    move |error| RecoveryError::Unreadable(format!("{what}: {error}"))
+}

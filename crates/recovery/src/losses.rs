@@ -1,0 +1,132 @@
+//! Compares metadata with the disks and the secret, to show what a restore of them would lose.
+//!
+//! Only the names of files are compared. Where a record places a file does not matter: after a
+//! restore, the audits record each copy where they find it.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use api::ChunkStore;
+use bootstrap::seal::{Purpose, Sealer};
+use domain::ChunkId;
+use futures_util::future::try_join_all;
+use meta::{Tables, holders, query};
+
+use crate::{Result, about};
+
+/// Records that are read at once.
+const PAGE: usize = 1024;
+
+/// The most ids that `ChunkStore::stat` takes.
+const STAT_IDS: usize = 4096;
+
+/// The most names of objects that are kept.
+const MAX_NAMES: usize = 100;
+
+/// The most unreadable chunks and stripes that are kept in memory: 34 MiB.
+const MAX_UNITS: usize = 1 << 20;
+
+/// Returns the number of objects and versions whose chunks are on none of the disks, and the first
+/// names. With more than a million such chunks, the number is too small.
+pub async fn unreadable_objects(
+    tables: &(dyn Tables + Sync),
+    disks: &[Arc<dyn ChunkStore>],
+) -> Result<(u64, Vec<String>)> {
+    let mut lost = BTreeSet::new();
+    let mut after = None;
+    loop {
+        let mut page = query::unit_page(tables, after.as_deref(), PAGE)?;
+        page.rows.retain(|(_, row)| row.count > 0);
+        let files = page.rows.iter().flat_map(|(_, row)| &row.files);
+        let ids: Vec<_> = files.map(|file| file.id).collect();
+        let present = present(&ids, disks).await?;
+        for (at, row) in page.rows {
+            let found = row.files.iter().filter(|it| present.contains(&it.id));
+            lost.extend((found.count() < row.data()).then_some(at));
+        }
+        after = page.next;
+        if after.is_none() || lost.len() >= MAX_UNITS {
+            break;
+        }
+    }
+
+    let mut count = 0;
+    let mut names = Vec::new();
+    for table in holders::TABLES.into_iter().filter(|_| !lost.is_empty()) {
+        let mut after = None;
+        loop {
+            let (page, next) = holders::page(tables, table, after.as_deref(), PAGE)?;
+            for (name, body) in page {
+                if query::units_of_body(tables, body)?
+                    .iter()
+                    .any(|it| lost.contains(it))
+                {
+                    count += 1;
+                    names.extend((names.len() < MAX_NAMES).then_some(name));
+                }
+            }
+            after = next;
+            if after.is_none() {
+                break;
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+    Ok((count, names))
+}
+
+/// Returns the number of chunks and shards on the disks that have no record, apart from those of
+/// `backups`. They were written later than the metadata, or by uploads that were interrupted.
+pub async fn unknown_chunks(
+    tables: &(dyn Tables + Sync),
+    disks: &[Arc<dyn ChunkStore>],
+    backups: &BTreeSet<ChunkId>,
+) -> Result<u64> {
+    let mut count = 0;
+    for part in 0..=u8::MAX {
+        let lists: Vec<_> = disks.iter().map(|it| it.merkle_bucket(part)).collect();
+        let lists = try_join_all(lists)
+            .await
+            .map_err(about("listing the chunks"))?;
+        let ids: BTreeSet<_> = lists.into_iter().flatten().collect();
+        for id in ids.difference(backups) {
+            count += u64::from(query::records_with(tables, id)?.is_empty());
+        }
+        tokio::task::yield_now().await;
+    }
+    Ok(count)
+}
+
+/// Returns the names of the keys and other secrets that `sealer` cannot open.
+pub fn locked_secrets(tables: &dyn Tables, sealer: &Sealer) -> Result<BTreeSet<String>> {
+    let mut locked = BTreeSet::new();
+    for (id, row) in query::url_keys(tables)? {
+        let opened = sealer.open(Purpose::UrlKey, &id, &row.secret);
+        locked.extend(opened.is_err().then(|| format!("URL key {id}")));
+    }
+    for (id, row) in query::credentials(tables, None, usize::MAX)? {
+        let opened = sealer.open(Purpose::Credential, &id, &row.secret);
+        locked.extend(opened.is_err().then(|| format!("access key {id}")));
+    }
+    for (path, row) in query::config(tables)? {
+        let is_locked = |it| sealer.open(Purpose::Config, &path, &it).is_err();
+        if row.value.secret.is_some_and(is_locked) {
+            let name = path.replacen(domain::config::USER_KEYS, "access key ", 1);
+            locked.insert(name.replacen(domain::config::NAMED_KEYS, "encryption key ", 1));
+        }
+    }
+    Ok(locked)
+}
+
+/// Returns those of `ids` that a disk has.
+async fn present(ids: &[ChunkId], disks: &[Arc<dyn ChunkStore>]) -> Result<BTreeSet<ChunkId>> {
+    let mut present = BTreeSet::new();
+    for ids in ids.chunks(STAT_IDS) {
+        let held: Vec<_> = disks.iter().map(|disk| disk.stat(ids)).collect();
+        let held = try_join_all(held)
+            .await
+            .map_err(about("looking for the chunks"))?;
+        present.extend(held.into_iter().flatten().map(|it| it.id));
+    }
+    Ok(present)
+}

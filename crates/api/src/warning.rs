@@ -2,6 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
+/// The text of [`WarningCode::SecretUnconfirmed`].
+pub const KEEP_THE_SECRET: &str = "keep a copy of the cluster secret on another machine: a restore \
+    needs it for access keys and encrypted objects. `kvfs cluster secret` prints it. Then run \
+    `kvfs cluster secret --confirm`, which also encrypts the names of objects on the disks";
+
 /// A problem that needs an operator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
@@ -42,6 +47,10 @@ pub enum WarningCode {
     HistoryFull,
     /// A target or a mirror is far behind, or has missed changes.
     ReaderBehind,
+    /// A backup on the data nodes is from before a change of a secret or key.
+    BackupOutdated,
+    /// The store has generated its cluster secret, and no operator has confirmed a copy of it.
+    SecretUnconfirmed,
     /// A kind that only a later version knows.
     #[serde(other)]
     Unknown,
@@ -49,7 +58,7 @@ pub enum WarningCode {
 
 impl WarningCode {
     /// All kinds that this version reports, with their names in JSON and metrics.
-    pub const ALL: [(Self, &str); 11] = [
+    pub const ALL: [(Self, &str); 13] = [
         (Self::CoordinatorDown, "coordinator-down"),
         (Self::CoordinatorFull, "coordinator-full"),
         (Self::CoordinatorDiffers, "coordinator-differs"),
@@ -61,5 +70,7 @@ impl WarningCode {
         (Self::NearLimit, "near-limit"),
         (Self::HistoryFull, "history-full"),
         (Self::ReaderBehind, "reader-behind"),
+        (Self::BackupOutdated, "backup-outdated"),
+        (Self::SecretUnconfirmed, "secret-unconfirmed"),
     ];
 }

@@ -2,8 +2,7 @@
 //!
 //! Data nodes know objects only by the hashes of their chunks. A backup contains names and headers,
 //! so the disks of data nodes must not contain it in clear. HKDF-SHA-256 derives the key from the
-//! cluster secret, which no process writes to a disk. It is another key than that of
-//! [`crate::seal`].
+//! cluster secret. It is another key than that of [`crate::seal`].
 //!
 //! Each piece is encrypted by itself with XChaCha20-Poly1305. Its [`PieceId`] is authenticated with
 //! it. So pieces cannot be swapped, left out, or taken from another backup. Layout: nonce (24
@@ -32,7 +31,10 @@ pub const OVERHEAD_BYTES: usize = NONCE_BYTES + TAG_BYTES;
 
 /// A key for backups. Cheap to clone. Its debug output does not show it.
 #[derive(Clone)]
-pub struct BackupKey(Arc<XChaCha20Poly1305>);
+pub struct BackupKey {
+    cipher: Arc<XChaCha20Poly1305>,
+    id: [u8; 8],
+}
 
 impl fmt::Debug for BackupKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -97,10 +99,18 @@ impl BackupKey {
     pub fn derive(secret: &Secret) -> Self {
         let hkdf = Hkdf::<Sha256>::new(Some(b"kvfs cluster key"), secret.expose());
         let mut key = [0; 32];
+        let mut id = [0; 8];
         // HKDF-SHA-256 gives up to 8,160 bytes.
         hkdf.expand(b"metadata backups on data nodes", &mut key)
+            .and_then(|()| hkdf.expand(b"backup key id", &mut id))
             .unwrap_or_else(|_| unreachable!("32 bytes are within HKDF's limit"));
-        Self(Arc::new(XChaCha20Poly1305::new(&key.into())))
+        let cipher = Arc::new(XChaCha20Poly1305::new(&key.into()));
+        Self { cipher, id }
+    }
+
+    /// Returns a name for the key, which can be stored in clear.
+    pub fn id(&self) -> String {
+        domain::id::hex(&self.id)
     }
 
     /// Encrypts a piece.
@@ -111,7 +121,7 @@ impl BackupKey {
             msg: bytes,
             aad: &id.to_bytes(),
         };
-        let sealed = self.0.encrypt(&XNonce::from(nonce), payload);
+        let sealed = self.cipher.encrypt(&XNonce::from(nonce), payload);
         // The cipher takes up to 256 GiB.
         let sealed =
             sealed.unwrap_or_else(|_| unreachable!("a piece is within the cipher's limit"));
@@ -126,7 +136,7 @@ impl BackupKey {
             msg: text,
             aad: &id.to_bytes(),
         };
-        self.0.decrypt(&XNonce::from(*nonce), payload).ok()
+        self.cipher.decrypt(&XNonce::from(*nonce), payload).ok()
     }
 }
 

@@ -41,7 +41,8 @@ pub struct BackupInfo {
     pub written_ms: u64,
     /// Time that it took, in milliseconds.
     pub took_ms: u64,
-    /// Version of the program that wrote it.
+    /// Version of the program that wrote it. A space and a digest of the keys that it depends on
+    /// can follow, which older versions take for a part of the version.
     pub program: String,
     /// Its length before encryption, in bytes.
     pub bytes: u64,
@@ -50,6 +51,16 @@ pub struct BackupInfo {
 }
 
 impl BackupInfo {
+    /// Returns the version of the program that wrote it.
+    pub fn version(&self) -> &str {
+        self.program.split(' ').next().unwrap_or_default()
+    }
+
+    /// Returns the digest of the keys that it depends on, if it has one.
+    pub fn keys_digest(&self) -> Option<&str> {
+        Some(self.program.split_once(' ')?.1)
+    }
+
     /// Returns the order of backups: a higher generation is newer, and then a higher log index.
     pub fn age(&self) -> (u64, u64) {
         (self.generation, self.index)

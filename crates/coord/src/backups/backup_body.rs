@@ -24,6 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::{MetaError, disk};
+use bootstrap::BackupKey;
 use bootstrap::backup_key::{OVERHEAD_BYTES, PieceId};
 use bytes::{Bytes, BytesMut};
 use consensus::snapshot::Stream;
@@ -40,6 +41,7 @@ use domain::{ChunkId, ClassId, Crc32c, LogPosition, NodeId, codec, quorum};
 use meta::{Command, Reply, query};
 use tokio::sync::{mpsc, watch};
 
+use super::dependencies::{Dependencies, check_secret};
 use crate::core::Core;
 use crate::lease::open_lease;
 
@@ -74,6 +76,8 @@ const LATE_WITHIN: Duration = Duration::from_secs(5);
 pub(crate) async fn write(core: &Core, copies: u8) -> Result<LogPosition, MetaError> {
     let begun = core.clock.monotonic();
     let written_ms = core.clock.wall_ms();
+    // Before the snapshot, so that a change in between makes this backup outdated.
+    let dependencies = Dependencies::read(core, &core.read().await?)?;
     let stream = core.group.backup(written_ms).await;
     let stream = stream.map_err(|error| MetaError::Unavailable {
         reason: error.to_string(),
@@ -84,14 +88,16 @@ pub(crate) async fn write(core: &Core, copies: u8) -> Result<LogPosition, MetaEr
         index: header.index(),
         written_ms,
         took_ms: 0,
-        program: PROGRAM.into(),
+        program: format!("{PROGRAM} {}", dependencies.digest),
         bytes: 0,
-        encrypted: core.settings.backup_key.is_some(),
+        encrypted: dependencies.key.is_some(),
     };
 
     *core.backups.begun.lock() = Some(info.index);
     let mut upload = Upload::begin(core, copies).await?;
-    let written = upload.run(Pieces::new(stream), info, begun).await;
+    let written = upload
+        .run(Pieces::new(stream), info, dependencies.key, begun)
+        .await;
     upload.end(written).await
 }
 
@@ -143,6 +149,7 @@ pub(super) struct Upload<'a> {
 
 impl<'a> Upload<'a> {
     pub(super) async fn begin(core: &'a Core, copies: u8) -> Result<Self, MetaError> {
+        check_secret(core, &core.read().await?)?;
         let (view, views) = watch::channel(Arc::new(core.view.borrow().clone()));
         let (late_sender, late) = mpsc::channel(LATE_ANSWERS);
         Ok(Self {
@@ -162,6 +169,7 @@ impl<'a> Upload<'a> {
         &mut self,
         mut pieces: Pieces,
         mut info: BackupInfo,
+        key: Option<BackupKey>,
         begun: Duration,
     ) -> Result<LogPosition, MetaError> {
         let has_index = query::level(&self.core.read().await?)? >= SCALE_LEVEL;
@@ -176,7 +184,7 @@ impl<'a> Upload<'a> {
                     info.bytes += piece.len() as u64;
                     let cluster_id = self.core.view.borrow().cluster_id;
                     let place = PieceId::new(cluster_id, &info, number, is_last);
-                    let written = self.store(piece, Some(place)).await?;
+                    let written = self.store(piece, key.clone().zip(Some(place))).await?;
                     stored.push(written.chunk);
                     if is_last && has_index && number > 0 {
                         index = Some(codec::encode(&stored));
@@ -216,17 +224,16 @@ impl<'a> Upload<'a> {
         Err(failed("the backup has too many pieces"))
     }
 
-    /// Stores a piece on the nodes. With its `place`, it is encrypted if there is a key.
+    /// Stores a piece on the nodes. With a key and its place, it is encrypted.
     pub(super) async fn store(
         &self,
         piece: Bytes,
-        place: Option<PieceId>,
+        sealing: Option<(BackupKey, PieceId)>,
     ) -> Result<WrittenChunk, MetaError> {
-        let key = self.core.settings.backup_key.clone();
         let entropy = self.core.entropy.clone();
         // This takes some milliseconds, in which the thread could not serve requests.
         let prepare = move || {
-            let bytes = match key.zip(place) {
+            let bytes = match sealing {
                 Some((key, place)) => key.seal(&*entropy, place, &piece).into(),
                 None => piece,
             };

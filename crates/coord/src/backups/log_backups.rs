@@ -21,6 +21,7 @@ use domain::{ClassId, codec};
 use meta::{Batch, Command, Tables, backups, query};
 
 use super::backup_body::{SMALL_BYTES, Upload, copies, failed};
+use super::dependencies::Dependencies;
 use super::lists;
 use crate::core::Core;
 
@@ -164,13 +165,16 @@ async fn write(
         let last = first + entries.len() as u64 - 1;
         let content = codec::encode(&LogContent { earlier, entries });
         let place = PieceId::of_log(cluster_id, generation, last);
-        let written = upload.store(content.into(), Some(place)).await?;
+        // After the entries, so that none that follows a confirmation is written in clear.
+        let key = Dependencies::read(core, &core.read().await?)?.key;
+        let encrypted = key.is_some();
+        let written = upload.store(content.into(), key.zip(Some(place))).await?;
         let piece = LogPiece {
             generation,
             first,
             last,
             written_ms,
-            encrypted: core.settings.backup_key.is_some(),
+            encrypted,
             chunk: written.chunk,
         };
         let body = NewBody::Whole {

@@ -27,6 +27,8 @@
 //! possible, new backups replace both listed ones at once. Otherwise the loss of that disk would
 //! still make a chunk unreadable, long after all objects have three copies.
 //!
+//! **New secrets:** the same follows a change of the [secrets](crate::backups::dependencies).
+//!
 //! **Damage:** a restore cannot get past a lost piece. So when all copies of one are gone, new
 //! backups replace both listed ones.
 //!
@@ -48,6 +50,7 @@ use domain::{ClassId, LogPosition, timestamp};
 use meta::{Command, Reply, Tables, backups, query};
 
 use crate::backups::backup_body::{self, PROGRAM, SMALL_BYTES, copies};
+use crate::backups::dependencies::Dependencies;
 use crate::backups::{lists, log_backups};
 use crate::core::Core;
 
@@ -73,9 +76,9 @@ pub(crate) async fn run(core: Arc<Core>) {
         let begun = core.clock.monotonic();
         let pause = match step(&core).await {
             Ok(pause) => {
-                // Either the next backup is due, or new nodes make it due.
+                // Either the next backup is due, or new nodes or keys make it due.
                 let pause = pause.min(log_backups::EVERY);
-                tokio::time::timeout(pause, until_outgrown(&core))
+                tokio::time::timeout(pause, until_outdated(&core))
                     .await
                     .ok();
                 continue;
@@ -101,6 +104,7 @@ async fn step(core: &Core) -> Result<Duration, MetaError> {
     };
     let newest = backups::list(&tables)?.into_iter().next();
     let copies = copies(&query::nodes(&tables)?);
+    let has_old_keys = Dependencies::read(core, &tables)?.have_changed(&tables)?;
     let every = match &newest {
         Some(newest) if !is_outgrown(&tables)? => interval(core, &tables, &newest.info)?,
         _ => Duration::ZERO,
@@ -113,7 +117,7 @@ async fn step(core: &Core) -> Result<Duration, MetaError> {
         return Ok(Duration::ZERO);
     }
 
-    let last = newest.filter(|backup| backup.info.generation == cluster.generation);
+    let last = newest.filter(|it| it.info.generation == cluster.generation && !has_old_keys);
     let wait = until_due(
         last.as_ref().map(|backup| &backup.info),
         core.clock.wall_ms(),
@@ -168,13 +172,17 @@ fn is_outgrown(tables: &dyn Tables) -> Result<bool, MetaError> {
     Ok(false)
 }
 
-/// Waits until [`is_outgrown`] holds.
-async fn until_outgrown(core: &Core) {
+/// Waits until [`is_outgrown`] holds, or the secrets have changed.
+async fn until_outdated(core: &Core) {
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
         // The next step reports errors.
-        let tables = core.group.stale_read();
-        if tables.is_ok_and(|tables| is_outgrown(&tables).unwrap_or(false)) {
+        let Ok(tables) = core.group.stale_read() else {
+            continue;
+        };
+        let has_old_keys =
+            Dependencies::read(core, &tables).and_then(|it| it.have_changed(&tables));
+        if has_old_keys.unwrap_or(false) || is_outgrown(&tables).unwrap_or(false) {
             return;
         }
     }
@@ -183,7 +191,7 @@ async fn until_outgrown(core: &Core) {
 /// Returns the time until the next backup. `last` is the newest one of this generation.
 fn until_due(last: Option<&BackupInfo>, now_ms: u64, every: Duration) -> Duration {
     // After an upgrade, the first backup contains what the older version has left.
-    let Some(last) = last.filter(|last| last.program == PROGRAM) else {
+    let Some(last) = last.filter(|last| last.version() == PROGRAM) else {
         return Duration::ZERO;
     };
     let interval = every.max(Duration::from_millis(last.took_ms) * SHARE);
@@ -242,7 +250,7 @@ pub(crate) fn history(core: &Core) -> Result<Option<NodeBackups>, AdminError> {
         size_bytes: backup.info.bytes,
         nodes: backup.nodes,
         encrypted: backup.info.encrypted,
-        program: backup.info.program,
+        program: backup.info.version().into(),
     };
     Ok(Some(NodeBackups {
         interval: (!every.is_zero()).then(|| durations::show(every)),

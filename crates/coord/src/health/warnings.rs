@@ -14,6 +14,7 @@ use domain::view::Health;
 use meta::{Table, Tables, backups, query};
 
 use super::limits::Size;
+use crate::backups::dependencies::Dependencies;
 use crate::core::Core;
 use crate::core::probes::DOWN_AFTER;
 use crate::nodes::domains;
@@ -53,6 +54,19 @@ pub(crate) fn all(
     }
     if let Some(problem) = of_backups(core, tables)? {
         warn(Code::BackupFails, "", problem);
+    }
+    let dependencies = Dependencies::read(core, tables)?;
+    if !core.settings.node_backups.is_zero() && dependencies.have_changed(tables)? {
+        let text = "a backup on the disks is from before a change of a secret or key, and is being \
+            replaced: keep the old secret until this warning is gone";
+        warn(Code::BackupOutdated, "", text.into());
+    }
+    if dependencies.is_secret_unconfirmed {
+        warn(
+            Code::SecretUnconfirmed,
+            "",
+            api::warning::KEEP_THE_SECRET.into(),
+        );
     }
 
     let rows = [

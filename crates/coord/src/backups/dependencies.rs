@@ -1,0 +1,69 @@
+//! The secrets that a backup on the data nodes depends on.
+//!
+//! A backup counts only if the present secrets restore it, and must not give way to a secret that
+//! was retired. So each one records a digest of its key and of the wrapped encryption keys in it.
+//! When that digest changes, both listed backups are replaced (ADR 150).
+
+use api::MetaError;
+use bootstrap::BackupKey;
+use domain::config::{NAMED_KEYS, UNCONFIRMED_SECRET};
+use domain::{ChunkId, codec};
+use meta::{Tables, backups, query};
+
+use crate::core::Core;
+
+/// The dependencies of a backup that would be written now.
+pub(crate) struct Dependencies {
+    /// `None` without a cluster secret, or if its only copy may be lost with the metadata.
+    pub key: Option<BackupKey>,
+    /// Whether the store has generated its secret, and no operator has confirmed a copy.
+    pub is_secret_unconfirmed: bool,
+    pub digest: String,
+}
+
+impl Dependencies {
+    pub fn read(core: &Core, tables: &dyn Tables) -> Result<Self, MetaError> {
+        let key = core.settings.backup_key.clone();
+        let id = key.as_ref().map(BackupKey::id);
+        let mut rows = query::plain_config(tables)?;
+        let named = rows.iter().find(|(path, _)| path == UNCONFIRMED_SECRET);
+        let named = named.and_then(|(_, row)| serde_json::from_slice(&row.value.document).ok());
+        let is_secret_unconfirmed = id.is_some() && named == id;
+
+        // Only the rows of versions contain keys.
+        rows.retain(|(path, _)| {
+            path.strip_prefix(NAMED_KEYS)
+                .is_some_and(|it| it.contains('/'))
+        });
+        let digest = ChunkId::of(&codec::encode(&(id, is_secret_unconfirmed, rows)));
+        Ok(Self {
+            key: key.filter(|_| !is_secret_unconfirmed),
+            is_secret_unconfirmed,
+            digest: digest.to_hex()[..16].into(),
+        })
+    }
+
+    /// Returns whether the nodes may still list a backup with other dependencies.
+    pub fn have_changed(&self, tables: &dyn Tables) -> Result<bool, MetaError> {
+        let listed = backups::list(tables)?;
+        Ok(listed
+            .iter()
+            .any(|it| it.info.keys_digest() != Some(&self.digest)))
+    }
+}
+
+/// Fails if this coordinator has a wrong cluster secret. Its backups would replace the good ones.
+pub(super) fn check_secret(core: &Core, tables: &dyn Tables) -> Result<(), MetaError> {
+    let keys = query::url_keys(tables)?;
+    let is_right = keys
+        .iter()
+        .any(|(_, row)| core.settings.sealer.is_current(&row.secret));
+    if is_right || keys.is_empty() || core.settings.backup_key.is_none() {
+        return Ok(());
+    }
+    let reason =
+        "the keys in the metadata have another cluster secret; set KVFS_OLD_CLUSTER_SECRET";
+    Err(MetaError::Unavailable {
+        reason: reason.into(),
+    })
+}

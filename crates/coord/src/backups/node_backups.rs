@@ -157,15 +157,24 @@ fn interval(core: &Core, tables: &dyn Tables, last: &BackupInfo) -> Result<Durat
     })
 }
 
-/// Returns whether a listed backup has fewer copies than a new one would get.
+/// Returns whether a listed backup or its log has fewer copies than a new one would get.
 fn is_outgrown(tables: &dyn Tables) -> Result<bool, MetaError> {
     let possible = copies(&query::nodes(tables)?).map_or(0, usize::from);
-    for backup in backups::list(tables)? {
-        // All pieces of a backup have the same number.
-        if let Some(piece) = backups::chunks(tables, backup.body, 0..1)?.first()
-            && let Some(row) = query::chunk(tables, ClassId::default(), &piece.id)?
-            && usize::from(row.copies) < possible
-        {
+    let listed = backups::list(tables)?;
+    let oldest = listed.last().map_or(u64::MAX, |it| it.info.index);
+    // Nodes can be lost and replaced between two full backups, so the newest log counts too.
+    let log = backups::log::head(tables)?.newest.into_iter();
+    let mut pieces: Vec<_> = log
+        .filter(|it| it.last > oldest)
+        .map(|it| it.chunk)
+        .collect();
+    for backup in listed {
+        // All pieces of a full backup have the same number.
+        pieces.extend(backups::chunks(tables, backup.body, 0..1)?);
+    }
+    for piece in pieces {
+        let row = query::chunk(tables, ClassId::default(), &piece.id)?;
+        if row.is_some_and(|it| usize::from(it.copies) < possible) {
             return Ok(true);
         }
     }

@@ -63,7 +63,7 @@ const NOT_READY: Duration = Duration::from_secs(1);
 /// Interval in which a waiting leader looks for new nodes. It only reads its own tables.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// The shortest pause after a failure.
+/// The pause after failures doubles up to this, or up to ten times the time of an attempt.
 const RETRY: Duration = Duration::from_secs(10);
 
 /// Writes backups until it is dropped, if the settings ask for them.
@@ -72,10 +72,12 @@ pub(crate) async fn run(core: Arc<Core>) {
         return;
     }
     *core.backups.begun.lock() = None;
+    let mut backoff = NOT_READY;
     loop {
         let begun = core.clock.monotonic();
         let pause = match step(&core).await {
             Ok(pause) => {
+                backoff = NOT_READY;
                 // Either the next backup is due, or new nodes or keys make it due.
                 let pause = pause.min(log_backups::EVERY);
                 tokio::time::timeout(pause, until_outdated(&core))
@@ -88,7 +90,8 @@ pub(crate) async fn run(core: Arc<Core>) {
                 will retry");
                 *core.backups.node_error.lock() = Some(error.to_string());
                 let took = core.clock.monotonic().saturating_sub(begun);
-                RETRY.max(took * SHARE)
+                backoff = (backoff * 2).min(RETRY.max(took * SHARE));
+                backoff
             }
         };
         tokio::time::sleep(pause).await;

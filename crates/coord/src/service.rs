@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
-use crate::backups::scheduled_backups;
+use crate::backups::{node_backups, scheduled_backups};
 use crate::core::gateway_reports::GatewayReports;
 use crate::core::{Backups, Core, Leader, Settings};
 use crate::deletion::gc;
@@ -118,6 +118,11 @@ impl Coordinator {
     pub async fn node_addresses(&self) -> Result<Vec<String>, MetaError> {
         let nodes = query::nodes(&self.core.read().await?)?;
         Ok(nodes.into_iter().map(|(_, row)| row.addr).collect())
+    }
+
+    /// Writes all changes to the backups on the data nodes now. Only the leader can.
+    pub fn flush_backups(&self) -> BoxFuture<'_, Result<(), MetaError>> {
+        Box::pin(node_backups::flush(&self.core))
     }
 
     /// Collects garbage now, and returns what was done.

@@ -39,7 +39,7 @@ pub(crate) async fn run(core: Arc<Core>) {
         let took = core.clock.monotonic().saturating_sub(begun);
         tokio::time::sleep(EVERY.saturating_sub(took)).await;
         begun = core.clock.monotonic();
-        let error = round(&core, &hold).await.err();
+        let error = round(&core, &hold, false).await.err();
         if let Some(error) = &error {
             tracing::warn!(%error, "the log could not be backed up to the data nodes, will retry");
         }
@@ -65,7 +65,13 @@ pub(super) fn next_entry(core: &Core, tables: &dyn Tables) -> Result<Option<u64>
     Ok(firsts.find(|first| *first >= core.group.first_entry()))
 }
 
-async fn round(core: &Core, hold: &LogHold) -> Result<(), MetaError> {
+/// Sends the changes that the nodes lack now.
+pub(super) async fn flush(core: &Core) -> Result<(), MetaError> {
+    round(core, &core.group.hold_log(), true).await
+}
+
+async fn round(core: &Core, hold: &LogHold, is_last: bool) -> Result<(), MetaError> {
+    let _turn = core.backups.writing_log.lock().await;
     let tables = core.read().await?;
     let cluster = query::cluster(&tables)?.filter(|row| row.outdated.is_none());
     let restorable = backups::newest_state(&tables)?;
@@ -74,7 +80,7 @@ async fn round(core: &Core, hold: &LogHold) -> Result<(), MetaError> {
         && restorable
             .as_ref()
             .is_some_and(|it| it.bytes <= SMALL_BYTES);
-    let is_on = query::level(&tables)? >= SCALE_LEVEL && !is_needless;
+    let is_on = query::level(&tables)? >= SCALE_LEVEL && (is_last || !is_needless);
     let first = next_entry(core, &tables)?.filter(|_| is_on);
     let (Some(cluster), Some(first)) = (cluster, first) else {
         hold.keep_from(tables.index());

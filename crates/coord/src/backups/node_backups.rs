@@ -98,8 +98,31 @@ pub(crate) async fn run(core: Arc<Core>) {
     }
 }
 
+/// Brings the backups on the nodes up to the present, so that a restore would lose nothing.
+pub(crate) async fn flush(core: &Core) -> Result<(), MetaError> {
+    core.term()?;
+    if core.settings.node_backups.is_zero() {
+        return Ok(());
+    }
+    // The log comes first, because a full backup can take longer than a stop may.
+    log_backups::flush(core).await?;
+    let tables = core.read().await?;
+    let digest = Dependencies::read(core, &tables)?.digest;
+    let generation = query::cluster(&tables)?.map_or(0, |it| it.generation);
+    let is_current = backups::newest_confirmed(&tables)?.is_some_and(|it| {
+        it.info.generation == generation && it.info.keys_digest() == Some(&digest)
+    });
+    let is_continued = log_backups::next_entry(core, &tables)?.is_some();
+    drop(tables);
+    if !is_current || !is_continued {
+        step(core).await?;
+    }
+    log_backups::flush(core).await
+}
+
 /// Completes or writes a backup if one is due. Returns the time until the next step.
 async fn step(core: &Core) -> Result<Duration, MetaError> {
+    let _turn = core.backups.writing_full.lock().await;
     let tables = core.read().await?;
     let cluster = query::cluster(&tables)?.filter(|cluster| cluster.outdated.is_none());
     let Some(cluster) = cluster else {

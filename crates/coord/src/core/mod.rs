@@ -485,6 +485,10 @@ pub(crate) struct Backups {
     pub damaged: Mutex<std::collections::BTreeSet<domain::LogPosition>>,
     /// The log index of the full backup that this leader has begun last.
     pub begun: Mutex<Option<u64>>,
+    /// Held while a full backup is written.
+    pub writing_full: tokio::sync::Mutex<()>,
+    /// Held while pieces of the log are written.
+    pub writing_log: tokio::sync::Mutex<()>,
     /// Held while the nodes get the list of backups, so that no older list follows a newer one.
     pub publishing: tokio::sync::Mutex<()>,
     /// The audit that must precede the end of a hold on deletes.
@@ -517,6 +521,8 @@ impl Default for Backups {
             log_error: Default::default(),
             damaged: Default::default(),
             begun: Default::default(),
+            writing_full: Default::default(),
+            writing_log: Default::default(),
             publishing: Default::default(),
             audit: Default::default(),
         }

@@ -247,6 +247,16 @@ groups:
           description: A restore would lose all later changes, and garbage is not deleted.
           runbook_url: docs/operations/backup-and-restore.md#on-the-data-nodes
 
+      - alert: KvfsRestoreIsUnproven
+        expr: max(kvfs_warnings{code="restore-fails"}) > 0 or max(kvfs_restore_rehearsal_age_seconds) > 172800
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          summary: The rehearsal of a restore from the disks fails, or has not worked for two days
+          description: The loss of the data directories could lose the store. `kvfs status` shows the cause.
+          runbook_url: docs/operations/recover.md#the-rehearsal
+
       - alert: KvfsCoordinatorRolledBack
         expr: max(kvfs_coord_rolled_back) > 0
         labels:

@@ -118,6 +118,10 @@ pub struct ClusterStatus {
     /// Time since the newest backup of the metadata that the leader knows. `None` if there is none.
     #[serde(default)]
     pub backup_age_seconds: Option<u64>,
+    /// Time since the rehearsal of a restore from the data nodes has last worked. `None` if none has
+    /// since the last election.
+    #[serde(default)]
+    pub rehearsal_age_seconds: Option<u64>,
     /// The 100 targets and mirrors of buckets that are furthest behind.
     #[serde(default)]
     pub readers: Vec<crate::history::CursorInfo>,

@@ -51,6 +51,10 @@ pub enum WarningCode {
     BackupOutdated,
     /// The store has generated its cluster secret, and no operator has confirmed a copy of it.
     SecretUnconfirmed,
+    /// The last rehearsal of a restore from the data nodes has failed.
+    RestoreFails,
+    /// A backup on the data nodes has changes that the last restore has left out.
+    ChangesLeftOut,
     /// A kind that only a later version knows.
     #[serde(other)]
     Unknown,
@@ -58,7 +62,7 @@ pub enum WarningCode {
 
 impl WarningCode {
     /// All kinds that this version reports, with their names in JSON and metrics.
-    pub const ALL: [(Self, &str); 13] = [
+    pub const ALL: [(Self, &str); 15] = [
         (Self::CoordinatorDown, "coordinator-down"),
         (Self::CoordinatorFull, "coordinator-full"),
         (Self::CoordinatorDiffers, "coordinator-differs"),
@@ -72,5 +76,7 @@ impl WarningCode {
         (Self::ReaderBehind, "reader-behind"),
         (Self::BackupOutdated, "backup-outdated"),
         (Self::SecretUnconfirmed, "secret-unconfirmed"),
+        (Self::RestoreFails, "restore-fails"),
+        (Self::ChangesLeftOut, "changes-left-out"),
     ];
 }

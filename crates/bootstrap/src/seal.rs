@@ -61,6 +61,7 @@ pub enum SealError {
 #[derive(Clone, Default)]
 pub struct Sealer(Arc<[Key]>);
 
+#[derive(Clone)]
 struct Key {
     id: [u8; ID_BYTES],
     cipher: XChaCha20Poly1305,
@@ -76,6 +77,11 @@ impl Sealer {
     /// Creates a sealer that seals with a key of the first secret and opens with those of all.
     pub fn new<'a>(secrets: impl IntoIterator<Item = &'a [u8]>) -> Self {
         Self(secrets.into_iter().map(Key::derive).collect())
+    }
+
+    /// Returns a sealer that only has the present key.
+    pub fn without_old_keys(&self) -> Self {
+        Self(self.0.iter().take(1).cloned().collect())
     }
 
     /// Seals `secret` under `name`.

@@ -242,6 +242,13 @@ fn metadata(out: &mut dyn Write, status: &ClusterStatus) -> io::Result<()> {
             writeln!(out, "          {coordinators} may fail; {backup}")?;
         }
     }
+    if let Some(seconds) = status.rehearsal_age_seconds {
+        writeln!(
+            out,
+            "          a restore from the disks was rehearsed {} ago",
+            span(seconds)
+        )?;
+    }
     if let Some(reason) = &status.outdated {
         writeln!(out, "          OUTDATED, changes are rejected: {reason}")?;
     }

@@ -14,7 +14,7 @@ use api::repair::CheckReport;
 use meta::{Command, Reply, query};
 use tokio::task::JoinSet;
 
-use crate::backups::{log_backups, node_backups};
+use crate::backups::{log_backups, node_backups, rehearsal};
 use crate::core::{Core, Repair};
 use crate::deletion::{gc, trim};
 use crate::nodes::heartbeat;
@@ -103,6 +103,7 @@ async fn lead(core: &Arc<Core>, term: u64) {
         "backups of the log",
         log_backups::run(core.clone()),
     ));
+    loops.spawn(essential("rehearsals", rehearsal::run(core.clone())));
     loops.spawn(essential("trimming feeds", trim::run(core.clone())));
     loops.spawn(essential("level", raise_level(core.clone())));
     loops.spawn(essential("events", events::run(core.clone())));

@@ -153,6 +153,10 @@ fn coordinator(metrics: &Metrics, admin: Arc<dyn Admin>, group: Group) {
             let status = admin.status().await.ok();
             let report = status.as_ref().map(|status| &status.data);
             health.set_warnings(status.as_ref());
+            match status.as_ref().and_then(|it| it.rehearsal_age_seconds) {
+                Some(seconds) => health.rehearsal_age.set(seconds),
+                None => health.rehearsal_age.unknown(),
+            }
             readers.set(status.as_ref().filter(|_| group.leads_a_majority()));
             health.set(report, group.leads_a_majority());
             let numbers = status.map(|status| {
@@ -187,6 +191,7 @@ struct HealthMetrics {
     safe: Gauge,
     disks_may_fail: Gauge,
     audit_age: Gauge,
+    rehearsal_age: Gauge,
     unreadable_objects: Gauge,
     copy_bytes: Gauge,
     speed: Gauge,
@@ -209,6 +214,10 @@ impl HealthMetrics {
             audit_age: gauge(
                 "kvfs_audit_age_seconds",
                 "Time since the node with the oldest audit was compared with the metadata",
+            ),
+            rehearsal_age: gauge(
+                "kvfs_restore_rehearsal_age_seconds",
+                "Time since the rehearsal of a restore has last worked; only the leader knows it",
             ),
             unreadable_objects: gauge(
                 "kvfs_unreadable_objects",

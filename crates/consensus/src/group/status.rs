@@ -46,6 +46,11 @@ impl Group {
         })
     }
 
+    /// Returns the directory of the log and the tables.
+    pub fn dir(&self) -> &std::path::Path {
+        &self.inner.settings.dir
+    }
+
     /// Returns the length of the file of the tables; 0 if it cannot be found.
     pub fn table_bytes(&self) -> u64 {
         let path = self.inner.settings.dir.join(crate::tables::FILE);

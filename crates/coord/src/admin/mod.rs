@@ -15,6 +15,7 @@ use api::insight::RoleInfo;
 use async_trait::async_trait;
 use meta::{Table, Tables, query, totals};
 
+use crate::backups::rehearsal;
 use crate::core::Leader;
 use crate::health::warnings;
 use crate::service::Coordinator;
@@ -59,6 +60,7 @@ impl Admin for Coordinator {
             warnings,
             readers,
             backup_age_seconds: backup_age.map(|age| age.as_secs()),
+            rehearsal_age_seconds: rehearsal::age(&self.core).map(|age| age.as_secs()),
             consensus: ConsensusInfo {
                 term: status.term,
                 last_log: status.last_log,

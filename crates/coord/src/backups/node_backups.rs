@@ -172,7 +172,11 @@ fn interval(core: &Core, tables: &dyn Tables, last: &BackupInfo) -> Result<Durat
             })
     });
     let has_long_log = backups::log::bytes_after(tables, last)? >= last.bytes / 2;
-    Ok(if !is_continued {
+    let distrusts_below = core.backups.rehearsal.lock().distrusts_below;
+    let is_distrusted = backups::list(tables)?
+        .iter()
+        .any(|it| it.info.index < distrusts_below);
+    Ok(if !is_continued || is_distrusted {
         Duration::ZERO
     } else if core.backups.is_damaged(tables)? {
         log_backups::EVERY.min(core.settings.node_backups)

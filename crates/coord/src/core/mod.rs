@@ -3,6 +3,7 @@
 
 pub(crate) mod ages;
 pub(crate) mod audits;
+mod backup_state;
 pub(crate) mod gateway_reports;
 pub(crate) mod probes;
 
@@ -13,7 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use api::admin::RepairReport;
-use api::meta_admin::{DamagedObject, HoldAudit};
+use api::meta_admin::DamagedObject;
 use api::repair::CheckReport;
 use api::repair::GcReport;
 use api::{AdminError, ChunkStore, Clock, Entropy, MetaError};
@@ -28,16 +29,14 @@ use domain::urlkey::UrlKey;
 use domain::view::{ClusterView, Health, NodeView};
 use meta::{Command, Reply, StorageError, Tables, query};
 use parking_lot::Mutex;
-use tokio::sync::{Notify, Semaphore, watch};
+use tokio::sync::{Notify, watch};
 
+pub(crate) use self::backup_state::{BACKUPS_AT_A_TIME, Backups, Rehearsal};
 use crate::core::ages::Ages;
 use crate::core::audits::Audits;
 use crate::core::gateway_reports::GatewayReports;
 use crate::core::probes::Probe;
 use crate::seal::Sealer;
-
-/// Backups at a time. A guess: a scheduled one, and one by an operator.
-pub(crate) const BACKUPS_AT_A_TIME: usize = 2;
 
 /// Settings of a coordinator.
 #[derive(Clone, Debug)]
@@ -469,74 +468,4 @@ pub(crate) struct Damaged {
     pub count: u64,
     /// The first of them, by bucket and key.
     pub names: Vec<DamagedObject>,
-}
-
-/// The state of backups and audits.
-pub(crate) struct Backups {
-    /// Permits for further backups.
-    pub room: Arc<Semaphore>,
-    /// Results of the scheduled backups.
-    pub runs: Mutex<Runs>,
-    /// The error of the last backup to the data nodes, if it failed.
-    pub node_error: Mutex<Option<String>>,
-    /// The same for the last piece of the log.
-    pub log_error: Mutex<Option<String>>,
-    /// The bodies of backups that have lost a chunk.
-    pub damaged: Mutex<std::collections::BTreeSet<domain::LogPosition>>,
-    /// The log index of the full backup that this leader has begun last.
-    pub begun: Mutex<Option<u64>>,
-    /// Held while a full backup is written.
-    pub writing_full: tokio::sync::Mutex<()>,
-    /// Held while pieces of the log are written.
-    pub writing_log: tokio::sync::Mutex<()>,
-    /// Held while the nodes get the list of backups, so that no older list follows a newer one.
-    pub publishing: tokio::sync::Mutex<()>,
-    /// The audit that must precede the end of a hold on deletes.
-    pub audit: Mutex<HoldAudit>,
-}
-
-impl Backups {
-    /// Returns the error of the last backup to the data nodes, full or not, if it failed.
-    pub fn error_on_nodes(&self) -> Option<String> {
-        let full = self.node_error.lock().clone();
-        full.or_else(|| self.log_error.lock().clone())
-    }
-
-    /// Returns whether a backup that is still in use has lost a chunk.
-    pub fn is_damaged(&self, tables: &dyn meta::Tables) -> Result<bool, MetaError> {
-        let damaged = self.damaged.lock().clone();
-        Ok(!damaged.is_empty()
-            && meta::backups::bodies(tables)?
-                .iter()
-                .any(|it| damaged.contains(it)))
-    }
-}
-
-impl Default for Backups {
-    fn default() -> Self {
-        Self {
-            room: Arc::new(Semaphore::new(BACKUPS_AT_A_TIME)),
-            runs: Default::default(),
-            node_error: Default::default(),
-            log_error: Default::default(),
-            damaged: Default::default(),
-            begun: Default::default(),
-            writing_full: Default::default(),
-            writing_log: Default::default(),
-            publishing: Default::default(),
-            audit: Default::default(),
-        }
-    }
-}
-
-/// Results of the scheduled backups.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Runs {
-    pub last_run_ms: Option<u64>,
-    /// Wall clock of the last run that has succeeded.
-    pub last_good_ms: Option<u64>,
-    pub last_bytes: Option<u64>,
-    pub last_error: Option<String>,
-    pub total: u64,
-    pub errors: u64,
 }

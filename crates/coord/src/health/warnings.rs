@@ -68,6 +68,28 @@ pub(crate) fn all(
             api::warning::KEEP_THE_SECRET.into(),
         );
     }
+    let rehearsal = core.backups.rehearsal.lock().clone();
+    if let Some(problem) = rehearsal.problem {
+        warn(
+            Code::RestoreFails,
+            "",
+            format!("the rehearsal of a restore from the disks has failed: {problem}"),
+        );
+    }
+    for backup in rehearsal
+        .left_out
+        .iter()
+        .filter(|_| cluster.hold_deletes.is_some())
+    {
+        let text = format!(
+            "the last restore has left out changes that the disks still have, up to {}: \
+            `kvfs cluster recover --entry {}` restores them, and so does `kvfs meta restore` with \
+            this option",
+            recovery::describe(backup),
+            backup.newest().index
+        );
+        warn(Code::ChangesLeftOut, "", text);
+    }
 
     let rows = [
         Table::Objects,

@@ -1,0 +1,203 @@
+//! Rehearses the restore, because only a restore shows that a backup works.
+//!
+//! The leader reads the backup from the data nodes into temporary tables, with the code of
+//! `kvfs cluster recover`. It uses neither the records of the pieces, nor an old or unconfirmed
+//! secret, because a restore would not have them. Then it opens each sealed key in the result.
+//!
+//! This happens after each election, after each change of a secret or key, and once a day. After a
+//! failure, the status warns, and new backups replace the listed ones.
+//!
+//! **Cost:** room for one more copy of the tables, and at most a tenth of one core. The nodes serve
+//! its reads in the background, like those of scrubbing.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::MetaError;
+use async_trait::async_trait;
+use domain::view::Health;
+use meta::{backups, query};
+use parking_lot::Mutex;
+use recovery::losses::locked_secrets;
+use recovery::{Backups, DataNode, Progress, RecoveryError, Workspace};
+
+use super::dependencies::Dependencies;
+use crate::core::{Core, Rehearsal};
+
+/// Time between two rehearsals if nothing changes.
+const EVERY: Duration = Duration::from_secs(24 * 3600);
+
+/// Interval between two looks at the tables.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// The first pause after a failure, in which a small store has new backups. It doubles up to an
+/// hour.
+const RETRY: Duration = Duration::from_secs(10);
+
+/// A rehearsal pauses for this many times as long as it has worked.
+const PAUSE_FACTOR: u32 = 9;
+
+/// The state of the keys. A rehearsal is due when it changes.
+#[derive(Clone, PartialEq, Eq)]
+struct KeyState {
+    digest: String,
+    revision: u64,
+}
+
+/// Rehearses until it is dropped, if the settings ask for backups on the nodes.
+pub(crate) async fn run(core: Arc<Core>) {
+    if core.settings.node_backups.is_zero() {
+        return;
+    }
+    *core.backups.rehearsal.lock() = Rehearsal::default();
+    let mut rehearsed = None;
+    let mut backoff = RETRY;
+    loop {
+        // The loop of the backups reports why the tables cannot be read.
+        let Ok(state) = until_due(&core, rehearsed.as_ref()).await else {
+            continue;
+        };
+        let problem = rehearse(&core).await.err();
+        core.backups.rehearsal.lock().problem.clone_from(&problem);
+        if let Some(problem) = problem {
+            tracing::warn!(problem, "the rehearsal of a restore has failed, will retry");
+            tokio::time::sleep(backoff).await;
+            backoff = (backoff * 2).min(EVERY / 24);
+        } else {
+            tracing::info!("the backup on the data nodes can be restored");
+            core.backups.rehearsal.lock().worked_at = Some(core.clock.monotonic());
+            rehearsed = Some(state);
+            backoff = RETRY;
+        }
+    }
+}
+
+/// Returns the time since a rehearsal of this leader has last worked.
+pub(crate) fn age(core: &Core) -> Option<Duration> {
+    core.term().ok()?;
+    let worked_at = core.backups.rehearsal.lock().worked_at?;
+    Some(core.clock.monotonic().saturating_sub(worked_at))
+}
+
+/// Waits until a rehearsal is due, and the nodes have a backup with the present keys.
+async fn until_due(core: &Core, rehearsed: Option<&KeyState>) -> Result<KeyState, MetaError> {
+    let mut due = None;
+    loop {
+        tokio::time::sleep(LOOK_EVERY).await;
+        let tables = core.read().await?;
+        let Some(cluster) = query::cluster(&tables)? else {
+            continue;
+        };
+        let dependencies = Dependencies::read(core, &tables)?;
+        let state = KeyState {
+            digest: dependencies.digest.clone(),
+            revision: cluster.keys_revision,
+        };
+        if rehearsed == Some(&state) && age(core).is_some_and(|age| age < EVERY) {
+            continue;
+        }
+
+        // A new access key reaches the nodes with the next piece of the log.
+        let now = core.clock.monotonic();
+        let (state, since) = due.get_or_insert((state, now));
+        let is_in_log = rehearsed.is_some_and(|it| it.digest == dependencies.digest);
+        let is_sent = !is_in_log || now.saturating_sub(*since) > super::log_backups::EVERY;
+        let newest = backups::newest_confirmed(&tables)?;
+        let has_backup = newest.is_some_and(|it| it.info.generation == cluster.generation);
+        // While servers start, their disks are not known to be up or down.
+        let is_probed = core
+            .view
+            .borrow()
+            .nodes
+            .iter()
+            .all(|it| it.health != Health::Suspect);
+        if is_sent && has_backup && is_probed && !dependencies.have_changed(&tables)? {
+            return Ok(state.clone());
+        }
+    }
+}
+
+/// Returns why a restore would fail, or would lose more than the last seconds.
+async fn rehearse(core: &Core) -> Result<(), String> {
+    let free = core.group.disk_space().await.map_err(text)?.free;
+    let needed = 2 * core.group.table_bytes() + core.settings.reserve_bytes;
+    if free < needed {
+        return Err(format!(
+            "it needs {} MiB in the leader's data directory",
+            needed >> 20
+        ));
+    }
+
+    let tables = core.read().await.map_err(text)?;
+    let dependencies = Dependencies::read(core, &tables).map_err(text)?;
+    let promised = backups::newest_state(&tables)
+        .map_err(text)?
+        .map(|it| it.age());
+    let sealer = core.settings.sealer.without_old_keys();
+    let locked_anyway = locked_secrets(&tables, &core.settings.sealer).map_err(text)?;
+    let begun_at = tables.index();
+    drop(tables);
+
+    let restore = async {
+        let backups = Backups::find(nodes(core)).await?;
+        let throttle = Throttle {
+            core,
+            works_since: Mutex::new(core.clock.monotonic()),
+        };
+        let workspace = Workspace {
+            disk: core.group.disk().clone(),
+            dir: core.group.dir(),
+            progress: &throttle,
+        };
+        let mut loaded = backups
+            .read(dependencies.key.as_slice(), &workspace)
+            .await?;
+        let restored = loaded.candidate.tables()?;
+        core.backups.rehearsal.lock().left_out = backups.left_out(&restored)?;
+
+        let mut problems = loaded.skipped;
+        if Some(loaded.info.age()) < promised {
+            problems.push("the newest changes are missing".into());
+        }
+        let locked = locked_secrets(&restored, &sealer)?;
+        let locked = locked.difference(&locked_anyway).next();
+        problems.extend(locked.map(|name| format!("{name} needs an earlier secret")));
+        Ok::<_, RecoveryError>(problems)
+    };
+    let problems = restore.await.unwrap_or_else(|error| vec![text(error)]);
+    if problems.is_empty() {
+        return Ok(());
+    }
+    core.backups.rehearsal.lock().distrusts_below = begun_at;
+    Err(problems.join("; "))
+}
+
+/// Returns the nodes that answer.
+fn nodes(core: &Core) -> Vec<DataNode<'static>> {
+    let nodes = core.view.borrow().nodes.clone();
+    let up = nodes.into_iter().filter(|it| it.health == Health::Up);
+    up.filter_map(|it| Some(DataNode::Running(core.background_store(it.id)?, it.addr)))
+        .collect()
+}
+
+fn text(error: impl ToString) -> String {
+    error.to_string()
+}
+
+struct Throttle<'a> {
+    core: &'a Core,
+    works_since: Mutex<Duration>,
+}
+
+#[async_trait]
+impl Progress for Throttle<'_> {
+    async fn advance(&self, _: u64) {
+        let worked = self
+            .core
+            .clock
+            .monotonic()
+            .saturating_sub(*self.works_since.lock());
+        tokio::time::sleep(worked * PAUSE_FACTOR).await;
+        *self.works_since.lock() = self.core.clock.monotonic();
+    }
+}

@@ -1,0 +1,98 @@
+//! The state that the loops and requests of backups share.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::MetaError;
+use api::meta_admin::HoldAudit;
+use domain::backup::BackupRef;
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+
+/// Backups at a time. A guess: a scheduled one, and one by an operator.
+pub(crate) const BACKUPS_AT_A_TIME: usize = 2;
+
+/// The state of backups and audits.
+pub(crate) struct Backups {
+    /// Permits for further backups.
+    pub room: Arc<Semaphore>,
+    /// Results of the scheduled backups.
+    pub runs: Mutex<Runs>,
+    /// The error of the last backup to the data nodes, if it failed.
+    pub node_error: Mutex<Option<String>>,
+    /// The same for the last piece of the log.
+    pub log_error: Mutex<Option<String>>,
+    /// The bodies of backups that have lost a chunk.
+    pub damaged: Mutex<std::collections::BTreeSet<domain::LogPosition>>,
+    /// The log index of the full backup that this leader has begun last.
+    pub begun: Mutex<Option<u64>>,
+    /// Held while a full backup is written.
+    pub writing_full: tokio::sync::Mutex<()>,
+    /// Held while pieces of the log are written.
+    pub writing_log: tokio::sync::Mutex<()>,
+    /// Held while the nodes get the list of backups, so that no older list follows a newer one.
+    pub publishing: tokio::sync::Mutex<()>,
+    pub rehearsal: Mutex<Rehearsal>,
+    /// The audit that must precede the end of a hold on deletes.
+    pub audit: Mutex<HoldAudit>,
+}
+
+impl Backups {
+    /// Returns the error of the last backup to the data nodes, full or not, if it failed.
+    pub fn error_on_nodes(&self) -> Option<String> {
+        let full = self.node_error.lock().clone();
+        full.or_else(|| self.log_error.lock().clone())
+    }
+
+    /// Returns whether a backup that is still in use has lost a chunk.
+    pub fn is_damaged(&self, tables: &dyn meta::Tables) -> Result<bool, MetaError> {
+        let damaged = self.damaged.lock().clone();
+        Ok(!damaged.is_empty()
+            && meta::backups::bodies(tables)?
+                .iter()
+                .any(|it| damaged.contains(it)))
+    }
+}
+
+impl Default for Backups {
+    fn default() -> Self {
+        Self {
+            room: Arc::new(Semaphore::new(BACKUPS_AT_A_TIME)),
+            runs: Default::default(),
+            node_error: Default::default(),
+            log_error: Default::default(),
+            damaged: Default::default(),
+            begun: Default::default(),
+            writing_full: Default::default(),
+            writing_log: Default::default(),
+            publishing: Default::default(),
+            rehearsal: Default::default(),
+            audit: Default::default(),
+        }
+    }
+}
+
+/// Results of the scheduled backups.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Runs {
+    pub last_run_ms: Option<u64>,
+    /// Wall clock of the last run that has succeeded.
+    pub last_good_ms: Option<u64>,
+    pub last_bytes: Option<u64>,
+    pub last_error: Option<String>,
+    pub total: u64,
+    pub errors: u64,
+}
+
+/// Results of this leader's rehearsals of a restore.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Rehearsal {
+    /// Monotonic time at which one has last worked.
+    pub worked_at: Option<Duration>,
+    /// Why the last one has failed.
+    pub problem: Option<String>,
+    /// Full backups before this log index must be replaced.
+    pub distrusts_below: u64,
+    /// Backups with changes that a restore has left out.
+    pub left_out: Vec<BackupRef>,
+}

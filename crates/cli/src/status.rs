@@ -224,8 +224,11 @@ fn metadata(out: &mut dyn Write, status: &ClusterStatus) -> io::Result<()> {
     let log = &status.consensus;
     writeln!(
         out,
-        "metadata  term {}, {} entries, {} applied, {} saved",
-        log.term, log.last_log, log.applied, log.checkpointed
+        "metadata  term {}, log index {}; {} entries to apply, {} to save",
+        log.term,
+        log.last_log,
+        log.last_log.saturating_sub(log.applied),
+        log.last_log.saturating_sub(log.checkpointed)
     )?;
     let backup = match status.backup_age_seconds {
         Some(seconds) => format!("the last backup is {} old", span(seconds)),

@@ -304,6 +304,7 @@ async fn compare(
             });
         }
     }
+    let is_on_hold = query::cluster(&tables)?.is_none_or(|row| row.hold_deletes.is_some());
     let (mut useful, mut unrecorded) = (Vec::new(), Unrecorded::new());
     for (id, held) in held {
         if recorded.contains_key(&id) {
@@ -312,12 +313,19 @@ async fn compare(
         match query::use_of(&tables, &layout, node, &id)? {
             FileUse::Recorded => {}
             FileUse::Useful(shards) => useful.push((id, shards)),
+            // Restored records can name nodes that no longer exist, so any copy may be the last.
+            FileUse::Surplus
+                if is_on_hold
+                    && let shards = shards_in_use(&tables, &id)?
+                    && !shards.is_empty() =>
+            {
+                useful.push((id, shards))
+            }
             FileUse::Surplus => {
                 unrecorded.insert((node, id), held.token);
             }
         }
     }
-    let is_on_hold = query::cluster(&tables)?.is_none_or(|row| row.hold_deletes.is_some());
     drop(tables);
 
     let found = Differences {
@@ -358,6 +366,17 @@ async fn compare(
     let mut audits = core.audits.lock();
     let due = audits.first_seen.due((node, first), unrecorded, now, delay);
     Ok((found, due))
+}
+
+/// Returns the chunks and shards with these bytes that an object or a backup needs.
+fn shards_in_use(tables: &dyn meta::Tables, id: &ChunkId) -> Result<Vec<ShardAt>, MetaError> {
+    let mut shards = Vec::new();
+    for ((class, unit), row) in query::records_with(tables, id)? {
+        let files = (0..=u8::MAX).zip(&row.files);
+        let equal = files.filter(|(_, file)| row.count > 0 && file.id == *id);
+        shards.extend(equal.map(|(index, _)| ShardAt { class, unit, index }));
+    }
+    Ok(shards)
 }
 
 fn forget_unrecorded(core: &Core, node: NodeId, first: u8) {

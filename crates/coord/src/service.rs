@@ -125,6 +125,14 @@ impl Coordinator {
         Box::pin(node_backups::flush(&self.core))
     }
 
+    /// Returns why these nodes of one server do not hold their copies yet. Only the leader knows.
+    pub fn backlog<'a>(
+        &'a self,
+        nodes: &'a [domain::NodeId],
+    ) -> BoxFuture<'a, Result<Option<String>, MetaError>> {
+        Box::pin(crate::health::backlog::of(&self.core, nodes))
+    }
+
     /// Collects garbage now, and returns what was done.
     pub fn delete_garbage(&self) -> BoxFuture<'_, GcReport> {
         Box::pin(async move {

@@ -212,6 +212,15 @@ impl Objects {
                 "{takers} data nodes are known, formatted and up, {wanted} are needed"
             ));
         }
+        drop(view);
+        self.not_readable()
+    }
+
+    /// Returns the reason why this gateway cannot read at present, whichever nodes are up.
+    pub fn not_readable(&self) -> Option<String> {
+        if let Some(reason) = &self.inner.view.borrow().outdated {
+            return Some(reason.clone());
+        }
         let locked = self
             .inner
             .keys

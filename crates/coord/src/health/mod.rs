@@ -24,6 +24,7 @@
 //! that are down already are subtracted. Nodes on one device fail together, whatever their
 //! labels say.
 
+pub(crate) mod backlog;
 pub(crate) mod feeds;
 mod limits;
 pub(crate) mod warnings;

@@ -1,0 +1,133 @@
+//! Finds out whether the disks of one server hold the copies that are assigned to them.
+//!
+//! A rolling restart or exchange may go on when they do. Work that cannot be done must not count,
+//! or no server would ever be ready: a copy without a source, or one for which there is no disk.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use api::MetaError;
+use domain::NodeId;
+use domain::layout::Layout;
+use domain::record::{Paused, RepairCause, UnitRow};
+use domain::repair::{self, Rank};
+use domain::stripe::ClassUnit;
+use meta::{query, totals};
+
+use crate::core::Core;
+use crate::repair::{audit, reconcile};
+
+/// Entries of the queue that are read at once.
+const PAGE: usize = 256;
+
+/// Returns the work that the nodes `own` wait for, or `None`.
+pub(crate) async fn of(core: &Core, own: &[NodeId]) -> Result<Option<String>, MetaError> {
+    core.term()?;
+    // An audit reports what is missing before it counts as done, so the tables are read after this.
+    let present: BTreeMap<_, _> = audit::present(core).into_iter().collect();
+    let mut audited_for = Duration::MAX;
+    for (id, start) in present.iter().filter(|(id, _)| own.contains(id)) {
+        let audits = core.audits.lock();
+        let Some(audit) = audits.nodes.get(id).filter(|it| it.of == *start) else {
+            return Ok(Some(
+                "its files are being compared with the metadata".into(),
+            ));
+        };
+        audited_for = audited_for.min(core.clock.monotonic().saturating_sub(audit.begun));
+    }
+    let tables = core.read().await?;
+    let layout = core.layout(&tables)?;
+    let is_planned = query::placement_scan(&tables)?.is_complete(layout.epoch);
+    let Some(cluster) = query::cluster(&tables)?.filter(|_| is_planned) else {
+        return Ok(Some("copies are being assigned to the disks".into()));
+    };
+
+    let repairs = cluster.repair.paused == Paused::Nothing && core.settings.repair_rate > 0;
+    let mut reachable = (*layout).clone();
+    for node in reachable.nodes_mut() {
+        node.incarnation = node.incarnation.filter(|_| present.contains_key(&node.id));
+    }
+    let server = Server {
+        own,
+        layout: &layout,
+        reachable,
+        present: present.into_keys().collect(),
+        takers: layout
+            .nodes()
+            .iter()
+            .map(|it| it.id)
+            .filter(|it| repairs && core.obstacle(*it, false).is_none())
+            .collect(),
+    };
+    let standings = totals::totals(&tables)?.units;
+    let counts_moves = cluster.hold_deletes.is_none()
+        && standings
+            .keys()
+            .any(|it| it.rank == Some(Rank::Misplaced) && it.margin <= 1);
+    // Under load, the last copy of some put is always on its way.
+    let arriving_ms = audited_for.min(reconcile::LATE_ANSWERS.1).as_millis() as u64;
+    let arriving_since_ms = core.clock.wall_ms().saturating_sub(arriving_ms);
+
+    let mut after = None;
+    loop {
+        let page = query::repair_page(&tables, after.as_deref(), PAGE)?;
+        for queued in page.rows {
+            if queued.rank == Rank::Waiting || (queued.rank == Rank::Misplaced && !counts_moves) {
+                return Ok(None);
+            }
+            let is_arriving = queued.entry.cause == RepairCause::ShortWrite
+                && queued.entry.since_ms > arriving_since_ms;
+            if let Some(row) = query::unit(&tables, queued.at)?.filter(|_| !is_arriving)
+                && server.waits_for(queued.at, &row)
+            {
+                return Ok(Some(
+                    "its disks lack copies; `kvfs status` shows the repair".into(),
+                ));
+            }
+        }
+        after = page.next;
+        if after.is_none() {
+            return Ok(None);
+        }
+        tokio::task::yield_now().await;
+    }
+}
+
+struct Server<'a> {
+    own: &'a [NodeId],
+    layout: &'a Layout,
+    /// The same, if only the copies on nodes that answer count.
+    reachable: Layout,
+    /// The nodes of the cluster that answer.
+    present: BTreeSet<NodeId>,
+    /// Those to which repair copies at present.
+    takers: BTreeSet<NodeId>,
+}
+
+impl Server<'_> {
+    fn waits_for(&self, (class, unit): ClassUnit, row: &UnitRow) -> bool {
+        let plan = repair::plan(class, &unit, row, self.layout);
+        let margin = repair::plan(class, &unit, row, &self.reachable).margin;
+        // It has no source.
+        if margin == 0 {
+            return false;
+        }
+
+        let had_copy = row
+            .replicas()
+            .any(|(_, _, it)| self.own.contains(&it.node) && !self.layout.counts(it));
+        let mut targets = plan
+            .copy
+            .iter()
+            .map(|(_, node)| node)
+            .filter(|it| had_copy || self.own.contains(it));
+        match (plan.missing, margin) {
+            // After a cluster has grown, all copies can still be on the first server.
+            (0, 1) if row.copies() > 1 => targets.any(|it| self.takers.contains(it)),
+            (0, _) => false,
+            // The next server may have the last copy, so a full disk or a pause is no excuse.
+            (_, 1) => targets.any(|it| self.present.contains(it)),
+            _ => targets.any(|it| self.takers.contains(it)),
+        }
+    }
+}

@@ -115,11 +115,14 @@ pub struct ClusterStatus {
     /// Problems that need an operator, although the data may be safe.
     #[serde(default)]
     pub warnings: Vec<Warning>,
+    /// Facts about the servers that an operator should know.
+    #[serde(default)]
+    pub notes: Vec<String>,
     /// Time since the newest backup of the metadata that the leader knows. `None` if there is none.
     #[serde(default)]
     pub backup_age_seconds: Option<u64>,
-    /// Time since the rehearsal of a restore from the data nodes has last worked. `None` if none has
-    /// since the last election.
+    /// Time since the rehearsal of a restore from the data nodes has last worked. `None` if none
+    /// has since the last election.
     #[serde(default)]
     pub rehearsal_age_seconds: Option<u64>,
     /// The 100 targets and mirrors of buckets that are furthest behind.

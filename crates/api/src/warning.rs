@@ -20,6 +20,16 @@ pub struct Warning {
     pub text: String,
 }
 
+/// The lines that servers add to the status.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Notices {
+    /// Problems that need an operator.
+    pub warnings: Vec<Warning>,
+    /// Facts that an operator should know.
+    pub notes: Vec<String>,
+}
+
 /// The kind of a [`Warning`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
@@ -55,6 +65,10 @@ pub enum WarningCode {
     RestoreFails,
     /// A backup on the data nodes has changes that the last restore has left out.
     ChangesLeftOut,
+    /// A setting of a server is unsafe, or has no effect.
+    ServerSettings,
+    /// A second process claims the name of a server, or one of another cluster answers in its place.
+    ServerConflict,
     /// A kind that only a later version knows.
     #[serde(other)]
     Unknown,
@@ -62,7 +76,7 @@ pub enum WarningCode {
 
 impl WarningCode {
     /// All kinds that this version reports, with their names in JSON and metrics.
-    pub const ALL: [(Self, &str); 15] = [
+    pub const ALL: [(Self, &str); 17] = [
         (Self::CoordinatorDown, "coordinator-down"),
         (Self::CoordinatorFull, "coordinator-full"),
         (Self::CoordinatorDiffers, "coordinator-differs"),
@@ -78,5 +92,7 @@ impl WarningCode {
         (Self::SecretUnconfirmed, "secret-unconfirmed"),
         (Self::RestoreFails, "restore-fails"),
         (Self::ChangesLeftOut, "changes-left-out"),
+        (Self::ServerSettings, "server-settings"),
+        (Self::ServerConflict, "server-conflict"),
     ];
 }

@@ -67,6 +67,9 @@ impl Status {
                 let rest = "`kvfs bucket history BUCKET` lists further targets and mirrors";
                 writeln!(out, "          {rest}")?;
             }
+            for note in &status.notes {
+                writeln!(out, "note      {}", OneLine(note))?;
+            }
             for warning in &status.warnings {
                 writeln!(out, "warning   {}", OneLine(&warning.text))?;
             }

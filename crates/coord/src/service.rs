@@ -72,6 +72,7 @@ impl Coordinator {
                 known_layout: Mutex::default(),
                 backups: Backups::default(),
                 full: AtomicBool::new(false),
+                notices: Mutex::default(),
                 gateway_reports: GatewayReports::default(),
             });
 
@@ -131,6 +132,11 @@ impl Coordinator {
         nodes: &'a [domain::NodeId],
     ) -> BoxFuture<'a, Result<Option<String>, MetaError>> {
         Box::pin(crate::health::backlog::of(&self.core, nodes))
+    }
+
+    /// Sets the part of the status that only the servers know.
+    pub fn set_notices(&self, notices: api::warning::Notices) {
+        *self.core.notices.lock() = notices;
     }
 
     /// Collects garbage now, and returns what was done.

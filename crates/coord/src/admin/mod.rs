@@ -58,6 +58,7 @@ impl Admin for Coordinator {
             gc: self.core.gc.lock().clone(),
             repair: self.core.repair.lock().report.clone(),
             warnings,
+            notes: self.core.notices.lock().notes.clone(),
             readers,
             backup_age_seconds: backup_age.map(|age| age.as_secs()),
             rehearsal_age_seconds: rehearsal::age(&self.core).map(|age| age.as_secs()),

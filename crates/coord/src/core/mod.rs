@@ -187,6 +187,8 @@ pub(crate) struct Core {
     pub full: AtomicBool,
     /// Reports of gateways about data nodes.
     pub gateway_reports: GatewayReports,
+    /// Reports of servers about their settings.
+    pub notices: Mutex<api::warning::Notices>,
 }
 
 impl Core {

@@ -33,7 +33,7 @@ pub(crate) fn all(
     if core.term().is_err() {
         return Ok(Vec::new());
     }
-    let mut warnings = Vec::new();
+    let mut warnings = core.notices.lock().warnings.clone();
     let mut warn = |code, subject: &str, text| {
         let subject = subject.to_string();
         warnings.push(Warning {

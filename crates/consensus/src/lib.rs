@@ -93,6 +93,7 @@ pub use recovery::{
 pub use runtime::seed_elections;
 pub use settings::{Settings, Timers};
 pub use tables::Snapshot;
+pub use tables::peek::peek;
 pub use wire::{ClusterKey, MemberState, name_of};
 
 /// The largest log entry, in bytes. The limit of 4 MiB keeps one entry from delaying the others for

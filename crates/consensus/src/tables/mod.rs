@@ -18,6 +18,7 @@ mod backend;
 mod checksums;
 mod file;
 pub(crate) mod marks;
+pub(crate) mod peek;
 mod rows;
 pub(crate) mod spare;
 

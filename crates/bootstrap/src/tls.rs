@@ -88,7 +88,8 @@ pub enum TlsError {
 /// A configuration that can be reloaded from its files.
 #[derive(Debug)]
 pub struct Reloadable<F, C> {
-    files: F,
+    /// `None` if the configuration was made in memory.
+    files: Option<F>,
     current: RwLock<Arc<C>>,
 }
 
@@ -108,7 +109,18 @@ impl<C, F: Files<C>> Reloadable<F, C> {
     /// Reads `files` for the first time.
     pub fn open(files: F) -> Result<Self, TlsError> {
         let current = RwLock::new(Arc::new(files.load()?));
-        Ok(Self { files, current })
+        Ok(Self {
+            files: Some(files),
+            current,
+        })
+    }
+
+    /// Uses a configuration that has no files.
+    pub fn fixed(config: C) -> Self {
+        Self {
+            files: None,
+            current: RwLock::new(Arc::new(config)),
+        }
     }
 
     /// Returns the configuration for new connections.
@@ -118,8 +130,10 @@ impl<C, F: Files<C>> Reloadable<F, C> {
 
     /// Reads the files again. After an error, the old configuration stays in use.
     pub fn reload(&self) -> Result<(), TlsError> {
-        let fresh = Arc::new(self.files.load()?);
-        *self.current.write() = fresh;
+        if let Some(files) = &self.files {
+            let fresh = Arc::new(files.load()?);
+            *self.current.write() = fresh;
+        }
         Ok(())
     }
 }
@@ -207,6 +221,33 @@ impl Pair {
             ),
         }
     }
+}
+
+/// Returns both sides of mutual TLS for a certificate and its PKCS #8 key, all in DER.
+pub fn mutual(
+    ca: &[u8],
+    cert: &[u8],
+    key: &[u8],
+) -> Result<(ServerConfig, ClientConfig), rustls::Error> {
+    let mut roots = RootCertStore::empty();
+    roots.add(ca.into())?;
+    let roots = Arc::new(roots);
+    let certs = vec![CertificateDer::from(cert.to_vec())];
+    let key = PrivateKeyDer::Pkcs8(key.to_vec().into());
+
+    let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider()).build();
+    let verifier = verifier.map_err(|error| rustls::Error::General(error.to_string()))?;
+    let mut server = ServerConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()?
+        .with_client_cert_verifier(verifier)
+        .with_single_cert(certs.clone(), key.clone_key())?;
+    let mut client = ClientConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()?
+        .with_root_certificates(roots)
+        .with_client_auth_cert(certs, key)?;
+    server.alpn_protocols = vec![b"http/1.1".to_vec()];
+    client.alpn_protocols = server.alpn_protocols.clone();
+    Ok((server, client))
 }
 
 /// Returns the file with the certificates of public authorities: `SSL_CERT_FILE`, or where Linux

@@ -29,6 +29,7 @@ pub mod pace;
 pub mod pages;
 pub mod poison;
 pub mod reads;
+pub mod recovery;
 pub mod repair;
 pub mod request_id;
 pub mod routes;

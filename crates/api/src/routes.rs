@@ -75,3 +75,6 @@ pub const HEADER_ERROR: &str = "x-kvfs-error";
 
 /// Media type of replies and errors as records of `domain::codec`. Used between kvfs processes.
 pub const MEDIA_RECORD: &str = "application/x-kvfs-record";
+
+/// The health check of `kvfs server` for rolling updates: it can read, and does its part.
+pub const SERVING: &str = "/v1/health/serving";

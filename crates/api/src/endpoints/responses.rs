@@ -171,6 +171,16 @@ pub struct Server {
     pub coordinator: Option<CoordInfo>,
     /// Its data nodes.
     pub disks: Vec<NodeInfo>,
+    /// The slots of the disks with which it runs. `None` if it is down, or of an older version.
+    pub slots: Option<Vec<u32>>,
+}
+
+/// The result of a confirmation of the cluster secret.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct Confirmed {
+    /// `false` if the secret was supplied or confirmed before.
+    pub changed: bool,
 }
 
 /// The body of each error.

@@ -19,6 +19,7 @@ use crate::insight::{Events, Heartbeat, ObjectRecord, RoleInfo};
 use crate::keys::{AccessKeyInfo, NewAccessKey, Rotation, UrlKeyInfo};
 use crate::kms::{KeyChange, NamedKeys};
 use crate::meta_admin::{BackupHistory, HoldAudit, StateHash};
+use crate::recovery::{RecoveryRequest, RecoveryState};
 use crate::repair::{DataReport, GcReport, RepairChange, RepairPlan, RepairRun, WhatIf};
 use crate::sign_on::{Issuer, NewIssuer, WhichIssuer};
 use crate::traffic::TrafficReport;
@@ -88,6 +89,12 @@ endpoints! {
     OBJECT: GET "/v1/admin/object" (WhichObject, Nothing) -> ObjectRecord;
     /// Lists the servers with their disks. Only `kvfs server` has this endpoint.
     SERVERS: GET "/v1/admin/servers" (Nothing, Nothing) -> Listing,
+        by: Gateway;
+    /// Plans or applies a recovery of the metadata. Only `kvfs server` has this endpoint.
+    RECOVER: POST "/v1/admin/servers/recovery" (Nothing, RecoveryRequest) -> RecoveryState,
+        by: Gateway, timeout: LONG, example: r#"{"action": "plan", "dry_run": true}"#;
+    /// Records that the cluster secret has a copy elsewhere. Only `kvfs server` has this endpoint.
+    CONFIRM_SECRET: POST "/v1/admin/servers/secret" (Nothing, Nothing) -> Confirmed,
         by: Gateway;
     /// Lists the coordinators.
     MEMBERS: GET "/v1/admin/members" (Here, Nothing) -> Vec<CoordInfo>;

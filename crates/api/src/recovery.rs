@@ -1,0 +1,107 @@
+//! The messages of `kvfs cluster recover`.
+
+use serde::{Deserialize, Serialize};
+
+/// One step of a recovery.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[serde(tag = "action", rename_all = "lowercase")]
+pub enum RecoveryRequest {
+    /// Begins to make a plan, on the server with the newest metadata.
+    Plan(RecoveryOptions),
+    /// Returns the state of a job.
+    Show(RecoveryJob),
+    /// Replaces the metadata by those of the job's plan. The server then starts again.
+    Apply(RecoveryJob),
+}
+
+/// The decisions of the operator.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[serde(default, deny_unknown_fields)]
+pub struct RecoveryOptions {
+    /// Makes a plan that cannot be applied.
+    pub dry_run: bool,
+    /// Accepts the obstacles of the plan.
+    pub force: bool,
+    /// The last log entry of the backup to use, in place of the newest metadata.
+    pub entry: Option<u64>,
+    /// The names of servers that will not return.
+    pub lost: Vec<String>,
+}
+
+/// Names the work on one plan.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct RecoveryJob {
+    /// The server that does it.
+    pub server: String,
+    /// A random id.
+    pub id: String,
+}
+
+/// The state of a job. It runs until it has a plan or an error.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct RecoveryState {
+    /// The job, for further requests.
+    pub job: RecoveryJob,
+    /// Its present step, for people.
+    pub step: String,
+    /// Bytes of metadata that it has read.
+    pub bytes: u64,
+    /// Its result.
+    pub plan: Option<RecoveryPlan>,
+    /// Why there is no plan.
+    pub failure: Option<String>,
+}
+
+/// The metadata with which a store would continue, and what they lack.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct RecoveryPlan {
+    /// Where they come from.
+    pub source: RecoverySource,
+    /// The time of a backup's last change, in RFC 3339.
+    pub time: Option<String>,
+    /// Their last log entry.
+    pub entry: u64,
+    /// The log index at which the recovered store begins. 0 if nothing will be replaced.
+    pub first_index: u64,
+    /// Number of objects in them.
+    pub objects: u64,
+    /// The disks of this store that have answered.
+    pub disks: Vec<String>,
+    /// Empty disks in the place of registered ones. They will be accepted as new.
+    pub new_disks: Vec<String>,
+    /// Registered disks that have not answered. Their copies will be created again.
+    pub missing_disks: Vec<String>,
+    /// Number of objects and versions that lack chunks.
+    pub unreadable_objects: u64,
+    /// The first hundred of them.
+    pub unreadable_names: Vec<String>,
+    /// Keys that the given secrets do not open.
+    pub lost_keys: Vec<String>,
+    /// Chunks of later writes or of interrupted uploads. They will be deleted.
+    pub unknown_chunks: u64,
+    /// The reasons why the plan needs `force`, each with the way to avoid that.
+    pub obstacles: Vec<String>,
+}
+
+/// The origin of recovered metadata.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[serde(rename_all = "lowercase")]
+pub enum RecoverySource {
+    /// The metadata work, so there is nothing to recover.
+    #[default]
+    None,
+    /// They were restored already, and deletes are still on hold.
+    Restored,
+    /// The log of a server that has lost its majority.
+    Survivor,
+    /// The backup on the disks.
+    Backup,
+}

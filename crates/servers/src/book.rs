@@ -11,7 +11,7 @@ use tokio::time::Instant;
 pub const MAX_SERVERS: usize = 256;
 
 /// A server that has not answered for this time is down, and another process can take its name.
-const DOWN_AFTER: Duration = Duration::from_secs(4);
+pub(crate) const DOWN_AFTER: Duration = Duration::from_secs(4);
 
 /// The description that a server gives of itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,6 +29,11 @@ pub struct Profile {
 }
 
 impl Profile {
+    /// Returns whether the two are different processes with one name.
+    pub fn is_twin_of(&self, other: &Self) -> bool {
+        self.name == other.name && self.run != other.run
+    }
+
     /// Returns whether the two belong to different clusters. Those can have the same secret.
     pub fn is_foreign_to(&self, other: &Self) -> bool {
         self.cluster.is_some() && other.cluster.is_some() && self.cluster != other.cluster
@@ -172,10 +177,13 @@ impl AddressBook {
     }
 
     /// Records that a server may have this address.
-    pub(crate) fn hint(&self, name: &str, address: &str) {
+    pub(crate) fn hint(&self, profile: &Profile, address: &str) {
+        let name = &profile.name;
+        let own = self.own();
+        let is_own = *name == own.name && !profile.is_twin_of(&own);
         let is_known = self.others.lock().get(name).is_some_and(Entry::is_up);
         let mut hints = self.hints.lock();
-        if !is_known && name != self.own().name && hints.len() < MAX_SERVERS {
+        if !is_known && !is_own && hints.len() < MAX_SERVERS {
             hints.insert(address.into());
         }
     }

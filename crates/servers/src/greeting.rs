@@ -15,9 +15,12 @@ use axum::{Json, Router};
 use client::{Ask, Http};
 use futures_util::future::join_all;
 use http::Method;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
-use crate::{AddressBook, Profile, Sighting, names};
+use crate::book::DOWN_AFTER;
+use crate::{AddressBook, MAX_SERVERS, Profile, Report, Sighting, names};
 
 /// The path on the cluster port.
 pub const PATH: &str = "/v1/servers/greeting";
@@ -39,6 +42,9 @@ pub struct Greeting {
     pub advertised: Option<String>,
     /// The other servers that it has seen.
     pub others: Vec<Sighting>,
+    /// Its state. Older versions send none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub report: Option<Report>,
 }
 
 /// The answers of a round, or why there was none, by address.
@@ -57,6 +63,10 @@ pub struct Greeter {
     pub port: u16,
     /// See [`Greeting::advertised`].
     pub advertised: Option<String>,
+    /// The state of this server.
+    pub report: Arc<Mutex<Report>>,
+    /// Clones and servers of other clusters by their addresses, and when they were last met.
+    pub strangers: Arc<Mutex<BTreeMap<String, (Instant, Greeting)>>>,
 }
 
 impl Greeter {
@@ -86,17 +96,44 @@ impl Greeter {
         let answer = serde_json::from_slice::<Greeting>(&reply.body).ok();
         let answer = answer.filter(|it| names::is_name(&it.profile.name));
         let answer = answer.ok_or_else(|| format!("{address}: {}", reply.text()))?;
-        if answer.profile.is_foreign_to(&self.book.own()) {
-            return Err(format!(
-                "{address} belongs to another cluster with the same secret"
-            ));
-        }
+        self.refuse_stranger(&answer, address)?;
         self.book.note(answer.profile.clone(), address);
         self.take_hints(&answer);
         Ok(answer)
     }
 
-    fn greeting(&self) -> Greeting {
+    /// Returns the clones and the servers of other clusters that still run, by their addresses.
+    pub fn strangers(&self) -> Vec<(String, Greeting)> {
+        let mut strangers = self.strangers.lock();
+        strangers.retain(|_, (met, _)| met.elapsed() < DOWN_AFTER);
+        strangers
+            .iter()
+            .map(|(address, (_, it))| (address.clone(), it.clone()))
+            .collect()
+    }
+
+    /// Fails for a server that must not get into the book, and remembers it.
+    fn refuse_stranger(&self, greeting: &Greeting, address: &str) -> Result<(), String> {
+        let problem = if greeting.profile.is_foreign_to(&self.book.own()) {
+            format!("{address} belongs to another cluster with the same secret")
+        } else if greeting.report.as_ref().is_some_and(|it| it.is_clone) {
+            format!("{address} has the name of another server")
+        } else {
+            return Ok(());
+        };
+        let mut strangers = self.strangers.lock();
+        if strangers.len() < MAX_SERVERS
+            && strangers
+                .insert(address.into(), (Instant::now(), greeting.clone()))
+                .is_none()
+        {
+            tracing::warn!(name = greeting.profile.name, problem, "ignoring a server");
+        }
+        Err(problem)
+    }
+
+    /// Returns the greeting of this server.
+    pub fn greeting(&self) -> Greeting {
         let mut others = self.book.others();
         others.retain(|it| it.is_up);
         Greeting {
@@ -104,12 +141,13 @@ impl Greeter {
             port: self.port,
             advertised: self.advertised.clone(),
             others,
+            report: Some(self.report.lock().clone()),
         }
     }
 
     fn take_hints(&self, greeting: &Greeting) {
         for other in &greeting.others {
-            self.book.hint(&other.profile.name, &other.address);
+            self.book.hint(&other.profile, &other.address);
         }
     }
 }
@@ -120,18 +158,9 @@ async fn answer(
     Json(greeting): Json<Greeting>,
 ) -> Json<Greeting> {
     let seen = SocketAddr::new(caller.ip().to_canonical(), greeting.port).to_string();
-    if greeting.profile.is_foreign_to(&greeter.book.own()) {
-        let name = &greeting.profile.name;
-        tracing::warn!(
-            name,
-            seen,
-            "a server of another cluster has the same secret"
-        );
-    } else {
-        greeter.book.hint(
-            &greeting.profile.name,
-            greeting.advertised.as_ref().unwrap_or(&seen),
-        );
+    let address = greeting.advertised.as_ref().unwrap_or(&seen);
+    if greeter.refuse_stranger(&greeting, address).is_ok() {
+        greeter.book.hint(&greeting.profile, address);
         greeter.take_hints(&greeting);
     }
     Json(greeter.greeting())

@@ -12,10 +12,12 @@
 //! [`MAX_SERVERS`].
 
 mod book;
+pub mod conflicts;
 mod connector;
 pub mod greeting;
 pub mod listing;
 pub mod names;
+mod report;
 pub mod secret;
 pub mod start;
 pub mod trust;
@@ -23,3 +25,4 @@ pub mod votes;
 
 pub use book::{AddressBook, MAX_SERVERS, Profile, Sighting};
 pub use connector::ByName;
+pub use report::{LogEnd, Report};

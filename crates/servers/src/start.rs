@@ -18,12 +18,14 @@ pub enum Start {
     Join(String),
     /// It asks again later, for this reason.
     Wait(String),
+    /// Like `Wait`, but a cluster exists and its metadata may be lost. It offers its disks.
+    Recover(String),
 }
 
 /// Returns the next step, after a round of greetings. `join` are the addresses of `--join`.
 pub fn decide(own: &Profile, join: &[String], answers: &Answers) -> Start {
     let answered = || answers.values().flatten();
-    let is_twin = |it: &Profile| it.name == own.name && it.run != own.run;
+    let is_twin = |it: &Profile| it.is_twin_of(own);
     let has_twin =
         |it: &Greeting| is_twin(&it.profile) || it.others.iter().any(|it| is_twin(&it.profile));
     if answered().any(has_twin) {
@@ -43,14 +45,15 @@ pub fn decide(own: &Profile, join: &[String], answers: &Answers) -> Start {
 
     let problems = answers.values().filter_map(|it| it.as_ref().err());
     let problems = problems.cloned().collect::<Vec<_>>().join("; ");
-    if !problems.is_empty() {
-        return Start::Wait(problems);
-    }
     if own.has_cluster || answered().any(|it| it.profile.has_cluster) {
         let reason = "there are disks of a cluster, but no server with its metadata was found: \
-                      name one with --join, mount the data directory, or restore it with \
-                      `kvfs meta restore --from-nodes DISK/kvfs`";
-        return Start::Wait(reason.into());
+                      name one with --join and its KVFS_CLUSTER_SECRET, or mount the data \
+                      directory. If the metadata are lost, \
+                      start all servers and run `kvfs cluster recover`";
+        return Start::Recover(format!("{reason}. {problems}").trim_end().into());
+    }
+    if !problems.is_empty() {
+        return Start::Wait(problems);
     }
     match founders(own, join, answers).first() {
         _ if join.is_empty() => Start::Create,
@@ -88,9 +91,9 @@ mod tests {
     fn no_second_cluster_is_created() {
         #[rustfmt::skip]
         let table = [
-            ("a", "", "Create"), ("a*", "", "Wait"), ("a+", "?", "Join"),
+            ("a", "", "Create"), ("a*", "", "Recover"), ("a+", "?", "Join"),
             ("a", "a b c", "Create"), ("b", "a b c", "Wait"), ("a", "b c", "Wait"),
-            ("a", "a b ?", "Wait"), ("a", "a b* c", "Wait"), ("a*", "a* b c", "Wait"),
+            ("a", "a b ?", "Wait"), ("a", "a b* c", "Recover"), ("a*", "a* b c", "Recover"),
             ("a", "a b+ ?", "Join"), ("d*", "b+", "Join"), ("a", "b+ x+", "Wait"),
             ("a+", "x+", "Join(\"false"), ("a", "a' b+", "Wait"),
         ];

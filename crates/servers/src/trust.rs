@@ -14,14 +14,14 @@ use crate::names;
 /// The bytes in front of the seed of an Ed25519 key in PKCS #8 (RFC 8410, section 10.3).
 const ED25519_HEAD: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
 
-/// The files for mutual TLS, in PEM.
+/// The certificates for mutual TLS, in DER.
 pub struct Certificates {
     /// The certificate of the authority.
-    pub authority: String,
+    pub authority: Vec<u8>,
     /// The certificate of this server.
-    pub certificate: String,
+    pub certificate: Vec<u8>,
     /// Its private key.
-    pub key: String,
+    pub key: Vec<u8>,
 }
 
 fn bytes(secret: &Secret, purpose: &str) -> [u8; 32] {
@@ -54,11 +54,12 @@ pub fn certificates(secret: &Secret, name: &str) -> Result<Certificates, rcgen::
     own.extended_key_usages = vec![ServerAuth, ClientAuth];
     let key = KeyPair::generate()?;
     Ok(Certificates {
-        authority: authority.self_signed(&authority_key)?.pem(),
+        authority: authority.self_signed(&authority_key)?.der().to_vec(),
         certificate: own
             .signed_by(&key, &Issuer::new(authority, authority_key))?
-            .pem(),
-        key: key.serialize_pem(),
+            .der()
+            .to_vec(),
+        key: key.serialize_der(),
     })
 }
 

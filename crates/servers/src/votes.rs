@@ -73,6 +73,41 @@ pub fn next_change(
     }
 }
 
+/// Returns why the first of `servers` does not have its final place among the coordinators yet.
+/// The arguments are those of [`next_change`].
+pub fn pending(
+    members: &[CoordInfo],
+    servers: &[Sighting],
+    registered: &BTreeSet<&str>,
+    wanted: usize,
+) -> Option<&'static str> {
+    let own = &servers.first()?.profile;
+    let address = names::of_server(&own.name);
+    let mut is_member = false;
+    for member in members.iter().filter(|it| it.addr == address) {
+        if Some(member.node) != own.member {
+            return Some("its vote still belongs to its former data directory");
+        }
+        if member.rolled_back.is_some() {
+            return Some(
+                "its metadata were rolled back: stop it, and move `meta` out of its data directory",
+            );
+        }
+        if !member.leader && member.lag.is_none_or(|lag| lag > CLOSE) {
+            return Some("its metadata have not caught up");
+        }
+        is_member = true;
+    }
+    let is_next = match next_change(members, servers, registered, wanted)? {
+        CoordChange::Add { .. } => !is_member,
+        CoordChange::Promote { .. } | CoordChange::Replace { .. } => {
+            members.iter().any(|it| it.addr == address && !it.voter)
+        }
+        CoordChange::Remove { .. } => false,
+    };
+    is_next.then_some("it waits for its vote")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,0 +1,125 @@
+//! Decides which of two servers must give way, if both claim one name or one place.
+//!
+//! Only proof counts: a server that is silent is never a conflict. And only one side gives way, so
+//! that an empty machine in the place of a server cannot stop the cluster.
+
+use crate::greeting::{Answers, Greeting};
+
+/// Returns whether another process has the name of `own`, and newer disks or an earlier start.
+pub fn is_clone(own: &Greeting, answers: &Answers) -> bool {
+    let claim = |it: &Greeting| it.report.as_ref().map(|it| (it.witness, it.has_started));
+    answers
+        .values()
+        .flatten()
+        .any(|other| other.profile.is_twin_of(&own.profile) && claim(other) > claim(own))
+}
+
+/// Returns why `own` must not serve, after it has met `other`. `is_in_join` says whether `--join`
+/// has led there, and `answers` are those of its own cluster.
+pub fn second_store(
+    own: &Greeting,
+    other: &Greeting,
+    is_in_join: bool,
+    answers: &Answers,
+) -> Option<String> {
+    let expects = |one: &Greeting, other: &Greeting| {
+        one.report
+            .as_ref()
+            .is_some_and(|it| it.expects.contains(&other.profile.name))
+    };
+    // Then the other one is in the place of a server of this cluster.
+    if !other.profile.is_foreign_to(&own.profile) || expects(own, other) {
+        return None;
+    }
+
+    let has_peer = answers.values().flatten().any(|it| expects(own, it));
+    let name = &other.profile.name;
+    let problem = if expects(other, own) {
+        format!(
+            "the server {name} has the same secret and another cluster, which expects a server {}",
+            own.profile.name
+        )
+    } else if is_in_join && !has_peer {
+        format!("--join leads to the server {name} of another cluster")
+    } else {
+        return None;
+    };
+    Some(format!(
+        "{problem}, so this server would be a second store beside it. To join that cluster, move \
+        the contents of the data directory and the disks away, and start with --join"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Profile, Report};
+
+    /// A name, the id of its cluster, and the names that it expects.
+    fn server(word: &str) -> Greeting {
+        let profile = Profile {
+            name: word[..1].into(),
+            cluster: Some(word[1..2].into()),
+            ..Profile::default()
+        };
+        let report = Report {
+            expects: word[2..].chars().map(String::from).collect(),
+            ..Report::default()
+        };
+        Greeting {
+            profile,
+            report: Some(report),
+            ..Greeting::default()
+        }
+    }
+
+    #[test]
+    fn only_the_second_store_gives_way() {
+        #[rustfmt::skip]
+        let table = [
+            // case                                    own     other   in join  peer  gives way
+            ("an empty machine in the place of a",     "a2",   "b1ac", false,   "",   true),
+            ("the cluster that finds it",              "b1ac", "a2",   true,    "",   false),
+            ("a server that has run by itself",        "b2",   "a1",   true,    "",   true),
+            ("the server that it wants to join",       "a1",   "b2",   false,   "",   false),
+            ("two clusters with the same names",       "a1b",  "b2a",  true,    "",   false),
+            ("an address that another cluster reuses", "a1b",  "x2",   true,    "b1", false),
+            ("its own cluster",                        "a1",   "b1a",  true,    "",   false),
+        ];
+        for (case, own, other, is_in_join, peer, gives_way) in table {
+            let answers = peer
+                .split_whitespace()
+                .map(|it| (it.into(), Ok(server(it))))
+                .collect();
+            let found = second_store(&server(own), &server(other), is_in_join, &answers);
+            assert_eq!(found.is_some(), gives_way, "{case}");
+        }
+    }
+
+    #[test]
+    fn the_older_copy_is_the_clone() {
+        let copy = |run, (witness, has_started)| {
+            let mut copy = server("a1");
+            copy.profile.run = run;
+            copy.report = Some(Report {
+                witness,
+                has_started,
+                ..Report::default()
+            });
+            copy
+        };
+        for (own, other, expected) in [
+            (1, (2, false), true),
+            (2, (2, true), true),
+            (2, (2, false), false),
+            (2, (1, true), false),
+        ] {
+            let answers = [(String::new(), Ok(copy(2, other)))].into();
+            assert_eq!(
+                is_clone(&copy(1, (own, false)), &answers),
+                expected,
+                "{own} {other:?}"
+            );
+        }
+    }
+}

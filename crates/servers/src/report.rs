@@ -1,0 +1,44 @@
+//! The state that a server tells the others in each greeting.
+
+use std::collections::BTreeSet;
+
+use api::warning::Notices;
+use serde::{Deserialize, Serialize};
+
+/// The state of a server. Unlike its profile, it is not passed on to third servers.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Report {
+    /// The end of its log, if its coordinator runs.
+    pub log: Option<LogEnd>,
+    /// Whether a majority follows its coordinator.
+    pub leads: bool,
+    /// Its `--voters`.
+    pub voters: usize,
+    /// The slots of the disks with which it was started.
+    pub slots: Vec<u32>,
+    /// Those of them that the cluster has stamped, and that were not removed.
+    pub stamped: Vec<u32>,
+    /// The newest witness on its disks. A clone has an older one than its original.
+    pub witness: u64,
+    /// Whether it has taken its place in the cluster.
+    pub has_started: bool,
+    /// Whether it has met a server with a better claim to its name.
+    pub is_clone: bool,
+    /// Whether its secret is known to open the keys of the store.
+    pub has_proven_secret: bool,
+    /// The names of the other servers of its cluster.
+    pub expects: BTreeSet<String>,
+    /// Its lines for the status.
+    pub notices: Notices,
+}
+
+/// The last entry of a log. Of two logs, the one with the greater end has all committed entries of
+/// the other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[expect(missing_docs)]
+pub struct LogEnd {
+    pub generation: u64,
+    pub term: u64,
+    pub index: u64,
+}

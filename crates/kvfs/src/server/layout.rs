@@ -19,7 +19,7 @@ use crate::data_dir::DataDir;
 use crate::settings::node_name;
 
 /// The file on a disk that contains `SERVER/SLOT`.
-const LABEL: &str = "kvfs.label";
+pub const LABEL: &str = "kvfs.label";
 
 /// The contents of `server.toml`.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -30,6 +30,14 @@ pub struct Layout {
     pub cluster: Option<String>,
     /// The id of the access key that the last start took from the settings.
     pub root_key: Option<String>,
+    /// A keyed hash of that key. It shows whether the setting has changed.
+    pub root_key_hash: Option<String>,
+    /// The fingerprint of the cluster secret, in the form that the store uses.
+    pub secret_fingerprint: Option<String>,
+    /// Whether all servers of the cluster were seen to know stretched secrets.
+    pub can_stretch: bool,
+    /// The address of another cluster that expects a server with this name.
+    pub other_cluster: Option<String>,
     /// The last addresses of the other servers.
     pub servers: BTreeMap<String, String>,
     pub disks: Vec<Disk>,
@@ -49,6 +57,11 @@ pub struct Disk {
 }
 
 impl Disk {
+    /// Returns the content of its label.
+    pub fn label(&self, server: &str) -> String {
+        format!("{server}/{}\n", self.slot)
+    }
+
     /// Returns the directory of its node.
     pub fn directory(&self, home: &DataDir) -> PathBuf {
         let own = || home.node(&node_name(self.slot));
@@ -105,10 +118,15 @@ impl Layout {
         Ok(layout)
     }
 
+    /// Returns the disks of this start.
+    pub fn used(&self) -> impl Iterator<Item = &Disk> {
+        self.disks.iter().filter(|it| it.is_used)
+    }
+
     /// Writes the file, and then the missing labels.
     pub fn save_with_labels(&self, home: &DataDir) -> Result<()> {
         self.save(home)?;
-        for disk in self.disks.iter().filter(|it| it.is_used) {
+        for disk in self.used() {
             let Some(path) = disk
                 .path
                 .as_ref()
@@ -121,7 +139,7 @@ impl Layout {
             if disk.is_registered && !disk.directory(home).join(dn::stamp::NAME).exists() {
                 continue;
             }
-            let label = format!("{}/{}\n", self.name, disk.slot);
+            let label = disk.label(&self.name);
             let written = api::disk::replace(&RealDisk, &path, label.as_bytes());
             // A known disk that fails takes only its own node down.
             if !disk.is_registered {

@@ -1,10 +1,9 @@
-//! Creates the root key and the buckets that the settings name.
+//! Creates the buckets that the settings name.
 
 use std::io;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use api::{AdminError, KeyAdmin};
 use async_trait::async_trait;
 use axum::Router;
 use bootstrap::server::{ServerOptions, serve_stream};
@@ -15,36 +14,11 @@ use http::{HeaderMap, Method, StatusCode};
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
-use super::membership::Membership;
-use super::settings::Settings;
 use crate::wiring::Platform;
-
-/// Registers the root key, and removes the one of an earlier start.
-pub async fn root_key(membership: &Membership, settings: &Settings) -> Result<()> {
-    let Some(key) = &settings.root else {
-        return Ok(());
-    };
-    let admin = membership.leader.admin();
-    admin
-        .put_access_key(key)
-        .await
-        .context("registering the root key")?;
-    let earlier = membership.layout.lock().root_key.clone();
-    if earlier.as_ref() == Some(&key.id) {
-        return Ok(());
-    }
-    if let Some(id) = earlier {
-        match admin.remove_access_key(&id).await {
-            Ok(_) | Err(AdminError::NotFound(_)) => {}
-            Err(error) => return Err(error).context("removing the earlier root key"),
-        }
-    }
-    membership.change_layout(|it| it.root_key = Some(key.id.clone()))
-}
 
 /// Creates the missing buckets through `router`, which is that of S3. A public bucket gets its
 /// policy while it has none.
-pub async fn buckets(
+pub async fn create(
     platform: &Platform,
     router: Router,
     key: AccessKey,

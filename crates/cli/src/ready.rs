@@ -15,7 +15,10 @@ use crate::session::Session;
 
 const ASK_EVERY: Duration = Duration::from_millis(100);
 
-/// Check whether the store accepts writes.
+/// Check whether the store accepts writes, and this server does its part.
+///
+/// A server does its part when it has caught up with the metadata, and its disks hold their copies.
+/// Wait for this before you stop the next server.
 #[derive(Args)]
 pub struct Ready {
     /// Ask again for up to this time, such as 30s.
@@ -47,10 +50,17 @@ impl Ready {
 async fn ask(session: &Session<'_>) -> Result<()> {
     let (address, connector) = session.gateway()?;
     let http = Http::new(connector, Arc::new(SystemClock::new()), None);
-    let reply = http.send(&address, &Ask::new(Method::GET, "/readyz")).await;
-    let reply = reply.map_err(|error| AdminError::Unavailable(error.to_string()))?;
+    let get = async |path| {
+        let reply = http.send(&address, &Ask::new(Method::GET, path)).await;
+        reply.map_err(|error| AdminError::Unavailable(error.to_string()))
+    };
+    let mut reply = get("/readyz").await?;
     if reply.status.is_success() {
-        return Ok(());
+        reply = get(api::routes::SERVING).await?;
+        // Other roles and older servers do not have this route.
+        if !reply.status.is_server_error() {
+            return Ok(());
+        }
     }
     let body: Value = serde_json::from_slice(&reply.body).unwrap_or_default();
     let reason = body["error"]

@@ -23,6 +23,9 @@ pub const MAX_CHANGED_ROWS: usize = 256;
 /// The beginning of the paths of named keys for encryption.
 pub const NAMED_KEYS: &str = "kms/";
 
+/// The document of a version of a named key whose cluster secret a recovery did not have.
+pub const LOST_KEY: &[u8] = br#"{"lost":true}"#;
+
 /// The path of a row that names a generated cluster secret of which nobody may have a copy. Its
 /// document is the id of that secret's backup key as a JSON string, or `null` after a confirmation.
 pub const UNCONFIRMED_SECRET: &str = "servers/unconfirmed-secret";

@@ -110,6 +110,11 @@ impl Witness {
         shown == self.last || (self.adopt && shown >= self.before)
     }
 
+    /// Returns how many numbers were drawn after `earlier`, up to `later`.
+    pub fn rounds_between(earlier: u64, later: u64) -> u64 {
+        (later >> WITNESS_RANDOM_BITS).saturating_sub(earlier >> WITNESS_RANDOM_BITS)
+    }
+
     /// Returns the number to give to a directory that shows `shown`. It is larger than all before
     /// it.
     pub fn next(shown: u64, random: u64) -> u64 {

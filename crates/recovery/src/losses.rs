@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use api::ChunkStore;
 use bootstrap::seal::{Purpose, Sealer};
-use domain::ChunkId;
+use domain::{ChunkId, LogPosition};
 use futures_util::future::try_join_all;
 use meta::{Tables, holders, query};
 
@@ -50,29 +50,32 @@ pub async fn unreadable_objects(
         }
     }
 
-    let mut count = 0;
-    let mut names = Vec::new();
-    for table in holders::TABLES.into_iter().filter(|_| !lost.is_empty()) {
-        let mut after = None;
-        loop {
-            let (page, next) = holders::page(tables, table, after.as_deref(), PAGE)?;
-            for (name, body) in page {
-                if query::units_of_body(tables, body)?
-                    .iter()
-                    .any(|it| lost.contains(it))
-                {
-                    count += 1;
-                    names.extend((names.len() < MAX_NAMES).then_some(name));
-                }
-            }
-            after = next;
-            if after.is_none() {
-                break;
-            }
-            tokio::task::yield_now().await;
-        }
+    if lost.is_empty() {
+        return Ok((0, Vec::new()));
     }
-    Ok((count, names))
+    find_objects(tables, |body| {
+        Ok(query::units_of_body(tables, body)?
+            .iter()
+            .any(|it| lost.contains(it)))
+    })
+    .await
+}
+
+/// Returns the number and the first names of the objects in `replaced` that `chosen` has never had.
+pub async fn later_objects(
+    chosen: &consensus::Snapshot,
+    replaced: &(dyn Tables + Sync),
+) -> Result<(u64, Vec<String>)> {
+    let mut history = meta::ancestors(chosen)?;
+    history.extend(query::cluster(chosen)?.map(|it| (it.generation, chosen.index())));
+    // A body is named by the log entry that has created it.
+    find_objects(replaced, |body| {
+        let is_in = |(generation, last): (&u64, &u64)| {
+            (first_index_of(*generation)..=*last).contains(&body.index())
+        };
+        Ok(!history.iter().any(is_in) && query::body(chosen, body)?.is_none())
+    })
+    .await
 }
 
 /// Returns the number of chunks and shards on the disks that have no record, apart from those of
@@ -97,7 +100,8 @@ pub async fn unknown_chunks(
     Ok(count)
 }
 
-/// Returns the names of the keys and other secrets that `sealer` cannot open.
+/// Returns the names of the keys and other secrets that `sealer` cannot open, apart from the
+/// encryption keys that an earlier recovery has given up.
 pub fn locked_secrets(tables: &dyn Tables, sealer: &Sealer) -> Result<BTreeSet<String>> {
     let mut locked = BTreeSet::new();
     for (id, row) in query::url_keys(tables)? {
@@ -110,12 +114,39 @@ pub fn locked_secrets(tables: &dyn Tables, sealer: &Sealer) -> Result<BTreeSet<S
     }
     for (path, row) in query::config(tables)? {
         let is_locked = |it| sealer.open(Purpose::Config, &path, &it).is_err();
-        if row.value.secret.is_some_and(is_locked) {
+        if row.value.secret.is_some_and(is_locked) && row.value.document != domain::config::LOST_KEY
+        {
             let name = path.replacen(domain::config::USER_KEYS, "access key ", 1);
             locked.insert(name.replacen(domain::config::NAMED_KEYS, "encryption key ", 1));
         }
     }
     Ok(locked)
+}
+
+async fn find_objects(
+    tables: &(dyn Tables + Sync),
+    is_wanted: impl Fn(LogPosition) -> Result<bool>,
+) -> Result<(u64, Vec<String>)> {
+    let mut count = 0;
+    let mut names = Vec::new();
+    for table in holders::TABLES {
+        let mut after = None;
+        loop {
+            let (page, next) = holders::page(tables, table, after.as_deref(), PAGE)?;
+            for (name, body) in page {
+                if is_wanted(body)? {
+                    count += 1;
+                    names.extend((names.len() < MAX_NAMES).then_some(name));
+                }
+            }
+            after = next;
+            if after.is_none() {
+                break;
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+    Ok((count, names))
 }
 
 /// Returns those of `ids` that a disk has.
@@ -129,4 +160,9 @@ async fn present(ids: &[ChunkId], disks: &[Arc<dyn ChunkStore>]) -> Result<BTree
         present.extend(held.into_iter().flatten().map(|it| it.id));
     }
     Ok(present)
+}
+
+/// Returns about the first log index of a generation. `meta::restore` makes its number from that.
+fn first_index_of(generation: u64) -> u64 {
+    if generation > 1 { generation << 16 } else { 0 }
 }

@@ -1,0 +1,55 @@
+//! Replaces the metadata of a server between two starts.
+//!
+//! A running server prepares `meta.next`, and starts again. That start renames `meta` to
+//! `meta.before-TIME`, and `meta.next` to `meta`. After a crash, the next start continues, and
+//! nothing is ever deleted.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result};
+use api::{Clock, Disk};
+use bootstrap::{RealDisk, SystemClock};
+
+use crate::data_dir::DataDir;
+
+/// Makes the directory `restored` the next metadata. With `None`, the server gets them from others.
+pub fn prepare(home: &DataDir, restored: Option<&Path>) -> Result<()> {
+    let next = path(home);
+    match restored {
+        Some(restored) => std::fs::rename(restored, &next),
+        None => std::fs::create_dir_all(&next),
+    }
+    .and_then(|()| RealDisk.sync_dir(&home.0))
+    .with_context(|| format!("writing {}", next.display()))
+}
+
+/// Puts the next metadata in place, if there are any.
+pub fn install(home: &DataDir) -> Result<()> {
+    let next = path(home);
+    if !next.exists() {
+        return Ok(());
+    }
+    let meta = home.meta();
+    let exchange = || {
+        if RealDisk.list(&meta).is_ok_and(|it| !it.is_empty()) {
+            let _lock = RealDisk.lock(&meta)?;
+            let time = domain::timestamp::stamp(SystemClock::new().wall_ms());
+            let kept = meta.with_extension(format!("before-{time}"));
+            std::fs::rename(&meta, &kept)?;
+            tracing::warn!(path = %kept.display(), "kept the metadata from before the recovery");
+        }
+        std::fs::rename(&next, &meta)?;
+        RealDisk.sync_dir(&home.0)
+    };
+    exchange().with_context(|| {
+        format!(
+            "putting {} in the place of {}",
+            next.display(),
+            meta.display()
+        )
+    })
+}
+
+fn path(home: &DataDir) -> PathBuf {
+    home.meta().with_extension("next")
+}

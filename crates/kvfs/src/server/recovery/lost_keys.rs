@@ -1,0 +1,74 @@
+//! Lets a store continue without the secret that has sealed its keys.
+
+use std::collections::BTreeMap;
+
+use anyhow::Result;
+use api::Entropy;
+use bootstrap::seal::{Purpose, Sealer};
+use domain::codec;
+use domain::config::{ConfigRow, NAMED_KEYS, SealedValue, USER_KEYS};
+use domain::encryption::key_path;
+use domain::secret::Sealed;
+use meta::lost_secrets::{self, SecretKind};
+use meta::{Table, TablesMut, query};
+
+/// Removes the access keys and URL keys that `sealer` cannot open.
+///
+/// An encryption key stays, because its secret may still be found. It is marked as lost, so that it
+/// does not keep the servers from being ready, and gets a new version for new objects.
+pub fn give_up(tables: &mut dyn TablesMut, sealer: &Sealer, entropy: &dyn Entropy) -> Result<()> {
+    lost_secrets::remove(tables, &|kind, name: &str, sealed: &Sealed| {
+        let purpose = match kind {
+            SecretKind::UrlKey => Purpose::UrlKey,
+            SecretKind::Credential => Purpose::Credential,
+        };
+        sealer.open(purpose, name, sealed).is_ok()
+    })?;
+
+    // The versions of each key, and the row of each lost one.
+    let mut keys = BTreeMap::<String, BTreeMap<u32, Option<ConfigRow>>>::new();
+    for (path, mut row) in query::config(&*tables)? {
+        let is_lost = row
+            .value
+            .secret
+            .as_ref()
+            .is_some_and(|it| sealer.open(Purpose::Config, &path, it).is_err());
+        if let Some((name, version)) = path
+            .strip_prefix(NAMED_KEYS)
+            .and_then(|it| it.split_once('/'))
+        {
+            if is_lost {
+                row.value.document = domain::config::LOST_KEY.into();
+                tables.put(Table::Config, path.as_bytes(), &codec::encode(&row))?;
+            }
+            keys.entry(name.into())
+                .or_default()
+                .insert(version.parse()?, is_lost.then_some(row));
+        } else if is_lost && path.starts_with(USER_KEYS) {
+            tables.delete(Table::Config, path.as_bytes())?;
+        } else if is_lost {
+            // Gateways see no difference, and the next recovery does not miss it again.
+            row.value.secret = None;
+            tables.put(Table::Config, path.as_bytes(), &codec::encode(&row))?;
+        }
+    }
+
+    for (name, mut versions) in keys {
+        let Some((newest, Some(lost))) = versions.pop_last() else {
+            continue;
+        };
+        let path = key_path(&name, newest + 1);
+        let mut key = [0; 32];
+        entropy.fill(&mut key);
+        let secret = Some(sealer.seal(entropy, Purpose::Config, &path, &key)?);
+        let row = ConfigRow {
+            value: SealedValue {
+                document: b"{}".into(),
+                secret,
+            },
+            ..lost
+        };
+        tables.put(Table::Config, path.as_bytes(), &codec::encode(&row))?;
+    }
+    Ok(())
+}

@@ -72,7 +72,7 @@ pub fn add(front: PathRouter, service: Service, token: Option<&Secret>) -> PathR
         .with(NAMED_KEYS.route.path, router)
 }
 
-async fn admin_only(State(token): State<Secret>, request: Request, next: Next) -> Response {
+pub async fn admin_only(State(token): State<Secret>, request: Request, next: Next) -> Response {
     if !bearer::has_token(request.headers(), &token) {
         return refusal(StatusCode::UNAUTHORIZED, NO_TOKEN);
     }
@@ -154,7 +154,7 @@ fn parameter(query: Option<String>, name: &str) -> Option<String> {
     String::from_utf8(query::decode(value)).ok()
 }
 
-fn wrong_body(example: &str, error: &serde_json::Error) -> Response {
+pub fn wrong_body(example: &str, error: &serde_json::Error) -> Response {
     let message = format!("expected a JSON body like {example}: {error}");
     refusal(StatusCode::BAD_REQUEST, &message)
 }
@@ -193,7 +193,7 @@ fn info((name, key): (&String, &NamedKey)) -> Option<NamedKeyInfo> {
     })
 }
 
-fn refusal(status: StatusCode, message: &str) -> Response {
+pub fn refusal(status: StatusCode, message: &str) -> Response {
     let error = message.into();
     (status, Json(Failure { error })).into_response()
 }

@@ -19,13 +19,20 @@ pub fn router(edge: Router) -> Router {
     Router::new().fallback(check).with_state(edge)
 }
 
-async fn check(State(edge): State<Router>, mut request: Request) -> Response {
-    // The caller would take 200 for the promise that this process can be stopped.
-    let query = request.uri().query().unwrap_or_default();
+/// Refuses `maintenance=true`. The caller would take 200 for the promise that this process can
+/// stop.
+pub fn refuse_maintenance(uri: &Uri) -> Option<Response> {
     let is_asked = |pair: &str| pair.starts_with("maintenance") && pair != "maintenance=false";
-    if query.split('&').any(is_asked) {
-        let text = "maintenance=true is not supported; `kvfs status` shows what may fail\n";
-        return (StatusCode::NOT_IMPLEMENTED, text).into_response();
+    let text = "maintenance=true is not supported; `kvfs status` shows what may fail\n";
+    uri.query()?
+        .split('&')
+        .any(is_asked)
+        .then(|| (StatusCode::NOT_IMPLEMENTED, text).into_response())
+}
+
+async fn check(State(edge): State<Router>, mut request: Request) -> Response {
+    if let Some(refusal) = refuse_maintenance(request.uri()) {
+        return refusal;
     }
     let Some((_, own)) = PATHS.iter().find(|it| it.0 == request.uri().path()) else {
         return StatusCode::NOT_FOUND.into_response();

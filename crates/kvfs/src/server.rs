@@ -2,31 +2,48 @@
 //!
 //! A start has these steps, and `/readyz` names the one that it waits in:
 //!
-//! 1. It listens, and greets the other servers until it knows whether to create or join a cluster.
-//! 2. It registers its new disks. Its coordinator starts when the leader has added it.
-//! 3. It creates the root key and the buckets of the settings, and serves objects.
+//! 1. It compares its settings with its directory, its disks and its cluster, and writes nothing if
+//!    they disagree ([`preflight`]).
+//! 2. It listens, and greets the other servers until it knows whether to create or join a cluster.
+//!    If the metadata are lost, it waits for a [`recovery`].
+//! 3. It registers its new disks. Its coordinator starts when the leader has added it.
+//! 4. It creates the root key and the buckets of the settings, and serves objects ([`serving`]).
+//! 5. It catches up, until it does its [`part`].
 //!
 //! The crate `servers` explains how servers find each other.
 
+mod admin;
+mod buckets;
+mod calls;
 mod disks;
 mod keys;
 mod layout;
 mod leader;
+mod links;
+mod marks;
 mod membership;
+mod next_metadata;
 mod owner;
+mod part;
 mod ports;
+mod preflight;
+mod recovery;
+mod report;
 mod running;
 mod seed;
+mod serving;
 pub mod settings;
+mod state;
 
-use std::process::ExitCode;
+use std::os::unix::process::CommandExt;
+use std::process::{Command, ExitCode};
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use bootstrap::settings::Sources;
 use bootstrap::shutdown;
 
 use crate::wiring::exit_code;
-use running::Running;
+use running::{End, Running};
 
 /// Runs until a signal, or until the metadata fails.
 pub async fn run(sources: Sources) -> Result<ExitCode> {
@@ -39,16 +56,32 @@ pub async fn run(sources: Sources) -> Result<ExitCode> {
         tracing::debug!(name = setting.name, value = setting.value, %origin, "setting");
     }
     let stop = shutdown::on_signals()?;
-    let server = Running::listen(settings).await?;
-    let outcome = tokio::select! {
-        () = stop.cancelled() => Ok(ExitCode::SUCCESS),
-        failed = server.run() => failed.map(|reason| {
-            tracing::error!(reason, "the metadata failed; stopping");
-            exit_code(false)
-        }),
+    // An upgrade can replace the file later, and then the system no longer knows its path.
+    let program = std::env::current_exe();
+    let server = tokio::select! {
+        () = stop.cancelled() => return Ok(ExitCode::SUCCESS),
+        server = Running::listen(settings) => server?,
     };
-    if server.close().await {
+    let end = tokio::select! {
+        () = stop.cancelled() => Ok(End::Stopped),
+        end = server.run() => end,
+    };
+    if let Ok(End::Failed(reason)) = &end {
+        tracing::error!(reason, "the metadata failed; stopping");
+    }
+    if server.close(matches!(end, Ok(End::Stopped))).await {
         return Ok(exit_code(true));
     }
-    outcome
+    match end? {
+        End::Restart if !stop.is_cancelled() => {
+            // The process keeps its id, so that no supervisor is needed or disturbed.
+            let program = program.context("finding this program; start the server again")?;
+            let error = Command::new(program)
+                .args(std::env::args_os().skip(1))
+                .exec();
+            Err(error).context("starting the server again")
+        }
+        End::Restart | End::Stopped => Ok(ExitCode::SUCCESS),
+        End::Failed(_) => Ok(exit_code(false)),
+    }
 }

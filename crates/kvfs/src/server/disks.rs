@@ -2,12 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use api::ChunkStore;
+use api::chunk_store::NodeIdentity;
 use axum::Router;
 use bootstrap::Secret;
+use client::HttpChunkStore;
 use datapath::Connect;
 use domain::view::NodeView;
 use parking_lot::Mutex;
@@ -35,6 +38,7 @@ struct Slot {
     directory: PathBuf,
     mount_point: PathBuf,
     node: OnceLock<dn::Node>,
+    is_opening: AtomicBool,
     router: DeferredRouter,
     /// Why it is not open.
     problem: Arc<Mutex<String>>,
@@ -48,7 +52,7 @@ impl Disks {
         secret: &Secret,
         options: &dn::Options,
     ) -> Self {
-        let used = layout.disks.iter().filter(|it| it.is_used);
+        let used = layout.used();
         let own: BTreeMap<_, _> = used
             .map(|disk| {
                 let problem = Arc::new(Mutex::new("its disk is being opened".to_string()));
@@ -57,6 +61,7 @@ impl Disks {
                     directory: disk.directory(home),
                     mount_point: disk.path.clone().unwrap_or(home.0.clone()),
                     node: OnceLock::new(),
+                    is_opening: AtomicBool::new(false),
                     router: DeferredRouter::new(move || why.lock().clone()),
                     problem,
                 };
@@ -72,11 +77,14 @@ impl Disks {
         }
     }
 
-    /// Opens the disk with this address. Tries until that succeeds.
+    /// Opens the disk with this address. Tries until that succeeds. Further calls do nothing.
     pub async fn open(self: Arc<Self>, address: String) {
         let Some(slot) = self.own.get(&address) else {
             return;
         };
+        if slot.is_opening.swap(true, Ordering::Relaxed) {
+            return;
+        }
         let Platform {
             disk,
             clock,
@@ -128,6 +136,19 @@ impl Disks {
             .values()
             .filter_map(|it| it.node.get().cloned())
             .collect()
+    }
+
+    /// Returns the stamp of the open disk with this address.
+    pub fn stamp(&self, address: &str) -> Option<NodeIdentity> {
+        self.own.get(address)?.node.get()?.identity()
+    }
+
+    /// Returns a disk of any server for reads, without the metadata.
+    pub fn unregistered(&self, address: &str) -> Arc<dyn ChunkStore> {
+        Arc::new(HttpChunkStore::new(
+            self.others.0.clone(),
+            address.to_string(),
+        ))
     }
 
     fn local(&self, node: &NodeView) -> Option<dn::Node> {

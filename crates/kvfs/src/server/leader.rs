@@ -3,29 +3,19 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use api::Admin;
 use api::MetaError;
-use api::endpoints::{self, responses::Listing};
 use api::rpc::{self, Carry, MetaReply, MetaRequest};
 use async_trait::async_trait;
-use axum::extract::{Request, State};
-use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
-use axum::routing::get;
-use axum::{Json, Router};
+use axum::Router;
 use bootstrap::Secret;
 use client::{HttpAdmin, HttpMetadata, framed_metadata};
 use coord::http::{AdminAuth, admin_router};
 use coord::{Coordinator, Leader};
 use parking_lot::Mutex;
-use serde_json::json;
-use servers::listing;
 use servers::{AddressBook, names};
 use tokio::time::{Instant, timeout};
 
 use super::keys::{self, Keys};
-use crate::bearer;
-use crate::path_router::forward;
 use crate::wiring::Platform;
 
 /// Time in which the tables of a follower must be up to date for a read.
@@ -43,8 +33,6 @@ struct Shared {
     platform: Platform,
     admin_token: Secret,
     cluster_secret: Secret,
-    /// The address that `kvfs cluster token` prints.
-    join: String,
     own: OnceLock<Coordinator>,
     /// When a read from its tables has last failed.
     failed_at: Mutex<Option<Instant>>,
@@ -60,13 +48,12 @@ struct Clients {
 }
 
 impl ToLeader {
-    pub fn new(book: Arc<AddressBook>, platform: Platform, keys: &Keys, join: String) -> Self {
+    pub fn new(book: Arc<AddressBook>, platform: Platform, keys: &Keys) -> Self {
         Self(Arc::new(Shared {
             book,
             platform,
             admin_token: keys.admin.clone(),
             cluster_secret: keys.cluster.clone(),
-            join,
             own: OnceLock::new(),
             failed_at: Mutex::default(),
             clients: Mutex::default(),
@@ -76,6 +63,11 @@ impl ToLeader {
     /// Sets the coordinator of this server.
     pub fn set_own(&self, coordinator: Coordinator) {
         self.0.own.get_or_init(|| coordinator);
+    }
+
+    /// Returns the coordinator of this server, if it belongs to the group.
+    pub fn own(&self) -> Option<&Coordinator> {
+        self.0.own.get()
     }
 
     /// Returns the coordinator of this server, while it leads.
@@ -91,12 +83,9 @@ impl ToLeader {
         self.clients().admin.clone()
     }
 
-    /// Returns the administration on the S3 port. It passes requests on to the leader.
+    /// Returns the administration for the S3 port, which passes requests on to the leader.
     pub fn admin_router(&self) -> Router {
-        Router::new()
-            .route(endpoints::SERVERS.route.path, get(list))
-            .fallback(pass_on)
-            .with_state(self.clone())
+        self.clients().router.clone()
     }
 
     /// Reads from the tables of this server, which follows. That is as linearizable as a read at
@@ -167,34 +156,5 @@ impl Carry for ToLeader {
             return answer;
         }
         self.clients().meta.0.carry(request).await
-    }
-}
-
-async fn pass_on(State(leader): State<ToLeader>, request: Request) -> Response {
-    forward(&leader.clients().router, request).await
-}
-
-async fn list(State(leader): State<ToLeader>, request: Request) -> Response {
-    // The refusal is the same as for all other paths.
-    if !bearer::has_token(request.headers(), &leader.0.admin_token) {
-        return pass_on(State(leader), request).await;
-    }
-    let admin = leader.admin();
-    match tokio::try_join!(admin.status(), admin.coordinators()) {
-        Ok((status, members)) => {
-            let mut seen = leader.0.book.all();
-            seen[0].address.clone_from(&leader.0.join);
-            let servers = listing::group(status.nodes, members, &seen);
-            Json(Listing {
-                join: leader.0.join.clone(),
-                servers,
-            })
-            .into_response()
-        }
-        Err(error) => (
-            StatusCode::SERVICE_UNAVAILABLE,
-            Json(json!({ "error": error.to_string() })),
-        )
-            .into_response(),
     }
 }

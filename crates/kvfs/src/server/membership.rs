@@ -1,6 +1,6 @@
-//! The loops that keep a server in its cluster: greetings, its disks in the registry, and votes.
+//! The loops that keep a server in its cluster: its disks in the registry, and the votes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use anyhow::Result;
@@ -9,54 +9,19 @@ use api::{Admin, AdminError, Disk as _, NodeAdmin};
 use bootstrap::RealDisk;
 use client::HttpAdmin;
 use coord::Coordinator;
-use domain::registry::{MAX_WEIGHT, NodeLabels};
+use domain::registry::{MAX_WEIGHT, NodeLabels, NodeState};
 use domain::view::ClusterView;
-use parking_lot::Mutex;
-use servers::greeting::{self, Answers, Greeter};
-use servers::{AddressBook, names, votes};
+use servers::greeting::{self, Answers};
+use servers::secret::fingerprint;
+use servers::{names, votes};
 use tokio::sync::watch;
-use tokio::time::MissedTickBehavior;
 
 use super::layout::{Disk, Layout};
-use super::leader::ToLeader;
-use crate::data_dir::DataDir;
+use super::marks;
+use super::state::State;
 use crate::settings::node_name;
 
-/// The state that the loops share.
-pub struct Membership {
-    pub home: DataDir,
-    pub layout: Mutex<Layout>,
-    pub book: Arc<AddressBook>,
-    pub leader: ToLeader,
-    /// The failure domain of the settings.
-    pub domain: Option<String>,
-    pub voters: usize,
-}
-
-impl Membership {
-    /// Changes `server.toml`.
-    pub fn change_layout(&self, change: impl FnOnce(&mut Layout)) -> Result<()> {
-        let mut layout = self.layout.lock();
-        change(&mut layout);
-        layout.save(&self.home)
-    }
-
-    /// Greets the other servers every second, and saves their addresses for the next start.
-    pub async fn greet(self: Arc<Self>, greeter: Greeter, answers: watch::Sender<Answers>) {
-        let mut ticks = tokio::time::interval(greeting::EVERY);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        loop {
-            ticks.tick().await;
-            answers.send_replace(greeter.round().await);
-            let addresses = self.book.addresses();
-            if addresses != self.layout.lock().servers
-                && let Err(error) = self.change_layout(|it| it.servers = addresses)
-            {
-                tracing::warn!("the addresses of the other servers were not saved: {error:#}");
-            }
-        }
-    }
-
+impl State {
     /// Adds the new disks to the cluster, and gives the nodes of `kvfs up` their addresses.
     pub async fn register(&self) -> Result<()> {
         let (admin, layout) = (self.leader.admin(), self.layout.lock().clone());
@@ -65,10 +30,11 @@ impl Membership {
             .iter()
             .all(|it| names::server(&it.addr).is_none_or(|it| it == layout.name));
         let domain = self
+            .settings
             .domain
             .clone()
             .or((!is_alone).then(|| layout.name.clone()));
-        for disk in layout.disks.iter().filter(|it| it.is_used) {
+        for disk in layout.used() {
             let (address, former) = (
                 names::of_disk(&layout.name, disk.slot),
                 node_name(disk.slot),
@@ -121,6 +87,7 @@ impl Membership {
             for node in own {
                 let usual = (node.domain.is_empty() && !others.is_empty()).then(|| name.clone());
                 let domain = self
+                    .settings
                     .domain
                     .clone()
                     .or(usual)
@@ -135,6 +102,87 @@ impl Membership {
             }
             tokio::time::sleep(greeting::EVERY / 4).await;
         }
+    }
+
+    /// Keeps the registry and the marks on the disks in step with the disks of this start.
+    pub async fn follow_registry(self: Arc<Self>, mut views: watch::Receiver<Arc<ClusterView>>) {
+        let mut marked = BTreeMap::new();
+        loop {
+            let view = views.borrow_and_update().clone();
+            if let Err(error) = self.compare_registry(&view, &mut marked).await {
+                tracing::debug!(%error, "the registry was not changed, will retry");
+            }
+            // A disk can also open late, without a new view.
+            tokio::time::timeout(greeting::EVERY, views.changed())
+                .await
+                .ok();
+        }
+    }
+
+    /// `marked` has the slots whose marks are written, and whether they say that it was removed.
+    async fn compare_registry(
+        self: &Arc<Self>,
+        view: &ClusterView,
+        marked: &mut BTreeMap<u32, bool>,
+    ) -> Result<(), AdminError> {
+        let admin = self.leader.admin();
+        let layout = self.layout.lock().clone();
+        for disk in layout.used().filter(|_| view.cluster_id != 0) {
+            let address = names::of_disk(&self.name, disk.slot);
+            let Some(stamp) = self.disks.stamp(&address) else {
+                continue;
+            };
+            let is_absent = view.nodes.iter().all(|it| it.addr != address);
+            let was_removed = marked.get(&disk.slot).copied().unwrap_or_else(|| {
+                self.marks
+                    .iter()
+                    .any(|it| it.disk.slot == disk.slot && it.is_removed)
+            });
+            if is_absent && !was_removed && stamp.generation < view.generation {
+                tracing::warn!(
+                    address,
+                    "registering a disk that is newer than the restored metadata"
+                );
+                admin.add_node(&address).await?;
+                let labels = NodeLabels {
+                    weight: self.weight(&layout, disk),
+                    ..NodeLabels::default()
+                };
+                label(&admin, &address, &labels).await?;
+            } else if marked.insert(disk.slot, is_absent) != Some(is_absent) {
+                self.mark(disk.clone(), is_absent).await;
+            }
+        }
+
+        // `kvfs cluster replace` has given these up. The leader refuses while records name them.
+        for node in view
+            .nodes
+            .iter()
+            .filter(|it| names::server(&it.addr) == Some(&self.name))
+        {
+            let is_used = layout
+                .used()
+                .any(|it| Some(it.slot) == names::slot(&node.addr));
+            if !is_used && node.incarnation.is_none() && node.state == NodeState::Draining {
+                let nodes = admin.status().await?.nodes;
+                if nodes.iter().any(|it| it.id == node.id && it.copies == 0) {
+                    admin.remove_node(&node.addr).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn mark(self: &Arc<Self>, disk: Disk, is_removed: bool) {
+        let state = self.clone();
+        let written = tokio::task::spawn_blocking(move || {
+            let secret = fingerprint(&state.keys.cluster);
+            if let Err(error) = marks::write(&state.home, &disk, &state.name, &secret, is_removed) {
+                tracing::warn!(slot = disk.slot, %error, "a disk could not be labelled");
+            }
+        });
+        // A disk that hangs must not hold up the others.
+        tokio::time::timeout(greeting::EVERY, written).await.ok();
     }
 
     /// Changes the group of coordinators while this server leads it.
@@ -175,7 +223,9 @@ impl Membership {
         }
         let nodes = coordinator.node_addresses().await?;
         let registered: BTreeSet<_> = nodes.iter().filter_map(|it| names::server(it)).collect();
-        let Some(change) = votes::next_change(&members, &servers, &registered, self.voters) else {
+        let Some(change) =
+            votes::next_change(&members, &servers, &registered, self.settings.voters)
+        else {
             return Ok(false);
         };
         tracing::info!(?change, "changing the coordinators");

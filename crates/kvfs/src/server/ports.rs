@@ -36,24 +36,52 @@ impl Waiting {
 
     /// Returns a router that answers with the reason until it is set.
     pub fn router(&self) -> DeferredRouter {
-        let reason = self.0.clone();
+        let waiting = self.clone();
         DeferredRouter::new(move || {
-            Some(reason.lock().clone())
+            Some(waiting.0.lock().clone())
                 .filter(|it| !it.is_empty())
                 .unwrap_or("the server starts".into())
         })
     }
 }
 
-/// Returns the router of the S3 port. `ready` answers the checks for readiness, and `gateway`
-/// everything else.
-pub fn public(gateway: &DeferredRouter, ready: &DeferredRouter, domain: Option<&str>) -> Router {
-    let alive = get(|| async { Json(json!({ "status": "ok" })) });
-    let health = Router::new()
-        .route("/healthz", alive)
-        .fallback_service(ready.router());
-    let front = PathRouter::gateway(gateway.clone(), domain);
-    front.with_gateway_health(&health).router()
+/// The path of MinIO's check for reads.
+pub const CAN_READ: &str = "/minio/health/cluster/read";
+
+/// The routers that are set during the start.
+pub struct Routers {
+    /// Everything on the S3 port that has no router of its own.
+    pub gateway: DeferredRouter,
+    /// The health checks that need reads.
+    pub readable: DeferredRouter,
+    /// The health checks that need writes.
+    pub writable: DeferredRouter,
+    pub coordinator: DeferredRouter,
+}
+
+impl Routers {
+    pub fn new(waiting: &Waiting) -> Self {
+        Self {
+            gateway: waiting.router(),
+            readable: waiting.router(),
+            writable: waiting.router(),
+            coordinator: waiting.router(),
+        }
+    }
+
+    /// Returns the router of the S3 port.
+    pub fn public(&self, recovery: Router, domain: Option<&str>) -> Router {
+        let alive = get(|| async { Json(json!({ "status": "ok" })) });
+        let health = Router::new()
+            .route("/healthz", alive)
+            .fallback_service(self.writable.router());
+        PathRouter::gateway(self.gateway.clone(), domain)
+            .with(api::routes::SERVING, self.readable.router())
+            .with(CAN_READ, self.readable.router())
+            .with(api::endpoints::RECOVER.route.path, recovery)
+            .with_gateway_health(&health)
+            .router()
+    }
 }
 
 /// Returns the router of the cluster port. The host of a request chooses a disk, or else `rest`.

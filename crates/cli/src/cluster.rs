@@ -1,5 +1,7 @@
 //! `kvfs cluster`: the servers of a cluster, each with all of its disks.
 
+mod recover;
+
 use std::io::{self, Write};
 use std::time::Duration;
 
@@ -23,14 +25,23 @@ use crate::terminal::OneLine;
 /// Time between two looks at a server that is being removed.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// Servers: list, token, replace, remove.
+/// Servers: list, token, secret, replace, remove, recover.
 #[derive(Subcommand)]
 pub enum Cluster {
     /// List the servers and their disks.
     List,
     /// Print the command that lets another machine join. It contains the cluster secret.
     Token,
-    /// Accept the new, empty disks of a server. Their copies are created again.
+    /// Print the cluster secret, so that you can keep a copy on another machine.
+    Secret {
+        /// Confirm that you have a copy. From then on, no restore works without it.
+        #[arg(long)]
+        confirm: bool,
+    },
+    /// Bring the store back after the loss of its data directories, or of most servers.
+    Recover(recover::Recover),
+    /// Accept the empty disks of a server, and give up those that it lacks. Their copies are
+    /// created again.
     #[command(after_help = "Start the server first, with the same name. \
         Make sure that the old disks are not just unmounted.")]
     Replace {
@@ -51,14 +62,38 @@ pub enum Cluster {
 impl Cluster {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
-        let admin = session.admin()?;
-        let listing = list(&admin).await?;
         match self {
-            Self::List => session.show(&listing.servers, |out, it| table(out, it)),
-            Self::Token => token(session, &listing.join),
-            Self::Replace { name } => replace(session, &admin, named(listing, &name)?).await,
+            Self::List => session.show(&list(&session.admin()?).await?.servers, |out, it| {
+                table(out, it)
+            }),
+            Self::Token => token(session, &list(&session.admin()?).await?.join),
+            Self::Secret { confirm: false } => {
+                let secret = secret(session)?;
+                session.show(&json!({ "secret": secret }), |out, _| {
+                    writeln!(out, "{secret}")
+                })
+            }
+            Self::Secret { confirm: true } => {
+                let confirmed = session
+                    .admin()?
+                    .fetch(&endpoints::CONFIRM_SECRET)
+                    .await
+                    .map_err(of_other_role)?;
+                session.show(&confirmed, |out, _| {
+                    writeln!(
+                        out,
+                        "confirmed: from now on, backups on the disks need the secret"
+                    )
+                })
+            }
+            Self::Recover(recover) => recover.run(session).await,
+            Self::Replace { name } => {
+                let admin = session.admin()?;
+                replace(session, &admin, named(list(&admin).await?, &name)?).await
+            }
             Self::Remove { name } => {
-                remove(&admin, named(listing, &name)?).await?;
+                let admin = session.admin()?;
+                remove(&admin, named(list(&admin).await?, &name)?).await?;
                 session.show(&json!({ "removed": name }), |out, _| {
                     writeln!(out, "removed {name}; it can be switched off")
                 })
@@ -68,11 +103,21 @@ impl Cluster {
 }
 
 async fn list(admin: &HttpAdmin) -> Result<Listing, AdminError> {
-    match admin.fetch(&endpoints::SERVERS).await {
-        Err(AdminError::NotFound(_)) => Err(AdminError::NotFound(
-            "this store does not run with `kvfs server`; `kvfs node list` shows its nodes".into(),
-        )),
-        found => found,
+    admin
+        .fetch(&endpoints::SERVERS)
+        .await
+        .map_err(of_other_role)
+}
+
+/// Explains why an endpoint of servers does not exist.
+fn of_other_role(error: AdminError) -> AdminError {
+    match error {
+        AdminError::NotFound(_) => AdminError::NotFound(
+            "this store does not run with `kvfs server`, or with an older one; `kvfs node list` \
+            shows its nodes"
+                .into(),
+        ),
+        other => other,
     }
 }
 
@@ -118,15 +163,21 @@ fn table(out: &mut dyn Write, servers: &[Server]) -> io::Result<()> {
     Ok(())
 }
 
-fn token(session: &mut Session<'_>, join: &str) -> Result<()> {
+/// Returns the generated secret, or else the one of the environment.
+fn secret(session: &Session<'_>) -> Result<String> {
     let stored = || {
         let path = session.store.client_path()?.with_file_name("secrets");
         bootstrap::secrets::read(&path.join("cluster")).ok()
     };
-    let secret = session.cluster_secret()?.or_else(stored);
-    let secret = secret
-        .context("this server gets KVFS_CLUSTER_SECRET from its settings: use the same value")?;
-    let secret = String::from_utf8_lossy(secret.expose());
+    let secret = stored().or(session.cluster_secret()?);
+    let secret = secret.context(
+        "this data directory has no generated secret: use the value of KVFS_CLUSTER_SECRET",
+    )?;
+    Ok(String::from_utf8_lossy(secret.expose()).into())
+}
+
+fn token(session: &mut Session<'_>, join: &str) -> Result<()> {
+    let secret = secret(session)?;
     session.show(&json!({ "secret": secret, "join": join }), |out, _| {
         let secret = crate::keys::quoted(&secret);
         writeln!(
@@ -138,7 +189,12 @@ fn token(session: &mut Session<'_>, join: &str) -> Result<()> {
 
 async fn replace(session: &mut Session<'_>, admin: &HttpAdmin, server: Server) -> Result<()> {
     let mut replaced = Vec::new();
-    for disk in &server.disks {
+    let is_missing = |disk: &&NodeInfo| {
+        let slots = server.slots.as_ref().zip(servers::names::slot(&disk.addr));
+        slots.is_some_and(|(slots, slot)| !slots.contains(&slot))
+    };
+    let (missing, present): (Vec<_>, Vec<_>) = server.disks.iter().partition(is_missing);
+    for disk in present {
         match admin.replace_node(&disk.addr).await {
             Ok(_) => replaced.push(&disk.addr),
             // It is the disk that the cluster knows.
@@ -146,16 +202,36 @@ async fn replace(session: &mut Session<'_>, admin: &HttpAdmin, server: Server) -
             Err(error) => return Err(error.into()),
         }
     }
-    session.show(&json!({ "replaced": replaced }), |out, _| {
-        match replaced.len() {
-            0 => writeln!(out, "{} has no new disk", server.name),
-            count => writeln!(
-                out,
-                "accepted {count} of {} disks as new; `kvfs status` shows the repair",
-                server.disks.len()
-            ),
-        }
-    })
+    let given_up: Vec<_> = missing.iter().map(|it| &it.addr).collect();
+    for address in &given_up {
+        give_up(admin, address).await?;
+    }
+    session.show(
+        &json!({ "replaced": replaced, "given_up": given_up }),
+        |out, _| {
+            for address in &given_up {
+                writeln!(out, "gave up {address}, because the server runs without it")?;
+            }
+            match replaced.len() {
+                0 => writeln!(out, "{} has no new disk", server.name),
+                count => writeln!(
+                    out,
+                    "accepted {count} of {} disks as new; `kvfs status` shows the repair",
+                    server.disks.len()
+                ),
+            }
+        },
+    )
+}
+
+/// Lets repair create the copies of a disk elsewhere. Its server then removes it from the list.
+async fn give_up(admin: &HttpAdmin, address: &str) -> Result<(), AdminError> {
+    admin.lose_node(address, false).await?;
+    match admin.drain_node(address, true).await {
+        // With too few other disks, it stays in the list as lost.
+        Ok(_) | Err(AdminError::Conflict(_)) => Ok(()),
+        Err(error) => Err(error),
+    }
 }
 
 async fn remove(admin: &HttpAdmin, mut server: Server) -> Result<()> {

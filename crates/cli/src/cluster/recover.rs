@@ -1,0 +1,309 @@
+//! `kvfs cluster recover`: lets the servers restore their metadata, and then ends the hold on
+//! deletes.
+
+use std::io::{self, Write};
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use api::endpoints::RECOVER;
+use api::endpoints::requests::Nothing;
+use api::meta_admin::AuditState;
+use api::recovery::{
+    RecoveryJob, RecoveryOptions, RecoveryPlan, RecoveryRequest, RecoverySource, RecoveryState,
+};
+use api::{Admin, AdminError, MetaAdmin, NodeAdmin, RepairAdmin};
+use clap::Args;
+use domain::view::Health;
+use serde_json::json;
+
+use crate::output::human;
+use crate::repair::progress_line;
+use crate::session::Session;
+use crate::terminal::OneLine;
+
+/// Time between two requests for the progress.
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+
+/// Time in which the servers must start again, and accept their disks.
+const START_WITHIN: Duration = Duration::from_secs(300);
+
+/// The most names of objects or keys in the text.
+const SHOWN_NAMES: usize = 10;
+
+/// The arguments.
+#[derive(Args)]
+#[command(after_help = "\
+Start all servers that are left, with their usual settings, and run this on one of them. It takes \
+the newest metadata that a server or the disks have. It can be interrupted and repeated.
+
+If something would be lost that you may be able to save, it says how, changes nothing, and ends \
+with exit code 4.")]
+pub struct Recover {
+    /// Show what would be restored and lost, and change nothing.
+    #[arg(long)]
+    dry_run: bool,
+    /// Continue without these servers, which are off for good.
+    #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
+    lost: Vec<String>,
+    /// Use the backup on the disks that ends at this log entry, even if the store works.
+    #[arg(long, value_name = "NUMBER")]
+    entry: Option<u64>,
+    /// Accept the losses that --dry-run shows.
+    #[arg(long)]
+    force: bool,
+}
+
+impl Recover {
+    /// Runs the command.
+    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        let Self {
+            dry_run,
+            lost,
+            entry,
+            force,
+        } = self;
+        let (job, plan) = plan(
+            session,
+            RecoveryOptions {
+                dry_run,
+                force,
+                entry,
+                lost,
+            },
+        )
+        .await?;
+        let is_refused = !plan.obstacles.is_empty() && !force;
+        let goes_on = !dry_run && !is_refused && plan.source != RecoverySource::None;
+        if goes_on {
+            if plan.first_index > 0 {
+                call(session, RecoveryRequest::Apply(job.clone())).await?;
+            }
+            let completed = complete(session, &plan, force).await;
+            completed.context(
+                "the metadata are restored, and deletes are still on hold; run this command again",
+            )?;
+        }
+
+        let value = json!({ "recovered": goes_on, "server": job.server, "plan": plan });
+        session.show(&value, |out, _| show(out, &plan, &job.server, goes_on))?;
+        if is_refused {
+            session.out.flush()?;
+            bail!(AdminError::Conflict(
+                "nothing was changed; remove the obstacles, or accept them with --force".into()
+            ));
+        }
+        Ok(())
+    }
+}
+
+async fn plan(
+    session: &Session<'_>,
+    options: RecoveryOptions,
+) -> Result<(RecoveryJob, RecoveryPlan)> {
+    let mut progress = Steps::default();
+    progress.show("asking the servers".into());
+    let state = call(session, RecoveryRequest::Plan(options)).await;
+    let mut state = state.context(
+        "no server was reached; start `kvfs server` with its disks, and leave it running",
+    )?;
+    loop {
+        if let Some(failure) = state.failure {
+            bail!("nothing was changed: {failure}");
+        }
+        if let Some(plan) = state.plan {
+            return Ok((state.job, plan));
+        }
+        progress.show(format!("{}; {} read", state.step, human(state.bytes)));
+        tokio::time::sleep(LOOK_EVERY).await;
+        state = call(session, RecoveryRequest::Show(state.job)).await?;
+    }
+}
+
+async fn call(session: &Session<'_>, request: RecoveryRequest) -> Result<RecoveryState> {
+    Ok(session
+        .admin()?
+        .call(&RECOVER, &Nothing {}, &request)
+        .await
+        .map_err(super::of_other_role)?)
+}
+
+/// Brings the disks into the restored cluster, and releases the hold.
+async fn complete(session: &Session<'_>, plan: &RecoveryPlan, force: bool) -> Result<()> {
+    let mut progress = Steps::default();
+    progress.show("waiting for the servers to start again".into());
+    retry(async || accept_disks(session, plan).await).await?;
+
+    // The audit records the copies that have moved since. It starts again after an election.
+    let mut audit = retry(async || Ok(session.admin()?.audit_hold().await?)).await?;
+    let mut attempts = 0;
+    loop {
+        let is_silent = |disk: &String| audit.silent_nodes.iter().any(|it| it.starts_with(disk));
+        let is_complete =
+            !plan.disks.iter().any(is_silent) && audit.objects_hurt <= plan.unreadable_objects;
+        match audit.state {
+            AuditState::Running => {}
+            AuditState::Done if is_complete || (force && attempts > 0) => break,
+            _ => {
+                attempts += 1;
+                ensure!(
+                    attempts < 5,
+                    "the audit disagrees with the plan; `kvfs meta release-hold` shows how"
+                );
+                retry(async || Ok(session.admin()?.audit_hold().await?)).await?;
+            }
+        }
+        progress.show(format!(
+            "comparing the disks: {} of {} chunks",
+            audit.chunks_done, audit.chunks
+        ));
+        tokio::time::sleep(LOOK_EVERY).await;
+        audit = retry(async || Ok(session.admin()?.hold().await?)).await?;
+    }
+    // The plan has dealt with all that the leader could object to.
+    let admin = session.admin()?;
+    let released = admin.release_hold(true).await;
+    // Another operator may have completed the same recovery.
+    if released.is_err() && admin.hold().await?.hold.is_some() {
+        released?;
+    }
+    Ok(())
+}
+
+/// Succeeds when the new generation uses all disks of the plan. Can be repeated.
+async fn accept_disks(session: &Session<'_>, plan: &RecoveryPlan) -> Result<()> {
+    // The restart can change the port in the client file.
+    let admin = session.admin()?;
+    let status = admin.status().await?;
+    ensure!(
+        status.consensus.applied >= plan.first_index,
+        "the servers have not started again"
+    );
+    let find = |address: &String| status.nodes.iter().find(|it| it.addr == *address);
+    for address in &plan.disks {
+        let node = find(address).with_context(|| format!("{address} is not registered"))?;
+        if node.lost && node.directory.is_some() {
+            // It was rolled back. Its files are verified and used again.
+            admin.replace_node(address).await?;
+        }
+        ensure!(
+            node.health == Health::Up,
+            "{address}: {}",
+            node.problem.as_deref().unwrap_or("it is not up")
+        );
+    }
+    for node in plan
+        .new_disks
+        .iter()
+        .filter_map(find)
+        .filter(|it| it.health != Health::Up)
+    {
+        admin.replace_node(&node.addr).await?;
+    }
+    for node in plan
+        .missing_disks
+        .iter()
+        .filter_map(find)
+        .filter(|it| it.health != Health::Up)
+    {
+        admin.lose_node(&node.addr, false).await?;
+    }
+    Ok(())
+}
+
+async fn retry<T>(attempt: impl AsyncFn() -> Result<T>) -> Result<T> {
+    let begun = tokio::time::Instant::now();
+    loop {
+        match attempt().await {
+            Err(_) if begun.elapsed() < START_WITHIN => tokio::time::sleep(LOOK_EVERY).await,
+            done => return done,
+        }
+    }
+}
+
+fn show(out: &mut dyn Write, plan: &RecoveryPlan, server: &str, is_done: bool) -> io::Result<()> {
+    let source = match plan.source {
+        RecoverySource::None => {
+            return writeln!(
+                out,
+                "the metadata work, so there is nothing to recover; see `kvfs status`"
+            );
+        }
+        RecoverySource::Restored => "those that were restored before".into(),
+        RecoverySource::Survivor => format!("the log of the server {server}"),
+        RecoverySource::Backup => format!(
+            "the backup on the disks, with all changes until {}",
+            plan.time.as_deref().unwrap_or_default()
+        ),
+    };
+    writeln!(out, "metadata  {source} (entry {})", plan.entry)?;
+    writeln!(
+        out,
+        "found     {} objects on {} disks",
+        plan.objects,
+        plan.disks.len()
+    )?;
+    list(out, "disks     empty, to be filled again:", &plan.new_disks)?;
+    list(
+        out,
+        "disks     missing, to be given up:",
+        &plan.missing_disks,
+    )?;
+    list(
+        out,
+        &format!("lost      {} objects:", plan.unreadable_objects),
+        &plan.unreadable_names,
+    )?;
+    list(
+        out,
+        &format!("lost      {} keys:", plan.lost_keys.len()),
+        &plan.lost_keys,
+    )?;
+    if plan.unknown_chunks > 0 {
+        writeln!(
+            out,
+            "lost      {} chunks of no object: later writes, interrupted uploads or old backups",
+            plan.unknown_chunks
+        )?;
+    }
+    for obstacle in &plan.obstacles {
+        writeln!(out, "obstacle  {}", OneLine(obstacle))?;
+    }
+    if is_done {
+        writeln!(out, "recovered; `kvfs status` shows the repair")?;
+    }
+    Ok(())
+}
+
+fn list(out: &mut dyn Write, title: &str, names: &[String]) -> io::Result<()> {
+    if !names.is_empty() {
+        writeln!(out, "{title}")?;
+    }
+    for name in names.iter().take(SHOWN_NAMES) {
+        writeln!(out, "            {}", OneLine(name))?;
+    }
+    if names.len() > SHOWN_NAMES {
+        writeln!(out, "            and more, see --output json")?;
+    }
+    Ok(())
+}
+
+/// The line of progress. It is written only when it changes.
+#[derive(Default)]
+struct Steps(String);
+
+impl Steps {
+    fn show(&mut self, step: String) {
+        if self.0 != step {
+            progress_line(&step, false);
+            self.0 = step;
+        }
+    }
+}
+
+impl Drop for Steps {
+    fn drop(&mut self) {
+        if io::IsTerminal::is_terminal(&io::stderr()) {
+            progress_line("", false);
+        }
+    }
+}

@@ -16,12 +16,16 @@ use crate::terminal::OneLine;
 /// Time between two looks at the progress.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
+const NEW_BACKUP: &str = "earlier backup files cannot restore rewritten objects: run `kvfs meta \
+                          backup` after the rewrite";
+
 /// Give the existing objects of a bucket the redundancy of its policy, in the background.
 #[derive(Args)]
 #[command(after_help = "\
 A gateway writes each object and old version again, unless it has this redundancy already. Objects \
 stay readable, and keep their entity tags, times, version ids, locks and encryption. The old \
-copies are deleted like those of deleted objects.
+copies are deleted like those of deleted objects. Earlier backup files of the metadata know only \
+the old copies, so run `kvfs meta backup` afterwards.
 
 Examples:
   kvfs bucket policy photos --ec 4+2 && kvfs bucket rewrite photos --wait
@@ -98,6 +102,9 @@ fn show(out: &mut dyn Write, bucket: &BucketName, report: &RewriteReport) -> io:
         human(report.bytes),
         report.failed
     )?;
+    if report.rewritten > 0 || !matches!(report.state, RewriteState::Done) {
+        writeln!(out, "{NEW_BACKUP}")?;
+    }
     let mut errors = report.last_error.iter();
     errors.try_for_each(|error| writeln!(out, "last error: {}", OneLine(error)))
 }

@@ -51,6 +51,8 @@ fn copies_become_stripes_and_fewer_copies() {
             (&2.into(), &rewritten.into(), &0.into()),
             "{policy}: {report}"
         );
+        let text = kvfs("bucket rewrite b --status");
+        assert_eq!(text.contains("kvfs meta backup"), rewritten > 0, "{text}");
         until_stored(stored);
 
         assert_eq!(json("ls b"), listed, "{policy}");

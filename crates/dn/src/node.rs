@@ -66,7 +66,7 @@ pub const MAX_STAT_IDS: usize = 4096;
 /// Limits of a node.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Bytes that stay free on the disk; `None` means 1 GiB or 2 %, whichever is larger.
+    /// Bytes that stay free on the disk; `None` means 1 GiB, but between 2 % and 10 % of it.
     pub reserve_bytes: Option<u64>,
     /// Limit for the bytes of unfinished puts. Further puts fail with [`ChunkError::Busy`].
     pub write_budget_bytes: u64,

@@ -14,7 +14,7 @@ use api::ChunkError;
 use api::disk::Space;
 use parking_lot::Mutex;
 
-/// The smallest default reserve.
+/// The smallest default reserve of a disk of at least 10 GiB.
 const LEAST_RESERVE_BYTES: u64 = 1 << 30;
 
 /// Time for which an answer of the system is used.
@@ -69,7 +69,8 @@ impl Need {
 }
 
 impl Room {
-    /// Keeps `reserve` bytes free; by default 1 GiB or 2 % of the file system, whichever is larger.
+    /// Keeps `reserve` bytes free; by default 1 GiB or 2 % of the file system, whichever is larger,
+    /// but at most a tenth of it.
     pub fn new(reserve: Option<u64>) -> Self {
         Self {
             reserve,
@@ -80,7 +81,7 @@ impl Room {
     /// Returns the reserve for a file system of this size.
     pub fn reserve(&self, space: Space) -> u64 {
         self.reserve
-            .unwrap_or_else(|| LEAST_RESERVE_BYTES.max(space.total / 50))
+            .unwrap_or_else(|| LEAST_RESERVE_BYTES.clamp(space.total / 50, space.total / 10))
     }
 
     /// Returns the error for a file system with this free space.
@@ -295,11 +296,9 @@ mod tests {
     }
 
     #[test]
-    fn default_reserve_is_a_gibibyte_or_two_percent() {
+    fn default_reserve_is_a_gibibyte_between_two_and_ten_percent() {
         let reserve = |total| Room::new(None).reserve(space(0, total));
-        assert_eq!(
-            (reserve(1 << 30), reserve(100 << 40)),
-            (1 << 30, (100u64 << 40) / 50)
-        );
+        let reserves = [500 << 20, 20 << 30, 100 << 40].map(reserve);
+        assert_eq!(reserves, [50 << 20, 1 << 30, 2 << 40]);
     }
 }

@@ -135,7 +135,7 @@ const RESERVE: Setting = setting(
     "RESERVE_BYTES",
     "",
     "-1",
-    "Bytes that each data node keeps free; -1 means 1 GiB or 2 % of the disk, whichever is more",
+    "Bytes that each data node keeps free; -1 means 1 GiB, but between 2 % and 10 % of the disk",
 );
 
 const SEGMENTS: Setting = setting(

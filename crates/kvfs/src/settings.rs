@@ -677,7 +677,7 @@ pub fn directory(reader: &mut RoleReader) -> PathBuf {
 }
 
 pub fn reserve_bytes(reader: &mut RoleReader) -> Option<u64> {
-    let expected = "a number of bytes, or -1 for 1 GiB or 2 % of the disk";
+    let expected = "a number of bytes, or -1 for 1 GiB, but between 2 % and 10 % of the disk";
     let bytes: i64 = reader.number("RESERVE_BYTES", expected);
     u64::try_from(bytes).ok()
 }

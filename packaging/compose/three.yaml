@@ -12,10 +12,11 @@ x-server: &server
     KVFS_ROOT_PASSWORD: ${KVFS_ROOT_PASSWORD:?at least 8 characters}
     KVFS_BUCKETS: uploads
 services:
-  a: { <<: *server, hostname: a, ports: ["9000:9000"], volumes: ["a:/data"] }
-  b: { <<: *server, hostname: b, ports: ["9010:9000"], volumes: ["b:/data"] }
-  c: { <<: *server, hostname: c, ports: ["9020:9000"], volumes: ["c:/data"] }
+  a: { <<: *server, hostname: a, ports: ["9000:9000"], volumes: ["data-a:/data"] }
+  b: { <<: *server, hostname: b, ports: ["9010:9000"], volumes: ["data-b:/data"] }
+  c: { <<: *server, hostname: c, ports: ["9020:9000"], volumes: ["data-c:/data"] }
+# Compose takes a name of one letter for a Windows drive.
 volumes:
-  a:
-  b:
-  c:
+  data-a:
+  data-b:
+  data-c:

@@ -10,6 +10,8 @@ pub enum Need {
     Mounts,
     /// Namespaces for networks and processes, and `ip`.
     Namespaces,
+    /// Docker Compose, version 2 or later.
+    Compose,
     /// A program in `PATH`.
     Program(&'static str),
     /// A module of the system's Python.
@@ -33,6 +35,9 @@ impl Need {
                 let works = succeeds(Command::new("unshare").args(words.split(' ')));
                 (!works).then(|| "needs user namespaces, `unshare` and `ip`".into())
             }
+            Need::Compose => compose()
+                .is_none()
+                .then(|| "needs Docker Compose 2 or later, or micromamba to install it".into()),
             Need::Program(name) => {
                 let path = std::env::var_os("PATH").unwrap_or_default();
                 let found = std::env::split_paths(&path).any(|dir| dir.join(name).is_file());
@@ -53,6 +58,26 @@ impl Need {
             }
         }
     }
+}
+
+/// Returns a command for Compose: the one that `cargo xtask test` has installed, or the system's.
+pub fn compose() -> Option<Command> {
+    let installed = "../tools/compose/bin/docker-compose";
+    let installed = harness::binary().ok()?.parent()?.join(installed);
+    let choices = [
+        (&*installed, None),
+        (Path::new("docker-compose"), None),
+        (Path::new("docker"), Some("compose")),
+    ];
+    choices.into_iter().find_map(|(program, verb)| {
+        let command = || {
+            let mut command = Command::new(program);
+            command.args(verb);
+            command
+        };
+        // Version 1 reads files in another way, and lacks this flag.
+        succeeds(command().args(["version", "--format", "json"])).then(command)
+    })
 }
 
 fn succeeds(command: &mut Command) -> bool {

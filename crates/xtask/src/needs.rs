@@ -60,6 +60,8 @@ pub fn provide(root: &Path) -> Result<()> {
         }
     }
 
+    provide_compose(root)?;
+
     let missing = |needs: &[Need]| -> Vec<&str> {
         let missing = needs.iter().filter(|need| !is_there(root, need.probe));
         missing.map(|need| need.package).collect()
@@ -85,6 +87,24 @@ pub fn provide(root: &Path) -> Result<()> {
         );
     }
     println!("   tests that need a missing program are skipped; on Debian, run `{by_hand}`");
+    Ok(())
+}
+
+/// Installs Compose below the target directory, if micromamba is there. Debian 12 only has version
+/// 1, which reads volumes in another way.
+fn provide_compose(root: &Path) -> Result<()> {
+    let place = crate::prove::target(root)?.join("tools/compose");
+    let is_installed = place.join("bin/docker-compose").exists()
+        || is_there(root, &["docker", "compose", "version"]);
+    if is_installed || !is_there(root, &["micromamba", "--version"]) {
+        return Ok(());
+    }
+    let words = "create --yes --quiet --override-channels --channel conda-forge docker-compose>=2";
+    let mut command = steps::command(root, "micromamba", &Vec::from_iter(words.split(' ')));
+    command.arg("--prefix").arg(place);
+    if let Err(error) = steps::run(command) {
+        println!("   Compose was not installed, so its test may be skipped: {error:#}");
+    }
     Ok(())
 }
 

@@ -1,6 +1,7 @@
 //! S3: conformance, real clients, races, lists, speed, and an upgrade without downtime.
 
 mod clients;
+mod compose;
 mod conformance;
 mod delivery;
 mod first_minute;
@@ -180,6 +181,12 @@ pub fn sections() -> Vec<Section> {
             |_| run(programs::script("one_server.py")),
         )
         .needs(&[Need::Python("boto3")]),
+        Section::test(
+            "compose",
+            "each server of our compose files has a named volume",
+            |_| compose::volumes(),
+        )
+        .needs(&[Need::Compose]),
         Section::test(
             "three-servers",
             "servers join, fail, move and leave under load",

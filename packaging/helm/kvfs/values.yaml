@@ -1,5 +1,7 @@
 # Number of servers. Before you lower it, run `kvfs cluster remove` for the last ones.
 replicas: 3
+# Seconds for which a server must stay ready before an upgrade restarts the next one.
+minReadySeconds: 30
 
 image:
   repository: kvfs

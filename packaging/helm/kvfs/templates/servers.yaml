@@ -8,6 +8,8 @@ spec:
   serviceName: {{ .Release.Name }}-servers
   # No pod is ready before the others run.
   podManagementPolicy: Parallel
+  # `helm upgrade --reuse-values` lacks the values that the earlier chart did not have.
+  minReadySeconds: {{ hasKey .Values "minReadySeconds" | ternary .Values.minReadySeconds 30 }}
   selector:
     matchLabels: {{- include "kvfs.selector" . | nindent 6 }}
   template:

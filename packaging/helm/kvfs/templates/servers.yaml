@@ -51,6 +51,9 @@ spec:
             - secretRef:
                 name: {{ include "kvfs.secret" . }}
           env:
+            {{- if not (.Values.env).KVFS_DATA_DIR }}
+            - { name: KVFS_DATA_DIR, value: /data }
+            {{- end }}
             - name: KVFS_JOIN
               value: {{ include "kvfs.join" . | quote }}
             - name: KVFS_BUCKETS

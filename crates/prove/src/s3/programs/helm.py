@@ -70,6 +70,9 @@ def start_servers():
     (container,) = pod["containers"]
     arguments, variables = prepare(pod, container)
     assert arguments == ["server", *(it["mountPath"] for it in container["volumeMounts"] if it["name"].startswith("disk-"))], container
+    # Each process gets a directory of its own in place of this volume.
+    assert {"name": "metadata", "mountPath": variables.pop("KVFS_DATA_DIR")} in container["volumeMounts"], container
+    assert spec["minReadySeconds"] == 30, spec
     pods = [Machine(f"kvfs-{nth}", len(arguments) - 1, **variables) for nth in range(spec["replicas"])]
     with open("hosts", "w") as file:
         file.writelines(f"{pod.place.s3.split(':')[0]} {pod.name}.{spec['serviceName']}\n" for pod in pods)

@@ -6,13 +6,17 @@ use anyhow::Result;
 use cli::Session;
 
 use crate::settings::{coord, dn, edge, up};
-use crate::{args, declared, server};
+use crate::{args, declared, ignored, server};
 
 /// Prints each setting of a role and its source.
 pub fn show(session: &mut Session<'_>, role: args::Role, config: Option<&Path>) -> Result<()> {
     let sources = declared::sources(config)?;
     let resolved = match role {
-        args::Role::Server => server::settings::read(sources)?.1,
+        args::Role::Server => {
+            let (settings, resolved) = ignored::report(server::settings::read(sources))?;
+            server::announce(&settings);
+            resolved
+        }
         args::Role::Up => up(sources)?.1,
         args::Role::Dn => dn(sources)?.1,
         args::Role::Coord => coord(sources)?.1,

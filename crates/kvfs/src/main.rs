@@ -17,6 +17,7 @@ mod gateway;
 mod gateway_admin;
 mod go_settings;
 mod help;
+mod ignored;
 #[cfg(test)]
 mod interface;
 mod lab;
@@ -88,7 +89,9 @@ async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
     let json = cli.log_format == LogFormat::Json;
     let filter = log_filter(cli.log.as_deref(), role);
     let logging = bootstrap::logging::start(filter, json, role).map_err(anyhow::Error::msg)?;
-    variables::warn_about_unknown();
+    if role != "server" {
+        variables::warn_about_unknown();
+    }
     api::background::on_panic(|name| {
         tracing::error!(
             name,
@@ -113,7 +116,7 @@ async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             for (name, value) in [("KVFS_DISKS", disks), ("KVFS_ADDR", address)] {
                 sources.flags.extend(value.map(|it| (name.to_string(), it)));
             }
-            server::run(sources).await
+            server::run(ignored::report(server::settings::read(sources))?).await
         }
         Verb::Up {
             flags,
@@ -158,7 +161,9 @@ async fn command(cli: Cli) -> anyhow::Result<ExitCode> {
             // Show the same warnings as a start of the role.
             let json = cli.log_format == LogFormat::Json;
             bootstrap::logging::start(Some("warn"), json, "config").map_err(anyhow::Error::msg)?;
-            variables::warn_about_unknown();
+            if !matches!(role, args::Role::Server) {
+                variables::warn_about_unknown();
+            }
             config_show::show(session, role, cli.config.as_deref())
         }
         Verb::Completions { shell } => manual::completions(shell, session.out),

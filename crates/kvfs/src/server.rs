@@ -39,15 +39,16 @@ use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode};
 
 use anyhow::{Context, Result};
-use bootstrap::settings::Sources;
+use bootstrap::settings::Resolved;
 use bootstrap::shutdown;
 
 use crate::wiring::exit_code;
 use running::{End, Running};
+use settings::Settings;
 
 /// Runs until a signal, or until the metadata fails.
-pub async fn run(sources: Sources) -> Result<ExitCode> {
-    let (settings, resolved) = settings::read(sources)?;
+pub async fn run((settings, resolved): (Settings, Vec<Resolved>)) -> Result<ExitCode> {
+    announce(&settings);
     if settings.drops_root {
         owner::drop_root(&settings)?;
     }
@@ -83,5 +84,15 @@ pub async fn run(sources: Sources) -> Result<ExitCode> {
         }
         End::Restart | End::Stopped => Ok(ExitCode::SUCCESS),
         End::Failed(_) => Ok(exit_code(false)),
+    }
+}
+
+/// Logs the notices and the warnings.
+pub fn announce(settings: &Settings) {
+    for notice in &settings.notices {
+        tracing::info!("{notice}");
+    }
+    for warning in &settings.warnings {
+        tracing::warn!("{warning}");
     }
 }

@@ -2,8 +2,10 @@
 //!
 //! Several roles and the commands often share one environment. So a variable is only unknown if
 //! none of them reads it. Values are never logged, because a misspelled name can hold a secret.
+//! `kvfs server` runs without other roles, and has a stricter check of its own.
 
 use std::collections::BTreeSet;
+use std::ffi::OsString;
 use std::sync::mpsc;
 
 use bootstrap::settings::Sources;
@@ -28,11 +30,9 @@ const OTHERS: [&str; 5] = [
 /// prefixes.
 pub fn warn_about_unknown() {
     let known = known();
-    for (name, value) in std::env::vars_os() {
-        let name = &*name.to_string_lossy();
-        let is_ours = PREFIXES.iter().any(|prefix| name.starts_with(prefix))
-            && !is_service_link(name, &value.to_string_lossy());
-        if !is_ours || value.is_empty() || known.contains(name) {
+    for (name, _) in present() {
+        let name = &*name;
+        if !has_our_prefix(name) || known.contains(name) {
             continue;
         }
 
@@ -45,8 +45,38 @@ pub fn warn_about_unknown() {
     }
 }
 
+/// Returns the variables of this process, without empty ones and those of Kubernetes services.
+pub fn present() -> impl Iterator<Item = (String, String)> {
+    let text = |it: OsString| it.to_string_lossy().into_owned();
+    let all = std::env::vars_os().map(move |(name, value)| (text(name), text(value)));
+    all.filter(|(name, value)| !value.is_empty() && !is_service_link(name, value))
+}
+
+/// Returns whether a variable is meant for kvfs.
+pub fn has_our_prefix(name: &str) -> bool {
+    PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+}
+
 /// Returns the names of all variables that a role or a command reads.
 pub fn known() -> BTreeSet<String> {
+    read_by(|sources| {
+        server::settings::read(sources()).ok();
+        settings::up(sources()).ok();
+        settings::dn(sources()).ok();
+        settings::coord(sources()).ok();
+        settings::edge(sources()).ok();
+    })
+}
+
+/// Returns the names of the variables of `kvfs server`, and of the commands for it.
+pub fn of_server() -> BTreeSet<String> {
+    let mut names = read_by(|sources| drop(server::settings::read(sources())));
+    names.insert("KVFS_TLS_CA".into());
+    names
+}
+
+/// Returns the variables of commands, and those that `roles` looks up.
+fn read_by(roles: impl Fn(&dyn Fn() -> Sources)) -> BTreeSet<String> {
     // Let each role read an empty environment, and record the names that it looks up.
     let (record, names) = mpsc::channel();
     let sources = || {
@@ -63,11 +93,7 @@ pub fn known() -> BTreeSet<String> {
     };
 
     // A role looks up all of its settings, even if required ones are missing.
-    server::settings::read(sources()).ok();
-    settings::up(sources()).ok();
-    settings::dn(sources()).ok();
-    settings::coord(sources()).ok();
-    settings::edge(sources()).ok();
+    roles(&sources);
 
     let mut known: BTreeSet<String> = names.try_iter().collect();
     known.extend(OTHERS.map(String::from));
@@ -96,7 +122,8 @@ fn is_service_link(name: &str, value: &str) -> bool {
         || (name.ends_with("_PORT") && value.contains("://"))
 }
 
-fn nearest<'a>(name: &str, known: &'a BTreeSet<String>) -> Option<&'a String> {
+/// Returns the known name that differs least from `name`.
+pub fn nearest<'a>(name: &str, known: &'a BTreeSet<String>) -> Option<&'a String> {
     let name = name.to_uppercase();
     known
         .iter()

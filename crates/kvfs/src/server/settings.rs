@@ -66,15 +66,21 @@ pub struct Settings {
     pub log: GroupLog,
     pub timers: consensus::Timers,
     pub metrics: MetricsAccess,
+    /// Facts for the log and the status, as sentences.
+    pub notices: Vec<String>,
+    /// Problems that need an operator, for the same places.
+    pub warnings: Vec<String>,
 }
 
 /// Reads the settings.
 pub fn read(sources: Sources) -> Read<Settings> {
     let mut reader = RoleReader::new(declared::SERVER, sources);
     read_files(&mut reader);
-    let names = read_aliases(&mut reader);
+    let mut notices = Vec::new();
+    let names = read_aliases(&mut reader, &mut notices);
     fit_memory(&mut reader);
-    let settings = read_all(&mut reader, names);
+    let mut settings = read_all(&mut reader, names);
+    settings.notices.extend(notices);
     settings::finish(reader, settings)
 }
 
@@ -155,6 +161,8 @@ fn read_all(reader: &mut RoleReader, root_names: [&str; 2]) -> Settings {
         log: settings::group_log(reader),
         timers: election::timers(reader, true),
         metrics: settings::metrics_access(reader),
+        notices: Vec::new(),
+        warnings: Vec::new(),
         root,
         tls,
         objects,
@@ -185,15 +193,21 @@ fn read_files(RoleReader { reader, .. }: &mut RoleReader) {
 }
 
 /// Returns the names under which the root user and the password were found.
-fn read_aliases(RoleReader { reader, .. }: &mut RoleReader) -> [&'static str; 2] {
+fn read_aliases(
+    RoleReader { reader, .. }: &mut RoleReader,
+    notices: &mut Vec<String>,
+) -> [&'static str; 2] {
     let used = ALIASES.map(|(name, others)| {
         let names = std::iter::once(&name).chain(others);
         let found: Vec<_> = names
             .filter_map(|it| Some((*it, reader.optional_unlisted(it)?)))
             .collect();
-        let Some((used, value)) = found.into_iter().next() else {
+        let Some((used, value)) = found.first().cloned() else {
             return name;
         };
+        for (other, _) in found.iter().filter(|(_, other)| *other != value) {
+            notices.push(format!("{other} is ignored, because {used} is set"));
+        }
         reader.inherit(name, value, used);
         used
     });

@@ -233,3 +233,20 @@ fn up_shows_the_warning_and_its_processes_add_none() {
         assert!(!log.contains("setting"), "{name}: {log}");
     }
 }
+
+#[test]
+fn server_warns_about_variables_of_other_roles_and_of_minio() {
+    let quiet = [
+        ("MINIO_PORT", "tcp://127.0.0.1:9000"),
+        ("MINIO_REGION", "eu-west-1"),
+    ];
+    assert!(!show("SERVER", &quiet).log.contains("MINIO"));
+    for (ignored, right) in [
+        ("COORD_SNAPSHOT_DIR", "KVFS_SNAPSHOT_DIR"),
+        ("MINIO_KMS_SECRET_KEY", "KVFS_MASTER_KEY_FILE"),
+    ] {
+        let log = show("SERVER", &[(ignored, "hunter2")]).log;
+        assert!(log.contains(&format!("{ignored}; use {right}")), "{log}");
+        assert!(!log.contains("hunter2"), "{log}");
+    }
+}

@@ -73,7 +73,7 @@ groups:
           description: No node can take the copies, or moves are stopped. `kvfs status` shows why.
           runbook_url: docs/operations/repair.md#warnings
 
-      # Garbage is kept for an hour by default (COORD_GC_DELAY).
+      # Garbage is kept for an hour by default (KVFS_GC_DELAY, COORD_GC_DELAY).
       - alert: KvfsDeletesStuck
         expr: >-
           max(min_over_time(kvfs_garbage_chunks[3h])) > 0

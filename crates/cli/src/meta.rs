@@ -135,14 +135,16 @@ async fn history(session: &mut Session<'_>) -> Result<()> {
         } else {
             writeln!(
                 out,
-                "no backups to a directory: set COORD_SNAPSHOT_DIR (or EDGE_, UP_) and restart"
+                "no backups to a directory: set KVFS_SNAPSHOT_DIR (or COORD_, EDGE_, UP_) \
+                 and restart"
             )?;
         }
         match &history.on_nodes {
             Some(on_nodes) => show_on_nodes(out, on_nodes),
             None => writeln!(
                 out,
-                "no backups to the data nodes: set COORD_NODE_BACKUPS (or EDGE_, UP_) and restart"
+                "no backups to the data nodes: set KVFS_NODE_BACKUPS (or COORD_, EDGE_, UP_) \
+                 and restart"
             ),
         }
     })

@@ -41,7 +41,7 @@ pub(crate) async fn run(session: &mut Session<'_>) -> Result<()> {
     let Some(token) = answer.session else {
         let page = http.send(&address, &Ask::new(Method::GET, "/ui/")).await?;
         if !page.status.is_success() {
-            bail!("{address} has no console; EDGE_UI=true, or UP_UI=true, switches it on");
+            bail!("{address} has no console; KVFS_UI=true (or EDGE_UI, UP_UI) switches it on");
         }
         bail!("{address} refuses to sign you in: {}", answer.error);
     };

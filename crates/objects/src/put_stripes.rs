@@ -119,7 +119,7 @@ impl Objects {
             return Err(ObjectError::Scheme(format!(
                 "two stripes of EC {scheme} take {room} bytes, and the gateway holds {budget} at \
                 most: ask for fewer shards, or give it a larger \
-                 budget or shorter shards (EDGE_CHUNK_SIZE)"
+                 budget or shorter shards (KVFS_CHUNK_SIZE, or EDGE_CHUNK_SIZE)"
             )));
         }
 

@@ -79,6 +79,7 @@ pub fn read(sources: Sources) -> Read<Settings> {
     let mut notices = Vec::new();
     let names = read_aliases(&mut reader, &mut notices);
     fit_memory(&mut reader);
+    notices.extend(move_cluster_port(&mut reader));
     let mut settings = read_all(&mut reader, names);
     settings.notices.extend(notices);
     settings::finish(reader, settings)
@@ -226,6 +227,17 @@ fn fit_memory(reader: &mut RoleReader) {
         let name = reader.role.variable("BODY_BUDGET");
         reader.reader.inherit(&name, bytes.to_string(), &name);
     }
+}
+
+/// Moves the default cluster port if S3 has taken it. Returns a notice if it does.
+fn move_cluster_port(reader: &mut RoleReader) -> Option<String> {
+    let usual = reader.role.default("CLUSTER_ADDR");
+    let is_taken = text::trimmed(&reader.given("ADDR")?).ends_with(usual);
+    (is_taken && reader.given("CLUSTER_ADDR").is_none()).then(|| {
+        let name = reader.role.variable("CLUSTER_ADDR");
+        reader.reader.inherit(&name, ":9003".into(), &name);
+        "the cluster port is 9003, because S3 has port 9002".into()
+    })
 }
 
 fn root_key(

@@ -14,8 +14,8 @@ RUN cargo build --release --locked --package kvfs \
 
 FROM scratch
 COPY --from=build /image /
-# The server begins as root, and becomes the owner of /data.
-ENV PATH=/usr/bin KVFS_DATA_DIR=/data KVFS_CLIENT=/data/client.toml KVFS_DROP_ROOT=true
+# The server begins as root, and becomes the owner of its data directory.
+ENV PATH=/usr/bin KVFS_IMAGE_VOLUME=/data KVFS_DROP_ROOT=true
 VOLUME /data
 EXPOSE 9000 9002
 HEALTHCHECK --interval=5s --start-period=1m CMD ["kvfs", "ready"]

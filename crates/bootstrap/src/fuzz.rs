@@ -1,9 +1,10 @@
-//! Fuzz tests for text that operators write: settings files and durations.
+//! Fuzz tests for settings files, durations and tables of mounts.
 
 use bolero::check;
 use testkit::fuzz::{EXECUTIONS, spell};
 
 use crate::durations;
+use crate::mounts::{Lifetime, Mounts};
 use crate::settings::{Reader, Sources};
 
 /// Every settings file is either rejected with a reason or read correctly.
@@ -85,5 +86,18 @@ fn durations_survive_formatting() {
                     "{text}"
                 );
             }
+        });
+}
+
+/// Whatever the earlier lines of a table of mounts are, the last mount at a path counts.
+#[test]
+fn tables_of_mounts_are_read() {
+    let words = ["1 0 8:1 ", "/", "/v", " ", " - ", "tmpfs ", "\\040", "\n"];
+    check!()
+        .with_iterations(EXECUTIONS)
+        .for_each(|input: &[u8]| {
+            let text = String::from_utf8_lossy(&spell(input, &words)).into_owned();
+            let mounts = Mounts::parse(&(text + "\n2 1 8:1 /named /v rw - xfs none rw"));
+            assert_eq!(mounts.lifetime("/v".as_ref()), Lifetime::Lasting);
         });
 }

@@ -22,6 +22,7 @@ mod heads;
 mod interim;
 pub mod logging;
 pub mod metrics;
+pub mod mounts;
 pub mod paced;
 pub mod peer_layer;
 pub mod ports;

@@ -9,6 +9,7 @@ pub mod bench;
 mod bucket;
 pub mod client_file;
 mod cluster;
+pub mod container;
 mod cp;
 mod encrypted_backup;
 mod errors;

@@ -73,11 +73,13 @@ impl ClientOptions {
         if self.json { Output::Json } else { self.output }
     }
 
-    /// Returns the path of the client file: the one in the options, or that of this directory.
+    /// Returns the path of the client file: the one in the options, that of this container's
+    /// server, or that of this directory.
     pub(crate) fn client_path(&self) -> Option<PathBuf> {
         let default = Path::new("kvfs-data").join("client.toml");
         let default = Some(default).filter(|path| path.exists());
-        self.client.clone().or(default)
+        let named = self.client.clone();
+        named.or_else(crate::container::client_file).or(default)
     }
 
     fn client_file(&self) -> Result<Option<ClientFile>> {

@@ -213,6 +213,9 @@ pub const SERVER: Role = Role {
             and tls.key"),
         setting("ALLOW_SHARED_DISK", "", "false",
             "Whether two new disks can be on the same file system"),
+        setting("IMAGE_VOLUME", "", "",
+            "The volume that the image declares. It sets this, so that a new store keeps its \
+            data directory on a volume of the user"),
         setting("DROP_ROOT", "", "false",
             "Whether root becomes the owner of the data directory. The image sets this"),
         READY_FILE,

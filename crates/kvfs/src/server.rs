@@ -25,6 +25,7 @@ mod membership;
 mod next_metadata;
 mod owner;
 mod part;
+mod places;
 mod ports;
 mod preflight;
 mod recovery;

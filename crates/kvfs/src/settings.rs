@@ -676,6 +676,12 @@ pub fn directory(reader: &mut RoleReader) -> PathBuf {
     std::path::absolute(&text).unwrap_or_else(|_| text.into())
 }
 
+/// Splits a list at its commas.
+pub fn list(text: &str) -> Vec<String> {
+    let entries = text.split(',').map(str::trim).filter(|it| !it.is_empty());
+    entries.map(String::from).collect()
+}
+
 pub fn reserve_bytes(reader: &mut RoleReader) -> Option<u64> {
     let expected = "a number of bytes, or -1 for 1 GiB, but between 2 % and 10 % of the disk";
     let bytes: i64 = reader.number("RESERVE_BYTES", expected);

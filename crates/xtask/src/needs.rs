@@ -37,6 +37,8 @@ const OPTIONAL: &[Need] = &[
     Need { probe: &["ip", "-V"], package: "iproute2" },
     // Small file systems are filled and frozen.
     Need { probe: &["mkfs.ext4", "-V"], package: "e2fsprogs" },
+    // Containers without an engine.
+    Need { probe: &["pgrep", "--version"], package: "procps" },
     // Clients of S3.
     Need { probe: &["aws", "--version"], package: "awscli" },
     Need { probe: &["rclone", "--version"], package: "rclone" },

@@ -18,7 +18,11 @@ pub fn drop_root(settings: &Settings) -> Result<()> {
     if !rustix::process::geteuid().is_root() {
         return Ok(());
     }
-    let home = &settings.data_dir;
+    let on_disk = settings
+        .disks
+        .iter()
+        .find(|it| settings.data_dir.parent() == Some(it));
+    let home = on_disk.unwrap_or(&settings.data_dir);
     std::fs::create_dir_all(home).with_context(|| format!("making {}", home.display()))?;
     let found = std::fs::metadata(home)?;
     let (user, group) = match found.uid() {

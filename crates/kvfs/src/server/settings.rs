@@ -2,18 +2,20 @@
 
 use std::path::{Path, PathBuf};
 
+use api::Disk;
 use api::keys::NewAccessKey;
 use bootstrap::settings::Sources;
 use bootstrap::tls::{Pair, ServerFiles};
-use bootstrap::{Secret, system, text};
+use bootstrap::{RealDisk, Secret, system, text};
 use domain::policy::Redundancy;
 use domain::registry::NodeLabels;
 use s3::cluster::ADMIN;
 use s3::wire::address::problem_with_name;
 
+use super::places::{self, Places};
 use crate::role_reader::RoleReader;
 use crate::s3_settings::{S3, s3_api};
-use crate::settings::{self, GroupLog, MetricsAccess, OLD_SECRET, Read};
+use crate::settings::{self, GroupLog, MetricsAccess, OLD_SECRET, Read, list};
 use crate::{declared, election};
 
 /// Other names of settings. The first one that is set counts.
@@ -72,20 +74,24 @@ pub struct Settings {
     pub warnings: Vec<String>,
 }
 
-/// Reads the settings.
+/// Reads the settings, and finds the directories. Writes nothing.
 pub fn read(sources: Sources) -> Read<Settings> {
+    let is_file_only =
+        !sources.flags.contains_key("KVFS_DATA_DIR") && (sources.env)("KVFS_DATA_DIR").is_none();
     let mut reader = RoleReader::new(declared::SERVER, sources);
     read_files(&mut reader);
     let mut notices = Vec::new();
     let names = read_aliases(&mut reader, &mut notices);
     fit_memory(&mut reader);
     notices.extend(move_cluster_port(&mut reader));
-    let mut settings = read_all(&mut reader, names);
+    let places = places::read(&mut reader, is_file_only);
+    let mut settings = read_all(&mut reader, names, places);
+    fit_reserve(&mut settings);
     settings.notices.extend(notices);
     settings::finish(reader, settings)
 }
 
-fn read_all(reader: &mut RoleReader, root_names: [&str; 2]) -> Settings {
+fn read_all(reader: &mut RoleReader, root_names: [&str; 2], places: Places) -> Settings {
     let tls = reader.optional(
         "TLS_DIR",
         "a directory with public.crt and private.key, or tls.crt and tls.key",
@@ -112,7 +118,6 @@ fn read_all(reader: &mut RoleReader, root_names: [&str; 2]) -> Settings {
     if ![1, 3, 5, 7].contains(&voters) {
         reader.problem("VOTERS", &voters.to_string(), "1, 3, 5 or 7");
     }
-    let disks = list(&reader.text("DISKS"));
     Settings {
         addr: settings::listener(reader, "ADDR"),
         cluster_addr: settings::listener(reader, "CLUSTER_ADDR"),
@@ -132,11 +137,8 @@ fn read_all(reader: &mut RoleReader, root_names: [&str; 2]) -> Settings {
             is_label(it).then(|| it.into())
         }),
         voters,
-        data_dir: settings::directory(reader),
-        disks: disks
-            .iter()
-            .map(|it| std::path::absolute(it).unwrap_or(it.into()))
-            .collect(),
+        data_dir: places.data_dir,
+        disks: places.disks,
         allows_shared_disk: reader.switch("ALLOW_SHARED_DISK"),
         drops_root: reader.switch("DROP_ROOT"),
         ready_file: reader.path("READY_FILE"),
@@ -162,7 +164,7 @@ fn read_all(reader: &mut RoleReader, root_names: [&str; 2]) -> Settings {
         log: settings::group_log(reader),
         timers: election::timers(reader, true),
         metrics: settings::metrics_access(reader),
-        notices: Vec::new(),
+        notices: places.notices,
         warnings: Vec::new(),
         root,
         tls,
@@ -226,6 +228,13 @@ fn fit_memory(reader: &mut RoleReader) {
     if let (Some(bytes), None) = (fitting, reader.given("BODY_BUDGET")) {
         let name = reader.role.variable("BODY_BUDGET");
         reader.reader.inherit(&name, bytes.to_string(), &name);
+    }
+}
+
+/// Lowers the space that the metadata keeps free to a tenth of a small volume.
+fn fit_reserve(settings: &mut Settings) {
+    if let Ok(space) = RealDisk.space(places::nearest_existing(&settings.data_dir)) {
+        settings.coord.reserve_bytes = settings.coord.reserve_bytes.min(space.total / 10);
     }
 }
 
@@ -311,9 +320,4 @@ fn cluster_port(text: &str) -> Option<String> {
         9002
     };
     (!authority.host().is_empty()).then(|| format!("{}:{port}", authority.host()))
-}
-
-fn list(text: &str) -> Vec<String> {
-    let entries = text.split(',').map(str::trim).filter(|it| !it.is_empty());
-    entries.map(String::from).collect()
 }

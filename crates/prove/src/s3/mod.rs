@@ -188,6 +188,17 @@ pub fn sections() -> Vec<Section> {
         )
         .needs(&[Need::Compose]),
         Section::test(
+            "container-volumes",
+            "a new container finds the store on its volumes",
+            |_| run(programs::script("container_volumes.py")),
+        )
+        .needs(&[
+            Need::Mounts,
+            Need::Namespaces,
+            Need::Python("secrets"),
+            Need::Program("pgrep"),
+        ]),
+        Section::test(
             "three-servers",
             "servers join, fail, move and leave under load",
             |_| run(programs::script("three_servers.py")),

@@ -89,8 +89,7 @@ def run_hook(waiting):
         assert not ask(f"{OWN}/services/{service}")["spec"]["selector"].items() <= template["metadata"]["labels"].items(), service
     for container in template["spec"]["initContainers"] + template["spec"]["containers"]:
         arguments, variables = prepare(template["spec"], container)
-        # The image names a client file that only a server has.
-        output = subprocess.check_output([KVFS, *arguments], env={"KVFS_CLIENT": "/data/client.toml"} | variables, text=True)
+        output = subprocess.check_output([KVFS, *arguments], env={"KVFS_IMAGE_VOLUME": "/data"} | variables, text=True)
 
     assert waiting.poll() is None, "Helm did not wait for the Job"
     now = job["metadata"]["creationTimestamp"]

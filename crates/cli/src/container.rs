@@ -1,0 +1,69 @@
+//! Finds the client file of the server that runs in this container.
+//!
+//! `docker exec` and health checks get the variables of the server, but not its arguments. The
+//! server cannot leave a note either, because it may be unable to write anywhere but on its disks.
+
+use std::fs;
+use std::io::{Error, ErrorKind};
+use std::iter::once_with;
+use std::path::PathBuf;
+
+use bootstrap::mounts::Mounts;
+use bootstrap::text::variable;
+
+/// The name of a data directory that is on a disk.
+pub const ON_DISK: &str = ".kvfs";
+
+/// The volume of Bitnami's image of MinIO.
+pub const BITNAMI: &str = "/bitnami/minio/data";
+
+/// The variables in which set-ups for MinIO name its disks. The first one that is set counts.
+pub const MINIO_DISKS: [&str; 2] = ["MINIO_VOLUMES", "MINIO_DATA_DIR"];
+
+/// Returns `None` outside of the image, and until a server has written the file.
+pub fn client_file() -> Option<PathBuf> {
+    let volume = PathBuf::from(variable("KVFS_IMAGE_VOLUME")?);
+
+    let lists = MINIO_DISKS.into_iter().filter_map(variable);
+    let lists = lists.map(|it| it.replace(' ', ","));
+    let lists = variable("KVFS_DISKS").into_iter().chain(lists);
+    let named = variable("KVFS_DATA_DIR").map(PathBuf::from).into_iter();
+    let named = named
+        .chain([volume])
+        .chain(lists.chain(server_arguments()).flat_map(|it| paths(&it)))
+        .chain([BITNAMI.into()]);
+
+    // A settings file can name the disks too, and the server can run in another container.
+    let mounted = once_with(Mounts::of_process).flat_map(Mounts::points);
+    named
+        .flat_map(|it| [it.clone(), it.join(ON_DISK)])
+        .chain(mounted.map(|it| it.join(ON_DISK)))
+        .find_map(file_in)
+}
+
+/// A directory that is closed to this user counts, so that the error names it.
+fn file_in(home: PathBuf) -> Option<PathBuf> {
+    let file = home.join("client.toml");
+    let is_closed = |error: Error| error.kind() == ErrorKind::PermissionDenied && home.is_dir();
+    file.try_exists().unwrap_or_else(is_closed).then_some(file)
+}
+
+fn paths(list: &str) -> Vec<PathBuf> {
+    let list = list.trim_start_matches("--data-dir=");
+    let entries = list.split(',').map(|it| it.trim().trim_matches('"'));
+    entries
+        .filter(|it| !it.is_empty())
+        .map(Into::into)
+        .collect()
+}
+
+/// Returns the words after `server` in the command lines of all processes.
+fn server_arguments() -> impl Iterator<Item = String> {
+    // Other entries of `/proc`, and processes that have ended, have no command line.
+    let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
+    let lines = processes.filter_map(|it| fs::read_to_string(it.path().join("cmdline")).ok());
+    lines.flat_map(|line| {
+        let words = line.split('\0').skip_while(|it| *it != "server").skip(1);
+        words.map(String::from).collect::<Vec<_>>()
+    })
+}

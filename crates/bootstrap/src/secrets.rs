@@ -10,6 +10,8 @@ use std::sync::Arc;
 use api::Entropy;
 use domain::peer_auth::MIN_SECRET_BYTES;
 
+use crate::SystemEntropy;
+
 /// Secret bytes. `Debug` and `Display` do not show them.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(Arc<[u8]>);
@@ -68,10 +70,10 @@ pub struct ShortSecret {
 }
 
 /// Reads a secret from the file at `path`. Returns an error if other users can read the file, or if
-/// the secret is too short.
+/// the secret is too short. A file system with fixed modes is exempt from the first rule.
 pub fn read(path: &Path) -> io::Result<Secret> {
     let mode = fs::metadata(path)?.permissions().mode() & 0o777;
-    if mode & 0o077 != 0 {
+    if mode & 0o077 != 0 && !is_mode_fixed(path) {
         let message = format!(
             "{0} has mode {mode:03o}, so other users can access it: run `chmod 600 {0}`",
             path.display()
@@ -96,36 +98,66 @@ pub fn read_or_draw(path: &Path, entropy: &dyn Entropy) -> io::Result<Secret> {
 
     let secret = Secret::draw(entropy);
     let temporary = path.with_extension(format!("{:016x}.new", entropy.u64()));
-    let mut file = OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(&temporary)?;
+    let mut file = create_private(&temporary)?;
     file.write_all(secret.expose())?;
     file.sync_all()?;
 
-    // A link fails if another process has created the file in the meantime. A rename would replace
-    // it.
-    let named = fs::hard_link(&temporary, path);
-    fs::remove_file(&temporary)?;
-    match named {
+    drop(file);
+    match rename_to_new(&temporary, path) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return read(path),
         named => named?,
     }
 
-    fs::File::open(
-        path.parent()
-            .filter(|parent| *parent != Path::new(""))
-            .unwrap_or(Path::new(".")),
-    )?
-    .sync_all()?;
+    fs::File::open(directory_of(path))?.sync_all()?;
     Ok(secret)
+}
+
+/// Returns whether other users can access even a private file in `directory`, as on a Windows
+/// share. It creates an empty file for a moment, and returns `false` if it cannot.
+pub fn has_fixed_modes(directory: &Path) -> bool {
+    let is_open = |found: fs::Metadata| found.permissions().mode() & 0o077 != 0;
+    let path = directory.join(format!(".{:016x}.mode", SystemEntropy.u64()));
+    let found = create_private(&path).and_then(|file| file.metadata());
+    // It may not exist, and an empty file that stays does no harm.
+    fs::remove_file(&path).ok();
+    found.is_ok_and(is_open)
+}
+
+fn is_mode_fixed(file: &Path) -> bool {
+    // A link can lead to another file system.
+    file.canonicalize()
+        .is_ok_and(|it| has_fixed_modes(directory_of(&it)))
+}
+
+fn create_private(path: &Path) -> io::Result<fs::File> {
+    OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(path)
+}
+
+/// Renames a file, unless another process has taken the name. The old name is gone in any case.
+fn rename_to_new(from: &Path, to: &Path) -> io::Result<()> {
+    let mut named = fs::hard_link(from, to);
+    if named.is_err() {
+        // Windows shares have no links.
+        if !to.try_exists()? {
+            return fs::rename(from, to);
+        }
+        named = Err(io::ErrorKind::AlreadyExists.into());
+    }
+    fs::remove_file(from).and(named)
+}
+
+fn directory_of(path: &Path) -> &Path {
+    let parent = path.parent().filter(|it| *it != Path::new(""));
+    parent.unwrap_or(Path::new("."))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::SystemEntropy;
 
     #[test]
     fn secret_is_created_once_and_never_printed() -> io::Result<()> {

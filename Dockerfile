@@ -8,13 +8,14 @@ RUN cargo build --release --locked --package kvfs \
  && install -D --strip target/release/kvfs /image/usr/bin/kvfs \
  && ldd /image/usr/bin/kvfs | grep -o '/[^ ]*' | xargs cp --parents --dereference --target-directory /image \
  && cp --parents /etc/ssl/certs/ca-certificates.crt /image \
- && install -d -o 10001 -g 10001 /image/data \
+ && install -d -o 10001 -g 0 -m 775 /image/data \
  && install -d -m 1777 /image/tmp \
  && rm -rf target
 
 FROM scratch
 COPY --from=build /image /
-# The server begins as root, and becomes the owner of its data directory.
+# The server begins as root, and becomes the owner of its data directory. Without capabilities it
+# stays root, and can write /data through its group.
 ENV PATH=/usr/bin KVFS_IMAGE_VOLUME=/data KVFS_DROP_ROOT=true
 VOLUME /data
 EXPOSE 9000 9002

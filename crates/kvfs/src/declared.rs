@@ -383,9 +383,9 @@ pub struct Flags<R>(BTreeMap<String, String>, PhantomData<R>);
 impl<R: RoleCommand> Flags<R> {
     /// Returns the sources of this role's settings: these flags, the environment, and the settings
     /// file.
-    pub fn sources(self, config: Option<&Path>) -> Result<Sources> {
+    pub fn sources(&self, config: Option<&Path>) -> Result<Sources> {
         let mut sources = sources(config)?;
-        sources.flags = self.0;
+        sources.flags.clone_from(&self.0);
         Ok(sources)
     }
 }

@@ -45,6 +45,8 @@ use clap::FromArgMatches;
 use cli::terminal::Filter;
 
 use crate::args::{CertsVerb, Cli, ConfigVerb, LogFormat, Verb};
+use crate::server::settings::Settings;
+use crate::settings::Read;
 
 /// Many threads allocate and free chunk buffers. This allocator returns their memory to the system;
 /// the system's allocator fragments it.
@@ -58,13 +60,20 @@ fn main() -> ExitCode {
     let cli = Cli::from_arg_matches(&help::command().get_matches());
     let cli = cli.unwrap_or_else(|error| error.exit());
     bootstrap::system::raise_file_limit();
+    if role(&cli.verb).is_some() {
+        // Files of a server contain secrets and user data, so other users must not read them.
+        rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
+    } else if cli.client.client.is_none() {
+        server::owner::follow_server();
+    }
+    let server = prepare_server(&cli);
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .max_blocking_threads(BLOCKING_THREADS)
         .enable_all()
         .build();
     let outcome = match runtime {
         Ok(runtime) => {
-            let outcome = runtime.block_on(run(cli));
+            let outcome = runtime.block_on(run(cli, server));
             // A hanging disk must not keep the process from ending.
             runtime.shutdown_timeout(std::time::Duration::from_secs(2));
             outcome
@@ -75,7 +84,28 @@ fn main() -> ExitCode {
     outcome.unwrap_or_else(|error| report(&error))
 }
 
-async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
+/// Does the part of `kvfs server` that comes before all threads. `None` for other commands.
+fn prepare_server(cli: &Cli) -> Option<Read<Settings>> {
+    let Verb::Server {
+        disks,
+        flags,
+        address,
+        ..
+    } = &cli.verb
+    else {
+        return None;
+    };
+    let sources = flags.sources(cli.config.as_deref());
+    Some(sources.and_then(|mut sources| {
+        let disks = Some(disks.join(",")).filter(|it| !it.is_empty());
+        for (name, value) in [("KVFS_DISKS", disks), ("KVFS_ADDR", address.clone())] {
+            sources.flags.extend(value.map(|it| (name.to_string(), it)));
+        }
+        server::prepare(sources)
+    }))
+}
+
+async fn run(cli: Cli, server: Option<Read<Settings>>) -> anyhow::Result<ExitCode> {
     let config = cli.config.as_deref();
     let Some(role) = role(&cli.verb) else {
         return command(cli).await;
@@ -84,8 +114,6 @@ async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
     if role != "coord" {
         bootstrap::system::avoid_huge_pages();
     }
-    // Files of a server contain secrets and user data, so other users must not read them.
-    rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
     let json = cli.log_format == LogFormat::Json;
     let filter = log_filter(cli.log.as_deref(), role);
     let logging = bootstrap::logging::start(filter, json, role).map_err(anyhow::Error::msg)?;
@@ -101,22 +129,15 @@ async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
     });
     let outcome = match cli.verb {
         Verb::Server {
-            disks,
-            flags,
-            address,
-            console_address,
+            console_address, ..
         } => {
             if console_address.is_some() {
                 tracing::warn!(
                     "--console-address does nothing: the console is at /ui/ on the S3 port"
                 );
             }
-            let mut sources = flags.sources(config)?;
-            let disks = Some(disks.join(",")).filter(|it| !it.is_empty());
-            for (name, value) in [("KVFS_DISKS", disks), ("KVFS_ADDR", address)] {
-                sources.flags.extend(value.map(|it| (name.to_string(), it)));
-            }
-            server::run(ignored::report(server::settings::read(sources))?).await
+            let prepared = server.expect("each server is prepared");
+            server::run(ignored::report(prepared)?).await
         }
         Verb::Up {
             flags,

@@ -23,7 +23,7 @@ mod links;
 mod marks;
 mod membership;
 mod next_metadata;
-mod owner;
+pub mod owner;
 mod part;
 mod places;
 mod ports;
@@ -40,19 +40,31 @@ use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode};
 
 use anyhow::{Context, Result};
-use bootstrap::settings::Resolved;
+use bootstrap::settings::{Resolved, Sources};
 use bootstrap::shutdown;
 
+use crate::settings::Read;
 use crate::wiring::exit_code;
 use running::{End, Running};
 use settings::Settings;
 
-/// Runs until a signal, or until the metadata fails.
+/// Reads the settings with their secrets, and then gives up root. Call it before any thread starts,
+/// because that thread would stay root.
+pub fn prepare(sources: Sources) -> Read<Settings> {
+    let (mut settings, resolved) = settings::read(sources)?;
+    if settings.drops_root {
+        owner::drop_root(&mut settings)?;
+    }
+    owner::check_access(&settings)?;
+    settings
+        .warnings
+        .extend(owner::check_modes(&settings.data_dir));
+    Ok((settings, resolved))
+}
+
+/// Runs with the result of [`prepare`] until a signal, or until the metadata fails.
 pub async fn run((settings, resolved): (Settings, Vec<Resolved>)) -> Result<ExitCode> {
     announce(&settings);
-    if settings.drops_root {
-        owner::drop_root(&settings)?;
-    }
     for setting in &resolved {
         let origin = &setting.origin;
         tracing::debug!(name = setting.name, value = setting.value, %origin, "setting");

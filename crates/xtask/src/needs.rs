@@ -39,6 +39,7 @@ const OPTIONAL: &[Need] = &[
     Need { probe: &["mkfs.ext4", "-V"], package: "e2fsprogs" },
     // Containers without an engine.
     Need { probe: &["pgrep", "--version"], package: "procps" },
+    Need { probe: &["bindfs", "--version"], package: "bindfs" },
     // Clients of S3.
     Need { probe: &["aws", "--version"], package: "awscli" },
     Need { probe: &["rclone", "--version"], package: "rclone" },

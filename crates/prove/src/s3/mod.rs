@@ -199,6 +199,19 @@ pub fn sections() -> Vec<Section> {
             Need::Program("pgrep"),
         ]),
         Section::test(
+            "container-users",
+            "giving up root never stops a start",
+            |_| run(programs::script("container_users.py")),
+        )
+        .needs(&[
+            Need::Mounts,
+            Need::Namespaces,
+            Need::Python("secrets"),
+            Need::Program("pgrep"),
+            Need::Program("bindfs"),
+            Need::File("/dev/fuse", "fuse3"),
+        ]),
+        Section::test(
             "three-servers",
             "servers join, fail, move and leave under load",
             |_| run(programs::script("three_servers.py")),

@@ -33,6 +33,9 @@ pub async fn backup(
     key_file: Option<&Path>,
 ) -> Result<()> {
     let keys = key_file.map(read_master_keys).transpose()?;
+    if let Some(keys) = &keys {
+        keys.check_first().map_err(anyhow::Error::msg)?;
+    }
     let now = timestamp::stamp(SystemClock::new().wall_ms());
     let file = file.unwrap_or_else(|| format!("kvfs-meta-snapshot-{now}.kvfs").into());
     let mut stream = session.admin()?.backup().await?;

@@ -541,7 +541,7 @@ pub fn objects(reader: &mut RoleReader) -> objects::Settings {
 }
 
 fn keys(reader: &mut RoleReader) -> objects::encryption::KeySettings {
-    let mut master_keys = Default::default();
+    let mut master_keys = objects::encryption::MasterKeys::default();
     if let Some(path) = reader.path("MASTER_KEY_FILE") {
         match cli::read_master_keys(&path) {
             Ok(keys) => master_keys = keys,
@@ -550,6 +550,12 @@ fn keys(reader: &mut RoleReader) -> objects::encryption::KeySettings {
                 reader.problem("MASTER_KEY_FILE", &path.display().to_string(), &expected);
             }
         }
+    }
+    // A server logs this with its other warnings.
+    if let Some(warning) = master_keys.warning()
+        && reader.role.prefix != declared::SERVER.prefix
+    {
+        tracing::warn!("{warning}");
     }
     objects::encryption::KeySettings {
         entropy: std::sync::Arc::new(bootstrap::SystemEntropy),

@@ -165,7 +165,12 @@ fn read_all(reader: &mut RoleReader, root_names: [&str; 2], places: Places) -> S
         timers: election::timers(reader, true),
         metrics: settings::metrics_access(reader),
         notices: places.notices,
-        warnings: Vec::new(),
+        warnings: Vec::from_iter(
+            objects
+                .keys
+                .as_ref()
+                .and_then(|it| it.master_keys.warning()),
+        ),
         root,
         tls,
         objects,

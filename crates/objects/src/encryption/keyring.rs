@@ -15,6 +15,7 @@ use domain::id::{hex, unhex};
 use serde::{Deserialize, Serialize};
 
 use super::cipher::BodyKey;
+use super::flaws::flaw;
 
 /// The shortest master key, in bytes.
 const MIN_MASTER_BYTES: usize = 32;
@@ -59,12 +60,36 @@ impl MasterKeys {
         let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
         let keys: Vec<Vec<u8>> = lines.map(Into::into).collect();
         if keys.is_empty() || keys.iter().any(|key| key.len() < MIN_MASTER_BYTES) {
+            if text.contains("-----BEGIN ") {
+                return Err("it is a PEM, SSH or PGP file; use `openssl rand -hex 32`".into());
+            }
             return Err(
                 "expected lines of at least 32 characters, as `openssl rand -hex 32` writes one"
                     .into(),
             );
         }
         Ok(Self(keys))
+    }
+
+    /// Fails if the first key must not encrypt anything. All keys still decrypt.
+    pub fn check_first(&self) -> Result<(), String> {
+        match self.all().next().and_then(flaw) {
+            None => Ok(()),
+            Some(what) => Err(format!(
+                "the first line of the key file is {what}, not a random key; put a line from \
+                 `openssl rand -hex 32` before it"
+            )),
+        }
+    }
+
+    /// Returns a sentence for the operator if one of the keys is not random.
+    pub fn warning(&self) -> Option<String> {
+        let what = self.all().find_map(flaw)?;
+        Some(format!(
+            "a line of the master key file is {what}, so others may be able to open the keys that \
+             it encrypts; begin the file with a line from `openssl rand -hex 32`, restart, run \
+             `kvfs kms rewrap --root file`, and then remove the old lines"
+        ))
     }
 
     /// Returns the keys, the first one first.
@@ -234,6 +259,7 @@ impl KeySettings {
         if root == Root::File {
             let missing = || KeyError::Refused("this gateway has no MASTER_KEY_FILE".into());
             let master = self.master_keys.all().next().ok_or_else(missing)?;
+            self.master_keys.check_first().map_err(KeyError::Refused)?;
             let (salt, mut packet) = (self.draw(), bytes.to_vec());
             BodyKey::derive(master, &salt).seal(0, &mut packet);
             document.wrapped = Some(hex(&salt) + &hex(&packet));
@@ -304,6 +330,39 @@ mod tests {
         let utf16: Vec<u8> = key.encode_utf16().flat_map(u16::to_le_bytes).collect();
         for file in [&b""[..], b"# only a comment", b"short\n", &utf16] {
             assert!(keys(file).is_err(), "{file:?}");
+        }
+    }
+
+    #[test]
+    fn header_of_an_ssh_file_opens_old_keys_and_encrypts_no_new_one() {
+        struct Zeros;
+        impl Entropy for Zeros {
+            fn fill(&self, bytes: &mut [u8]) {
+                bytes.fill(0);
+            }
+        }
+        let header = "-----BEGIN OPENSSH PRIVATE KEY-----";
+        let random = "9f86d081884c7d659a2feaa0c55ad015";
+        let mut packet = vec![7; 32];
+        BodyKey::derive(header.as_bytes(), &[1; 32]).seal(0, &mut packet);
+        let old = hex(&[1; 32]) + &hex(&packet);
+
+        for (file, has_header, encrypts) in [
+            (header.to_string(), true, false),
+            (format!("{random}\n{header}"), true, true),
+            (random.to_string(), false, true),
+        ] {
+            let master_keys = MasterKeys::parse(file.as_bytes()).unwrap();
+            assert_eq!(unwrap(&old, &master_keys) == Ok([7; 32]), has_header);
+            assert_eq!(master_keys.warning().is_some(), has_header);
+            let settings = KeySettings {
+                entropy: Arc::new(Zeros),
+                master_keys,
+                encrypts_new_buckets: false,
+            };
+            let row = |root| settings.version_row(("a", 1), [7; 32], root);
+            assert_eq!(row(Root::File).is_ok(), encrypts, "{file}");
+            assert!(row(Root::Cluster).is_ok());
         }
     }
 }

@@ -11,6 +11,7 @@
 //! them. `docs/internals/encryption-format.md` has the format.
 
 mod cipher;
+mod flaws;
 mod keyring;
 mod known;
 mod streams;

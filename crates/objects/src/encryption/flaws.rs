@@ -1,0 +1,106 @@
+//! Recognizes lines of a key file that are no random keys.
+//!
+//! Each line of the file is a key. The first line of an OpenSSH key is the same in all such files,
+//! so as a master key it would protect nothing. No check can prove that a line is random and
+//! secret. These find the files that people mistake for keys, and pass what generators write.
+
+use std::collections::BTreeSet;
+
+/// 32 random hex digits have fewer different ones in less than one of ten million cases.
+const MIN_DIFFERENT_BYTES: usize = 8;
+
+/// How the files of other programs begin, and what they are.
+#[rustfmt::skip]
+const FORMATS: [(&[&str], &str); 4] = [
+    (&["-----", "---- "], "the header of a PEM, SSH or PGP file"),
+    (&["PuTTY-"], "the header of a PuTTY file"),
+    (&["ssh-rsa", "ssh-ed25519", "ecdsa-sha2-", "sk-ssh-", "sk-ecdsa-", "AAAAB3Nza", "AAAAC3Nza",
+        "AAAAE2Vj"], "a public SSH key"),
+    // In base64: `-----BEGIN`, `openssh-key`, and the DER of keys on elliptic curves.
+    (&["LS0tLS1CRUdJT", "b3BlbnNzaC1rZXk", "MCowBQYD", "MFkwEwYH", "MHYwEAYH"], PART_OF_PEM),
+];
+
+const PART_OF_PEM: &str = "a part of a PEM or SSH file";
+
+/// Returns what `key` is, if it is no random key. The text shows nothing of it.
+pub(super) fn flaw(key: &[u8]) -> Option<&'static str> {
+    let is_pattern = BTreeSet::from_iter(key).len() < MIN_DIFFERENT_BYTES;
+    // Raw bytes have no format.
+    let of_line = std::str::from_utf8(key).ok().and_then(flaw_of_line);
+    of_line.or(is_pattern.then_some("a repetition of a few characters"))
+}
+
+fn flaw_of_line(line: &str) -> Option<&'static str> {
+    let begins = |starts: &[&str]| starts.iter().any(|it| line.starts_with(it));
+    if let Some((_, what)) = FORMATS.iter().find(|(starts, _)| begins(starts)) {
+        return Some(what);
+    }
+
+    let is_between = |start, end| line.starts_with(start) && line.ends_with(end);
+    let is_word = |it: &&str| it.bytes().skip(1).all(|it| it.is_ascii_lowercase());
+    let is_loud = |it: &&str| it.bytes().all(|it| it.is_ascii_uppercase());
+    let words: Vec<_> = line.split(|it: char| it.is_ascii_punctuation()).collect();
+    let has_only_words =
+        words.len() > 3 && (words.iter().all(is_word) || words.iter().all(is_loud));
+    if line.starts_with("MII") && line.len() >= 64 {
+        // The DER of an RSA key or of a certificate.
+        Some(PART_OF_PEM)
+    } else if line.starts_with("age1") && line.len() == 62 {
+        Some("a public key of age")
+    } else if is_between("{\"", "}") || is_between("[", "]") && begins(&["[\"", "[{"]) {
+        Some("JSON")
+    } else if is_between("<", ">") && line.contains("</") {
+        Some("XML")
+    } else if begins(&["http://", "https://", "file://", "arn:aws"]) {
+        Some("an address")
+    } else if has_only_words || !line.bytes().all(|it| it.is_ascii_graphic()) {
+        Some("text")
+    } else {
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lines_of_other_files_are_no_keys() {
+        for line in [
+            "-----BEGIN OPENSSH PRIVATE KEY-----",
+            "-----BEGIN PGP PUBLIC KEY BLOCK-----",
+            "---- BEGIN SSH2 ENCRYPTED PRIVATE KEY ----",
+            "PuTTY-User-Key-File-3: ssh-ed25519",
+            "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIB7x ann@laptop",
+            "b3BlbnNzaC1rZXktdjEAAAAABG5vbmUAAAAEbm9uZQAAAAAAAAAB",
+            "MIIBIjANBgkqhkiG9w0BAQEFAAOCAQ8AMIIBCgKCAQEAu1SU1LfVLPHCozMxH2Mo",
+            "// the master key of the store, 2026",
+            "untrusted comment: minisign public key",
+            r#"{"kty":"OKP","crv":"Ed25519","x":"11qYAYKxCrfVS7Ty"}"#,
+            "<RSAKeyValue><Modulus>u1SU1L</Modulus></RSAKeyValue>",
+            "name,key,created_at,owner,comment",
+            "/run/secrets/production/master.key",
+            "REPLACE_THIS_WITH_YOUR_OWN_MASTER_KEY",
+            "arn:aws:kms:us-east-1:111122223333:key/1234abcd",
+            "00000000000000000000000000000000",
+        ] {
+            assert!(flaw(line.as_bytes()).is_some(), "{line}");
+        }
+        assert!(flaw(&[0xff; 32]).is_some());
+    }
+
+    #[test]
+    fn generated_keys_pass() {
+        for line in [
+            "9f86d081884c7d659a2feaa0c55ad015",
+            "//bQgYhMfWWaL+qgxVrQFaO/TxsrC4Is0V1sFbDwCgg=",
+            "-_bQgYhMfWWaL-qgxVrQFaO_TxsrC4Is0V1sFbDwCgg",
+            "3e1c7a52-9b0d-4f68-a1c4-77d2e905b3f1",
+            "{k8$Zq!r2<Vx;9m&T]e4^Lw@7c*Hn?5}",
+            "ohquaiweevuchiengaixohphaetoobie",
+        ] {
+            assert_eq!(flaw(line.as_bytes()), None, "{line}");
+        }
+        assert_eq!(flaw(&Vec::from_iter(200..232)), None);
+    }
+}

@@ -123,6 +123,22 @@ pub fn has_fixed_modes(directory: &Path) -> bool {
     found.is_ok_and(is_open)
 }
 
+/// Returns whether `text` is a public key or a certificate, which is meant to be handed out.
+pub fn is_public(text: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(text);
+    let marks = [
+        "PUBLIC KEY-----",
+        "PUBLIC KEY ----",
+        "PUBLIC KEY BLOCK",
+        "-----BEGIN CERTIFICATE",
+    ];
+    let is_of_ssh = ["ssh-", "ecdsa-", "sk-"]
+        .iter()
+        .any(|it| text.starts_with(it));
+    let is_marked = marks.iter().any(|it| text.contains(it));
+    (is_marked || is_of_ssh && text.contains(" AAAA")) && !text.contains("PRIVATE KEY")
+}
+
 fn is_mode_fixed(file: &Path) -> bool {
     // A link can lead to another file system.
     file.canonicalize()

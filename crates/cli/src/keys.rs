@@ -111,7 +111,18 @@ pub(crate) fn read_secret(variable: Option<&str>, path: Option<&Path>) -> Result
         "{} must contain only the secret, in one line",
         path.display()
     );
+    refuse_public(secret.as_bytes(), path)?;
     Ok(Some(secret.into()))
+}
+
+/// Fails if the file at `path` has a public key in place of a secret.
+pub(crate) fn refuse_public(secret: &[u8], path: &Path) -> Result<()> {
+    ensure!(
+        !bootstrap::secrets::is_public(secret),
+        "{} has a public key or a certificate; create a secret with `openssl rand -hex 32`",
+        path.display()
+    );
+    Ok(())
 }
 
 impl Keys {

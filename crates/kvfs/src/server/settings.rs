@@ -88,6 +88,7 @@ pub fn read(sources: Sources) -> Read<Settings> {
     let mut settings = read_all(&mut reader, names, places);
     fit_reserve(&mut settings);
     settings.notices.extend(notices);
+    settings.warnings.extend(public_secrets(&mut reader));
     settings::finish(reader, settings)
 }
 
@@ -220,6 +221,16 @@ fn read_aliases(
         used
     });
     [used[0], used[1]]
+}
+
+/// Returns a warning for each secret that is public. A store may need it to open.
+fn public_secrets(RoleReader { reader, .. }: &mut RoleReader) -> Vec<String> {
+    let public = IN_FILES.into_iter().filter(|name| {
+        let value = reader.optional_unlisted(name).unwrap_or_default();
+        *name != OLD_SECRET && bootstrap::secrets::is_public(value.as_bytes())
+    });
+    let warning = |name| format!("{name} is a public key or a certificate; change it to a secret");
+    public.map(warning).collect()
 }
 
 /// Lowers the default budget for bodies to a quarter of a container's memory.

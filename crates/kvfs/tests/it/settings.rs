@@ -250,3 +250,32 @@ fn server_warns_about_variables_of_other_roles_and_of_minio() {
         assert!(!log.contains("hunter2"), "{log}");
     }
 }
+
+#[test]
+fn public_key_is_reported_wherever_a_key_file_is_read() {
+    let store = support::up();
+    let path = store.dir.join("id.pub");
+    std::fs::write(&path, "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIB7x ann\n").unwrap();
+    for (role, name) in [
+        ("SERVER", "KVFS_CLUSTER_SECRET_FILE"),
+        ("SERVER", "KVFS_MASTER_KEY_FILE"),
+        ("UP", "UP_MASTER_KEY_FILE"),
+    ] {
+        let shown = show(role, &[(name, path.to_str().unwrap())]);
+        assert!(
+            shown.code == Some(0) && shown.log.contains("a public"),
+            "{name}: {shown:?}"
+        );
+    }
+    for line in [
+        "meta backup --key-file id.pub",
+        "keys create ann --id ann --secret-file id.pub",
+    ] {
+        let output = kvfs(&store.dir).args(line.split(' ')).output().unwrap();
+        let error = String::from_utf8(output.stderr).unwrap();
+        assert!(
+            !output.status.success() && error.contains("a public"),
+            "{line}: {error}"
+        );
+    }
+}

@@ -28,6 +28,7 @@ mod minio_health;
 mod path_router;
 mod processes;
 mod role_reader;
+mod runtime;
 mod s3_front;
 mod s3_settings;
 mod server;
@@ -53,9 +54,6 @@ use crate::settings::Read;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Number of threads for blocking functions. Each may hold a chunk, so this limits memory.
-const BLOCKING_THREADS: usize = 64;
-
 fn main() -> ExitCode {
     let cli = Cli::from_arg_matches(&help::command().get_matches());
     let cli = cli.unwrap_or_else(|error| error.exit());
@@ -67,21 +65,7 @@ fn main() -> ExitCode {
         server::owner::follow_server();
     }
     let server = prepare_server(&cli);
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .max_blocking_threads(BLOCKING_THREADS)
-        .enable_all()
-        .build();
-    let outcome = match runtime {
-        Ok(runtime) => {
-            let outcome = runtime.block_on(run(cli, server));
-            // A hanging disk must not keep the process from ending.
-            runtime.shutdown_timeout(std::time::Duration::from_secs(2));
-            outcome
-        }
-        Err(error) => Err(anyhow::Error::new(error).context("starting the runtime")),
-    };
-
-    outcome.unwrap_or_else(|error| report(&error))
+    runtime::block_on(run(cli, server)).unwrap_or_else(|error| report(&error))
 }
 
 /// Does the part of `kvfs server` that comes before all threads. `None` for other commands.

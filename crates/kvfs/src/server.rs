@@ -36,12 +36,12 @@ mod serving;
 pub mod settings;
 mod state;
 
-use std::os::unix::process::CommandExt;
-use std::process::{Command, ExitCode};
+use std::process::ExitCode;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use bootstrap::settings::{Resolved, Sources};
 use bootstrap::shutdown;
+use tokio_util::sync::CancellationToken;
 
 use crate::settings::Read;
 use crate::wiring::exit_code;
@@ -70,10 +70,20 @@ pub async fn run((settings, resolved): (Settings, Vec<Resolved>)) -> Result<Exit
         tracing::debug!(name = setting.name, value = setting.value, %origin, "setting");
     }
     let stop = shutdown::on_signals()?;
-    // An upgrade can replace the file later, and then the system no longer knows its path.
-    let program = std::env::current_exe();
+    loop {
+        // A recovery ends with a new start in this process, which may no longer be able to read its
+        // secrets. Each start has its own runtime, so that no task of the last one holds a disk.
+        let once = || crate::runtime::block_on(run_once(settings.clone(), &stop));
+        if let Some(code) = tokio::task::block_in_place(once)? {
+            return Ok(code);
+        }
+    }
+}
+
+/// Starts and stops the server. Returns `None` if it must start again.
+async fn run_once(settings: Settings, stop: &CancellationToken) -> Result<Option<ExitCode>> {
     let server = tokio::select! {
-        () = stop.cancelled() => return Ok(ExitCode::SUCCESS),
+        () = stop.cancelled() => return Ok(Some(ExitCode::SUCCESS)),
         server = Running::listen(settings) => server?,
     };
     let end = tokio::select! {
@@ -84,20 +94,13 @@ pub async fn run((settings, resolved): (Settings, Vec<Resolved>)) -> Result<Exit
         tracing::error!(reason, "the metadata failed; stopping");
     }
     if server.close(matches!(end, Ok(End::Stopped))).await {
-        return Ok(exit_code(true));
+        return Ok(Some(exit_code(true)));
     }
-    match end? {
-        End::Restart if !stop.is_cancelled() => {
-            // The process keeps its id, so that no supervisor is needed or disturbed.
-            let program = program.context("finding this program; start the server again")?;
-            let error = Command::new(program)
-                .args(std::env::args_os().skip(1))
-                .exec();
-            Err(error).context("starting the server again")
-        }
-        End::Restart | End::Stopped => Ok(ExitCode::SUCCESS),
-        End::Failed(_) => Ok(exit_code(false)),
-    }
+    Ok(match end? {
+        End::Restart => None,
+        End::Stopped => Some(ExitCode::SUCCESS),
+        End::Failed(_) => Some(exit_code(false)),
+    })
 }
 
 /// Logs the notices and the warnings.

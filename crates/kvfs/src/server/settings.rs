@@ -40,6 +40,7 @@ const IN_FILES: [&str; 10] = [
 ];
 
 /// The settings.
+#[derive(Clone)]
 pub struct Settings {
     pub addr: String,
     pub cluster_addr: String,

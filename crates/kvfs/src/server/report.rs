@@ -200,7 +200,12 @@ fn own_notices(state: &State, has_peers: bool) -> Notices {
     };
     Notices {
         warnings: problems.into_iter().map(warning).collect(),
-        notes: Vec::new(),
+        notes: state
+            .settings
+            .notices
+            .iter()
+            .map(|it| format!("server {name}: {it}"))
+            .collect(),
     }
 }
 

@@ -69,7 +69,8 @@ impl Running {
             server: settings.tls.clone(),
             ..TlsFiles::default()
         })?;
-        // This greets the addresses of --join, so it would wait for a port of its own that is bound.
+        // This greets the addresses of --join, so it would wait for a port of its own that is
+        // bound.
         let Checked {
             layout,
             marks,
@@ -132,7 +133,7 @@ impl Running {
             layout: Mutex::new(layout),
             answers: Default::default(),
             objects: OnceLock::new(),
-            warnings: Mutex::default(),
+            warnings: Mutex::new(settings.warnings.clone()),
             restart: CancellationToken::new(),
             settings,
             platform,
@@ -308,14 +309,20 @@ impl Running {
             match start::decide(&own, join, &answers) {
                 // The other one may only be restarting, so this lasts until an operator acts.
                 _ if is_clone => self.serving.waiting.set(format!(
-                    "another server has the name {}, and has had it first. Set KVFS_NAME on an empty \
-                    machine, or start this one again when the other is gone for good", own.name)),
+                    "another server has the name {}, and has had it first. Set KVFS_NAME on an \
+                    empty machine, or start this one again when the other is gone for good",
+                    own.name
+                )),
                 Start::Wait(reason) => self.serving.waiting.set(reason),
                 Start::Recover(reason) => {
                     if !std::mem::replace(&mut offers_disks, true) {
                         state.home.create()?;
                         state.write_client_file(|_| {})?;
-                        self.serving.open_disks(|disk| state.marks.iter().any(|it| it.disk.slot == disk.slot)).await;
+                        self.serving
+                            .open_disks(|disk| {
+                                state.marks.iter().any(|it| it.disk.slot == disk.slot)
+                            })
+                            .await;
                     }
                     self.serving.waiting.set(reason);
                 }

@@ -67,8 +67,11 @@ pub enum WarningCode {
     ChangesLeftOut,
     /// A setting of a server is unsafe, or has no effect.
     ServerSettings,
-    /// A second process claims the name of a server, or one of another cluster answers in its place.
+    /// A second process claims the name of a server, or one of another cluster answers in its
+    /// place.
     ServerConflict,
+    /// A recovery has given up an encryption key, so its objects cannot be read.
+    KeyLost,
     /// A kind that only a later version knows.
     #[serde(other)]
     Unknown,
@@ -76,7 +79,7 @@ pub enum WarningCode {
 
 impl WarningCode {
     /// All kinds that this version reports, with their names in JSON and metrics.
-    pub const ALL: [(Self, &str); 17] = [
+    pub const ALL: [(Self, &str); 18] = [
         (Self::CoordinatorDown, "coordinator-down"),
         (Self::CoordinatorFull, "coordinator-full"),
         (Self::CoordinatorDiffers, "coordinator-differs"),
@@ -94,5 +97,6 @@ impl WarningCode {
         (Self::ChangesLeftOut, "changes-left-out"),
         (Self::ServerSettings, "server-settings"),
         (Self::ServerConflict, "server-conflict"),
+        (Self::KeyLost, "key-lost"),
     ];
 }

@@ -188,7 +188,7 @@ fn info((name, key): (&String, &NamedKey)) -> Option<NamedKeyInfo> {
         problem: key
             .versions
             .values()
-            .find_map(|it| it.bytes.err())
+            .find_map(|it| it.problem())
             .map(Into::into),
     })
 }

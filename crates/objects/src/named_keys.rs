@@ -315,7 +315,7 @@ fn rows_of(
                             rows.push(settings.version_row((name, *number), bytes, *root)?)
                         }
                         // A key whose root is lost must not block all others.
-                        Err(_) if key.is_disabled => {}
+                        Err(_) if key.is_disabled || version.problem().is_none() => {}
                         Err(why) => return Err(KeyError::Locked(name.clone(), why)),
                     }
                 }

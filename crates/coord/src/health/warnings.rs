@@ -55,41 +55,7 @@ pub(crate) fn all(
     if let Some(problem) = of_backups(core, tables)? {
         warn(Code::BackupFails, "", problem);
     }
-    let dependencies = Dependencies::read(core, tables)?;
-    if !core.settings.node_backups.is_zero() && dependencies.have_changed(tables)? {
-        let text = "a backup on the disks is from before a change of a secret or key, and is being \
-            replaced: keep the old secret until this warning is gone";
-        warn(Code::BackupOutdated, "", text.into());
-    }
-    if dependencies.is_secret_unconfirmed {
-        warn(
-            Code::SecretUnconfirmed,
-            "",
-            api::warning::KEEP_THE_SECRET.into(),
-        );
-    }
-    let rehearsal = core.backups.rehearsal.lock().clone();
-    if let Some(problem) = rehearsal.problem {
-        warn(
-            Code::RestoreFails,
-            "",
-            format!("the rehearsal of a restore from the disks has failed: {problem}"),
-        );
-    }
-    for backup in rehearsal
-        .left_out
-        .iter()
-        .filter(|_| cluster.hold_deletes.is_some())
-    {
-        let text = format!(
-            "the last restore has left out changes that the disks still have, up to {}: \
-            `kvfs cluster recover --entry {}` restores them, and so does `kvfs meta restore` with \
-            this option",
-            recovery::describe(backup),
-            backup.newest().index
-        );
-        warn(Code::ChangesLeftOut, "", text);
-    }
+    of_restores(core, tables, cluster, &mut warn)?;
 
     let rows = [
         Table::Objects,
@@ -221,6 +187,64 @@ fn of_backups(core: &Core, tables: &dyn Tables) -> Result<Option<String>, MetaEr
         let hours = age.as_secs() / 3600;
         format!("the metadata were not backed up for {hours} hours")
     }))
+}
+
+/// Warns of all that a restore would lack, or has left out.
+fn of_restores(
+    core: &Core,
+    tables: &dyn Tables,
+    cluster: &ClusterRow,
+    warn: &mut impl FnMut(Code, &str, String),
+) -> Result<(), MetaError> {
+    let dependencies = Dependencies::read(core, tables)?;
+    if !core.settings.node_backups.is_zero() && dependencies.have_changed(tables)? {
+        let text = "a backup on the disks is from before a change of a secret or key, and is being \
+            replaced: keep the old secret until this warning is gone";
+        warn(Code::BackupOutdated, "", text.into());
+    }
+    if dependencies.is_secret_unconfirmed {
+        warn(
+            Code::SecretUnconfirmed,
+            "",
+            api::warning::KEEP_THE_SECRET.into(),
+        );
+    }
+    let rehearsal = core.backups.rehearsal.lock().clone();
+    if let Some(problem) = rehearsal.problem {
+        warn(
+            Code::RestoreFails,
+            "",
+            format!("the rehearsal of a restore from the disks has failed: {problem}"),
+        );
+    }
+    for backup in rehearsal
+        .left_out
+        .iter()
+        .filter(|_| cluster.hold_deletes.is_some())
+    {
+        let text = format!(
+            "the last restore has left out changes that the disks still have, up to {}: \
+            `kvfs cluster recover --entry {}` restores them, and so does `kvfs meta restore` with \
+            this option",
+            recovery::describe(backup),
+            backup.newest().index
+        );
+        warn(Code::ChangesLeftOut, "", text);
+    }
+    for (path, row) in query::plain_config(tables)? {
+        let is_locked = row
+            .value
+            .secret
+            .is_some_and(|it| !core.settings.sealer.is_current(&it));
+        if is_locked && row.value.document == domain::config::LOST_KEY {
+            let text = format!(
+                "objects that were encrypted with {path} cannot be read: the store was recovered \
+                without its secret. If you find that, start with it in KVFS_OLD_CLUSTER_SECRET"
+            );
+            warn(Code::KeyLost, &path, text);
+        }
+    }
+    Ok(())
 }
 
 /// Returns why no chunk is moved at all, if so.

@@ -20,6 +20,10 @@ use super::flaws::flaw;
 /// The shortest master key, in bytes.
 const MIN_MASTER_BYTES: usize = 32;
 
+/// The reason for a version that `kvfs cluster recover --force` has given up.
+const GIVEN_UP: &str = "the store was recovered without its cluster secret; if you find that, set \
+    KVFS_OLD_CLUSTER_SECRET";
+
 /// What a gateway needs to encrypt.
 #[derive(Clone)]
 pub struct KeySettings {
@@ -151,6 +155,13 @@ pub struct Version {
     pub bytes: Result<[u8; 32], &'static str>,
 }
 
+impl Version {
+    /// Returns why it cannot be opened, unless an operator has accepted that.
+    pub fn problem(&self) -> Option<&'static str> {
+        self.bytes.err().filter(|why| *why != GIVEN_UP)
+    }
+}
+
 /// The document of both kinds of rows.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -183,7 +194,11 @@ impl Keyring {
                 Some(wrapped) => (Root::File, unwrap(&wrapped, masters)),
                 None => {
                     let bytes = value.secret.and_then(|it| it.try_into().ok());
-                    let why = "it needs its cluster secret, perhaps as KVFS_OLD_CLUSTER_SECRET";
+                    let why = if value.document == domain::config::LOST_KEY {
+                        GIVEN_UP
+                    } else {
+                        "it needs its cluster secret, perhaps as KVFS_OLD_CLUSTER_SECRET"
+                    };
                     (Root::Cluster, bytes.ok_or(why))
                 }
             };
@@ -225,7 +240,7 @@ impl Keyring {
     pub fn problem(&self) -> Option<KeyError> {
         let mut enabled = self.keys.iter().filter(|(_, key)| !key.is_disabled);
         enabled.find_map(|(name, key)| {
-            let why = key.versions.values().find_map(|it| it.bytes.err())?;
+            let why = key.versions.values().find_map(Version::problem)?;
             Some(KeyError::Locked(name.clone(), why))
         })
     }

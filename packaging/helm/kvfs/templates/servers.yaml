@@ -76,7 +76,7 @@ spec:
             httpGet: { path: /healthz, port: s3 }
             timeoutSeconds: 5
           readinessProbe:
-            httpGet: { path: /readyz, port: s3 }
+            httpGet: { path: /v1/health/serving, port: s3 }
             periodSeconds: 3
           resources: {{ toJson .Values.resources }}
           securityContext:

@@ -21,6 +21,7 @@ mod report;
 mod s3;
 mod s3_load;
 mod section;
+mod servers;
 mod speed;
 mod web;
 
@@ -98,6 +99,7 @@ fn select(tier: Tier, selection: &[&str]) -> Result<Vec<(&'static str, Section)>
         ("faults", faults::sections()),
         ("healing", healing::sections()),
         ("s3", s3::sections()),
+        ("servers", servers::sections()),
         ("speed", speed::sections()),
         ("web", web::sections()),
     ];

@@ -13,7 +13,7 @@ use crate::steps::{self, cargo, linted};
 use crate::summary;
 
 /// All suites of the package `prove`.
-pub const SUITES: [&str; 10] = [
+pub const SUITES: [&str; 11] = [
     "durability",
     "first-steps",
     "hostile-input",
@@ -22,6 +22,7 @@ pub const SUITES: [&str; 10] = [
     "faults",
     "healing",
     "s3",
+    "servers",
     "speed",
     "web",
 ];

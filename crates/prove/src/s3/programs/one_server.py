@@ -47,8 +47,9 @@ until(lambda: b"unprotected: one disk" in subprocess.check_output([KVFS, "status
 one.kvfs("status", "--check", code=10)
 
 # A new root key replaces the old one, and a new cluster secret keeps all keys.
+generated = one.kvfs("cluster", "secret")["secret"]
 one.stop()
-one.settings = dict(ROOT, KVFS_CLUSTER_SECRET="another secret of the cluster")
+one.settings = dict(ROOT, KVFS_CLUSTER_SECRET="another secret of the cluster", KVFS_OLD_CLUSTER_SECRET=generated)
 assert one.start().ready().store().s3.get_object(Bucket="uploads", Key="a")["Body"].read() == b"hello"
 until(lambda: is_refused(one.store("minioadmin", "minioadmin")))
 other = one.kvfs("keys", "create", "admin")
@@ -98,7 +99,7 @@ second.until_safe()
 other = Machine("other", KVFS_CLUSTER_SECRET=secret["secret"], KVFS_BUCKETS="other", **ROOT).start().ready()
 other.stop()
 other.settings["KVFS_JOIN"] = second.place.cluster
-other.start().ready()
+assert "of another cluster" in other.refusal()
 until(lambda: "another cluster" in second.log())
 grown.stop()
 second.kvfs("cluster", "list", code=5)

@@ -1,0 +1,100 @@
+//! An operator's steps with `kvfs server` and its defaults: `cargo xtask prove servers`.
+//!
+//! No ordinary step may lose the store. The disks and the secret bring it back, a wrong start
+//! changes nothing, and a roll stops before it destroys data.
+
+mod contents;
+mod recoveries;
+mod rolls;
+mod starts;
+mod table;
+
+use self::table::{ONE, Procedure, SIX, THREE};
+use crate::report::run;
+use crate::section::Section;
+
+/// Returns the sections of this suite.
+pub fn sections() -> Vec<Section> {
+    vec![
+        Section::long(
+            "table",
+            "all data directories are lost after each procedure of the manual",
+            |_| run(table::all()),
+        ),
+        Section::test(
+            "lost_directory",
+            "one server with a generated secret loses its working directory",
+            |_| run(table::cell(ONE, Procedure::None)),
+        ),
+        Section::test(
+            "new_secret",
+            "three servers lose their data directories after a change of the secret",
+            |_| run(table::cell(THREE, Procedure::ChangeSecret)),
+        ),
+        Section::test(
+            "six_servers",
+            "six servers lose their data directories after a new master key",
+            |_| run(table::cell(SIX, Procedure::MasterKey)),
+        ),
+        Section::test(
+            "moved_disks",
+            "the disks of a stopped server go into a new machine",
+            |_| run(recoveries::moved_disks()),
+        ),
+        Section::test(
+            "lost_majority",
+            "two of three servers are exchanged for empty ones",
+            |_| run(recoveries::lost_majority()),
+        ),
+        Section::test(
+            "lost_first",
+            "the only voter of two servers is lost, and returns later",
+            |_| run(recoveries::lost_first()),
+        ),
+        Section::test(
+            "old_file",
+            "a backup file from before new servers is restored",
+            |_| run(recoveries::old_file()),
+        ),
+        Section::test(
+            "rehearsal",
+            "a backup on the disks cannot be restored",
+            |_| run(recoveries::rehearsal()),
+        ),
+        Section::test(
+            "wrong_starts",
+            "starts with a wrong secret, name, disk or cluster change no file",
+            |_| run(starts::wrong_starts()),
+        ),
+        Section::test(
+            "second_store",
+            "an empty machine creates a store in the place of a server",
+            |_| run(starts::second_store()),
+        ),
+        Section::test(
+            "one_name",
+            "a second machine, and a clone, have the name of a server",
+            |_| run(starts::one_name()),
+        ),
+        Section::test(
+            "passwords",
+            "a chosen secret, and an outdated root password",
+            |_| run(starts::passwords()),
+        ),
+        Section::test(
+            "exchange",
+            "three machines are exchanged one by one",
+            |_| run(rolls::exchange()),
+        ),
+        Section::test(
+            "cold_starts",
+            "one, two and five servers become ready, also with single copies",
+            |_| run(rolls::cold_starts()),
+        ),
+        Section::test(
+            "reads_only",
+            "the server with the last disk stays in service",
+            |_| run(rolls::reads_only()),
+        ),
+    ]
+}

@@ -1,0 +1,191 @@
+//! The ways into `kvfs cluster recover`, and the rehearsal that proves it.
+
+use std::sync::Arc;
+
+use anyhow::{Context, Result, ensure};
+use api::Admin;
+use api::warning::WarningCode;
+use bootstrap::RealDisk;
+use domain::backup::decode_list;
+use harness::{Machine, RANDOM_SECRET, Servers};
+
+use super::contents::{
+    self, check, lose_data_dirs, obstacle, printed_command, put, recover, warning,
+};
+
+/// A stop in order leaves nothing out, and the disks know their server and their slots.
+pub async fn moved_disks() -> Result<()> {
+    let mut servers = Servers::started(1, 3).await?;
+    put(&servers[0], 0..5).await?;
+    let unneeded = servers[0].kvfs(&["cluster", "recover"]).await?;
+    ensure!(unneeded["recovered"] == false, "{unneeded}");
+    put(&servers[0], 5..10).await?;
+    servers.stop().await?;
+
+    let mut new = Machine::new(servers.home.path(), "new", 3)?;
+    for (from, to) in servers[0].disks.iter().rev().zip(&new.disks) {
+        std::fs::rename(from, to)?;
+    }
+    new.set("KVFS_NAME", "")
+        .set("KVFS_CLUSTER_SECRET", RANDOM_SECRET)
+        .spawn()?;
+    new.until_unready("/readyz", "recover").await?;
+    let (refusal, _) = new.probe(api::endpoints::RECOVER.route.path).await?;
+    ensure!(refusal == 401, "{refusal}");
+    let shown = new.kvfs(&["cluster", "recover", "--dry-run"]).await?;
+    ensure!(
+        shown["plan"]["objects"] == 10 && shown["plan"]["unknown_chunks"] == 0,
+        "{shown}"
+    );
+    ensure!(!new.data_dir().join("meta").exists());
+
+    let (_, advice) = new.probe("/readyz").await?;
+    new.kvfs(&printed_command(&advice)?).await?;
+    check(&new, 0..10).await?;
+
+    // Going back to a backup loses the later objects, so that needs `--force`.
+    contents::put_and_back_up(&new, 10).await?;
+    let backups = api::MetaAdmin::backup_history(&new.admin()?)
+        .await?
+        .on_nodes
+        .context("no backups")?;
+    put(&new, 11..12).await?;
+    let entry = backups.history[0].index.to_string();
+    let refused = new.run(&["cluster", "recover", "--entry", &entry]).await?;
+    let names_them = String::from_utf8_lossy(&refused.stdout).contains("such as data/1");
+    ensure!(
+        refused.status.code() == Some(4) && names_them,
+        "{refused:?}"
+    );
+    check(&new, 0..12).await
+}
+
+/// The survivor has all changes, so this takes one command and no `--force`.
+pub async fn lost_majority() -> Result<()> {
+    let mut servers = Servers::started(3, 1).await?;
+    put(&servers[2], 0..20).await?;
+    servers.until_safe().await?;
+    // A read at the survivor shows that its log has the puts.
+    check(&servers[2], 0..20).await?;
+    servers[..2].iter_mut().try_for_each(Machine::exchange)?;
+    servers.spawn()?;
+    for machine in &servers[..2] {
+        machine
+            .until_unready("/readyz", "`kvfs cluster recover`")
+            .await?;
+    }
+
+    let plan = recover(&servers[0], &[]).await?;
+    ensure!(plan["source"] == "survivor", "{plan}");
+    servers.start().await?;
+    servers[2].kill();
+    put(&servers[1], 20..21).await?;
+    check(&servers[0], 0..21).await
+}
+
+/// A silent server must be named. When it returns, it joins the recovered store.
+pub async fn lost_first() -> Result<()> {
+    let mut servers = Servers::started(2, 2).await?;
+    put(&servers[1], 0..10).await?;
+    servers.until_safe().await?;
+    check(&servers[1], 0..10).await?;
+    servers[0].kill();
+    let advice = obstacle(&servers[1], "no answer from a").await?;
+    servers[1].kvfs(&printed_command(&advice)?).await?;
+
+    // The recovered store has a backup at once, although half of its disks are gone.
+    contents::put_and_back_up(&servers[1], 10).await?;
+    servers[1].lose_data_dir()?;
+    servers[1].spawn()?;
+    servers[1].until_unready("/readyz", "recover").await?;
+    recover(&servers[1], &["--lost", "a"]).await?;
+
+    servers.start().await?;
+    check(&servers[0], 0..11).await?;
+    servers.until_safe().await
+}
+
+/// A file from before a server joined, and before the first one's disks were drained.
+pub async fn old_file() -> Result<()> {
+    let mut servers = Servers::new(1, 3)?;
+    servers.set("KVFS_REBALANCE_AFTER", "1s");
+    servers.start().await?;
+    put(&servers[0], 0..10).await?;
+    servers.until_safe().await?;
+    servers[0]
+        .kvfs(&["meta", "backup", "--out", "../night.kvfs"])
+        .await?;
+    servers.add("b", 3)?.start().await?;
+    servers[1].kvfs(&["cluster", "remove", "a"]).await?;
+    servers.remove(0);
+    put(&servers[0], 10..20).await?;
+    servers.stop().await?;
+
+    let restore = "meta restore --from ../night.kvfs --data-dir kvfs-data/meta --force";
+    servers[0]
+        .kvfs(&restore.split(' ').collect::<Vec<_>>())
+        .await?;
+    servers.spawn()?;
+    // The records name only disks that are gone.
+    check(&servers[0], 0..10).await?;
+    ensure!(contents::get(&servers[0].s3(), 10).await.is_err());
+    servers[0]
+        .until("the later backup is named", |it| {
+            warning(it, WarningCode::ChangesLeftOut).is_some()
+        })
+        .await?;
+    obstacle(&servers[0], "--entry").await?;
+
+    // The newest backup is now one of the restored state.
+    lose_data_dirs(&mut servers).await?;
+    let advice = obstacle(&servers[0], "--entry").await?;
+    servers[0].kvfs(&printed_command(&advice)?).await?;
+    check(&servers[0], 0..20).await
+}
+
+/// The rehearsal notices a backup whose pieces are damaged, and new backups replace it.
+pub async fn rehearsal() -> Result<()> {
+    let mut servers = Servers::new(1, 3)?;
+    // Scrubbing would find the same damage.
+    servers.set("KVFS_SCRUB_PERIOD", "0s");
+    servers.start().await?;
+    put(&servers[0], 0..5).await?;
+    let status = servers[0]
+        .until("a restore was rehearsed", |it| {
+            it.rehearsal_age_seconds.is_some()
+        })
+        .await?;
+    ensure!(status.warnings.is_empty(), "{:?}", status.warnings);
+
+    for disk in &servers[0].disks {
+        let directory = dn::directory::open(Arc::new(RealDisk), &disk.join("kvfs"))?;
+        let list = decode_list(&directory.backups()?.context("no list")?)?;
+        for chunk in list.iter().flat_map(|it| &it.chunks) {
+            directory.write(chunk.id, &vec![1; chunk.length as usize])?;
+        }
+    }
+    let machine = &servers[0];
+    machine.kvfs(&["keys", "create", "admin"]).await?;
+    machine
+        .until("the rehearsal fails", |it| {
+            warning(it, WarningCode::RestoreFails).is_some()
+        })
+        .await?;
+    machine
+        .until("it works again", |it| {
+            warning(it, WarningCode::RestoreFails).is_none()
+        })
+        .await?;
+    ensure!(
+        machine
+            .admin()?
+            .status()
+            .await?
+            .rehearsal_age_seconds
+            .is_some()
+    );
+
+    lose_data_dirs(&mut servers).await?;
+    recover(&servers[0], &[]).await?;
+    check(&servers[0], 0..5).await
+}

@@ -20,14 +20,24 @@ const FORMATS: [(&[&str], &str); 4] = [
     (&["LS0tLS1CRUdJT", "b3BlbnNzaC1rZXk", "MCowBQYD", "MFkwEwYH", "MHYwEAYH"], PART_OF_PEM),
 ];
 
+const TEXT: &str = "text";
 const PART_OF_PEM: &str = "a part of a PEM or SSH file";
 
 /// Returns what `key` is, if it is no random key. The text shows nothing of it.
 pub(super) fn flaw(key: &[u8]) -> Option<&'static str> {
-    let is_pattern = BTreeSet::from_iter(key).len() < MIN_DIFFERENT_BYTES;
     // Raw bytes have no format.
     let of_line = std::str::from_utf8(key).ok().and_then(flaw_of_line);
-    of_line.or(is_pattern.then_some("a repetition of a few characters"))
+    of_line.or(is_repetition(key).then_some("a repetition of a few characters"))
+}
+
+/// Returns whether somebody may have chosen `key` on purpose: a passphrase, or `kkkk…` in a test.
+/// Such a key gets a warning, and keeps working.
+pub(super) fn is_chosen(key: &[u8]) -> bool {
+    flaw(key) == Some(TEXT) || (is_repetition(key) && key.iter().all(u8::is_ascii_alphanumeric))
+}
+
+fn is_repetition(key: &[u8]) -> bool {
+    BTreeSet::from_iter(key).len() < MIN_DIFFERENT_BYTES
 }
 
 fn flaw_of_line(line: &str) -> Option<&'static str> {
@@ -54,7 +64,7 @@ fn flaw_of_line(line: &str) -> Option<&'static str> {
     } else if begins(&["http://", "https://", "file://", "arn:aws"]) {
         Some("an address")
     } else if has_only_words || !line.bytes().all(|it| it.is_ascii_graphic()) {
-        Some("text")
+        Some(TEXT)
     } else {
         None
     }
@@ -87,6 +97,12 @@ mod tests {
             assert!(flaw(line.as_bytes()).is_some(), "{line}");
         }
         assert!(flaw(&[0xff; 32]).is_some());
+    }
+
+    #[test]
+    fn passphrases_keep_working() {
+        assert!(is_chosen(b"correct horse battery staple, and more"));
+        assert!(!is_chosen(b"-----BEGIN OPENSSH PRIVATE KEY-----"));
     }
 
     #[test]

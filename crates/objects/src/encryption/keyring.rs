@@ -15,7 +15,7 @@ use domain::id::{hex, unhex};
 use serde::{Deserialize, Serialize};
 
 use super::cipher::BodyKey;
-use super::flaws::flaw;
+use super::flaws::{flaw, is_chosen};
 
 /// The shortest master key, in bytes.
 const MIN_MASTER_BYTES: usize = 32;
@@ -77,7 +77,7 @@ impl MasterKeys {
 
     /// Fails if the first key must not encrypt anything. All keys still decrypt.
     pub fn check_first(&self) -> Result<(), String> {
-        match self.all().next().and_then(flaw) {
+        match self.all().next().filter(|it| !is_chosen(it)).and_then(flaw) {
             None => Ok(()),
             Some(what) => Err(format!(
                 "the first line of the key file is {what}, not a random key; put a line from \

@@ -40,4 +40,4 @@ pub use machine::{Machine, ROOT_PASSWORD, ROOT_USER};
 pub use operator::Operator;
 pub use plan::{Role, Shape, USUAL};
 pub use servers::{RANDOM_SECRET, Servers};
-pub use wait::eventually;
+pub use wait::{Deadline, eventually};

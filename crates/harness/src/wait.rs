@@ -19,17 +19,46 @@ pub async fn eventually<T, F>(what: &str, mut attempt: impl FnMut() -> F) -> Res
 where
     F: Future<Output = Result<T>>,
 {
-    let begun = Instant::now();
-    let mut pause = SHORTEST_PAUSE;
+    let mut deadline = Deadline::default();
     loop {
-        match attempt().await {
+        let error = match attempt().await {
             Ok(found) => return Ok(found),
-            Err(error) if begun.elapsed() > DEADLINE => {
-                return Err(error.context(format!("not within {DEADLINE:?}: {what}")));
-            }
+            Err(error) => error,
+        };
+        match deadline.next_pause() {
             // waits: between two attempts
-            Err(_) => tokio::time::sleep(pause).await,
+            Some(pause) => tokio::time::sleep(pause).await,
+            None => return Err(error.context(format!("not within {DEADLINE:?}: {what}"))),
         }
-        pause = (pause * 2).min(LONGEST_PAUSE);
+    }
+}
+
+/// The pauses and the deadline of [`eventually`], for a test without a runtime.
+pub struct Deadline {
+    at: Instant,
+    pause: Duration,
+}
+
+impl Deadline {
+    /// Pauses before the next attempt. Returns `false` if the time is up.
+    #[must_use]
+    pub fn pause(&mut self) -> bool {
+        // waits: between two attempts
+        self.next_pause().map(std::thread::sleep).is_some()
+    }
+
+    fn next_pause(&mut self) -> Option<Duration> {
+        let pause = self.pause;
+        self.pause = (pause * 2).min(LONGEST_PAUSE);
+        (Instant::now() < self.at).then_some(pause)
+    }
+}
+
+impl Default for Deadline {
+    fn default() -> Self {
+        Self {
+            at: Instant::now() + DEADLINE,
+            pause: SHORTEST_PAUSE,
+        }
     }
 }

@@ -3,12 +3,11 @@
 
 use std::os::unix::fs::PermissionsExt;
 use std::process::Output;
-use std::time::{Duration, Instant};
 
 use harness::Cluster;
 use serde_json::Value;
 
-use super::support::{self, Requests, chunks, exchange, nodes, stop};
+use super::support::{self, Requests, chunks, exchange, nodes, stop, until};
 
 fn json(output: &Output) -> Value {
     assert!(output.status.success(), "{output:?}");
@@ -48,7 +47,7 @@ fn a_backup_is_taken_and_verified_while_the_store_runs() {
 
     // Leases are renewed now and then, and each renewal is another state: so until two answers
     // agree.
-    let deadline = Instant::now() + Duration::from_secs(30);
+    let mut deadline = harness::Deadline::default();
     loop {
         let running = json(&store.run(&["meta", "hash", "--output", "json"]));
         let taken =
@@ -62,7 +61,7 @@ fn a_backup_is_taken_and_verified_while_the_store_runs() {
             assert_eq!(running, file);
             break;
         }
-        assert!(Instant::now() < deadline, "{running} {file}");
+        assert!(deadline.pause(), "{running} {file}");
     }
 
     let whole = std::fs::read(&path).unwrap();
@@ -125,7 +124,7 @@ fn scheduled_backups_are_created_and_pruned() {
     ];
     let store = support::up_in(dir, &[], &variables);
     put(&store, "k", b"bytes");
-    let deadline = Instant::now() + Duration::from_secs(30);
+    let mut deadline = harness::Deadline::default();
     let history = loop {
         let history = json(&store.run(&["meta", "history", "--output", "json"]));
         assert_eq!(history["total_errors"], 0, "{history}");
@@ -139,7 +138,7 @@ fn scheduled_backups_are_created_and_pruned() {
         if !old.exists() && verified.status.success() && json(&verified)["rows"]["objects"] == 1 {
             break history;
         }
-        assert!(Instant::now() < deadline, "{history}");
+        assert!(deadline.pause(), "{history}");
     };
 
     assert_eq!(
@@ -166,14 +165,6 @@ fn scheduled_backups_are_created_and_pruned() {
 /// Returns the number of chunks on all nodes.
 fn copies(store: &Cluster) -> usize {
     chunks(&nodes(&store.dir, 3)).len()
-}
-
-fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while !holds() {
-        assert!(Instant::now() < deadline, "timed out: {what}");
-        std::thread::yield_now();
-    }
 }
 
 /// A store is restored from an old backup. Objects that were deleted since are listed. Chunks that
@@ -347,7 +338,7 @@ fn an_audit_log_is_replayed_to_the_same_state() {
         );
     }
 
-    let deadline = Instant::now() + Duration::from_secs(30);
+    let mut deadline = harness::Deadline::default();
     loop {
         let running = json(&store.run(&["meta", "hash", "--output", "json"]));
         let replayed = json(&store.run(&["meta", "replay", "audit.jsonl", "--output", "json"]));
@@ -355,6 +346,6 @@ fn an_audit_log_is_replayed_to_the_same_state() {
             assert_eq!(running["hash"], replayed["hash"]);
             break;
         }
-        assert!(Instant::now() < deadline, "{running} {replayed}");
+        assert!(deadline.pause(), "{running} {replayed}");
     }
 }

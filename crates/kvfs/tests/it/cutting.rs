@@ -2,12 +2,12 @@
 //! up`.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use harness::Cluster;
 use serde_json::Value;
 
-use super::support::{self, Requests, noise};
+use super::support::{self, Requests, noise, until};
 
 fn put(store: &Cluster, key: &str, headers: &[(&str, &str)], body: &[u8]) -> Vec<(String, u64)> {
     let answer = store.ask("PUT", &format!("/v1/o/b/{key}"), headers, body);
@@ -181,22 +181,12 @@ fn copies_follow_racks_and_the_preferred_class() {
     };
 
     let (b, c) = ("node-5".to_string(), "node-6".to_string());
-    let until = |what: &str, mut holds: Box<dyn FnMut() -> bool + '_>| {
-        let deadline = Instant::now() + Duration::from_secs(10);
-        while !holds() {
-            assert!(Instant::now() < deadline, "timed out: {what}");
-        }
-    };
 
     // The gateway learns of labels a moment later; plain placement would need luck for twenty in a
     // row.
-    until(
-        "three racks",
-        Box::new(|| {
-            (0..20)
-                .all(|n| holders(&format!("rack-{n}")).is_superset(&[b.clone(), c.clone()].into()))
-        }),
-    );
+    until("three racks", || {
+        (0..20).all(|n| holders(&format!("rack-{n}")).is_superset(&[b.clone(), c.clone()].into()))
+    });
     for node in [2, 3, 4] {
         assert!(
             store
@@ -207,10 +197,9 @@ fn copies_follow_racks_and_the_preferred_class() {
     }
 
     let fast: BTreeSet<_> = [2, 3, 4].map(|node| format!("node-{node}")).into();
-    until(
-        "the class",
-        Box::new(|| (0..20).all(|n| holders(&format!("class-{n}")) == fast)),
-    );
+    until("the class", || {
+        (0..20).all(|n| holders(&format!("class-{n}")) == fast)
+    });
     let inspected = store.run(&["inspect", "b/class-0", "--output", "json"]);
     let record: Value = serde_json::from_slice(&inspected.stdout).unwrap();
     assert_eq!(record["class"], "ssd");

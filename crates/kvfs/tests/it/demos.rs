@@ -3,7 +3,6 @@
 
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
@@ -213,14 +212,13 @@ fn ctrl_c_ends_the_processes_too() {
         .stdout(Stdio::null())
         .stderr(Stdio::null());
     let mut child = command.spawn().unwrap();
-    let deadline = Instant::now() + Duration::from_secs(60);
+    let mut deadline = harness::Deadline::default();
     while processes_below(home.path()) < 4 {
         let ended = child.try_wait().unwrap();
         assert!(
-            ended.is_none() && Instant::now() < deadline,
+            ended.is_none() && deadline.pause(),
             "no cluster came up: {ended:?}"
         );
-        std::thread::yield_now();
     }
 
     assert!(
@@ -244,19 +242,17 @@ fn a_killed_demo_leaves_no_process() {
         .stdout(Stdio::null())
         .spawn()
         .unwrap();
-    let deadline = Instant::now() + Duration::from_secs(60);
+    let mut deadline = harness::Deadline::default();
     while processes_below(home.path()) < 3 {
         assert!(
-            Instant::now() < deadline && child.try_wait().unwrap().is_none(),
+            deadline.pause() && child.try_wait().unwrap().is_none(),
             "it starts no processes"
         );
-        std::thread::yield_now();
     }
 
     child.kill().unwrap();
     child.wait().unwrap();
     while processes_below(home.path()) > 0 {
-        assert!(Instant::now() < deadline, "processes are still there");
-        std::thread::yield_now();
+        assert!(deadline.pause(), "processes are still there");
     }
 }

@@ -2,7 +2,6 @@
 
 use std::path::Path;
 use std::process::Output;
-use std::time::{Duration, Instant};
 
 use domain::{ChunkId, Crc32c};
 use serde_json::Value;
@@ -54,13 +53,13 @@ fn each_kind_of_damage_is_found() {
     put("/v1/o/b/a//b", &[], b"");
 
     // Wait until the chunk of the self-test is deleted. That can take 20 s.
-    let deadline = Instant::now() + Duration::from_secs(120);
+    let mut deadline = harness::Deadline::default();
     let intact = loop {
         let found = chunks(&nodes(&store.dir, NODES));
         if found.len() == 9 {
             break found;
         }
-        assert!(Instant::now() < deadline, "{found:?}");
+        assert!(deadline.pause(), "{found:?}");
     };
     let backup = store.run(&["meta", "backup", "--out", "backup"]);
     assert!(backup.status.success(), "{backup:?}");

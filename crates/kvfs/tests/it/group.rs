@@ -1,7 +1,6 @@
 //! Changes by operators survive the failure of the leader.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use harness::{Cluster, Role, Shape, USUAL};
 
@@ -9,13 +8,13 @@ use super::support::{self, SECRETS, kvfs};
 
 /// Runs an operator's verb until it succeeds: a new leader takes a moment.
 fn until_done(dir: &Path, arguments: &[&str]) -> String {
-    let deadline = Instant::now() + Duration::from_secs(30);
+    let mut deadline = harness::Deadline::default();
     loop {
         let output = kvfs(dir).args(arguments).envs(SECRETS).output().unwrap();
         if output.status.success() {
             return String::from_utf8(output.stdout).unwrap();
         }
-        assert!(Instant::now() < deadline, "{arguments:?}: {output:?}");
+        assert!(deadline.pause(), "{arguments:?}: {output:?}");
     }
 }
 
@@ -111,12 +110,9 @@ fn keys_and_labels_outlive_the_leader() {
             .unwrap()
     };
 
-    let deadline = Instant::now() + Duration::from_secs(30);
+    let mut deadline = harness::Deadline::default();
     while with_old().status.success() {
-        assert!(
-            Instant::now() < deadline,
-            "the gateway still takes the old key"
-        );
+        assert!(deadline.pause(), "the gateway still takes the old key");
     }
 
     let got = with_new();

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::process::Output;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use domain::backup::{BackupRef, decode_list};
 use domain::record::ChunkRef;
@@ -80,14 +80,14 @@ fn ask(cluster: &Cluster, arguments: &[&str]) -> Value {
 /// Waits until all nodes know a backup with everything up to now.
 fn until_backed_up(cluster: &Cluster) {
     let now = ask(cluster, &["meta", "hash"])["index"].as_u64();
-    let deadline = Instant::now() + Duration::from_secs(60);
+    let mut deadline = harness::Deadline::default();
     loop {
         let history = ask(cluster, &["meta", "history"]);
         let newest = &history["on_nodes"]["history"][0];
         if newest["index"].as_u64() >= now && newest["nodes"] == 3 {
             return;
         }
-        assert!(Instant::now() < deadline, "{now:?}: {history}");
+        assert!(deadline.pause(), "{now:?}: {history}");
     }
 }
 
@@ -153,11 +153,11 @@ fn lost_coordinator_is_restored_from_the_nodes() {
     assert!(!cluster.dir.join("meta.from-nodes").exists());
 
     wait(cluster.restart_coord(0));
-    let deadline = Instant::now() + Duration::from_secs(60);
+    let mut deadline = harness::Deadline::default();
     for (key, bytes) in &written {
         // The gateway needs a moment to get a new lease.
         while run(&["get", key, "-"]).stdout != *bytes {
-            assert!(Instant::now() < deadline, "{key}: {:?}", run(&["get", key]));
+            assert!(deadline.pause(), "{key}: {:?}", run(&["get", key]));
         }
     }
     let listed = String::from_utf8(run(&["ls", "b"]).stdout).unwrap();
@@ -174,7 +174,7 @@ fn lost_coordinator_is_restored_from_the_nodes() {
     let released = ask(&cluster, &["meta", "release-hold", "--force"]);
     assert_eq!(released["objects_hurt"], 0, "{released}");
     while ask(&cluster, &["status"])["degraded"] != 0 {
-        assert!(Instant::now() < deadline, "{}", ask(&cluster, &["status"]));
+        assert!(deadline.pause(), "{}", ask(&cluster, &["status"]));
     }
     until_backed_up(&cluster);
     wait(cluster.stop_everything());
@@ -258,7 +258,7 @@ fn new_nodes_replace_backups_with_too_few_copies() {
     let builder = Cluster::hosted(1).variables(Role::Edge, &variables);
     let mut cluster = support::cluster(builder, tempfile::tempdir().unwrap());
     let until_listed_on = |cluster: &Cluster, expected: &[u64]| {
-        let deadline = Instant::now() + Duration::from_secs(60);
+        let mut deadline = harness::Deadline::default();
         loop {
             let history = ask(cluster, &["meta", "history"]);
             let listed = history["on_nodes"]["history"]
@@ -268,7 +268,7 @@ fn new_nodes_replace_backups_with_too_few_copies() {
             if listed.map(|it| &it["nodes"]).eq(expected) {
                 return;
             }
-            assert!(Instant::now() < deadline, "{expected:?}: {history}");
+            assert!(deadline.pause(), "{expected:?}: {history}");
         }
     };
     until_listed_on(&cluster, &[1]);
@@ -288,9 +288,9 @@ fn log_on_the_nodes_restores_what_no_full_backup_has() {
         offline(cluster, &[arguments, &["--endpoint", &endpoint]].concat())
     };
     let history = |cluster: &Cluster| ask(cluster, &["meta", "history"])["on_nodes"].clone();
-    let deadline = Instant::now() + Duration::from_secs(120);
+    let mut deadline = harness::Deadline::default();
     while history(&cluster)["history"][0]["nodes"].as_u64() < Some(1) {
-        assert!(Instant::now() < deadline, "there is no first backup");
+        assert!(deadline.pause(), "there is no first backup");
     }
 
     // Each object is in another piece.
@@ -299,7 +299,7 @@ fn log_on_the_nodes_restores_what_no_full_backup_has() {
         assert!(run(&cluster, &["put", "file", key]).status.success());
         let now = domain::timestamp::rfc3339(api::Clock::wall_ms(&bootstrap::SystemClock::new()));
         while history(&cluster)["log_time"].as_str() < Some(&now) {
-            assert!(Instant::now() < deadline, "{now}: {}", history(&cluster));
+            assert!(deadline.pause(), "{now}: {}", history(&cluster));
             assert!(run(&cluster, &["put", "file", "b/filler"]).status.success());
         }
     }
@@ -330,18 +330,14 @@ fn log_on_the_nodes_restores_what_no_full_backup_has() {
     for key in ["b/first", "b/second"] {
         // The gateway needs a moment to get a new lease.
         while run(&cluster, &["get", key, "-"]).stdout != key.as_bytes() {
-            assert!(
-                Instant::now() < deadline,
-                "{:?}",
-                run(&cluster, &["get", key])
-            );
+            assert!(deadline.pause(), "{:?}", run(&cluster, &["get", key]));
         }
     }
 }
 
 /// Changes the metadata until the first node lists a backup with a log, and returns that backup.
 fn backup_with_log(cluster: &Cluster) -> BackupRef {
-    let deadline = Instant::now() + Duration::from_secs(120);
+    let mut deadline = harness::Deadline::default();
     loop {
         for verb in ["mb", "rb"] {
             offline(cluster, &[verb, "b", "--endpoint", &cluster.edge().address]);
@@ -349,7 +345,7 @@ fn backup_with_log(cluster: &Cluster) -> BackupRef {
         if let Some(backup) = listed(cluster, 0).filter(|it| it.newest() != it.info) {
             return backup;
         }
-        assert!(Instant::now() < deadline, "there is no piece of the log");
+        assert!(deadline.pause(), "there is no piece of the log");
     }
 }
 
@@ -378,7 +374,7 @@ fn assert_replaced(lost: fn(&BackupRef) -> ChunkRef) {
     lose(&cluster, lost(&backup));
 
     offline(&cluster, &["repair", "check", "--coord", host(&cluster)]);
-    let deadline = Instant::now() + Duration::from_secs(120);
+    let mut deadline = harness::Deadline::default();
     loop {
         let history = ask(&cluster, &["meta", "history"])["on_nodes"].clone();
         let is_replaced = history["history"][1]["index"].as_u64() >= Some(backup.newest().index);
@@ -389,9 +385,7 @@ fn assert_replaced(lost: fn(&BackupRef) -> ChunkRef) {
                 "{status}"
             );
         }
-        assert!(Instant::now() < deadline, "{history} {status}");
-        // waits: between two looks, within the deadline.
-        std::thread::sleep(Duration::from_millis(500));
+        assert!(deadline.pause(), "{history} {status}");
     }
 }
 

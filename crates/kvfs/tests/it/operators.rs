@@ -1,27 +1,17 @@
 //! Administration: labels, keys and inspection, with the command line and with the paths of the Go
 //! version.
 
-use std::time::{Duration, Instant};
-
 use api::endpoints::{self, ServedBy};
 use harness::Cluster;
 use serde_json::{Value, json};
 
-use super::support::{self, HttpResponse, Requests, exchange};
+use super::support::{self, HttpResponse, Requests, exchange, until};
 
 fn json_of(store: &Cluster, arguments: &[&str]) -> Value {
     let output = store.run(&[arguments, &["--output", "json"]].concat());
     assert!(output.status.success(), "{arguments:?}: {output:?}");
     serde_json::from_slice(&output.stdout)
         .unwrap_or_else(|error| panic!("{arguments:?}: {error}: {output:?}"))
-}
-
-fn until(what: &str, limit: Duration, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + limit;
-    while !holds() {
-        assert!(Instant::now() < deadline, "timed out: {what}");
-        std::thread::yield_now();
-    }
 }
 
 #[test]
@@ -61,11 +51,9 @@ fn keys_rotate_without_breaking_what_was_signed() {
     );
 
     let get = |target: &str| store.raw("GET", target, &[], &[]).status;
-    until(
-        "the gateway knows the new key",
-        Duration::from_secs(1),
-        || store.run(&["get", "b/k"]).status.success(),
-    );
+    until("the gateway knows the new key", || {
+        store.run(&["get", "b/k"]).status.success()
+    });
     assert_eq!(get(&old), 200, "what the old key signed stays good");
     assert_eq!(
         store.run(&["urlkey", "remove", "v2"]).status.code(),
@@ -82,9 +70,7 @@ fn keys_rotate_without_breaking_what_was_signed() {
             .status
             .success()
     );
-    until("the old key is forgotten", Duration::from_secs(1), || {
-        get(&old) == 401
-    });
+    until("the old key is forgotten", || get(&old) == 401);
     assert_eq!(
         store.run(&["urlkey", "remove", "v2"]).status.code(),
         Some(4),

@@ -1,9 +1,8 @@
 //! `kvfs up --processes`: real child processes, started again when they die, and never left behind.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
 
-use super::support::{self, Requests, kvfs, stop};
+use super::support::{self, Requests, kvfs, stop, until};
 
 /// Returns name and pid of the processes that `up` has printed so far.
 fn children(dir: &Path) -> Vec<(String, u32)> {
@@ -22,14 +21,6 @@ fn children(dir: &Path) -> Vec<(String, u32)> {
 
 fn alive(pid: u32) -> bool {
     Path::new("/proc").join(pid.to_string()).exists()
-}
-
-fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while !holds() {
-        assert!(Instant::now() < deadline, "{what}: not within a minute");
-        std::thread::yield_now();
-    }
 }
 
 fn kill(pid: u32, signal: &str) {
@@ -59,7 +50,7 @@ fn children_are_restarted_and_end_with_their_parent() {
 
     for (name, pid) in &first {
         kill(*pid, "-9");
-        wait_until(name, || {
+        until(name, || {
             children(&dir)
                 .iter()
                 .filter(|(found, _)| found == name)
@@ -68,7 +59,7 @@ fn children_are_restarted_and_end_with_their_parent() {
         });
     }
 
-    wait_until("the object is there again", || {
+    until("the object is there again", || {
         store.ask("GET", "/v1/o/b/k", &[], b"").body == b"through five processes"
     });
 
@@ -112,7 +103,7 @@ fn children_are_restarted_and_end_with_their_parent() {
     let running: Vec<u32> = children(&dir).into_iter().map(|(_, pid)| pid).collect();
     let (_home, up) = support::take_apart(store);
     drop(up);
-    wait_until("the orphans are gone", || {
+    until("the orphans are gone", || {
         !running.iter().any(|pid| alive(*pid))
     });
 }

@@ -2,7 +2,6 @@
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
-use std::time::{Duration, Instant};
 
 use harness::Cluster;
 use serde_json::{Value, json};
@@ -96,14 +95,13 @@ fn only_trusted_proxies_name_the_client() {
         );
         assert_eq!(store.raw("PUT", "/docs/b", &forwarded, b"x").status, status);
 
-        let begun = Instant::now();
+        let mut deadline = harness::Deadline::default();
         let line = loop {
             let log = std::fs::read_to_string(store.dir.join("audit.log")).unwrap_or_default();
             if let Some(line) = log.lines().find(|it| it.contains("\"key\":\"b\"")) {
                 break line.to_string();
             }
-            assert!(begun.elapsed() < Duration::from_secs(30), "{log}");
-            std::thread::sleep(Duration::from_millis(20)); // waits: between two looks
+            assert!(deadline.pause(), "{log}");
         };
         assert!(
             line.contains(&format!("\"address\":\"{address}\"")),

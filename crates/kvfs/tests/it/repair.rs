@@ -1,7 +1,6 @@
 //! A node that dies is repaired without an operator, and accepted when it returns.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use bootstrap::RealDisk;
 use harness::{Cluster, Role};
@@ -70,14 +69,14 @@ fn check(cluster: &Cluster) {
 
 /// Waits until the status is as expected.
 fn until(cluster: &Cluster, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
-    let deadline = Instant::now() + Duration::from_secs(60);
+    let mut deadline = harness::Deadline::default();
     loop {
         let status = run(cluster, &["status", "--output", "json"]);
         let status = serde_json::from_slice(&status).unwrap();
         if holds(&status) {
             return status;
         }
-        assert!(Instant::now() < deadline, "{what}: {status}");
+        assert!(deadline.pause(), "{what}: {status}");
     }
 }
 

@@ -1,7 +1,5 @@
 //! A restore never destroys the only copy of what is newer than its backup.
 
-use std::time::{Duration, Instant};
-
 use api::Admin;
 use harness::{Cluster, Role};
 use serde_json::Value;
@@ -46,14 +44,14 @@ fn get(cluster: &Cluster, key: &str) -> u16 {
 /// Waits until all nodes know a backup with everything up to now.
 fn until_backed_up(cluster: &Cluster) {
     let now = succeed(cluster, "meta hash")["index"].as_u64();
-    let deadline = Instant::now() + Duration::from_secs(60);
+    let mut deadline = harness::Deadline::default();
     loop {
         let history = succeed(cluster, "meta history");
         let newest = &history["on_nodes"]["history"][0];
         if newest["index"].as_u64() >= now && newest["nodes"] == 3 {
             return;
         }
-        assert!(Instant::now() < deadline, "{now:?}: {history}");
+        assert!(deadline.pause(), "{now:?}: {history}");
     }
 }
 

@@ -1,7 +1,5 @@
 //! `kvfs bucket rewrite` gives existing objects another redundancy.
 
-use std::time::{Duration, Instant};
-
 use serde_json::Value;
 
 use super::support::{self, noise};
@@ -19,9 +17,9 @@ fn copies_become_stripes_and_fewer_copies() {
         serde_json::from_str(&kvfs(&format!("{line} --output json"))).unwrap()
     };
     let until_stored = |bytes: u64| {
-        let deadline = Instant::now() + Duration::from_secs(60);
+        let mut deadline = harness::Deadline::default();
         while json("meta info")["stored_bytes"] != bytes {
-            assert!(Instant::now() < deadline, "{bytes}: {}", json("meta info"));
+            assert!(deadline.pause(), "{bytes}: {}", json("meta info"));
         }
     };
     const LARGE: u64 = 1 << 20;

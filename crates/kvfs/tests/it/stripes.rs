@@ -1,12 +1,11 @@
 //! Objects in stripes of Reed–Solomon shards, through a real `kvfs up`.
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
 use harness::Cluster;
 use serde_json::Value;
 
-use super::support::{self, HttpResponse, Requests, noise};
+use super::support::{self, HttpResponse, Requests, noise, until};
 
 const EC: (&str, &str) = ("X-KVFS-EC", "4+2");
 
@@ -178,11 +177,10 @@ fn an_object_in_stripes_from_put_to_delete() {
     assert_eq!(store.ask("DELETE", "/v1/o/b/key", &[], &[]).status, 204);
     assert_eq!(get(&store, "twin").body, body);
     assert_eq!(store.ask("DELETE", "/v1/o/b/twin", &[], &[]).status, 204);
-    let deadline = Instant::now() + Duration::from_secs(60);
+    let mut deadline = harness::Deadline::default();
     let ids: Vec<_> = (0..3).flat_map(|stripe| shards(&done, stripe)).collect();
     while ids.iter().any(|id| !files(&store, id).is_empty()) {
-        assert!(Instant::now() < deadline, "shards of no object stay");
-        std::thread::yield_now();
+        assert!(deadline.pause(), "shards of no object stay");
     }
 
     let output = store.run(&["stat", "--output", "json"]);
@@ -249,7 +247,7 @@ fn two_lost_shards_are_tolerated_and_three_are_reported() {
     assert_eq!(get(&store, "key").body, body);
 
     // The reader reports it in the background, and the repair may already have happened.
-    let deadline = Instant::now() + Duration::from_secs(60);
+    let mut deadline = harness::Deadline::default();
     loop {
         let status = store.run(&["status", "--output", "json"]).stdout;
         let status: Value = serde_json::from_slice(&status).unwrap();
@@ -257,7 +255,7 @@ fn two_lost_shards_are_tolerated_and_three_are_reported() {
         if is_repaired || status["degraded"].as_u64() >= Some(1) {
             break;
         }
-        assert!(Instant::now() < deadline, "not reported: {status}");
+        assert!(deadline.pause(), "not reported: {status}");
     }
 }
 
@@ -384,19 +382,12 @@ fn bucket_policy_provides_defaults_for_requests() {
     assert!(store.run(&["mb", "b"]).status.success());
     assert_eq!(policy(&[]), serde_json::json!({}));
     let body = noise(100_000, 5);
-    let until = |what: &str, mut holds: Box<dyn FnMut() -> bool + '_>| {
-        let deadline = Instant::now() + Duration::from_secs(10);
-        while !holds() {
-            assert!(Instant::now() < deadline, "timed out: {what}");
-        }
-    };
 
     // A gateway learns of a policy a moment later.
     assert_eq!(policy(&["--ec", "4+2"]), serde_json::json!({ "ec": "4+2" }));
-    until(
-        "stripes by policy",
-        Box::new(|| put(&store, "key", &[], &body)["ec"]["k"] == 4),
-    );
+    until("stripes by policy", || {
+        put(&store, "key", &[], &body)["ec"]["k"] == 4
+    });
     let copies = put(
         &store,
         "copies",
@@ -414,14 +405,11 @@ fn bucket_policy_provides_defaults_for_requests() {
         policy(&["--copies", "2", "-W", "2", "-R", "2"])["copies"],
         2
     );
-    until(
-        "two copies by policy",
-        Box::new(|| {
-            put(&store, "two", &[], &body)["chunks"][0]["replicas"]
-                .as_array()
-                .is_some_and(|on| on.len() == 2)
-        }),
-    );
+    until("two copies by policy", || {
+        put(&store, "two", &[], &body)["chunks"][0]["replicas"]
+            .as_array()
+            .is_some_and(|on| on.len() == 2)
+    });
     assert_eq!(get(&store, "two").body, body);
     let refused = store.ask("PUT", "/v1/o/b/two", &[("X-KVFS-W", "3")], &body);
     assert!(
@@ -453,5 +441,5 @@ fn bucket_policy_provides_defaults_for_requests() {
             .status
     };
 
-    until("three copies again", Box::new(|| three() == 201));
+    until("three copies again", || three() == 201);
 }

@@ -12,7 +12,6 @@ use bootstrap::{Process, RealDisk};
 use domain::ChunkId;
 pub use harness::SECRETS;
 use harness::{Builder, Cluster, Role};
-use rustix::process::Signal;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
@@ -28,22 +27,20 @@ pub fn start(dir: &Path, name: &str, arguments: &[&str], variables: &[(&str, &st
     let launch = harness::launch_of(binary(), dir, name, arguments, variables);
     // Tests only read what this process logs.
     std::fs::remove_file(dir.join(format!("{name}.log"))).ok();
-    let mut process = launch.spawn().unwrap();
-    while !process.is_ready().unwrap() {
-        std::thread::yield_now();
-    }
-    process
+    wait(async { Ok(launch.start().await?) })
 }
 
 /// Ends a process as ctrl-c does, and waits.
-pub fn stop(mut process: Process) {
-    process.signal(Signal::INT).unwrap();
-    loop {
-        if let Some(status) = process.status().unwrap() {
-            assert!(status.success(), "{status}");
-            return;
-        }
-        std::thread::yield_now();
+pub fn stop(process: Process) {
+    wait(async { Ok(process.stop().await?) });
+}
+
+/// Waits until a condition holds.
+#[track_caller]
+pub fn until(what: &str, mut holds: impl FnMut() -> bool) {
+    let mut deadline = harness::Deadline::default();
+    while !holds() {
+        assert!(deadline.pause(), "timed out: {what}");
     }
 }
 

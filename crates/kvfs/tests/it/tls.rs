@@ -4,7 +4,6 @@
 use std::path::Path;
 use std::process::{Command, Output};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use bootstrap::Process;
 use bootstrap::tls::{ClientFiles, ClientTls, Pair};
@@ -12,7 +11,7 @@ use client::TlsConnector;
 use harness::{Cluster, Role, Shape, USUAL};
 use rustix::process::Signal;
 
-use super::support::{self, SECRETS, exchange, kvfs};
+use super::support::{self, SECRETS, exchange, kvfs, until};
 
 /// Every outgoing link: the CA, and a certificate to show.
 const LINKS: [(&str, &str); 3] = [
@@ -100,13 +99,6 @@ fn fingerprint(dir: &Path, address: &str) -> String {
         .output()
         .unwrap();
     String::from_utf8(output.stdout).unwrap()
-}
-
-fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(30);
-    while !holds() {
-        assert!(Instant::now() < deadline, "{what}: not within 30 s");
-    }
 }
 
 #[test]

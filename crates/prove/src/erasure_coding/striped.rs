@@ -22,13 +22,23 @@ pub const BUCKET: &str = "striped";
 /// Starts a cluster with one file for each chunk, so that single ones can be taken away. Checks
 /// that the gateway writes whole stripes of `scheme`.
 pub async fn start(dir: &Path, nodes: usize, scheme: &str) -> Result<Cluster> {
+    start_with(dir, nodes, scheme, &[]).await
+}
+
+/// Does the same as [`start`] with settings of the coordinator.
+pub async fn start_with(
+    dir: &Path,
+    nodes: usize,
+    scheme: &str,
+    settings: &[(&str, &str)],
+) -> Result<Cluster> {
     let shape = Shape {
         coords: 1,
         edges: 1,
         nodes,
     };
     let builder = Cluster::of(shape).variables(Role::Node, &[("DN_SEGMENTS", "0")]);
-    let cluster = builder.start(dir).await?;
+    let cluster = builder.variables(Role::Coord, settings).start(dir).await?;
     let first = Content {
         seed: 0,
         size: 65_537,

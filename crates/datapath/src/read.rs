@@ -24,9 +24,10 @@ use std::time::Duration;
 use api::ChunkError;
 use bytes::Bytes;
 use domain::change::BadCopy;
+use domain::placement::topology::PlacementRequest;
 use domain::record::{ChunkRef, RepairCause};
-use domain::view::NodeView;
-use domain::{Crc32c, NodeId};
+use domain::view::{Health, NodeView};
+use domain::{ClassId, Crc32c, NodeId};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{Instant, timeout_at};
@@ -121,6 +122,31 @@ impl Nodes {
             });
             outcome
         })
+    }
+
+    /// Reads from the nodes that placement names besides `holders`. A put is acknowledged before
+    /// its last copy is recorded, so that copy can outlive all recorded ones.
+    pub async fn read_unrecorded(
+        &self,
+        chunk: &ChunkRef,
+        class: ClassId,
+        holders: &[NodeId],
+        part: &Part,
+    ) -> Option<Bytes> {
+        let view = self.view();
+        // The default quorum is more than half of the copies, and one more node may have been
+        // asked.
+        let copies = 2 * holders.len() + 1;
+        let placed = view.place(&chunk.id, PlacementRequest { class, copies });
+        let mut others: Vec<_> = placed
+            .iter()
+            .take(copies)
+            .filter(|(node, _)| node.health != Health::Down)
+            .map(|(node, _)| node.id)
+            .collect();
+        others.retain(|id| !holders.contains(id));
+        // No record names these nodes, so their errors tell nothing.
+        self.read(chunk, &others, part, &mut Vec::new()).await.ok()
     }
 
     /// Reads `copies` complete copies of `chunk`, compares each with its SHA-256, and returns one.

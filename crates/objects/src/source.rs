@@ -94,6 +94,14 @@ impl Source {
             .clone()
             .located(&self.extent(part.place.span, part.place.extent).await?);
         if again.wanted == part.wanted {
+            let nodes = &self.objects.inner.nodes;
+            if let (Wanted::Chunk(chunk, range), 0 | 1) = (&part.wanted, self.read_quorum)
+                && let Some(bytes) = nodes
+                    .read_unrecorded(&chunk.chunk, part.place.span.class, &chunk.nodes, range)
+                    .await
+            {
+                return Ok(vec![bytes]);
+            }
             return Err(error.into());
         }
         if let Wanted::Chunk(chunk, _) = &again.wanted {

@@ -640,3 +640,18 @@ async fn one_domain_is_enough_only_if_the_others_are_down() {
     let (written, ()) = tokio::join!(cluster.write(2), verdict);
     assert_eq!(holders(&written.unwrap()), [0, 1]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn copy_that_is_not_recorded_yet_can_be_read() {
+    let cluster = Cluster::new(9).await;
+    let written = cluster.write(3).await.unwrap();
+    let recorded: Vec<_> = written.answers[..2].iter().map(|(node, _)| *node).collect();
+    for node in &recorded {
+        cluster.fault(node.0 as usize, Fault::Hang);
+    }
+    let chunk = chunk();
+    let read = cluster
+        .nodes
+        .read_unrecorded(&chunk, ClassId(0), &recorded, &Part::Whole);
+    assert_eq!(read.await.as_deref(), Some(BYTES));
+}

@@ -288,3 +288,39 @@ async fn next_leader_tells_the_nodes() {
     })
     .await;
 }
+
+/// No full backup is due here, so only the single copy of the log can cause new ones.
+#[tokio::test]
+async fn log_that_was_written_without_two_disks_is_replaced() {
+    let cluster = Cluster::start_with(eager(HOUR)).await;
+    until_backed_up(&cluster, 1).await;
+    for nth in [2, 3] {
+        cluster.stop(&addr(nth));
+    }
+    for nth in [2, 3] {
+        until("the node is lost", || async {
+            api::RepairAdmin::lose_node(&cluster.coordinator, &addr(nth), false)
+                .await
+                .ok()
+        })
+        .await;
+    }
+    cluster.coordinator.flush_backups().await.unwrap();
+    let tables = || cluster.coordinator.group().stale_read().unwrap();
+    let piece = backups::log::head(&tables()).unwrap().newest[0];
+
+    for nth in [2, 3] {
+        cluster.run(&addr(nth), &format!("new{nth}")).await;
+        api::NodeAdmin::replace_node(&cluster.coordinator, &addr(nth))
+            .await
+            .unwrap();
+    }
+    until("no backup needs that piece", || async {
+        let listed = backups::list(&tables()).unwrap();
+        listed
+            .iter()
+            .all(|it| it.info.index >= piece.last)
+            .then_some(())
+    })
+    .await;
+}

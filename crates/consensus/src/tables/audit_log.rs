@@ -122,6 +122,14 @@ impl AuditLog {
             .filter(|parent| !parent.as_os_str().is_empty())
             .unwrap_or(Path::new("."));
         api::disk::make_dir(disk, parent)?;
+        // Empty tables may replace lost ones, and then these lines would never be written again.
+        if applied.is_none() && disk.len(path).is_ok_and(|bytes| bytes > 0) {
+            let mut names =
+                (1..u32::MAX).map(|nth| path.with_added_extension(format!("before-{nth}")));
+            let kept = names.find(|it| disk.len(it).is_err()).unwrap_or_default();
+            disk.rename(path, &kept)?;
+            tracing::warn!(path = %kept.display(), "kept the audit log of earlier metadata");
+        }
         let file = match disk.open(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => disk.create(path)?,
             opened => opened?,

@@ -133,3 +133,22 @@ fn gap_is_reported_and_filled_from_a_backup() {
     let error = replay(&disk, backup, "/four").unwrap_err().to_string();
     assert!(error.contains("line 1"), "{error}");
 }
+
+#[test]
+fn file_outlives_its_metadata() {
+    let disk = SimDisk::new(1);
+    let read = |path: &str| api::disk::read(&disk, Path::new(path)).unwrap();
+    life(async {
+        let group = open_sim_with(&disk, settings()).await.unwrap();
+        propose(&group, "before the loss").await.unwrap();
+        group.shutdown().await.unwrap();
+        let lines = read(LOG);
+
+        let empty = Settings {
+            dir: "/empty".into(),
+            ..settings()
+        };
+        open_sim_with(&disk, empty).await.unwrap();
+        assert_eq!(read(&format!("{LOG}.before-1")), lines);
+    });
+}

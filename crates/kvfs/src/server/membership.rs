@@ -10,7 +10,7 @@ use bootstrap::RealDisk;
 use client::HttpAdmin;
 use coord::Coordinator;
 use domain::registry::{MAX_WEIGHT, NodeLabels, NodeState};
-use domain::view::ClusterView;
+use domain::view::{ClusterView, Health};
 use servers::greeting::{self, Answers};
 use servers::secret::fingerprint;
 use servers::{names, votes};
@@ -125,14 +125,22 @@ impl State {
         view: &ClusterView,
         marked: &mut BTreeMap<u32, bool>,
     ) -> Result<(), AdminError> {
+        // An old copy of the data directory can have an old secret, which must not mark the disks.
+        if view.cluster_id == 0 || view.outdated.is_some() {
+            return Ok(());
+        }
         let admin = self.leader.admin();
         let layout = self.layout.lock().clone();
-        for disk in layout.used().filter(|_| view.cluster_id != 0) {
+        for disk in layout.used() {
             let address = names::of_disk(&self.name, disk.slot);
             let Some(stamp) = self.disks.stamp(&address) else {
                 continue;
             };
-            let is_absent = view.nodes.iter().all(|it| it.addr != address);
+            let node = view.nodes.iter().find(|it| it.addr == address);
+            if node.is_some_and(|it| it.health != Health::Up) {
+                continue;
+            }
+            let is_absent = node.is_none();
             let was_removed = marked.get(&disk.slot).copied().unwrap_or_else(|| {
                 self.marks
                     .iter()

@@ -124,6 +124,12 @@ impl Serving {
             if since.elapsed() > STEP_TIMEOUT {
                 self.routers.readable.set(readable.clone());
             }
+            if objects.view().outdated.is_some() {
+                anyhow::bail!(
+                    "the disks have seen newer metadata: mount the newest data directory, or run \
+                    `kvfs cluster recover`"
+                );
+            }
             Err(anyhow::anyhow!(reason))
         };
         self.repeat("waiting to serve", is_writable).await;

@@ -189,3 +189,40 @@ pub async fn rehearsal() -> Result<()> {
     recover(&servers[0], &[]).await?;
     check(&servers[0], 0..5).await
 }
+
+/// A copy of the data directory from before a change of the secret starts with that old secret.
+pub async fn old_directory() -> Result<()> {
+    let mut servers = Servers::started(1, 3).await?;
+    let copy = servers.home.path().join("copy");
+    let machine = &mut servers[0];
+    put(machine, 0..5).await?;
+    machine.stop().await?;
+    crate::files::copy_dir(&machine.data_dir(), &copy)?;
+    let old_settings = machine.variables.clone();
+    machine.set("KVFS_CLUSTER_SECRET", &RANDOM_SECRET.replace('0', "1"));
+    machine
+        .set("KVFS_OLD_CLUSTER_SECRET", RANDOM_SECRET)
+        .start()
+        .await?;
+    put(machine, 5..10).await?;
+    machine
+        .until("a restore was rehearsed", |it| {
+            it.rehearsal_age_seconds.is_some()
+        })
+        .await?;
+    machine.set("KVFS_OLD_CLUSTER_SECRET", "").stop().await?;
+
+    machine.lose_data_dir()?;
+    std::fs::rename(copy, machine.data_dir())?;
+    let new_settings = std::mem::replace(&mut machine.variables, old_settings);
+    machine.spawn()?;
+    machine
+        .until_unready("/readyz", "have seen newer metadata")
+        .await?;
+    obstacle(machine, "the newest changes cannot be read").await?;
+
+    machine.variables = new_settings;
+    lose_data_dirs(&mut servers).await?;
+    recover(&servers[0], &[]).await?;
+    check(&servers[0], 0..10).await
+}

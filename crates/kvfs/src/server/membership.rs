@@ -21,6 +21,10 @@ use super::marks;
 use super::state::State;
 use crate::settings::node_name;
 
+/// The failure domain of the nodes in the data directory of a single server. No server has this
+/// name.
+const DATA_DIRECTORY: &str = "data_directory";
+
 impl State {
     /// Adds the new disks to the cluster, and gives the nodes of `kvfs up` their addresses.
     pub async fn register(&self) -> Result<()> {
@@ -75,9 +79,19 @@ impl State {
         Some(((space.total >> 30) / sharing).clamp(1, MAX_WEIGHT.into()) as u32)
     }
 
-    /// Makes this server the failure domain of its disks, as soon as there is another one.
+    /// Makes this server the failure domain of its disks, as soon as there is another one. Until
+    /// then, the nodes of a former `kvfs up` share one, because they are lost with the data
+    /// directory.
     pub async fn label_disks(self: Arc<Self>, views: watch::Receiver<Arc<ClusterView>>) {
-        let name = self.book.own().name;
+        let name = self.name.clone();
+        let layout = self.layout.lock().clone();
+        let (in_home, on_disks): (Vec<_>, Vec<_>) = layout.used().partition(|it| it.path.is_none());
+        let shares_home = |address: &str| {
+            !on_disks.is_empty()
+                && in_home
+                    .iter()
+                    .any(|it| Some(it.slot) == names::slot(address))
+        };
         loop {
             let view = views.borrow().clone();
             let (own, others): (Vec<_>, Vec<_>) = view
@@ -85,7 +99,13 @@ impl State {
                 .iter()
                 .partition(|it| names::server(&it.addr) == Some(&name));
             for node in own {
-                let usual = (node.domain.is_empty() && !others.is_empty()).then(|| name.clone());
+                let usual = if others.is_empty() {
+                    shares_home(&node.addr).then(|| DATA_DIRECTORY.into())
+                } else {
+                    Some(name.clone())
+                };
+                // A label of an operator stays.
+                let usual = usual.filter(|_| ["", DATA_DIRECTORY].contains(&&*node.domain));
                 let domain = self
                     .settings
                     .domain

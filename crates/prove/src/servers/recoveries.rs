@@ -226,3 +226,29 @@ pub async fn old_directory() -> Result<()> {
     recover(&servers[0], &[]).await?;
     check(&servers[0], 0..10).await
 }
+
+/// The three nodes of a former `kvfs up` are in the data directory, so the disks need all chunks.
+pub async fn grown_from_up() -> Result<()> {
+    let mut servers = Servers::new(1, 2)?;
+    harness::Cluster::up()
+        .start(&servers[0].dir)
+        .await?
+        .stop()
+        .await?;
+    let secret = servers.start_from_token().await?;
+    servers[0]
+        .until("those nodes share a domain", |it| {
+            it.nodes.iter().filter(|it| !it.domain.is_empty()).count() == 3
+        })
+        .await?;
+    put(&servers[0], 0..100).await?;
+    // A new key replaces the backups from the first seconds, which repair would move later.
+    contents::put_encrypted(&servers[0], 100..101).await?;
+    servers.until_safe().await?;
+    servers.stop().await?;
+
+    servers.set("KVFS_CLUSTER_SECRET", &secret);
+    lose_data_dirs(&mut servers).await?;
+    recover(&servers[0], &[]).await?;
+    check(&servers[0], 0..101).await
+}

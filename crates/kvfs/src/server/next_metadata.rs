@@ -50,6 +50,21 @@ pub fn install(home: &DataDir) -> Result<()> {
     })
 }
 
+/// Returns a note for the status about each directory with former metadata.
+pub fn notes(home: &DataDir) -> impl Iterator<Item = String> {
+    // A new server has no data directory yet.
+    let names = RealDisk.list(&home.0).unwrap_or_default().into_iter();
+    names
+        .filter(|it| it.starts_with("meta.before-"))
+        .map(|name| {
+            format!(
+                "a recovery has replaced its metadata; changes that only this server had are \
+                left in {}",
+                home.0.join(name).display()
+            )
+        })
+}
+
 fn path(home: &DataDir) -> PathBuf {
     home.meta().with_extension("next")
 }

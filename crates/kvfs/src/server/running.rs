@@ -61,10 +61,11 @@ pub enum End {
 
 impl Running {
     /// Checks the start, and begins to listen.
-    pub async fn listen(settings: Settings) -> Result<Self> {
+    pub async fn listen(mut settings: Settings) -> Result<Self> {
         let begun = Instant::now();
         let home = DataDir(settings.data_dir.clone());
         next_metadata::install(&home)?;
+        settings.notices.extend(next_metadata::notes(&home));
         let tls = Tls::open(&TlsFiles {
             server: settings.tls.clone(),
             ..TlsFiles::default()

@@ -26,7 +26,7 @@ pub struct RecoveryOptions {
     pub force: bool,
     /// The last log entry of the backup to use, in place of the newest metadata.
     pub entry: Option<u64>,
-    /// The names of servers that will not return.
+    /// The names of servers that will not return, or whose absent disks will not.
     pub lost: Vec<String>,
 }
 

@@ -75,7 +75,9 @@ pub async fn lost_majority() -> Result<()> {
             .await?;
     }
 
-    let plan = recover(&servers[0], &[]).await?;
+    // Their volumes might only be unmounted.
+    obstacle(&servers[0], "--lost a,b`").await?;
+    let plan = recover(&servers[0], &["--lost", "a,b"]).await?;
     ensure!(plan["source"] == "survivor", "{plan}");
     servers.start().await?;
     servers[2].kill();
@@ -90,7 +92,7 @@ pub async fn lost_first() -> Result<()> {
     servers.until_safe().await?;
     check(&servers[1], 0..10).await?;
     servers[0].kill();
-    let advice = obstacle(&servers[1], "no answer from a").await?;
+    let advice = obstacle(&servers[1], "disks of a are absent").await?;
     servers[1].kvfs(&printed_command(&advice)?).await?;
 
     // The recovered store has a backup at once, although half of its disks are gone.
@@ -249,6 +251,6 @@ pub async fn grown_from_up() -> Result<()> {
 
     servers.set("KVFS_CLUSTER_SECRET", &secret);
     lose_data_dirs(&mut servers).await?;
-    recover(&servers[0], &[]).await?;
+    recover(&servers[0], &["--lost", "a"]).await?;
     check(&servers[0], 0..101).await
 }

@@ -130,24 +130,7 @@ fn of_servers(
     nodes: &[NodeRow],
     options: &RecoveryOptions,
 ) -> Vec<String> {
-    let mut obstacles = Vec::new();
-    let in_use = nodes.iter().filter(|it| it.incarnation.is_some());
-    let mut silent: BTreeSet<_> = in_use.filter_map(|it| names::server(&it.addr)).collect();
-    silent.retain(|name| !survey.servers.contains_key(*name));
-    if silent
-        .iter()
-        .any(|name| !options.lost.iter().any(|it| it == name))
-    {
-        let list = Vec::from_iter(silent).join(",");
-        let entry = options
-            .entry
-            .map_or(String::new(), |it| format!(" --entry {it}"));
-        obstacles.push(format!(
-            "no answer from {list}, which may have newer data or still serve clients: start \
-            them, and give all the same KVFS_CLUSTER_SECRET and --join. \
-            If they are gone for good, run `kvfs cluster recover --lost {list}{entry}`"
-        ));
-    }
+    let mut obstacles = Vec::from_iter(of_absent_disks(state, survey, source, nodes, options));
     obstacles.extend(
         survey
             .silent_disks
@@ -199,6 +182,42 @@ fn of_servers(
         }
     }
     obstacles
+}
+
+/// Asks for `--lost` if the store may have gone on without the disks that answer. Nothing on these
+/// would show that, and a disk that is not mounted looks the same as a new one.
+fn of_absent_disks(
+    state: &State,
+    survey: &Survey,
+    source: &Source,
+    nodes: &[NodeRow],
+    options: &RecoveryOptions,
+) -> Option<String> {
+    let absent = nodes
+        .iter()
+        .filter(|it| it.incarnation.is_some() && !survey.disks.contains_key(&it.addr));
+    // A backup needs two disks, and a put can be set to need one.
+    let quorum = usize::from(state.settings.objects.write_quorum.min(2));
+    let may_have_writes =
+        source.kind != RecoverySource::Restored && absent.clone().count() >= quorum;
+    let mut servers: BTreeSet<_> = absent.filter_map(|it| names::server(&it.addr)).collect();
+    servers.retain(|name| may_have_writes || !survey.servers.contains_key(*name));
+    if servers
+        .iter()
+        .all(|name| options.lost.iter().any(|it| it == name))
+    {
+        return None;
+    }
+
+    let list = Vec::from_iter(servers).join(",");
+    let entry = options
+        .entry
+        .map_or(String::new(), |it| format!(" --entry {it}"));
+    Some(format!(
+        "disks of {list} are absent, and may have newer data: mount them, and start their servers \
+        with the same KVFS_CLUSTER_SECRET and --join. If they are gone for good, run `kvfs cluster \
+        recover --lost {list}{entry}`"
+    ))
 }
 
 /// Returns whether a server runs with an empty directory in the place of this disk.

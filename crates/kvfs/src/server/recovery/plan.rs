@@ -106,6 +106,14 @@ pub async fn make(
     let is_unchecked = options.entry.is_some()
         || (source.kind == RecoverySource::Restored && !is_own_hold(tables)?);
     if let Some(replaced) = replaced {
+        // During a hold, the operator is still choosing among the backups.
+        let is_in_use =
+            query::cluster(&replaced.tables)?.is_some_and(|it| it.hold_deletes.is_none());
+        if is_in_use && replaced.tables.index() > tables.index() {
+            obstacles.push(
+                "--entry undoes all later changes, including locks and the removal of keys".into(),
+            );
+        }
         let (count, names) = losses::later_objects(tables, &replaced.tables).await?;
         obstacles.extend(names.first().map(|first| {
             format!(

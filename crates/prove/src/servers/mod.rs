@@ -8,10 +8,19 @@ mod recoveries;
 mod rolls;
 mod starts;
 mod table;
+mod upgrade;
+
+use std::path::PathBuf;
 
 use self::table::{ONE, Procedure, SIX, THREE};
+use crate::needs::Need;
 use crate::report::run;
 use crate::section::Section;
+
+const OLD_BINARY: &[Need] = &[Need::Variable(
+    "KVFS_OLD_BIN",
+    "a kvfs of the release 9fb3279",
+)];
 
 /// Returns the sections of this suite.
 pub fn sections() -> Vec<Section> {
@@ -96,5 +105,27 @@ pub fn sections() -> Vec<Section> {
             "the server with the last disk stays in service",
             |_| run(rolls::reads_only()),
         ),
+        Section::long(
+            "upgrade",
+            "three servers are upgraded under load, get a new secret, and are recovered",
+            |_| run(upgrade::rolling(&old_binary())),
+        )
+        .needs(OLD_BINARY),
+        Section::long(
+            "old_peers",
+            "new servers become ready among those of an earlier release",
+            |_| run(upgrade::old_peers(&old_binary())),
+        )
+        .needs(OLD_BINARY),
+        Section::long(
+            "old_secret",
+            "an upgraded server loses the secret that an earlier release has generated",
+            |_| run(upgrade::generated_secret(&old_binary())),
+        )
+        .needs(OLD_BINARY),
     ]
+}
+
+fn old_binary() -> PathBuf {
+    std::env::var_os("KVFS_OLD_BIN").unwrap_or_default().into()
 }

@@ -7,6 +7,7 @@ use bootstrap::Process;
 use domain::ChunkId;
 use tempfile::TempDir;
 
+use super::server::Server;
 use crate::support::{self, HttpResponse, SECRETS, exchange, kvfs};
 
 /// The admin token and the URL key. Without a cluster secret, data nodes accept plain requests.
@@ -23,6 +24,8 @@ pub struct Cluster {
     values: BTreeMap<String, String>,
     /// A separate `kvfs up`, with the name `up`.
     up: Option<harness::Cluster>,
+    /// A separate `kvfs server`, with the name `server`.
+    server: Option<Server>,
 }
 
 impl Cluster {
@@ -48,6 +51,7 @@ impl Cluster {
             processes: BTreeMap::new(),
             values: values.map(|(name, text)| (name.into(), text.into())).into(),
             up: None,
+            server: None,
         };
 
         for name in ["dn", "dn2", "dn3", "spare"] {
@@ -76,6 +80,10 @@ impl Cluster {
 
     pub fn start_up(&mut self) {
         self.up = Some(support::up());
+    }
+
+    pub fn start_server(&mut self) {
+        self.server = Some(Server::start(self.dir.path()));
     }
 
     pub fn stop(&mut self, name: &str) {
@@ -125,14 +133,15 @@ impl Cluster {
     /// Sends a request to the process `name`. It is signed for the native API, and has the admin
     /// token or the session that the path needs.
     pub fn request(&self, name: &str, method: &str, target: &str, body: &str) -> HttpResponse {
-        let (address, token, url_key) = match &self.up {
-            Some(up) if name == "up" => (&up.edge().address, &*up.admin_token, &*up.url_secret),
+        let (address, token, url_key) = match (name, &self.up, &self.server) {
+            ("server", _, Some(it)) => (&it.process.address, SECRETS[1].1, &*it.url_key),
+            ("up", Some(up), _) => (&up.edge().address, &*up.admin_token, &*up.url_secret),
             _ => (&self.values[name], SECRETS[1].1, SECRETS[2].1),
         };
 
         let mut target = self.fill(target);
         let path = target.split('?').next().unwrap().to_owned();
-        let bearer = if path.contains("/admin/") {
+        let bearer = if path.contains("/admin/") || (name == "server" && path == "/metrics") {
             Some(token.to_owned())
         } else if path == web::LINK {
             let login = serde_json::json!({ "token": token }).to_string();
@@ -159,6 +168,19 @@ impl Cluster {
             &headers,
             self.fill(body).as_bytes(),
         )
+    }
+
+    /// Sends a request without a body, and returns the status and the header `Allow`. The names
+    /// `server-peer` and `server-disk` are the two kinds of host on the cluster port of `server`.
+    pub fn probe(&self, name: &str, method: &str, path: &str) -> (u16, String) {
+        match (name, &self.server) {
+            ("server-peer", Some(server)) => server.ask_as_peer(method, &self.fill(path)),
+            ("server-disk", Some(server)) => server.ask_disk(method, &self.fill(path)),
+            _ => {
+                let response = self.request(name, method, path, "");
+                (response.status, response.header("Allow"))
+            }
+        }
     }
 
     fn words(&self, line: &str) -> Vec<String> {

@@ -8,6 +8,7 @@ mod list;
 mod monitoring;
 mod routes;
 mod script;
+mod server;
 
 use std::collections::BTreeSet;
 
@@ -17,6 +18,7 @@ use cluster::Cluster;
 fn routes_match_the_list() {
     let mut cluster = Cluster::start();
     cluster.start_up();
+    cluster.start_server();
     list::check(&["route"], &routes::probe(&cluster));
 }
 

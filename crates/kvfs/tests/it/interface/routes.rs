@@ -12,7 +12,15 @@ const UNUSED_METHOD: &str = "PATCH";
 /// Returns a line for each method and path that a role serves.
 pub fn probe(cluster: &Cluster) -> BTreeSet<String> {
     let mut items = BTreeSet::new();
-    for role in ["dn", "coord", "edge", "up"] {
+    for role in [
+        "dn",
+        "coord",
+        "edge",
+        "up",
+        "server",
+        "server-peer",
+        "server-disk",
+    ] {
         for path in paths() {
             for method in methods(cluster, role, path) {
                 items.insert(format!("route {role} {method} {path}"));
@@ -24,15 +32,14 @@ pub fn probe(cluster: &Cluster) -> BTreeSet<String> {
 
 /// Returns the methods that a role serves at `path`.
 fn methods(cluster: &Cluster, role: &str, path: &str) -> Vec<&'static str> {
-    let refusal = cluster.request(role, UNUSED_METHOD, path, "");
-    if refusal.status != 405 {
+    let (status, allowed) = cluster.probe(role, UNUSED_METHOD, path);
+    if status != 405 {
         return Vec::new();
     }
 
     // The console sends no such header, so each of its methods is tried.
-    let allowed = refusal.header("Allow");
     let is_served = |method: &&str| match allowed.as_str() {
-        "" => cluster.request(role, method, path, "").status != 405,
+        "" => cluster.probe(role, method, path).0 != 405,
         allowed => allowed.contains(method),
     };
     METHODS.into_iter().filter(is_served).collect()
@@ -44,6 +51,7 @@ fn paths() -> BTreeSet<&'static str> {
     paths.extend(["/minio/health/live", "/minio/health/ready"]);
     paths.extend(["/minio/health/cluster", "/minio/health/cluster/read"]);
     paths.extend(edge::ROUTES.iter().map(|(path, _)| *path));
+    paths.extend([servers::greeting::PATH, "/v1/servers/call"]);
     paths.extend(coord::http::ROUTES);
     paths.extend(api::endpoints::ALL.iter().map(|route| route.path));
     paths.extend(dn::http::ENDPOINTS.iter().map(|endpoint| endpoint.path));

@@ -73,6 +73,9 @@ fn step(line: &str, cluster: &mut Cluster, items: &mut BTreeSet<String>) -> Resu
             let json = respond(cluster, name, method, target, body)?;
             let path = split(target, "?").0;
             add_fields(&format!("json {name} {method} {path} "), &json, items);
+            if let Some(id) = json["job"]["id"].as_str() {
+                cluster.define("job", id);
+            }
         }
     }
     Ok(())

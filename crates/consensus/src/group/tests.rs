@@ -1,5 +1,7 @@
 //! Orders of events that a simulation on one thread does not produce.
 
+mod messages;
+
 use std::sync::atomic::AtomicU32;
 use std::time::Duration;
 

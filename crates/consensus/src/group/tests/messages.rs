@@ -1,0 +1,142 @@
+//! The messages between coordinators keep their bytes, because an upgrade mixes versions.
+//!
+//! Each `match` has the bytes of one example of each variant. They never change. A new variant
+//! needs an arm, and an example in the list above it.
+
+use bytes::Bytes;
+use domain::id::hex;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{from_value, json};
+
+use crate::record::{EntryId, StoredVote};
+use crate::wire::{
+    self, Appended, Ask, ClusterKey, MarkHash, MemberReport, MemberState, Message, PeerResponse,
+};
+
+const KEY: ClusterKey = ClusterKey {
+    cluster: 300,
+    generation: 2,
+};
+const BALLOT: StoredVote = StoredVote {
+    term: 3,
+    granted: true,
+    node: 4,
+};
+const ENTRY: EntryId = EntryId { term: 5, index: 6 };
+const MARK: MarkHash = MarkHash {
+    index: 7,
+    hash: [0xee; 32],
+};
+
+#[test]
+fn envelopes_keep_their_bytes() {
+    let member = Message::Member {
+        key: KEY,
+        from: 8,
+        to: 9,
+        ask: Ask::ReadIndex,
+    };
+    for message in [Message::GetState, Message::Join(KEY, 8), member] {
+        let bytes = match message {
+            Message::GetState => "00",
+            Message::Join(..) => "01 ac0202 08",
+            Message::Member { .. } => "02 ac0202 08 09 05",
+        };
+        check(&message, bytes);
+    }
+}
+
+#[test]
+fn requests_keep_their_bytes() {
+    // These two have private fields.
+    let append = json!({
+        "ballot": BALLOT,
+        "previous": ENTRY,
+        "entries": [[{ "term": 5, "index": 7 }, 1, "ab"]],
+        "commit": { "term": 5, "index": 4 },
+    });
+    let vote = json!({ "ballot": BALLOT, "last": ENTRY, "transfer": false });
+    let bytes = Bytes::from_static(b"ab");
+    #[rustfmt::skip]
+    let examples = [
+        Ask::Append(from_value(append).unwrap()),
+        Ask::Vote(from_value(vote.clone()).unwrap()),
+        Ask::PreVote(from_value(vote).unwrap()),
+        Ask::TransferLeader { ballot: BALLOT, to: 8, last: Some(ENTRY) },
+        Ask::RolledBack(ENTRY),
+        Ask::ReadIndex,
+        Ask::Snapshot { ballot: BALLOT, transfer: 8, offset: 9, bytes, last: true },
+        Ask::Report { agreed: Some(MARK) },
+        Ask::Ballot,
+        Ask::ReadIndexWith(BALLOT),
+    ];
+    for ask in examples {
+        let bytes = match ask {
+            Ask::Append(_) => "00 030104 010506 01 0507 01 026162 010504",
+            Ask::Vote(_) => "01 030104 010506 00",
+            Ask::PreVote(_) => "02 030104 010506 00",
+            Ask::TransferLeader { .. } => "03 030104 08 010506",
+            Ask::RolledBack(_) => "04 0506",
+            Ask::ReadIndex => "05",
+            Ask::Snapshot { .. } => "06 030104 08 09 026162 01",
+            Ask::Report { .. } => "07 0107 HASH",
+            Ask::Ballot => "08",
+            Ask::ReadIndexWith(_) => "09 030104",
+        };
+        check(&ask, bytes);
+    }
+}
+
+#[test]
+fn responses_keep_their_bytes() {
+    let append = |appended| PeerResponse::Append { appended, level: 8 };
+    #[rustfmt::skip]
+    let examples = [
+        PeerResponse::State(MemberState::Uninitialized(vec!["ab".into()])),
+        PeerResponse::State(MemberState::Member(KEY, 8)),
+        PeerResponse::Member,
+        append(Appended::All),
+        append(Appended::Upto(Some(ENTRY))),
+        append(Appended::Conflict),
+        append(Appended::HigherVote(BALLOT)),
+        PeerResponse::Vote { ballot: BALLOT, granted: false, last: Some(ENTRY) },
+        PeerResponse::ReadIndex(300),
+        PeerResponse::Snapshot { ballot: BALLOT },
+        PeerResponse::Transferred,
+        PeerResponse::RolledBack("ab".into()),
+        PeerResponse::Refused("ab".into()),
+        PeerResponse::Report(MemberReport { hash: Some(MARK), free_bytes: Some(8) }),
+        PeerResponse::Ballot(Some(BALLOT)),
+    ];
+    for response in examples {
+        let bytes = match &response {
+            PeerResponse::State(MemberState::Uninitialized(_)) => "00 00 01 026162",
+            PeerResponse::State(MemberState::Member(..)) => "00 01 ac0202 08",
+            PeerResponse::Member => "01",
+            PeerResponse::Append { appended, .. } => match appended {
+                Appended::All => "02 00 08",
+                Appended::Upto(_) => "02 01 010506 08",
+                Appended::Conflict => "02 02 08",
+                Appended::HigherVote(_) => "02 03 030104 08",
+            },
+            PeerResponse::Vote { .. } => "03 030104 00 010506",
+            PeerResponse::ReadIndex(_) => "04 ac02",
+            PeerResponse::Snapshot { .. } => "05 030104",
+            PeerResponse::Transferred => "06",
+            PeerResponse::RolledBack(_) => "07 026162",
+            PeerResponse::Refused(_) => "08 026162",
+            PeerResponse::Report(_) => "09 0107 HASH 0108",
+            PeerResponse::Ballot(_) => "0a 01 030104",
+        };
+        check(&response, bytes);
+    }
+}
+
+/// Compares a message with the bytes that follow the number of the format.
+fn check<T: Serialize + DeserializeOwned>(message: &T, expected: &str) {
+    let expected = expected.replace(' ', "").replace("HASH", &hex(&MARK.hash));
+    let bytes = wire::encode(message);
+    assert_eq!(hex(&bytes), format!("05{expected}"));
+    assert_eq!(wire::encode(&wire::decode::<T>(&bytes).unwrap()), bytes);
+}

@@ -4,8 +4,11 @@
 //! its audit log, and the responses of the version that wrote it. These files never change. If a
 //! test fails after a change of the code, the code must still read the old form (ADR 121).
 
+mod examples;
+mod messages;
 mod migrate;
 mod responses;
+mod servers;
 mod write;
 
 use std::fs::{self, Permissions};
@@ -54,6 +57,9 @@ fn opens_what_each_format_has_written() {
 
     for stored in fs::read_dir(STORES).unwrap() {
         let name = stored.unwrap().file_name().into_string().unwrap();
+        if name == servers::DIRECTORY {
+            continue;
+        }
         println!("the store {name}");
         let dir = unpack(&name);
         if name == FIRST {

@@ -453,7 +453,7 @@ fn write_s3(store: &Cluster) -> Vec<Request> {
 
 /// Removes the files that only reserve space, and the zeros that the log and segments write to
 /// later.
-fn remove_prepared_space(dir: &Path) {
+pub fn remove_prepared_space(dir: &Path) {
     for entry in fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
         let is_log = path.extension().is_some_and(|it| it == "log");

@@ -1,0 +1,320 @@
+//! Golden stores of three `kvfs server`, in `tests/formats/servers`.
+//!
+//! Each server has the directories `data` and `disk`. Its TOML files have placeholders for paths
+//! and addresses, so that a copy uses only the directories and ports of its own test.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, ensure};
+use api::repair::DataState;
+use api::{Clock, MetaAdmin};
+use bootstrap::SystemClock;
+use bytes::Bytes;
+use client::S3;
+use client::s3::Target;
+use futures_util::future::try_join_all;
+use harness::{Machine, ROOT_PASSWORD, ROOT_USER, free_port};
+use http::{HeaderMap, Method};
+use serde_json::Value;
+use tempfile::TempDir;
+
+use super::write::remove_prepared_space;
+use super::{STORES, copy};
+use crate::support::{kvfs, noise};
+
+/// The directory of these stores, below [`STORES`].
+pub const DIRECTORY: &str = "servers";
+
+/// The store of the release that has no `kvfs cluster recover`.
+const FIRST: &str = "9fb3279";
+
+/// It is text, so all stores after the first use it stretched.
+const SECRET: &str = "the secret that a person has chosen for a golden store";
+
+/// The file with the ids and secrets of the user's key and of the key of `kvfs keys env`.
+const KEYS: &str = "keys.json";
+
+const BUCKET: &str = "data";
+const SSE: &str = "x-amz-server-side-encryption";
+
+/// The key and the length of each object, and whether it has SSE-S3.
+#[rustfmt::skip]
+const OBJECTS: [(&str, usize, bool); 3] = [
+    ("empty",     0,    false),
+    ("plain",     5000, false),
+    ("encrypted", 3000, true),
+];
+
+/// With `KVFS_GOLDEN=NAME`, writes a new store instead.
+#[tokio::test]
+async fn servers_start_with_their_old_command_line() -> Result<()> {
+    if let Some(name) = std::env::var_os("KVFS_GOLDEN") {
+        return write(&Path::new(STORES).join(DIRECTORY).join(name)).await;
+    }
+    for golden in stores()? {
+        let mut store = Store::unpack(&golden)?;
+        store.start().await?;
+        store.check(&golden).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn wrong_secret_is_refused() -> Result<()> {
+    for golden in stores()? {
+        let mut store = Store::unpack(&golden)?;
+        for machine in &mut store.machines {
+            let before = files(&machine.dir)?;
+            machine.set("KVFS_CLUSTER_SECRET", "the secret of another store");
+            let output = machine.refused_start().await?;
+            ensure!(
+                output.contains("is not the secret of this store"),
+                "{output}"
+            );
+            ensure!(files(&machine.dir)? == before, "files have changed");
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn disks_and_secret_are_enough_to_recover() -> Result<()> {
+    for golden in stores()? {
+        let mut store = Store::unpack(&golden)?;
+        store.recover().await?;
+        store.check(&golden).await?;
+    }
+    Ok(())
+}
+
+fn stores() -> Result<Vec<PathBuf>> {
+    let dir = Path::new(STORES).join(DIRECTORY);
+    ensure!(dir.join(FIRST).exists(), "the store {FIRST} is missing");
+    fs::read_dir(dir)?.map(|it| Ok(it?.path())).collect()
+}
+
+/// Writes a store to the new directory `to`.
+async fn write(to: &Path) -> Result<()> {
+    ensure!(!to.exists(), "{to:?} exists, and must never change");
+    let mut store = Store::new()?;
+    store.start().await?;
+    let first = &store.machines[0];
+    put(first, "", 0, false).await?;
+    for (key, length, is_encrypted) in OBJECTS {
+        put(first, key, length, is_encrypted).await?;
+    }
+    let user = first
+        .kvfs(&["user", "add", "ann", "--read", BUCKET])
+        .await?;
+    let env = first.kvfs(&["keys", "env"]).await?;
+    let keys = serde_json::json!([
+        [user["id"], user["secret"]],
+        [env["AWS_ACCESS_KEY_ID"], env["AWS_SECRET_ACCESS_KEY"]],
+    ]);
+    until_backed_up(first).await?;
+
+    // A recovery adds the row `ancestors`.
+    if !to.ends_with(FIRST) {
+        store.recover().await?;
+        until_backed_up(&store.machines[0]).await?;
+    }
+    try_join_all(store.machines.iter_mut().map(Machine::stop)).await?;
+
+    for machine in &store.machines {
+        for (placeholder, text) in store.placeholders() {
+            replace_in_toml(machine, &text, &placeholder)?;
+        }
+        copy(&machine.data_dir(), &to.join(machine.name()).join("data"));
+        copy(&machine.disks[0], &to.join(machine.name()).join("disk"));
+    }
+    remove_prepared_space(to);
+    Ok(fs::write(to.join(KEYS), format!("{keys:#}\n"))?)
+}
+
+/// Waits until the disks have all earlier changes, and all copies.
+async fn until_backed_up(machine: &Machine) -> Result<()> {
+    let now = domain::timestamp::rfc3339(SystemClock::new().wall_ms());
+    let has_all = || async {
+        // An idle store sends no log.
+        put(machine, "pulse", 0, false).await?;
+        let backups = machine.admin()?.backup_history().await?.on_nodes;
+        let time = backups.and_then(|it| it.log_time);
+        ensure!(time.as_ref() > Some(&now), "the log ends at {time:?}");
+        Ok(())
+    };
+    machine
+        .eventually("the disks have all changes", has_all)
+        .await?;
+    let safe = machine.until("the data is safe", |it| it.data.state == DataState::Safe);
+    safe.await.map(drop)
+}
+
+/// Three machines with one disk each.
+struct Store {
+    machines: Vec<Machine>,
+    home: TempDir,
+}
+
+impl Store {
+    /// Creates empty machines. Their settings are those of the golden stores, and never change.
+    fn new() -> Result<Self> {
+        let home = tempfile::tempdir()?;
+        let address = || anyhow::Ok(format!("127.0.0.1:{}", free_port()?));
+        let peers = [address()?, address()?, address()?];
+        let mut machines = Vec::new();
+        for (name, cluster_address) in ["a", "b", "c"].into_iter().zip(peers.clone()) {
+            let dir = home.path().join(name);
+            fs::create_dir_all(dir.join("disk"))?;
+            let variables = [
+                ("KVFS_NAME", name),
+                ("KVFS_JOIN", &peers.join(",")),
+                ("KVFS_CLUSTER_SECRET", SECRET),
+                ("KVFS_ROOT_USER", ROOT_USER),
+                ("KVFS_ROOT_PASSWORD", ROOT_PASSWORD),
+            ];
+            machines.push(Machine {
+                disks: vec![dir.join("disk")],
+                dir,
+                address: address()?,
+                cluster_address,
+                binary: kvfs(home.path()).get_program().into(),
+                process: None,
+                variables: variables.map(|(name, it)| (name.into(), it.into())).into(),
+            });
+        }
+        Ok(Self { machines, home })
+    }
+
+    fn unpack(golden: &Path) -> Result<Self> {
+        println!("the store {}", golden.display());
+        let store = Self::new()?;
+        for machine in &store.machines {
+            let from = golden.join(machine.name());
+            copy(&from.join("data"), &machine.data_dir());
+            copy(&from.join("disk"), &machine.disks[0]);
+            for (placeholder, text) in store.placeholders() {
+                replace_in_toml(machine, &placeholder, &text)?;
+            }
+        }
+        Ok(store)
+    }
+
+    /// Returns each placeholder with the text that it stands for.
+    fn placeholders(&self) -> Vec<(String, String)> {
+        let mut all = vec![("{home}".into(), self.home.path().display().to_string())];
+        for machine in &self.machines {
+            let name = machine.name();
+            all.push((format!("{{{name}-s3}}"), machine.address.clone()));
+            all.push((format!("{{{name}}}"), machine.cluster_address.clone()));
+        }
+        all
+    }
+
+    async fn start(&mut self) -> Result<()> {
+        try_join_all(self.machines.iter_mut().map(Machine::start)).await?;
+        Ok(())
+    }
+
+    /// Removes all data directories, and recovers without `--force`.
+    async fn recover(&mut self) -> Result<()> {
+        let machines = &mut self.machines;
+        machines.iter_mut().try_for_each(Machine::lose_data_dir)?;
+        machines.iter_mut().try_for_each(Machine::spawn)?;
+        for machine in machines.iter() {
+            machine
+                .until_unready("/readyz", "`kvfs cluster recover`")
+                .await?;
+        }
+        let done = machines[1].kvfs(&["cluster", "recover"]).await?;
+        ensure!(
+            done["recovered"] == true && done["plan"]["source"] == "backup",
+            "{done}"
+        );
+        try_join_all(machines.iter_mut().map(Machine::until_ready)).await?;
+        Ok(())
+    }
+
+    /// Reads each object with each key at each server, and writes a new one.
+    async fn check(&self, golden: &Path) -> Result<()> {
+        let mut keys: Vec<(String, String)> =
+            serde_json::from_slice(&fs::read(golden.join(KEYS))?)?;
+        keys.push((ROOT_USER.into(), ROOT_PASSWORD.into()));
+        for machine in &self.machines {
+            for (id, secret) in &keys {
+                let s3 = machine.s3_with(id, secret);
+                machine
+                    .eventually(&format!("{id} reads"), || read_all(&s3))
+                    .await?;
+            }
+            let list = || machine.kvfs(&["user", "list"]);
+            let users: Value = machine.eventually("the users are listed", list).await?;
+            ensure!(users.to_string().contains("\"ann\""), "{users}");
+            put(machine, "new", 100, true).await?;
+        }
+        Ok(())
+    }
+}
+
+async fn read_all(s3: &S3) -> Result<()> {
+    for (key, length, is_encrypted) in OBJECTS {
+        let found = s3.ask(Method::GET, target(key), HeaderMap::new(), "").await;
+        let (headers, bytes) = found.context(key)?;
+        ensure!(bytes == content(length), "{key} has other bytes");
+        ensure!(
+            headers.contains_key(SSE) == is_encrypted,
+            "{key}: {headers:?}"
+        );
+    }
+    Ok(())
+}
+
+/// Writes an object. The empty key creates the bucket.
+async fn put(machine: &Machine, key: &str, length: usize, is_encrypted: bool) -> Result<()> {
+    let mut headers = HeaderMap::new();
+    if is_encrypted {
+        headers.insert(SSE, "AES256".parse()?);
+    }
+    let s3 = machine.s3();
+    let put = || async {
+        s3.ask(Method::PUT, target(key), headers.clone(), content(length))
+            .await?;
+        Ok(())
+    };
+    machine.eventually("a put succeeds", put).await
+}
+
+fn target(key: &str) -> Target<'_> {
+    Target {
+        bucket: BUCKET,
+        key: key.as_bytes(),
+        query: &[],
+    }
+}
+
+fn content(length: usize) -> Bytes {
+    noise(length, length as u64).into()
+}
+
+fn replace_in_toml(machine: &Machine, from: &str, to: &str) -> Result<()> {
+    for name in ["server.toml", "client.toml"] {
+        let path = machine.data_dir().join(name);
+        fs::write(&path, fs::read_to_string(&path)?.replace(from, to))?;
+    }
+    Ok(())
+}
+
+/// Returns the path and the content of each file below a directory.
+fn files(dir: &Path) -> Result<Vec<(PathBuf, Vec<u8>)>> {
+    let mut all = Vec::new();
+    for entry in fs::read_dir(dir)? {
+        let path = entry?.path();
+        if path.is_dir() {
+            all.extend(files(&path)?);
+        } else {
+            all.push((path.clone(), fs::read(path)?));
+        }
+    }
+    all.sort();
+    Ok(all)
+}

@@ -151,3 +151,32 @@ async fn until_writes_end(state: &State) {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use api::recovery::RecoveryOptions;
+    use serde_json::json;
+
+    use super::*;
+
+    /// Servers of two versions call each other during an upgrade.
+    #[test]
+    fn calls_keep_their_json() {
+        let plan = RecoveryRequest::Plan(RecoveryOptions::default());
+        for request in [
+            Request::Flush,
+            Request::Backlog(vec![NodeId(3)]),
+            Request::Recover(plan),
+        ] {
+            let expected = match request {
+                Request::Flush => json!("Flush"),
+                Request::Backlog(_) => json!({"Backlog": [3]}),
+                Request::Recover(_) => json!({"Recover": {
+                    "action": "plan", "dry_run": false, "force": false, "entry": null, "lost": []
+                }}),
+            };
+            let call = serde_json::to_value(Call { run: 7, request }).unwrap();
+            assert_eq!(call, json!({"run": 7, "request": expected}));
+        }
+    }
+}

@@ -66,6 +66,16 @@ pub fn sections() -> Vec<Section> {
             |_| run(recoveries::old_file()),
         ),
         Section::test(
+            "old_directory",
+            "a data directory with the old secret is put back",
+            |_| run(recoveries::old_directory()),
+        ),
+        Section::test(
+            "grown_from_up",
+            "a store with nodes in its data directory loses that",
+            |_| run(recoveries::grown_from_up()),
+        ),
+        Section::test(
             "rehearsal",
             "a backup on the disks cannot be restored",
             |_| run(recoveries::rehearsal()),

@@ -15,7 +15,6 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Output;
-use std::time::{Duration, Instant};
 
 use api::BucketAdmin;
 use harness::Cluster;
@@ -114,13 +113,13 @@ fn opens(dir: TempDir) {
 
 /// Waits until all buckets are counted, and compares the usage of one with its objects.
 fn is_counted(store: &Cluster) {
-    let deadline = Instant::now() + Duration::from_secs(60);
+    let mut deadline = harness::Deadline::default();
     let buckets = loop {
         let report = support::wait(async { Ok(store.admin().usage(&Default::default()).await?) });
         if report.buckets.iter().all(|it| it.is_counted) {
             break report.buckets;
         }
-        assert!(Instant::now() < deadline, "{report:?}");
+        assert!(deadline.pause(), "{report:?}");
     };
     let listed = run(&store.dir, &["ls", "b", "--output", "json"]).stdout;
     let listed: serde_json::Value = serde_json::from_slice(&listed).unwrap();

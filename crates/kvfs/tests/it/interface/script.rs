@@ -1,14 +1,11 @@
 //! Runs the steps of `script.txt`, and collects the items of the interface from their results.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
 
+use harness::Deadline;
 use serde_json::Value;
 
 use super::cluster::Cluster;
-
-/// Time for which a step is repeated while the store is not ready for it.
-const DEADLINE: Duration = Duration::from_secs(60);
 
 /// Runs all steps and adds what they show to `items`. Returns a message for each that has failed.
 pub fn run(script: &str, cluster: &mut Cluster, items: &mut BTreeSet<String>) -> Vec<String> {
@@ -31,14 +28,14 @@ fn step(line: &str, cluster: &mut Cluster, items: &mut BTreeSet<String>) -> Resu
         }
         "until" => {
             let (field, line) = split(rest, " ");
-            let deadline = Instant::now() + DEADLINE;
+            let mut deadline = Deadline::default();
             let mut found = BTreeSet::new();
             loop {
                 let outcome = step(line, cluster, &mut found);
                 if found.iter().any(|item| item.ends_with(field)) {
                     break items.extend(found);
                 }
-                if Instant::now() > deadline {
+                if !deadline.pause() {
                     return outcome.and(Err(format!("there is no field {field}")));
                 }
             }
@@ -87,12 +84,12 @@ fn split<'a>(text: &'a str, separator: &str) -> (&'a str, &'a str) {
 
 /// Runs a command until the store is available and safe. Returns its output.
 fn succeed(cluster: &Cluster, command: &str) -> Result<Value, String> {
-    let deadline = Instant::now() + DEADLINE;
+    let mut deadline = Deadline::default();
     loop {
         let output = cluster.command(command);
         match output.status.code() {
             Some(0) => return serde_json::from_slice(&output.stdout).map_err(|e| e.to_string()),
-            Some(5 | 10..=12) if Instant::now() < deadline => {}
+            Some(5 | 10..=12) if deadline.pause() => {}
             _ => return Err(String::from_utf8_lossy(&output.stderr).into()),
         }
     }
@@ -106,12 +103,12 @@ fn respond(
     target: &str,
     body: &str,
 ) -> Result<Value, String> {
-    let deadline = Instant::now() + DEADLINE;
+    let mut deadline = Deadline::default();
     loop {
         let response = cluster.request(name, method, target, body);
         match response.status {
             200..300 => return Ok(response.json()),
-            503 if Instant::now() < deadline => {}
+            503 if deadline.pause() => {}
             status => {
                 return Err(format!(
                     "{status} {}",

@@ -5,7 +5,7 @@
 
 use std::fs;
 use std::io::{Error, ErrorKind};
-use std::iter::once_with;
+use std::iter::{once, once_with};
 use std::path::PathBuf;
 
 use bootstrap::mounts::Mounts;
@@ -23,22 +23,29 @@ pub const MINIO_DISKS: [&str; 2] = ["MINIO_VOLUMES", "MINIO_DATA_DIR"];
 /// Returns `None` outside of the image, and until a server has written the file.
 pub fn client_file() -> Option<PathBuf> {
     let volume = PathBuf::from(variable("KVFS_IMAGE_VOLUME")?);
+    if let Some(file) = variable("KVFS_DATA_DIR").and_then(|it| file_in(it.into())) {
+        return Some(file);
+    }
 
     let lists = MINIO_DISKS.into_iter().filter_map(variable);
     let lists = lists.map(|it| it.replace(' ', ","));
     let lists = variable("KVFS_DISKS").into_iter().chain(lists);
-    let named = variable("KVFS_DATA_DIR").map(PathBuf::from).into_iter();
-    let named = named
-        .chain([volume])
+    let named = once(volume)
         .chain(lists.chain(server_arguments()).flat_map(|it| paths(&it)))
         .chain([BITNAMI.into()]);
 
     // A settings file can name the disks too, and the server can run in another container.
     let mounted = once_with(Mounts::of_process).flat_map(Mounts::points);
-    named
+    let mut files = named
         .flat_map(|it| [it.clone(), it.join(ON_DISK)])
         .chain(mounted.map(|it| it.join(ON_DISK)))
-        .find_map(file_in)
+        .filter_map(file_in)
+        .peekable();
+
+    // A start without the disk that has the metadata leaves a file with other keys behind.
+    let first = files.peek().cloned();
+    let has_metadata = |file: &PathBuf| file.with_file_name("meta").try_exists().unwrap_or(true);
+    files.find(has_metadata).or(first)
 }
 
 /// A directory that is closed to this user counts, so that the error names it.

@@ -313,10 +313,17 @@ def check_recovery(up):
     for number in range(40):
         up.s3.put_object(**named(f"plain/rows-{number}"), Metadata=dict(filler=os.urandom(950).hex()))
         up.expect(f"plain/rows-{number}", b"", {})
-    until(lambda: up.json("status")["data"]["state"] == "safe")
-
     backup_key = key_file("backup.key", SECOND_MASTER)
-    up.kvfs("meta", "backup", "--out", "../backup.enc", "--key-file", backup_key)
+
+    def back_up_all_copies():
+        """The last copy of a write is recorded a moment later, and the store writes backups of its own."""
+        Path("backup.enc").unlink(missing_ok=True)
+        applied = up.json("status")["consensus"]["applied"]
+        data = up.json("status")["data"]
+        is_complete = data["state"] == "safe" and not data["arriving"]
+        return is_complete and up.json("meta", "backup", "--out", "../backup.enc", "--key-file", backup_key)["index"] == applied
+
+    until(back_up_all_copies)
     up.stop()
     encrypted = Path("backup.enc").read_bytes()
     up.kvfs("meta", "decrypt", "../backup.enc", "--key-file", backup_key, "--out", "../backup.kvfs")

@@ -111,7 +111,7 @@ const PROTECTIVE: [&str; 7] = [
 ];
 
 struct Names {
-    /// The variables of a server, and of the commands that run beside it.
+    /// The variables of a server, and of the commands that run on its machine.
     read: BTreeSet<String>,
     /// Those of all roles.
     known: BTreeSet<String>,

@@ -1,4 +1,4 @@
-//! Gives up root in a container, whoever owns its volume, unless that would stop the start.
+//! Gives up root in a container, for any owner of its volume, unless that would stop the start.
 //!
 //! On Linux each thread has its own user. So a short-lived thread first tries the change, and
 //! checks what the new user can open. Only then does the main thread follow, and all later threads

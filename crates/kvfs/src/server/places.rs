@@ -89,7 +89,7 @@ struct Given {
     mounts: Option<Mounts>,
 }
 
-/// How much of a store a data directory has.
+/// The state of a data directory.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Contents {
     Nothing,
@@ -192,7 +192,7 @@ impl Given {
         let Some(mounts) = &self.mounts else {
             return self.usual.clone();
         };
-        // Beside disks with labels, one without a label may be an empty mount point.
+        // If other disks have labels, one without a label may be an empty mount point.
         let rank = |it: &&PathBuf| (mounts.lifetime(it) == Lifetime::Temporary, !has_label(it));
         let place = match disks.iter().min_by_key(rank) {
             Some(disk) if mounts.lifetime(&self.usual) != Lifetime::Lasting => disk,

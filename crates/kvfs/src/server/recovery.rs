@@ -3,7 +3,7 @@
 //! 1. The request goes to the server with the newest log, so that two operators cannot begin two
 //!    generations.
 //! 2. That server asks all disks ([`survey`]), reads the newest metadata ([`source`]), and finds
-//!    what they lack ([`plan`]). It restores them into a directory beside its present ones.
+//!    what they lack ([`plan`]). It restores them into a second directory.
 //! 3. When the operator applies the plan, it starts again with them, as the only voter of a new
 //!    generation. The others see that generation, put their metadata aside, and join it.
 

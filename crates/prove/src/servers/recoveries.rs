@@ -152,9 +152,16 @@ pub async fn rehearsal() -> Result<()> {
     servers.set("KVFS_SCRUB_PERIOD", "0s");
     servers.start().await?;
     put(&servers[0], 0..5).await?;
+    // A rehearsal needs only two disks. The third one can get its list and its copies later.
+    let has_list = |disk: &std::path::PathBuf| {
+        let directory = dn::directory::open(Arc::new(RealDisk), &disk.join("kvfs"));
+        directory.is_ok_and(|it| matches!(it.backups(), Ok(Some(_))))
+    };
     let status = servers[0]
         .until("a restore was rehearsed", |it| {
             it.rehearsal_age_seconds.is_some()
+                && it.data.arriving + it.data.reduced == 0
+                && servers[0].disks.iter().all(has_list)
         })
         .await?;
     ensure!(status.warnings.is_empty(), "{:?}", status.warnings);

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -69,17 +69,28 @@ impl tower::Service<Uri> for Connecting {
         let connector = self.0.clone();
         Box::pin(async move {
             let address = uri.authority().map_or("", |authority| authority.as_str());
-            Ok(Line(TokioIo::new(connector.connect(address).await?)))
+            let stream = connector.connect(address).await?;
+            Ok(Line(TokioIo::new(stream), Arc::default()))
         })
     }
 }
 
 /// Adapts a [`Stream`] to the traits that hyper requires.
-pub struct Line(TokioIo<Box<dyn Stream>>);
+pub struct Line(TokioIo<Box<dyn Stream>>, Arc<()>);
+
+/// Tells whether a [`Line`] still exists.
+#[derive(Clone)]
+pub(crate) struct Liveness(Weak<()>);
+
+impl Liveness {
+    pub fn is_closed(&self) -> bool {
+        self.0.strong_count() == 0
+    }
+}
 
 impl Connection for Line {
     fn connected(&self) -> Connected {
-        Connected::new()
+        Connected::new().extra(Liveness(Arc::downgrade(&self.1)))
     }
 }
 

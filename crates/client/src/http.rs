@@ -32,7 +32,7 @@ use parking_lot::Mutex;
 use crate::ask::{Ask, HttpError, Reply};
 use crate::connect::{Connecting, Connector};
 use crate::pieces::{Lost, Pieces, collect, timeout_without_progress};
-use crate::tls;
+use crate::{pool, tls};
 
 /// Maximum number of idle connections per address. A guess, based on a gateway with about 24
 /// concurrent uploads.
@@ -272,10 +272,10 @@ async fn answer(
 
     let (pieces, progress) = Pieces::of(ask.body.clone());
     let request = build(address, ask, signature, pieces)?;
-    let answered = timeout_without_progress(ask.timeout, progress, client.request(request))
+    let answered = timeout_without_progress(ask.timeout, progress, pool::send(client, request))
         .await
         .ok_or_else(silent)?;
-    answered.map_err(|error| explain(address, &error))
+    answered.map_err(|error| explain(address, &*error))
 }
 
 fn build(
@@ -335,10 +335,10 @@ fn invalid(address: &str, reason: String) -> HttpError {
     }
 }
 
-fn explain(address: &str, error: &legacy::Error) -> HttpError {
+fn explain(address: &str, error: &(dyn Error + 'static)) -> HttpError {
     let address = address.to_owned();
     let reason = causes(error);
-    if error.is_connect() {
+    if error.downcast_ref().is_some_and(legacy::Error::is_connect) {
         HttpError::Connect { address, reason }
     } else {
         HttpError::Broken { address, reason }

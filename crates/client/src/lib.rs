@@ -18,6 +18,7 @@ pub mod metadata;
 mod names;
 pub mod native;
 mod pieces;
+pub mod pool;
 pub mod s3;
 mod tls;
 

@@ -632,7 +632,7 @@ impl Native {
         mut request: Request<Body>,
     ) -> Result<Response<Incoming>, Box<dyn Error + Send + Sync>> {
         let Some(line) = &self.line else {
-            return Ok(self.client.request(request).await?);
+            return crate::pool::send(&self.client, request).await;
         };
         let host = HeaderValue::from_str(&self.address)?;
         request.headers_mut().insert(header::HOST, host);

@@ -256,10 +256,10 @@ impl Remote {
         let begun = Instant::now();
         // A body that is read from another store has the same timeout, which should end first.
         let deadline = || moved.map_or(begun + timeout, |moved| *moved.lock() + 2 * timeout);
-        let mut response = std::pin::pin!(self.0.client.request(request));
+        let mut response = std::pin::pin!(client::pool::send(&self.0.client, request));
         loop {
             match tokio::time::timeout_at(deadline(), &mut response).await {
-                Ok(response) => return response.map_err(|error| self.failed(&error)),
+                Ok(response) => return response.map_err(|error| self.failed(&*error)),
                 Err(_) if deadline() > Instant::now() => {}
                 Err(_) => return Err(self.stalled()),
             }

@@ -71,9 +71,8 @@ impl OutsideClient {
         let host = endpoint.authority().parse()?;
         head.headers.entry("host").or_insert(host);
 
-        let response = self
-            .pool(&endpoint)?
-            .request(Request::from_parts(head, Full::new(body)));
+        let pool = self.pool(&endpoint)?;
+        let response = client::pool::send(&pool, Request::from_parts(head, Full::new(body)));
         let (head, body) = response.await?.into_parts();
         let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await?;
         Ok(Response::from_parts(head, body.to_bytes()))

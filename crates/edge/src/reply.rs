@@ -59,6 +59,7 @@ impl From<PathError> for Failure {
 
 impl From<ObjectError> for Failure {
     fn from(error: ObjectError) -> Self {
+        error.log();
         Failure::new(error.code(), error.to_string())
     }
 }

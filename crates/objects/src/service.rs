@@ -495,7 +495,7 @@ impl Objects {
                 )) => error,
                 Ok(Err(error)) => return Err(error.into()),
                 Err(_) => MetaError::OutcomeUnknown {
-                    reason: "no answer within the deadline".into(),
+                    reason: "the coordinators gave no answer within the deadline".into(),
                 },
             };
             if matches!(error, MetaError::OutcomeUnknown { .. }) {

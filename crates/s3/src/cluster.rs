@@ -253,6 +253,7 @@ fn unexpected(answer: &impl std::fmt::Debug) -> S3Error {
 
 /// Converts an error of the object service.
 fn refused(error: ObjectError) -> S3Error {
+    error.log();
     let code = match &error {
         ObjectError::Refused(Refusal::Changed) => Code::OperationAborted,
         ObjectError::Refused(Refusal::NotEncrypted) => Code::InvalidRequest,

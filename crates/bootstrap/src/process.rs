@@ -17,12 +17,12 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::shutdown;
 
 /// Time in which a process must become ready. Generous, for busy machines.
-const READY_WITHIN: Duration = Duration::from_secs(60);
+const READY_WITHIN: Duration = Duration::from_secs(120);
 
 /// Time after which a process that does not stop is killed.
 const STOP_WITHIN: Duration = Duration::from_secs(20);
 
-/// First and longest pause between two checks whether a process has ended.
+/// First and longest pause between two checks of a process.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(50));
 
 /// A process to start.
@@ -168,7 +168,7 @@ impl Process {
     pub async fn until_ready(&mut self) -> Result<(), ProcessError> {
         while !self.is_ready()? {
             // waits: for a file that another process writes; `is_ready` has a deadline
-            tokio::time::sleep(PAUSES.0).await;
+            tokio::time::sleep((self.begun.elapsed() / 20).clamp(PAUSES.0, PAUSES.1)).await;
         }
         Ok(())
     }

@@ -63,15 +63,15 @@ pub fn connect(nth: usize, pid: u32) -> io::Result<()> {
     ip(&format!("link add v{nth} type veth peer name p{nth}"))?;
     ip(&format!("link set v{nth} master kvfs up"))?;
 
-    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(5);
+    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
     let own = std::fs::read_link("/proc/self/ns/net")?;
     while std::fs::read_link(format!("/proc/{pid}/ns/net"))? == own {
         if std::time::Instant::now() > deadline {
             return Err(io::Error::other(format!(
-                "process {pid} did not get its own network namespace within 5 s"
+                "process {pid} did not get its own network namespace within 60 s"
             )));
         }
-        std::thread::yield_now();
+        std::thread::sleep(std::time::Duration::from_millis(2));
     }
 
     ip(&format!("link set p{nth} netns {pid}"))?;

@@ -16,7 +16,6 @@ mod hostile_input;
 mod mount;
 mod namespace;
 mod needs;
-mod planted;
 mod report;
 mod s3;
 mod s3_load;

@@ -12,6 +12,7 @@ use domain::ChunkId;
 
 use super::format::{Batch, Change, Record};
 use super::index::Index;
+use super::injected_bug::InjectedBug;
 use super::queue::MAX_BATCH;
 use super::{Segments, index_path, path, read_batches, remove};
 use crate::error::DiskError;
@@ -87,7 +88,9 @@ impl Segments {
         let closed = self.files.lock().remove(&segment);
         drop(closed);
         // If the segment came back after a crash, so could chunks whose deletes are no longer kept.
-        names.sync().map_err(DiskError::Sync)?;
+        if !InjectedBug::RemovalIsNotSynced.is_on() {
+            names.sync().map_err(DiskError::Sync)?;
+        }
         self.index()
             .map_err(DiskError::Io)?
             .forget(segment, &batches);
@@ -148,6 +151,9 @@ impl<'a> Victim<'a> {
     }
 
     fn needs(&self, index: &Index, batch: &Batch, record: &Record) -> bool {
+        if InjectedBug::DeletesAreForgotten.is_on() && record.data.is_none() {
+            return false;
+        }
         let copies = self.copies.get(&record.id).copied().unwrap_or(0);
         index.needs(self.segment, batch, record, copies)
     }

@@ -26,6 +26,7 @@ use domain::codec::CodecError;
 use domain::{ChunkId, Crc32c};
 use serde::{Deserialize, Serialize};
 
+use super::injected_bug::InjectedBug;
 use crate::framed;
 
 /// Size of a block in bytes.
@@ -187,7 +188,9 @@ pub(super) fn scan(file: &dyn DiskFile) -> io::Result<Scanned> {
         };
         match batch.filter(|batch| salt.is_none_or(|salt| salt == batch.table.salt)) {
             Some(batch) => {
-                salt = Some(batch.table.salt);
+                if !InjectedBug::SaltIsIgnored.is_on() {
+                    salt = Some(batch.table.salt);
+                }
                 at = batch.end();
                 batches.push(batch);
             }
@@ -257,7 +260,7 @@ fn keep_complete(file: &Tolerant<'_>, batch: &mut Batch, length: u64) -> io::Res
                 let mut bytes = vec![0; data.length as usize];
                 at + u64::from(data.length) <= length && {
                     file.read_at(&mut bytes, at)?;
-                    data.crc == Crc32c::of(&bytes)
+                    data.crc == Crc32c::of(&bytes) || InjectedBug::TornChunkCounts.is_on()
                 }
             }
         };

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, HashMap};
 use domain::ChunkId;
 
 use super::format::{Batch, Data, Record};
+use super::injected_bug::InjectedBug;
 use crate::id_map::IdMap;
 
 /// Space that a record takes in a table, in bytes.
@@ -138,7 +139,10 @@ impl Index {
             if let Some(usage) = self.segments.get_mut(&place.segment) {
                 usage.chunks = usage.chunks.saturating_sub(1);
             }
-            self.old.entry(id).or_default().records += 1;
+            let old = self.old.entry(id).or_default();
+            if !InjectedBug::OldRecordsAreNotCounted.is_on() {
+                old.records += 1;
+            }
         }
     }
 

@@ -38,6 +38,7 @@ use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
 use self::format::{Batch, Change, Scanned};
 use self::index::{Index, Position};
+use self::injected_bug::InjectedBug;
 use self::queue::{Done, Queue, copy_of};
 use crate::error::DiskError;
 use crate::framed;
@@ -45,6 +46,7 @@ use crate::framed;
 mod compact;
 mod format;
 mod index;
+mod injected_bug;
 mod queue;
 mod space;
 #[cfg(test)]
@@ -177,9 +179,13 @@ impl Segments {
         for number in &open {
             let path = path(dir, *number);
             let file = disk.open(&path).map_err(DiskError::Io)?;
-            file.sync_data().map_err(DiskError::Sync)?;
-            // If this fails, the checksums still protect the chunks.
-            let _ = disk.drop_cache(&path);
+            if !InjectedBug::StartDoesNotSync.is_on() {
+                file.sync_data().map_err(DiskError::Sync)?;
+            }
+            if !InjectedBug::StartReadsTheCache.is_on() {
+                // If this fails, the checksums still protect the chunks.
+                let _ = disk.drop_cache(&path);
+            }
         }
         for number in open {
             let scanned = read_batches(disk, dir, number).map_err(DiskError::Io)?;
@@ -189,7 +195,10 @@ impl Segments {
             }
         }
 
-        let (index, last_batch) = self.read_index().map_err(DiskError::Io)?;
+        let (index, mut last_batch) = self.read_index().map_err(DiskError::Io)?;
+        if InjectedBug::NumbersBeginAgain.is_on() {
+            last_batch = 0;
+        }
         *self.writer.lock() = Writer {
             last_segment: numbers.last().copied().unwrap_or(0),
             last_batch,
@@ -486,7 +495,9 @@ impl Segments {
             bytes = bytes.max(2048) * 2;
             written = self.try_write_batch(writer, changes);
         }
-        if let Err(DiskError::Sync(error)) = &written {
+        if let Err(DiskError::Sync(error)) = &written
+            && !InjectedBug::FailedSyncIsForgotten.is_on()
+        {
             writer.failure = Some(error.to_string());
         }
         written
@@ -514,7 +525,9 @@ impl Segments {
             let undone = undone.and_then(|()| open.file.sync_data());
             return Err(undone.map_or_else(DiskError::Sync, |()| DiskError::Io(error)));
         }
-        open.file.sync_data().map_err(DiskError::Sync)?;
+        if !InjectedBug::BatchIsNotSynced.is_on() {
+            open.file.sync_data().map_err(DiskError::Sync)?;
+        }
 
         let half = open.size / 2;
         if open.end < half && batch.end() >= half {
@@ -549,7 +562,9 @@ impl Segments {
         // Only now, because a job may replace the spare segment at any time.
         let file = self.disk.open_for_blocks(&path);
         let file = file.map_err(DiskError::Io)?;
-        names.sync().map_err(DiskError::Sync)?;
+        if !InjectedBug::NameIsNotSynced.is_on() {
+            names.sync().map_err(DiskError::Sync)?;
+        }
 
         let size = self.next_size();
         self.begun.fetch_add(1, Ordering::Relaxed);

@@ -233,6 +233,33 @@ fn acknowledged_changes_survive_crashes() {
 }
 
 #[test]
+fn each_injected_bug_is_found() {
+    use InjectedBug::*;
+    let crashes = || (0..20).for_each(|seed| _ = run(seed, false).unwrap());
+    #[rustfmt::skip]
+    let table: [(InjectedBug, fn()); 11] = [
+        (BatchIsNotSynced,        crashes),
+        (NameIsNotSynced,         crashes),
+        (RemovalIsNotSynced,      crashes),
+        (StartDoesNotSync,        crashes),
+        (StartReadsTheCache,      start_ignores_cached_bytes_of_a_failed_sync),
+        (TornChunkCounts,         crashes),
+        (SaltIsIgnored,           bytes_of_a_chunk_are_not_mistaken_for_a_batch),
+        (DeletesAreForgotten,     crashes),
+        (OldRecordsAreNotCounted, crashes),
+        (NumbersBeginAgain,       batch_numbers_grow_across_restarts),
+        (FailedSyncIsForgotten,   nothing_is_written_after_a_failed_sync),
+    ];
+    let mut missed = Vec::new();
+    for (bug, test) in table {
+        injected_bug::INJECTED.set(Some(bug));
+        missed.extend(std::panic::catch_unwind(test).map(|()| bug));
+    }
+    injected_bug::INJECTED.set(None);
+    assert_eq!(missed, []);
+}
+
+#[test]
 fn missing_syncs_are_found() {
     assert!((0..20).any(|seed| run(seed, true).is_err()));
 }

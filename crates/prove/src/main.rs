@@ -15,7 +15,6 @@ mod healing;
 mod hostile_input;
 mod mount;
 mod namespace;
-mod needs;
 mod report;
 mod s3;
 mod s3_load;

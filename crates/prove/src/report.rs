@@ -175,8 +175,8 @@ pub fn run(section: impl Future<Output = Result<()>>) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::needs::Need;
     use crate::section::Work;
+    use needs::Need;
 
     #[test]
     fn result_depends_on_tier_goals_and_needs() {

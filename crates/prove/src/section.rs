@@ -7,8 +7,7 @@
 //! | benchmarks | long | an assertion fails, or a [`goal`](crate::report::goal) is missed |
 
 use anyhow::Result;
-
-use crate::needs::Need;
+use needs::Need;
 
 /// A tier of checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! Tasks for developers and CI: `cargo xtask test`, `tidy`, `prove`, `bench` and more.
 //!
-//! It depends on no other crate of the workspace, so it builds in seconds and can check a tree that
-//! does not compile.
+//! It depends on no crate of the product, so it builds in seconds and can check a tree that does
+//! not compile.
 
 mod deb;
 mod dist;

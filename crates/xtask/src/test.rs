@@ -82,7 +82,7 @@ fn tests(root: &Path) -> Result<Counts> {
     };
     command.args(["--workspace", "--locked", "--no-fail-fast"]);
 
-    let has_namespaces = needs::has_network_namespaces(root);
+    let has_namespaces = ::needs::Need::Namespaces.missing().is_none();
     if !has_namespaces {
         command.args(["--", "--skip", NAMESPACE_DEMO]);
     }

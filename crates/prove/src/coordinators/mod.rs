@@ -15,8 +15,8 @@ mod restarts;
 mod strangers;
 
 use anyhow::Result;
+use needs::Need;
 
-use crate::needs::Need;
 use crate::report::run;
 use crate::section::Section;
 
@@ -29,7 +29,7 @@ pub fn sections() -> Vec<Section> {
             |quick| run(commits::run(quick)),
         )
         .with_goals()
-        .needs(&[Need::Program("strace")]),
+        .needs(&[Need::Tracing]),
         Section::test(
             "failover",
             "the leader killed every 5 s, and no client notices",

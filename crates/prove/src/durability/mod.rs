@@ -9,7 +9,8 @@ mod real_input;
 mod simulated;
 mod start;
 
-use crate::needs::Need;
+use needs::Need;
+
 use crate::report::run;
 use crate::section::Section;
 
@@ -40,7 +41,7 @@ pub fn sections() -> Vec<Section> {
         Section::test("fsync", "no 201 before the disks have it", |quick| {
             run(fsync_trace::run(quick))
         })
-        .needs(&[Need::Program("strace")]),
+        .needs(&[Need::Tracing]),
         Section::test(
             "model",
             "random operations and crashes against the model",

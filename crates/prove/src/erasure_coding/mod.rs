@@ -11,7 +11,8 @@ mod silent;
 mod striped;
 mod stripes;
 
-use crate::needs::Need;
+use needs::Need;
+
 use crate::report::run;
 use crate::section::Section;
 

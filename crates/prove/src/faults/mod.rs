@@ -24,7 +24,8 @@ mod slow_node;
 mod slow_syncs;
 mod swapped_addresses;
 
-use crate::needs::Need;
+use needs::Need;
+
 use crate::report::run;
 use crate::section::Section;
 
@@ -134,7 +135,7 @@ pub fn sections() -> Vec<Section> {
         Section::test("slow_syncs", "each sync is slow", |quick| {
             run(slow_syncs::run(quick))
         })
-        .needs(&[Need::Program("strace")]),
+        .needs(&[Need::Tracing]),
     ]
 }
 

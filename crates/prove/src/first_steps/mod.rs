@@ -6,7 +6,8 @@ mod go_version;
 pub(crate) mod sandbox;
 mod settings;
 
-use crate::needs::Need;
+use needs::Need;
+
 use crate::report::run;
 use crate::section::Section;
 

@@ -14,9 +14,10 @@ mod upgrade;
 
 use std::path::PathBuf;
 
+use needs::Need;
+
 use crate::coordinators::race;
 use crate::hostile_input::fuzz;
-use crate::needs::Need;
 use crate::report::run;
 use crate::section::Section;
 
@@ -208,8 +209,7 @@ pub fn sections() -> Vec<Section> {
             Need::Namespaces,
             Need::Python("secrets"),
             Need::Program("pgrep"),
-            Need::Program("bindfs"),
-            Need::File("/dev/fuse", "fuse3"),
+            Need::Fuse,
         ]),
         Section::test(
             "three-servers",

@@ -12,8 +12,9 @@ mod upgrade;
 
 use std::path::PathBuf;
 
+use needs::Need;
+
 use self::table::{ONE, Procedure, SIX, THREE};
-use crate::needs::Need;
 use crate::report::run;
 use crate::section::Section;
 

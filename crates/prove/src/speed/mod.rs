@@ -19,10 +19,10 @@ use anyhow::{Context, Result, ensure};
 use cli::bench::native::{Measured, NativeBench};
 use client::Native;
 use harness::{Cluster, Shape};
+use needs::Need;
 
 use self::bare_server::BareServer;
 use self::peers::Setup;
-use crate::needs::Need;
 use crate::report::{goal, number, run};
 use crate::section::Section;
 

@@ -7,9 +7,9 @@ mod recordings;
 mod servers;
 
 use anyhow::Result;
+use needs::Need;
 
 use self::browser::Browser;
-use crate::needs::Need;
 use crate::report::run;
 use crate::section::Section;
 

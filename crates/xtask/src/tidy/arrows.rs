@@ -41,9 +41,10 @@ const TABLE: &[(&str, &[&str])] = &[
     // Composition.
     ("kvfs", &["dn", "coord", "edge", "s3", "web", "cli", "demos", "lab"]),
     // Proof.
+    ("needs", &[]),
     ("harness", &["demos", "s3"]),
-    ("prove", &["kvfs", "harness", "testkit", "sim"]),
-    ("xtask", &[]),
+    ("prove", &["kvfs", "harness", "needs", "testkit", "sim"]),
+    ("xtask", &["needs"]),
 ];
 
 /// Crates that run as separate processes. They must not depend on each other, even if the table
@@ -229,7 +230,7 @@ mod tests {
         }
         let kvfs = allowed("kvfs").unwrap();
         assert!(TABLE.iter().all(|(row, _)| {
-            let proof = ["kvfs", "harness", "prove", "xtask"].contains(row);
+            let proof = ["kvfs", "needs", "harness", "prove", "xtask"].contains(row);
             proof != kvfs.contains(row)
         }));
     }

@@ -79,6 +79,7 @@ const REAL: &[&str] = &[
     "fsck",
     "testkit",
     "sim",
+    "needs",
     "harness",
     "prove",
     "xtask",

@@ -13,11 +13,11 @@ use bootstrap::tls::{ClientFiles, ClientTls};
 use client::{TcpConnector, TlsConnector};
 use domain::sigv4::AccessKey;
 use harness::{CLUSTER_SECRET, binary, free_port};
+use needs::Need;
 use tempfile::TempDir;
 use tokio::process::{Child, Command};
 
 use super::connection::Endpoint;
-use crate::needs::Need;
 
 /// An access key in the form that Garage requires.
 const KEY_ID: &str = "GK00112233445566778899aabb";

@@ -1,0 +1,164 @@
+//! What some tests need besides Rust, and whether this machine has it.
+//!
+//! A need is probed by doing it. Root in a container may not mount, and an installed `strace` may
+//! not trace. A test whose need is missing is skipped, with the reason. `cargo xtask test` installs
+//! the [`PACKAGES`].
+
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+/// A requirement of a test.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Need {
+    /// The right to mount a file system from a file.
+    Mounts,
+    /// The right to mount with FUSE, and `bindfs`.
+    Fuse,
+    /// Namespaces for networks and processes, with bridges and virtual links.
+    Namespaces,
+    /// The right to trace another process, and `strace`.
+    Tracing,
+    /// Docker Compose, version 2 or later.
+    Compose,
+    /// A program in `PATH`.
+    Program(&'static str),
+    /// A module of the system's Python.
+    Python(&'static str),
+    /// A file, and the Debian package that contains it.
+    File(&'static str, &'static str),
+    /// An environment variable, and what it must name.
+    Variable(&'static str, &'static str),
+}
+
+/// The programs of the tests and the linters, with their packages in Debian.
+#[rustfmt::skip]
+pub const PACKAGES: &[(Need, &str)] = &[
+    // The order of syncs and responses is read from a trace.
+    (Need::Program("strace"), "strace"),
+    // The commands of the documentation run in network namespaces.
+    (Need::Program("curl"), "curl"),
+    (Need::Program("openssl"), "openssl"),
+    (Need::Program("unshare"), "util-linux"),
+    (Need::Program("ip"), "iproute2"),
+    // Small file systems are filled and frozen.
+    (Need::Program("mkfs.ext4"), "e2fsprogs"),
+    // Containers without an engine.
+    (Need::Program("pgrep"), "procps"),
+    (Need::Program("bindfs"), "bindfs"),
+    // Clients of S3.
+    (Need::Program("aws"), "awscli"),
+    (Need::Program("rclone"), "rclone"),
+    (Need::Program("restic"), "restic"),
+    (Need::Python("boto3"), "python3-boto3"),
+    (Need::Python("cryptography"), "python3-cryptography"),
+    // The console and the lab.
+    (Need::Program("chromedriver"), "chromium-driver"),
+    // The linters.
+    (Need::Program("shellcheck"), "shellcheck"),
+    (Need::Program("npm"), "npm"),
+    (Need::Python("ensurepip"), "python3-venv"),
+];
+
+/// The place of Compose below the target directory, if `cargo xtask test` has installed it.
+pub const COMPOSE: &str = "tools/compose";
+
+const MOUNT: &str = "truncate -s 2M a/disk && mkfs.ext4 -q a/disk && \
+    unshare --mount mount -o loop a/disk b";
+
+const NAMESPACES: &str = "unshare --map-root-user --net --pid --fork --mount-proc sh -ec \
+    'ip link set lo up; ip link add name b0 type bridge; ip link add v0 type veth peer name p0'";
+
+/// The tests attach to a process that is no child of `strace`, which many systems forbid.
+const TRACE: &str = "sh -c 'for _ in $(seq 600); do \
+    [ -s trace -o -e end ] && exit; sleep 0.1; done' & \
+    strace -o trace -p $!; touch end; wait; test -s trace";
+
+impl Need {
+    /// Returns what is missing, or `None` if the requirement is met.
+    pub fn missing(self) -> Option<String> {
+        match self {
+            Need::Mounts => fails(MOUNT, "the right to mount a file system"),
+            Need::Fuse => fails("bindfs a b && umount b", "`bindfs` and FUSE"),
+            Need::Namespaces => fails(NAMESPACES, "user and network namespaces"),
+            Need::Tracing => fails(TRACE, "`strace`, and the right to trace"),
+            Need::Compose => compose()
+                .is_none()
+                .then(|| "needs Docker Compose 2 or later, or micromamba to install it".into()),
+            Need::Program(name) => {
+                let path = std::env::var_os("PATH").unwrap_or_default();
+                let found = std::env::split_paths(&path).any(|dir| dir.join(name).is_file());
+                (!found).then(|| format!("needs the program `{name}`"))
+            }
+            Need::Python(module) => {
+                // An import would take half a second.
+                let find = format!("import importlib.util as u; assert u.find_spec('{module}')");
+                let found = succeeds(Command::new("/usr/bin/python3").args(["-c", &find]));
+                (!found).then(|| format!("needs the module `{module}` for /usr/bin/python3"))
+            }
+            Need::File(path, package) => {
+                (!Path::new(path).exists()).then(|| format!("needs {path} (Debian: {package})"))
+            }
+            Need::Variable(name, what) => {
+                let is_set = std::env::var_os(name).is_some();
+                (!is_set).then(|| format!("set {name} to {what}"))
+            }
+        }
+    }
+}
+
+/// Returns a command for Compose: the one that `cargo xtask test` has installed, or the system's.
+pub fn compose() -> Option<Command> {
+    let own = std::env::current_exe().ok()?;
+    // A test is three levels below the target directory, and another program two.
+    let targets = own.ancestors().skip(2).take(2);
+    let installed = targets.map(|dir| (dir.join(COMPOSE).join("bin/docker-compose"), None));
+    let others = [("docker-compose", None), ("docker", Some("compose"))];
+    let others = others.map(|(program, verb)| (PathBuf::from(program), verb));
+    installed.chain(others).find_map(|(program, verb)| {
+        let command = || {
+            let mut command = Command::new(&program);
+            command.args(verb);
+            command
+        };
+        // Version 1 reads files in another way, and lacks this flag.
+        succeeds(command().args(["version", "--format", "json"])).then(command)
+    })
+}
+
+/// Returns whether a command exists and succeeds.
+pub fn succeeds(command: &mut Command) -> bool {
+    let output = command.stdin(Stdio::null()).output();
+    output.is_ok_and(|output| output.status.success())
+}
+
+/// Runs a script in a temporary directory with the directories `a` and `b`. If it fails, returns
+/// `what` is needed, and the last line of the error.
+fn fails(script: &str, what: &str) -> Option<String> {
+    let prepare = r#"d=$(mktemp -d) && trap 'rm -rf "$d"' EXIT && cd "$d" && mkdir a b || exit"#;
+    let script = format!("{prepare}\n{script}");
+    let error = match Command::new("sh").args(["-c", &script]).output() {
+        Ok(output) if output.status.success() => return None,
+        Ok(output) => String::from_utf8_lossy(&output.stderr).into_owned(),
+        Err(error) => error.to_string(),
+    };
+    let cause = error.trim().lines().last().unwrap_or_default();
+    Some(format!("needs {what} ({cause})"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failed_probe_gives_its_reason() {
+        assert_eq!(fails("test -d a", "x"), None);
+        let refused = fails("echo not permitted >&2; false", "a mount");
+        assert_eq!(refused.unwrap(), "needs a mount (not permitted)");
+    }
+
+    #[test]
+    fn programs_are_looked_up_in_the_path() {
+        assert_eq!(Need::Program("sh").missing(), None);
+        assert!(Need::Program("no-such-program").missing().is_some());
+    }
+}

@@ -58,6 +58,7 @@ pub fn launch_of(
     arguments: &[&str],
     variables: &[(&str, &str)],
 ) -> Launch {
+    crate::logs::hold(&dir.join(format!("{name}.log")));
     let variables = DEFAULTS.iter().chain(variables);
     Launch {
         name: name.to_string(),

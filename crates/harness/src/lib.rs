@@ -22,6 +22,7 @@ mod builder;
 mod clients;
 mod cluster;
 mod launch;
+pub mod logs;
 mod machine;
 mod observe;
 mod operator;

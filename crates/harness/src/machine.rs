@@ -110,6 +110,7 @@ impl Machine {
             dir: self.dir.clone(),
             logs: self.dir.parent().context("it has no parent")?.into(),
         };
+        crate::logs::hold(&self.dir.with_extension("log"));
         self.process = Some(launch.spawn()?);
         Ok(())
     }

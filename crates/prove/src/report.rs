@@ -58,10 +58,12 @@ impl Report {
         match outcome {
             Ok(()) => {
                 self.passed += 1;
+                harness::logs::forget();
                 println!("   passed in {seconds:.1} s");
             }
             Err(error) => {
                 self.failed.push(name);
+                print!("{}", harness::logs::keep());
                 println!("   FAILED after {seconds:.1} s: {error:#}");
             }
         }

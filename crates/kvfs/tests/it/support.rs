@@ -24,9 +24,9 @@ fn binary() -> PathBuf {
 
 /// Starts `kvfs` and waits until it is ready.
 pub fn start(dir: &Path, name: &str, arguments: &[&str], variables: &[(&str, &str)]) -> Process {
-    let launch = harness::launch_of(binary(), dir, name, arguments, variables);
     // Tests only read what this process logs.
     std::fs::remove_file(dir.join(format!("{name}.log"))).ok();
+    let launch = harness::launch_of(binary(), dir, name, arguments, variables);
     wait(async { Ok(launch.start().await?) })
 }
 

@@ -28,6 +28,7 @@ mod observe;
 mod operator;
 mod plan;
 mod servers;
+mod slot;
 mod wait;
 
 pub use bootstrap::ports::free_port;
@@ -41,4 +42,5 @@ pub use machine::{Machine, ROOT_PASSWORD, ROOT_USER};
 pub use operator::Operator;
 pub use plan::{Role, Shape, USUAL};
 pub use servers::{RANDOM_SECRET, Servers};
+pub use slot::Slot;
 pub use wait::{Deadline, eventually};

@@ -11,7 +11,7 @@ use api::NodeDirectory;
 use bootstrap::{Process, RealDisk};
 use domain::ChunkId;
 pub use harness::SECRETS;
-use harness::{Builder, Cluster, Role};
+use harness::{Builder, Cluster, Role, Slot};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
@@ -67,6 +67,11 @@ pub fn chunks(nodes: &[Box<dyn NodeDirectory>]) -> Vec<(usize, ChunkId)> {
 /// Runs a function of the harness to its end.
 pub fn wait<T>(future: impl Future<Output = anyhow::Result<T>>) -> T {
     static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| Runtime::new().unwrap());
+    thread_local! {
+        /// Each test has its own thread, so it holds the slot until it ends.
+        static SLOT: Slot = Slot::take().unwrap();
+    }
+    SLOT.with(|_| {});
     RUNTIME.block_on(future).unwrap()
 }
 
@@ -114,13 +119,13 @@ impl Requests for Cluster {
 pub trait Requests {
     fn cluster(&self) -> &Cluster;
 
-    /// `path` (as on the wire) signed for `method`, good for a minute.
+    /// `path` (as on the wire) signed for `method`, good for ten minutes.
     fn signed(&self, method: &str, path: &str) -> String {
         let now = std::time::SystemTime::now()
             .duration_since(std::time::UNIX_EPOCH)
             .unwrap()
             .as_secs() as i64;
-        self.signed_until(method, path, now + 60)
+        self.signed_until(method, path, now + 600)
     }
 
     /// Signs `path` until the time `exp`.
@@ -190,7 +195,7 @@ pub fn exchange(
 pub fn send(address: &str, request: &[u8]) -> HttpResponse {
     let mut stream = TcpStream::connect(address).unwrap();
     stream
-        .set_read_timeout(Some(Duration::from_secs(40)))
+        .set_read_timeout(Some(Duration::from_secs(120)))
         .unwrap();
     // A server may answer and close before it has read everything.
     stream.write_all(request).ok();

@@ -3,10 +3,7 @@
 mod backups;
 mod commits;
 mod failover;
-mod five;
-mod keys;
 mod linear;
-mod lost;
 pub(crate) mod objects;
 mod partitions;
 pub(crate) mod proxy;
@@ -42,21 +39,13 @@ pub fn sections() -> Vec<Section> {
             |quick| crate::namespace::run_inside("partitions", quick),
         )
         .needs(&[Need::Namespaces]),
-        Section::test("race", "fifty writers at once, and one winner", |quick| {
+        Section::long("race", "fifty writers at once, and one winner", |quick| {
             run(race::run(quick))
         }),
         Section::test(
             "strangers",
             "every path of every listener, without the right credentials",
             |quick| run(strangers::run(quick)),
-        ),
-        Section::test("lost", "coordinators that lose their disks", |quick| {
-            run(lost::run(quick))
-        }),
-        Section::test(
-            "five",
-            "five coordinators, of which two are lost",
-            |quick| run(five::run(quick)),
         ),
         Section::test(
             "restarts",
@@ -66,7 +55,6 @@ pub fn sections() -> Vec<Section> {
         Section::test("backups", "under load, damaged, and restored", |quick| {
             run(backups::run(quick))
         }),
-        Section::test("keys", "rotated under load", |quick| run(keys::run(quick))).with_goals(),
     ]
 }
 

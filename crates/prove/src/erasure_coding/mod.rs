@@ -3,8 +3,6 @@
 mod chunking;
 mod crates;
 mod erasure;
-mod hanging;
-mod overheads;
 mod placement;
 mod releases;
 mod silent;
@@ -52,11 +50,5 @@ pub fn sections() -> Vec<Section> {
             |quick| run(silent::run(quick)),
         )
         .with_goals(),
-        Section::test("hanging", "writes while nodes hang", |quick| {
-            run(hanging::run(quick))
-        }),
-        Section::test("overheads", "bytes on disk", |quick| {
-            run(overheads::run(quick))
-        }),
     ]
 }

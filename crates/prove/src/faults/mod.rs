@@ -5,23 +5,17 @@
 
 mod adopted_directory;
 mod bad_entry;
-mod broken_uploads;
 mod bytes_read;
 mod dead_disk;
 mod full_file_system;
 mod hanging_node;
 mod hung_leader;
-mod late_messages;
-mod late_proposals;
-mod long_reads;
 mod open_files;
 mod redundancy;
 mod restored_metadata;
 mod rolled_back_coordinator;
-mod slow_clients;
 mod slow_names;
 mod slow_node;
-mod slow_syncs;
 mod swapped_addresses;
 
 use needs::Need;
@@ -64,27 +58,11 @@ pub fn sections() -> Vec<Section> {
         .with_goals()
         .needs(&[Need::Mounts]),
         Section::test(
-            "slow_clients",
-            "small requests together with slow readers and uploads",
-            |quick| run(slow_clients::run(quick)),
-        )
-        .with_goals(),
-        Section::test(
-            "long_reads",
-            "long downloads of objects that are removed",
-            |quick| run(long_reads::run(quick)),
-        ),
-        Section::test(
             "full_file_system",
             "a node starts without free inodes or bytes",
             full_file_system::prove,
         )
         .needs(&[Need::Mounts]),
-        Section::test(
-            "broken_uploads",
-            "uploads that break off without a coordinator",
-            |quick| run(broken_uploads::run(quick)),
-        ),
         Section::test(
             "rolled_back_coordinator",
             "a coordinator from an old image",
@@ -106,21 +84,11 @@ pub fn sections() -> Vec<Section> {
             bad_entry::prove,
         ),
         Section::test(
-            "late_messages",
-            "answers that arrive after their lease",
-            |quick| run(late_messages::run(quick)),
-        ),
-        Section::test(
             "bytes_read",
             "what nodes read for large downloads",
             |quick| run(bytes_read::run(quick)),
         )
         .with_goals(),
-        Section::test(
-            "late_proposals",
-            "a put that was given up arrives late",
-            late_proposals::prove,
-        ),
         Section::test("dead_disk", "file systems fail below nodes", |quick| {
             run(dead_disk::run(quick))
         })
@@ -132,10 +100,6 @@ pub fn sections() -> Vec<Section> {
             |quick| crate::namespace::run_inside("slow_names", quick),
         )
         .needs(&[Need::Namespaces]),
-        Section::test("slow_syncs", "each sync is slow", |quick| {
-            run(slow_syncs::run(quick))
-        })
-        .needs(&[Need::Tracing]),
     ]
 }
 

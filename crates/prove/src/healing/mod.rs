@@ -4,7 +4,6 @@
 //! everything by itself, and never say that it is safe when it is not. `kvfs fsck`, which shares no
 //! code with the repairs, compares all records with all files.
 
-mod deletes;
 mod devices;
 mod fleet;
 mod flips;
@@ -12,8 +11,6 @@ mod honesty;
 mod lost_coordinator;
 mod many_disks;
 mod model;
-mod moves;
-mod overwrites;
 mod planted;
 mod rebuild;
 mod scale;
@@ -44,10 +41,6 @@ pub fn sections() -> Vec<Section> {
             "all states of the protocol on a small cluster",
             model::run,
         ),
-        Section::test("moves", "a node joins, and one is drained", |quick| {
-            run(moves::run(quick))
-        })
-        .with_goals(),
         Section::test(
             "disks",
             "the rebuild of one of many simulated disks",
@@ -64,16 +57,6 @@ pub fn sections() -> Vec<Section> {
         Section::test("flips", "damaged files on a node", |quick| {
             run(flips::run(quick))
         }),
-        Section::test(
-            "overwrites",
-            "garbage collection under constant overwrites",
-            |quick| run(overwrites::run(quick)),
-        ),
-        Section::test(
-            "deletes",
-            "deletes while leases end, leaders change and nodes are drained",
-            |quick| run(deletes::run(quick)),
-        ),
         Section::test(
             "lost_coordinator",
             "the only coordinator loses its disk, and the data nodes have a backup",

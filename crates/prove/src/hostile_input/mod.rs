@@ -31,7 +31,7 @@ pub fn sections() -> Vec<Section> {
         Section::long("fuzz", "every parser, with a million inputs", |_| {
             fuzz::run()
         }),
-        Section::test(
+        Section::long(
             "slow",
             "clients that are too slow, and idle connections",
             |quick| run(slow::run(quick)),

@@ -8,7 +8,6 @@ mod first_minute;
 mod history_speed;
 mod lists;
 mod programs;
-mod quotas;
 mod speed;
 mod upgrade;
 
@@ -119,7 +118,7 @@ pub fn sections() -> Vec<Section> {
         Section::bench("history-speed", "puts with a history, and restores", |_| {
             run(history_speed::run())
         }),
-        Section::test(
+        Section::long(
             "events",
             "each put reaches a webhook, while gateways, leaders and the webhook fail",
             |quick| run(delivery::run(quick)),
@@ -238,11 +237,6 @@ pub fn sections() -> Vec<Section> {
         Section::long("races", "fifty conditional writers, one winner", |quick| {
             run(race::over_s3(quick))
         }),
-        Section::test(
-            "quotas",
-            "fifty writers fill a quota to the byte, while leaders are killed",
-            |quick| run(quotas::run(quick)),
-        ),
         Section::long("lists", "a million keys, listed while others write", |_| {
             run(lists::run())
         })

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result};
 use bootstrap::{Launch, Process};
 
 /// The secret that the processes of a cluster under test share.
@@ -24,12 +24,11 @@ pub fn binary() -> Result<PathBuf> {
     if let Some(path) = std::env::var_os("KVFS_BIN") {
         return Ok(path.into());
     }
-    let beside = std::env::current_exe()?.with_file_name("kvfs");
-    if beside.exists() {
-        Ok(beside)
-    } else {
-        bail!("there is no kvfs next to this program; build it, or set KVFS_BIN")
-    }
+    // Cargo puts tests one level below programs.
+    let own = std::env::current_exe()?;
+    let mut near = own.ancestors().skip(1).take(2).map(|dir| dir.join("kvfs"));
+    near.find(|path| path.is_file())
+        .context("there is no kvfs next to this program; build it, or set KVFS_BIN")
 }
 
 /// Variables of every process, unless a test sets them. Many tests count files, and backups on

@@ -53,12 +53,11 @@ impl Report {
         }
 
         let begun = Instant::now();
-        let outcome = self.check(section);
+        let outcome = check(section, self.tier);
         let seconds = begun.elapsed().as_secs_f64();
         match outcome {
             Ok(()) => {
                 self.passed += 1;
-                harness::logs::forget();
                 println!("   passed in {seconds:.1} s");
             }
             Err(error) => {
@@ -67,30 +66,6 @@ impl Report {
                 println!("   FAILED after {seconds:.1} s: {error:#}");
             }
         }
-    }
-
-    fn check(&self, section: &Section) -> Result<()> {
-        GOALS.set(Some(Goals {
-            are_checked: self.tier == Tier::Bench,
-            ..Goals::default()
-        }));
-        (section.work)(self.tier == Tier::Test)?;
-
-        let goals = GOALS.take().unwrap_or_default();
-        ensure!(
-            goals.stated == 0 || section.tiers.contains(&Tier::Bench),
-            "no benchmark checks its goals: declare the section `with_goals`"
-        );
-        ensure!(
-            goals.stated > 0 || !goals.are_checked,
-            "it is a benchmark, but states no goal"
-        );
-        ensure!(
-            goals.missed.is_empty(),
-            "missed: {}",
-            goals.missed.join("; ")
-        );
-        Ok(())
     }
 
     /// Prints the counts and returns the exit code.
@@ -105,6 +80,32 @@ impl Report {
         );
         ExitCode::from(u8::from(failed > 0))
     }
+}
+
+/// Runs a section in the form that a tier has.
+pub fn check(section: &Section, tier: Tier) -> Result<()> {
+    harness::logs::forget();
+    GOALS.set(Some(Goals {
+        are_checked: tier == Tier::Bench,
+        ..Goals::default()
+    }));
+    (section.work)(tier == Tier::Test)?;
+
+    let goals = GOALS.take().unwrap_or_default();
+    ensure!(
+        goals.stated == 0 || section.tiers.contains(&Tier::Bench),
+        "no benchmark checks its goals: declare the section `with_goals`"
+    );
+    ensure!(
+        goals.stated > 0 || !goals.are_checked,
+        "it is a benchmark, but states no goal"
+    );
+    ensure!(
+        goals.missed.is_empty(),
+        "missed: {}",
+        goals.missed.join("; ")
+    );
+    Ok(())
 }
 
 /// Prints one number of a section.
@@ -177,7 +178,8 @@ pub fn run(section: impl Future<Output = Result<()>>) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::section::Work;
+
+    type Work = fn(bool) -> Result<()>;
     use needs::Need;
 
     #[test]
@@ -195,7 +197,7 @@ mod tests {
             })
         };
         let large: Work = |_| at_most("memory", 2, 1, "MiB");
-        let test = |work| Section::test("a", "b", work);
+        let test = |work: Work| Section::test("a", "b", work);
         let absent = &[Need::Program("no-such-program-as-this")];
 
         #[rustfmt::skip]

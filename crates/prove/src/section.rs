@@ -21,35 +21,37 @@ pub enum Tier {
 }
 
 /// Runs a scenario: its short form if the argument is `true`.
-pub type Work = fn(bool) -> Result<()>;
+pub trait Work: Fn(bool) -> Result<()> + Send + 'static {}
+
+impl<F: Fn(bool) -> Result<()> + Send + 'static> Work for F {}
 
 /// A scenario with its requirements.
 pub struct Section {
     /// The name on the command line.
-    pub name: &'static str,
+    pub name: String,
     /// Describes the scenario in a few words.
     pub what: &'static str,
     /// The tiers that run it.
     pub tiers: Vec<Tier>,
     /// The scenario.
-    pub work: Work,
+    pub work: Box<dyn Work>,
     needs: &'static [Need],
 }
 
 impl Section {
     /// Returns a section with a short form for the tests, and a long form.
-    pub fn test(name: &'static str, what: &'static str, work: Work) -> Self {
+    pub fn test(name: &str, what: &'static str, work: impl Work) -> Self {
         Self {
-            name,
+            name: name.into(),
             what,
             tiers: vec![Tier::Test, Tier::Long],
-            work,
+            work: Box::new(work),
             needs: &[],
         }
     }
 
     /// Returns a section that only has a long form.
-    pub fn long(name: &'static str, what: &'static str, work: Work) -> Self {
+    pub fn long(name: &str, what: &'static str, work: impl Work) -> Self {
         Self {
             tiers: vec![Tier::Long],
             ..Self::test(name, what, work)
@@ -57,11 +59,17 @@ impl Section {
     }
 
     /// Returns a section that only measures speed.
-    pub fn bench(name: &'static str, what: &'static str, work: Work) -> Self {
+    pub fn bench(name: &str, what: &'static str, work: impl Work) -> Self {
         Self {
             tiers: vec![Tier::Bench],
             ..Self::test(name, what, work)
         }
+    }
+
+    /// Adds the short form of a long section to the tests, if `is_test`.
+    pub fn test_if(mut self, is_test: bool) -> Self {
+        self.tiers.extend(is_test.then_some(Tier::Test));
+        self
     }
 
     /// Makes the section a benchmark as well.

@@ -1,4 +1,4 @@
-//! `cargo xtask prove` and `cargo xtask bench`: build `kvfs` and the package `prove`, and run it.
+//! `cargo xtask prove` and `cargo xtask bench`: build `kvfs` and its checks, and run them.
 //!
 //! Long forms and benchmarks use the release binary. Short forms use the dev binary of the tests,
 //! so that CI compiles everything only once.
@@ -34,7 +34,7 @@ pub fn run(root: &Path, suite: &str, sections: &[&str], short: bool) -> Result<b
         build_dev(root)?;
         (target(root)?.join("debug"), "test")
     } else {
-        (build_release(root)?, "long")
+        (build_release(root, &["--package", "prove"])?, "long")
     };
 
     let mut prove = program(root, &built, &[tier, suite]);
@@ -49,13 +49,17 @@ pub fn bench(root: &Path, selection: &[&str]) -> Result<bool> {
     if let Some(suite) = selection.first() {
         check(suite)?;
     }
-    let mut prove = program(root, &build_release(root)?, &["bench"]);
-    prove.args(selection);
-    let (output, success) = steps::run_and_keep(prove)?;
+    let built = build_release(
+        root,
+        &["--package", "bench", "--features", "bench/other-codes"],
+    )?;
+    let mut bench = steps::command(root, built.join("bench"), selection);
+    bench.env("KVFS_BIN", built.join("kvfs"));
+    let (output, success) = steps::run_and_keep(bench)?;
 
     let describe = ["describe", "--always", "--dirty"];
     let version = steps::command(root, "git", &describe).output();
-    let version = version.context("running git")?.stdout;
+    let version = version.map(|it| it.stdout).unwrap_or_default();
     let version = String::from_utf8_lossy(&version).trim().to_owned();
 
     let path = target(root)?.join("bench-history.txt");
@@ -86,11 +90,11 @@ pub fn program(root: &Path, built: &Path, arguments: &[&str]) -> Command {
     prove
 }
 
-/// Builds `kvfs` and `prove` with the release profile, and returns their directory.
-fn build_release(root: &Path) -> Result<PathBuf> {
+/// Builds `kvfs` and another package with the release profile, and returns their directory.
+pub fn build_release(root: &Path, other: &[&str]) -> Result<PathBuf> {
     // Two builds would select different features, and compile most crates twice.
     let mut build = cargo(root, &["build", "--release", "--locked"]);
-    build.args(["--package", "kvfs", "--package", "prove"]);
+    build.args(["--package", "kvfs"]).args(other);
     steps::run(build)?;
     Ok(target(root)?.join("release"))
 }

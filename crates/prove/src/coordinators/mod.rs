@@ -6,7 +6,7 @@ mod failover;
 mod linear;
 pub(crate) mod objects;
 mod partitions;
-pub(crate) mod proxy;
+pub mod proxy;
 pub(crate) mod race;
 mod restarts;
 mod strangers;

@@ -1,12 +1,9 @@
 //! Erasure coding, content-defined chunks and failure domains.
 
 mod chunking;
-mod crates;
-mod erasure;
 mod placement;
 mod releases;
-mod silent;
-mod striped;
+pub mod striped;
 mod stripes;
 
 use needs::Need;
@@ -17,17 +14,6 @@ use crate::section::Section;
 /// Returns the sections of this suite.
 pub fn sections() -> Vec<Section> {
     vec![
-        Section::bench(
-            "erasure",
-            "the code, compared with ISA-L and the fastest crates",
-            erasure::run,
-        )
-        .needs(&[Need::File("/usr/include/isa-l.h", "libisal-dev")]),
-        Section::bench(
-            "chunking-speed",
-            "the speed of content-defined chunking",
-            |_| chunking::speed(),
-        ),
         Section::test(
             "chunking",
             "what an inserted byte costs with content-defined chunks",
@@ -44,11 +30,5 @@ pub fn sections() -> Vec<Section> {
             "large objects with M shards of each stripe gone, and with one more",
             |quick| run(stripes::run(quick)),
         ),
-        Section::test(
-            "silent",
-            "what a stopped or killed node costs a read",
-            |quick| run(silent::run(quick)),
-        )
-        .with_goals(),
     ]
 }

@@ -15,7 +15,6 @@ mod redundancy;
 mod restored_metadata;
 mod rolled_back_coordinator;
 mod slow_names;
-mod slow_node;
 mod swapped_addresses;
 
 use needs::Need;
@@ -67,11 +66,6 @@ pub fn sections() -> Vec<Section> {
             "rolled_back_coordinator",
             "a coordinator from an old image",
             rolled_back_coordinator::prove,
-        ),
-        Section::bench(
-            "slow_node",
-            "small puts while one node is 80 ms late",
-            |quick| run(slow_node::run(quick)),
         ),
         Section::test("hanging_node", "data nodes whose disks hang", |quick| {
             run(hanging_node::run(quick))

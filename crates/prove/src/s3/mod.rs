@@ -5,10 +5,8 @@ mod compose;
 mod conformance;
 mod delivery;
 mod first_minute;
-mod history_speed;
 mod lists;
 mod programs;
-mod speed;
 mod upgrade;
 
 use std::path::PathBuf;
@@ -115,9 +113,6 @@ pub fn sections() -> Vec<Section> {
             |_| run(programs::script("history.py")),
         )
         .needs(&[Need::Python("boto3"), Need::Program("restic")]),
-        Section::bench("history-speed", "puts with a history, and restores", |_| {
-            run(history_speed::run())
-        }),
         Section::long(
             "events",
             "each put reaches a webhook, while gateways, leaders and the webhook fail",
@@ -152,9 +147,6 @@ pub fn sections() -> Vec<Section> {
             Need::Program("docker-registry"),
             Need::Program("rclone"),
         ]),
-        Section::bench("encryption-speed", "compared with plain objects", |_| {
-            run(speed::encrypted())
-        }),
         Section::test(
             "identities",
             "users, `kvfs apply` and temporary credentials",
@@ -241,9 +233,6 @@ pub fn sections() -> Vec<Section> {
             run(lists::run())
         })
         .with_goals(),
-        Section::bench("speed", "compared with the native API", |_| {
-            run(speed::run())
-        }),
         Section::long(
             "first-minute",
             "from `kvfs up` to a stored file, as the terminal says",

@@ -1,16 +1,7 @@
-//! The speed of the store, compared with the machine: `cargo xtask bench speed`.
-//!
-//! Absolute numbers of a shared machine mean little. So each section also measures a limit of the
-//! machine with the same client, right before the store: a bare HTTP server that stores nothing, or
-//! three programs that only write to the disk. The results are ratios, the median of three runs.
+//! What the store needs for its speed: memory, bytes read, space and code.
 
-mod bare_server;
-mod disk;
 mod engine;
-mod growth;
 mod many_objects;
-mod peers;
-mod placement;
 mod resources;
 
 use std::time::Duration;
@@ -18,20 +9,13 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use cli::bench::native::{Measured, NativeBench};
 use client::Native;
-use harness::{Cluster, Shape};
 use needs::Need;
 
-use self::bare_server::BareServer;
-use self::peers::Setup;
-use crate::report::{goal, number, run};
+use crate::report::run;
 use crate::section::Section;
 
-pub use bare_server::serve;
-
-const SMALL: u64 = 4 << 10;
-
-/// Number of measurements of which the median counts.
-const RUNS: usize = 3;
+/// Bytes of a small object.
+pub const SMALL: u64 = 4 << 10;
 
 /// Returns the sections of this suite.
 pub fn sections() -> Vec<Section> {
@@ -40,28 +24,6 @@ pub fn sections() -> Vec<Section> {
             "engine",
             "crashes and planted defects of segments",
             engine::run,
-        ),
-        Section::bench("one", "one server, and other stores", |_| {
-            run(peers::compare(Setup::One))
-        }),
-        Section::bench("three", "three servers, and other stores", |_| {
-            run(peers::compare(Setup::Three))
-        }),
-        Section::bench("tls", "one server with TLS, and other stores", |_| {
-            run(peers::compare(Setup::Tls))
-        }),
-        Section::bench("growth", "a store at ten times its size", |_| {
-            run(growth::run())
-        }),
-        Section::bench("placement", "placement with 1,000 nodes", |_| {
-            placement::run()
-        }),
-        Section::bench("small", "objects of 4 KiB", |_| run(small())),
-        Section::bench("large", "objects of 64 MiB", |_| run(large())),
-        Section::bench(
-            "coordinators",
-            "objects of 4 KiB with three coordinators",
-            |_| run(coordinators()),
         ),
         Section::test(
             "streams",
@@ -89,39 +51,14 @@ pub fn sections() -> Vec<Section> {
     ]
 }
 
-/// Rates of a store and of the limit, for one kind of request.
-#[derive(Default)]
-struct Ratio {
-    of_limit: Vec<f64>,
-    rates: Vec<f64>,
-}
-
-impl Ratio {
-    fn add(&mut self, rate: f64, limit: f64) {
-        self.of_limit.push(rate / limit);
-        self.rates.push(rate);
-    }
-
-    /// Prints the medians next to the ratio that is required.
-    fn show(mut self, name: &str, unit: &str, required: f64) {
-        let (ratio, rate) = (median(&mut self.of_limit), median(&mut self.rates));
-        let value = format!("{rate:.0} {unit}, {:.1} % of the limit", ratio * 100.0);
-        let limit = format!("at least {:.1} %", required * 100.0);
-        goal(name, value, limit, ratio >= required);
-    }
-}
-
-fn median(values: &mut [f64]) -> f64 {
+/// Returns the median.
+pub fn median(values: &mut [f64]) -> f64 {
     values.sort_by(f64::total_cmp);
     values[values.len() / 2]
 }
 
-/// Measures puts, gets, and gets of what was read before, for four seconds each.
-async fn measure(native: &Native, load: (u64, usize), is_bare: bool) -> Result<[Measured; 3]> {
-    measure_for(Duration::from_secs(4), native, load, is_bare).await
-}
-
-async fn measure_for(
+/// Measures puts, gets, and gets of what was read before, each for `length`.
+pub async fn measure_for(
     length: Duration,
     native: &Native,
     (size, connections): (u64, usize),
@@ -135,7 +72,7 @@ async fn measure_for(
         mix: Some(100),
         keep: true,
         verify: !is_bare,
-        run: testkit::entropy::split_mix(&mut u64::from(std::process::id())),
+        run: 1,
     };
     let measured = bench.run(native, |_| {}).await?;
     for one in &measured {
@@ -146,71 +83,4 @@ async fn measure_for(
         .try_into()
         .ok()
         .context("there are three measurements")
-}
-
-async fn small() -> Result<()> {
-    let mut ratios: [Ratio; 4] = Default::default();
-    for _ in 0..RUNS {
-        let bare = BareServer::start().await?;
-        let [limit_put, limit_get, _] = measure(&bare.native, (SMALL, 16), true).await?;
-        drop(bare);
-
-        let home = tempfile::tempdir()?;
-        let fleet = Cluster::hosted(3).start(home.path()).await?;
-        for (connections, at) in [(16, 0), (64, 2)] {
-            let found = measure(fleet.native(), (SMALL, connections), false).await?;
-            ratios[at].add(found[0].per_second, limit_put.per_second);
-            ratios[at + 1].add(found[2].per_second, limit_get.per_second);
-        }
-    }
-    let [put_16, get_16, put_64, get_64] = ratios;
-    put_16.show("put, 16 connections", "a second", 0.048);
-    put_64.show("put, 64 connections", "a second", 0.075);
-    get_16.show("get, 16 connections", "a second", 0.2);
-    get_64.show("get, 64 connections", "a second", 0.2);
-    Ok(())
-}
-
-async fn large() -> Result<()> {
-    let load = (64 << 20, 16);
-    let (mut puts, mut gets) = (Ratio::default(), Ratio::default());
-    for _ in 0..RUNS {
-        let home = tempfile::tempdir()?;
-        let writers = disk::three_writers(home.path())?;
-        let bare = BareServer::start().await?;
-        let [_, limit_get, _] = measure(&bare.native, load, true).await?;
-        drop(bare);
-
-        let fleet = Cluster::hosted(3).start(home.path()).await?;
-        let found = measure(fleet.native(), load, false).await?;
-        puts.add(found[0].mib_per_second, writers);
-        gets.add(found[2].mib_per_second, limit_get.mib_per_second);
-    }
-    puts.show("put", "MiB/s", 0.9);
-    gets.show("get, second read", "MiB/s", 0.42);
-    Ok(())
-}
-
-async fn coordinators() -> Result<()> {
-    let (mut puts, mut gets) = (Ratio::default(), Ratio::default());
-    for _ in 0..RUNS {
-        let bare = BareServer::start().await?;
-        let [limit_put, limit_get, _] = measure(&bare.native, (SMALL, 16), true).await?;
-        drop(bare);
-
-        let home = tempfile::tempdir()?;
-        let shape = Shape {
-            coords: 3,
-            edges: 1,
-            nodes: 3,
-        };
-        let group = Cluster::of(shape).start(home.path()).await?;
-        let found = measure(&group.natives[0], (SMALL, 16), false).await?;
-        puts.add(found[0].per_second, limit_put.per_second);
-        gets.add(found[2].per_second, limit_get.per_second);
-    }
-    number("connections", 16);
-    puts.show("put", "a second", 0.018);
-    gets.show("get", "a second", 0.08);
-    Ok(())
 }

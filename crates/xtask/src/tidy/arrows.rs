@@ -44,6 +44,7 @@ const TABLE: &[(&str, &[&str])] = &[
     ("needs", &[]),
     ("harness", &["demos", "s3"]),
     ("prove", &["kvfs", "harness", "needs", "testkit", "sim"]),
+    ("bench", &["prove"]),
     ("xtask", &["needs"]),
 ];
 
@@ -230,7 +231,7 @@ mod tests {
         }
         let kvfs = allowed("kvfs").unwrap();
         assert!(TABLE.iter().all(|(row, _)| {
-            let proof = ["kvfs", "needs", "harness", "prove", "xtask"].contains(row);
+            let proof = ["kvfs", "needs", "harness", "prove", "bench", "xtask"].contains(row);
             proof != kvfs.contains(row)
         }));
     }

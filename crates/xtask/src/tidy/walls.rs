@@ -82,6 +82,7 @@ const REAL: &[&str] = &[
     "needs",
     "harness",
     "prove",
+    "bench",
     "xtask",
 ];
 

@@ -17,9 +17,8 @@ use client::s3::Target;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use harness::{Cluster, Role, Shape};
 use http::{HeaderMap, Method};
+use prove::report::{goal, number};
 use testkit::entropy::split_mix;
-
-use crate::report::{goal, number};
 
 /// Number of objects at the end. The variable `KVFS_OBJECTS` replaces it: ten million take over an
 /// hour and 25 GB.
@@ -334,7 +333,7 @@ impl Store {
 
     /// Returns the time that all threads of the coordinator have run.
     fn processor_us(&self) -> Result<f64> {
-        let time = crate::report::processor_time(self.coordinator()?.id())?;
+        let time = prove::report::processor_time(self.coordinator()?.id())?;
         Ok(time.as_secs_f64() * 1e6)
     }
 }

@@ -12,12 +12,12 @@ mod stores;
 use std::collections::BTreeMap;
 
 use anyhow::Result;
+use prove::report::{goal, number};
 
 use self::rows::Row;
 use self::stores::Program;
 pub use self::stores::Setup;
 use super::{RUNS, median};
-use crate::report::{goal, number};
 
 /// The medians of a row.
 type Medians = BTreeMap<Program, f64>;

@@ -5,11 +5,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use harness::Cluster;
+use prove::content::Content;
+use prove::erasure_coding::striped;
+use prove::report::{goal, number};
 use rustix::process::Signal;
-
-use super::striped;
-use crate::content::Content;
-use crate::report::{goal, number};
 
 const OBJECT: Content = Content {
     seed: 80,

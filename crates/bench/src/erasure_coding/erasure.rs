@@ -11,10 +11,10 @@ use std::process::Command;
 use anyhow::{Context, Result, bail, ensure};
 use erasure::Kernel;
 use harness::binary;
+use prove::report::{goal, number};
 use serde_json::Value;
 
 use super::crates::{self, Task};
-use crate::report::{goal, number};
 
 /// Speeds in MiB of data a second, one for each round, by task and by who.
 type Speeds = BTreeMap<(Task, String), Vec<f64>>;

@@ -9,10 +9,9 @@ use client::s3::Target;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use harness::Cluster;
 use http::{HeaderMap, Method};
+use prove::report::goal;
 use serde_json::Value;
 use testkit::entropy::split_mix;
-
-use crate::report::goal;
 
 /// The turns of each bucket, and the puts in a turn. Turns are short, so that a checkpoint or a
 /// slow moment of the disk hits both buckets alike.

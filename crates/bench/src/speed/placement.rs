@@ -6,9 +6,9 @@ use std::time::Instant;
 use anyhow::Result;
 use domain::placement::topology::{PlacementRequest, Site, place};
 use domain::{ChunkId, ClassId};
+use prove::report::goal;
 
 use super::{RUNS, median};
-use crate::report::goal;
 
 const NODES: usize = 1000;
 const RACKS: usize = 10;

@@ -6,10 +6,9 @@ use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
 use harness::{Cluster, Role, binary};
+use prove::report::goal;
 use serde::Deserialize;
 use tokio::process::Command;
-
-use crate::report::goal;
 
 /// Both APIs take turns, so that other work on the machine affects both.
 const TURNS: usize = 5;

@@ -6,10 +6,9 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use harness::{Cluster, Role, free_port};
 use http::HeaderMap;
-
-use crate::content::Content;
-use crate::coordinators::proxy::{LinkFaults, Proxy};
-use crate::report::{number, within};
+use prove::content::Content;
+use prove::coordinators::proxy::{LinkFaults, Proxy};
+use prove::report::{number, within};
 
 /// Delay of the node in each direction.
 const DELAY: Duration = Duration::from_millis(40);

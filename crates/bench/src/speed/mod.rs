@@ -1,0 +1,151 @@
+//! The speed of the store, compared with the machine: `cargo xtask bench speed`.
+//!
+//! Absolute numbers of a shared machine mean little. So each section also measures a limit of the
+//! machine with the same client, right before the store: a bare HTTP server that stores nothing, or
+//! three programs that only write to the disk. The results are ratios, the median of three runs.
+
+mod bare_server;
+mod disk;
+mod growth;
+mod peers;
+mod placement;
+
+use std::time::Duration;
+
+use anyhow::Result;
+use cli::bench::native::Measured;
+use client::Native;
+use harness::{Cluster, Shape};
+use prove::report::{goal, number, run};
+use prove::section::Section;
+use prove::speed::{SMALL, measure_for, median};
+
+use self::bare_server::BareServer;
+use self::peers::Setup;
+
+pub use bare_server::serve;
+
+/// Number of measurements of which the median counts.
+const RUNS: usize = 3;
+
+/// Returns the sections of this suite.
+pub fn sections() -> Vec<Section> {
+    vec![
+        Section::bench("one", "one server, and other stores", |_| {
+            run(peers::compare(Setup::One))
+        }),
+        Section::bench("three", "three servers, and other stores", |_| {
+            run(peers::compare(Setup::Three))
+        }),
+        Section::bench("tls", "one server with TLS, and other stores", |_| {
+            run(peers::compare(Setup::Tls))
+        }),
+        Section::bench("growth", "a store at ten times its size", |_| {
+            run(growth::run())
+        }),
+        Section::bench("placement", "placement with 1,000 nodes", |_| {
+            placement::run()
+        }),
+        Section::bench("small", "objects of 4 KiB", |_| run(small())),
+        Section::bench("large", "objects of 64 MiB", |_| run(large())),
+        Section::bench(
+            "coordinators",
+            "objects of 4 KiB with three coordinators",
+            |_| run(coordinators()),
+        ),
+    ]
+}
+
+/// Rates of a store and of the limit, for one kind of request.
+#[derive(Default)]
+struct Ratio {
+    of_limit: Vec<f64>,
+    rates: Vec<f64>,
+}
+
+impl Ratio {
+    fn add(&mut self, rate: f64, limit: f64) {
+        self.of_limit.push(rate / limit);
+        self.rates.push(rate);
+    }
+
+    /// Prints the medians next to the ratio that is required.
+    fn show(mut self, name: &str, unit: &str, required: f64) {
+        let (ratio, rate) = (median(&mut self.of_limit), median(&mut self.rates));
+        let value = format!("{rate:.0} {unit}, {:.1} % of the limit", ratio * 100.0);
+        let limit = format!("at least {:.1} %", required * 100.0);
+        goal(name, value, limit, ratio >= required);
+    }
+}
+
+/// Measures puts, gets, and gets of what was read before, for four seconds each.
+async fn measure(native: &Native, load: (u64, usize), is_bare: bool) -> Result<[Measured; 3]> {
+    measure_for(Duration::from_secs(4), native, load, is_bare).await
+}
+
+async fn small() -> Result<()> {
+    let mut ratios: [Ratio; 4] = Default::default();
+    for _ in 0..RUNS {
+        let bare = BareServer::start().await?;
+        let [limit_put, limit_get, _] = measure(&bare.native, (SMALL, 16), true).await?;
+        drop(bare);
+
+        let home = tempfile::tempdir()?;
+        let fleet = Cluster::hosted(3).start(home.path()).await?;
+        for (connections, at) in [(16, 0), (64, 2)] {
+            let found = measure(fleet.native(), (SMALL, connections), false).await?;
+            ratios[at].add(found[0].per_second, limit_put.per_second);
+            ratios[at + 1].add(found[2].per_second, limit_get.per_second);
+        }
+    }
+    let [put_16, get_16, put_64, get_64] = ratios;
+    put_16.show("put, 16 connections", "a second", 0.048);
+    put_64.show("put, 64 connections", "a second", 0.075);
+    get_16.show("get, 16 connections", "a second", 0.2);
+    get_64.show("get, 64 connections", "a second", 0.2);
+    Ok(())
+}
+
+async fn large() -> Result<()> {
+    let load = (64 << 20, 16);
+    let (mut puts, mut gets) = (Ratio::default(), Ratio::default());
+    for _ in 0..RUNS {
+        let home = tempfile::tempdir()?;
+        let writers = disk::three_writers(home.path())?;
+        let bare = BareServer::start().await?;
+        let [_, limit_get, _] = measure(&bare.native, load, true).await?;
+        drop(bare);
+
+        let fleet = Cluster::hosted(3).start(home.path()).await?;
+        let found = measure(fleet.native(), load, false).await?;
+        puts.add(found[0].mib_per_second, writers);
+        gets.add(found[2].mib_per_second, limit_get.mib_per_second);
+    }
+    puts.show("put", "MiB/s", 0.9);
+    gets.show("get, second read", "MiB/s", 0.42);
+    Ok(())
+}
+
+async fn coordinators() -> Result<()> {
+    let (mut puts, mut gets) = (Ratio::default(), Ratio::default());
+    for _ in 0..RUNS {
+        let bare = BareServer::start().await?;
+        let [limit_put, limit_get, _] = measure(&bare.native, (SMALL, 16), true).await?;
+        drop(bare);
+
+        let home = tempfile::tempdir()?;
+        let shape = Shape {
+            coords: 3,
+            edges: 1,
+            nodes: 3,
+        };
+        let group = Cluster::of(shape).start(home.path()).await?;
+        let found = measure(&group.natives[0], (SMALL, 16), false).await?;
+        puts.add(found[0].per_second, limit_put.per_second);
+        gets.add(found[2].per_second, limit_get.per_second);
+    }
+    number("connections", 16);
+    puts.show("put", "a second", 0.018);
+    gets.show("get", "a second", 0.08);
+    Ok(())
+}

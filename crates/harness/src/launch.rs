@@ -96,3 +96,13 @@ pub async fn start_by(
     process.until_ready().await?;
     Ok(process)
 }
+
+/// Counts the processes that have `dir` among their arguments, as the children of a demo do.
+pub fn processes_below(dir: &Path) -> Result<usize> {
+    let dir = dir.display().to_string();
+    let processes = std::fs::read_dir("/proc")?.flatten();
+    let arguments = processes.filter_map(|it| std::fs::read(it.path().join("cmdline")).ok());
+    Ok(arguments
+        .filter(|words| String::from_utf8_lossy(words).contains(&dir))
+        .count())
+}

@@ -29,6 +29,7 @@ mod operator;
 mod plan;
 mod servers;
 mod slot;
+mod stopwatch;
 mod wait;
 
 pub use bootstrap::ports::free_port;
@@ -36,11 +37,13 @@ pub use builder::Builder;
 pub use clients::{native, s3};
 pub use cluster::Cluster;
 pub use launch::{
-    ADMIN_TOKEN, CLUSTER_SECRET, SECRETS, URL_SECRET, binary, launch, launch_of, start, start_by,
+    ADMIN_TOKEN, CLUSTER_SECRET, SECRETS, URL_SECRET, binary, launch, launch_of, processes_below,
+    start, start_by,
 };
 pub use machine::{Machine, ROOT_PASSWORD, ROOT_USER};
 pub use operator::Operator;
 pub use plan::{Role, Shape, USUAL};
 pub use servers::{RANDOM_SECRET, Servers};
 pub use slot::Slot;
+pub use stopwatch::Stopwatch;
 pub use wait::{Deadline, eventually};

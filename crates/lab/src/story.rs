@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use demos::script::{Header, Script};
-use demos::{Audience, Heard};
+use demos::{Audience, DemoReport, Heard};
 use serde::Serialize;
 use sim::cluster::{BEGIN_MS, Cluster, on_one_thread};
 use sim::injected_bug::InjectedBug;
@@ -106,6 +106,9 @@ pub struct Recording {
     pub rules: Vec<&'static str>,
     /// Whether all answers were as the script expects.
     pub passed: bool,
+    /// The report of the script, for tests.
+    #[serde(skip)]
+    pub report: Option<DemoReport>,
     /// The events, in order.
     pub events: Vec<Event>,
 }
@@ -208,7 +211,7 @@ impl Story {
                 passed: verdict.passed,
             });
         }
-        let passed = report.is_some_and(|report| report.passed);
+        let passed = report.as_ref().is_some_and(|report| report.passed);
 
         let cluster = shared.lock().take();
         let machines = cluster
@@ -220,6 +223,7 @@ impl Story {
             machines: machines.iter().map(ToString::to_string).collect(),
             rules: rules::RULES.to_vec(),
             passed,
+            report,
             events: rules::check(with_titles(recorder.events())),
         }
     }

@@ -15,6 +15,8 @@ mod healing;
 mod hostile_input;
 mod mount;
 mod namespace;
+mod pages;
+mod real_demos;
 pub mod report;
 mod s3;
 mod s3_load;
@@ -65,6 +67,8 @@ pub fn main_with(usual: impl FnOnce(&[&str]) -> Result<ExitCode>) -> ExitCode {
 /// Returns all sections.
 pub fn sections() -> Result<Sections> {
     let suites = [
+        ("demos", real_demos::sections()?),
+        ("docs", pages::sections()?),
         ("durability", durability::sections()),
         ("first-steps", first_steps::sections()),
         ("hostile-input", hostile_input::sections()),

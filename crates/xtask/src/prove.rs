@@ -13,7 +13,9 @@ use crate::steps::{self, cargo, linted};
 use crate::summary;
 
 /// All suites of the package `prove`.
-pub const SUITES: [&str; 11] = [
+pub const SUITES: [&str; 13] = [
+    "demos",
+    "docs",
     "durability",
     "first-steps",
     "hostile-input",

@@ -15,9 +15,6 @@ use crate::{docs, lint, needs, prove, tidy};
 /// Tests that run at the same time, beyond one for each core. Many of them mostly wait.
 const WAITING_TESTS: usize = 3;
 
-/// Part of the names of the tests of the demo that needs network namespaces.
-const NAMESPACE_DEMO: &str = "demos::coord_partition";
-
 /// Runs all steps. Returns whether all succeeded.
 pub fn run(root: &Path) -> Result<bool> {
     let mut steps = Steps::default();
@@ -82,18 +79,10 @@ fn tests(root: &Path) -> Result<Counts> {
     };
     command.args(["--workspace", "--locked", "--no-fail-fast"]);
 
-    let has_namespaces = ::needs::Need::Namespaces.missing().is_none();
-    if !has_namespaces {
-        command.args(["--", "--skip", NAMESPACE_DEMO]);
-    }
     let (output, success) = steps::run_and_keep(command)?;
 
     let built = prove::target(root)?.join("debug");
     steps::run(prove::program(root, &built, &["skipped"]))?;
-    if !has_namespaces {
-        println!("skipped: {NAMESPACE_DEMO}*: needs root or user namespaces, `unshare` and `ip`");
-    }
-
     let read = if has_nextest {
         summary::nextest
     } else {

@@ -1,9 +1,9 @@
-//! Every demo, as it is and with its sabotage planted, through the real binary: what it answers,
-//! and what it leaves behind.
+//! The command `kvfs demo`. The demos themselves are tests of `lab` and sections of `prove`.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use harness::processes_below;
 use serde_json::Value;
 
 use super::support::kvfs;
@@ -30,142 +30,19 @@ fn nothing_is_left(dir: &Path) {
         .map(|entry| entry.path())
         .collect();
     assert!(files.is_empty(), "{files:?} were left behind");
-    assert_eq!(processes_below(dir), 0, "processes were left behind");
-}
-
-/// Processes that have `dir` among their arguments, as the children of a demo do.
-fn processes_below(dir: &Path) -> usize {
-    let dir = dir.display().to_string();
-    let processes = std::fs::read_dir("/proc").unwrap().flatten();
-    let arguments =
-        processes.filter_map(|process| std::fs::read(process.path().join("cmdline")).ok());
-    arguments
-        .filter(|words| String::from_utf8_lossy(words).contains(&dir))
-        .count()
-}
-
-fn shows_what_it_says(name: &str) {
-    let home = tempfile::tempdir().unwrap();
-    let (code, text) = demo(home.path(), &[name, "--output", "json"]);
-    let report: Value = serde_json::from_str(&text).unwrap_or_else(|_| panic!("{text}"));
-    let verdicts = report["oracles"].as_array().unwrap();
-    let failed: Vec<_> = verdicts
-        .iter()
-        .filter(|said| said["passed"] != true)
-        .collect();
     assert_eq!(
-        (code, &report["passed"], &report["failed_line"]),
-        (Some(0), &Value::Bool(true), &Value::Null),
-        "{failed:?}\n{text}"
+        processes_below(dir).unwrap(),
+        0,
+        "processes were left behind"
     );
-    let oracles: Vec<_> = verdicts.iter().map(|said| &said["oracle"]).collect();
-    let repairs = oracles.last().is_some_and(|oracle| *oracle == "fsck");
-    let always = ["bodies", "placement", "disks", "logs"];
-    assert!(
-        oracles[..4] == always && oracles.len() == 4 + usize::from(repairs),
-        "{text}"
-    );
-    nothing_is_left(home.path());
-}
-
-fn notices_its_sabotage(name: &str) {
-    let home = tempfile::tempdir().unwrap();
-    let (code, text) = demo(home.path(), &[name, "--break", "--output", "json"]);
-    assert_eq!(code, Some(1), "{text}");
-    let report: Value = serde_json::from_str(&text).unwrap();
-    assert_eq!(report["passed"], Value::Bool(false), "{text}");
-    assert!(report["failed_line"].is_u64(), "{text}");
-    assert_eq!(
-        report["failed_line"], report["break_line"],
-        "another line failed than the script says: {text}"
-    );
-    assert!(report["sabotage"].is_string(), "{text}");
-    nothing_is_left(home.path());
-}
-
-macro_rules! demos {
-    ($($letter:ident),*) => {
-        $(mod $letter {
-            #[test]
-            fn shows_what_it_says() {
-                super::shows_what_it_says(&super::alias(stringify!($letter)));
-            }
-
-            #[test]
-            fn notices_its_sabotage() {
-                super::notices_its_sabotage(&super::alias(stringify!($letter)));
-            }
-        })*
-
-        const LETTERS: &[&str] = &[$(stringify!($letter)),*];
-    };
-}
-
-demos!(
-    alpha,
-    epsilon,
-    zeta,
-    iota,
-    tau,
-    samekh,
-    kappa,
-    ayin,
-    psi,
-    pe,
-    sigma,
-    upsilon,
-    he,
-    rho,
-    chi,
-    mem,
-    encryption,
-    feed,
-    undo,
-    notifications,
-    mirror,
-    omicron,
-    lamed,
-    xi,
-    pi,
-    coord_flap,
-    coord_partition,
-    aleph,
-    vav,
-    eta,
-    drain,
-    theta,
-    mu,
-    anti_entropy_auto_metrics,
-    nu,
-    anti_entropy_repair_corrupt,
-    tsadi,
-    anti_entropy_resilience,
-    anti_entropy_throttle,
-    dn_killer,
-    mixed
-);
-
-/// A module's name as the letter of a demo.
-fn alias(module: &str) -> String {
-    module.replace('_', "-")
 }
 
 #[test]
-fn every_demo_of_the_list_is_tested_here() {
+fn list_has_every_demo() {
     let home = tempfile::tempdir().unwrap();
     let (code, text) = demo(home.path(), &["list", "--output", "json"]);
-    let listed: Value = serde_json::from_str(&text).unwrap();
-    let aliases = listed
-        .as_array()
-        .unwrap()
-        .iter()
-        .map(|header| header["alias"].as_str().unwrap());
-    // A demo with several letters is run under its first.
-    let letters: Vec<_> = aliases
-        .map(|aliases| aliases.split(", ").next().unwrap().to_string())
-        .collect();
-    let tested: Vec<_> = LETTERS.iter().map(|module| alias(module)).collect();
-    assert_eq!((code, letters), (Some(0), tested));
+    let listed: Vec<Value> = serde_json::from_str(&text).unwrap();
+    assert_eq!((code, listed.len()), (Some(0), demos::all().unwrap().len()));
     let (code, text) = demo(home.path(), &["list"]);
     assert!(
         code == Some(0) && text.contains("alpha     replication-survives-a-dead-node\n"),
@@ -213,7 +90,7 @@ fn ctrl_c_ends_the_processes_too() {
         .stderr(Stdio::null());
     let mut child = command.spawn().unwrap();
     let mut deadline = harness::Deadline::default();
-    while processes_below(home.path()) < 4 {
+    while processes_below(home.path()).unwrap() < 4 {
         let ended = child.try_wait().unwrap();
         assert!(
             ended.is_none() && deadline.pause(),
@@ -238,12 +115,12 @@ fn a_killed_demo_leaves_no_process() {
     let home = tempfile::tempdir().unwrap();
     let mut child = kvfs(home.path())
         .env("TMPDIR", home.path())
-        .args(["demo", "zeta"])
+        .args(["demo", "sigma"])
         .stdout(Stdio::null())
         .spawn()
         .unwrap();
     let mut deadline = harness::Deadline::default();
-    while processes_below(home.path()) < 3 {
+    while processes_below(home.path()).unwrap() < 3 {
         assert!(
             deadline.pause() && child.try_wait().unwrap().is_none(),
             "it starts no processes"
@@ -252,7 +129,7 @@ fn a_killed_demo_leaves_no_process() {
 
     child.kill().unwrap();
     child.wait().unwrap();
-    while processes_below(home.path()) > 0 {
+    while processes_below(home.path()).unwrap() > 0 {
         assert!(deadline.pause(), "processes are still there");
     }
 }

@@ -1,4 +1,3 @@
 //! Demos in the lab: their answers, their recordings, and the rules that planted bugs break.
 
-mod scripts;
 mod stories;

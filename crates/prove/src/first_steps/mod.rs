@@ -1,7 +1,5 @@
-//! The first minutes of a user: documentation, demos, settings, and habits from the Go version.
+//! The first minutes of a user: settings, and habits from the Go version.
 
-mod demos;
-mod docs;
 mod go_version;
 pub(crate) mod sandbox;
 mod settings;
@@ -14,10 +12,6 @@ use crate::section::Section;
 /// Returns the sections of this suite.
 pub fn sections() -> Vec<Section> {
     vec![
-        Section::long("demos", "five demos, as they are and sabotaged", |_| {
-            run(demos::run())
-        })
-        .with_goals(),
         Section::test(
             "settings",
             "wrong settings, each with its exact message",
@@ -32,15 +26,6 @@ pub fn sections() -> Vec<Section> {
             Need::Namespaces,
             Need::Program("curl"),
             Need::Program("openssl"),
-        ]),
-        Section::test("docs", "every command of the documentation", |_| {
-            run(docs::run())
-        })
-        .needs(&[
-            Need::Namespaces,
-            Need::Program("curl"),
-            Need::Program("openssl"),
-            Need::Program("aws"),
         ]),
     ]
 }

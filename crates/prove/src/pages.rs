@@ -12,9 +12,11 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
+use needs::Need;
 
-use super::sandbox;
-use crate::report::number;
+use crate::first_steps::sandbox;
+use crate::report;
+use crate::section::Section;
 
 /// Files of the repository that the commands use.
 const READER_HAS: [&str; 1] = ["README.md"];
@@ -30,50 +32,48 @@ until { CONDITION; } > wait.log 2>&1; do
 done
 "#;
 
-/// Runs all pages of the repository.
-pub async fn run() -> Result<()> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .ancestors()
-        .nth(2)
-        .context("the repository")?;
-    let (mut pages, mut commands, mut wrong) = (0, 0, Vec::new());
-    for page in markdown(root)? {
-        let text = std::fs::read_to_string(root.join(&page))?;
-        for script in scripts(&text) {
-            let home = tempfile::tempdir()?;
-            for file in READER_HAS {
-                std::fs::copy(root.join(file), home.path().join(file))?;
-            }
-            std::fs::create_dir_all(home.path().join("target/release"))?;
-            std::os::unix::fs::symlink(
-                harness::binary()?.canonicalize()?,
-                home.path().join("target/release/kvfs"),
-            )?;
-            commands += script
-                .lines()
-                .filter(|line| !line.trim().is_empty() && !line.starts_with('#'))
-                .count();
-            pages += 1;
-            let ran = sandbox::run(home.path(), &script).await?;
-            if !ran.success {
-                wrong.push(format!("   {}:\n{}", page.display(), ran.text));
-            }
-        }
-    }
+const NEEDS: &[Need] = &[
+    Need::Namespaces,
+    Need::Program("curl"),
+    Need::Program("openssl"),
+    Need::Program("aws"),
+];
 
-    number("scripts made of the documentation's commands", pages);
-    number("lines of commands in them", commands);
-    ensure!(
-        wrong.is_empty(),
-        "{} do not work:\n{}",
-        wrong.len(),
-        wrong.join("\n")
-    );
-    ensure!(
-        commands >= 20,
-        "only {commands} lines of commands were found"
-    );
-    Ok(())
+/// Returns a section for each page with commands, such as `operations/tls`. The README is a test.
+pub fn sections() -> Result<Vec<Section>> {
+    let root = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
+    let mut sections = Vec::new();
+    for page in markdown(root)? {
+        let scripts = scripts(&std::fs::read_to_string(root.join(&page))?);
+        let is_readme = page == Path::new("README.md");
+        if scripts.is_empty() {
+            ensure!(!is_readme, "the README has no commands");
+            continue;
+        }
+        let name = page
+            .strip_prefix("docs")
+            .unwrap_or(&page)
+            .with_extension("");
+        let work = move |_| {
+            scripts
+                .iter()
+                .try_for_each(|script| report::run(run(root, script)))
+        };
+        let section = Section::long(&name.to_string_lossy(), "the commands of the page", work);
+        sections.push(section.test_if(is_readme).needs(NEEDS));
+    }
+    Ok(sections)
+}
+
+async fn run(root: &Path, script: &str) -> Result<()> {
+    let home = tempfile::tempdir()?;
+    for file in READER_HAS {
+        std::fs::copy(root.join(file), home.path().join(file))?;
+    }
+    let built = home.path().join("target/release");
+    std::fs::create_dir_all(&built)?;
+    std::os::unix::fs::symlink(harness::binary()?.canonicalize()?, built.join("kvfs"))?;
+    sandbox::must_run(home.path(), script).await.map(drop)
 }
 
 /// The pages with commands for users: the README and everything below `docs`.

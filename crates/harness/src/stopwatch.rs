@@ -1,0 +1,24 @@
+//! Measures real time, for reports and benchmarks. No test may assert it.
+
+use std::time::{Duration, Instant};
+
+/// The time since an event.
+#[derive(Clone, Copy, Debug)]
+pub struct Stopwatch(Instant);
+
+impl Stopwatch {
+    /// Starts now.
+    pub fn start() -> Self {
+        Self(Instant::now())
+    }
+
+    /// Returns the time since the start.
+    pub fn elapsed(self) -> Duration {
+        self.0.elapsed()
+    }
+
+    /// Returns whether a load or a fault has lasted long enough. It may last longer.
+    pub fn has_lasted(self, length: Duration) -> bool {
+        self.elapsed() >= length
+    }
+}

@@ -46,4 +46,4 @@ pub use plan::{Role, Shape, USUAL};
 pub use servers::{RANDOM_SECRET, Servers};
 pub use slot::Slot;
 pub use stopwatch::Stopwatch;
-pub use wait::{Deadline, eventually};
+pub use wait::{DEADLINE, Deadline, eventually, eventually_within, until_counted};

@@ -7,6 +7,7 @@ use api::Admin;
 use api::admin::{ClusterStatus, NodeInfo};
 use client::Ask;
 use domain::view::Health;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use http::{Method, StatusCode};
 
 use crate::cluster::Cluster;
@@ -52,10 +53,14 @@ impl Cluster {
         Some(self.role(nth).await? == "leader")
     }
 
-    /// Returns the first running coordinator that reports to lead.
+    /// Returns a running coordinator that reports to lead. A paused one delays no other.
     pub async fn leader(&self) -> Option<usize> {
-        for nth in (0..self.coords.len()).filter(|nth| self.coords[*nth].is_some()) {
-            if self.leads(nth).await == Some(true) {
+        let running = (0..self.coords.len()).filter(|nth| self.coords[*nth].is_some());
+        let mut answers: FuturesUnordered<_> = running
+            .map(|nth| async move { (nth, self.leads(nth).await) })
+            .collect();
+        while let Some((nth, leads)) = answers.next().await {
+            if leads == Some(true) {
                 return Some(nth);
             }
         }
@@ -63,7 +68,7 @@ impl Cluster {
     }
 
     async fn role(&self, nth: usize) -> Option<String> {
-        let ask = Ask::new(Method::GET, "/v1/coord/healthz").timeout(Duration::from_millis(300));
+        let ask = Ask::new(Method::GET, "/v1/coord/healthz").timeout(Duration::from_secs(10));
         let reply = self.http.send(&self.coord_addrs[nth], &ask).await.ok()?;
         let health: serde_json::Value = serde_json::from_slice(&reply.body).ok()?;
         Some(health["role"].as_str()?.to_string())

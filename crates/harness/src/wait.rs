@@ -1,11 +1,12 @@
 //! The one way in which a test waits for real processes.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 
-/// Generous, because a busy machine can pause any process for many seconds.
-const DEADLINE: Duration = Duration::from_secs(120);
+/// The deadline of each wait. Generous, because a busy machine can pause any process.
+pub const DEADLINE: Duration = Duration::from_secs(120);
 
 /// The first pause between two attempts.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(10);
@@ -14,23 +15,48 @@ const SHORTEST_PAUSE: Duration = Duration::from_millis(10);
 const LONGEST_PAUSE: Duration = Duration::from_millis(250);
 
 /// Repeats `attempt` until it succeeds. After two minutes, fails with its last error, which should
-/// describe the state that it has found.
-pub async fn eventually<T, F>(what: &str, mut attempt: impl FnMut() -> F) -> Result<T>
+/// describe the state that it has found. The runner adds the [logs](crate::logs).
+pub async fn eventually<T, F>(what: &str, attempt: impl FnMut() -> F) -> Result<T>
 where
     F: Future<Output = Result<T>>,
 {
-    let mut deadline = Deadline::default();
+    eventually_within(DEADLINE, what, attempt).await
+}
+
+/// Does the same as [`eventually`] with a later deadline, for the large stores of long forms.
+pub async fn eventually_within<T, F>(
+    limit: Duration,
+    what: &str,
+    mut attempt: impl FnMut() -> F,
+) -> Result<T>
+where
+    F: Future<Output = Result<T>>,
+{
+    let limit = limit.max(DEADLINE);
+    let mut deadline = Deadline::after(limit);
     loop {
-        let error = match attempt().await {
-            Ok(found) => return Ok(found),
-            Err(error) => error,
+        // An attempt that hangs must not hang the test.
+        let error = match tokio::time::timeout(limit, attempt()).await {
+            Ok(Ok(found)) => return Ok(found),
+            Ok(Err(error)) => error,
+            Err(_) => anyhow::anyhow!("the last attempt did not end"),
         };
         match deadline.next_pause() {
             // waits: between two attempts
             Some(pause) => tokio::time::sleep(pause).await,
-            None => return Err(error.context(format!("not within {DEADLINE:?}: {what}"))),
+            None => return Err(error.context(format!("not within {limit:?}: {what}"))),
         }
     }
+}
+
+/// Waits until a counter has reached `wanted`.
+pub async fn until_counted(what: &str, counter: &AtomicU64, wanted: u64) -> Result<()> {
+    eventually(what, || async {
+        let count = counter.load(Ordering::Relaxed);
+        ensure!(count >= wanted, "{count} of {wanted}");
+        Ok(())
+    })
+    .await
 }
 
 /// The pauses and the deadline of [`eventually`], for a test without a runtime.
@@ -47,6 +73,13 @@ impl Deadline {
         self.next_pause().map(std::thread::sleep).is_some()
     }
 
+    fn after(limit: Duration) -> Self {
+        Self {
+            at: Instant::now() + limit,
+            pause: SHORTEST_PAUSE,
+        }
+    }
+
     fn next_pause(&mut self) -> Option<Duration> {
         let pause = self.pause;
         self.pause = (pause * 2).min(LONGEST_PAUSE);
@@ -56,9 +89,6 @@ impl Deadline {
 
 impl Default for Deadline {
     fn default() -> Self {
-        Self {
-            at: Instant::now() + DEADLINE,
-            pause: SHORTEST_PAUSE,
-        }
+        Self::after(DEADLINE)
     }
 }

@@ -32,6 +32,7 @@ mod slot;
 mod stopwatch;
 mod wait;
 
+pub use self::servers::{RANDOM_SECRET, Servers};
 pub use bootstrap::ports::free_port;
 pub use builder::Builder;
 pub use clients::{native, s3};
@@ -43,7 +44,6 @@ pub use launch::{
 pub use machine::{Machine, ROOT_PASSWORD, ROOT_USER};
 pub use operator::Operator;
 pub use plan::{Role, Shape, USUAL};
-pub use servers::{RANDOM_SECRET, Servers};
 pub use slot::Slot;
 pub use stopwatch::Stopwatch;
 pub use wait::{DEADLINE, Deadline, eventually, eventually_within, until_counted};

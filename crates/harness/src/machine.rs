@@ -11,6 +11,7 @@ use api::admin::ClusterStatus;
 use bootstrap::ports::free_port;
 use bootstrap::{Launch, Process, SystemClock};
 use client::{Ask, Http, HttpAdmin, S3, TcpConnector};
+use demos::net;
 use domain::sigv4::AccessKey;
 use http::{Method, StatusCode};
 use serde_json::Value;
@@ -36,6 +37,8 @@ pub struct Machine {
     pub address: String,
     /// The address of the cluster port.
     pub cluster_address: String,
+    /// Its network namespace, see [`demos::net`]. `None` for loopback.
+    network: Option<usize>,
     /// The `kvfs` of the server and of its commands.
     pub binary: PathBuf,
     /// `None` while it is off.
@@ -54,6 +57,7 @@ impl Machine {
             address: format!("127.0.0.1:{}", free_port()?),
             cluster_address: format!("127.0.0.1:{}", free_port()?),
             binary: crate::launch::binary()?,
+            network: None,
             process: None,
             variables: BTreeMap::new(),
         };
@@ -90,6 +94,13 @@ impl Machine {
         self
     }
 
+    /// Gives it a network namespace of its own, with the default ports.
+    pub fn move_to_network(&mut self, network: usize) {
+        self.network = Some(network);
+        self.address = format!("{}:9000", net::address(network));
+        self.cluster_address = format!("{}:9002", net::address(network));
+    }
+
     /// Starts the server without waiting.
     pub fn spawn(&mut self) -> Result<()> {
         ensure!(self.process.is_none(), "{} runs already", self.name());
@@ -104,14 +115,23 @@ impl Machine {
         let launch = Launch {
             name: self.name(),
             binary: self.binary.clone(),
-            wrapper: Vec::new(),
+            wrapper: self
+                .network
+                .iter()
+                .flat_map(|_| net::WRAPPER)
+                .map(ToString::to_string)
+                .collect(),
             arguments: words.chain(disks).collect(),
             variables: self.variables.clone().into_iter().collect(),
             dir: self.dir.clone(),
             logs: self.dir.parent().context("it has no parent")?.into(),
         };
         crate::logs::hold(&self.dir.with_extension("log"));
-        self.process = Some(launch.spawn()?);
+        let process = self.process.insert(launch.spawn()?);
+        if let Some(network) = self.network {
+            net::connect(network, process.id())?;
+            process.begin()?;
+        }
         Ok(())
     }
 

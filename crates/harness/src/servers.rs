@@ -2,12 +2,16 @@
 
 use std::ops::{Deref, DerefMut};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
+use api::Admin;
 use api::repair::DataState;
+use client::S3;
 use futures_util::future::try_join_all;
+use servers::names;
 use tempfile::TempDir;
 
 use crate::machine::Machine;
+use crate::wait::eventually;
 
 /// A cluster secret as `openssl rand -hex 32` prints one.
 pub const RANDOM_SECRET: &str = "6f1c0b7e93d24a58c7e1f04b2a9d63855e0c7f19b4a2d8e36c51f7a09b3e4d12";
@@ -106,16 +110,46 @@ impl Servers {
         self.iter_mut().for_each(Machine::kill);
     }
 
+    /// Creates the cluster of most tests: three servers that all vote, with one disk each.
+    pub async fn three() -> Result<Self> {
+        let servers = Self::started(3, 1).await?;
+        servers.until_led().await?;
+        Ok(servers)
+    }
+
+    /// Returns a client with the root key for each server.
+    pub fn s3_clients(&self) -> Vec<S3> {
+        self.iter().map(Machine::s3).collect()
+    }
+
+    /// Waits until three servers vote. Returns the index of the leader.
+    pub async fn until_led(&self) -> Result<usize> {
+        let machine = self.first_running()?;
+        eventually("three servers vote, and one leads", || async {
+            let members = machine.admin()?.coordinators().await?;
+            ensure!(
+                members.iter().filter(|it| it.voter).count() >= 3,
+                "{members:?}"
+            );
+            let leader = members.iter().find(|it| it.leader).context("none leads")?;
+            let leads = |it: &Machine| names::of_server(&it.name()) == leader.addr;
+            self.iter().position(leads).context("the leader is unknown")
+        })
+        .await
+    }
+
     /// Waits until all copies exist.
     pub async fn until_safe(&self) -> Result<()> {
-        let running = self
-            .iter()
-            .find(|it| it.process.is_some())
-            .context("all are off")?;
-        let safe = running.until("the data is safe", |it| {
+        let safe = self.first_running()?.until("the data is safe", |it| {
             it.data.state == DataState::Safe && it.data.arriving == 0
         });
         safe.await.map(drop)
+    }
+
+    fn first_running(&self) -> Result<&Machine> {
+        self.iter()
+            .find(|it| it.process.is_some())
+            .context("all are off")
     }
 }
 

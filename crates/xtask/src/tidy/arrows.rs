@@ -42,7 +42,7 @@ const TABLE: &[(&str, &[&str])] = &[
     ("kvfs", &["dn", "coord", "edge", "s3", "web", "cli", "demos", "lab"]),
     // Proof.
     ("needs", &[]),
-    ("harness", &["demos", "s3"]),
+    ("harness", &["demos", "s3", "servers"]),
     ("prove", &["kvfs", "harness", "needs", "testkit", "sim"]),
     ("bench", &["prove"]),
     ("xtask", &["needs"]),

@@ -180,6 +180,7 @@ impl Store {
                 cluster_address,
                 binary: kvfs(home.path()).get_program().into(),
                 process: None,
+                network: None,
                 variables: variables.map(|(name, it)| (name.into(), it.into())).into(),
             });
         }

@@ -3,6 +3,14 @@
 use api::Entropy;
 use parking_lot::Mutex;
 
+/// Returns the first seed of a random test: 0, unless a nightly run has set `KVFS_SEED`.
+///
+/// # Panics
+/// If the variable is not a number.
+pub fn first_seed() -> u64 {
+    std::env::var("KVFS_SEED").map_or(0, |seed| seed.parse().expect("KVFS_SEED is a number"))
+}
+
 /// Returns the next pseudorandom number and updates `state`, with the SplitMix64 algorithm.
 ///
 /// Source: Steele, Lea, Flood, "Fast Splittable Pseudorandom Number Generators", OOPSLA 2014.

@@ -4,7 +4,6 @@ mod crash_loop;
 mod faults;
 mod fsync_trace;
 mod full_disk;
-mod history;
 mod real_input;
 mod simulated;
 mod start;
@@ -26,12 +25,9 @@ pub fn sections() -> Vec<Section> {
             "real files come back, in bounded memory",
             |quick| run(real_input::run(quick)),
         ),
-        Section::test(
-            "crash",
-            "kill -9 at random moments under writers",
-            |quick| run(crash_loop::run(quick)),
-        )
-        .with_goals(),
+        Section::test("crash", "kill -9 of servers under S3 writers", |quick| {
+            run(crash_loop::run(quick))
+        }),
         Section::test(
             "faults",
             "nodes killed, stopped and damaged under load",

@@ -13,11 +13,12 @@ mod writer;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use client::S3;
+use harness::until_counted;
 use tokio::task::JoinSet;
 
 use crate::report::number;
@@ -28,13 +29,15 @@ use writer::{Kind, Writer};
 /// Pause of a writer between operations. It limits the versions that the check must read.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Time after the faults in which each kind of operation must succeed. Generous, for busy machines.
-const COMPLETE_WITHIN: Duration = Duration::from_secs(120);
+/// Attempts after the faults, in which each kind of operation must succeed.
+const LAST_ATTEMPTS: usize = 20;
 
 /// A running load.
 pub struct S3Load {
     bucket: Arc<Bucket>,
     is_over: Arc<AtomicBool>,
+    /// Number of acknowledged operations.
+    progress: Arc<AtomicU64>,
     writers: JoinSet<Result<Writer>>,
 }
 
@@ -43,14 +46,17 @@ impl S3Load {
     pub async fn start(clients: Vec<S3>, count: u64) -> Result<Self> {
         let bucket = Arc::new(Bucket::create(Gateways::connect(clients).await?).await?);
         let is_over = Arc::new(AtomicBool::new(false));
+        let progress = Arc::<AtomicU64>::default();
         let mut writers = JoinSet::new();
         for id in 0..count {
             let mut writer = Writer::new(id, bucket.clone());
-            let is_over = is_over.clone();
+            let (is_over, progress) = (is_over.clone(), progress.clone());
             writers.spawn(async move {
                 while !is_over.load(Ordering::Relaxed) {
-                    let kind = writer.choose();
+                    let (kind, failed) = (writer.choose(), writer.failed);
                     writer.perform(kind).await?;
+                    progress.fetch_add((writer.failed == failed).into(), Ordering::Relaxed);
+                    // waits: to limit the load
                     tokio::time::sleep(PAUSE).await;
                 }
                 Ok(writer)
@@ -59,6 +65,7 @@ impl S3Load {
         Ok(Self {
             bucket,
             is_over,
+            progress,
             writers,
         })
     }
@@ -66,6 +73,16 @@ impl S3Load {
     /// Returns the gateways, so that a section can replace one that restarts at another address.
     pub fn gateways(&self) -> &Gateways {
         &self.bucket.gateways
+    }
+
+    /// Waits until `count` more operations were acknowledged.
+    pub async fn go_on(&mut self, count: u64) -> Result<()> {
+        let wanted = self.progress.load(Ordering::Relaxed) + count;
+        tokio::select! {
+            counted = until_counted("S3 operations succeed", &self.progress, wanted) => counted,
+            // Only an error ends a writer now.
+            Some(ended) = self.writers.join_next() => ended?.map(drop).context("S3 load"),
+        }
     }
 
     /// Ends the load when each kind of operation has been acknowledged, and checks all versions.
@@ -76,11 +93,10 @@ impl S3Load {
         let mut writers = writers.collect::<Result<Vec<_>>>().context("S3 load")?;
         writers.sort_by_key(|writer| writer.id);
 
-        let begun = Instant::now();
         for kind in Kind::ALL {
+            let mut attempts = 0..LAST_ATTEMPTS;
             while !acknowledged(&writers).contains_key(&kind) {
-                let is_in_time = begun.elapsed() < COMPLETE_WITHIN;
-                ensure!(is_in_time, "no S3 {kind:?} was acknowledged");
+                ensure!(attempts.next().is_some(), "no S3 {kind:?} was acknowledged");
                 writers[0].perform(kind).await.context("S3 load")?;
             }
         }

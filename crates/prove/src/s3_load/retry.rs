@@ -12,9 +12,6 @@ use tokio::sync::watch;
 /// Attempts for a request. This is the default of the AWS SDKs.
 const ATTEMPTS: usize = 3;
 
-/// Time in which all gateways must accept a new access key. Generous, for busy machines.
-const KEY_WITHIN: Duration = Duration::from_secs(30);
-
 /// The gateways of a store, as the clients behind a load balancer see them.
 pub struct Gateways {
     clients: watch::Sender<Vec<S3>>,
@@ -25,13 +22,13 @@ pub struct Gateways {
 impl Gateways {
     /// Waits until each gateway accepts the access key of its client, which may be new.
     pub async fn connect(clients: Vec<S3>) -> Result<Self> {
-        let begun = Instant::now();
         for s3 in &clients {
-            let list = || s3.ask(Method::GET, Target::default(), HeaderMap::new(), "");
-            while let Err(error) = list().await {
-                ensure!(begun.elapsed() < KEY_WITHIN, "the key is refused: {error}");
-                tokio::time::sleep(Duration::from_millis(50)).await;
-            }
+            let list = || async {
+                Ok(s3
+                    .ask(Method::GET, Target::default(), HeaderMap::new(), "")
+                    .await?)
+            };
+            eventually("the key is accepted", list).await?;
         }
         Ok(Self {
             clients: watch::Sender::new(clients),
@@ -65,6 +62,7 @@ impl Gateways {
                 return outcome;
             }
             self.retries.fetch_add(1, Ordering::Relaxed);
+            // waits: as an SDK does
             tokio::time::sleep(Duration::from_millis(100 << attempt)).await;
         }
     }

@@ -1,9 +1,11 @@
 //! Test data that is generated from a seed, so that downloads can be compared without storing the
 //! data.
 
+use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use client::NativeError;
 use client::native::Download;
+use client::{Native, NativeError};
+use http::HeaderMap;
 use sha2::{Digest, Sha256};
 use testkit::entropy::random_bytes;
 
@@ -40,6 +42,33 @@ impl Content {
     /// Returns all bytes.
     pub fn bytes(self) -> Vec<u8> {
         self.pieces().collect::<Vec<_>>().concat()
+    }
+
+    /// Stores it as an object.
+    pub async fn put(self, native: &Native, bucket: &str, key: &str) -> Result<()> {
+        let put = native.put(
+            bucket,
+            key.as_bytes(),
+            Some(self.size),
+            HeaderMap::new(),
+            self.body(),
+        );
+        put.await
+            .map(drop)
+            .with_context(|| format!("putting {key}"))
+    }
+
+    /// Fails unless an object has this content.
+    pub async fn check(self, native: &Native, bucket: &str, key: &str) -> Result<()> {
+        let same = async {
+            self.same(native.get(bucket, key.as_bytes(), HeaderMap::new()).await?)
+                .await
+        };
+        ensure!(
+            same.await.with_context(|| format!("getting {key}"))?,
+            "{key} has other bytes"
+        );
+        Ok(())
     }
 
     /// Compares a download with this content.

@@ -24,6 +24,7 @@ pub mod section;
 mod servers;
 pub mod speed;
 mod web;
+mod workload;
 
 use std::process::ExitCode;
 

@@ -14,10 +14,10 @@ use harness::{Cluster, Shape, binary};
 use http::HeaderMap;
 use testkit::entropy::split_mix;
 
-use super::objects::{BUCKET, is_there, put, put_all};
 use crate::content::Content;
 use crate::files::chunks;
 use crate::report::number;
+use crate::workload::{BUCKET, is_there, put, put_all};
 
 /// The object `large`, which loses its chunk. Its copies are files, which can be removed.
 const LARGE: Content = Content {

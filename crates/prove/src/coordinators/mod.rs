@@ -4,7 +4,6 @@ mod backups;
 mod commits;
 mod failover;
 mod linear;
-pub(crate) mod objects;
 mod partitions;
 pub mod proxy;
 pub(crate) mod race;
@@ -29,7 +28,7 @@ pub fn sections() -> Vec<Section> {
         .needs(&[Need::Tracing]),
         Section::test(
             "failover",
-            "the leader killed every 5 s, and no client notices",
+            "the leader is killed, and no client notices",
             |quick| run(failover::run(quick)),
         )
         .with_goals(),

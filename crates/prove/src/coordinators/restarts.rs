@@ -8,9 +8,9 @@ use api::Admin;
 use api::admin::{ClusterStatus, NodeInfo};
 use harness::{Cluster, Shape};
 
-use super::objects::{get_all, put_all};
 use crate::files::copy_dir;
 use crate::report::number;
+use crate::workload::{get_all, put_all};
 
 /// The section.
 pub async fn run(quick: bool) -> Result<()> {

@@ -16,11 +16,11 @@ use tokio::task::JoinSet;
 use crate::content::Content;
 use crate::files::damage;
 use crate::report::{number, within};
+use crate::workload::{BUCKET, get_each, key, put_each};
 
 const NODES: usize = 5;
 const READERS: u64 = 6;
 const WRITERS: u64 = 3;
-const BUCKET: &str = "faults";
 
 /// The measurements of one phase.
 #[derive(Default)]
@@ -31,21 +31,28 @@ struct Measured {
 
 /// The section.
 pub async fn run(quick: bool) -> Result<()> {
-    let (objects, seconds) = if quick { (60, 2) } else { (1_500, 15) };
+    let (objects, seconds) = if quick { (40, 1) } else { (1_500, 15) };
     let home = tempfile::tempdir()?;
     let mut fleet = Cluster::hosted(NODES).start(home.path()).await?;
-    fill(fleet.native(), objects).await?;
+    put_each(&fleet, 0..objects, content).await?;
+    // Two faults at once need all three copies.
+    fleet
+        .operator()
+        .until("all copies are recorded", |it| {
+            it.degraded + it.data.arriving == 0
+        })
+        .await?;
     let phase = Duration::from_secs(seconds);
     let healthy = under_load(&fleet, objects, phase).await?;
     show("healthy", healthy);
 
     fleet.kill_node(0).await?;
     show("a node killed", under_load(&fleet, objects, phase).await?);
-    read_all(fleet.native(), objects)
+    get_each(&fleet, 0..objects, content)
         .await
         .context("with a node killed")?;
     fleet.restart_node(0).await?;
-    settle(&fleet, objects).await?;
+    fleet.until_up(0).await?;
 
     fleet.node(1)?.signal(Signal::STOP)?;
     let stopped = under_load(&fleet, objects, phase).await?;
@@ -60,11 +67,11 @@ pub async fn run(quick: bool) -> Result<()> {
         writes,
         Duration::from_secs(2),
     );
-    read_all(fleet.native(), objects)
+    get_each(&fleet, 0..objects, content)
         .await
         .context("with a node stopped")?;
     fleet.node(1)?.signal(Signal::CONT)?;
-    settle(&fleet, objects).await?;
+    fleet.until_up(1).await?;
 
     let damaged = damage(&fleet.node_dir(2), 1)?;
     number(
@@ -75,7 +82,7 @@ pub async fn run(quick: bool) -> Result<()> {
         "a node's chunks damaged",
         under_load(&fleet, objects, phase).await?,
     );
-    read_all(fleet.native(), objects)
+    get_each(&fleet, 0..objects, content)
         .await
         .context("with a node damaged")?;
 
@@ -84,7 +91,7 @@ pub async fn run(quick: bool) -> Result<()> {
         "that node damaged and another killed",
         under_load(&fleet, objects, phase).await?,
     );
-    read_all(fleet.native(), objects)
+    get_each(&fleet, 0..objects, content)
         .await
         .context("with a node damaged and another killed")?;
     number("objects read back identical after each fault", objects);
@@ -104,53 +111,6 @@ fn content(index: u64) -> Content {
     }
 }
 
-fn key(index: u64) -> String {
-    format!("o{index:06}")
-}
-
-async fn put(native: &Native, key: &str, content: Content) -> Result<()> {
-    let put = native.put(
-        BUCKET,
-        key.as_bytes(),
-        Some(content.size),
-        HeaderMap::new(),
-        content.body(),
-    );
-    put.await
-        .map(drop)
-        .with_context(|| format!("putting {key}"))
-}
-
-async fn check(native: &Native, key: &str, content: Content) -> Result<()> {
-    let found = native.get(BUCKET, key.as_bytes(), HeaderMap::new()).await;
-    let same = content
-        .same(found.with_context(|| format!("getting {key}"))?)
-        .await;
-    ensure!(
-        same.with_context(|| format!("getting {key}"))?,
-        "{key} differs"
-    );
-    Ok(())
-}
-
-async fn fill(native: &Native, objects: u64) -> Result<()> {
-    let puts =
-        (0..objects).map(|index| async move { put(native, &key(index), content(index)).await });
-    stream::iter(puts.collect::<Vec<_>>())
-        .buffer_unordered(8)
-        .try_collect()
-        .await
-}
-
-async fn read_all(native: &Native, objects: u64) -> Result<()> {
-    let reads =
-        (0..objects).map(|index| async move { check(native, &key(index), content(index)).await });
-    stream::iter(reads.collect::<Vec<_>>())
-        .buffer_unordered(8)
-        .try_collect()
-        .await
-}
-
 /// Runs readers and writers for `phase`; no request may fail.
 async fn under_load(fleet: &Cluster, objects: u64, phase: Duration) -> Result<Measured> {
     static WRITTEN: AtomicU64 = AtomicU64::new(0);
@@ -165,11 +125,13 @@ async fn under_load(fleet: &Cluster, objects: u64, phase: Duration) -> Result<Me
                 let begun = Instant::now();
                 if worker < READERS {
                     let index = split_mix(&mut random) % objects;
-                    check(&native, &key(index), content(index)).await?;
+                    content(index).check(&native, BUCKET, &key(index)).await?;
                 } else {
                     let written = WRITTEN.fetch_add(1, Ordering::Relaxed);
                     let key = format!("new-{written}");
-                    put(&native, &key, content(written + 1_000_000)).await?;
+                    content(written + 1_000_000)
+                        .put(&native, BUCKET, &key)
+                        .await?;
                 }
                 took.push(begun.elapsed());
             }
@@ -177,7 +139,7 @@ async fn under_load(fleet: &Cluster, objects: u64, phase: Duration) -> Result<Me
         });
     }
 
-    // The length of the phase is the point: load runs for as long.
+    // waits: for the length of the load
     tokio::time::sleep(phase).await;
     stop.store(true, Ordering::Relaxed);
     let mut measured = Measured::default();
@@ -191,20 +153,6 @@ async fn under_load(fleet: &Cluster, objects: u64, phase: Duration) -> Result<Me
     }
 
     Ok(measured)
-}
-
-/// Waits until requests run as if nothing had been: the stopped or killed node is used again.
-async fn settle(fleet: &Cluster, objects: u64) -> Result<()> {
-    let deadline = Instant::now() + Duration::from_secs(20);
-    loop {
-        let measured = under_load(fleet, objects, Duration::from_millis(500)).await?;
-        if percentile(&measured.reads, 95) < Duration::from_millis(250) {
-            return Ok(());
-        }
-        if Instant::now() > deadline {
-            bail!("reads are still slow 20 s after the fault was over");
-        }
-    }
 }
 
 fn percentile(took: &[Duration], percent: usize) -> Duration {

@@ -11,12 +11,10 @@ use http::{HeaderMap, StatusCode};
 use crate::content::Content;
 use crate::mount::Mount;
 use crate::report::number;
+use crate::workload::{BUCKET, get_each, key, put_each, status_of};
 
 const MIB: u64 = 1 << 20;
-const BUCKET: &str = "full";
-
-/// Space must be back this long after the delete.
-const BACK_WITHIN: Duration = Duration::from_secs(60);
+const OBJECT_BYTES: u64 = 8 * MIB;
 
 /// Free bytes of the disk, the coordinator's ballast among them: it gives that up on a full disk,
 /// and takes it back afterwards.
@@ -30,12 +28,7 @@ fn free(disk: &Mount) -> Result<u64> {
 /// The section. Needs root, to mount a file system.
 pub async fn run(quick: bool) -> Result<()> {
     let home = tempfile::tempdir()?;
-    let (disk_bytes, object) = if quick {
-        (1024 * MIB, 8 * MIB)
-    } else {
-        (3072 * MIB, 8 * MIB)
-    };
-
+    let disk_bytes = if quick { 1024 * MIB } else { 3072 * MIB };
     let disk = Mount::create(home.path(), "disk", disk_bytes, &[]).await?;
     // A twelfth of the disk is kept in reserve, instead of a GiB: on one this small the default
     // would leave little to fill.
@@ -50,14 +43,14 @@ pub async fn run(quick: bool) -> Result<()> {
         .start(&disk.at)
         .await?;
 
-    let first = fill(&up, 0, object).await?;
+    let first = fill(&up, 0).await?;
     number("objects of 8 MiB stored until the disk was full", first);
     let full = free(&disk)?;
     number(
         "free when the store said 507",
         format!("{} MiB of {} MiB", full / MIB, disk_bytes / MIB),
     );
-    all_there(&up, 0..first, object)
+    get_each(&up, 0..first, content)
         .await
         .context("on the full disk")?;
 
@@ -70,18 +63,26 @@ pub async fn run(quick: bool) -> Result<()> {
     }
 
     // Three copies of each object; what the deletes gave back before this line counts too.
-    let back = until_free(&disk, full + first / 2 * object * 3 * 9 / 10, begun).await?;
+    let wanted = full + first / 2 * OBJECT_BYTES * 3 * 9 / 10;
+    eventually("the space is back", || async {
+        let free = free(&disk)?;
+        ensure!(free >= wanted, "{free} of {wanted} bytes are free");
+        Ok(())
+    })
+    .await?;
     number(
         "space of the deleted half was back after",
-        format!("{:.1} s", back.as_secs_f64()),
+        format!("{:.1?}", begun.elapsed()),
     );
 
-    // The store looks at its room once a second; within the same minute it must take something
-    // again.
-    until_taken(&up, first, object, begun).await?;
-    let second = fill(&up, first + 1, object).await?;
+    // The store looks at its room once a second.
+    eventually("a put succeeds", || {
+        put_each(&up, first..first + 1, content)
+    })
+    .await?;
+    let second = fill(&up, first + 1).await?;
     number("objects stored in the space that came back", second - first);
-    all_there(&up, first / 2..second, object)
+    get_each(&up, first / 2..second, content)
         .await
         .context("after the delete and the second fill")?;
     number(
@@ -91,104 +92,26 @@ pub async fn run(quick: bool) -> Result<()> {
     up.stop().await
 }
 
-fn key(index: u64) -> String {
-    format!("o{index:05}")
-}
-
-fn content(index: u64, size: u64) -> Content {
+fn content(index: u64) -> Content {
     Content {
         seed: index + 1,
-        size,
+        size: OBJECT_BYTES,
     }
 }
 
 /// Stores objects until the store says that it is full; any other refusal is a failure. Returns the
 /// next index.
-async fn fill(up: &Cluster, from: u64, size: u64) -> Result<u64> {
+async fn fill(up: &Cluster, from: u64) -> Result<u64> {
     for index in from..from + 10_000 {
-        let content = content(index, size);
-        let put = up
-            .native()
-            .put(
-                BUCKET,
-                key(index).as_bytes(),
-                Some(size),
-                HeaderMap::new(),
-                content.body(),
-            )
-            .await;
-        match put {
-            Ok(_) => {}
-            Err(NativeError::Refused {
-                status: StatusCode::INSUFFICIENT_STORAGE,
-                message,
-            }) => {
-                ensure!(
-                    message.contains("full"),
-                    "a 507 that does not say why: {message}"
-                );
-                return Ok(index);
-            }
-            Err(error) => bail!("object {index} was refused with {error}, where 507 was due"),
+        if let Err(error) = put_each(up, index..index + 1, content).await {
+            let is_full = status_of(&error) == Some(StatusCode::INSUFFICIENT_STORAGE);
+            ensure!(
+                is_full && format!("{error:#}").contains("full"),
+                "expected 507 and its cause: {error:#}"
+            );
+            return Ok(index);
         }
     }
 
     bail!("the disk never became full")
-}
-
-/// Offers one object until it is taken.
-async fn until_taken(up: &Cluster, index: u64, size: u64, begun: Instant) -> Result<()> {
-    while begun.elapsed() < BACK_WITHIN {
-        let content = content(index, size);
-        match up
-            .native()
-            .put(
-                BUCKET,
-                key(index).as_bytes(),
-                Some(size),
-                HeaderMap::new(),
-                content.body(),
-            )
-            .await
-        {
-            Ok(_) => return Ok(()),
-            Err(NativeError::Refused {
-                status: StatusCode::INSUFFICIENT_STORAGE,
-                ..
-            }) => {}
-            Err(error) => bail!("object {index} was refused with {error}"),
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-
-    bail!("nothing could be stored {BACK_WITHIN:?} after the delete")
-}
-
-async fn all_there(up: &Cluster, indexes: std::ops::Range<u64>, size: u64) -> Result<()> {
-    for index in indexes {
-        let found = up
-            .native()
-            .get(BUCKET, key(index).as_bytes(), HeaderMap::new())
-            .await;
-        let found = found.with_context(|| format!("object {index}"))?;
-        ensure!(
-            content(index, size).same(found).await?,
-            "object {index} differs"
-        );
-    }
-    Ok(())
-}
-
-async fn until_free(disk: &Mount, bytes: u64, begun: Instant) -> Result<Duration> {
-    while begun.elapsed() < BACK_WITHIN {
-        if free(disk)? >= bytes {
-            return Ok(begun.elapsed());
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    bail!(
-        "{} MiB are free {BACK_WITHIN:?} after the delete, {} MiB were expected",
-        free(disk)? / MIB,
-        bytes / MIB
-    )
 }

@@ -10,9 +10,9 @@ use domain::view::Health;
 use harness::{Cluster, Role};
 
 use super::restored_metadata::EAGER;
-use crate::coordinators::objects::{is_there, put};
 use crate::files::chunks;
 use crate::report::number;
+use crate::workload::{is_there, put};
 
 /// Runs the section.
 pub async fn run(quick: bool) -> Result<()> {

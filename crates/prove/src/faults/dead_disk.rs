@@ -9,10 +9,10 @@ use api::repair::DataState;
 use domain::view::Health;
 use harness::{Cluster, Role};
 
-use crate::coordinators::objects::{get_all, put_all};
 use crate::files::chunks;
 use crate::mount::Mount;
 use crate::report::{number, within};
+use crate::workload::{get_all, put_all};
 
 const NODES: usize = 4;
 

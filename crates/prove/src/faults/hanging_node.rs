@@ -7,9 +7,9 @@ use api::NodeAdmin;
 use domain::view::Health;
 use harness::Cluster;
 
-use crate::coordinators::objects::put;
 use crate::mount::Mount;
 use crate::report::{number, within};
+use crate::workload::put;
 
 /// More than the GiB that a node keeps in reserve. The file is sparse.
 const DISK_BYTES: u64 = 2 << 30;

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use harness::{Cluster, Shape};
 
-use crate::coordinators::objects;
 use crate::mount::Mount;
 use crate::report::{number, within};
+use crate::workload;
 
 /// The most time without a successful put or get. Detection alone takes up to 2.75 s.
 const MOST_WITHOUT_SERVICE: Duration = Duration::from_secs(5);
@@ -35,7 +35,7 @@ async fn section(frozen_for: Duration) -> Result<()> {
     })
     .start(home.path())
     .await?;
-    objects::put(&group.natives[0], 0).await?;
+    workload::put(&group.natives[0], 0).await?;
 
     let leader = group.until_led().await?;
     disks[leader].freeze().await?;
@@ -57,7 +57,7 @@ async fn section(frozen_for: Duration) -> Result<()> {
         "former leader ready again after its disk responded",
         format!("{:.2?}", thawed.elapsed()),
     );
-    objects::get_all(&group, 0..written)
+    workload::get_all(&group, 0..written)
         .await
         .context("reading everything that was acknowledged")
 }
@@ -74,12 +74,12 @@ async fn load(group: &Cluster, leader: usize, length: Duration) -> Result<u64> {
     let mut is_served = false;
     while begun.elapsed() < length || (!is_served && begun.elapsed() < length + DEADLINE) {
         let (round, timeout) = (Instant::now(), Duration::from_secs(1));
-        if let Ok(Ok(())) = tokio::time::timeout(timeout, objects::put(native, next)).await {
+        if let Ok(Ok(())) = tokio::time::timeout(timeout, workload::put(native, next)).await {
             next += 1;
             without_puts = without_puts.max(last_put.elapsed());
             last_put = Instant::now();
         }
-        if let Ok(Ok(true)) = tokio::time::timeout(timeout, objects::is_there(native, 0)).await {
+        if let Ok(Ok(true)) = tokio::time::timeout(timeout, workload::is_there(native, 0)).await {
             without_gets = without_gets.max(last_get.elapsed());
             last_get = Instant::now();
         }

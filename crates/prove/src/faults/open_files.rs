@@ -13,8 +13,8 @@ use harness::{CLUSTER_SECRET, free_port, native};
 use tokio::net::TcpStream;
 
 use super::full_file_system::{chunk, connect};
-use crate::coordinators::objects;
 use crate::report::number;
+use crate::workload;
 
 /// Connections that send nothing.
 const IDLE: usize = 1_500;
@@ -52,7 +52,7 @@ async fn section(quick: bool) -> Result<()> {
     .await?;
     let client = ClientFile::read(&home.path().join("kvfs-data/client.toml"))?;
     let native = native(&daemon.address, &client.kid, &client.secret);
-    objects::put(&native, 0).await?;
+    workload::put(&native, 0).await?;
 
     // These leave connections behind that later puts use.
     put_many(&native, 1).await;
@@ -80,7 +80,7 @@ async fn section(quick: bool) -> Result<()> {
     number("puts answered meanwhile", answered);
 
     let gone = Instant::now();
-    while objects::put(&native, next).await.is_err() {
+    while workload::put(&native, next).await.is_err() {
         ensure!(
             gone.elapsed() < Duration::from_secs(15),
             "no put succeeds 15 s after the connections are gone"
@@ -93,7 +93,7 @@ async fn section(quick: bool) -> Result<()> {
         format!("{:.2?}", gone.elapsed()),
     );
     ensure!(
-        objects::is_there(&native, 0).await?,
+        workload::is_there(&native, 0).await?,
         "an earlier object is gone"
     );
 
@@ -162,7 +162,7 @@ async fn node_alone(home: &Path) -> Result<()> {
 
 /// Puts objects from number `first` on. Returns `first` plus the number of those that succeeded.
 async fn put_many(native: &Native, first: u64) -> u64 {
-    let put = |nth| tokio::time::timeout(Duration::from_secs(1), objects::put(native, nth));
+    let put = |nth| tokio::time::timeout(Duration::from_secs(1), workload::put(native, nth));
     let puts = join_all((first..first + AT_ONCE).map(put)).await;
     first + puts.iter().filter(|put| matches!(put, Ok(Ok(())))).count() as u64
 }

@@ -5,9 +5,9 @@ use api::Admin;
 use domain::view::Health;
 use harness::Cluster;
 
-use crate::coordinators::objects::put;
 use crate::files::chunks;
 use crate::report::number;
+use crate::workload::put;
 
 /// Runs the section.
 pub async fn run(quick: bool) -> Result<()> {

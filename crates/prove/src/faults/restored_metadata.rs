@@ -15,9 +15,9 @@ use client::{Http, HttpChunkStore, TcpConnector};
 use harness::{ADMIN_TOKEN, CLUSTER_SECRET, Cluster, Operator, Role, Shape, binary};
 use tokio::process::Command;
 
-use crate::coordinators::objects::{is_there, put, put_all};
 use crate::files::{chunks, copy_dir};
 use crate::report::number;
+use crate::workload::{is_there, put, put_all};
 
 /// Garbage is collected and unrecorded files are swept in each pass, several times a second.
 pub const EAGER: [(&str, &str); 5] = [

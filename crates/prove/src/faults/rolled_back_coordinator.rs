@@ -8,8 +8,8 @@ use anyhow::{Context, Result, ensure};
 use api::Admin;
 use harness::{Cluster, Shape};
 
-use crate::coordinators::objects;
 use crate::report::number;
+use crate::workload;
 
 /// Runs the section. The short form does not replace the coordinator.
 pub fn prove(quick: bool) -> Result<()> {
@@ -25,7 +25,7 @@ async fn section(quick: bool) -> Result<()> {
     })
     .start(home.path())
     .await?;
-    objects::put_all(&group, 0..20).await?;
+    workload::put_all(&group, 0..20).await?;
     let leader = group.until_led().await?;
     let follower = (leader + 1) % 3;
 
@@ -35,7 +35,7 @@ async fn section(quick: bool) -> Result<()> {
     group.stop_coord(follower).await?;
     copy(&directory, &image).await?;
     group.restart_coord(follower).await?;
-    objects::put_all(&group, 20..60).await?;
+    workload::put_all(&group, 20..60).await?;
     until_followed(&group).await?;
 
     group.stop_coord(follower).await?;
@@ -63,13 +63,13 @@ async fn section(quick: bool) -> Result<()> {
         .await
         .context("`members list` does not show it within 10 s")??;
 
-    objects::put_all(&group, 60..70)
+    workload::put_all(&group, 60..70)
         .await
         .context("the other two still work")?;
     if !quick {
         replace(&mut group, follower, &coords).await?;
     }
-    objects::get_all(&group, 0..70).await
+    workload::get_all(&group, 0..70).await
 }
 
 /// Empties the directory of coordinator `nth` and takes it in as a new member in its own place.

@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use harness::{Cluster, Role, Shape};
 
-use crate::coordinators::objects::{get_all, put_all};
 use crate::mount::command;
 use crate::report::number;
+use crate::workload::{get_all, put_all};
 
 const SHAPE: Shape = Shape {
     coords: 3,

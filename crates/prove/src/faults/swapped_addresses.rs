@@ -13,8 +13,8 @@ use domain::registry::NodeLabels;
 use domain::view::Health;
 use harness::{Cluster, Role, Shape};
 
-use crate::coordinators::objects::{is_there, put};
 use crate::report::{number, within};
+use crate::workload::{is_there, put};
 
 const OBJECTS: u64 = 20;
 

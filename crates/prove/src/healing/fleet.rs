@@ -17,9 +17,7 @@ use http::HeaderMap;
 
 use crate::content::Content;
 use crate::files::chunks;
-
-/// The bucket of all objects.
-pub const BUCKET: &str = "healing";
+use crate::workload::{BUCKET, key};
 
 /// Short times for the coordinator in a gateway, so that a section takes seconds.
 pub const EAGER: [(&str, &str); 6] = [
@@ -33,9 +31,6 @@ pub const EAGER: [(&str, &str); 6] = [
 
 /// Requests at the same time.
 const WRITERS: usize = 16;
-
-/// Time in which requests succeed again after a fault.
-pub const SETTLED_WITHIN: Duration = Duration::from_secs(60);
 
 /// Starts `nodes` data nodes and a gateway with its own coordinator.
 pub async fn start(dir: &Path, nodes: usize, extra: &[(&str, &str)]) -> Result<Cluster> {
@@ -73,16 +68,9 @@ pub async fn put_all(
 
 /// Checks that an object has its bytes.
 pub async fn get(native: &Native, nth: u64, size: u64) -> Result<()> {
-    let key = key(nth);
-    let found = native.get(BUCKET, key.as_bytes(), HeaderMap::new()).await?;
-    let content = Content { seed: nth, size };
-    ensure!(content.same(found).await?, "{key} has other bytes");
-    Ok(())
-}
-
-/// Returns the key of an object.
-pub fn key(nth: u64) -> String {
-    format!("{nth:07}")
+    Content { seed: nth, size }
+        .check(native, BUCKET, &key(nth))
+        .await
 }
 
 /// Waits until the status is as it should be. Errors count as an answer that does not come yet.

@@ -21,10 +21,11 @@ use rustix::process::Signal;
 use testkit::entropy::split_mix;
 use tokio::task::JoinHandle;
 
-use super::fleet::{self, BUCKET};
+use super::fleet;
 use crate::content::Content;
 use crate::files::{copy_dir, damage};
 use crate::report::number;
+use crate::workload::BUCKET;
 
 /// Eight nodes, so that a stripe of 4+2 shards is complete without two of them.
 const SHAPE: Shape = Shape {
@@ -153,9 +154,7 @@ async fn within_tolerance(seed: u64) -> Result<Duration> {
     let settled = fleet::until_safe(&group.admin(), REPAIRED_WITHIN).await;
     settled.context(story.clone())?;
     for (key, content) in &written {
-        let found = group.natives[0].get(BUCKET, key.as_bytes(), HeaderMap::new());
-        let found = found.await.with_context(|| format!("reading {key}"))?;
-        ensure!(content.same(found).await?, "{key} has other bytes");
+        content.check(group.native(), BUCKET, key).await?;
     }
 
     let report = check_files(&mut group).await?;

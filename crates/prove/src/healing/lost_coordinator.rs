@@ -13,8 +13,8 @@ use client::Native;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use harness::{Cluster, Role, Shape};
 
-use crate::coordinators::objects::{BUCKET, is_there, key, put, put_all};
 use crate::report::number;
+use crate::workload::{BUCKET, is_there, key, put, put_all};
 
 /// With five nodes, each piece of a backup is on some of them only.
 const SHAPE: Shape = Shape {

@@ -1,5 +1,6 @@
 //! Hostile and broken clients: wrong requests, damaged records, and slow or silent connections.
 
+mod crowd;
 mod flood;
 pub(crate) mod fuzz;
 mod hostile;
@@ -7,7 +8,6 @@ mod idle;
 mod internal_requests;
 mod not_http;
 mod requests;
-mod slow;
 pub mod wire;
 
 use anyhow::Result;
@@ -31,11 +31,9 @@ pub fn sections() -> Vec<Section> {
         Section::long("fuzz", "every parser, with a million inputs", |_| {
             fuzz::run()
         }),
-        Section::long(
-            "slow",
-            "clients that are too slow, and idle connections",
-            |quick| run(slow::run(quick)),
-        ),
+        Section::long("idle", "ten thousand idle connections", |_| {
+            run(crowd::run())
+        }),
     ]
 }
 

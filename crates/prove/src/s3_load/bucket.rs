@@ -13,6 +13,7 @@ use s3::wire::xml::{Element, NAMESPACE, XmlWriter};
 
 use super::retry::Gateways;
 use crate::content::Content;
+use crate::workload::status_of;
 
 const NAME: &str = "versions-under-faults";
 
@@ -254,8 +255,5 @@ fn bytes(range: &Range<u64>) -> String {
 }
 
 fn is_not_found(error: &anyhow::Error) -> bool {
-    let Some(NativeError::Refused { status, .. }) = error.downcast_ref() else {
-        return false;
-    };
-    *status == StatusCode::NOT_FOUND
+    status_of(error) == Some(StatusCode::NOT_FOUND)
 }

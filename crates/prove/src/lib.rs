@@ -55,8 +55,8 @@ pub fn main_with(usual: impl FnOnce(&[&str]) -> Result<ExitCode>) -> ExitCode {
     let done = |outcome: Result<()>| outcome.map(|()| ExitCode::SUCCESS);
     let outcome = match words.as_slice() {
         ["hold", _, ..] => done(report::run(hostile_input::helper(&arguments[1..]))),
-        ["inside", "partitions", rest @ ..] => done(coordinators::inside(rest == ["--quick"])),
         ["inside", "slow_names", rest @ ..] => done(faults::inside(rest == ["--quick"])),
+        ["inside", name, rest @ ..] => done(coordinators::inside(name, rest == ["--quick"])),
         words => usual(words),
     };
     outcome.unwrap_or_else(|error| {

@@ -43,7 +43,7 @@ pub enum Asked {
     Create(u64),
     /// Writes the first value if the register has the second.
     Swap(u64, u64),
-    /// Empties the register.
+    /// Empties the register. As in S3, it succeeds on an empty one too.
     Delete,
     /// Reads the value.
     Get,
@@ -54,7 +54,7 @@ pub enum Asked {
 pub enum Answered {
     /// Success.
     Done,
-    /// The condition did not hold, or a delete found an empty register.
+    /// The condition did not hold.
     Refused,
     /// The value.
     Found(Register),
@@ -346,7 +346,7 @@ fn step(state: Register, operation: &Operation) -> Option<Register> {
         Asked::Put(value) => Some(Some(value)),
         Asked::Create(value) => state.is_none().then_some(Some(value)),
         Asked::Swap(value, expected) => (state == Some(expected)).then_some(Some(value)),
-        Asked::Delete => state.is_some().then_some(None),
+        Asked::Delete => Some(None),
         Asked::Get => Some(state),
     };
     match operation.answered {
@@ -537,7 +537,7 @@ mod tests {
             (
                 "a delete of nothing",
                 true,
-                &[operation(1, 2, Delete, Refused)],
+                &[operation(1, 2, Delete, Done)],
             ),
         ];
         for (what, right, history) in table {

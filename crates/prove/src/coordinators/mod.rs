@@ -7,12 +7,14 @@ mod linear;
 mod partitions;
 pub mod proxy;
 pub(crate) mod race;
+mod registers;
 mod restarts;
 mod strangers;
 
 use anyhow::Result;
 use needs::Need;
 
+use crate::namespace::run_inside;
 use crate::report::run;
 use crate::section::Section;
 
@@ -34,10 +36,23 @@ pub fn sections() -> Vec<Section> {
         .with_goals(),
         Section::test(
             "partitions",
-            "cut, stopped, slow, with wrong clocks: linearizable",
-            |quick| crate::namespace::run_inside("partitions", quick),
+            "servers are cut off and paused: linearizable",
+            |quick| run_inside("partitions", quick),
         )
         .needs(&[Need::Namespaces]),
+        Section::long(
+            "links",
+            "links are slow, or lose one direction: linearizable",
+            |quick| run_inside("links", quick),
+        )
+        .needs(&[Need::Namespaces]),
+        Section::long("clocks", "clocks jump: linearizable", |quick| {
+            run_inside("clocks", quick)
+        })
+        .needs(&[
+            Need::Namespaces,
+            Need::File(partitions::FAKETIME, "faketime"),
+        ]),
         Section::long("race", "fifty writers at once, and one winner", |quick| {
             run(race::run(quick))
         }),
@@ -58,6 +73,6 @@ pub fn sections() -> Vec<Section> {
 }
 
 /// Runs the part that needs its own network namespace.
-pub fn inside(quick: bool) -> Result<()> {
-    run(partitions::inside(quick))
+pub fn inside(name: &str, quick: bool) -> Result<()> {
+    run(partitions::inside(name, quick))
 }

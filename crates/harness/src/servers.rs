@@ -1,6 +1,7 @@
 //! A cluster of `kvfs server` with default settings, as users run it.
 
 use std::ops::{Deref, DerefMut};
+use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use api::Admin;
@@ -26,7 +27,12 @@ pub struct Servers {
 impl Servers {
     /// Creates machines that are off. All have one secret, and all addresses in `--join`.
     pub fn new(count: usize, disks: usize) -> Result<Self> {
-        let home = tempfile::tempdir()?;
+        Self::new_in(&std::env::temp_dir(), count, disks)
+    }
+
+    /// Does the same as [`Self::new`] below `parent`.
+    pub fn new_in(parent: &Path, count: usize, disks: usize) -> Result<Self> {
+        let home = tempfile::tempdir_in(parent)?;
         let names = ('a'..='z').take(count);
         let machines = names.map(|name| Machine::new(home.path(), &name.to_string(), disks));
         let mut servers = Self {

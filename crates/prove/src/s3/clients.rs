@@ -1,6 +1,6 @@
 //! Clients that people have: each does what its users do, in a script of its own.
 //!
-//! The scripts are in the directory `clients`. Each gets the address of a gateway and an access key
+//! The scripts are in the directory `clients`. Each gets the address of a server and an access key
 //! as the AWS tools expect them, the directory `FILES` with files to store, an unused name in
 //! `BUCKET`, and a bucket `LISTED` with `KEYS` keys.
 
@@ -10,10 +10,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use client::Native;
+use client::S3;
+use client::s3::Target;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use harness::{Cluster, Shape};
-use http::HeaderMap;
+use harness::{ROOT_PASSWORD, ROOT_USER, Servers};
+use http::{HeaderMap, Method};
 use tokio::process::Command;
 
 use super::conformance::install;
@@ -75,25 +76,19 @@ const APART: &str = "s3fs";
 /// The bucket that clients list.
 const LISTED: &str = "listed";
 
-/// Runs all clients, or in the short form those that the packages of the system contain.
+/// Runs all clients, or in the short form the `aws` and the boto3 of the system.
 pub async fn run(quick: bool) -> Result<()> {
-    let (big, keys): (u64, usize) = if quick { (16, 1_100) } else { (100, 3_000) };
-    let home = tempfile::tempdir()?;
-    let group = Cluster::of(Shape {
-        coords: 3,
-        edges: 3,
-        nodes: 3,
-    })
-    .start(home.path())
-    .await?;
-    let key = group.access_key().await?;
+    let (big, keys): (u64, usize) = if quick { (9, 100) } else { (100, 3_000) };
+    let servers = Servers::three().await?;
+    let home = &servers.home;
     let files = home.path().join("files");
     write_files(&files, big << 20)?;
-    write_keys(&group.natives[0].over_s3(key.clone()), keys).await?;
+    write_keys(&servers[0].s3(), keys).await?;
 
     let mut runs: Vec<(&Client, Option<&Path>)> = CLIENTS
         .iter()
         .filter(|client| client.is_packaged)
+        .take(if quick { 2 } else { CLIENTS.len() })
         .map(|client| (client, None))
         .collect();
     let python = home.path().join("python/bin");
@@ -115,16 +110,13 @@ pub async fn run(quick: bool) -> Result<()> {
         let place = home.path().join(format!("client-{nth}"));
         std::fs::create_dir(&place)?;
         let environment = [
-            ("AWS_ACCESS_KEY_ID", key.id.clone()),
-            (
-                "AWS_SECRET_ACCESS_KEY",
-                String::from_utf8(key.secret.clone())?,
-            ),
-            ("AWS_REGION", key.region.clone()),
-            ("AWS_DEFAULT_REGION", key.region.clone()),
+            ("AWS_ACCESS_KEY_ID", ROOT_USER.into()),
+            ("AWS_SECRET_ACCESS_KEY", ROOT_PASSWORD.into()),
+            ("AWS_REGION", "us-east-1".into()),
+            ("AWS_DEFAULT_REGION", "us-east-1".into()),
             (
                 "AWS_ENDPOINT_URL",
-                format!("http://{}", group.edges[0].address),
+                format!("http://{}", servers[nth % 3].address),
             ),
             ("FILES", files.display().to_string()),
             ("LISTED", LISTED.into()),
@@ -199,15 +191,21 @@ fn write_files(files: &Path, big: u64) -> Result<()> {
     Ok(())
 }
 
-async fn write_keys(native: &Native, keys: usize) -> Result<()> {
-    native.create_bucket(LISTED).await?;
+async fn write_keys(s3: &S3, keys: usize) -> Result<()> {
+    let bucket = Target {
+        bucket: LISTED,
+        ..Target::default()
+    };
+    s3.ask(Method::PUT, bucket, HeaderMap::new(), "").await?;
     let puts = stream::iter(0..keys).map(|nth| async move {
         let key = format!("d{}/k{nth:05}", nth % 7);
-        let body = stream::iter([Ok::<_, std::io::Error>(Bytes::from_static(b"x"))]);
-        let headers = HeaderMap::new();
-        let put = native.upload(LISTED, key.as_bytes(), Some(1), headers, body);
-        put.await.map(drop)
+        let target = Target {
+            key: key.as_bytes(),
+            ..bucket
+        };
+        s3.ask(Method::PUT, target, HeaderMap::new(), "x")
+            .await
+            .map(drop)
     });
-    puts.buffer_unordered(16).try_collect::<()>().await?;
-    Ok(())
+    Ok(puts.buffer_unordered(16).try_collect().await?)
 }

@@ -29,7 +29,7 @@ pub fn sections() -> Vec<Section> {
         .needs(&[Need::Variable("S3_TESTS", "a checkout of ceph/s3-tests")]),
         Section::test(
             "clients",
-            "the usual cycle of each client, against one gateway of three",
+            "the usual cycle of each client, against three servers",
             |quick| run(clients::run(quick)),
         )
         .needs(&[

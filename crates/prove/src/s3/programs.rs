@@ -1,14 +1,15 @@
-//! Scripts with outside programs, each against a `kvfs up` of its own.
+//! Scripts with outside programs, each against three servers of its own.
 //!
 //! The scripts are in the directory `programs`. Each gets the address and an access key as the AWS
 //! tools expect them, and prints what it has found.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use harness::{Cluster, Role};
+use harness::{Servers, free_port};
 use tokio::process::Command;
 
 use super::conformance::install;
@@ -19,6 +20,22 @@ const WITHIN: Duration = Duration::from_secs(1800);
 
 /// Variables that scripts inherit: the places of programs.
 const INHERITED: [&str; 4] = ["PATH", "GARAGE", "MINIO", "TOFU_PLUGINS"];
+
+/// Ports that are reserved for the programs that a script starts.
+const PORTS: usize = 100;
+
+/// Scripts that start their own stores, or test a command and not the cluster. They get one server.
+const WITH_OWN_STORES: [&str; 9] = [
+    "container_users.py",
+    "container_volumes.py",
+    "encryption.py",
+    "helm.py",
+    "identity_speed.py",
+    "import_mock.py",
+    "import_speed.py",
+    "one_server.py",
+    "three_servers.py",
+];
 
 /// Compares the store with the model of S3 in botocore: Debian's, or else the newest.
 pub async fn members(quick: bool) -> Result<()> {
@@ -59,7 +76,7 @@ pub async fn applications() -> Result<()> {
 pub async fn proxies() -> Result<()> {
     let home = tempfile::tempdir()?;
     let python = python_with(home.path(), &["boto3"]).await?;
-    let trusted = [("UP_TRUSTED_PROXIES", "127.0.0.1")];
+    let trusted = [("KVFS_TRUSTED_PROXIES", "127.0.0.1")];
     run(&python, "proxies.py", home.path(), &trusted).await
 }
 
@@ -83,8 +100,8 @@ pub(super) async fn python_with(home: &Path, packages: &[&str]) -> Result<PathBu
     Ok(tools.join("python"))
 }
 
-/// Runs a script in a new directory below `home`, in which the store has these settings. Arguments
-/// can follow the name of the script.
+/// Runs a script in the directory of the first server, below `home`. The servers have these
+/// settings. Arguments can follow the name of the script.
 pub(super) async fn run(
     program: &Path,
     script: &str,
@@ -92,12 +109,24 @@ pub(super) async fn run(
     settings: &[(&str, &str)],
 ) -> Result<()> {
     let (script, arguments) = script.split_once(' ').unwrap_or((script, ""));
-    let place = home.join(script.replace('.', "-"));
-    std::fs::create_dir(&place)?;
-    let up = Cluster::up().variables(Role::Up, settings);
-    let up = up.start(&place).await?;
-    let access = up.kvfs(&["keys", "env", "--output", "json"]).await?;
-    let access: std::collections::BTreeMap<String, String> = serde_json::from_str(&access)?;
+    let mut servers = Servers::new_in(
+        home,
+        if WITH_OWN_STORES.contains(&script) {
+            1
+        } else {
+            3
+        },
+        1,
+    )?;
+    settings
+        .iter()
+        .for_each(|(name, value)| servers.set(name, value));
+    servers.start().await?;
+    let place = servers[0].dir.clone();
+    let access = servers[0].kvfs(&["keys", "env"]).await?;
+    let access: BTreeMap<String, String> = serde_json::from_value(access)?;
+    let ports = (0..PORTS).map(|_| Ok(free_port()?.to_string()));
+    let ports = ports.collect::<Result<Vec<_>>>()?.join(" ");
 
     let own = Path::new(env!("CARGO_MANIFEST_DIR"));
     let inherited = std::env::vars().filter(|(name, _)| INHERITED.contains(&name.as_str()));
@@ -109,6 +138,7 @@ pub(super) async fn run(
         .envs(inherited.chain(access))
         .env("HOME", &place)
         .env("KVFS", harness::binary()?)
+        .env("PORTS", ports)
         .env("MANUAL", own.join("../../docs"))
         .env("AWS_EC2_METADATA_DISABLED", "true")
         .env("PYTHONDONTWRITEBYTECODE", "1")
@@ -125,5 +155,5 @@ pub(super) async fn run(
         String::from_utf8_lossy(&output.stderr)
     );
     printed.lines().for_each(|line| number(script, line));
-    up.stop().await
+    servers.stop().await
 }

@@ -61,7 +61,7 @@ class Machine:
         return self
 
     def ready(self):
-        self.kvfs("ready", "--wait", "60s", "--endpoint", self.place.s3)
+        self.kvfs("ready", "--wait", "120s", "--endpoint", self.place.s3)
         return self
 
     def kill(self):

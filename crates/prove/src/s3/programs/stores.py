@@ -5,7 +5,6 @@ import hashlib
 import json
 import os
 import re
-import socket
 import subprocess
 import time
 
@@ -14,6 +13,7 @@ from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 
 KVFS = os.environ["KVFS"]
+PORTS = os.environ["PORTS"].split()
 QUIET = dict(stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
 HEADERS = ["ETag", "ContentType", "ContentEncoding", "CacheControl", "ContentDisposition", "Metadata"]
 LOCKS = ["ObjectLockMode", "ObjectLockRetainUntilDate"]
@@ -97,18 +97,20 @@ def refusal(call, **arguments):
 
 
 def until(condition):
-    deadline = time.monotonic() + 120
+    deadline, pause = time.monotonic() + 120, 0.01
     while time.monotonic() < deadline:
         with contextlib.suppress(BotoCoreError, ClientError, OSError, subprocess.CalledProcessError):
             if found := condition():
                 return found
-        time.sleep(0.02)
+        time.sleep(pause)
+        # An attempt can start a process, so it must leave the cores to the servers.
+        pause = min(2 * pause, 0.25)
     raise TimeoutError(condition)
 
 
 def free_address():
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return f"127.0.0.1:{listener.getsockname()[1]}"
+    """Returns an address with a port that the harness has reserved."""
+    return f"127.0.0.1:{PORTS.pop()}"
 
 
 @contextlib.contextmanager

@@ -38,7 +38,7 @@ pub struct Machine {
     /// The address of the cluster port.
     pub cluster_address: String,
     /// Its network namespace, see [`demos::net`]. `None` for loopback.
-    network: Option<usize>,
+    pub network: Option<usize>,
     /// The `kvfs` of the server and of its commands.
     pub binary: PathBuf,
     /// `None` while it is off.

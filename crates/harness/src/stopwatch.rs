@@ -17,6 +17,11 @@ impl Stopwatch {
         self.0.elapsed()
     }
 
+    /// Returns how long after another one it was started.
+    pub fn after(self, earlier: Self) -> Duration {
+        self.0 - earlier.0
+    }
+
     /// Returns whether a load or a fault has lasted long enough. It may last longer.
     pub fn has_lasted(self, length: Duration) -> bool {
         self.elapsed() >= length

@@ -3,9 +3,9 @@
 use std::cell::RefCell;
 use std::fmt::Display;
 use std::process::ExitCode;
-use std::time::Instant;
 
 use anyhow::{Result, ensure};
+use harness::Stopwatch;
 
 use crate::section::{Section, Tier};
 
@@ -52,7 +52,7 @@ impl Report {
             return;
         }
 
-        let begun = Instant::now();
+        let begun = Stopwatch::start();
         let outcome = check(section, self.tier);
         let seconds = begun.elapsed().as_secs_f64();
         match outcome {

@@ -2,7 +2,6 @@
 //! up`.
 
 use std::collections::BTreeSet;
-use std::time::Instant;
 
 use harness::Cluster;
 use serde_json::Value;
@@ -162,8 +161,9 @@ fn copies_follow_racks_and_the_preferred_class() {
         );
     }
 
+    let puts = std::cell::Cell::new(0);
     let holders = |key: &str| -> BTreeSet<String> {
-        let body = format!("{key} {:?}", Instant::now());
+        let body = format!("{key} {}", puts.replace(puts.get() + 1));
         let answer = store.ask(
             "PUT",
             &format!("/v1/o/b/{key}"),

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::process::Output;
-use std::time::Instant;
 
 use domain::backup::{BackupRef, decode_list};
 use domain::record::ChunkRef;
@@ -357,13 +356,11 @@ fn listed(cluster: &Cluster, node: usize) -> Option<BackupRef> {
 
 /// Removes all three copies of a chunk.
 fn lose(cluster: &Cluster, chunk: ChunkRef) {
-    let (id, begun) = (chunk.id.to_string(), Instant::now());
+    let id = chunk.id.to_string();
     for nth in 0..3 {
         let file = cluster.node_dir(nth).join("chunks");
         let file = file.join(&id[..2]).join(&id[2..]);
-        while std::fs::remove_file(&file).is_err() {
-            assert!(begun.elapsed().as_secs() < 60, "there is no {file:?}");
-        }
+        super::support::until("the copy arrives", || std::fs::remove_file(&file).is_ok());
     }
 }
 

@@ -3,7 +3,6 @@
 use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::sync::mpsc;
-use std::time::{Duration, Instant};
 
 use super::support::{self, exchange};
 
@@ -106,11 +105,9 @@ fn a_request_is_one_trace_in_all_processes() {
     let trace = &digest.as_bytes()[..16];
     let has = |batch: &[u8], what: &[u8]| batch.windows(what.len()).any(|part| part == what);
     let (mut gateways, mut puts) = (0, 0);
-    let deadline = Instant::now() + Duration::from_secs(20);
     while gateways < 1 || puts < 3 {
-        let left = deadline.saturating_duration_since(Instant::now());
         let batch = spans
-            .recv_timeout(left)
+            .recv_timeout(harness::DEADLINE)
             .unwrap_or_else(|_| panic!("{gateways} gateway's, {puts} nodes' spans came"));
         if has(&batch, trace) {
             gateways += usize::from(has(&batch, b"kvfs-edge") && has(&batch, b"object.put"));

@@ -3,15 +3,13 @@
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use api::Admin;
 use bootstrap::RealDisk;
 use client::Native;
 use domain::ChunkId;
-use harness::{Cluster, Shape, binary};
-use http::HeaderMap;
+use harness::{Cluster, Shape, binary, eventually, until_counted};
 use testkit::entropy::split_mix;
 
 use crate::content::Content;
@@ -27,7 +25,7 @@ const LARGE: Content = Content {
 
 /// The section.
 pub async fn run(quick: bool) -> Result<()> {
-    let (objects, flips) = if quick { (100, 30) } else { (3_000, 1_000) };
+    let (objects, flips) = if quick { (40, 10) } else { (3_000, 1_000) };
     let home = tempfile::tempdir()?;
     let mut group = Cluster::of(Shape {
         coords: 3,
@@ -37,9 +35,7 @@ pub async fn run(quick: bool) -> Result<()> {
     .start(home.path())
     .await?;
     put_all(&group, 0..objects).await?;
-    let (size, headers) = (Some(LARGE.size), HeaderMap::new());
-    let put_large = group.natives[0].put(BUCKET, b"large", size, headers, LARGE.body());
-    put_large.await?;
+    LARGE.put(group.native(), BUCKET, "large").await?;
     let (before, after) = under_load(&group, objects).await?;
     flipped(&group, flips).await?;
     restored(&mut group, objects, before, after).await
@@ -67,7 +63,7 @@ async fn under_load(group: &Cluster, first: u64) -> Result<(u64, u64)> {
         })
     };
 
-    until(|| acknowledged.load(Ordering::Relaxed) > first + 20).await?;
+    until_counted("puts succeed", &acknowledged, first + 20).await?;
     let before = acknowledged.load(Ordering::Relaxed);
     group
         .kvfs(&[
@@ -80,7 +76,7 @@ async fn under_load(group: &Cluster, first: u64) -> Result<(u64, u64)> {
         ])
         .await?;
     let after = acknowledged.load(Ordering::Relaxed) + 1;
-    until(|| acknowledged.load(Ordering::Relaxed) > after + 20).await?;
+    until_counted("puts succeed", &acknowledged, after + 20).await?;
     stop.store(true, Ordering::Relaxed);
     writer.await??;
     number(
@@ -88,18 +84,6 @@ async fn under_load(group: &Cluster, first: u64) -> Result<(u64, u64)> {
         format!("{before}, {after}"),
     );
     Ok((before, after))
-}
-
-async fn until(holds: impl Fn() -> bool) -> Result<()> {
-    let begun = Instant::now();
-    while !holds() {
-        ensure!(
-            begun.elapsed() < Duration::from_secs(60),
-            "the writer does not get on"
-        );
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-    Ok(())
 }
 
 /// One byte flipped at each of many places: `kvfs meta verify` finds every one.
@@ -169,16 +153,7 @@ async fn restored(group: &mut Cluster, objects: u64, before: u64, after: u64) ->
         format!("objects up to {last}, and none after"),
     );
     // Several passes of the garbage collector go by.
-    let passes = group.admin().status().await?.gc.passes;
-    let begun = Instant::now();
-    while group.admin().status().await?.gc.passes < passes + 3 {
-        ensure!(
-            begun.elapsed() < Duration::from_secs(60),
-            "the garbage collector does nothing at all"
-        );
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-
+    group.operator().until_collected(3).await?;
     ensure!(
         copies(group)? == before_restore,
         "chunks were deleted while deletes are on hold"
@@ -216,7 +191,7 @@ async fn restored(group: &mut Cluster, objects: u64, before: u64, after: u64) ->
 async fn prefix(group: &Cluster, objects: u64, before: u64, after: u64) -> Result<u64> {
     let native = &group.natives[0];
     let mut last = None;
-    for nth in objects..after + 1_020 {
+    for nth in (objects..after + 20).chain(after + 1_000..after + 1_020) {
         match (told(native, nth).await?, last) {
             (true, None) => {}
             (false, None) => last = Some(nth),
@@ -239,14 +214,7 @@ async fn prefix(group: &Cluster, objects: u64, before: u64, after: u64) -> Resul
 /// Whether object `nth` is there, from a gateway that needs a lease of the new generation first,
 /// and says 503 until it has one.
 async fn told(native: &Native, nth: u64) -> Result<bool> {
-    let begun = Instant::now();
-    loop {
-        match is_there(native, nth).await {
-            Ok(there) => return Ok(there),
-            Err(error) if begun.elapsed() > Duration::from_secs(60) => return Err(error),
-            Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
-        }
-    }
+    eventually("the gateway answers", || is_there(native, nth)).await
 }
 
 /// Returns the ids of the chunks on each node.

@@ -51,6 +51,7 @@ async fn compete(mut group: Cluster, quick: bool) -> Result<()> {
         let (start, mut writers) = line_up(&group.natives, &key, &only_new);
         start.wait().await;
         if killing {
+            // waits: for a random moment. Each must have one winner.
             tokio::time::sleep(Duration::from_millis(split_mix(&mut random) % 20)).await;
             group.kill_coord(leader).await?;
             kills += 1;
@@ -146,6 +147,7 @@ async fn write(native: &Native, key: &str, writer: usize, when: Condition) -> Re
             Err(error) => return Err(error.into()),
         }
         attempt += 1;
+        // waits: as a client does before a retry
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }

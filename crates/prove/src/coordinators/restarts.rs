@@ -1,9 +1,7 @@
 //! Restarts of everything, one after the other and all at once; and data nodes that are not what
 //! they were.
 
-use std::time::{Duration, Instant};
-
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use api::Admin;
 use api::admin::{ClusterStatus, NodeInfo};
 use harness::{Cluster, Shape};
@@ -38,6 +36,10 @@ pub async fn run(quick: bool) -> Result<()> {
         format!("{objects}, all there"),
     );
     drop(group);
+    // The tests of `coord` have these directories.
+    if quick {
+        return Ok(());
+    }
     for damage in [Damage::Wiped, Damage::RolledBack, Damage::AnotherNodes] {
         directory(damage, objects / 4)
             .await
@@ -141,14 +143,15 @@ async fn directory(damage: Damage, objects: u64) -> Result<()> {
             let held = chunks(&group).await?;
             put_all(&group, objects..objects + 40).await?;
             // The leader must have probed the node at least once since its start.
-            let begun = Instant::now();
-            while chunks(&group).await? <= held {
-                ensure!(
-                    begun.elapsed() < Duration::from_secs(30),
-                    "no probe sees the node's new chunks"
-                );
-                tokio::time::sleep(Duration::from_millis(50)).await;
-            }
+            let has_more = |node: &NodeInfo| node.chunks > Some(held);
+            group
+                .operator()
+                .until_node(
+                    "a probe sees the new chunks",
+                    &group.node_addrs[0],
+                    has_more,
+                )
+                .await?;
             group.stop_node(0).await?;
             std::fs::remove_dir_all(&dir)?;
             std::fs::rename(&old, &dir)?;
@@ -170,27 +173,17 @@ async fn directory(damage: Damage, objects: u64) -> Result<()> {
 /// count as missing.
 async fn refused(group: &mut Cluster, why: &str) -> Result<()> {
     group.restart_node(0).await?;
-    let begun = Instant::now();
-    let (mut problem, mut missing) = (String::new(), 0);
-    while begun.elapsed() < Duration::from_secs(30) {
-        let status = group.admin().status().await?;
-        let node = find(&status, &group.node_addrs[0])?;
-        problem = node.problem.clone().unwrap_or_default();
-        missing = status.degraded;
-        if problem.contains(why) && missing > 0 {
-            number(
-                &format!("refused: {why}"),
-                format!(
-                    "{missing} chunks short of copies after {:.1?}",
-                    begun.elapsed()
-                ),
-            );
-            return Ok(());
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-
-    bail!("expected {why:?}; its problem is {problem:?}, and {missing} chunks are degraded")
+    let is_refused = |status: &ClusterStatus| {
+        let node = find(status, &group.node_addrs[0]).ok();
+        let problem = node.and_then(|it| it.problem.as_ref());
+        problem.is_some_and(|it| it.contains(why)) && status.degraded > 0
+    };
+    let status = group.operator().until(why, is_refused).await?;
+    number(
+        &format!("refused: {why}"),
+        format!("{} chunks short of copies", status.degraded),
+    );
+    Ok(())
 }
 
 /// Chunks that node 0 said it holds when it was last probed.

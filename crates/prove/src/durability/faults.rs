@@ -2,13 +2,10 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
-use client::Native;
-use futures_util::{StreamExt, TryStreamExt, stream};
-use harness::Cluster;
-use http::HeaderMap;
+use anyhow::{Context, Result};
+use harness::{Cluster, Stopwatch};
 use rustix::process::Signal;
 use testkit::entropy::split_mix;
 use tokio::task::JoinSet;
@@ -122,7 +119,7 @@ async fn under_load(fleet: &Cluster, objects: u64, phase: Duration) -> Result<Me
         load.spawn(async move {
             let mut took = Vec::new();
             while !stop.load(Ordering::Relaxed) {
-                let begun = Instant::now();
+                let begun = Stopwatch::start();
                 if worker < READERS {
                     let index = split_mix(&mut random) % objects;
                     content(index).check(&native, BUCKET, &key(index)).await?;

@@ -10,12 +10,11 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::path::Path;
 use std::process::Stdio;
-use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use domain::ChunkId;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use harness::Cluster;
+use harness::{Cluster, DEADLINE, eventually};
 use http::HeaderMap;
 use tokio::process::Command;
 
@@ -79,7 +78,7 @@ pub async fn run(quick: bool) -> Result<()> {
         .try_collect::<()>()
         .await?;
     up.stop().await?;
-    let ended = tokio::time::timeout(Duration::from_secs(20), strace.wait()).await;
+    let ended = tokio::time::timeout(DEADLINE, strace.wait()).await;
     ended.context("strace did not end with its process")??;
     let verdict = judge(&std::fs::read_to_string(&trace)?, requests)?;
     number("acknowledged puts on the timeline", verdict.acknowledged);
@@ -111,31 +110,17 @@ fn content(request: u64) -> Content {
 
 /// Sends small puts until one of them shows on the trace.
 async fn until_attached(up: &Cluster, trace: &Path) -> Result<()> {
-    for attempt in 0..2_000_u64 {
-        let content = Content {
-            seed: attempt << 32,
-            size: 10,
-        };
-        let key = format!("attach-{attempt}");
-        up.native()
-            .put(
-                "warmup",
-                key.as_bytes(),
-                Some(10),
-                HeaderMap::new(),
-                content.body(),
-            )
-            .await?;
-        if std::fs::read_to_string(trace)
-            .unwrap_or_default()
-            .contains("\\\"key\\\":\\\"attach-")
-        {
-            return Ok(());
-        }
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-
-    bail!("strace shows nothing of the process")
+    let content = Content {
+        seed: 1 << 32,
+        size: 10,
+    };
+    eventually("strace shows the process", || async {
+        content.put(up.native(), "warmup", "attach-0").await?;
+        let trace = std::fs::read_to_string(trace)?;
+        ensure!(trace.contains("\\\"key\\\":\\\"attach-"), "it shows no put");
+        Ok(())
+    })
+    .await
 }
 
 /// The results.

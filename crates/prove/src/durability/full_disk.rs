@@ -1,12 +1,9 @@
 //! A disk of 3 GiB, filled to the brim under `kvfs up`, emptied by deletes, and used again: no
 //! restart, nothing lost.
 
-use std::time::{Duration, Instant};
-
 use anyhow::{Context, Result, bail, ensure};
-use client::NativeError;
-use harness::Cluster;
-use http::{HeaderMap, StatusCode};
+use harness::{Cluster, Stopwatch, eventually};
+use http::StatusCode;
 
 use crate::content::Content;
 use crate::mount::Mount;
@@ -54,7 +51,7 @@ pub async fn run(quick: bool) -> Result<()> {
         .await
         .context("on the full disk")?;
 
-    let begun = Instant::now();
+    let begun = Stopwatch::start();
     for index in 0..first / 2 {
         up.native()
             .delete(BUCKET, key(index).as_bytes())

@@ -2,12 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use client::Native;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use harness::Cluster;
+use harness::{Cluster, Stopwatch};
 use http::HeaderMap;
 use sha2::{Digest, Sha256};
 
@@ -33,12 +32,12 @@ async fn one_large_stream(size: u64) -> Result<()> {
     let home = tempfile::tempdir()?;
     let up = Cluster::up().start(home.path()).await?;
     let content = Content { seed: 77, size };
-    let begun = Instant::now();
+    let begun = Stopwatch::start();
     up.native()
         .put("big", b"one", Some(size), HeaderMap::new(), content.body())
         .await?;
     let put = begun.elapsed();
-    let begun = Instant::now();
+    let begun = Stopwatch::start();
     ensure!(
         content
             .same(up.native().get("big", b"one", HeaderMap::new()).await?)
@@ -60,7 +59,7 @@ async fn one_large_stream(size: u64) -> Result<()> {
 async fn many_streams(size: u64) -> Result<()> {
     let home = tempfile::tempdir()?;
     let up = Cluster::up().start(home.path()).await?;
-    let begun = Instant::now();
+    let begun = Stopwatch::start();
     let put = |seed| {
         let (native, content) = (up.native().clone(), Content { seed, size });
         async move {
@@ -88,7 +87,7 @@ async fn many_streams(size: u64) -> Result<()> {
         &format!("{STREAMS} streams of {} MiB at once: put", size / MIB),
         format!("{:.0} MiB/s", all / begun.elapsed().as_secs_f64()),
     );
-    let begun = Instant::now();
+    let begun = Stopwatch::start();
     let get = |seed| {
         let (native, content) = (up.native().clone(), Content { seed, size });
         async move {
@@ -131,7 +130,7 @@ async fn a_tree(wanted: usize) -> Result<()> {
     ensure!(files.len() == wanted, "/usr has only {} files", files.len());
     let home = tempfile::tempdir()?;
     let up = Cluster::up().start(home.path()).await?;
-    let begun = Instant::now();
+    let begun = Stopwatch::start();
     let hashes: BTreeMap<String, [u8; 32]> = stream::iter(files)
         .map(|file| store_file(up.native().clone(), file))
         .buffer_unordered(AT_ONCE)
@@ -161,7 +160,7 @@ async fn a_tree(wanted: usize) -> Result<()> {
         "the list differs from what was stored"
     );
 
-    let begun = Instant::now();
+    let begun = Stopwatch::start();
     let compare = |(key, hash): (String, [u8; 32])| {
         let native = up.native().clone();
         async move {

@@ -5,9 +5,9 @@
 //! badly.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Instant;
 
 use anyhow::{Context, Result, anyhow, bail};
+use harness::Stopwatch;
 use sim::injected_bug::InjectedBug;
 use sim::notes::Counts;
 use sim::run_seed::{Finding, run_seed};
@@ -32,7 +32,7 @@ pub fn run(quick: bool) -> Result<()> {
     }
 
     let operations = if quick { 6_000 } else { 1_000_000 };
-    let begun = Instant::now();
+    let begun = Stopwatch::start();
     let (stories, counts) = tell_all(operations)?;
     let seconds = begun.elapsed().as_secs_f64();
     show(&counts);

@@ -1,10 +1,10 @@
 //! The first minute: start in an empty directory, store a file, fetch it.
 
 use std::process::Stdio;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use harness::{Cluster, binary, free_port};
+use harness::{Cluster, Stopwatch, binary, eventually, free_port};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::Command;
 
@@ -16,7 +16,7 @@ pub async fn run() -> Result<()> {
     let home = tempfile::tempdir()?;
     let dir = home.path();
     let address = format!("127.0.0.1:{}", free_port()?);
-    let begun = Instant::now();
+    let begun = Stopwatch::start();
     let arguments = ["up", "--addr", &address];
     let starting = harness::start(dir, "up", &arguments, &[]);
     let (daemon, first_answer) = tokio::join!(starting, first_answer(&address, begun));
@@ -81,27 +81,23 @@ pub async fn run() -> Result<()> {
 }
 
 /// Returns the time until `/readyz` reports that the store is ready.
-async fn first_answer(address: &str, begun: Instant) -> Result<Duration> {
-    while begun.elapsed() < Duration::from_secs(30) {
-        if let Ok(mut stream) = tokio::net::TcpStream::connect(address).await {
-            stream
-                .write_all(b"GET /readyz HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
-                .await?;
-            let mut answer = String::new();
-            stream.read_to_string(&mut answer).await?;
-            if answer.starts_with("HTTP/1.1 200") {
-                return Ok(begun.elapsed());
-            }
-
-            ensure!(
-                answer.starts_with("HTTP/1.1 503"),
-                "expected 503 until the store is ready: {answer}"
-            );
-        }
-        tokio::time::sleep(Duration::from_millis(2)).await;
-    }
-
-    anyhow::bail!("nothing was served within 30 s")
+async fn first_answer(address: &str, begun: Stopwatch) -> Result<Duration> {
+    let answer = eventually("the store is ready", || async {
+        let mut stream = tokio::net::TcpStream::connect(address).await?;
+        stream
+            .write_all(b"GET /readyz HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
+            .await?;
+        let mut answer = String::new();
+        stream.read_to_string(&mut answer).await?;
+        ensure!(!answer.starts_with("HTTP/1.1 503"), "{answer}");
+        Ok(answer)
+    })
+    .await?;
+    ensure!(
+        answer.starts_with("HTTP/1.1 200"),
+        "expected 503 until the store is ready: {answer}"
+    );
+    Ok(begun.elapsed())
 }
 
 /// Runs `kvfs` in `dir`, as a person would, and gives what it printed.

@@ -1,16 +1,13 @@
 //! Content-defined chunking: how much is stored again after one byte was inserted.
 
 use std::collections::BTreeSet;
-use std::process::Command;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use domain::ChunkId;
 use domain::cdc::{Profile, cuts};
-use harness::binary;
-use serde_json::Value;
 
 use crate::content::Content;
-use crate::report::{goal, number};
+use crate::report::number;
 
 /// One byte at a random place of a large body, again and again: chunks and bytes that were not
 /// there before.

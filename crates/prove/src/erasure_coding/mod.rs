@@ -6,8 +6,6 @@ mod releases;
 pub mod striped;
 mod stripes;
 
-use needs::Need;
-
 use crate::report::run;
 use crate::section::Section;
 

@@ -2,16 +2,15 @@
 //! them.
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use api::insight::StripeRecord;
 use api::{Admin, Insight};
 use client::Ask;
 use client::native::{Download, PutAnswer};
 use domain::record::ObjectName;
 use domain::{BucketName, ObjectKey};
-use harness::{Cluster, Role, Shape};
+use harness::{Cluster, Role, Shape, eventually};
 use http::{HeaderMap, HeaderValue, Method, header};
 
 use crate::content::Content;
@@ -43,19 +42,13 @@ pub async fn start_with(
         seed: 0,
         size: 65_537,
     };
-    let deadline = Instant::now() + Duration::from_secs(30);
-    loop {
-        let put = put(&cluster, "first", scheme, first).await;
-        if put
-            .as_ref()
-            .is_ok_and(|put| durable(put) == vec![put.stripes[0].shards.len()])
-        {
-            return Ok(cluster);
-        }
-        if Instant::now() > deadline {
-            bail!("the gateway does not write whole stripes: {put:?}");
-        }
-    }
+    eventually("the gateway writes whole stripes", || async {
+        let put = put(&cluster, "first", scheme, first).await?;
+        ensure!(durable(&put) == [put.stripes[0].shards.len()], "{put:?}");
+        Ok(())
+    })
+    .await?;
+    Ok(cluster)
 }
 
 /// Puts an object in stripes of `scheme`; with none in whole copies, all of them durable.
@@ -135,18 +128,11 @@ pub async fn degraded(cluster: &Cluster) -> Result<u64> {
 
 /// Waits until all chunks have enough good copies.
 pub async fn until_nothing_is_degraded(cluster: &Cluster) -> Result<()> {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    loop {
-        let degraded = degraded(cluster).await?;
-        if degraded == 0 {
-            return Ok(());
-        }
-        ensure!(
-            Instant::now() < deadline,
-            "{degraded} stripes stay degraded"
-        );
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    cluster
+        .operator()
+        .until("nothing is degraded", |it| it.degraded == 0)
+        .await
+        .map(drop)
 }
 
 /// Number of the node at an address.

@@ -1,11 +1,11 @@
 //! Large downloads under load: the bytes that nodes read for each byte of a client, and the delay
 //! by a hanging node.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;
-use harness::Cluster;
+use harness::{Cluster, Stopwatch};
 use http::{HeaderMap, HeaderValue};
 use rustix::process::Signal;
 
@@ -92,7 +92,7 @@ pub async fn run(quick: bool) -> Result<()> {
     fleet.node(0)?.signal(Signal::STOP)?;
     let mut longest = Duration::ZERO;
     for seed in 0..SMALLER {
-        let begun = Instant::now();
+        let begun = Stopwatch::start();
         let download = fleet
             .native()
             .get("b", format!("small-{seed}").as_bytes(), HeaderMap::new())

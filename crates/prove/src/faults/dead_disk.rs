@@ -1,13 +1,13 @@
 //! File systems fail below data nodes whose processes keep running. The kernel still knows names,
 //! lengths and free space, so only I/O with the device shows it.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use api::admin::{ClusterStatus, NodeInfo};
 use api::repair::DataState;
 use domain::view::Health;
-use harness::{Cluster, Role};
+use harness::{Cluster, Role, Stopwatch};
 
 use crate::files::chunks;
 use crate::mount::Mount;
@@ -39,7 +39,7 @@ pub async fn run(quick: bool) -> Result<()> {
 
     // One disk dies, and no client uses it.
     disks[0].shut_down().await?;
-    let died = Instant::now();
+    let died = Stopwatch::start();
     let is_down = |node: &NodeInfo| node.health == Health::Down;
     let address = &cluster.node_addrs[0];
     let node = operator.until_node("it is down", address, is_down).await?;
@@ -61,7 +61,7 @@ pub async fn run(quick: bool) -> Result<()> {
     for disk in &disks[1..] {
         disk.shut_down().await?;
     }
-    let died = Instant::now();
+    let died = Stopwatch::start();
     let is_unreadable = |status: &ClusterStatus| status.data.state == DataState::Unreadable;
     operator.until("it is unreadable", is_unreadable).await?;
     within("time until all are down", died.elapsed(), DOWN_WITHIN);

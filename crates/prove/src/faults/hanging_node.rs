@@ -1,11 +1,11 @@
 //! Data nodes whose disks hang: they are reported, and all others are still probed.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use api::NodeAdmin;
 use domain::view::Health;
-use harness::Cluster;
+use harness::{Cluster, DEADLINE, Stopwatch};
 
 use crate::mount::Mount;
 use crate::report::{number, within};
@@ -28,8 +28,8 @@ pub async fn run(_quick: bool) -> Result<()> {
 
     disk.freeze().await?;
     fleet.kill_node(0).await?;
-    let begun = Instant::now();
-    let adding = tokio::time::timeout(DOWN_WITHIN, operator.admin.add_node(&new)).await;
+    let begun = Stopwatch::start();
+    let adding = tokio::time::timeout(DEADLINE, operator.admin.add_node(&new)).await;
     let node = adding.context("`node add` waits for a disk that hangs")??;
     ensure!(
         node.incarnation.is_none(),
@@ -54,7 +54,7 @@ pub async fn run(_quick: bool) -> Result<()> {
 
     // Some of these replicas belong on the disk that hangs.
     disk.freeze().await?;
-    let begun = Instant::now();
+    let begun = Stopwatch::start();
     for nth in 0..5 {
         put(fleet.native(), nth)
             .await

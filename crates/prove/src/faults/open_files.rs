@@ -1,15 +1,15 @@
 //! Many idle connections to a process that may open few files: no node may become read-only.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use api::{ChunkError, ChunkStore};
+use api::ChunkStore;
 use cli::ClientFile;
 use client::Native;
 use domain::NodeId;
 use futures_util::future::join_all;
-use harness::{CLUSTER_SECRET, free_port, native};
+use harness::{CLUSTER_SECRET, Stopwatch, eventually, free_port, native};
 use tokio::net::TcpStream;
 
 use super::full_file_system::{chunk, connect};
@@ -59,10 +59,10 @@ async fn section(quick: bool) -> Result<()> {
     let mut next = 1 + AT_ONCE;
 
     let flood = Duration::from_secs(if quick { 2 } else { 22 });
-    let begun = Instant::now();
+    let begun = Stopwatch::start();
     let mut idle = Vec::new();
     let (mut answered, mut most) = (0, 0);
-    while begun.elapsed() < flood {
+    while !begun.has_lasted(flood) {
         // Some connections end, and others take their place at once. In between, a put gets a file,
         // but maybe not the next one.
         idle.drain(..idle.len().min(CLOSED_AT_ONCE));
@@ -79,15 +79,8 @@ async fn section(quick: bool) -> Result<()> {
     number("most files that kvfs had open, of 1,024", most);
     number("puts answered meanwhile", answered);
 
-    let gone = Instant::now();
-    while workload::put(&native, next).await.is_err() {
-        ensure!(
-            gone.elapsed() < Duration::from_secs(15),
-            "no put succeeds 15 s after the connections are gone"
-        );
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-
+    let gone = Stopwatch::start();
+    eventually("a put succeeds", || workload::put(&native, next)).await?;
     number(
         "first put after the connections were gone",
         format!("{:.2?}", gone.elapsed()),
@@ -144,19 +137,10 @@ async fn node_alone(home: &Path) -> Result<()> {
     drop(idle);
 
     let (id, crc, bytes) = chunk(1);
-    let gone = Instant::now();
-    while let Err(error) = store.put(id, crc, bytes.clone()).await {
-        ensure!(
-            !matches!(error, ChunkError::Poisoned { .. }),
-            "it is read-only for good: {error}"
-        );
-        ensure!(
-            gone.elapsed() < Duration::from_secs(5),
-            "no put succeeds 5 s after the connections are gone: {error}"
-        );
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-
+    eventually("a put succeeds", || async {
+        Ok(store.put(id, crc, bytes.clone()).await?)
+    })
+    .await?;
     Ok(node.stop().await?)
 }
 

@@ -6,13 +6,12 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use api::{Admin, ChunkStore};
 use bootstrap::SystemClock;
 use client::{Http, HttpChunkStore, TcpConnector};
-use harness::{ADMIN_TOKEN, CLUSTER_SECRET, Cluster, Operator, Role, Shape, binary};
+use harness::{ADMIN_TOKEN, CLUSTER_SECRET, Cluster, Operator, Role, Shape, binary, eventually};
 use tokio::process::Command;
 
 use crate::files::{chunks, copy_dir};
@@ -30,9 +29,6 @@ pub const EAGER: [(&str, &str); 5] = [
 
 /// Passes that must go by before "nothing was deleted" means something.
 const PASSES: u64 = 5;
-
-/// Time in which the nodes get new witnesses. They are due every 10 s.
-const WITNESSED_WITHIN: Duration = Duration::from_secs(30);
 
 /// Runs the section.
 pub async fn run(quick: bool) -> Result<()> {
@@ -187,18 +183,12 @@ async fn restored_member() -> Result<()> {
     group.restart_coord(leader).await?;
     group.until_led().await?;
     put_all(&group, 100..101).await?;
-    let deadline = Instant::now() + WITNESSED_WITHIN;
-    while witnesses(&group)
-        .await?
-        .iter()
-        .any(|it| before.contains(it))
-    {
-        ensure!(
-            Instant::now() < deadline,
-            "the nodes have no new witnesses after {WITNESSED_WITHIN:?}"
-        );
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    eventually("the nodes have new witnesses", || async {
+        let now = witnesses(&group).await?;
+        ensure!(!now.iter().any(|it| before.contains(it)), "{now:?}");
+        Ok(())
+    })
+    .await?;
 
     group.stop_coord(0).await?;
     group.stop_coord(1).await?;

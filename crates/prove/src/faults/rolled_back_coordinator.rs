@@ -1,13 +1,11 @@
 //! One of three coordinators is restored from an older copy of its directory: it says so, and is
 //! replaced.
 
-use std::path::Path;
-use std::time::{Duration, Instant};
-
 use anyhow::{Context, Result, ensure};
 use api::Admin;
-use harness::{Cluster, Shape};
+use harness::{Cluster, Shape, Stopwatch, eventually};
 
+use crate::files::copy_dir;
 use crate::report::number;
 use crate::workload;
 
@@ -33,7 +31,7 @@ async fn section(quick: bool) -> Result<()> {
     let directory = group.dir.join(format!("coord{follower}"));
     let image = group.dir.join("image");
     group.stop_coord(follower).await?;
-    copy(&directory, &image).await?;
+    copy_dir(&directory, &image)?;
     group.restart_coord(follower).await?;
     workload::put_all(&group, 20..60).await?;
     until_followed(&group).await?;
@@ -42,7 +40,7 @@ async fn section(quick: bool) -> Result<()> {
     std::fs::remove_dir_all(&directory)?;
     std::fs::rename(&image, &directory)?;
     group.spawn_again(follower)?;
-    let restored = Instant::now();
+    let restored = Stopwatch::start();
     group
         .until_waiting(follower, "old copy")
         .await
@@ -54,14 +52,14 @@ async fn section(quick: bool) -> Result<()> {
 
     let coords = group.coords_list();
     // The leader learns it from the next answer of the restored coordinator.
-    let shown = async {
-        let command = ["coord", "members", "list", "--coord", &coords];
-        while !group.kvfs(&command).await?.contains("ROLLED BACK") {}
-        Ok::<_, anyhow::Error>(())
-    };
-    tokio::time::timeout(Duration::from_secs(10), shown)
-        .await
-        .context("`members list` does not show it within 10 s")??;
+    eventually("`members list` shows it", || async {
+        let list = group
+            .kvfs(&["coord", "members", "list", "--coord", &coords])
+            .await?;
+        ensure!(list.contains("ROLLED BACK"), "{list}");
+        Ok(())
+    })
+    .await?;
 
     workload::put_all(&group, 60..70)
         .await
@@ -104,30 +102,13 @@ async fn replace(group: &mut Cluster, nth: usize, coords: &str) -> Result<()> {
 
 /// Waits until no coordinator lacks more than a few entries.
 async fn until_followed(group: &Cluster) -> Result<()> {
-    let begun = Instant::now();
-    loop {
+    eventually("no coordinator lags", || async {
         let members = group.admin().coordinators().await?;
-        if members
-            .iter()
-            .all(|member| member.lag.is_some_and(|lag| lag < 5))
-        {
-            return Ok(());
-        }
         ensure!(
-            begun.elapsed() < Duration::from_secs(10),
-            "a coordinator lags: {members:?}"
+            members.iter().all(|it| it.lag.is_some_and(|lag| lag < 5)),
+            "{members:?}"
         );
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
-
-async fn copy(from: &Path, to: &Path) -> Result<()> {
-    let copied = tokio::process::Command::new("cp")
-        .arg("-a")
-        .arg(from)
-        .arg(to)
-        .status()
-        .await?;
-    ensure!(copied.success(), "copying {}", from.display());
-    Ok(())
+        Ok(())
+    })
+    .await
 }

@@ -3,10 +3,10 @@
 //! The section has its own `/etc/hosts`, and a name server on loopback that never answers.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use harness::{Cluster, Role, Shape};
+use harness::{Cluster, Role, Shape, Stopwatch};
 
 use crate::mount::command;
 use crate::report::number;
@@ -52,15 +52,15 @@ pub async fn inside(quick: bool) -> Result<()> {
     let dead = (cluster.until_led().await? + 1) % SHAPE.coords;
     write_hosts(&hosts, Some(dead))?;
     cluster.kill_coord(dead).await?;
-    let begun = Instant::now();
+    let begun = Stopwatch::start();
     let (mut written, mut slowest) = (0, Duration::ZERO);
-    while begun.elapsed() < length {
-        let round = Instant::now();
+    while !begun.has_lasted(length) {
+        let round = Stopwatch::start();
         put_all(&cluster, written..written + WRITERS).await?;
         written += WRITERS;
         slowest = slowest.max(round.elapsed());
-        // Full speed would only use the processor.
-        tokio::time::sleep(Duration::from_millis(50)).await;
+        // waits: full speed would only use the processor.
+        tokio::time::sleep(Duration::from_millis(200)).await;
     }
 
     let queries = std::iter::from_fn(|| name_server.recv(&mut [0; 512]).ok()).count();

@@ -11,7 +11,7 @@ use api::warning::WarningCode;
 use api::{Admin, NodeAdmin};
 use domain::registry::NodeLabels;
 use domain::view::Health;
-use harness::{Cluster, Role, Shape};
+use harness::{Cluster, Role, Shape, eventually};
 
 use crate::report::{number, within};
 use crate::workload::{is_there, put};
@@ -74,21 +74,18 @@ async fn until_complete(fleet: &Cluster) -> Result<()> {
         .await?;
     let mut present = fleet.coord_addrs.clone();
     present.sort();
-    let is_recorded = async {
-        loop {
-            let members = operator.admin.coordinators().await.unwrap_or_default();
+    eventually(
+        "the coordinators are recorded at their addresses",
+        || async {
+            let members = operator.admin.coordinators().await?;
             let members = members.into_iter().filter(|it| it.lag.is_some());
             let mut recorded: Vec<_> = members.map(|it| it.addr).collect();
             recorded.sort();
-            if recorded == present {
-                return;
-            }
-            // waits: between two looks
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-    };
-    let waited = tokio::time::timeout(Duration::from_secs(120), is_recorded).await;
-    waited.context("the coordinators are not recorded at their addresses")
+            ensure!(recorded == present, "{recorded:?}");
+            Ok(())
+        },
+    )
+    .await
 }
 
 fn on_host(address: &str, host: &str) -> String {

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use api::admin::ClusterStatus;
@@ -12,7 +12,7 @@ use api::{Admin, RepairAdmin};
 use bootstrap::RealDisk;
 use client::{HttpAdmin, Native};
 use futures_util::{StreamExt, TryStreamExt, stream};
-use harness::{Cluster, Role};
+use harness::{Cluster, Role, eventually_within};
 use http::HeaderMap;
 
 use crate::content::Content;
@@ -80,38 +80,24 @@ pub async fn until(
     within: Duration,
     holds: impl Fn(&ClusterStatus) -> bool,
 ) -> Result<ClusterStatus> {
-    let begun = Instant::now();
-    loop {
-        let status = admin.status().await;
-        match status {
-            Ok(status) if holds(&status) => return Ok(status),
-            status => ensure!(begun.elapsed() < within, "timed out: {what}: {status:?}"),
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    eventually_within(within, what, || async {
+        let status = admin.status().await?;
+        ensure!(holds(&status), "{status:?}");
+        Ok(status)
+    })
+    .await
 }
 
 /// Compares and reads all files, waits for the repairs, and returns the report. A check that is
 /// interrupted, for example by an election, begins again.
 pub async fn check(admin: &HttpAdmin, within: Duration) -> Result<DataReport> {
-    let begun = Instant::now();
-    loop {
-        let report = match admin.check_data().await {
-            Ok(_) => until_checked(admin, within).await?,
-            Err(error) => {
-                ensure!(begun.elapsed() < within, "no check begins: {error}");
-                tokio::time::sleep(Duration::from_millis(100)).await;
-                continue;
-            }
-        };
-        if report.check.state == CheckState::Done {
-            return Ok(report);
-        }
-        ensure!(
-            begun.elapsed() < within,
-            "the check does not end: {report:?}"
-        );
-    }
+    eventually_within(within, "a check is complete", || async {
+        admin.check_data().await?;
+        let report = until_checked(admin, within).await?;
+        ensure!(report.check.state == CheckState::Done, "{report:?}");
+        Ok(report)
+    })
+    .await
 }
 
 async fn until_checked(admin: &HttpAdmin, within: Duration) -> Result<DataReport> {
@@ -127,15 +113,15 @@ async fn until_checked(admin: &HttpAdmin, within: Duration) -> Result<DataReport
 
 /// Waits until a complete check says that the data is safe, and nothing is left to move.
 pub async fn until_safe(admin: &HttpAdmin, within: Duration) -> Result<()> {
-    let begun = Instant::now();
-    loop {
+    eventually_within(within, "the data is safe", || async {
         let report = check(admin, within).await?;
-        if report.state == DataState::Safe && report.misplaced + report.arriving == 0 {
-            return Ok(());
-        }
-        ensure!(begun.elapsed() < within, "not safe: {report:?}");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+        ensure!(
+            report.state == DataState::Safe && report.misplaced + report.arriving == 0,
+            "{report:?}"
+        );
+        Ok(())
+    })
+    .await
 }
 
 /// Returns the number of chunks in the directory of a node that match their ids.

@@ -1,8 +1,9 @@
 //! Files that lose a byte, their end, or themselves: one check finds all, and all are repaired.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use harness::Stopwatch;
 use http::HeaderMap;
 
 use super::fleet;
@@ -26,7 +27,7 @@ pub async fn run(quick: bool) -> Result<()> {
     let directory = home.path().join("dn0");
     let held = fleet::intact(&directory)?;
     let damaged = damage(&directory, if quick { 2 } else { 1 })?;
-    let begun = Instant::now();
+    let begun = Stopwatch::start();
     fleet::check(&admin, REPAIRED_WITHIN).await?;
     fleet::until_safe(&admin, REPAIRED_WITHIN).await?;
     let intact = fleet::intact(&directory)?;

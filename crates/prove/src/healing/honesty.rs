@@ -6,7 +6,7 @@ use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use api::admin::ClusterStatus;
@@ -15,7 +15,7 @@ use api::{Admin, NodeAdmin};
 use bootstrap::RealDisk;
 use client::Native;
 use fsck::{Nodes, Records, Verdict};
-use harness::{Cluster, Role, Shape};
+use harness::{Cluster, Role, Shape, Stopwatch, eventually};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use rustix::process::Signal;
 use testkit::entropy::split_mix;
@@ -145,7 +145,7 @@ async fn within_tolerance(seed: u64) -> Result<Duration> {
         caused.with_context(|| format!("{fault:?} on node {node}"))?;
     }
 
-    let begun = Instant::now();
+    let begun = Stopwatch::start();
     until_safe(&group).await.context(story.clone())?;
     let took = begun.elapsed();
     let written = load.stop().await.context(story.clone())?;
@@ -179,7 +179,7 @@ async fn beyond_tolerance(seed: u64) -> Result<usize> {
     let nodes = (0..TOO_MANY).map(|nth| (seed as usize + nth * 2) % SHAPE.nodes);
     let nodes: Vec<_> = nodes.collect();
     for node in &nodes {
-        kill(&mut group, *node).await?;
+        group.kill_node(*node).await?;
     }
     for node in &nodes {
         std::fs::remove_dir_all(group.dir.join(format!("dn{node}")))?;
@@ -191,15 +191,13 @@ async fn beyond_tolerance(seed: u64) -> Result<usize> {
         let is_known = data.unreadable_objects.is_some();
         !is_incomplete && is_known && data.state == DataState::Unreadable
     };
-    let begun = Instant::now();
-    let status = loop {
+    let status = eventually("the status names the loss", || async {
         follow_instructions(&group).await;
-        match group.admin().status().await {
-            Ok(status) if is_final(&status) => break status,
-            status => ensure!(begun.elapsed() < REPAIRED_WITHIN, "{status:?}"),
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    };
+        let status = group.admin().status().await?;
+        ensure!(is_final(&status), "{status:?}");
+        Ok(status)
+    })
+    .await?;
 
     let report = check_files(&mut group).await?;
     let by_fsck: BTreeSet<_> = report.unreadable.into_iter().collect();
@@ -293,12 +291,12 @@ async fn cause(group: &mut Cluster, load: &Load, fault: Fault, node: usize) -> R
     let directory = group.dir.join(format!("dn{node}"));
     match fault {
         Fault::Restart => {
-            kill(group, node).await?;
+            group.kill_node(node).await?;
             load.go_on().await?;
             group.restart_node(node).await?;
         }
         Fault::Away => {
-            kill(group, node).await?;
+            group.kill_node(node).await?;
             let address = group.node_addrs[node].clone();
             let is_lost = |status: &ClusterStatus| {
                 let mut nodes = status.nodes.iter();
@@ -330,7 +328,7 @@ async fn cause(group: &mut Cluster, load: &Load, fault: Fault, node: usize) -> R
             group.restart_coord(leader).await?;
         }
         Fault::NewDisk => {
-            kill(group, node).await?;
+            group.kill_node(node).await?;
             std::fs::remove_dir_all(&directory)?;
             group.restart_node(node).await?;
         }
@@ -340,7 +338,7 @@ async fn cause(group: &mut Cluster, load: &Load, fault: Fault, node: usize) -> R
             copy_dir(&directory, &old)?;
             group.restart_node(node).await?;
             load.go_on().await?;
-            kill(group, node).await?;
+            group.kill_node(node).await?;
             std::fs::remove_dir_all(&directory)?;
             std::fs::rename(old, directory)?;
             group.restart_node(node).await?;
@@ -348,11 +346,6 @@ async fn cause(group: &mut Cluster, load: &Load, fault: Fault, node: usize) -> R
         Fault::BadFiles => drop(damage(&directory, 3)?),
     }
     Ok(())
-}
-
-async fn kill(group: &mut Cluster, node: usize) -> Result<()> {
-    let mut process = group.nodes[node].take().context("the node runs")?;
-    Ok(process.kill().await?)
 }
 
 /// Does what the status asks an operator to do.
@@ -371,16 +364,16 @@ async fn follow_instructions(group: &Cluster) {
 
 /// Waits until a complete check says that the data is safe.
 async fn until_safe(group: &Cluster) -> Result<()> {
-    let begun = Instant::now();
-    loop {
+    eventually("the data is safe", || async {
         follow_instructions(group).await;
         let report = fleet::check(&group.admin(), REPAIRED_WITHIN).await?;
-        if report.state == DataState::Safe && report.arriving == 0 {
-            return Ok(());
-        }
-        ensure!(begun.elapsed() < REPAIRED_WITHIN, "not safe: {report:?}");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+        ensure!(
+            report.state == DataState::Safe && report.arriving == 0,
+            "{report:?}"
+        );
+        Ok(())
+    })
+    .await
 }
 
 /// Takes a backup, stops everything, and compares all records with all files.

@@ -4,14 +4,13 @@
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use api::MetaAdmin;
 use api::meta_admin::NodeBackup;
-use api::{Admin, MetaAdmin};
 use client::Native;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use harness::{Cluster, Role, Shape};
+use harness::{Cluster, Role, Shape, Stopwatch, eventually, until_counted};
 
 use crate::report::number;
 use crate::workload::{BUCKET, is_there, key, put, put_all};
@@ -37,9 +36,6 @@ const DELETED: u64 = 7;
 /// Writes during the last moments, before the coordinator dies.
 const LATE: u64 = 200;
 
-/// Time limit for each wait.
-const WITHIN: Duration = Duration::from_secs(180);
-
 /// Loses the coordinator once.
 pub async fn run(quick: bool) -> Result<()> {
     let objects = if quick { 300 } else { 20_000 };
@@ -56,7 +52,7 @@ pub async fn run(quick: bool) -> Result<()> {
     std::fs::remove_dir_all(group.dir.join("coord0"))?;
     // One of the nodes is away, too.
     group.nodes[2].take().context("it runs")?.kill().await?;
-    let begun = Instant::now();
+    let begun = Stopwatch::start();
     restore(&group).await?;
     group.restart_coord(0).await?;
     let present = check(&group, objects, acknowledged).await?;
@@ -67,13 +63,13 @@ pub async fn run(quick: bool) -> Result<()> {
     );
 
     group.restart_node(2).await?;
-    let begun = Instant::now();
+    let begun = Stopwatch::start();
     complete(&mut group, home.path()).await?;
     number("time until fsck finds nothing missing", seconds(begun));
     Ok(())
 }
 
-fn seconds(since: Instant) -> String {
+fn seconds(since: Stopwatch) -> String {
     format!("{:.1} s", since.elapsed().as_secs_f64())
 }
 
@@ -93,20 +89,16 @@ async fn delete_some(group: &Cluster, objects: u64) -> Result<()> {
 /// Waits until nodes know a backup that contains everything up to now.
 async fn until_backed_up(group: &Cluster) -> Result<NodeBackup> {
     let now = group.admin().state_hash().await?.index;
-    let begun = Instant::now();
-    loop {
+    eventually(&format!("a backup has entry {now}"), || async {
         let history = group.admin().backup_history().await?.on_nodes;
         let history = history.context("backups to the nodes are switched on")?;
-        let newest = history.history.first();
-        if let Some(backup) = newest.filter(|backup| backup.index >= now && backup.nodes > 0) {
-            return Ok(backup.clone());
-        }
-        ensure!(
-            begun.elapsed() < WITHIN,
-            "no backup for entry {now}: {history:?}"
-        );
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+        let newest = history
+            .history
+            .first()
+            .filter(|it| it.index >= now && it.nodes > 0);
+        newest.cloned().with_context(|| format!("{history:?}"))
+    })
+    .await
 }
 
 /// Writes more objects, and kills the coordinator meanwhile. Returns how many were acknowledged.
@@ -124,11 +116,7 @@ async fn die_under_load(group: &mut Cluster, objects: u64) -> Result<u64> {
         })
     };
 
-    let begun = Instant::now();
-    while acknowledged.load(Ordering::Relaxed) < LATE {
-        ensure!(begun.elapsed() < WITHIN, "the writer does not get on");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    until_counted("puts succeed", &acknowledged, LATE).await?;
     group.kill_coord(0).await?;
     writer.await?;
     Ok(acknowledged.load(Ordering::Relaxed))
@@ -168,40 +156,30 @@ async fn check(group: &Cluster, objects: u64, acknowledged: u64) -> Result<u64> 
 
 /// Returns whether object `nth` is there. The gateway first needs a lease of the new generation.
 async fn told(native: &Native, nth: u64) -> Result<bool> {
-    let begun = Instant::now();
-    loop {
-        match is_there(native, nth).await {
-            Err(_) if begun.elapsed() < WITHIN => {
-                tokio::time::sleep(Duration::from_millis(50)).await;
-            }
-            told => return told,
-        }
-    }
+    eventually("the gateway answers", || is_there(native, nth)).await
 }
 
 /// Allows deletes again, waits until nothing is missing, and compares the newest backup in the
 /// nodes' directories with their files.
 async fn complete(group: &mut Cluster, home: &Path) -> Result<()> {
     let own = group.coord_addrs[0].clone();
-    let begun = Instant::now();
     // What was written after the backup has no record, which keeps the hold. Nothing else may.
     let release = ["meta", "release-hold", "--coord", &own];
-    while let Err(error) = group.kvfs(&release).await {
-        if error.to_string().contains("belong to no object") {
-            group.kvfs(&[&release[..], &["--force"]].concat()).await?;
-            break;
+    eventually("the hold is released", || async {
+        match group.kvfs(&release).await {
+            Err(error) if error.to_string().contains("belong to no object") => {
+                group.kvfs(&[&release[..], &["--force"]].concat()).await
+            }
+            released => released,
         }
-        ensure!(begun.elapsed() < WITHIN, "{error}");
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
-    loop {
-        let status = group.admin().status().await?;
-        if status.degraded == 0 && status.misplaced == 0 && status.nodes.iter().all(|it| !it.lost) {
-            break;
-        }
-        ensure!(begun.elapsed() < WITHIN, "still missing: {status:?}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    })
+    .await?;
+    group
+        .operator()
+        .until("nothing is missing", |it| {
+            it.degraded + it.misplaced == 0 && it.nodes.iter().all(|node| !node.lost)
+        })
+        .await?;
     until_backed_up(group).await?;
 
     group.stop_everything().await?;

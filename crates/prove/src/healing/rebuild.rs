@@ -2,7 +2,7 @@
 //! chunks and compute shards.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use api::repair::RepairChange;
@@ -14,7 +14,7 @@ use domain::{ChunkId, Crc32c};
 use erasure::Codec;
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use harness::{CLUSTER_SECRET, Cluster};
+use harness::{CLUSTER_SECRET, Cluster, Stopwatch};
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 use super::fleet;
@@ -97,7 +97,7 @@ async fn lose(store: &mut Cluster, admin: &HttpAdmin, node: usize) -> Result<f64
     };
     fleet::until(admin, "the node is down", REPAIRED_WITHIN, is_down).await?;
     let before = admin.status().await?.repair.bytes;
-    let begun = Instant::now();
+    let begun = Stopwatch::start();
     admin.lose_node(&address, false).await.ok(); // It may count as lost already.
     let is_complete =
         |status: &api::admin::ClusterStatus| status.degraded == 0 && status.repair.bytes > before;
@@ -136,7 +136,7 @@ async fn plain_shards(store: &Cluster, stripes: u64) -> Result<f64> {
         written.push(files);
     }
 
-    let begun = Instant::now();
+    let begun = Stopwatch::start();
     let created = stream::iter(written).map(|files| {
         let (nodes, codec) = (&nodes, &codec);
         async move {
@@ -177,7 +177,7 @@ async fn plain_copies(store: &Cluster, chunks: u64) -> Result<f64> {
         from.put(id, crc, bytes).await?;
         copies.push((id, crc));
     }
-    let begun = Instant::now();
+    let begun = Stopwatch::start();
     let copied = stream::iter(copies)
         .map(|(id, crc)| async move {
             let bytes = from.get(id, Some(crc)).await?;

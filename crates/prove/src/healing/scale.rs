@@ -2,7 +2,7 @@
 //! in memory.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use api::admin::ClusterStatus;
@@ -20,6 +20,7 @@ use domain::record::{ChunkRef, MAX_EXTENT_CHUNKS, ObjectName};
 use domain::registry::NodeLabels;
 use domain::view::{ClusterView, NodeView};
 use domain::{BucketName, ChunkId, ClassId, Crc32c, LogPosition, ObjectKey};
+use harness::{Stopwatch, eventually_within};
 use testkit::mem_chunk_store::MemChunkStore;
 
 use crate::report::{goal, number};
@@ -49,7 +50,7 @@ pub async fn run(_quick: bool) -> Result<()> {
         store.scan().await?;
     }
 
-    let (begun, before) = (Instant::now(), processor_time()?);
+    let (begun, before) = (Stopwatch::start(), processor_time()?);
     // waits: to measure what the loops take while nothing happens.
     tokio::time::sleep(Duration::from_secs(20)).await;
     let used = (processor_time()? - before).as_secs_f64() / begun.elapsed().as_secs_f64();
@@ -170,10 +171,8 @@ impl Store {
         };
         // While the tables are written, the disk can be busy for longer than a request waits. A
         // gateway repeats such a request, too.
-        let begun = Instant::now();
-        while let Err(error) = self.coordinator.change(session, change.clone()).await {
-            ensure!(begun.elapsed() < DONE_WITHIN, "{error}");
-        }
+        let attempt = || async { Ok(self.coordinator.change(session, change.clone()).await?) };
+        eventually_within(DONE_WITHIN, "a change succeeds", attempt).await?;
         Ok(())
     }
 
@@ -262,14 +261,10 @@ async fn until(
     what: &str,
     holds: impl Fn(&ClusterStatus) -> bool,
 ) -> Result<()> {
-    let begun = Instant::now();
-    loop {
+    eventually_within(DONE_WITHIN, what, || async {
         let status = coordinator.status().await?;
-        if holds(&status) {
-            return Ok(());
-        }
-        let is_late = begun.elapsed() >= DONE_WITHIN;
-        ensure!(!is_late, "timed out: {what}: {status:?}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+        ensure!(holds(&status), "{status:?}");
+        Ok(())
+    })
+    .await
 }

@@ -6,7 +6,7 @@
 //! back.
 
 use anyhow::{Context, Result, ensure};
-use harness::Cluster;
+use harness::{Cluster, Stopwatch, eventually};
 use http::HeaderMap;
 
 use super::requests::{self, Case, To};
@@ -91,7 +91,7 @@ async fn long_run(fleet: &Cluster, cases: &[Case], count: usize) -> Result<()> {
         .iter()
         .filter(|case| case.bytes.len() < 1 << 20)
         .collect();
-    let begun = std::time::Instant::now();
+    let begun = Stopwatch::start();
     send(fleet, &small, count / 10).await?;
     let before = Footprint::settled(fleet, None).await?;
     send(fleet, &small, count - count / 10).await?;
@@ -161,8 +161,7 @@ struct Process {
 struct Footprint([(&'static str, Process); 2]);
 
 impl Footprint {
-    /// Once connections of before are gone, and no more files are open than at `before`; or at a
-    /// deadline.
+    /// Once connections of before are gone, and no more files are open than at `before`.
     async fn settled(fleet: &Cluster, before: Option<&Self>) -> Result<Self> {
         let node = fleet.nodes[0].as_ref().context("the node is down")?;
         let look = |daemon: &bootstrap::Process| -> Result<Process> {
@@ -172,8 +171,7 @@ impl Footprint {
             })
         };
 
-        let deadline = std::time::Instant::now() + std::time::Duration::from_secs(20);
-        loop {
+        eventually("the connections are closed", || async {
             let found = Self([("gateway", look(fleet.edge())?), ("node", look(node)?)]);
             // Connections of the cluster's own processes among each other are fewer than this.
             let most =
@@ -183,10 +181,17 @@ impl Footprint {
                 .iter()
                 .enumerate()
                 .all(|(nth, (_, process))| process.files <= most(nth));
-            if few || std::time::Instant::now() > deadline {
-                return Ok(found);
-            }
-            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-        }
+            ensure!(
+                few,
+                "open files: {:?}",
+                found
+                    .0
+                    .iter()
+                    .map(|(name, it)| (name, it.files))
+                    .collect::<Vec<_>>()
+            );
+            Ok(found)
+        })
+        .await
     }
 }

@@ -4,10 +4,11 @@
 //! process may not have enough for both. It prints `held N` once all are open, and `closed N after
 //! S s` when the other side has closed them all.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use futures_util::{StreamExt, TryStreamExt};
+use harness::Stopwatch;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
@@ -28,7 +29,7 @@ pub async fn hold(arguments: &[String]) -> Result<()> {
         .try_collect()
         .await?;
     println!("held {}", held.len());
-    let begun = Instant::now();
+    let begun = Stopwatch::start();
     let ending = held
         .into_iter()
         .map(|mut stream| async move { stream.read(&mut [0; 64]).await });

@@ -6,14 +6,13 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use bytes::Bytes;
 use client::S3;
 use client::s3::Target;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use harness::{ROOT_PASSWORD, ROOT_USER, Servers};
+use harness::{ROOT_PASSWORD, ROOT_USER, Servers, Stopwatch};
 use http::{HeaderMap, Method};
 use tokio::process::Command;
 
@@ -106,7 +105,7 @@ pub async fn run(quick: bool) -> Result<()> {
         runs.extend(CLIENTS.iter().map(|client| (client, Some(tools(client)))));
     }
     for (nth, (client, tools)) in runs.into_iter().enumerate() {
-        let begun = Instant::now();
+        let begun = Stopwatch::start();
         let place = home.path().join(format!("client-{nth}"));
         std::fs::create_dir(&place)?;
         let environment = [

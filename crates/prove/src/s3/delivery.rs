@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use api::Admin;
@@ -14,7 +14,7 @@ use axum::{Json, Router};
 use client::NativeError;
 use client::s3::Target;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use harness::{Cluster, Shape, free_port};
+use harness::{Cluster, Shape, Stopwatch, eventually_within, free_port};
 use http::{HeaderMap, Method, StatusCode};
 use parking_lot::Mutex;
 use serde_json::Value;
@@ -39,7 +39,7 @@ const RULES: &str = "<NotificationConfiguration><QueueConfiguration><Queue>arn:k
 struct Arrivals {
     /// The sequencer and the length of the events of each key.
     keys: BTreeMap<String, Vec<(String, u64)>>,
-    times: Vec<Instant>,
+    times: Vec<Stopwatch>,
 }
 
 type Events = Arc<Mutex<Arrivals>>;
@@ -99,7 +99,7 @@ pub async fn run(quick: bool) -> Result<()> {
         }
         anyhow::Ok(())
     };
-    let first_put = Instant::now();
+    let first_put = Stopwatch::start();
     tokio::try_join!(
         writing.buffer_unordered(WRITERS).try_collect::<()>(),
         faults
@@ -110,17 +110,13 @@ pub async fn run(quick: bool) -> Result<()> {
         format!("{:.0?}", first_put.elapsed()),
     );
 
-    let begun = Instant::now();
-    while !cluster
-        .admin()
-        .status()
-        .await
-        .is_ok_and(|it| it.readers.iter().any(|it| it.waiting == 0))
-    {
-        ensure!(begun.elapsed() < WITHIN, "events still wait");
-        // waits: between two looks at the status.
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
+    let begun = Stopwatch::start();
+    eventually_within(WITHIN, "no event waits", || async {
+        let readers = cluster.admin().status().await?.readers;
+        ensure!(readers.iter().any(|it| it.waiting == 0), "{readers:?}");
+        Ok(())
+    })
+    .await?;
     number(
         "acknowledged puts, and refused ones",
         format!("{}, {keys}", keys as u64 * PUTS_OF_KEY),
@@ -139,8 +135,8 @@ pub async fn run(quick: bool) -> Result<()> {
 }
 
 /// Reports the pauses, which the faults cause, apart from the rate between them.
-fn report_pace(times: &[Instant]) {
-    let gaps = times.windows(2).map(|it| it[1] - it[0]);
+fn report_pace(times: &[Stopwatch]) {
+    let gaps = times.windows(2).map(|it| it[1].after(it[0]));
     let (pauses, others): (Vec<_>, Vec<_>) = gaps.partition(|it| it.as_secs() >= 2);
     number("pauses of 2 s or more", format!("{pauses:.0?}"));
     let rate = others.len() as f64 / others.iter().sum::<Duration>().as_secs_f64();
@@ -187,7 +183,7 @@ async fn receive(address: &str, events: &Events) -> Result<Option<oneshot::Sende
         );
         let (mut arrivals, key) = (events.lock(), object["key"].to_string());
         arrivals.keys.entry(key).or_default().push(event);
-        arrivals.times.push(Instant::now());
+        arrivals.times.push(Stopwatch::start());
         StatusCode::OK
     };
     let (stop, stopped) = oneshot::channel::<()>();
@@ -230,21 +226,22 @@ async fn put(
     headers: HeaderMap,
     body: Vec<u8>,
 ) -> Result<()> {
-    let (begun, headers, body) = (Instant::now(), &headers, &body);
+    let (headers, body) = (&headers, &body);
     let place = Target {
         bucket: BUCKET,
         key: key.as_bytes(),
         query,
     };
-    loop {
+    eventually_within(WITHIN, "a put is answered", || async {
         let sending = gateways.retry(|s3| async move {
             Ok(s3
                 .ask(Method::PUT, place, headers.clone(), body.clone())
                 .await?)
         });
         match sending.await {
-            Err(error) if is_transient(&error) && begun.elapsed() < WITHIN => {}
-            done => return done.map(drop),
+            Err(error) if is_transient(&error) => Err(error),
+            done => Ok(done.map(drop)),
         }
-    }
+    })
+    .await?
 }

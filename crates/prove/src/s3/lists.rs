@@ -1,13 +1,13 @@
 //! Lists of many keys: complete and in order while others write, and as fast in a large bucket as
 //! in a small one.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use client::S3;
 use client::s3::Target;
-use harness::{Cluster, USUAL};
+use harness::{Cluster, Stopwatch, USUAL};
 use http::{HeaderMap, Method};
 
 use crate::report::{goal, number};
@@ -56,7 +56,7 @@ pub async fn run() -> Result<()> {
         }
         Ok::<_, anyhow::Error>(())
     });
-    let begun = Instant::now();
+    let begun = Stopwatch::start();
     let keys = list_all(&s3).await?;
     let took = begun.elapsed().as_secs_f64();
     ensure!(!writing.is_finished(), "the other client has stopped");
@@ -103,7 +103,7 @@ async fn fill(group: &Cluster, keys: u64) -> Result<()> {
 async fn first_page(s3: &S3) -> Result<Duration> {
     let mut times = Vec::new();
     for _ in 0..REPEATS {
-        let begun = Instant::now();
+        let begun = Stopwatch::start();
         page(s3, "").await?;
         times.push(begun.elapsed());
     }

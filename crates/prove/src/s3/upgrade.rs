@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use api::MetaAdmin;
@@ -13,7 +13,7 @@ use client::HttpAdmin;
 use client::s3::Target;
 use consensus::snapshot::{Reader, StateHash};
 use domain::id::hex;
-use harness::{ADMIN_TOKEN, Cluster, Shape};
+use harness::{ADMIN_TOKEN, Cluster, Shape, Stopwatch, eventually_within};
 use http::{HeaderMap, Method};
 use tokio::sync::RwLock;
 use tokio::task::JoinSet;
@@ -50,7 +50,7 @@ pub async fn run(old: &Path) -> Result<()> {
         writers.spawn(clients.clone().work(writer));
     }
 
-    let begun = Instant::now();
+    let begun = Stopwatch::start();
     group.upgrade();
     for nth in 0..shape.nodes {
         group.stop_node(nth).await?;
@@ -105,15 +105,22 @@ struct State {
 
 /// Returns the state of all coordinators. Fails if two of them differ at the same log index.
 async fn common_state(group: &Cluster) -> Result<State> {
-    let mut states = Vec::new();
-    let at_one_index = async || {
-        states.clear();
-        for address in &group.coord_addrs {
-            states.push(state_of(group, address).await?);
-        }
-        Ok(states.iter().all(|it| it.index == states[0].index))
-    };
-    until("all coordinators are at one log index", at_one_index).await?;
+    let mut states = eventually_within(
+        WAIT_FOR,
+        "all coordinators are at one log index",
+        || async {
+            let mut states = Vec::new();
+            for address in &group.coord_addrs {
+                states.push(state_of(group, address).await?);
+            }
+            ensure!(
+                states.iter().all(|it| it.index == states[0].index),
+                "{states:?}"
+            );
+            Ok(states)
+        },
+    )
+    .await?;
     ensure!(
         states.iter().all(|it| *it == states[0]),
         "the metadata differs: {states:?}"
@@ -143,16 +150,12 @@ async fn state_of(group: &Cluster, address: &str) -> Result<State> {
     })
 }
 
-/// Repeats `check` until it returns `true`, for at most [`WAIT_FOR`].
-async fn until(what: &str, mut check: impl AsyncFnMut() -> Result<bool>) -> Result<()> {
-    let begun = Instant::now();
-    loop {
-        match check().await {
-            Ok(true) => return Ok(()),
-            last => ensure!(begun.elapsed() < WAIT_FOR, "expected that {what}: {last:?}"),
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+/// Repeats `check` until it returns `true`.
+async fn until(what: &str, check: impl AsyncFn() -> Result<bool>) -> Result<()> {
+    eventually_within(WAIT_FOR, what, || async {
+        check().await?.then_some(()).context("not yet")
+    })
+    .await
 }
 
 struct Clients {

@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
-use client::NativeError;
 use client::s3::Target;
 use http::{HeaderMap, Method, StatusCode, header};
 use s3::wire::xml::{Element, NAMESPACE, XmlWriter};

@@ -14,7 +14,7 @@ mod writer;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use client::S3;
@@ -68,11 +68,6 @@ impl S3Load {
             progress,
             writers,
         })
-    }
-
-    /// Returns the gateways, so that a section can replace one that restarts at another address.
-    pub fn gateways(&self) -> &Gateways {
-        &self.bucket.gateways
     }
 
     /// Waits until `count` more operations were acknowledged.

@@ -1,11 +1,12 @@
 //! Sends S3 requests to several gateways, and retries them as SDKs do.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use client::s3::Target;
 use client::{NativeError, S3};
+use harness::eventually;
 use http::{HeaderMap, Method};
 use tokio::sync::watch;
 

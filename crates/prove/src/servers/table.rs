@@ -1,13 +1,12 @@
 //! Each procedure of the manual, followed by the loss of all data directories.
 
 use std::ops::Range;
-use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use api::warning::WarningCode;
 use api::{Admin, MetaAdmin};
 use futures_util::future::join_all;
-use harness::{Machine, RANDOM_SECRET, Servers};
+use harness::{Machine, RANDOM_SECRET, Servers, Stopwatch};
 
 use super::contents::{
     self, BUCKET, METADATA_BYTES, check, lose_data_dirs, printed_command, put, put_and_back_up,
@@ -97,7 +96,7 @@ pub async fn cell(shape: Shape, procedure: Procedure) -> Result<()> {
     until_replaced(&servers[0]).await?;
 
     follow(procedure, &mut servers, &mut secret).await?;
-    let begun = Instant::now();
+    let begun = Stopwatch::start();
     put_and_back_up(&servers[0], LATE).await?;
     let lag = begun.elapsed();
     let admin = servers[0].admin()?;
@@ -119,7 +118,7 @@ pub async fn cell(shape: Shape, procedure: Procedure) -> Result<()> {
 
     servers.set("KVFS_CLUSTER_SECRET", &secret);
     lose_data_dirs(&mut servers).await?;
-    let begun = Instant::now();
+    let begun = Stopwatch::start();
     let last = servers.len() - 1;
     recover(&servers[last], &[]).await?;
     let took = begun.elapsed();

@@ -3,14 +3,13 @@
 use std::cell::Cell;
 use std::ops::Range;
 use std::path::Path;
-use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use api::warning::WarningCode;
 use client::s3::Target;
 use client::{NativeError, S3};
 use futures_util::future::try_join_all;
-use harness::{Machine, Servers};
+use harness::{Machine, Servers, Stopwatch};
 use http::{HeaderMap, Method};
 
 use super::contents::{
@@ -39,7 +38,7 @@ pub async fn rolling(old: &Path) -> Result<()> {
     let derived = command_key(&servers[0]).await?;
     let gateways = Gateways::connect(servers.iter().map(Machine::s3).collect()).await?;
 
-    let begun = Instant::now();
+    let begun = Stopwatch::start();
     let is_over = Cell::new(false);
     let roll = async {
         for nth in 0..servers.len() {

@@ -1,12 +1,12 @@
 //! The cost of a request when the store has many small objects.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use client::Native;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use harness::{Cluster, Role};
+use harness::{Cluster, Role, Stopwatch};
 use http::HeaderMap;
 use testkit::entropy::split_mix;
 
@@ -59,7 +59,7 @@ pub async fn run() -> Result<()> {
     let mut first = None;
     for nth in 0..PARTS {
         let stored = (nth + 1) * part;
-        let begun = Instant::now();
+        let begun = Stopwatch::start();
         put_all(fleet.native(), nth * part..stored).await?;
         seconds_by_tenth[(nth * 10 / PARTS) as usize] += begun.elapsed().as_secs_f64();
         if first.is_none() && stored >= few {
@@ -91,7 +91,7 @@ pub async fn run() -> Result<()> {
     show("page of 1,000 names", first.list_ms, now.list_ms);
 
     fleet.kill_node(0).await?;
-    let begun = Instant::now();
+    let begun = Stopwatch::start();
     fleet.restart_node(0).await?;
     let started = begun.elapsed();
     goal(
@@ -129,14 +129,14 @@ impl Access {
         let (mut gets, mut lists) = (Vec::new(), Vec::new());
         for _ in 0..SAMPLES {
             let wanted = key();
-            let begun = Instant::now();
+            let begun = Stopwatch::start();
             let mut download = native.get("b", &wanted, HeaderMap::new()).await?;
             while download.next().await?.is_some() {}
             gets.push(begun.elapsed().as_secs_f64() * 1000.0);
         }
         for _ in 0..SAMPLES / 10 {
             let after = String::from_utf8(key())?;
-            let begun = Instant::now();
+            let begun = Stopwatch::start();
             native.list("b", b"", Some(&after)).await?;
             lists.push(begun.elapsed().as_secs_f64() * 1000.0);
         }

@@ -11,9 +11,9 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bootstrap::SystemClock;
 use client::{Ask, Http, TcpConnector};
+use harness::eventually;
 use http::Method;
 use serde_json::{Value, json};
-use tokio::time::Instant;
 
 /// Time limit of a command. A page may run a story first.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -158,15 +158,12 @@ impl Browser {
 
     /// Waits until an expression is true.
     pub async fn until(&self, expression: &str) -> Result<()> {
-        let deadline = Instant::now() + TIMEOUT;
-        while self.value(expression).await? != Value::Bool(true) {
-            ensure!(
-                Instant::now() < deadline,
-                "not within {TIMEOUT:?}: {expression}"
-            );
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-        Ok(())
+        eventually(expression, || async {
+            let found = self.value(expression).await?;
+            ensure!(found == Value::Bool(true), "it is {found}");
+            Ok(())
+        })
+        .await
     }
 
     /// Presses keys, one after the other. Special keys have the codes of WebDriver.

@@ -130,7 +130,7 @@ async fn keys(browser: &Browser, url: &str) -> Result<()> {
     ensure!(back.as_f64() < later.as_f64(), "an arrow does not go back");
 
     browser.until("location.search.includes('t=')").await?;
-    tokio::time::sleep(Duration::from_millis(400)).await; // The address follows after a moment.
+    tokio::time::sleep(Duration::from_millis(400)).await; // waits: for a timer of the page
     let link = browser.value("location.href").await?;
     browser.open(link.as_str().context("no address")?).await?;
     let again = browser.value(MOMENT).await?;

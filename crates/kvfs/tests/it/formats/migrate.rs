@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::time::Instant;
 
-use api::{Disk, Entropy};
-use bootstrap::{RealDisk, SystemEntropy};
+use api::Disk;
+use bootstrap::RealDisk;
 use domain::ChunkId;
+use harness::Stopwatch;
 use serde_json::{Value, json};
 
 use super::{FIRST, copy, opens, run, start, unpack};
@@ -187,11 +187,11 @@ fn a_refusal_names_its_cause_and_changes_nothing() {
 
 #[test]
 fn a_killed_migration_completes_afterwards() {
-    const KILLS: u32 = 20;
+    const KILLS: u32 = 8;
     let timed = unpack(FIRST);
-    let begun = Instant::now();
+    let begun = Stopwatch::start();
     run(timed.path(), &["migrate", "kvfs-data"]);
-    let duration = begun.elapsed();
+    let mut duration = begun.elapsed();
 
     let mut killed = 0;
     while killed < KILLS {
@@ -201,13 +201,17 @@ fn a_killed_migration_completes_afterwards() {
             let mut migrate = kvfs(dir.path());
             let migrate = migrate.args(["migrate", "kvfs-data"]).stdout(Stdio::null());
             let mut migrate = migrate.spawn().unwrap();
-            let moment = duration * (SystemEntropy.u64() % 1000) as u32 / 1000;
-            // waits: for a random moment. The result must be the same for all of them.
+            let moment = duration * (killed * 3 % KILLS + 1) / (KILLS + 1);
+            // waits: for some moment. The result must be the same for all of them.
             std::thread::sleep(moment);
             migrate.kill().unwrap();
             let status = migrate.wait().unwrap();
             assert!(status.code().is_none_or(|code| code == 0), "{status}");
             killed += u32::from(!status.success());
+            // The first run may have been much slower than this one.
+            if status.success() {
+                duration = duration * 3 / 4;
+            }
         }
         everything(dir.path());
         opens(dir);

@@ -15,6 +15,7 @@ mod purity;
 mod quotes;
 mod source;
 pub mod tree;
+mod waits;
 mod walls;
 
 use std::fmt;
@@ -49,6 +50,7 @@ const RULES: &[Rule] = &[
     walls::check,
     docs::check,
     leftovers::check,
+    waits::check,
     lengths::check,
     links::check,
     machine::check,

@@ -29,7 +29,8 @@ pub fn sections() -> Vec<Section> {
             "streams",
             "memory and bytes read with 16 large objects at once",
             |quick| run(resources::streams(quick)),
-        ),
+        )
+        .with_goals(),
         Section::test(
             "ranges",
             "bytes read for a short range after a restart",

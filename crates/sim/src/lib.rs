@@ -24,10 +24,9 @@
 //! | [`recorder`] | Records events for people who want to watch |
 //! | [`injected_bug`] | Bugs that the simulation must find |
 //!
-//! Limits: the random stories have only one coordinator, and not everything is repeatable.
-//! Requests, faults and crashes are the same for the same seed. Tokio wakes tasks that wait for the
-//! same thing in a random order, so [`recorder`] sorts the events of a moment. Over HTTP, the
-//! connection pool of hyper uses the real time.
+//! Limits: the random stories have only one coordinator. Over HTTP, the connection pool of hyper
+//! uses the real time. The scheduler of tokio is seeded only with the flag in `.cargo/config.toml`,
+//! so [`recorder`] also sorts the events of a moment.
 
 pub mod checks;
 pub mod cluster;

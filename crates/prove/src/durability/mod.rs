@@ -20,7 +20,7 @@ pub fn sections() -> Vec<Section> {
             run(start::run())
         })
         .with_goals(),
-        Section::test(
+        Section::long(
             "input",
             "real files come back, in bounded memory",
             |quick| run(real_input::run(quick)),
@@ -38,7 +38,7 @@ pub fn sections() -> Vec<Section> {
             run(fsync_trace::run(quick))
         })
         .needs(&[Need::Tracing]),
-        Section::test(
+        Section::long(
             "model",
             "random operations and crashes against the model",
             simulated::run,

@@ -11,6 +11,7 @@ use harness::Stopwatch;
 use sim::injected_bug::InjectedBug;
 use sim::notes::Counts;
 use sim::run_seed::{Finding, run_seed};
+use testkit::entropy::first_seed;
 
 use crate::report::number;
 
@@ -25,13 +26,13 @@ const STORIES_TO_FIND: u64 = 60;
 const THREADS: usize = 2;
 
 /// Runs the section.
-pub fn run(quick: bool) -> Result<()> {
+pub fn run(_quick: bool) -> Result<()> {
     if let Ok(seed) = std::env::var("KVFS_SIM_SEED") {
         let seed = seed.parse().context("KVFS_SIM_SEED is not a number")?;
         return tell_one(seed);
     }
 
-    let operations = if quick { 6_000 } else { 1_000_000 };
+    let operations = 1_000_000;
     let begun = Stopwatch::start();
     let (stories, counts) = tell_all(operations)?;
     let seconds = begun.elapsed().as_secs_f64();
@@ -45,12 +46,7 @@ pub fn run(quick: bool) -> Result<()> {
     if counts.operations < operations {
         bail!("only {} operations were told", counts.operations);
     }
-    // In the short form `sim`'s own tests have found them already, with seeds that find them soon.
-    if quick {
-        Ok(())
-    } else {
-        InjectedBug::STORAGE.into_iter().try_for_each(find)
-    }
+    InjectedBug::STORAGE.into_iter().try_for_each(find)
 }
 
 fn tell_one(seed: u64) -> Result<()> {
@@ -60,7 +56,7 @@ fn tell_one(seed: u64) -> Result<()> {
     Ok(())
 }
 
-/// Tells stories of the seeds 0, 1, 2, … until they are long enough together; how many there were,
+/// Tells stories from the first seed on, until they are long enough together; how many there were,
 /// and what happened.
 fn tell_all(operations: u64) -> Result<(u64, Counts)> {
     let (next, failed) = (AtomicU64::new(0), AtomicBool::new(false));
@@ -72,7 +68,7 @@ fn tell_all(operations: u64) -> Result<(u64, Counts)> {
             if seed >= stories {
                 break;
             }
-            let told = run_seed(seed, STORY, None)
+            let told = run_seed(first_seed() + seed, STORY, None)
                 .inspect_err(|_| failed.store(true, Ordering::Relaxed))?;
             counts += told.counts;
         }
@@ -129,5 +125,8 @@ fn show(counts: &Counts) {
 }
 
 fn explain(finding: Box<Finding>) -> anyhow::Error {
-    anyhow!("{finding}\n   again: KVFS_SIM_SEED={}", finding.seed)
+    anyhow!(
+        "{finding}\n   again: KVFS_SIM_SEED={} cargo xtask prove durability model",
+        finding.seed
+    )
 }

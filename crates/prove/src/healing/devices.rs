@@ -4,16 +4,18 @@ use std::collections::BTreeMap;
 
 use anyhow::{Result, anyhow};
 use sim::disk_run::run_disks;
+use testkit::entropy::first_seed;
 
 use crate::report::number;
 
-/// Runs the section. The variable `KVFS_FIRST_SEED` skips the seeds before it.
+/// Runs the section.
 pub fn run(quick: bool) -> Result<()> {
-    let first = std::env::var("KVFS_FIRST_SEED").map_or(Ok(0), |first| first.parse());
-    let seeds = first.context("KVFS_FIRST_SEED is not a number")?..if quick { 6 } else { 200 };
+    let seeds = first_seed()..first_seed() + if quick { 2 } else { 200 };
     let mut counts = BTreeMap::<String, u64>::new();
     for seed in seeds.clone() {
-        for fault in run_disks(seed).map_err(|what| anyhow!("seed {seed}: {what}"))? {
+        for fault in run_disks(seed).map_err(|what| {
+            anyhow!("{what}\nagain: KVFS_SEED={seed} cargo xtask prove healing devices")
+        })? {
             *counts.entry(fault).or_default() += 1;
         }
     }

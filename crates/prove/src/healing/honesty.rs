@@ -18,7 +18,7 @@ use fsck::{Nodes, Records, Verdict};
 use harness::{Cluster, Role, Shape, Stopwatch, eventually};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use rustix::process::Signal;
-use testkit::entropy::split_mix;
+use testkit::entropy::{first_seed, split_mix};
 use tokio::task::JoinHandle;
 
 use super::fleet;
@@ -95,7 +95,7 @@ pub async fn run(quick: bool) -> Result<()> {
         Err(_) => 40,
     };
     let mut times = Vec::new();
-    for seed in 0..runs {
+    for seed in first_seed()..first_seed() + runs {
         let took = within_tolerance(seed).await;
         times.push(took.with_context(|| format!("run {seed}"))?);
     }
@@ -109,7 +109,7 @@ pub async fn run(quick: bool) -> Result<()> {
     number("99 % of them", share(99));
 
     let (runs, mut lost) = (if quick { 1 } else { 10 }, 0);
-    for seed in 0..runs {
+    for seed in first_seed()..first_seed() + runs {
         let found = beyond_tolerance(seed).await;
         lost += found.with_context(|| format!("run {seed} that loses too much"))?;
     }

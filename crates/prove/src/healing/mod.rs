@@ -31,7 +31,7 @@ pub fn sections() -> Vec<Section> {
             "simulated devices that fail behind the page cache",
             devices::run,
         ),
-        Section::test(
+        Section::long(
             "planted",
             "bugs in repairs, which the status or fsck must contradict",
             planted::run,

@@ -15,7 +15,7 @@ const RUNS: u64 = 4;
 const OPERATIONS: u64 = 1000;
 
 /// Runs the section.
-pub fn run(quick: bool) -> Result<()> {
+pub fn run(_quick: bool) -> Result<()> {
     for (bug, damage) in InjectedBug::REPAIRS {
         found(bug, |seed| run_repairs(seed, damage, Some(bug)))?;
     }
@@ -26,7 +26,7 @@ pub fn run(quick: bool) -> Result<()> {
         finding.map(drop).map_err(|finding| finding.what)
     })?;
 
-    let seeds = if quick { 1 } else { 25 };
+    let seeds = 25_u64;
     for seed in 0..seeds {
         for damage in Damage::ALL {
             let outcome = run_repairs(seed, damage, None);

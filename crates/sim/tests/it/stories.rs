@@ -38,8 +38,22 @@ fn failed_group_returns_errors_while_it_stops() {
 
 #[test]
 fn equal_seeds_give_equal_runs() {
-    assert_eq!(
-        run_seed(3, 150, None).unwrap(),
-        run_seed(3, 150, None).unwrap()
-    );
+    for seed in 2..6 {
+        let run = || run_seed(seed, 150, None).unwrap();
+        assert_eq!(run(), run(), "seed {seed}");
+    }
+}
+
+#[test]
+#[cfg(tokio_unstable)]
+fn scheduler_makes_the_same_choices_in_each_run() {
+    let choices = async || {
+        let mut all = Vec::new();
+        for _ in 0..64 {
+            all.push(tokio::select! { () = async {} => 0, () = async {} => 1 });
+        }
+        all
+    };
+    let run = || sim::cluster::on_one_thread(choices());
+    assert_eq!(run(), run());
 }

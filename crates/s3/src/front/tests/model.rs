@@ -32,8 +32,8 @@ mod state;
 
 use std::ops::Range;
 
-/// The seeds of each of the tests below. Together they take about a minute.
-const SEEDS: u64 = 12;
+/// The seeds of each of the tests below. The nightly run has more.
+const SEEDS: u64 = 4;
 
 /// Runs each second seed, so that two tests can share the cores.
 fn run_half(half: u64) {
@@ -48,7 +48,11 @@ fn run_half(half: u64) {
         crate::front::uploads::SHORTEST_PART.set(0);
         if let Err(violation) = sim::cluster::on_one_thread(run::program(seed)) {
             println!("seed {seed}:\n{}\n", violation.steps.join("\n"));
-            failures.push(format!("seed {seed}: {}", violation.what));
+            failures.push(format!(
+                "S3_MODEL_SEEDS={seed}..{}: {}",
+                seed + 1,
+                violation.what
+            ));
         }
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));

@@ -53,6 +53,15 @@ impl Steps {
         false
     }
 
+    /// Makes it a failure if anything was skipped.
+    pub fn refuse_skips(&mut self) {
+        if self.counts.skipped > 0 {
+            self.counts.failed += 1;
+            self.failures
+                .push("with CI=true, nothing may be skipped".into());
+        }
+    }
+
     /// Lists the times and the failures, and prints the totals as the last line. Returns whether
     /// there were no failures.
     pub fn finish(&self) -> bool {
@@ -106,7 +115,9 @@ pub fn cargo(root: &Path, arguments: &[&str]) -> Command {
 /// also creates the binaries, so that everything is compiled only once.
 pub fn linted(root: &Path, arguments: &[&str]) -> Command {
     let mut command = cargo(root, arguments);
-    command.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver");
+    if needs::succeeds(&mut cargo(root, &["clippy", "--version"])) {
+        command.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver");
+    }
     command
 }
 
@@ -191,6 +202,21 @@ fn shown(command: &Command) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn skip_fails_only_if_skips_are_refused() {
+        let mut steps = Steps::default();
+        steps.refuse_skips();
+        steps.step("tests", || {
+            Ok(Counts {
+                skipped: 1,
+                ..Counts::default()
+            })
+        });
+        assert!(steps.finish());
+        steps.refuse_skips();
+        assert!(!steps.finish());
+    }
 
     #[test]
     fn failed_step_without_counts_is_counted() {

@@ -60,6 +60,20 @@ pub fn nextest(output: &str) -> Option<Counts> {
     Some(counts)
 }
 
+/// Returns the seconds and the name of each test that nextest reports as passed, the slowest first.
+pub fn times(output: &str) -> Vec<(f64, String)> {
+    let read = |line: &str| {
+        let (seconds, name) = line.trim().strip_prefix("PASS [")?.split_once("s]")?;
+        Some((
+            seconds.trim().parse().ok()?,
+            without_remarks(name).trim().into(),
+        ))
+    };
+    let mut times: Vec<(f64, String)> = output.lines().filter_map(read).collect();
+    times.sort_by(|a, b| b.0.total_cmp(&a.0));
+    times
+}
+
 /// Removes what is in parentheses, such as `(1 slow, 2 leaky)`.
 fn without_remarks(text: &str) -> String {
     text.split(['(', ')']).step_by(2).collect()
@@ -107,6 +121,12 @@ pub fn plain(output: &str) -> Option<Counts> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn slowest_test_comes_first() {
+        let output = "  PASS [  9.5s] (1/2) a b\n  SLOW [> 60s] c d\n  PASS [ 61.0s] (2/2) c d\n";
+        assert_eq!(times(output), [(61.0, "c d".into()), (9.5, "a b".into())]);
+    }
 
     fn some(passed: u64, failed: u64, skipped: u64) -> Option<Counts> {
         Some(Counts {

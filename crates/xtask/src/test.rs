@@ -12,19 +12,18 @@ use crate::steps::{self, Steps, cargo, linted};
 use crate::summary::{self, Counts};
 use crate::{docs, lint, needs, prove, tidy};
 
-/// Tests that run at the same time, beyond one for each core. Many of them mostly wait.
-const WAITING_TESTS: usize = 3;
+/// Tests that run at the same time on each core. Many of them mostly wait.
+const TESTS_PER_CORE: usize = 3;
 
 /// Runs all steps. Returns whether all succeeded.
 pub fn run(root: &Path) -> Result<bool> {
     let mut steps = Steps::default();
     let quiet = |work: Result<()>| work.map(|()| Counts::default());
-    if !steps.step("tools", || quiet(needs::provide(root))) {
-        return Ok(steps.finish());
-    }
-
+    steps.step("tools", || quiet(needs::provide(root)));
     steps.step("format", || {
-        quiet(steps::run(cargo(root, &["fmt", "--all", "--check"])))
+        with_component(root, "fmt", || {
+            steps::run(cargo(root, &["fmt", "--all", "--check"]))
+        })
     });
     steps.step("tidy", || {
         if tidy::run(root)? {
@@ -40,15 +39,32 @@ pub fn run(root: &Path) -> Result<bool> {
         output = prove::build_dev(root)?;
         Ok(Counts::default())
     }) {
-        steps.step("warnings", || quiet(no_warnings(&output)));
+        steps.step("warnings", || {
+            with_component(root, "clippy", || no_warnings(&output))
+        });
         steps.step("doc tests", || doc_tests(root));
         steps.step("book", || {
             docs::check_output(root, &prove::target(root)?.join("debug"))
         });
-        steps.step("tests", || tests(root));
+        steps.step("tests", || tests(root, &[]));
     }
 
+    if std::env::var("CI").is_ok_and(|it| it == "true") {
+        steps.refuse_skips();
+    }
     Ok(steps.finish())
+}
+
+/// Runs a check, or skips it if the toolchain lacks `cargo VERB`.
+fn with_component(root: &Path, verb: &str, check: impl FnOnce() -> Result<()>) -> Result<Counts> {
+    if needs::is_there(root, &["cargo", verb, "--version"]) {
+        return check().map(|()| Counts::default());
+    }
+    println!("skipped: {verb}: needs `cargo {verb}`, a component of the toolchain");
+    Ok(Counts {
+        skipped: 1,
+        ..Counts::default()
+    })
 }
 
 /// Fails if the output of cargo contains a warning. Cargo also repeats those of earlier builds.
@@ -63,32 +79,44 @@ fn no_warnings(output: &str) -> Result<()> {
     Ok(())
 }
 
-/// Runs the tests of all crates, including the short forms of `prove`. Then prints why tests were
-/// skipped.
-fn tests(root: &Path) -> Result<Counts> {
+/// Runs the tests of all crates, including the short forms of `prove`, with these variables. Then
+/// prints the slowest ones, and why tests were skipped.
+pub fn tests(root: &Path, variables: &[(&str, String)]) -> Result<Counts> {
     let has_nextest = needs::is_there(root, &["cargo", "nextest", "--version"]);
     let mut command = if has_nextest {
-        let threads = std::thread::available_parallelism()?.get() + WAITING_TESTS;
-        linted(
-            root,
-            &["nextest", "run", "--test-threads", &threads.to_string()],
-        )
+        linted(root, &["nextest", "run", "--color", "never"])
     } else {
-        println!("   cargo-nextest is not installed; with it, the tests take less time");
-        linted(root, &["test", "--lib", "--bins", "--tests"])
+        println!("   with cargo-nextest, the tests take less time, and the slowest are shown");
+        linted(root, &["test", "--tests"])
     };
+    let threads = std::thread::available_parallelism()?.get() * TESTS_PER_CORE;
     command.args(["--workspace", "--locked", "--no-fail-fast"]);
-
+    command.args((!has_nextest).then_some("--"));
+    command.args(["--test-threads", &threads.to_string()]);
+    command.envs(variables.iter().cloned());
     let (output, success) = steps::run_and_keep(command)?;
 
-    let built = prove::target(root)?.join("debug");
-    steps::run(prove::program(root, &built, &["skipped"]))?;
-    let read = if has_nextest {
-        summary::nextest
+    let counts = if has_nextest {
+        println!("\nthe slowest tests:");
+        for (seconds, name) in summary::times(&output).iter().take(10) {
+            println!("{seconds:>7.1} s  {name}");
+        }
+        summary::counts(&output, success, summary::nextest)?
     } else {
-        summary::libtest
+        summary::counts(&output, success, summary::libtest)?
     };
-    summary::counts(&output, success, read)
+    if counts.skipped > 0 {
+        let built = prove::target(root)?.join("debug");
+        steps::run(prove::program(root, &built, &["skipped"]))?;
+    }
+    if counts.failed > 0 {
+        let variables: String = variables
+            .iter()
+            .map(|(name, value)| format!("{name}={value} "))
+            .collect();
+        println!("to repeat a test: {variables}cargo test --workspace NAME");
+    }
+    Ok(counts)
 }
 
 /// Runs the examples in the documentation, because nextest does not.

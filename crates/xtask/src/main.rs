@@ -9,6 +9,7 @@ mod docs;
 mod lint;
 mod markdown;
 mod needs;
+mod nightly;
 mod prove;
 mod site;
 mod steps;
@@ -25,6 +26,7 @@ const USAGE: &str = "\
 usage: cargo xtask COMMAND
 
   test                  run all checks of CI: format, tidy, linters, clippy, tests
+  nightly [SUITE…]      run the tests and all long forms with a new seed, or only these suites
   tidy                  check rules that the compiler does not: dependencies between crates, module
                         comments, leftovers, links
   lint                  check JavaScript, Python and shell scripts
@@ -58,6 +60,7 @@ fn run(words: &[&str]) -> Result<bool> {
     let root = root()?;
     match words {
         ["test"] => test::run(&root),
+        ["nightly", suites @ ..] => nightly::run(&root, suites),
         ["tidy"] => tidy::run(&root),
         ["lint"] => Ok(lint::run(&root)?.failed == 0),
         ["prove", "--list"] => {

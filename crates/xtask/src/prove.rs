@@ -102,7 +102,7 @@ pub fn build_release(root: &Path, other: &[&str]) -> Result<PathBuf> {
 }
 
 /// Fails for an unknown suite, before anything is built.
-fn check(suite: &str) -> Result<()> {
+pub fn check(suite: &str) -> Result<()> {
     if !SUITES.contains(&suite) {
         bail!(
             "unknown suite {suite:?}; expected one of {}",

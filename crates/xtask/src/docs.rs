@@ -192,11 +192,10 @@ pub fn check_output(root: &Path, binaries: &Path) -> Result<Counts> {
 
 /// Returns the path and text of each page.
 fn pages(root: &Path) -> Result<Vec<(String, String)>> {
-    let words = ["ls-files", "--cached", "--others", "--", PAGES];
-    let output = steps::command(root, "git", &words).output();
-    let output = output.context("starting git ls-files")?;
-    let paths = String::from_utf8(output.stdout).context("a file name is not UTF-8")?;
-    let pages = paths.lines().filter(|path| path.ends_with(".md"));
+    let paths = crate::files::list(root)?;
+    let pages = paths
+        .iter()
+        .filter(|path| path.starts_with(PAGES) && path.ends_with(".md"));
     pages
         .map(|path| Ok((path.to_string(), std::fs::read_to_string(root.join(path))?)))
         .collect()

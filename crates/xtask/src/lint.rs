@@ -1,6 +1,6 @@
 //! `cargo xtask lint`: lints JavaScript, Python and shell scripts, and checks their types.
 //!
-//! It checks all files that git tracks or would add, except those in `.config/lint/exempt.txt`.
+//! It checks all files of the repository, except those in `.config/lint/exempt.txt`.
 //! Tests are linted, but need no types. The settings and versions of the tools are in
 //! `.config/lint`. The tools from npm and PyPI are installed below the target directory.
 //!
@@ -118,26 +118,9 @@ fn parse_exempt(list: &str, exists: impl Fn(&str) -> bool) -> Result<BTreeSet<St
 }
 
 fn find_scripts(root: &Path, exempt: &BTreeSet<String>) -> Result<Vec<Script>> {
-    let arguments = [
-        "ls-files",
-        "-z",
-        "--cached",
-        "--others",
-        "--exclude-standard",
-    ];
-    let output = command(root, "git", &arguments)
-        .output()
-        .context("starting git")?;
-    ensure!(
-        output.status.success(),
-        "git ls-files failed: {}",
-        String::from_utf8_lossy(&output.stderr)
-    );
-
     let mut scripts = Vec::new();
-    for path in String::from_utf8(output.stdout)?.split_terminator('\0') {
-        // Git also lists tracked files that were deleted.
-        if exempt.contains(path) || !root.join(path).is_file() {
+    for path in &crate::files::list(root)? {
+        if exempt.contains(path) {
             continue;
         }
 
@@ -418,6 +401,7 @@ fn complaints(tool: &mut Command) -> Result<String> {
 mod tests {
     use super::Language::{JavaScript, Python, Shell};
     use super::*;
+    use crate::files::Scratch;
 
     #[test]
     fn classify_finds_scripts_and_tests() {
@@ -444,17 +428,11 @@ mod tests {
     }
 
     #[test]
-    fn find_scripts_omits_exempt_ignored_and_deleted_files() {
-        let root = std::env::temp_dir().join(format!("xtask-lint-{}", std::process::id()));
-        fs::create_dir_all(&root).unwrap();
-        let setup = "git init -q && touch old.js tracked.py deleted.sh && git add . \
-                     && rm deleted.sh && touch new.js ignored.js && echo ignored.js >.gitignore";
-        steps::run(command(&root, "sh", &["-c", setup])).unwrap();
-
-        let scripts = find_scripts(&root, &["old.js".into()].into()).unwrap();
-        fs::remove_dir_all(&root).unwrap();
-        let found: BTreeSet<_> = scripts.iter().map(|it| it.path.to_str().unwrap()).collect();
-        assert_eq!(found, ["new.js", "tracked.py"].into());
+    fn find_scripts_omits_exempt_files() {
+        let root = Scratch::with("lint", &[("old.js", ""), ("new.js", ""), ("a.md", "")]);
+        let scripts = find_scripts(&root.0, &["old.js".into()].into()).unwrap();
+        let found: Vec<_> = scripts.iter().map(|it| it.path.to_str().unwrap()).collect();
+        assert_eq!(found, ["new.js"]);
     }
 
     #[test]

@@ -6,6 +6,7 @@
 mod deb;
 mod dist;
 mod docs;
+mod files;
 mod lint;
 mod markdown;
 mod needs;

@@ -1,4 +1,4 @@
-//! Collects the facts for all rules: packages from `cargo metadata`, and files from `git ls-files`.
+//! Collects the facts for all rules: packages from `cargo metadata`, and the text of each file.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -7,7 +7,7 @@ use anyhow::{Context, Result, bail};
 use serde_json::Value;
 
 use super::source::{self, Source};
-use crate::steps::{cargo, command};
+use crate::steps::cargo;
 
 /// The workspace.
 #[derive(Default)]
@@ -30,7 +30,7 @@ pub struct Package {
 }
 
 impl Tree {
-    /// Reads the repository at `root`: files that git tracks, and new files that are not ignored.
+    /// Reads the repository at `root`, without its ignored files.
     pub fn read(root: &Path) -> Result<Self> {
         Ok(Self::of(packages(root)?, files(root)?))
     }
@@ -129,40 +129,19 @@ fn parse_package(root: &str, package: &Value) -> Result<(String, Package)> {
     ))
 }
 
-/// Returns the path and text of each text file that git tracks, and of new ones. A PNG picture has
-/// an empty text, so that pages can link to it.
+/// Returns the path and text of each text file. A PNG picture has an empty text, so that pages can
+/// link to it.
 pub fn files(root: &Path) -> Result<BTreeMap<String, String>> {
-    // Skip deleted files, which git still lists, and files that are not text.
+    // Skip files that are not text.
     let text = |path: String| {
         let file = root.join(&path);
-        if path.ends_with(".png") && file.exists() {
+        if path.ends_with(".png") {
             return Some((path, String::new()));
         }
         Some((path, std::fs::read_to_string(file).ok()?))
     };
-    Ok(paths(root)?.into_iter().filter_map(text).collect())
-}
-
-fn paths(root: &Path) -> Result<Vec<String>> {
-    let words = [
-        "ls-files",
-        "-z",
-        "--cached",
-        "--others",
-        "--exclude-standard",
-    ];
-    let output = command(root, "git", &words)
-        .output()
-        .context("starting git ls-files")?;
-    if !output.status.success() {
-        bail!("git ls-files: {}", String::from_utf8_lossy(&output.stderr));
-    }
-    let text = String::from_utf8(output.stdout).context("a file name is not UTF-8")?;
-    Ok(text
-        .split('\0')
-        .filter(|path| !path.is_empty())
-        .map(String::from)
-        .collect())
+    let paths = crate::files::list(root)?;
+    Ok(paths.into_iter().filter_map(text).collect())
 }
 
 /// Creates a tree for tests of rules.

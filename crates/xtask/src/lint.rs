@@ -2,12 +2,15 @@
 //!
 //! It checks all files of the repository, except those in `.config/lint/exempt.txt`.
 //! Tests are linted, but need no types. The settings and versions of the tools are in
-//! `.config/lint`. The tools from npm and PyPI are installed below the target directory.
+//! `.config/lint`. The tools from npm and PyPI are installed below the target directory. A
+//! tool that cannot be installed is skipped.
 //!
 //! Each tool first has to accept a good sample and reject a bad one. So a broken configuration is
 //! noticed even while the repository has no file for that tool.
 
-use std::collections::BTreeSet;
+mod install;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -17,7 +20,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::json;
 
 use crate::needs::is_there;
-use crate::steps::{self, command};
+use crate::steps::command;
 use crate::summary::Counts;
 
 /// Runs all checks. Each tool counts as one test.
@@ -31,16 +34,30 @@ pub fn run(root: &Path) -> Result<Counts> {
         exempt,
     };
 
+    Ok(run_checks(&places, &scripts, |language| {
+        language.provide(&places)
+    }))
+}
+
+/// Runs the checks of each language whose tools `provide` has installed, and skips the others.
+fn run_checks(
+    places: &Places,
+    scripts: &[Script],
+    mut provide: impl FnMut(Language) -> Result<()>,
+) -> Counts {
+    let mut provided = BTreeMap::new();
     let mut counts = Counts::default();
     for check in CHECKS {
         let name = check.name;
-        let (probe, needed) = check.language.prerequisite();
-        if !is_there(root, probe) {
-            println!("skipped: {name}: {needed} is not installed");
+        let tools = provided
+            .entry(check.language)
+            .or_insert_with(|| provide(check.language));
+        if let Err(reason) = tools {
+            println!("skipped: {name}: {reason:#}");
             counts.skipped += 1;
             continue;
         }
-        match check.run(&places, &scripts) {
+        match check.run(places, scripts) {
             Ok(files) => {
                 println!("   {name}: 2 samples and {files} files are as expected");
                 counts.passed += 1;
@@ -51,7 +68,7 @@ pub fn run(root: &Path) -> Result<Counts> {
             }
         }
     }
-    Ok(counts)
+    counts
 }
 
 const CONFIG: &str = ".config/lint";
@@ -83,7 +100,7 @@ struct Check {
     finding: &'static str,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Language {
     JavaScript,
     Python,
@@ -164,6 +181,18 @@ fn classify(path: &Path, start: &str) -> Option<Script> {
 }
 
 impl Language {
+    /// Installs the tools for this language, or returns why that is impossible.
+    fn provide(self, places: &Places) -> Result<()> {
+        let (probe, needed) = self.prerequisite();
+        ensure!(is_there(&places.root, probe), "{needed} is not installed");
+        let recipe = match self {
+            Self::JavaScript => install::NPM,
+            Self::Python => install::VENV,
+            Self::Shell => return Ok(()),
+        };
+        recipe.install(&places.root.join(CONFIG), &places.tools)
+    }
+
     /// Returns a probe for the program that the checks need from the system, and its name.
     fn prerequisite(self) -> (&'static [&'static str], &'static str) {
         match self {
@@ -194,8 +223,6 @@ impl Language {
 impl Check {
     /// Checks the samples, then the scripts that this check covers. Returns the number of those.
     fn run(&self, places: &Places, scripts: &[Script]) -> Result<usize> {
-        install(places, self.language)?;
-
         let (extension, good) = self.language.good_sample();
         let samples = places.tools.join("samples").join(self.name);
         fs::create_dir_all(&samples)?;
@@ -231,60 +258,6 @@ impl Check {
         }
         Ok(covered.len())
     }
-}
-
-/// Installs the tools for a language, unless they were installed from the same pins.
-fn install(places: &Places, language: Language) -> Result<()> {
-    let (directory, pins): (_, &[_]) = match language {
-        Language::JavaScript => ("npm", &["package.json", "package-lock.json"]),
-        Language::Python => ("venv", &["requirements.txt"]),
-        Language::Shell => return Ok(()),
-    };
-    let directory = places.tools.join(directory);
-    let config = places.root.join(CONFIG);
-    let wanted = pins
-        .iter()
-        .map(|pin| {
-            fs::read_to_string(config.join(pin)).with_context(|| format!("reading {CONFIG}/{pin}"))
-        })
-        .collect::<Result<String>>()?;
-    let stamp = directory.join("installed");
-    if fs::read_to_string(&stamp).is_ok_and(|installed| installed == wanted) {
-        return Ok(());
-    }
-
-    if directory.exists() {
-        fs::remove_dir_all(&directory)?;
-    }
-    fs::create_dir_all(&directory)?;
-    for pin in pins {
-        fs::copy(config.join(pin), directory.join(pin))?;
-    }
-    if language == Language::JavaScript {
-        let mut npm = command(
-            &directory,
-            "npm",
-            &["ci", "--ignore-scripts", "--include=dev"],
-        );
-        npm.args(["--no-audit", "--no-fund", "--no-update-notifier"]);
-        steps::run(npm)?;
-    } else {
-        steps::run(command(&directory, "python3", &["-m", "venv", "."]))?;
-        let mut pip = command(
-            &directory,
-            directory.join("bin/pip"),
-            &["install", "--quiet"],
-        );
-        pip.args([
-            "--disable-pip-version-check",
-            "--only-binary=:all:",
-            "--requirement=requirements.txt",
-        ]);
-        steps::run(pip)?;
-    }
-
-    // Write the stamp last, so that an interrupted installation is repeated.
-    Ok(fs::write(stamp, wanted)?)
 }
 
 fn biome(places: &Places, scripts: &[&Script]) -> Result<String> {
@@ -433,6 +406,22 @@ mod tests {
         let scripts = find_scripts(&root.0, &["old.js".into()].into()).unwrap();
         let found: Vec<_> = scripts.iter().map(|it| it.path.to_str().unwrap()).collect();
         assert_eq!(found, ["new.js"]);
+    }
+
+    #[test]
+    fn failed_installation_is_a_skip_and_is_not_repeated() {
+        let places = Places {
+            root: PathBuf::new(),
+            tools: PathBuf::new(),
+            exempt: BTreeSet::new(),
+        };
+        let mut attempts = Vec::new();
+        let counts = run_checks(&places, &[], |language| {
+            attempts.push(language);
+            anyhow::bail!("offline")
+        });
+        assert_eq!(counts.to_string(), "0 passed, 0 failed, 5 skipped");
+        assert_eq!(attempts, [JavaScript, Python, Shell]);
     }
 
     #[test]

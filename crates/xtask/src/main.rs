@@ -63,7 +63,11 @@ fn run(words: &[&str]) -> Result<bool> {
         ["test"] => test::run(&root),
         ["nightly", suites @ ..] => nightly::run(&root, suites),
         ["tidy"] => tidy::run(&root),
-        ["lint"] => Ok(lint::run(&root)?.failed == 0),
+        ["lint"] => {
+            let counts = lint::run(&root)?;
+            println!("{counts}");
+            Ok(counts.failed == 0)
+        }
         ["prove", "--list"] => {
             println!("{}", prove::SUITES.join("\n"));
             Ok(true)

@@ -47,9 +47,52 @@ pub fn damage(sample: &[u8], input: &[u8]) -> Vec<u8> {
     bytes
 }
 
+/// Edits a valid `sample` in which `|` separates the pieces, such as tags and values. Unlike after
+/// [`damage`], the result often has a valid syntax, and so reaches the checks behind the parser.
+///
+/// The first byte gives the number of edits. Each edit has a byte for its place, and one for its
+/// kind and length. It replaces a piece with text from [`spell`], inserts such text, or removes or
+/// repeats some pieces. Without input, the result is the sample.
+pub fn edit(sample: &str, input: &[u8], words: &[&str]) -> Vec<u8> {
+    let mut pieces: Vec<Vec<u8>> = sample.split('|').map(Vec::from).collect();
+    let (edits, mut input) = input.split_first().unwrap_or((&0, &[]));
+    // Small numbers are more likely, because most large changes are refused at once.
+    for _ in 0..=edits.trailing_ones() {
+        let [place, how, rest @ ..] = input else {
+            break;
+        };
+        let at = usize::from(*place) % pieces.len();
+        let length = usize::from(how / 4).saturating_sub(31).max(1);
+        let end = pieces.len().min(at + length);
+        let (text, after_text) = rest.split_at(rest.len().min(length));
+        match how % 4 {
+            0 => pieces[at] = spell(text, words),
+            1 => pieces.insert(at, spell(text, words)),
+            2 => pieces[at..end].fill(Vec::new()),
+            _ => pieces.insert(at, pieces[at..end].concat()),
+        }
+        input = if how % 4 < 2 { after_text } else { rest };
+    }
+    pieces.concat()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn edit_changes_whole_pieces() {
+        for (input, expected) in [
+            (&[][..], "abc"),
+            (&[0, 1, 0, 0], "aXc"),
+            (&[0, 1, 1, 0], "aXbc"),
+            (&[0, 1, 2, 0, 2], "ac"),
+            (&[1, 1, 2, 0, 2], "c"),
+            (&[0, 1, 255], "abcbc"),
+        ] {
+            assert_eq!(edit("a|b|c", input, &["X"]), expected.as_bytes());
+        }
+    }
 
     #[test]
     fn spell_and_damage_follow_the_input() {

@@ -8,6 +8,9 @@
 //! A proxy that sets one family of headers may pass on the other from its client. So a request in
 //! which they disagree is refused.
 
+#[cfg(test)]
+mod fuzz;
+
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 

@@ -19,6 +19,8 @@
 //! tells browsers to run its scripts in an origin of their own. See ADR 134.
 
 mod files;
+#[cfg(test)]
+mod fuzz;
 mod requests;
 mod session;
 

@@ -1,5 +1,9 @@
 //! Fuzz tests for all input from the network.
 
+mod configurations;
+mod forms;
+mod sigv2;
+
 use std::collections::BTreeSet;
 
 use bolero::check;

@@ -1,0 +1,178 @@
+//! Fuzz tests for the documents that configure a bucket, and for CORS preflights.
+//!
+//! Tools read a configuration, change one rule, and send it back. So each accepted document must
+//! have the same meaning after it was written and parsed again.
+
+use bolero::check;
+use testkit::fuzz::{EXECUTIONS, edit};
+
+use crate::access::acl::{Acl, Grantee};
+use crate::wire::xml::XmlWriter;
+use crate::wire::{cors, lifecycle, notification};
+
+/// Text that needs care in any document.
+#[rustfmt::skip]
+const TEXTS: &[&str] = &[
+    " ", "\r", "\n", "é", "&amp;", "&lt;", "&#13;", "&#1;", "&#xFFFE;", "<![CDATA[<]]>", "<!---->", "*",
+    "0", "-1", "4294967295", "18446744073709551615",
+];
+
+const ACL: &str = "<AccessControlPolicy>|<Owner><ID>|ann|</ID></Owner>|<AccessControlList>\
+    |<Grant><Grantee| xsi:type=\"|CanonicalUser|\"|>|<ID>|bob|</ID>|</Grantee>\
+    |<Permission>|WRITE|</Permission></Grant>\
+    |<Grant><Grantee>|<URI>http://acs.amazonaws.com/groups/global/|AllUsers|</URI>|</Grantee>\
+    |<Permission>|READ|</Permission></Grant>|</AccessControlList></AccessControlPolicy>";
+
+const CORS: &str = "<CORSConfiguration>|<CORSRule>|<ID>|a|</ID>\
+    |<AllowedMethod>|GET|</AllowedMethod>\
+    |<AllowedOrigin>|https://*.a.test|</AllowedOrigin>|<AllowedHeader>|x-amz-*|</AllowedHeader>\
+    |<ExposeHeader>|ETag|</ExposeHeader>|<MaxAgeSeconds>|60|</MaxAgeSeconds>|</CORSRule>\
+    |</CORSConfiguration>";
+
+const LIFECYCLE: &str = "<LifecycleConfiguration>|<Rule>|<ID>|a|</ID>|<Status>|Enabled|</Status>\
+    |<Filter>|<And>|<Prefix>|p|</Prefix>|<Tag><Key>|k|</Key><Value>|v|</Value></Tag>\
+    |<ObjectSizeLessThan>|9|</ObjectSizeLessThan>|</And>|</Filter>\
+    |<Expiration>|<Days>|1|</Days>|</Expiration>|<NoncurrentVersionExpiration>\
+    |<NoncurrentDays>|2|</NoncurrentDays>|<NewerNoncurrentVersions>|3|</NewerNoncurrentVersions>\
+    |</NoncurrentVersionExpiration>|</Rule>\
+    |<Rule><Status>Enabled</Status>|<Expiration>|<Date>|2030|-01-01|T|00|:00:00|Z|</Date>\
+    |</Expiration>|</Rule>|</LifecycleConfiguration>";
+
+const NOTIFICATION: &str = "<NotificationConfiguration>|<QueueConfiguration>|<Id>|a|</Id>\
+    |<Queue>|arn:|kvfs|:sqs:|:|:|hook|</Queue>|<Event>|s3:|ObjectCreated|:|*|</Event>\
+    |<Filter>|<S3Key>|<FilterRule><Name>|prefix|</Name>|<Value>|p|</Value>|</FilterRule>\
+    |</S3Key>|</Filter>|</QueueConfiguration>|</NotificationConfiguration>";
+
+/// An ACL also keeps its owner, and names no unknown user.
+#[test]
+fn acls_survive_writing() {
+    #[rustfmt::skip]
+    let own = ["ann", "eve", "Group", "AuthenticatedUsers", "FULL_CONTROL", "_ACP", "<EmailAddress>bob</EmailAddress>"];
+    let words = [TEXTS, &own].concat();
+    let is_user = |name: &str| name == "ann" || name == "bob";
+    let parse = |document: &[u8]| {
+        Acl::parse(document, "ann", &is_user).map(|mut acl| {
+            // Groups are written before users.
+            acl.grants.sort();
+            acl
+        })
+    };
+    parse(&edit(ACL, &[], &[])).unwrap();
+    check!()
+        .with_iterations(EXECUTIONS / 10)
+        .for_each(|input: &[u8]| {
+            let Ok(acl) = parse(&edit(ACL, input, &words)) else {
+                return;
+            };
+            assert_eq!(acl.owner, "ann");
+            for (grantee, _) in &acl.grants {
+                assert!(!matches!(grantee, Grantee::User(name) if !is_user(name)));
+            }
+            let written = XmlWriter::document("AccessControlPolicy", "", |xml| acl.write(xml));
+            assert_eq!(parse(written.as_bytes()), Ok(acl));
+        });
+}
+
+/// A pattern also has at most one `*`.
+#[test]
+fn cors_rules_survive_writing() {
+    let words = [TEXTS, &["PUT", "get", "<AllowedOrigin/>", "<ID/>"]].concat();
+    cors::parse(&edit(CORS, &[], &[])).unwrap();
+    check!()
+        .with_iterations(EXECUTIONS / 10)
+        .for_each(|input: &[u8]| {
+            let Ok(rules) = cors::parse(&edit(CORS, input, &words)) else {
+                return;
+            };
+            for pattern in rules
+                .iter()
+                .flat_map(|it| it.origins.iter().chain(&it.headers))
+            {
+                assert!(pattern.matches('*').count() <= 1, "{pattern}");
+            }
+            let written =
+                XmlWriter::document("CORSConfiguration", "", |xml| cors::write(&rules, xml));
+            assert_eq!(cors::parse(written.as_bytes()), Ok(rules));
+        });
+}
+
+#[test]
+fn preflights_allow_only_what_a_rule_names() {
+    let words = [
+        "http://", ".a.test", "PUT", "X-AMZ-", "cookie", "*", ",", " ", "é",
+    ];
+    let sample = "https://|b|.|a.test|\n|GET|\n|x-amz-|date|,| |X-Amz-|acl";
+    let rules = cors::parse(&edit(CORS, &[], &[])).unwrap();
+    check!()
+        .with_iterations(EXECUTIONS / 2)
+        .for_each(|input: &[u8]| {
+            let text = String::from_utf8_lossy(&edit(sample, input, &words)).into_owned();
+            let [origin, method, headers] = text.splitn(3, '\n').collect::<Vec<_>>()[..] else {
+                return;
+            };
+            let names = headers.split(',').map(|it| it.trim().to_ascii_lowercase());
+            let names: Vec<_> = names.filter(|it| !it.is_empty()).collect();
+            let is_named = origin.starts_with("https://")
+                && origin.ends_with(".a.test")
+                && method == "GET"
+                && names.len() <= 100
+                && names.iter().all(|it| it.starts_with("x-amz-"));
+            let allowed = cors::allow(&rules, origin, method, headers);
+            assert_eq!(allowed.is_some(), is_named, "{text}");
+        });
+}
+
+/// A rule with an age also never deletes a new object at once.
+#[test]
+fn lifecycle_rules_survive_writing() {
+    #[rustfmt::skip]
+    let own = [
+        "Disabled", "rule-2", "9999", "1969", "-12-31", "23", "-01:00", "<Prefix>q</Prefix>", "<Filter/>",
+        "<Transition/>", "<ExpiredObjectDeleteMarker>true</ExpiredObjectDeleteMarker>",
+        "<ObjectSizeGreaterThan>1</ObjectSizeGreaterThan>",
+        "<AbortIncompleteMultipartUpload><DaysAfterInitiation>1</DaysAfterInitiation>\
+         </AbortIncompleteMultipartUpload>",
+    ];
+    let words = [TEXTS, &own].concat();
+    lifecycle::parse(&edit(LIFECYCLE, &[], &[])).unwrap();
+    check!()
+        .with_iterations(EXECUTIONS / 10)
+        .for_each(|input: &[u8]| {
+            let Ok(rules) = lifecycle::parse(&edit(LIFECYCLE, input, &words)) else {
+                return;
+            };
+            for rule in &rules {
+                assert_ne!(rule.expire, Some(lifecycle::Expire::Days(0)));
+                assert_ne!(rule.old_versions, Some(0));
+            }
+            let written = XmlWriter::document("LifecycleConfiguration", "", |xml| {
+                lifecycle::write(&rules, xml)
+            });
+            assert_eq!(lifecycle::parse(written.as_bytes()), Ok(rules));
+        });
+}
+
+#[test]
+fn notification_rules_survive_writing() {
+    let own = [
+        "minio",
+        "aws",
+        "webhook",
+        ":",
+        "ObjectRemoved",
+        "Put",
+        "Suffix",
+        "hook-2",
+    ];
+    let words = [TEXTS, &own].concat();
+    notification::parse(&edit(NOTIFICATION, &[], &[])).unwrap();
+    check!()
+        .with_iterations(EXECUTIONS / 10)
+        .for_each(|input: &[u8]| {
+            let Ok(rules) = notification::parse(&edit(NOTIFICATION, input, &words)) else {
+                return;
+            };
+            let written = notification::document(&rules);
+            assert_eq!(notification::parse(written.as_bytes()), Ok(rules));
+        });
+}

@@ -7,6 +7,7 @@ mod deb;
 mod dist;
 mod docs;
 mod files;
+mod fuzz;
 mod lint;
 mod markdown;
 mod needs;
@@ -37,6 +38,10 @@ usage: cargo xtask COMMAND
   prove --list          list the suites
   bench [SUITE [SECTION…]]
                         measure rates and times of the release binary; fail if a goal is missed
+  fuzz [--seconds N] [TARGET…]
+                        fuzz each target, or those of a crate, with coverage guidance; the default
+                        is 300 seconds for each parser that reads a request before authentication
+  fuzz --list           list the fuzz targets
   docs                  copy source code and the output of commands into the pages of docs
   docs --check          check the copied code and output, and all links, as CI does
   docs --site           build a website of the book and all other pages in target/book
@@ -84,6 +89,7 @@ fn run(words: &[&str]) -> Result<bool> {
             prove::run(&root, suite, sections, names.len() < rest.len())
         }
         ["bench", selection @ ..] => prove::bench(&root, selection),
+        ["fuzz", rest @ ..] => fuzz::run(&root, rest),
         ["docs"] => docs::run(&root),
         ["docs", "--check"] => {
             let output = docs::check_output(&root, &docs::binaries(&root)?)?;

@@ -6,6 +6,8 @@ on:
 permissions:
   contents: read
 jobs:
+  ci:
+    uses: ./.github/workflows/ci.yml
   build:
     strategy:
       matrix:
@@ -34,7 +36,7 @@ jobs:
             target/dist/*.tar.gz
             target/dist/*.deb
   publish:
-    needs: build
+    needs: [ci, build]
     runs-on: ubuntu-22.04
     permissions:
       contents: write

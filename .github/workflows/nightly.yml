@@ -1,0 +1,73 @@
+# Runs the checks that take long, or whose result can change without a commit.
+name: nightly
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+permissions:
+  contents: read
+env:
+  CARGO_INCREMENTAL: "0"
+jobs:
+  long-forms:
+    runs-on: ubuntu-24.04
+    # As in ci.yml, the tests need root on Debian and the right to mount.
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --init --shm-size 2g
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # The upgrade starts from an earlier commit.
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+      # Both are outside of the checkout, where tidy would check their files.
+      - name: Fetch ceph/s3-tests
+        run: |
+          git clone https://github.com/ceph/s3-tests "$RUNNER_TEMP/s3-tests"
+          git -C "$RUNNER_TEMP/s3-tests" checkout --detach 8f0ae7b
+          echo "S3_TESTS=$RUNNER_TEMP/s3-tests" >> "$GITHUB_ENV"
+      - name: Build the previous release
+        run: |
+          git worktree add --detach "$RUNNER_TEMP/old" 9fb3279
+          cd "$RUNNER_TEMP/old"
+          cargo build --release --locked
+          mv target/release/kvfs kvfs
+          cargo clean
+          echo "KVFS_OLD_BIN=$PWD/kvfs" >> "$GITHUB_ENV"
+      # Some long forms need programs that Debian lacks, such as MinIO and OpenTofu. Without `CI`,
+      # they are listed as skipped.
+      - run: env -u CI cargo xtask nightly
+  fuzz:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 150
+    container: rust:1.95-bookworm
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - name: Continue with the corpora of the last run
+        uses: actions/cache@v4
+        with:
+          path: target/fuzz/runs
+          key: fuzz-${{ github.run_id }}
+          restore-keys: fuzz-
+      - run: cargo xtask fuzz
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: failing-inputs
+          path: crates/**/__fuzz__/*/crashes/*
+  advisories:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    container: rust:1.95-bookworm
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: taiki-e/install-action@v2
+        with:
+          tool: cargo-deny@0.19.0
+      - run: cargo deny --locked check advisories

@@ -8,6 +8,8 @@ RUN cargo build --release --locked --package kvfs \
  && install -D --strip target/release/kvfs /image/usr/bin/kvfs \
  && ldd /image/usr/bin/kvfs | grep -o '/[^ ]*' | xargs cp --parents --dereference --target-directory /image \
  && cp --parents /etc/ssl/certs/ca-certificates.crt /image \
+ && install -D -m 644 LICENSE /image/usr/share/doc/kvfs/LICENSE \
+ && cargo xtask notices > /image/usr/share/doc/kvfs/THIRD-PARTY-NOTICES \
  && install -d -o 10001 -g 0 -m 775 /image/data \
  && install -d -m 1777 /image/tmp \
  && rm -rf target

@@ -10,10 +10,11 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 
 use crate::needs::is_there;
+use crate::notices;
 use crate::steps::{self, command};
 
 /// Files of the package, and their sources below `target/dist/NAME`.
-const FILES: [(&str, &str); 6] = [
+const FILES: [(&str, &str); 7] = [
     ("usr/bin/kvfs", "kvfs"),
     (
         "usr/share/bash-completion/completions/kvfs",
@@ -29,6 +30,7 @@ const FILES: [(&str, &str); 6] = [
     ),
     ("usr/share/doc/kvfs/README.md", "README.md"),
     ("usr/share/doc/kvfs/CHANGELOG.md", "CHANGELOG.md"),
+    ("usr/share/doc/kvfs/THIRD-PARTY-NOTICES", notices::FILE),
 ];
 
 /// Packs the files in `dist`, next to that directory. Returns `None` if there is no `dpkg-deb`.
@@ -160,6 +162,7 @@ mod tests {
                 "./usr/share/man/man1/kvfs.1.gz"
             ));
             assert!(has("-rw------- root/root", "./etc/kvfs/dn.env"));
+            assert!(has("-rw-r--r-- root/root", notices::FILE));
 
             let conffiles = output(&root, "dpkg-deb", &["--info", &package, "conffiles"]).unwrap();
             assert!(conffiles.contains("/etc/kvfs/dn.env"));

@@ -1,4 +1,4 @@
-//! `cargo xtask dist`: packs the binary, its manual pages and completions, the licence and the
+//! `cargo xtask dist`: packs the binary, its manual pages and completions, the licences and the
 //! texts into `target/dist`, as an archive and as a Debian package.
 //!
 //! The binary creates the pages and completions from its own command line definition, so they
@@ -11,7 +11,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 
 use crate::prove::target;
-use crate::{deb, steps};
+use crate::{deb, notices, steps};
 
 /// Shells with completions, and the file name that each shell expects.
 const COMPLETIONS: [(&str, &str); 3] = [
@@ -45,6 +45,7 @@ pub fn run(root: &Path) -> Result<bool> {
     for file in ["README.md", "LICENSE", "CHANGELOG.md"] {
         fs::copy(root.join(file), dist.join(file)).with_context(|| format!("copying {file}"))?;
     }
+    fs::write(dist.join(notices::FILE), notices::text(root)?)?;
     for (shell, file) in COMPLETIONS {
         fs::write(
             dist.join("completions").join(file),

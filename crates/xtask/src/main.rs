@@ -12,6 +12,7 @@ mod lint;
 mod markdown;
 mod needs;
 mod nightly;
+mod notices;
 mod prove;
 mod site;
 mod steps;
@@ -46,7 +47,8 @@ usage: cargo xtask COMMAND
   docs --check          check the copied code and output, and all links, as CI does
   docs --site           build a website of the book and all other pages in target/book
   dist                  pack the binary, manual pages and completions into target/dist, as an
-                        archive and as a Debian package";
+                        archive and as a Debian package
+  notices               print the licence notices of the dependencies, which each package contains";
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -97,6 +99,10 @@ fn run(words: &[&str]) -> Result<bool> {
         }
         ["docs", "--site"] => site::run(&root),
         ["dist"] => dist::run(&root),
+        ["notices"] => {
+            print!("{}", notices::text(&root)?);
+            Ok(true)
+        }
         ["help" | "--help" | "-h"] => {
             println!("{USAGE}");
             Ok(true)

@@ -1,7 +1,7 @@
 //! Fuzz tests for settings files, durations and tables of mounts.
 
-use bolero::check;
-use testkit::fuzz::{EXECUTIONS, spell};
+use testkit::fuzz::spell;
+use testkit::fuzz_target;
 
 use crate::durations;
 use crate::mounts::{Lifetime, Mounts};
@@ -33,25 +33,23 @@ fn settings_files_are_read_or_rejected() {
         "2026-01-01",
         "up",
     ];
-    check!()
-        .with_iterations(EXECUTIONS)
-        .for_each(|input: &[u8]| {
-            let text = String::from_utf8_lossy(&spell(input, &words)).into_owned();
-            match Sources::new().with_file(&text) {
-                Err(problem) => assert!(!problem.expected.is_empty(), "{text}"),
-                Ok(sources) => {
-                    let mut reader = Reader::new(sources);
-                    let nodes: u32 = reader.parse("UP_NODES", 7, "a number");
-                    match reader.finish() {
-                        Ok(_) => assert!(
-                            nodes == 7 || text.contains(&nodes.to_string()),
-                            "{nodes} from {text}"
-                        ),
-                        Err(problems) => assert!(!problems.0.is_empty(), "{text}"),
-                    }
+    fuzz_target!(|input: &[u8]| {
+        let text = String::from_utf8_lossy(&spell(input, &words)).into_owned();
+        match Sources::new().with_file(&text) {
+            Err(problem) => assert!(!problem.expected.is_empty(), "{text}"),
+            Ok(sources) => {
+                let mut reader = Reader::new(sources);
+                let nodes: u32 = reader.parse("UP_NODES", 7, "a number");
+                match reader.finish() {
+                    Ok(_) => assert!(
+                        nodes == 7 || text.contains(&nodes.to_string()),
+                        "{nodes} from {text}"
+                    ),
+                    Err(problems) => assert!(!problems.0.is_empty(), "{text}"),
                 }
             }
-        });
+        }
+    });
 }
 
 /// Formatting an accepted duration and parsing it again gives the same duration.
@@ -75,29 +73,25 @@ fn durations_survive_formatting() {
         " ",
         "d",
     ];
-    check!()
-        .with_iterations(EXECUTIONS)
-        .for_each(|input: &[u8]| {
-            let text = String::from_utf8_lossy(&spell(input, &words)).into_owned();
-            if let Ok(duration) = durations::parse(&text) {
-                assert_eq!(
-                    durations::parse(&durations::show(duration)),
-                    Ok(duration),
-                    "{text}"
-                );
-            }
-        });
+    fuzz_target!(|input: &[u8]| {
+        let text = String::from_utf8_lossy(&spell(input, &words)).into_owned();
+        if let Ok(duration) = durations::parse(&text) {
+            assert_eq!(
+                durations::parse(&durations::show(duration)),
+                Ok(duration),
+                "{text}"
+            );
+        }
+    });
 }
 
 /// Whatever the earlier lines of a table of mounts are, the last mount at a path counts.
 #[test]
 fn tables_of_mounts_are_read() {
     let words = ["1 0 8:1 ", "/", "/v", " ", " - ", "tmpfs ", "\\040", "\n"];
-    check!()
-        .with_iterations(EXECUTIONS)
-        .for_each(|input: &[u8]| {
-            let text = String::from_utf8_lossy(&spell(input, &words)).into_owned();
-            let mounts = Mounts::parse(&(text + "\n2 1 8:1 /named /v rw - xfs none rw"));
-            assert_eq!(mounts.lifetime("/v".as_ref()), Lifetime::Lasting);
-        });
+    fuzz_target!(|input: &[u8]| {
+        let text = String::from_utf8_lossy(&spell(input, &words)).into_owned();
+        let mounts = Mounts::parse(&(text + "\n2 1 8:1 /named /v rw - xfs none rw"));
+        assert_eq!(mounts.lifetime("/v".as_ref()), Lifetime::Lasting);
+    });
 }

@@ -1,8 +1,8 @@
 //! Fuzz targets for files and for messages of other members.
 
-use bolero::check;
 use raft_log::codeq::{Decode, Encode};
-use testkit::fuzz::{EXECUTIONS, damage};
+use testkit::fuzz::damage;
+use testkit::fuzz_target;
 
 use crate::log::frame::{Operation, encode, scan};
 use crate::log::old::Payload;
@@ -33,18 +33,16 @@ fn log_frames() {
         let operation = std::slice::from_ref(operation);
         encode(operation, number, 5, &mut file).expect("it is short");
     }
-    check!()
-        .with_iterations(EXECUTIONS)
-        .for_each(|input: &[u8]| {
-            if let Ok(found) = scan(&damage(&file, input), 7, 5) {
-                let frames = found.frames.into_iter();
-                let operations: Vec<_> = frames.flat_map(|(operations, _)| operations).collect();
-                assert!(written.starts_with(&operations), "{operations:?}");
-            }
-            if let Ok(found) = scan(input, 7, 5) {
-                assert!(found.frames.is_empty(), "noise has no frame");
-            }
-        });
+    fuzz_target!(|input: &[u8]| {
+        if let Ok(found) = scan(&damage(&file, input), 7, 5) {
+            let frames = found.frames.into_iter();
+            let operations: Vec<_> = frames.flat_map(|(operations, _)| operations).collect();
+            assert!(written.starts_with(&operations), "{operations:?}");
+        }
+        if let Ok(found) = scan(input, 7, 5) {
+            assert!(found.frames.is_empty(), "noise has no frame");
+        }
+    });
 }
 
 /// If the head of an entry is damaged, reading fails before the body is used. If only the body is
@@ -59,14 +57,12 @@ fn log_entries() {
     }
     .encode(&mut written)
     .expect("memory takes all");
-    check!()
-        .with_iterations(EXECUTIONS)
-        .for_each(|input: &[u8]| {
-            if let Ok(found) = Payload::decode(damage(&written, input).as_slice()) {
-                assert_eq!((found.kind, found.body.len()), (Kind::Commands, body.len()));
-            }
-            drop(Payload::decode(input).map(|found| assert!(found.body.len() <= input.len())));
-        });
+    fuzz_target!(|input: &[u8]| {
+        if let Ok(found) = Payload::decode(damage(&written, input).as_slice()) {
+            assert_eq!((found.kind, found.body.len()), (Kind::Commands, body.len()));
+        }
+        drop(Payload::decode(input).map(|found| assert!(found.body.len() <= input.len())));
+    });
 }
 
 /// Damaged snapshots and random bytes are refused.
@@ -88,21 +84,19 @@ fn snapshots() {
     };
 
     read(&written).expect("whole");
-    check!()
-        .with_iterations(EXECUTIONS)
-        .for_each(|input: &[u8]| {
-            let hurt = damage(&written, input);
-            assert_eq!(
-                read(&hurt).is_ok(),
-                hurt == written,
-                "{} bytes of {}",
-                hurt.len(),
-                written.len()
-            );
-            assert!(read(input).is_err());
-            // A valid start with random bytes where the next frame should be.
-            assert!(read(&[&written[..12], input].concat()).is_err());
-        });
+    fuzz_target!(|input: &[u8]| {
+        let hurt = damage(&written, input);
+        assert_eq!(
+            read(&hurt).is_ok(),
+            hurt == written,
+            "{} bytes of {}",
+            hurt.len(),
+            written.len()
+        );
+        assert!(read(input).is_err());
+        // A valid start with random bytes where the next frame should be.
+        assert!(read(&[&written[..12], input].concat()).is_err());
+    });
 }
 
 /// After any damage, the file is cut back to whole lines from its start, with no entry that the
@@ -111,15 +105,13 @@ fn snapshots() {
 fn audit_logs() {
     let line = |seq: u64| format!("{{\"seq\":{seq},\"term\":1,\"ts\":\"\"}}\n");
     let written: String = (1..9).map(line).collect();
-    check!()
-        .with_iterations(EXECUTIONS)
-        .for_each(|input: &[u8]| {
-            for bytes in [damage(written.as_bytes(), input), input.to_vec()] {
-                for applied in [0, 4, 8] {
-                    let (kept, last) = crate::tables::audit_log::cut(&bytes, applied);
-                    assert!(bytes.starts_with(&kept) && last <= applied);
-                    assert!(kept.is_empty() || kept.ends_with(b"\n"));
-                }
+    fuzz_target!(|input: &[u8]| {
+        for bytes in [damage(written.as_bytes(), input), input.to_vec()] {
+            for applied in [0, 4, 8] {
+                let (kept, last) = crate::tables::audit_log::cut(&bytes, applied);
+                assert!(bytes.starts_with(&kept) && last <= applied);
+                assert!(kept.is_empty() || kept.ends_with(b"\n"));
             }
-        });
+        }
+    });
 }

@@ -1,11 +1,11 @@
 //! Fuzz targets for the input of a data node: headers of chunk requests, records, and frames.
 
 use api::frames::{FrameRequest, FrameResponse, Frames, Operation};
-use bolero::check;
 use bytes::BytesMut;
 use domain::{ChunkId, Crc32c, Token, codec};
 use http::{HeaderMap, HeaderValue, header};
-use testkit::fuzz::{EXECUTIONS, damage, spell};
+use testkit::fuzz::{damage, spell};
+use testkit::fuzz_target;
 
 use crate::http::asked_range;
 use crate::wire;
@@ -31,39 +31,37 @@ fn chunk_headers() {
         "+",
         "F",
     ];
-    check!()
-        .with_iterations(EXECUTIONS)
-        .for_each(|input: &[u8]| {
-            let bytes = spell(input, &words);
-            let mut headers = HeaderMap::new();
-            if let Ok(value) = HeaderValue::from_bytes(&bytes) {
-                headers.insert(api::routes::HEADER_CRC, value.clone());
-                headers.insert(header::RANGE, value);
-            }
-            if let Ok(Some(crc)) = wire::crc(&headers) {
-                assert_eq!(crc.to_string().as_bytes(), bytes);
-            }
-            if let Ok(Some(range)) = asked_range(&headers) {
-                assert!(range.start < range.end, "{range:?}");
-            }
-            let text = String::from_utf8_lossy(&bytes);
-            assert!(
-                text.parse::<ChunkId>().is_ok_and(|id| id.to_hex() == text)
-                    || text.parse::<ChunkId>().is_err()
+    fuzz_target!(|input: &[u8]| {
+        let bytes = spell(input, &words);
+        let mut headers = HeaderMap::new();
+        if let Ok(value) = HeaderValue::from_bytes(&bytes) {
+            headers.insert(api::routes::HEADER_CRC, value.clone());
+            headers.insert(header::RANGE, value);
+        }
+        if let Ok(Some(crc)) = wire::crc(&headers) {
+            assert_eq!(crc.to_string().as_bytes(), bytes);
+        }
+        if let Ok(Some(range)) = asked_range(&headers) {
+            assert!(range.start < range.end, "{range:?}");
+        }
+        let text = String::from_utf8_lossy(&bytes);
+        assert!(
+            text.parse::<ChunkId>().is_ok_and(|id| id.to_hex() == text)
+                || text.parse::<ChunkId>().is_err()
+        );
+        if let Ok(token) = text.parse::<Token>() {
+            assert_eq!(
+                token.to_string().parse::<Token>().ok(),
+                Some(token),
+                "{text}"
             );
-            if let Ok(token) = text.parse::<Token>() {
-                assert_eq!(
-                    token.to_string().parse::<Token>().ok(),
-                    Some(token),
-                    "{text}"
-                );
-            }
-            assert!(
-                text.parse::<Crc32c>()
-                    .is_ok_and(|crc| crc.to_string() == text)
-                    || text.parse::<Crc32c>().is_err()
-            );
-        });
+        }
+        assert!(
+            text.parse::<Crc32c>()
+                .is_ok_and(|crc| crc.to_string() == text)
+                || text.parse::<Crc32c>().is_err()
+        );
+    });
 }
 
 /// Damaged records are refused. Accepted records encode to the same bytes.
@@ -71,22 +69,20 @@ fn chunk_headers() {
 fn requests_that_are_records() {
     let ids: Vec<ChunkId> = (0..3_u8).map(|n| ChunkId::of(&[n])).collect();
     let sample = codec::encode(&ids);
-    check!()
-        .with_iterations(EXECUTIONS)
-        .for_each(|input: &[u8]| {
-            for bytes in [input.to_vec(), damage(&sample, input)] {
-                if let Ok(ids) = codec::decode::<Vec<ChunkId>>(&bytes) {
-                    assert!(
-                        ids.len() * 32 <= bytes.len(),
-                        "{} ids of {} bytes",
-                        ids.len(),
-                        bytes.len()
-                    );
-                }
-                drop(codec::decode::<(u128, u64, domain::NodeId)>(&bytes));
-                drop(codec::decode::<api::ChunkError>(&bytes));
+    fuzz_target!(|input: &[u8]| {
+        for bytes in [input.to_vec(), damage(&sample, input)] {
+            if let Ok(ids) = codec::decode::<Vec<ChunkId>>(&bytes) {
+                assert!(
+                    ids.len() * 32 <= bytes.len(),
+                    "{} ids of {} bytes",
+                    ids.len(),
+                    bytes.len()
+                );
             }
-        });
+            drop(codec::decode::<(u128, u64, domain::NodeId)>(&bytes));
+            drop(codec::decode::<api::ChunkError>(&bytes));
+        }
+    });
 }
 
 /// Damaged frames are refused, and the others stay what they were.
@@ -101,16 +97,14 @@ fn frames() {
     let mut sample = Vec::new();
     let mut sender = Frames::default();
     (0..3).for_each(|number| sender.encode(&question(number), &mut sample));
-    check!()
-        .with_iterations(EXECUTIONS)
-        .for_each(|input: &[u8]| {
-            for bytes in [input.to_vec(), damage(&sample, input)] {
-                let (mut rest, mut receiver) = (BytesMut::from(&bytes[..]), Frames::default());
-                while let Ok(Some(found)) = receiver.decode::<FrameRequest>(&mut rest) {
-                    assert_eq!(found, question(found.number));
-                }
-                let mut rest = BytesMut::from(&bytes[..]);
-                drop(Frames::default().decode::<FrameResponse>(&mut rest));
+    fuzz_target!(|input: &[u8]| {
+        for bytes in [input.to_vec(), damage(&sample, input)] {
+            let (mut rest, mut receiver) = (BytesMut::from(&bytes[..]), Frames::default());
+            while let Ok(Some(found)) = receiver.decode::<FrameRequest>(&mut rest) {
+                assert_eq!(found, question(found.number));
             }
-        });
+            let mut rest = BytesMut::from(&bytes[..]);
+            drop(Frames::default().decode::<FrameResponse>(&mut rest));
+        }
+    });
 }

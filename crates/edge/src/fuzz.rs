@@ -2,9 +2,9 @@
 
 use api::conditions::{self, ConditionResult, ReadPart};
 use axum::http::{HeaderMap, HeaderValue, header};
-use bolero::check;
 use domain::urlkey::{self, Presented, UrlKey, UrlKeyError};
-use testkit::fuzz::{EXECUTIONS, spell};
+use testkit::fuzz::spell;
+use testkit::fuzz_target;
 
 use crate::auth::query_pairs;
 use crate::path::{self, Target};
@@ -43,36 +43,34 @@ fn only_the_correct_signature_is_accepted() {
         good.as_str(),
         &good[1..],
     ];
-    check!()
-        .with_iterations(EXECUTIONS)
-        .for_each(|input: &[u8]| {
-            let query = String::from_utf8_lossy(&spell(input, &words)).into_owned();
-            let pairs: Vec<(String, String)> = query_pairs(&query).collect();
-            let first = |name: &str| {
-                pairs
-                    .iter()
-                    .find(|(key, _)| key == name)
-                    .map(|(_, value)| value.as_str())
-            };
-            let presented = Presented {
-                sig: first("sig"),
-                exp: first("exp"),
-                kid: first("kid"),
-            };
-            let verdict = urlkey::verify(&keys, "GET", b"/v1/o/b/k", &presented, NOW);
-            let right = first("sig") == Some(&good)
-                && first("exp").and_then(|exp| exp.parse().ok()) == Some(NOW)
-                && matches!(first("kid"), None | Some("" | "v1"));
-            assert_eq!(verdict.is_ok(), right, "{query}: {verdict:?}");
-            assert_ne!(
-                urlkey::verify(&[], "GET", b"/v1/o/b/k", &presented, NOW),
-                Ok(()),
-                "{query}"
-            );
-            if first("sig").is_none() {
-                assert_eq!(verdict, Err(UrlKeyError::MissingSig), "{query}");
-            }
-        });
+    fuzz_target!(|input: &[u8]| {
+        let query = String::from_utf8_lossy(&spell(input, &words)).into_owned();
+        let pairs: Vec<(String, String)> = query_pairs(&query).collect();
+        let first = |name: &str| {
+            pairs
+                .iter()
+                .find(|(key, _)| key == name)
+                .map(|(_, value)| value.as_str())
+        };
+        let presented = Presented {
+            sig: first("sig"),
+            exp: first("exp"),
+            kid: first("kid"),
+        };
+        let verdict = urlkey::verify(&keys, "GET", b"/v1/o/b/k", &presented, NOW);
+        let right = first("sig") == Some(&good)
+            && first("exp").and_then(|exp| exp.parse().ok()) == Some(NOW)
+            && matches!(first("kid"), None | Some("" | "v1"));
+        assert_eq!(verdict.is_ok(), right, "{query}: {verdict:?}");
+        assert_ne!(
+            urlkey::verify(&[], "GET", b"/v1/o/b/k", &presented, NOW),
+            Ok(()),
+            "{query}"
+        );
+        if first("sig").is_none() {
+            assert_eq!(verdict, Err(UrlKeyError::MissingSig), "{query}");
+        }
+    });
 }
 
 /// A path names at most one resource, and bucket names never contain a slash.
@@ -96,14 +94,12 @@ fn paths_name_at_most_one_resource() {
         "%25",
         "%zz",
     ];
-    check!()
-        .with_iterations(EXECUTIONS)
-        .for_each(|input: &[u8]| {
-            let raw = String::from_utf8_lossy(&spell(input, &words)).into_owned();
-            for raw in [format!("/v1/o/b/{raw}"), format!("/v1/o/{raw}"), raw] {
-                names_one_thing(&raw);
-            }
-        });
+    fuzz_target!(|input: &[u8]| {
+        let raw = String::from_utf8_lossy(&spell(input, &words)).into_owned();
+        for raw in [format!("/v1/o/b/{raw}"), format!("/v1/o/{raw}"), raw] {
+            names_one_thing(&raw);
+        }
+    });
 }
 
 fn names_one_thing(raw: &str) {
@@ -159,40 +155,36 @@ fn ranges_are_within_the_object() {
         header::IF_MODIFIED_SINCE,
         header::IF_UNMODIFIED_SINCE,
     ];
-    check!()
-        .with_iterations(EXECUTIONS)
-        .for_each(|input: &[u8]| {
-            let mut headers = HeaderMap::new();
-            for (nth, piece) in input.split(|byte| *byte == 255).take(8).enumerate() {
-                if let Ok(value) = HeaderValue::from_bytes(&spell(piece, &words)) {
-                    headers.append(names[nth % names.len()].clone(), value);
-                }
+    fuzz_target!(|input: &[u8]| {
+        let mut headers = HeaderMap::new();
+        for (nth, piece) in input.split(|byte| *byte == 255).take(8).enumerate() {
+            if let Ok(value) = HeaderValue::from_bytes(&spell(piece, &words)) {
+                headers.append(names[nth % names.len()].clone(), value);
             }
-            let created = NOW as u64 * 1000;
-            let part = ReadPart::wanted(&headers, "tag", created);
-            for size in [0, 1, 5, 100, u64::MAX] {
-                let range = part.of(size);
-                assert!(
-                    range.is_none_or(|range| range.start <= range.end && range.end <= size),
-                    "{headers:?} of {size}"
-                );
-            }
-            if !headers.contains_key(header::RANGE) {
-                assert_eq!(part, ReadPart::Whole, "{headers:?}");
-            }
-            let verdict = conditions::evaluate(&headers, conditions::OBJECT, "tag", created);
-            let write = crate::request::precondition(&headers);
-            if headers
-                .get(header::IF_MATCH)
-                .is_some_and(|tags| tags == "*")
-                && headers.get_all(header::IF_MATCH).iter().count() == 1
-            {
-                assert_ne!(verdict, ConditionResult::Failed, "{headers:?}");
-            }
-            if !headers.contains_key(header::IF_MATCH)
-                && !headers.contains_key(header::IF_NONE_MATCH)
-            {
-                assert!(write.is_ok(), "{headers:?}");
-            }
-        });
+        }
+        let created = NOW as u64 * 1000;
+        let part = ReadPart::wanted(&headers, "tag", created);
+        for size in [0, 1, 5, 100, u64::MAX] {
+            let range = part.of(size);
+            assert!(
+                range.is_none_or(|range| range.start <= range.end && range.end <= size),
+                "{headers:?} of {size}"
+            );
+        }
+        if !headers.contains_key(header::RANGE) {
+            assert_eq!(part, ReadPart::Whole, "{headers:?}");
+        }
+        let verdict = conditions::evaluate(&headers, conditions::OBJECT, "tag", created);
+        let write = crate::request::precondition(&headers);
+        if headers
+            .get(header::IF_MATCH)
+            .is_some_and(|tags| tags == "*")
+            && headers.get_all(header::IF_MATCH).iter().count() == 1
+        {
+            assert_ne!(verdict, ConditionResult::Failed, "{headers:?}");
+        }
+        if !headers.contains_key(header::IF_MATCH) && !headers.contains_key(header::IF_NONE_MATCH) {
+            assert!(write.is_ok(), "{headers:?}");
+        }
+    });
 }

@@ -6,11 +6,11 @@ mod sigv2;
 
 use std::collections::BTreeSet;
 
-use bolero::check;
 use bytes::Bytes;
 use domain::timestamp as time;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
-use testkit::fuzz::{EXECUTIONS, damage, spell};
+use testkit::fuzz::{damage, spell};
+use testkit::fuzz_target;
 
 use crate::wire::address::Address;
 use crate::wire::chunked::Decoder;
@@ -48,24 +48,22 @@ fn no_signature_is_accepted_without_the_secret() {
         KEY,
         "%",
     ];
-    check!()
-        .with_iterations(EXECUTIONS)
-        .for_each(|input: &[u8]| {
-            let text = spell(input, &words);
-            let query = String::from_utf8_lossy(&text);
-            let headers = headers(&text);
-            for (path, query) in [("/b/k", ""), (&*query, &*query)] {
-                let request = Request {
-                    method: "GET",
-                    path,
-                    query,
-                    headers: &headers,
-                };
-                if let Ok(Some(signature)) = Signature::find(&request) {
-                    assert!(signature.verify(&request, SECRET, None, NOW).is_err());
-                }
+    fuzz_target!(|input: &[u8]| {
+        let text = spell(input, &words);
+        let query = String::from_utf8_lossy(&text);
+        let headers = headers(&text);
+        for (path, query) in [("/b/k", ""), (&*query, &*query)] {
+            let request = Request {
+                method: "GET",
+                path,
+                query,
+                headers: &headers,
+            };
+            if let Ok(Some(signature)) = Signature::find(&request) {
+                assert!(signature.verify(&request, SECRET, None, NOW).is_err());
             }
-        });
+        }
+    });
 }
 
 /// Returns the valid headers in `text`, one on each line.
@@ -112,16 +110,14 @@ fn chunked_bodies_decode_in_the_same_way_in_any_pieces() {
         "\n",
         "5\r\nhello\r\n",
     ];
-    check!()
-        .with_iterations(EXECUTIONS)
-        .for_each(|input: &[u8]| {
-            let sample = b"3\r\nhel\r\n2;x=y\r\nlo\r\n0\r\na:b\r\n\r\n";
-            for body in [spell(input, &words), damage(sample, input)] {
-                let whole = decode(&body, body.len().max(1));
-                assert_eq!(decode(&body, 1), whole, "{body:?}");
-                assert!(whole.is_none_or(|(data, _)| data.len() == 5), "{body:?}");
-            }
-        });
+    fuzz_target!(|input: &[u8]| {
+        let sample = b"3\r\nhel\r\n2;x=y\r\nlo\r\n0\r\na:b\r\n\r\n";
+        for body in [spell(input, &words), damage(sample, input)] {
+            let whole = decode(&body, body.len().max(1));
+            assert_eq!(decode(&body, 1), whole, "{body:?}");
+            assert!(whole.is_none_or(|(data, _)| data.len() == 5), "{body:?}");
+        }
+    });
 }
 
 /// Documents are parsed or refused. What was parsed can be written and read again.
@@ -166,24 +162,22 @@ fn documents_are_parsed_or_refused() {
     ];
     let sample = b"<Delete><Quiet>true</Quiet><Object><Key>a&amp;b</Key><VersionId>v</VersionId>\
     </Object></Delete>";
-    check!()
-        .with_iterations(EXECUTIONS)
-        .for_each(|input: &[u8]| {
-            for document in [spell(input, &words), damage(sample, input)] {
-                if let Ok((deletions, _)) = documents::deletions(&document) {
-                    assert!((1..=1000).contains(&deletions.len()));
-                }
-                documents::parts(&document).ok();
-                documents::tags(&document, 10).ok();
-                documents::new_bucket(&document, 10).ok();
-                documents::versioning(&document).ok();
-                if let Ok(root) = Element::parse(&document, "Delete") {
-                    let again = XmlWriter::document("Delete", "", |xml| write(&root, xml));
-                    let again = Element::parse(again.as_bytes(), "Delete");
-                    assert_eq!(again.map(|root| texts(&root)), Ok(texts(&root)));
-                }
+    fuzz_target!(|input: &[u8]| {
+        for document in [spell(input, &words), damage(sample, input)] {
+            if let Ok((deletions, _)) = documents::deletions(&document) {
+                assert!((1..=1000).contains(&deletions.len()));
             }
-        });
+            documents::parts(&document).ok();
+            documents::tags(&document, 10).ok();
+            documents::new_bucket(&document, 10).ok();
+            documents::versioning(&document).ok();
+            if let Ok(root) = Element::parse(&document, "Delete") {
+                let again = XmlWriter::document("Delete", "", |xml| write(&root, xml));
+                let again = Element::parse(again.as_bytes(), "Delete");
+                assert_eq!(again.map(|root| texts(&root)), Ok(texts(&root)));
+            }
+        }
+    });
 }
 
 fn write(element: &Element<'_>, xml: &mut XmlWriter) {
@@ -231,33 +225,31 @@ fn paths_and_queries_name_at_most_one_operation() {
         Method::DELETE,
         Method::HEAD,
     ];
-    check!()
-        .with_iterations(EXECUTIONS)
-        .for_each(|input: &[u8]| {
-            let text = String::from_utf8_lossy(&spell(input, &words)).into_owned();
-            let (path, parameters) = text.split_once('?').unwrap_or((&text, &text));
-            let hosts = ["x", path];
-            for address in hosts.map(|host| Address::parse(path, host, Some("x"))) {
-                let Ok(address) = address else { continue };
-                if let Address::Object(_, key) = &address {
-                    assert!((1..=1024).contains(&key.as_bytes().len()), "{text}");
-                }
-                let found = methods.iter().map(|method| {
-                    operation::identify(method, &address, parameters, &HeaderMap::new())
-                });
-                let found: Vec<_> = found
-                    .flatten()
-                    .map(|operation| format!("{operation:?}"))
-                    .collect();
-                let different: BTreeSet<_> = found.iter().collect();
-                assert_eq!(different.len(), found.len(), "{text}: {found:?}");
+    fuzz_target!(|input: &[u8]| {
+        let text = String::from_utf8_lossy(&spell(input, &words)).into_owned();
+        let (path, parameters) = text.split_once('?').unwrap_or((&text, &text));
+        let hosts = ["x", path];
+        for address in hosts.map(|host| Address::parse(path, host, Some("x"))) {
+            let Ok(address) = address else { continue };
+            if let Address::Object(_, key) = &address {
+                assert!((1..=1024).contains(&key.as_bytes().len()), "{text}");
             }
-            for (name, value) in query::pairs(parameters) {
-                let again = format!("{}={}", query::encode(&name), query::encode(&value));
-                assert_eq!(query::pairs(&again).next(), Some((name, value)), "{text}");
-            }
-            documents::tags_in_header(parameters, 10).ok();
-        });
+            let found = methods
+                .iter()
+                .map(|method| operation::identify(method, &address, parameters, &HeaderMap::new()));
+            let found: Vec<_> = found
+                .flatten()
+                .map(|operation| format!("{operation:?}"))
+                .collect();
+            let different: BTreeSet<_> = found.iter().collect();
+            assert_eq!(different.len(), found.len(), "{text}: {found:?}");
+        }
+        for (name, value) in query::pairs(parameters) {
+            let again = format!("{}={}", query::encode(&name), query::encode(&value));
+            assert_eq!(query::pairs(&again).next(), Some((name, value)), "{text}");
+        }
+        documents::tags_in_header(parameters, 10).ok();
+    });
 }
 
 /// Times and headers with digests are read or refused.
@@ -284,24 +276,22 @@ fn times_and_digests_are_read_or_refused() {
         ".",
         "20130524T000000Z",
     ];
-    check!()
-        .with_iterations(EXECUTIONS)
-        .for_each(|input: &[u8]| {
-            let text = spell(input, &words);
-            if let Ok(mut digests) = Digests::expect(&headers(&text), Payload::Unsigned) {
-                digests.update(&text);
-                digests
-                    .finish(&[("x-amz-checksum-crc32".into(), "y/Q5Jg==".into())])
-                    .ok();
-            }
-            let text = String::from_utf8_lossy(&text);
-            let earliest = -62_135_596_800; // The year 1.
-            for time in [
-                time::parse_stamp(&text),
-                time::parse_rfc3339(&text),
-                time::parse_http_date(&text),
-            ] {
-                assert!(time.is_none_or(|time| time >= earliest), "{text}");
-            }
-        });
+    fuzz_target!(|input: &[u8]| {
+        let text = spell(input, &words);
+        if let Ok(mut digests) = Digests::expect(&headers(&text), Payload::Unsigned) {
+            digests.update(&text);
+            digests
+                .finish(&[("x-amz-checksum-crc32".into(), "y/Q5Jg==".into())])
+                .ok();
+        }
+        let text = String::from_utf8_lossy(&text);
+        let earliest = -62_135_596_800; // The year 1.
+        for time in [
+            time::parse_stamp(&text),
+            time::parse_rfc3339(&text),
+            time::parse_http_date(&text),
+        ] {
+            assert!(time.is_none_or(|time| time >= earliest), "{text}");
+        }
+    });
 }

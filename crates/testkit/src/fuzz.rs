@@ -4,11 +4,42 @@
 //! from the dictionary of the test, or stands for itself. This produces text that is similar to
 //! valid input, with some noise. Saved inputs are converted in the same way, so they remain useful.
 //!
-//! A fuzz test runs [`EXECUTIONS`] times by default, or as often as `BOLERO_RANDOM_ITERATIONS`
-//! says.
+//! In the tests, a [`fuzz_target`](crate::fuzz_target) gets its saved inputs, and others that only
+//! depend on [`first_seed`]. `BOLERO_RANDOM_ITERATIONS` adds new random ones.
 
-/// Default number of runs of a fuzz test.
-pub const EXECUTIONS: usize = 10_000;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use crate::entropy::{first_seed, random_bytes, split_mix};
+
+/// Number of generated inputs.
+const EXECUTIONS: usize = 2_000;
+
+/// Runs a closure with many inputs. The crate must depend on `bolero`.
+#[macro_export]
+macro_rules! fuzz_target {
+    ($target:expr) => {{
+        let target = $crate::fuzz::try_seeded($target);
+        // The random inputs of bolero cannot be seeded.
+        ::bolero::check!().with_iterations(0).for_each(target)
+    }};
+}
+
+/// Calls `target` with generated inputs of up to 1 KiB, and returns it.
+pub fn try_seeded<F: FnMut(&[u8])>(mut target: F) -> F {
+    let seed = first_seed();
+    let mut state = seed;
+    for nth in 0..EXECUTIONS {
+        // Short inputs get furthest in a parser.
+        let length = split_mix(&mut state) % (8 << (nth % 8));
+        let input = random_bytes(&mut state, length as usize);
+        let outcome = catch_unwind(AssertUnwindSafe(|| target(&input)));
+        assert!(
+            outcome.is_ok(),
+            "with KVFS_SEED={seed}, it fails for {input:?}"
+        );
+    }
+    target
+}
 
 /// Converts `input` to text. A byte below twice the number of `words` stands for a word. Any other
 /// byte stands for the byte after it.

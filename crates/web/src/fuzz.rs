@@ -1,7 +1,7 @@
 //! Fuzz test for the tokens of sessions and links.
 
-use bolero::check;
-use testkit::fuzz::{EXECUTIONS, damage, edit, spell};
+use testkit::fuzz::{damage, edit, spell};
+use testkit::fuzz_target;
 
 use crate::session::{Kind, Subject, verify};
 
@@ -12,36 +12,34 @@ fn only_issued_sessions_are_accepted() {
     #[rustfmt::skip]
     let words = ["kvfs-session", "kvfs-link", ".", "admin", "key", "role", "43200", "+", "0", "18446744073709551616"];
     let secret = |_: &Subject| Some(b"secret".to_vec());
-    check!()
-        .with_iterations(EXECUTIONS / 5)
-        .for_each(|input: &[u8]| {
-            let (choice, input) = input.split_first().unwrap_or((&0, &[]));
-            let text = String::from_utf8_lossy(&spell(input, &words)).into_owned();
-            let subject = match choice % 3 {
-                0 => Subject::Admin,
-                1 => Subject::Key(text),
-                _ => Subject::Temporary {
-                    id: "ASIA1".into(),
-                    token: text,
-                },
-            };
-            let (kind, other_kind) = if choice % 2 == 0 {
-                (Kind::Session, Kind::Link)
-            } else {
-                (Kind::Link, Kind::Session)
-            };
+    fuzz_target!(|input: &[u8]| {
+        let (choice, input) = input.split_first().unwrap_or((&0, &[]));
+        let text = String::from_utf8_lossy(&spell(input, &words)).into_owned();
+        let subject = match choice % 3 {
+            0 => Subject::Admin,
+            1 => Subject::Key(text),
+            _ => Subject::Temporary {
+                id: "ASIA1".into(),
+                token: text,
+            },
+        };
+        let (kind, other_kind) = if choice % 2 == 0 {
+            (Kind::Session, Kind::Link)
+        } else {
+            (Kind::Link, Kind::Session)
+        };
 
-            let issued = subject.issue(kind, b"secret", 0);
-            assert_eq!(verify(&issued, kind, 0, secret), Some(subject));
-            assert_eq!(verify(&issued, kind, 12 * 3600, secret), None);
-            assert_eq!(verify(&issued, kind, 0, |_| Some(b"other".to_vec())), None);
+        let issued = subject.issue(kind, b"secret", 0);
+        assert_eq!(verify(&issued, kind, 0, secret), Some(subject));
+        assert_eq!(verify(&issued, kind, 12 * 3600, secret), None);
+        assert_eq!(verify(&issued, kind, 0, |_| Some(b"other".to_vec())), None);
 
-            let edited = edit(&issued.replace('.', "|.|"), input, &words);
-            for token in [edited, damage(issued.as_bytes(), input)] {
-                let token = String::from_utf8_lossy(&token);
-                let is_accepted = verify(&token, kind, 0, secret).is_some();
-                assert_eq!(is_accepted, token == issued, "{token}");
-                assert_eq!(verify(&token, other_kind, 0, secret), None, "{token}");
-            }
-        });
+        let edited = edit(&issued.replace('.', "|.|"), input, &words);
+        for token in [edited, damage(issued.as_bytes(), input)] {
+            let token = String::from_utf8_lossy(&token);
+            let is_accepted = verify(&token, kind, 0, secret).is_some();
+            assert_eq!(is_accepted, token == issued, "{token}");
+            assert_eq!(verify(&token, other_kind, 0, secret), None, "{token}");
+        }
+    });
 }

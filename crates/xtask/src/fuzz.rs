@@ -1,9 +1,10 @@
 //! `cargo xtask fuzz`: runs fuzz targets with libFuzzer, which keeps and mutates each input that
 //! reaches new code.
 //!
-//! A target is a unit test that calls bolero. Two `--cfg` flags replace bolero's random inputs with
-//! libFuzzer, and [`WRAPPER`] adds the coverage counters. That needs stable Rust, a C++ compiler and
-//! `timeout`. There is no sanitizer, because the workspace has no unsafe code.
+//! A target is a unit test that calls bolero, through `fuzz_target!`. Two `--cfg` flags replace
+//! bolero's random inputs with libFuzzer, and [`WRAPPER`] adds the coverage counters. That needs
+//! stable Rust, a C++ compiler and `timeout`. There is no sanitizer, because the workspace has no
+//! unsafe code.
 //!
 //! The build and the corpora are in `target/fuzz`, so each run continues the last one. An input
 //! that fails is copied to `__fuzz__` next to its target, where the normal tests replay it.
@@ -157,7 +158,7 @@ fn targets_in(path: &str, text: &str) -> Option<Vec<Target>> {
             module += "::fuzz";
         } else if let Some(rest) = line.strip_prefix("fn ") {
             name = rest.split('(').next()?;
-        } else if line.starts_with("check!(") {
+        } else if line.starts_with("fuzz_target!(") {
             let test = format!("{module}::{name}");
             targets.push(Target {
                 package: package.into(),
@@ -246,8 +247,10 @@ impl Target {
         let limit = (u64::from(seconds) + HANG_SECONDS).to_string();
         let log_path = work.join("log");
         let log = File::create(&log_path)?;
-        // Bolero splits the arguments at spaces, so the paths are relative.
-        let arguments = format!("corpus -artifact_prefix=found/ -max_total_time={seconds}");
+        // Bolero splits the arguments at spaces, so the paths are relative. With the default
+        // `len_control`, the inputs of a slow target stay at a few bytes.
+        let arguments =
+            format!("corpus -artifact_prefix=found/ -len_control=10 -max_total_time={seconds}");
         let status = command(work, "timeout", &["--foreground", "--signal=ABRT", &limit])
             .arg(binary)
             .args([&self.test, "--exact", "--nocapture"])
@@ -311,8 +314,6 @@ fn progress(log: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::PermissionsExt;
-
     use super::*;
     use crate::files::{self, Scratch};
 
@@ -351,7 +352,7 @@ mod tests {
     #[test]
     fn only_a_complete_run_passes_and_a_failing_input_is_saved() {
         let root = Scratch::with("fuzz", &[]);
-        let source = "mod fuzz {\n fn c() {\n check!()";
+        let source = "mod fuzz {\n fn c() {\n fuzz_target!(";
         let target = &targets_in("crates/a/src/b.rs", source).unwrap()[0];
         let saved = root.0.join("crates/a/src/__fuzz__/b__fuzz__c/crashes/x");
         #[rustfmt::skip]
@@ -363,8 +364,9 @@ mod tests {
         ];
         for (script, passes, saves) in cases {
             let binary = root.0.join("fuzzer");
-            fs::write(&binary, format!("#!/bin/sh\n{script}")).unwrap();
-            fs::set_permissions(&binary, fs::Permissions::from_mode(0o755)).unwrap();
+            // The child of another test could inherit the open file, which then cannot be run.
+            fs::write(root.0.join("script"), format!("#!/bin/sh\n{script}")).unwrap();
+            crate::steps::run(command(&root.0, "install", &["script", "fuzzer"])).unwrap();
             let result = target.fuzz(&root.0, &binary, &root.0.join("run"), 1);
             assert_eq!(
                 (result.is_ok(), saved.exists()),

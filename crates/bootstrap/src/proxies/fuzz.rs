@@ -1,8 +1,8 @@
 //! Fuzz test for `Forwarded` and `X-Forwarded-*`.
 
-use bolero::check;
 use http::{HeaderMap, HeaderValue};
-use testkit::fuzz::{EXECUTIONS, spell};
+use testkit::fuzz::spell;
+use testkit::fuzz_target;
 
 use super::{Claims, Client, TrustedProxies};
 
@@ -33,28 +33,26 @@ fn clients_cannot_override_their_proxy() {
         is_tls: Some(false),
         host: Some("a:81".into()),
     };
-    check!()
-        .with_iterations(EXECUTIONS / 5)
-        .for_each(|input: &[u8]| {
-            let text = spell(input, &words);
-            for set_by_proxy in [0..1, 1..5, 0..5] {
-                let mut headers = HeaderMap::new();
-                let mut lines = text.split(|byte| *byte == b'\n');
-                let mut passes_on = false;
-                for (nth, (name, appended)) in HEADERS.into_iter().enumerate() {
-                    let mut value = lines.next().unwrap_or_default().to_vec();
-                    value.retain(|byte| !byte.is_ascii_control());
-                    if set_by_proxy.contains(&nth) {
-                        value.extend(format!(", {appended}").bytes());
-                    } else {
-                        passes_on |= !value.is_empty();
-                    }
-                    headers.append(name, HeaderValue::from_bytes(&value).unwrap());
+    fuzz_target!(|input: &[u8]| {
+        let text = spell(input, &words);
+        for set_by_proxy in [0..1, 1..5, 0..5] {
+            let mut headers = HeaderMap::new();
+            let mut lines = text.split(|byte| *byte == b'\n');
+            let mut passes_on = false;
+            for (nth, (name, appended)) in HEADERS.into_iter().enumerate() {
+                let mut value = lines.next().unwrap_or_default().to_vec();
+                value.retain(|byte| !byte.is_ascii_control());
+                if set_by_proxy.contains(&nth) {
+                    value.extend(format!(", {appended}").bytes());
+                } else {
+                    passes_on |= !value.is_empty();
                 }
-                match proxies.claims(&headers) {
-                    Ok(claims) => assert_eq!(claims, expected, "{headers:?}"),
-                    Err(_) => assert!(passes_on, "{headers:?}"),
-                }
+                headers.append(name, HeaderValue::from_bytes(&value).unwrap());
             }
-        });
+            match proxies.claims(&headers) {
+                Ok(claims) => assert_eq!(claims, expected, "{headers:?}"),
+                Err(_) => assert!(passes_on, "{headers:?}"),
+            }
+        }
+    });
 }

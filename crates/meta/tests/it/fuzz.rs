@@ -1,6 +1,5 @@
 //! Fuzz targets of records: what other processes send and what disks give back.
 
-use bolero::check;
 use domain::change::{
     BadCopy, Change, LateReplica, NewBody, Precondition, PutObject, Renewal, Session, ShardAt,
     WrittenChunk, WrittenShard, WrittenStripe, WrittenUnits,
@@ -19,7 +18,8 @@ use domain::{
     StripeId, codec,
 };
 use meta::{Batch, Command, audit};
-use testkit::fuzz::{EXECUTIONS, damage};
+use testkit::fuzz::damage;
+use testkit::fuzz_target;
 use testkit::mem_tables::MemTables;
 
 use crate::backups::backup;
@@ -27,46 +27,42 @@ use crate::backups::backup;
 /// Rows: no bytes panic or make more of themselves than they are.
 #[test]
 fn rows() {
-    check!()
-        .with_iterations(EXECUTIONS)
-        .for_each(|input: &[u8]| {
-            let bytes = [&[codec::FORMAT], input].concat();
-            drop(codec::decode::<BucketRow>(&bytes));
-            drop(codec::decode::<ObjectRow>(&bytes));
-            drop(codec::decode::<BodyRow>(&bytes));
-            drop(codec::decode::<StripeRow>(&bytes));
-            drop(codec::decode::<StripeExtent>(&bytes));
-            drop(codec::decode::<ChunkRow>(&bytes));
-            drop(codec::decode::<NodeRow>(&bytes));
-            drop(codec::decode::<LeaseRow>(&bytes));
-            drop(codec::decode::<ClusterRow>(&bytes));
-            drop(codec::decode::<RepairRow>(&bytes));
-            drop(codec::decode::<HoldingRow>(&bytes));
-            drop(codec::decode::<ScanRow>(&bytes));
-            drop(codec::decode::<TotalsRow>(&bytes));
-            drop(codec::decode::<UrlKeyRow>(&bytes));
-            drop(codec::decode::<CredentialRow>(&bytes));
-            if let Ok(extent) = codec::decode::<Extent>(&bytes) {
-                assert!(extent.chunks.len() <= bytes.len());
-            }
-            if let Ok(Ok(name)) = codec::decode::<ObjectName>(&bytes)
-                .map(|name| BucketName::parse(name.bucket.as_str()))
-            {
-                assert!(!name.as_str().contains('/'));
-            }
-        });
+    fuzz_target!(|input: &[u8]| {
+        let bytes = [&[codec::FORMAT], input].concat();
+        drop(codec::decode::<BucketRow>(&bytes));
+        drop(codec::decode::<ObjectRow>(&bytes));
+        drop(codec::decode::<BodyRow>(&bytes));
+        drop(codec::decode::<StripeRow>(&bytes));
+        drop(codec::decode::<StripeExtent>(&bytes));
+        drop(codec::decode::<ChunkRow>(&bytes));
+        drop(codec::decode::<NodeRow>(&bytes));
+        drop(codec::decode::<LeaseRow>(&bytes));
+        drop(codec::decode::<ClusterRow>(&bytes));
+        drop(codec::decode::<RepairRow>(&bytes));
+        drop(codec::decode::<HoldingRow>(&bytes));
+        drop(codec::decode::<ScanRow>(&bytes));
+        drop(codec::decode::<TotalsRow>(&bytes));
+        drop(codec::decode::<UrlKeyRow>(&bytes));
+        drop(codec::decode::<CredentialRow>(&bytes));
+        if let Ok(extent) = codec::decode::<Extent>(&bytes) {
+            assert!(extent.chunks.len() <= bytes.len());
+        }
+        if let Ok(Ok(name)) =
+            codec::decode::<ObjectName>(&bytes).map(|name| BucketName::parse(name.bucket.as_str()))
+        {
+            assert!(!name.as_str().contains('/'));
+        }
+    });
 }
 
 /// Requests to the metadata: decoded or refused.
 #[test]
 fn requests() {
-    check!()
-        .with_iterations(EXECUTIONS)
-        .for_each(|input: &[u8]| {
-            let bytes = [&[codec::FORMAT], input].concat();
-            drop(codec::decode::<api::rpc::MetaRequest>(&bytes));
-            drop(codec::decode::<api::rpc::MetaReply>(&bytes));
-        });
+    fuzz_target!(|input: &[u8]| {
+        let bytes = [&[codec::FORMAT], input].concat();
+        drop(codec::decode::<api::rpc::MetaRequest>(&bytes));
+        drop(codec::decode::<api::rpc::MetaReply>(&bytes));
+    });
 }
 
 /// Commands: a batch that decodes is applied without a panic, and whatever it was, the tables hold
@@ -77,31 +73,29 @@ fn commands() {
         .into_iter()
         .map(|command| batch(vec![command]))
         .collect();
-    check!()
-        .with_iterations(EXECUTIONS)
-        .for_each(|input: &[u8]| {
-            let mut tables = MemTables::default();
-            let mut index = 0;
-            let mut apply = |bytes: &[u8]| {
-                let Ok(batch) = Batch::decode(bytes) else {
-                    return;
-                };
-                index += 1;
-                // A level of a later version stops a coordinator on purpose. Any other error would
-                // be damage, and nothing here damages the tables.
-                if let Err(error) = meta::apply(&mut tables, (1, index), &batch) {
-                    let is_later = error.to_string().contains("upgrade this coordinator");
-                    assert!(is_later, "{batch:?}: {error}");
-                }
+    fuzz_target!(|input: &[u8]| {
+        let mut tables = MemTables::default();
+        let mut index = 0;
+        let mut apply = |bytes: &[u8]| {
+            let Ok(batch) = Batch::decode(bytes) else {
+                return;
             };
-            samples.iter().take(4).for_each(|sample| apply(sample));
-            for piece in input.chunks(9) {
-                let sample = &samples[usize::from(piece[0]) % samples.len()];
-                apply(&damage(sample, &piece[1..]));
+            index += 1;
+            // A level of a later version stops a coordinator on purpose. Any other error would
+            // be damage, and nothing here damages the tables.
+            if let Err(error) = meta::apply(&mut tables, (1, index), &batch) {
+                let is_later = error.to_string().contains("upgrade this coordinator");
+                assert!(is_later, "{batch:?}: {error}");
             }
-            let found = audit::audit(&tables).expect("storage is sound");
-            assert!(found.is_empty(), "{found:?}");
-        });
+        };
+        samples.iter().take(4).for_each(|sample| apply(sample));
+        for piece in input.chunks(9) {
+            let sample = &samples[usize::from(piece[0]) % samples.len()];
+            apply(&damage(sample, &piece[1..]));
+        }
+        let found = audit::audit(&tables).expect("storage is sound");
+        assert!(found.is_empty(), "{found:?}");
+    });
 }
 
 fn batch(commands: Vec<Command>) -> Vec<u8> {

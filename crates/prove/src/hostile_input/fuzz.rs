@@ -1,5 +1,5 @@
 //! Runs every fuzz target with a million inputs. The targets are in the files `fuzz.rs` of several
-//! crates, and run ten thousand times with the other tests.
+//! crates, and run with fewer inputs with the other tests.
 
 use std::process::Command;
 

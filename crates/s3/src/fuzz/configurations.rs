@@ -3,8 +3,8 @@
 //! Tools read a configuration, change one rule, and send it back. So each accepted document must
 //! have the same meaning after it was written and parsed again.
 
-use bolero::check;
-use testkit::fuzz::{EXECUTIONS, edit};
+use testkit::fuzz::edit;
+use testkit::fuzz_target;
 
 use crate::access::acl::{Acl, Grantee};
 use crate::wire::xml::XmlWriter;
@@ -58,19 +58,17 @@ fn acls_survive_writing() {
         })
     };
     parse(&edit(ACL, &[], &[])).unwrap();
-    check!()
-        .with_iterations(EXECUTIONS / 10)
-        .for_each(|input: &[u8]| {
-            let Ok(acl) = parse(&edit(ACL, input, &words)) else {
-                return;
-            };
-            assert_eq!(acl.owner, "ann");
-            for (grantee, _) in &acl.grants {
-                assert!(!matches!(grantee, Grantee::User(name) if !is_user(name)));
-            }
-            let written = XmlWriter::document("AccessControlPolicy", "", |xml| acl.write(xml));
-            assert_eq!(parse(written.as_bytes()), Ok(acl));
-        });
+    fuzz_target!(|input: &[u8]| {
+        let Ok(acl) = parse(&edit(ACL, input, &words)) else {
+            return;
+        };
+        assert_eq!(acl.owner, "ann");
+        for (grantee, _) in &acl.grants {
+            assert!(!matches!(grantee, Grantee::User(name) if !is_user(name)));
+        }
+        let written = XmlWriter::document("AccessControlPolicy", "", |xml| acl.write(xml));
+        assert_eq!(parse(written.as_bytes()), Ok(acl));
+    });
 }
 
 /// A pattern also has at most one `*`.
@@ -78,22 +76,19 @@ fn acls_survive_writing() {
 fn cors_rules_survive_writing() {
     let words = [TEXTS, &["PUT", "get", "<AllowedOrigin/>", "<ID/>"]].concat();
     cors::parse(&edit(CORS, &[], &[])).unwrap();
-    check!()
-        .with_iterations(EXECUTIONS / 10)
-        .for_each(|input: &[u8]| {
-            let Ok(rules) = cors::parse(&edit(CORS, input, &words)) else {
-                return;
-            };
-            for pattern in rules
-                .iter()
-                .flat_map(|it| it.origins.iter().chain(&it.headers))
-            {
-                assert!(pattern.matches('*').count() <= 1, "{pattern}");
-            }
-            let written =
-                XmlWriter::document("CORSConfiguration", "", |xml| cors::write(&rules, xml));
-            assert_eq!(cors::parse(written.as_bytes()), Ok(rules));
-        });
+    fuzz_target!(|input: &[u8]| {
+        let Ok(rules) = cors::parse(&edit(CORS, input, &words)) else {
+            return;
+        };
+        for pattern in rules
+            .iter()
+            .flat_map(|it| it.origins.iter().chain(&it.headers))
+        {
+            assert!(pattern.matches('*').count() <= 1, "{pattern}");
+        }
+        let written = XmlWriter::document("CORSConfiguration", "", |xml| cors::write(&rules, xml));
+        assert_eq!(cors::parse(written.as_bytes()), Ok(rules));
+    });
 }
 
 #[test]
@@ -103,23 +98,21 @@ fn preflights_allow_only_what_a_rule_names() {
     ];
     let sample = "https://|b|.|a.test|\n|GET|\n|x-amz-|date|,| |X-Amz-|acl";
     let rules = cors::parse(&edit(CORS, &[], &[])).unwrap();
-    check!()
-        .with_iterations(EXECUTIONS / 2)
-        .for_each(|input: &[u8]| {
-            let text = String::from_utf8_lossy(&edit(sample, input, &words)).into_owned();
-            let [origin, method, headers] = text.splitn(3, '\n').collect::<Vec<_>>()[..] else {
-                return;
-            };
-            let names = headers.split(',').map(|it| it.trim().to_ascii_lowercase());
-            let names: Vec<_> = names.filter(|it| !it.is_empty()).collect();
-            let is_named = origin.starts_with("https://")
-                && origin.ends_with(".a.test")
-                && method == "GET"
-                && names.len() <= 100
-                && names.iter().all(|it| it.starts_with("x-amz-"));
-            let allowed = cors::allow(&rules, origin, method, headers);
-            assert_eq!(allowed.is_some(), is_named, "{text}");
-        });
+    fuzz_target!(|input: &[u8]| {
+        let text = String::from_utf8_lossy(&edit(sample, input, &words)).into_owned();
+        let [origin, method, headers] = text.splitn(3, '\n').collect::<Vec<_>>()[..] else {
+            return;
+        };
+        let names = headers.split(',').map(|it| it.trim().to_ascii_lowercase());
+        let names: Vec<_> = names.filter(|it| !it.is_empty()).collect();
+        let is_named = origin.starts_with("https://")
+            && origin.ends_with(".a.test")
+            && method == "GET"
+            && names.len() <= 100
+            && names.iter().all(|it| it.starts_with("x-amz-"));
+        let allowed = cors::allow(&rules, origin, method, headers);
+        assert_eq!(allowed.is_some(), is_named, "{text}");
+    });
 }
 
 /// A rule with an age also never deletes a new object at once.
@@ -135,21 +128,19 @@ fn lifecycle_rules_survive_writing() {
     ];
     let words = [TEXTS, &own].concat();
     lifecycle::parse(&edit(LIFECYCLE, &[], &[])).unwrap();
-    check!()
-        .with_iterations(EXECUTIONS / 10)
-        .for_each(|input: &[u8]| {
-            let Ok(rules) = lifecycle::parse(&edit(LIFECYCLE, input, &words)) else {
-                return;
-            };
-            for rule in &rules {
-                assert_ne!(rule.expire, Some(lifecycle::Expire::Days(0)));
-                assert_ne!(rule.old_versions, Some(0));
-            }
-            let written = XmlWriter::document("LifecycleConfiguration", "", |xml| {
-                lifecycle::write(&rules, xml)
-            });
-            assert_eq!(lifecycle::parse(written.as_bytes()), Ok(rules));
+    fuzz_target!(|input: &[u8]| {
+        let Ok(rules) = lifecycle::parse(&edit(LIFECYCLE, input, &words)) else {
+            return;
+        };
+        for rule in &rules {
+            assert_ne!(rule.expire, Some(lifecycle::Expire::Days(0)));
+            assert_ne!(rule.old_versions, Some(0));
+        }
+        let written = XmlWriter::document("LifecycleConfiguration", "", |xml| {
+            lifecycle::write(&rules, xml)
         });
+        assert_eq!(lifecycle::parse(written.as_bytes()), Ok(rules));
+    });
 }
 
 #[test]
@@ -166,13 +157,11 @@ fn notification_rules_survive_writing() {
     ];
     let words = [TEXTS, &own].concat();
     notification::parse(&edit(NOTIFICATION, &[], &[])).unwrap();
-    check!()
-        .with_iterations(EXECUTIONS / 10)
-        .for_each(|input: &[u8]| {
-            let Ok(rules) = notification::parse(&edit(NOTIFICATION, input, &words)) else {
-                return;
-            };
-            let written = notification::document(&rules);
-            assert_eq!(notification::parse(written.as_bytes()), Ok(rules));
-        });
+    fuzz_target!(|input: &[u8]| {
+        let Ok(rules) = notification::parse(&edit(NOTIFICATION, input, &words)) else {
+            return;
+        };
+        let written = notification::document(&rules);
+        assert_eq!(notification::parse(written.as_bytes()), Ok(rules));
+    });
 }

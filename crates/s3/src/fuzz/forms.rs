@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use bolero::check;
 use domain::ObjectKey;
 use domain::id::hex;
 use domain::sigv4::{hmac, signing_key};
-use testkit::fuzz::{EXECUTIONS, edit};
+use testkit::fuzz::edit;
+use testkit::fuzz_target;
 
 use crate::wire::error::Result;
 use crate::wire::form::{Fields, FormDecoder};
@@ -39,28 +39,26 @@ fn forms_decode_in_the_same_way_in_any_pieces() {
         "%ff", "\"", "\\", "/", ";", "=", " ", "é", "${filename}", "content-disposition:",
     ];
     assert_eq!(decode(&edit(FORM, &[], &[]), 1).unwrap().1, b"hello");
-    check!()
-        .with_iterations(EXECUTIONS / 10)
-        .for_each(|input: &[u8]| {
-            let (piece, input) = input.split_first().unwrap_or((&0, &[]));
-            let form = edit(FORM, input, &words);
-            let shown = form.escape_ascii();
-            let whole = decode(&form, usize::MAX);
-            assert_eq!(decode(&form, usize::from(piece % 32) + 1), whole, "{shown}");
+    fuzz_target!(|input: &[u8]| {
+        let (piece, input) = input.split_first().unwrap_or((&0, &[]));
+        let form = edit(FORM, input, &words);
+        let shown = form.escape_ascii();
+        let whole = decode(&form, usize::MAX);
+        assert_eq!(decode(&form, usize::from(piece % 32) + 1), whole, "{shown}");
 
-            let Ok((mut fields, _)) = whole else { return };
-            let names = fields.values.iter().map(|it| it.0.to_ascii_lowercase());
-            assert_eq!(
-                BTreeSet::from_iter(names).len(),
-                fields.values.len(),
-                "{shown}"
-            );
-            assert!(!fields.file_name.contains(['/', '\\']), "{shown}");
-            if fields.fill_in_file_name().is_ok() {
-                let key = fields.get("key").unwrap_or_default();
-                assert!(key.len() <= ObjectKey::MAX_BYTES, "{shown}");
-            }
-        });
+        let Ok((mut fields, _)) = whole else { return };
+        let names = fields.values.iter().map(|it| it.0.to_ascii_lowercase());
+        assert_eq!(
+            BTreeSet::from_iter(names).len(),
+            fields.values.len(),
+            "{shown}"
+        );
+        assert!(!fields.file_name.contains(['/', '\\']), "{shown}");
+        if fields.fill_in_file_name().is_ok() {
+            let key = fields.get("key").unwrap_or_default();
+            assert!(key.len() <= ObjectKey::MAX_BYTES, "{shown}");
+        }
+    });
 }
 
 fn decode(form: &[u8], piece: usize) -> Result<(Fields, Vec<u8>)> {
@@ -105,39 +103,37 @@ fn form_policies_allow_only_what_was_signed() {
     let honest = fields_in(&edit(&sample, &[], &[]));
     assert!(is_signed(&honest, SECRET) && form_policy::check(&honest, "b", NOW).is_ok());
 
-    check!()
-        .with_iterations(EXECUTIONS / 20)
-        .for_each(|input: &[u8]| {
-            // Change the fields.
-            let fields = fields_in(&edit(&sample, input, &words));
-            if is_signed(&fields, SECRET)
-                && let Ok(lengths) = form_policy::check(&fields, "b", NOW)
-            {
-                assert!(!is_signed(&fields, b"other"), "{fields:?}");
-                assert_eq!(fields.get("policy"), Some(&*signed));
-                assert_eq!(lengths, 1..=9);
-                assert_eq!(fields.get("acl"), Some("private"));
-                assert_eq!(fields.get("tagging"), None);
-                assert!(fields.get("key").unwrap().starts_with("user/"));
-                assert!(!fields.get("content-type").unwrap().contains(",text/"));
-            }
+    fuzz_target!(|input: &[u8]| {
+        // Change the fields.
+        let fields = fields_in(&edit(&sample, input, &words));
+        if is_signed(&fields, SECRET)
+            && let Ok(lengths) = form_policy::check(&fields, "b", NOW)
+        {
+            assert!(!is_signed(&fields, b"other"), "{fields:?}");
+            assert_eq!(fields.get("policy"), Some(&*signed));
+            assert_eq!(lengths, 1..=9);
+            assert_eq!(fields.get("acl"), Some("private"));
+            assert_eq!(fields.get("tagging"), None);
+            assert!(fields.get("key").unwrap().starts_with("user/"));
+            assert!(!fields.get("content-type").unwrap().contains(",text/"));
+        }
 
-            // Change the policy.
-            let policy = STANDARD.encode(edit(POLICY, input, &words));
-            let mut fields = honest.clone();
-            fields.values.retain(|(name, _)| name != "policy");
-            fields.values.push(("policy".into(), policy.clone()));
-            assert_eq!(is_signed(&fields, SECRET), policy == signed, "{policy}");
-            if form_policy::check(&fields, "b", NOW).is_ok() {
-                assert!(
-                    form_policy::check(&fields, "b", i64::MAX).is_err(),
-                    "{policy}"
-                );
-                // No policy can name a field that is longer than itself.
-                fields.values.push((policy.clone(), String::new()));
-                assert!(form_policy::check(&fields, "b", NOW).is_err(), "{policy}");
-            }
-        });
+        // Change the policy.
+        let policy = STANDARD.encode(edit(POLICY, input, &words));
+        let mut fields = honest.clone();
+        fields.values.retain(|(name, _)| name != "policy");
+        fields.values.push(("policy".into(), policy.clone()));
+        assert_eq!(is_signed(&fields, SECRET), policy == signed, "{policy}");
+        if form_policy::check(&fields, "b", NOW).is_ok() {
+            assert!(
+                form_policy::check(&fields, "b", i64::MAX).is_err(),
+                "{policy}"
+            );
+            // No policy can name a field that is longer than itself.
+            fields.values.push((policy.clone(), String::new()));
+            assert!(form_policy::check(&fields, "b", NOW).is_err(), "{policy}");
+        }
+    });
 }
 
 /// Reads lines of the form `name=value`.

@@ -1,7 +1,7 @@
 //! Fuzz test for Signature Version 2.
 
-use bolero::check;
-use testkit::fuzz::{EXECUTIONS, edit};
+use testkit::fuzz::edit;
+use testkit::fuzz_target;
 
 use super::headers;
 use crate::wire::address::Address;
@@ -38,13 +38,11 @@ fn sigv2_allows_only_what_was_signed() {
     for (sample, now) in SAMPLES {
         assert!(check_request(&edit(sample, &[], &[]), now));
     }
-    check!()
-        .with_iterations(EXECUTIONS / 10)
-        .for_each(|input: &[u8]| {
-            for (sample, now) in SAMPLES {
-                check_request(&edit(sample, input, &words), now);
-            }
-        });
+    fuzz_target!(|input: &[u8]| {
+        for (sample, now) in SAMPLES {
+            check_request(&edit(sample, input, &words), now);
+        }
+    });
 }
 
 /// Asserts the property, and returns whether the request was accepted.

@@ -5,10 +5,10 @@ use api::sign_on::{Issuer, NewIssuer};
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use bolero::check;
 use parking_lot::Mutex;
 use serde_json::Value;
-use testkit::fuzz::{EXECUTIONS, damage, spell};
+use testkit::fuzz::{damage, spell};
+use testkit::fuzz_target;
 
 use super::*;
 use crate::iam::oidc::Providers;
@@ -233,20 +233,17 @@ mod fuzz {
         let jwt = signed(0, 0, json!({}));
         runtime.block_on(run.line(&assume(&jwt, ISSUED)));
         let all = AssertUnwindSafe((runtime, providers(run.clock.clone()), store, run.values));
-        check!()
-            .with_iterations(EXECUTIONS)
-            .for_each(|input: &[u8]| {
-                let (runtime, providers, store, values) = &*all;
-                let changed = |text: &str| {
-                    String::from_utf8_lossy(&damage(text.as_bytes(), input)).into_owned()
-                };
-                let token = changed(&values["token"]);
-                let found = credentials::identify(&**store, &values["id"], Some(&token), 0);
-                assert_eq!(found.is_ok(), token == values["token"], "{token}");
-                let token = changed(&jwt);
-                let found = runtime.block_on(providers.verify(&store.directory(), "alice", &token));
-                assert_eq!(found.is_ok(), token.trim() == jwt, "{token}");
-            });
+        fuzz_target!(|input: &[u8]| {
+            let (runtime, providers, store, values) = &*all;
+            let changed =
+                |text: &str| String::from_utf8_lossy(&damage(text.as_bytes(), input)).into_owned();
+            let token = changed(&values["token"]);
+            let found = credentials::identify(&**store, &values["id"], Some(&token), 0);
+            assert_eq!(found.is_ok(), token == values["token"], "{token}");
+            let token = changed(&jwt);
+            let found = runtime.block_on(providers.verify(&store.directory(), "alice", &token));
+            assert_eq!(found.is_ok(), token.trim() == jwt, "{token}");
+        });
     }
 
     #[test]
@@ -261,24 +258,22 @@ mod fuzz {
             r#"&Policy={"Statement":{"Effect":"Deny","NotAction":"s3:?","Resource":"arn:aws:s3:::${"#, r#"}"}}"#,
             "&RoleArn=arn:aws:iam::alice:role/r", "&DurationSeconds=", "&NewUserName=", "900", "%", "%ff", "+",
         ];
-        check!()
-            .with_iterations(EXECUTIONS)
-            .for_each(|input: &[u8]| {
-                let (nth, input) = input.split_first().unwrap_or((&0, &[]));
-                let (run, runtime) = &*all;
-                let actions = crate::iam::actions::ALL;
-                let action = actions[usize::from(*nth) % actions.len()].name;
-                let form = [
-                    format!("Action={action}").into_bytes(),
-                    spell(input, &words),
-                ]
-                .concat();
-                let response = runtime.block_on(
-                    run.router
-                        .clone()
-                        .oneshot(run.request("alice POST /", form)),
-                );
-                assert!(!response.unwrap().status().is_server_error());
-            });
+        fuzz_target!(|input: &[u8]| {
+            let (nth, input) = input.split_first().unwrap_or((&0, &[]));
+            let (run, runtime) = &*all;
+            let actions = crate::iam::actions::ALL;
+            let action = actions[usize::from(*nth) % actions.len()].name;
+            let form = [
+                format!("Action={action}").into_bytes(),
+                spell(input, &words),
+            ]
+            .concat();
+            let response = runtime.block_on(
+                run.router
+                    .clone()
+                    .oneshot(run.request("alice POST /", form)),
+            );
+            assert!(!response.unwrap().status().is_server_error());
+        });
     }
 }

@@ -87,17 +87,17 @@ impl Content {
                 .into()
             }
             Content::Seeded { seed, period, .. } => {
-                let mut bytes = Vec::with_capacity((end - at) as usize + 8);
+                let mut bytes = Vec::with_capacity((end - at) as usize);
                 let mut place = at;
                 while place < end {
                     let inside = place % period;
+                    let length = (period - inside).min(end - place);
                     let skip = (inside % 8) as usize;
-                    bytes.extend_from_slice(&word(*seed, inside / 8).to_le_bytes()[skip..]);
-                    let made = (8 - skip as u64).min(period - inside);
-                    bytes.truncate((place + made - at) as usize);
-                    place += made;
+                    let mut words = vec![[0; 8]; (skip + length as usize).div_ceil(8)];
+                    fill(&mut words, *seed, inside / 8);
+                    bytes.extend_from_slice(&words.as_flattened()[skip..][..length as usize]);
+                    place += length;
                 }
-                bytes.truncate((end - at) as usize);
                 bytes.into()
             }
         }
@@ -123,6 +123,15 @@ impl Content {
             at += piece.len() as u64;
         }
         sha.finalize().into()
+    }
+}
+
+/// Generates the words from `index` on. The tests build this crate without optimization, where an
+/// iterator would cost several calls for each word.
+fn fill(mut words: &mut [[u8; 8]], seed: u64, mut index: u64) {
+    while let [first, rest @ ..] = words {
+        *first = word(seed, index).to_le_bytes();
+        (words, index) = (rest, index + 1);
     }
 }
 

@@ -60,7 +60,7 @@ fn only_the_correct_signature_is_accepted() {
         let verdict = urlkey::verify(&keys, "GET", b"/v1/o/b/k", &presented, NOW);
         let right = first("sig") == Some(&good)
             && first("exp").and_then(|exp| exp.parse().ok()) == Some(NOW)
-            && matches!(first("kid"), None | Some("" | "v1"));
+            && matches!(first("kid"), None | Some("v1"));
         assert_eq!(verdict.is_ok(), right, "{query}: {verdict:?}");
         assert_ne!(
             urlkey::verify(&[], "GET", b"/v1/o/b/k", &presented, NOW),
@@ -184,7 +184,8 @@ fn ranges_are_within_the_object() {
             assert_ne!(verdict, ConditionResult::Failed, "{headers:?}");
         }
         if !headers.contains_key(header::IF_MATCH) && !headers.contains_key(header::IF_NONE_MATCH) {
-            assert!(write.is_ok(), "{headers:?}");
+            let has_date = headers.contains_key(header::IF_UNMODIFIED_SINCE);
+            assert_eq!(write.is_err(), has_date, "{headers:?}");
         }
     });
 }

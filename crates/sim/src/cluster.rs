@@ -14,10 +14,13 @@ use std::time::Duration;
 use api::poison::Marker;
 use api::rpc::Remote;
 use api::{Clock, Disk, Entropy, Metadata, NodeDirectory};
-use bootstrap::{Secret, peer_layer};
-use consensus::{ConsensusError, Formation, FormationConfig, Group};
+use bootstrap::Secret;
+use client::{Http, framed_metadata};
+use consensus::{ConsensusError, Formation, FormationConfig, Group, Transport};
 use coord::Coordinator;
+use coord::HttpTransport;
 use coord::seal::Sealer;
+use datapath::Connect;
 use domain::ChunkId;
 use futures_util::future::BoxFuture;
 use futures_util::future::try_join_all;
@@ -34,6 +37,7 @@ use crate::options::Options;
 use crate::power::{Power, Process};
 use crate::process_id::ProcessId;
 use crate::random::Random;
+use crate::streams::{RemoteNodes, Streams};
 
 /// Start time of the simulation.
 pub const BEGIN_MS: u64 = 1_750_000_000_000;
@@ -151,6 +155,14 @@ impl Cluster {
         self.0.directory.coordinator_itself(nth)
     }
 
+    /// Returns the number of the coordinator that leads a majority, if there is one.
+    pub fn leader(&self) -> Option<usize> {
+        (0..self.0.options.coordinators).find(|nth| {
+            self.coordinator_at(*nth)
+                .is_some_and(|it| it.group().leads_a_majority())
+        })
+    }
+
     /// Returns the clock of all machines.
     pub fn clock(&self) -> &Arc<dyn Clock> {
         &self.0.clock
@@ -163,7 +175,13 @@ impl Cluster {
 
     /// Returns the metadata as gateway `nth` reaches them.
     pub fn metadata(&self, nth: usize) -> Arc<dyn Metadata> {
-        Arc::new(Remote(self.lines(ProcessId::Gateway(nth))))
+        let who = ProcessId::Gateway(nth);
+        if self.0.options.streams {
+            let names = (0..self.0.options.coordinators).map(Directory::name_of_coordinator);
+            Arc::new(framed_metadata(self.http(who), names.collect()))
+        } else {
+            Arc::new(Remote(self.lines(who)))
+        }
     }
 
     /// Returns node `nth`, if it runs.
@@ -325,7 +343,7 @@ impl Cluster {
         )
         .await;
         let node = node.map_err(|error| error.to_string())?;
-        let node = node.with_peers(Arc::new(self.lines(ProcessId::Node(nth))));
+        let node = node.with_peers(self.nodes_for(ProcessId::Node(nth)));
         let router = dn::http::router(
             node.clone(),
             Some(parts.secret.clone()),
@@ -373,15 +391,20 @@ impl Cluster {
         }
 
         let names = (0..parts.options.coordinators).map(Directory::name_of_coordinator);
-        let transport = RaftLines {
-            lines: self.lines(ProcessId::Coordinator(nth)),
-            process: process.clone(),
+        let who = ProcessId::Coordinator(nth);
+        let transport: Arc<dyn Transport> = if parts.options.streams {
+            Arc::new(HttpTransport::new(self.http(who)))
+        } else {
+            Arc::new(RaftLines {
+                lines: self.lines(who),
+                process: process.clone(),
+            })
         };
         let formation = Formation::start(FormationConfig {
             settings,
             own: Directory::name_of_coordinator(nth),
             peers: names.collect(),
-            transport: Arc::new(transport),
+            transport,
             disk,
             clock: parts.clock.clone(),
             entropy: parts.entropy.clone(),
@@ -410,7 +433,7 @@ impl Cluster {
         let group = group.map_err(|error| error.to_string())?;
 
         let who = ProcessId::Coordinator(nth);
-        let lines = Arc::new(self.lines(who));
+        let lines = self.nodes_for(who);
         let mut settings = parts.options.coord.clone();
         settings.sealer = Sealer::new([parts.secret.expose()]);
         if settings.nodes.is_empty() {
@@ -433,10 +456,15 @@ impl Cluster {
             }
         };
 
-        self.supervise(who, group, process.clone());
+        self.supervise(who, group.clone(), process.clone());
         let meta = Arc::new(coordinator.clone());
         let router = coord::http::rpc_router(meta);
-        let router = peer_layer::guard(router, Some(parts.secret.clone()), parts.clock.clone());
+        // A client waits for a slow commit only while the coordinator says that it leads.
+        let health = coord::http::health_router(Arc::new(move || coord::http::Health {
+            leads: group.leads_a_majority(),
+            ..Default::default()
+        }));
+        let router = health.merge(parts.directory.guard(router));
         parts
             .directory
             .enter_coordinator(nth, coordinator, process.clone(), router);
@@ -480,12 +508,36 @@ impl Cluster {
     }
 
     async fn boot_gateway(&self, nth: usize) -> Result<(), String> {
-        let lines = Arc::new(self.lines(ProcessId::Gateway(nth)));
+        let lines = self.nodes_for(ProcessId::Gateway(nth));
         let settings = self.0.options.objects.clone();
         let objects = Objects::start(self.metadata(nth), lines, settings);
         self.0.directory.enter_gateway(nth, objects.clone());
         objects.until_ready(false).await;
         Ok(())
+    }
+
+    fn nodes_for(&self, who: ProcessId) -> Arc<dyn Connect> {
+        if self.0.options.streams {
+            Arc::new(RemoteNodes(self.http(who)))
+        } else {
+            Arc::new(self.lines(who))
+        }
+    }
+
+    /// Returns a client for the present process of a machine.
+    fn http(&self, who: ProcessId) -> Http {
+        let parts = &*self.0;
+        let streams = Streams {
+            from: who,
+            process: parts.power.process(who),
+            network: parts.network.clone(),
+            directory: Arc::downgrade(&parts.directory),
+        };
+        Http::new(
+            Arc::new(streams),
+            parts.clock.clone(),
+            Some(parts.secret.share()),
+        )
     }
 
     fn lines(&self, who: ProcessId) -> Lines {
@@ -531,7 +583,7 @@ impl Drop for Parts {
 }
 
 /// Directory of the coordinator.
-const META: &str = "/meta";
+pub const META: &str = "/meta";
 
 /// Returns the directory of node `nth`.
 pub fn home(nth: usize) -> PathBuf {

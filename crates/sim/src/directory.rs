@@ -12,8 +12,8 @@ use api::rpc::MetaRequest;
 use api::{ChunkStore, Clock, Metadata};
 use async_trait::async_trait;
 use axum::Router;
-use bootstrap::Secret;
 use bootstrap::server::{ServerOptions, serve_stream};
+use bootstrap::{Secret, peer_layer};
 use client::{Connector, Http, HttpChunkStore, Stream, http_metadata};
 use consensus::{Formation, Group};
 use coord::Coordinator;
@@ -29,7 +29,7 @@ use crate::power::Process;
 use crate::process_id::ProcessId;
 
 /// Buffer size of a connection in bytes.
-const PIPE_BYTES: usize = 64 << 10;
+pub(crate) const PIPE_BYTES: usize = 64 << 10;
 
 /// The running processes.
 pub struct Directory {
@@ -47,6 +47,8 @@ pub struct Directory {
     /// One HTTP client per sending machine, so that machines do not share connections.
     clients: Vec<Http>,
     endless: Arc<Process>,
+    clock: Arc<dyn Clock>,
+    secret: Secret,
 }
 
 /// A coordinator that forms a group.
@@ -75,6 +77,8 @@ impl Directory {
                 registry: Mutex::default(),
                 clients: (0..2).map(client).collect(),
                 endless: Process::new(false),
+                clock: clock.clone(),
+                secret: secret.clone(),
             }
         })
     }
@@ -280,7 +284,20 @@ impl Directory {
         self.clients[usize::from(matches!(from, ProcessId::Coordinator(_)))].clone()
     }
 
-    fn listener(&self, address: &str) -> Option<(Router, Arc<Process>)> {
+    /// Returns a router that only accepts requests with a signature of the cluster.
+    pub(crate) fn guard(&self, router: Router) -> Router {
+        peer_layer::guard(router, Some(self.secret.clone()), self.clock.clone())
+    }
+
+    /// Returns the node or coordinator with this address.
+    pub(crate) fn process_at(&self, address: &str) -> Option<ProcessId> {
+        let coordinator = self
+            .number_of_coordinator(address)
+            .map(ProcessId::Coordinator);
+        coordinator.or_else(|| self.number_of(address).map(ProcessId::Node))
+    }
+
+    pub(crate) fn listener(&self, address: &str) -> Option<(Router, Arc<Process>)> {
         let found = |router: &Router, process: &Arc<Process>| (router.clone(), process.clone());
         match self.number_of(address) {
             Some(nth) => self.nodes[nth]

@@ -50,4 +50,5 @@ pub mod repair_run;
 pub mod requests;
 pub mod run_seed;
 mod story;
+mod streams;
 mod watching;

@@ -7,6 +7,8 @@
 //!
 //! The destination of each message is looked up again, so a restarted process is reached under its
 //! old name.
+//!
+//! A test can order events itself, with [`Network::hold`] and [`Network::release`].
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,6 +40,36 @@ use crate::recorder::Recorder;
 
 /// Timeout after which the caller of a lost message gets an error.
 pub const SILENCE: Duration = Duration::from_secs(2);
+
+/// A message, as the filter of [`Network::hold`] sees it.
+#[derive(Clone, Copy, Debug)]
+pub struct Message {
+    /// The sender. For a response, this is the server.
+    pub from: ProcessId,
+    /// The receiver.
+    pub to: ProcessId,
+    /// The kind of its connection.
+    pub channel: Channel,
+}
+
+/// A kind of connection. All but the first need [`streams`](crate::options::Options::streams).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Channel {
+    /// A call of a trait.
+    Call,
+    /// HTTP, with one request at a time.
+    Http,
+    /// The shared connection for small requests, see [`api::frames`].
+    Frames,
+    /// A connection for long chunks, see [`api::bulk`].
+    Bulk,
+}
+
+/// The messages that a test holds back.
+struct Hold {
+    filter: Box<dyn Fn(Message) -> bool + Send>,
+    has_matched: bool,
+}
 
 /// A message, as people see it who watch the simulation.
 #[derive(Clone, Debug)]
@@ -101,6 +133,9 @@ pub struct Network {
     /// Wakes the messages of a process that continues, in the order in which they arrived. A
     /// `watch` channel would wake them in a random order.
     resumed: Notify,
+    hold: Mutex<Option<Hold>>,
+    /// Wakes the messages that wait for the end of a hold, and the streams.
+    opened: Notify,
 }
 
 impl Network {
@@ -114,6 +149,8 @@ impl Network {
             recorder,
             paused: Mutex::default(),
             resumed: Notify::new(),
+            hold: Mutex::default(),
+            opened: Notify::new(),
             jitter_ms: AtomicU64::new(0),
             loss_per_mille: AtomicU64::new(0),
             cut: Mutex::default(),
@@ -139,12 +176,39 @@ impl Network {
         } else {
             cuts.remove(&pair)
         };
+        self.opened.notify_waiters();
     }
 
     /// Removes all losses and blocks. Delays remain.
     pub fn mend(&self) {
         self.set_loss(0);
         self.cut.lock().clear();
+        self.opened.notify_waiters();
+    }
+
+    /// Keeps the messages that match `filter` from arriving until [`Self::release`].
+    ///
+    /// A held call is lost if its caller gives up. The bytes of a stream still arrive.
+    ///
+    /// # Panics
+    /// If there is a hold already.
+    pub fn hold(&self, filter: impl Fn(Message) -> bool + Send + 'static) {
+        let hold = Hold {
+            filter: Box::new(filter),
+            has_matched: false,
+        };
+        let earlier = self.hold.lock().replace(hold);
+        assert!(earlier.is_none(), "release the earlier hold first");
+    }
+
+    /// Ends the hold, and delivers its messages.
+    ///
+    /// # Panics
+    /// If no message was held, because the test has then not set up what it wants to check.
+    pub fn release(&self) {
+        let hold = self.hold.lock().take();
+        assert!(hold.is_some_and(|it| it.has_matched), "no message was held");
+        self.opened.notify_waiters();
     }
 
     /// Pauses a process, or lets it continue. Meanwhile it neither sends nor receives anything.
@@ -154,6 +218,7 @@ impl Network {
         } else {
             self.paused.lock().remove(&who);
             self.resumed.notify_waiters();
+            self.opened.notify_waiters();
         }
     }
 
@@ -193,7 +258,7 @@ impl Network {
             )
         });
 
-        let lost = lost || self.cut.lock().contains(&(from.min(to), from.max(to)));
+        let lost = lost || self.is_cut(from, to);
         let delay = self.message_time + Duration::from_millis(delay_ms);
         if self.recorder.is_on() && (lost || !letter.is_routine) {
             let names = (from.to_string(), to.to_string());
@@ -212,7 +277,40 @@ impl Network {
             tokio::time::sleep(SILENCE).await;
             return false;
         }
+        let channel = Channel::Call;
+        self.wait_while(|| self.holds(Message { from, to, channel }))
+            .await;
         self.until_runs(from).await && self.until_runs(to).await
+    }
+
+    /// Transports the next bytes of a stream. They are never lost, but wait for any time.
+    pub(crate) async fn flow(&self, message: Message) {
+        if !self.message_time.is_zero() {
+            tokio::time::sleep(self.message_time).await;
+        }
+        let Message { from, to, .. } = message;
+        let is_blocked = || self.is_cut(from, to) || self.is_paused(from) || self.is_paused(to);
+        self.wait_while(|| self.holds(message) || is_blocked())
+            .await;
+    }
+
+    fn is_cut(&self, one: ProcessId, other: ProcessId) -> bool {
+        self.cut.lock().contains(&(one.min(other), one.max(other)))
+    }
+
+    fn holds(&self, message: Message) -> bool {
+        self.hold.lock().as_mut().is_some_and(|hold| {
+            let matches = (hold.filter)(message);
+            hold.has_matched |= matches;
+            matches
+        })
+    }
+
+    async fn wait_while(&self, is_blocked: impl Fn() -> bool) {
+        // There is one thread, so nothing can change between the check and the wait.
+        while is_blocked() {
+            self.opened.notified().await;
+        }
     }
 
     /// Returns the time after which a message is delivered again, if it is repeated.

@@ -26,6 +26,9 @@ pub struct Options {
     pub gateways: usize,
     /// Connections between the components: direct calls or HTTP.
     pub wiring: Wiring,
+    /// Whether all processes use the production clients, with their frames, bulk connections and
+    /// timeouts, over streams of bytes. Then `wiring` has no effect.
+    pub streams: bool,
     /// Settings of the gateways.
     pub objects: objects::Settings,
     /// Settings of the coordinators.
@@ -75,6 +78,7 @@ impl Options {
             coordinators: 1,
             gateways: 1,
             wiring: Wiring::default(),
+            streams: false,
             objects,
             coord,
             message_time: Duration::ZERO,

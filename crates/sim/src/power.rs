@@ -59,14 +59,14 @@ impl Process {
 struct Machine {
     disk: SimDisk,
     process: Mutex<Arc<Process>>,
+    /// Time that each job of the disk takes.
+    disk_time: Mutex<Duration>,
 }
 
 /// All machines.
 pub struct Power {
     machines: BTreeMap<ProcessId, Machine>,
     fuse: Mutex<Option<Fuse>>,
-    /// Time that each job of a disk takes.
-    disk_time: Duration,
     recorder: Recorder,
 }
 
@@ -87,13 +87,13 @@ impl Power {
             let machine = Machine {
                 disk: SimDisk::new(seed.wrapping_mul(31).wrapping_add(nth)),
                 process: Mutex::new(Process::new(true)),
+                disk_time: Mutex::new(disk_time),
             };
             (who, machine)
         };
         Arc::new(Self {
             machines: (0..).zip(machines).map(machine).collect(),
             fuse: Mutex::default(),
-            disk_time,
             recorder,
         })
     }
@@ -106,6 +106,11 @@ impl Power {
     /// Returns the disk for direct access, to inject faults and to check its contents.
     pub fn disk(&self, who: ProcessId) -> &SimDisk {
         &self.machines[&who].disk
+    }
+
+    /// Sets the time that each further job of a disk takes, however often it syncs.
+    pub fn set_disk_time(&self, who: ProcessId, time: Duration) {
+        *self.machines[&who].disk_time.lock() = time;
     }
 
     /// Returns the current or last process of a machine.
@@ -269,7 +274,7 @@ impl Disk for Fenced {
     }
 
     fn spawn(&self, job: Box<dyn FnOnce() + Send>) {
-        let time = self.power.disk_time;
+        let time = *self.power.machines[&self.who].disk_time.lock();
         if time.is_zero() {
             return job();
         }

@@ -1,11 +1,11 @@
 //! Audits, checks and returning nodes while something else is wrong, too.
 
-use std::fs;
+use std::path::Path;
 use std::time::Duration;
 
 use api::admin::{ClusterStatus, WrongDirectory};
 use api::repair::CheckState;
-use api::{Admin, Metadata, NodeAdmin, RepairAdmin};
+use api::{Admin, Disk, Metadata, NodeAdmin, RepairAdmin};
 use bytes::Bytes;
 use coord::Settings;
 use datapath::Connect;
@@ -18,7 +18,7 @@ pub const CHUNKS: u32 = 40;
 /// Audits all the time, and gives up silent nodes soon.
 fn eager(settings: Settings) -> Settings {
     Settings {
-        sweep_every: Duration::from_millis(20),
+        sweep_every: Duration::from_millis(500),
         repair_after: Duration::from_millis(50),
         ..settings
     }
@@ -30,11 +30,12 @@ pub fn contents() -> impl Iterator<Item = (ChunkId, Bytes)> {
 }
 
 /// Calls `change` with each file in directory `name`.
-pub fn each_file(cluster: &Cluster, name: &str, change: impl Fn(&std::path::Path)) {
+pub fn each_file(cluster: &Cluster, name: &str, change: impl Fn(&dyn Disk, &Path)) {
     for (id, _) in contents() {
         let hex = id.to_hex();
         let (first, rest) = hex.split_at(2);
         change(
+            cluster.files(),
             &cluster
                 .directory(name)
                 .join("chunks")
@@ -44,11 +45,21 @@ pub fn each_file(cluster: &Cluster, name: &str, change: impl Fn(&std::path::Path
     }
 }
 
+/// Changes the bytes of a file, but not its length.
+pub fn damage(disk: &dyn Disk, file: &Path) {
+    let bytes = vec![b'x'; disk.len(file).unwrap() as usize];
+    api::disk::replace(disk, file, &bytes).unwrap();
+}
+
+pub fn remove(disk: &dyn Disk, file: &Path) {
+    disk.remove(file).unwrap();
+}
+
 pub async fn status(cluster: &Cluster) -> ClusterStatus {
     cluster.coordinator.status().await.unwrap()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_file_without_a_record_stays_if_the_recorded_ones_are_damaged() {
     let cluster = Cluster::start().await;
     cluster.write(CHUNKS).await;
@@ -61,10 +72,7 @@ async fn a_file_without_a_record_stays_if_the_recorded_ones_are_damaged() {
     // The damage comes first. The new node's first audit may still run, and it rightly deletes a
     // file without a record while the recorded ones are good.
     for name in ["1", "2", "3"] {
-        each_file(&cluster, name, |file| {
-            let length = fs::metadata(file).unwrap().len() as usize;
-            fs::write(file, vec![b'x'; length]).unwrap();
-        });
+        each_file(&cluster, name, damage);
     }
     let view = cluster.coordinator.view(0).await.unwrap();
     let fourth = view.nodes.iter().find(|node| node.addr == addr(4)).unwrap();
@@ -79,15 +87,18 @@ async fn a_file_without_a_record_stays_if_the_recorded_ones_are_damaged() {
     assert_eq!(cluster.chunks(&addr(4)), CHUNKS as usize);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn failed_audit_does_not_block_other_nodes() {
     let cluster = Cluster::start_with(eager).await;
     cluster.write(CHUNKS).await;
     cluster.until_degraded(0).await;
     let broken = cluster.directory("1").join("chunks/00");
-    fs::remove_dir_all(&broken).unwrap();
-    fs::write(&broken, "not a directory").unwrap();
-    each_file(&cluster, "2", |file| fs::remove_file(file).unwrap());
+    cluster
+        .files()
+        .rename(&broken, Path::new("/removed"))
+        .unwrap();
+    api::disk::replace(cluster.files(), &broken, b"not a directory").unwrap();
+    each_file(&cluster, "2", remove);
 
     cluster.until_degraded(u64::from(CHUNKS)).await;
     let says_why = |status: &ClusterStatus| {
@@ -99,15 +110,12 @@ async fn failed_audit_does_not_block_other_nodes() {
         .await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_check_says_that_a_node_did_not_answer_and_reports_what_it_found() {
     let cluster = Cluster::start().await;
     cluster.write(CHUNKS).await;
     cluster.until_degraded(0).await;
-    each_file(&cluster, "1", |file| {
-        let length = fs::metadata(file).unwrap().len() as usize;
-        fs::write(file, vec![b'x'; length]).unwrap();
-    });
+    each_file(&cluster, "1", damage);
     cluster.stop(&addr(3));
 
     cluster.coordinator.check_data().await.unwrap();
@@ -121,7 +129,7 @@ async fn a_check_says_that_a_node_did_not_answer_and_reports_what_it_found() {
     assert_eq!(reported, u64::from(CHUNKS), "{:?}", found.data);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_lost_node_that_returns_with_a_bad_disk_stays_lost() {
     let cluster = Cluster::start_with(eager).await;
     cluster.write(CHUNKS).await;
@@ -130,7 +138,8 @@ async fn a_lost_node_that_returns_with_a_bad_disk_stays_lost() {
     let is_lost = |node: &api::admin::NodeInfo| node.lost;
     cluster.until("it is lost", &addr(2), is_lost).await;
     cluster.until_unused("2").await;
-    fs::write(cluster.directory("2").join("poisoned"), "a failed sync").unwrap();
+    let marker = cluster.directory("2").join("poisoned");
+    api::disk::replace(cluster.files(), &marker, b"a failed sync").unwrap();
     cluster.run(&addr(2), "2").await;
     let says_why = |node: &api::admin::NodeInfo| {
         let problem = node.problem.as_deref().unwrap_or_default();
@@ -148,7 +157,7 @@ async fn a_lost_node_that_returns_with_a_bad_disk_stays_lost() {
 }
 
 /// The status tells a new disk from the old one, which counts again.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_lost_node_returns_with_a_new_disk_or_the_old_one() {
     let cluster = Cluster::start_with(eager).await;
     cluster.write(CHUNKS).await;

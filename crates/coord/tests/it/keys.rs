@@ -42,7 +42,7 @@ fn summary(keys: &[UrlKey]) -> Vec<(&str, &[u8], bool)> {
         .collect()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn rotation_is_published_at_once_and_keeps_the_first_key() {
     let cluster = Cluster::start_with(seeded(Sealer::new([CLUSTER]))).await;
     let coordinator = cluster.coordinator.clone();
@@ -114,7 +114,7 @@ async fn rotation_is_published_at_once_and_keeps_the_first_key() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn invalid_rotation_is_refused() {
     let cluster = Cluster::start_with(seeded(Sealer::new([CLUSTER]))).await;
     let short = Rotation {
@@ -146,7 +146,7 @@ async fn invalid_rotation_is_refused() {
     ));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_cluster_that_gets_a_secret_later_keeps_its_keys() {
     let cluster = Cluster::start_with(seeded(Sealer::new([FILE]))).await;
     let cluster = cluster

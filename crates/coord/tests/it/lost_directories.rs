@@ -2,8 +2,6 @@
 //! its replicas count as missing. If another directory answers, the node is down until the right
 //! one is back.
 
-use std::fs;
-
 use api::admin::{NodeInfo, WrongDirectory};
 use api::{Admin, AdminError, NodeAdmin};
 use domain::view::Health;
@@ -87,7 +85,7 @@ fn says(node: &NodeInfo, text: &str) {
     );
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn empty_directory_is_down_until_the_right_one_returns() {
     let cluster = cluster().await;
     cluster.stop(&addr(2));
@@ -108,7 +106,7 @@ async fn empty_directory_is_down_until_the_right_one_returns() {
     replaced(&cluster, 0).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn nodes_are_found_at_exchanged_addresses() {
     let cluster = cluster().await;
     for directories in [["2", "3", "1"], ["1", "3", "2"], ["1", "2", "3"]] {
@@ -129,25 +127,31 @@ async fn nodes_are_found_at_exchanged_addresses() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn chunks_count_again_after_the_stamp_was_lost() {
     let cluster = cluster().await;
     cluster.stop(&addr(2));
     cluster.until_unused("2").await;
-    fs::remove_file(cluster.directory("2").join("stamp")).expect("it had a stamp");
+    cluster
+        .files()
+        .remove(&cluster.directory("2").join("stamp"))
+        .expect("it had a stamp");
     cluster.run(&addr(2), "2").await;
     down(&cluster, "its directory has no stamp").await;
     replaced(&cluster, CHUNKS).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn directory_with_chunks_and_no_stamp_is_not_adopted() {
     let (cluster, other) = (Cluster::start().await, Cluster::start().await);
     other.write(CHUNKS).await;
     other.stop(&addr(1));
     other.until_unused("1").await;
-    fs::remove_file(other.directory("1").join("stamp")).expect("it had a stamp");
-    fs::rename(other.directory("1"), cluster.directory("foreign")).expect("on one file system");
+    other
+        .files()
+        .remove(&other.directory("1").join("stamp"))
+        .expect("it had a stamp");
+    cluster.copy_from(&other, "1", "foreign");
 
     cluster.run("dn4:8080", "foreign").await;
     let added = cluster
@@ -160,20 +164,22 @@ async fn directory_with_chunks_and_no_stamp_is_not_adopted() {
     assert_eq!(added.incarnation, None);
     cluster.coordinator.delete_garbage().await;
     assert_eq!(
-        chunk_files(&cluster.directory("foreign")),
+        chunk_files(&cluster, "foreign"),
         CHUNKS as usize,
         "nothing was deleted"
     );
 }
 
-fn chunk_files(directory: &std::path::Path) -> usize {
-    let buckets = fs::read_dir(directory.join("chunks")).expect("chunk directories");
+fn chunk_files(cluster: &Cluster, name: &str) -> usize {
+    let chunks = cluster.directory(name).join("chunks");
+    let buckets = cluster.files().list(&chunks).expect("chunk directories");
     buckets
-        .map(|bucket| fs::read_dir(bucket.unwrap().path()).unwrap().count())
+        .iter()
+        .map(|bucket| cluster.files().list(&chunks.join(bucket)).unwrap().len())
         .sum()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_directory_of_another_incarnation() {
     let cluster = cluster().await;
     cluster.stop(&addr(2));
@@ -189,7 +195,7 @@ async fn a_directory_of_another_incarnation() {
     lost_and_replaced(&cluster, "not the registered one", 0).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_directory_that_was_rolled_back() {
     let cluster = Cluster::start().await;
     for nth in 1..=3 {
@@ -213,7 +219,7 @@ async fn a_directory_that_was_rolled_back() {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_directory_opened_less_often_than_is_known() {
     let cluster = cluster().await;
     cluster.stop(&addr(2));
@@ -233,7 +239,7 @@ async fn a_directory_opened_less_often_than_is_known() {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn directories_of_others_cannot_replace() {
     let (cluster, other) = (cluster().await, Cluster::start().await);
     cluster.stop(&addr(2));
@@ -258,7 +264,7 @@ async fn directories_of_others_cannot_replace() {
         .until("it is stamped", &addr(1), |node| node.incarnation.is_some())
         .await;
     other.stop(&addr(1));
-    fs::rename(other.directory("1"), cluster.directory("foreign")).expect("on one file system");
+    cluster.copy_from(&other, "1", "foreign");
     cluster.stop(&addr(2));
     cluster.run(&addr(2), "foreign").await;
     cluster
@@ -275,12 +281,12 @@ async fn directories_of_others_cannot_replace() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn nothing_is_collected_from_a_foreign_directory() {
     let (cluster, other) = (Cluster::start().await, Cluster::start().await);
     other.write(CHUNKS).await;
     other.stop(&addr(1));
-    fs::rename(other.directory("1"), cluster.directory("foreign")).expect("on one file system");
+    cluster.copy_from(&other, "1", "foreign");
     cluster.stop(&addr(2));
     cluster.run(&addr(2), "foreign").await;
     cluster
@@ -297,7 +303,7 @@ async fn nothing_is_collected_from_a_foreign_directory() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_coordinator_that_takes_over_goes_on() {
     let cluster = Cluster::start().await;
     for nth in 1..=3 {
@@ -322,7 +328,7 @@ async fn a_coordinator_that_takes_over_goes_on() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn returning_node_keeps_its_identity() {
     let cluster = cluster().await;
     cluster.stop(&addr(2));

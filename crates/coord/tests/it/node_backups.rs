@@ -20,7 +20,7 @@ use domain::{BucketName, ChunkId, ClassId, Crc32c, ObjectKey};
 use meta::{audit, backups};
 use testkit::sim_disk::SimDisk;
 
-use crate::support::{Cluster, addr, change};
+use crate::support::{Cluster, LOOK_EVERY, addr, change};
 
 fn key() -> BackupKey {
     BackupKey::derive(&Secret::new("the secret of a cluster under test").unwrap())
@@ -31,14 +31,14 @@ fn eager(every: Duration) -> impl FnOnce(Settings) -> Settings {
     move |settings| Settings {
         node_backups: every,
         backup_key: Some(key()),
-        gc_every: Duration::from_millis(10),
+        gc_every: Duration::from_millis(100),
         gc_delay: Duration::ZERO,
         ..settings
     }
 }
 
 const HOUR: Duration = Duration::from_secs(3600);
-const AT_ONCE: Duration = Duration::from_millis(20);
+const AT_ONCE: Duration = Duration::from_millis(200);
 
 fn name(key: &str) -> ObjectName {
     ObjectName {
@@ -105,7 +105,7 @@ async fn until<T, F: Future<Output = Option<T>>>(what: &str, look: impl Fn() -> 
         }
         assert!(tokio::time::Instant::now() < deadline, "timed out: {what}");
         // waits: between two looks at the condition above, which has a deadline.
-        tokio::time::sleep(Duration::from_millis(5)).await;
+        tokio::time::sleep(LOOK_EVERY).await;
     }
 }
 
@@ -171,7 +171,7 @@ async fn restore(cluster: &Cluster, backup: &BackupRef) -> SimDisk {
     disk
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn backup_replaces_a_lost_coordinator() {
     let cluster = Cluster::start().await;
     // More metadata than one piece can contain.
@@ -200,7 +200,7 @@ async fn backup_replaces_a_lost_coordinator() {
     assert_eq!(audit::audit(&tables), Ok(Vec::new()));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn garbage_is_kept_for_the_newest_backup() {
     let cluster = Cluster::start_with(eager(HOUR)).await;
     let index = cluster.coordinator.state_hash().await.unwrap().index;
@@ -231,7 +231,7 @@ async fn garbage_is_kept_for_the_newest_backup() {
     .await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn older_backups_are_removed() {
     let cluster = Cluster::start_with(eager(AT_ONCE)).await;
     let first = until_backed_up(&cluster, 1).await;
@@ -256,7 +256,7 @@ async fn older_backups_are_removed() {
 }
 
 /// A leader may fail after it has committed a backup, and before the nodes know it.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn next_leader_tells_the_nodes() {
     let cluster = Cluster::start_with(eager(HOUR)).await;
     let first = until_backed_up(&cluster, 1).await;
@@ -290,7 +290,7 @@ async fn next_leader_tells_the_nodes() {
 }
 
 /// No full backup is due here, so only the single copy of the log can cause new ones.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn log_that_was_written_without_two_disks_is_replaced() {
     let cluster = Cluster::start_with(eager(HOUR)).await;
     until_backed_up(&cluster, 1).await;

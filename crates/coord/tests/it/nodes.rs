@@ -7,7 +7,7 @@ use domain::view::Health;
 
 use crate::support::{Cluster, addr};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_nodes_life() {
     let cluster = Cluster::start().await;
     let admin = &cluster.coordinator;
@@ -77,7 +77,7 @@ async fn a_nodes_life() {
     assert_eq!((taken.id, taken.incarnation.is_some()), (NodeId(5), true));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn what_is_refused() {
     let cluster = Cluster::start().await;
     let admin = &cluster.coordinator;

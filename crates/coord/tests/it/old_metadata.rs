@@ -43,7 +43,7 @@ async fn refuses(cluster: &Cluster, coordinator: &Coordinator) {
     coordinator.close_lease(lease).await.expect("closed");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn restored_image_deletes_nothing() {
     let cluster = Cluster::start().await;
     cluster
@@ -63,7 +63,7 @@ async fn restored_image_deletes_nothing() {
     refuses(&cluster, &again).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn two_copies_of_a_coordinator_notice_each_other() {
     let cluster = Cluster::start().await;
     cluster.write(CHUNKS).await;
@@ -75,7 +75,7 @@ async fn two_copies_of_a_coordinator_notice_each_other() {
     until("one of them notices", noticed).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn slow_nodes_raise_no_alarm() {
     let cluster = Cluster::start().await;
     cluster.write(CHUNKS).await;
@@ -91,7 +91,7 @@ async fn slow_nodes_raise_no_alarm() {
     assert!(cluster.coordinator.view(0).await.is_ok());
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn image_from_before_all_nodes_were_replaced_deletes_nothing() {
     let cluster = Cluster::start().await;
     for nth in 1..=3 {

@@ -1,6 +1,5 @@
 //! Repairs, moves and garbage collection over real data nodes.
 
-use std::fs;
 use std::time::Duration;
 
 use api::admin::ClusterStatus;
@@ -13,7 +12,7 @@ use domain::view::Health;
 use domain::{BucketName, ObjectKey};
 use meta::query;
 
-use crate::audits::{CHUNKS, contents, each_file, status};
+use crate::audits::{CHUNKS, contents, damage, each_file, remove, status};
 use crate::support::{Cluster, addr, change, until};
 
 /// Repairs and moves at once.
@@ -21,14 +20,9 @@ fn repairing(settings: Settings) -> Settings {
     Settings {
         repair_rate: Settings::default().repair_rate,
         rebalance_after: Duration::ZERO,
-        sweep_every: Duration::from_millis(20),
+        sweep_every: Duration::from_millis(500),
         ..settings
     }
-}
-
-fn damage(file: &std::path::Path) {
-    let length = fs::metadata(file).unwrap().len() as usize;
-    fs::write(file, vec![b'x'; length]).unwrap();
 }
 
 /// Repairs only when a test asks for it.
@@ -40,7 +34,7 @@ async fn pause(cluster: &Cluster) {
     cluster.coordinator.change_repairs(&pause).await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_last_good_copy_is_not_released_if_the_others_are_damaged_meanwhile() {
     let cluster = Cluster::start_with(repairing).await;
     pause(&cluster).await;
@@ -69,7 +63,7 @@ async fn the_last_good_copy_is_not_released_if_the_others_are_damaged_meanwhile(
     assert_eq!(cluster.chunks(&addr(3)), CHUNKS as usize);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn lost_chunks_do_not_hold_up_those_that_can_be_saved() {
     let cluster = Cluster::start_with(repairing).await;
     pause(&cluster).await;
@@ -83,7 +77,10 @@ async fn lost_chunks_do_not_hold_up_those_that_can_be_saved() {
             .flat_map(|name| chunks.iter().map(move |it| (name, it)))
         {
             let hex = id.to_hex();
-            fs::remove_file(files(name).join(&hex[..2]).join(&hex[2..])).unwrap();
+            remove(
+                cluster.files(),
+                &files(name).join(&hex[..2]).join(&hex[2..]),
+            );
         }
     }
     let is_known = |status: &ClusterStatus| {
@@ -100,14 +97,14 @@ async fn lost_chunks_do_not_hold_up_those_that_can_be_saved() {
     assert_eq!((run.units, run.left), (0, lost.len() as u64), "{run:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_damaged_source_of_a_repair_is_reported() {
     let cluster = Cluster::start_with(repairing).await;
     pause(&cluster).await;
     cluster.write(CHUNKS).await;
     cluster.until_degraded(0).await;
     each_file(&cluster, "1", damage);
-    each_file(&cluster, "2", |file| fs::remove_file(file).unwrap());
+    each_file(&cluster, "2", remove);
     cluster.until_degraded(u64::from(CHUNKS)).await;
 
     // Each run repairs what is known at its start, or more.
@@ -121,7 +118,7 @@ async fn a_damaged_source_of_a_repair_is_reported() {
     assert!((chunks + 1..=2 * chunks).contains(&replicas), "{replicas}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_check_reports_each_damaged_file_and_counts_each_file_once() {
     let cluster = Cluster::start().await;
     pause(&cluster).await;
@@ -139,13 +136,13 @@ async fn a_check_reports_each_damaged_file_and_counts_each_file_once() {
     assert_eq!(report.data.check.read_bytes, 3 * node_bytes as u64);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_second_check_reads_everything_again() {
     let cluster = Cluster::start_with(repairing).await;
     cluster.write(CHUNKS).await;
     cluster.until_degraded(0).await;
     cluster.run_full(&addr(3), "3").await;
-    each_file(&cluster, "3", |file| fs::remove_file(file).unwrap());
+    each_file(&cluster, "3", remove);
     cluster.until_degraded(u64::from(CHUNKS)).await;
 
     // The first one has read all files, and waits until the third node has room.
@@ -160,10 +157,10 @@ async fn a_second_check_reads_everything_again() {
         .await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn garbage_is_kept_although_a_dead_node_was_full() {
     let settings = |settings| Settings {
-        gc_every: Duration::from_millis(5),
+        gc_every: Duration::from_millis(100),
         ..settings
     };
     let cluster = Cluster::start_with(settings).await;
@@ -192,7 +189,7 @@ async fn garbage_is_kept_although_a_dead_node_was_full() {
     assert_eq!(status(&cluster).await.garbage, u64::from(CHUNKS));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_new_leader_closes_the_leases_of_earlier_repairs() {
     let cluster = Cluster::start().await;
     let leader = domain::level::holder("repair by the leader");

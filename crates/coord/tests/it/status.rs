@@ -20,7 +20,7 @@ fn has(code: WarningCode) -> impl Fn(&ClusterStatus) -> bool {
     move |status| status.warnings.iter().any(|warning| warning.code == code)
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn empty_coordinator_creates_no_cluster_over_nodes_with_data() {
     let cluster = Cluster::start().await;
     cluster.write(3).await;
@@ -35,7 +35,7 @@ async fn empty_coordinator_creates_no_cluster_over_nodes_with_data() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn node_of_another_cluster_is_not_safe() {
     let cluster = Cluster::start().await;
     cluster.until_status("it is safe", is_safe).await;
@@ -50,7 +50,7 @@ async fn node_of_another_cluster_is_not_safe() {
     ));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn drain_says_what_it_waits_for() {
     let cluster = Cluster::start_with(|settings| Settings {
         repair_rate: Settings::default().repair_rate,
@@ -81,7 +81,7 @@ async fn drain_says_what_it_waits_for() {
     assert!(!waits(&cluster.coordinator.status().await.unwrap()));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn full_coordinator_is_named() {
     let cluster = Cluster::start_with(|settings| Settings {
         reserve_bytes: u64::MAX,
@@ -91,7 +91,7 @@ async fn full_coordinator_is_named() {
     cluster.await.until_status("it is full", is_full).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn pass_over_an_empty_store_verifies_no_later_bytes() {
     let cluster = Cluster::start_with(|settings| Settings {
         scrub_period: Duration::from_secs(3600),
@@ -110,7 +110,7 @@ async fn pass_over_an_empty_store_verifies_no_later_bytes() {
     assert_eq!(status.data.verified_percent, 100);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn node_that_answers_is_given_up_only_with_force() {
     let cluster = Cluster::start().await;
     cluster.write(3).await;

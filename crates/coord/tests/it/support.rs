@@ -1,7 +1,9 @@
 //! A coordinator, three data nodes in directories, and what can happen to those.
+//!
+//! The disks are simulated, and the tests run on a paused clock.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +11,6 @@ use std::time::Duration;
 use api::admin::{ClusterStatus, NodeInfo};
 use api::metadata::{Changed, MetaError};
 use api::{Admin, ChunkError, ChunkStore, Clock, Disk, Metadata};
-use bootstrap::{RealDisk, SystemClock, SystemEntropy};
 use bytes::Bytes;
 use consensus::Group;
 use coord::seal::Sealer;
@@ -22,8 +23,13 @@ use domain::record::{ChunkRef, ObjectName};
 use domain::view::NodeView;
 use domain::{BucketName, ChunkId, ClassId, Crc32c, LogPosition, NodeId, ObjectKey};
 use parking_lot::Mutex;
+use testkit::clock::SimClock;
+use testkit::entropy::SeededEntropy;
 use testkit::mem_chunk_store::{Fault, MemChunkStore};
 use testkit::sim_disk::SimDisk;
+
+/// Time between two looks at a condition. It is half of the time between two probes.
+pub const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// The node that runs at each address.
 #[derive(Default)]
@@ -48,8 +54,14 @@ impl Connect for Machines {
 pub struct Cluster {
     pub coordinator: Coordinator,
     pub machines: Arc<Machines>,
-    home: tempfile::TempDir,
+    home: Home,
     disk: SimDisk,
+}
+
+/// The disk with the directories of all nodes, and the clock of all processes.
+struct Home {
+    files: SimDisk,
+    clock: Arc<dyn Clock>,
 }
 
 /// The address of the nth data node.
@@ -65,13 +77,16 @@ impl Cluster {
 
     /// The same with other settings.
     pub async fn start_with(change: impl FnOnce(Settings) -> Settings) -> Self {
-        let home = tempfile::tempdir().expect("a directory");
+        let home = Home {
+            files: SimDisk::new(0),
+            clock: Arc::new(SimClock::new(1_750_000_000_000)),
+        };
         let disk = SimDisk::new(1);
         let machines = Arc::new(Machines::default());
         for nth in 1..=3 {
-            run_node(&machines, home.path(), &addr(nth), &nth.to_string(), 0).await;
+            run_node(&machines, &home, &addr(nth), &nth.to_string(), 0).await;
         }
-        let coordinator = start_coordinator(&disk, &machines, change(settings())).await;
+        let coordinator = start_coordinator(&disk, &machines, &home, change(settings())).await;
         let cluster = Self {
             coordinator,
             machines,
@@ -79,7 +94,7 @@ impl Cluster {
             disk,
         };
 
-        // On a busy machine, the coordinator starts before it has stamped all nodes.
+        // The coordinator may start before it has stamped all nodes.
         let are_stamped = |status: &ClusterStatus| {
             let mut nodes = status.nodes.iter();
             nodes.all(|node| node.incarnation.is_some())
@@ -100,7 +115,7 @@ impl Cluster {
         } = self;
         coordinator.group().shutdown().await.expect("saves");
         drop(coordinator);
-        let coordinator = start_coordinator(&disk, &machines, change(settings())).await;
+        let coordinator = start_coordinator(&disk, &machines, &home, change(settings())).await;
         Self {
             coordinator,
             machines,
@@ -116,18 +131,17 @@ impl Cluster {
 
     /// Starts a coordinator on an image, over the same data nodes.
     pub async fn start_image(&self, image: &SimDisk) -> Coordinator {
-        start_coordinator(image, &self.machines, settings()).await
+        start_coordinator(image, &self.machines, &self.home, settings()).await
     }
 
     /// Runs a node over directory `name` at `addr`.
     pub async fn run(&self, addr: &str, name: &str) {
-        run_node(&self.machines, self.home.path(), addr, name, 0).await;
+        run_node(&self.machines, &self.home, addr, name, 0).await;
     }
 
     /// The same, as if its disk was full.
     pub async fn run_full(&self, addr: &str, name: &str) {
-        let home = self.home.path();
-        run_node(&self.machines, home, addr, name, u64::MAX).await;
+        run_node(&self.machines, &self.home, addr, name, u64::MAX).await;
     }
 
     /// Ends the node at `addr`.
@@ -140,19 +154,34 @@ impl Cluster {
     pub async fn until_unused(&self, name: &str) {
         let directory = self.directory(name);
         until("the directory is unlocked", || {
-            RealDisk.lock(&directory).is_ok()
+            self.files().lock(&directory).is_ok()
         })
         .await;
     }
 
     /// Where directory `name` is.
     pub fn directory(&self, name: &str) -> PathBuf {
-        self.home.path().join(name)
+        Path::new("/").join(name)
+    }
+
+    /// Returns the disk with the directories of the nodes.
+    pub fn files(&self) -> &dyn Disk {
+        &self.home.files
     }
 
     /// Copies directory `from` to `to`, which must not be there.
     pub fn copy(&self, from: &str, to: &str) {
-        copy_tree(&self.directory(from), &self.directory(to));
+        self.copy_from(self, from, to);
+    }
+
+    /// Does the same with a directory of another cluster.
+    pub fn copy_from(&self, other: &Self, from: &str, to: &str) {
+        copy_tree(
+            other.files(),
+            &other.directory(from),
+            self.files(),
+            &self.directory(to),
+        );
     }
 
     /// Formats the empty directory behind `addr` by hand.
@@ -210,7 +239,7 @@ impl Cluster {
                 "timed out: {what}; {status:?}"
             );
             // waits: between two looks at the condition above, which has a deadline.
-            tokio::time::sleep(Duration::from_millis(5)).await;
+            tokio::time::sleep(LOOK_EVERY).await;
         }
     }
 
@@ -344,17 +373,17 @@ pub async fn until(what: &str, holds: impl Fn() -> bool) {
     while !holds() {
         assert!(tokio::time::Instant::now() < deadline, "timed out: {what}");
         // waits: between two looks at the condition above, which has a deadline.
-        tokio::time::sleep(Duration::from_millis(5)).await;
+        tokio::time::sleep(LOOK_EVERY).await;
     }
 }
 
-/// Looks every few milliseconds, and hands out a witness at every look.
+/// Probes often, and hands out a witness with every probe.
 fn settings() -> Settings {
     Settings {
         nodes: (1..=3).map(addr).collect(),
         sealer: Sealer::new([&b"the secret of a cluster under test"[..]]),
         copies: 3,
-        probe_every: Duration::from_millis(10),
+        probe_every: 2 * LOOK_EVERY,
         witness_every: Duration::ZERO,
         sweep_delay: Duration::ZERO,
         // Most tests look at what is missing.
@@ -366,19 +395,14 @@ fn settings() -> Settings {
 async fn start_coordinator(
     disk: &SimDisk,
     machines: &Arc<Machines>,
+    home: &Home,
     settings: Settings,
 ) -> Coordinator {
-    let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
+    let clock = home.clock.clone();
     let group = open_group(disk, clock.clone()).await;
-    Coordinator::start(
-        group,
-        machines.clone(),
-        clock,
-        Arc::new(SystemEntropy),
-        settings,
-    )
-    .await
-    .expect("starts")
+    Coordinator::start(group, machines.clone(), clock, entropy(), settings)
+        .await
+        .expect("starts")
 }
 
 /// Opens the group of one on `disk`, which may be empty.
@@ -391,7 +415,7 @@ pub async fn open_group(disk: &SimDisk, clock: Arc<dyn Clock>) -> Group {
     group.expect("opens")
 }
 
-async fn run_node(machines: &Machines, home: &Path, addr: &str, name: &str, reserve: u64) {
+async fn run_node(machines: &Machines, home: &Home, addr: &str, name: &str, reserve: u64) {
     let deadline = tokio::time::Instant::now() + Duration::from_secs(30);
     let options = dn::Options {
         reserve_bytes: Some(reserve),
@@ -400,12 +424,11 @@ async fn run_node(machines: &Machines, home: &Path, addr: &str, name: &str, rese
 
     machines.0.lock().remove(addr);
     let node = loop {
-        let (clock, entropy) = (Arc::new(SystemClock::new()), Arc::new(SystemEntropy));
         match dn::Node::open(
-            Arc::new(RealDisk),
-            clock,
-            entropy,
-            home.join(name),
+            Arc::new(home.files.clone()),
+            home.clock.clone(),
+            entropy(),
+            Path::new("/").join(name),
             options.clone(),
         )
         .await
@@ -414,25 +437,28 @@ async fn run_node(machines: &Machines, home: &Path, addr: &str, name: &str, rese
             // A probe may hold the last handle of the node that ran there.
             Err(error) => assert!(tokio::time::Instant::now() < deadline, "{error}"),
         }
-        tokio::task::yield_now().await;
+        // waits: between two attempts, which have a deadline.
+        tokio::time::sleep(LOOK_EVERY).await;
     };
 
     machines.0.lock().insert(addr.to_string(), node);
 }
 
-fn copy_tree(from: &Path, to: &Path) {
-    fs::create_dir(to).expect("a new directory");
-    for entry in fs::read_dir(from).expect("a directory") {
-        let entry = entry.expect("an entry");
-        let target = to.join(entry.file_name());
-        if entry.file_type().expect("its type").is_dir() {
-            copy_tree(&entry.path(), &target)
-        } else {
-            match fs::copy(entry.path(), target) {
-                // A stamp that was just being replaced.
-                Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
-                copied => drop(copied.expect("copied")),
-            }
+/// Returns other random numbers for each process of a test, so that their ids differ.
+fn entropy() -> Arc<SeededEntropy> {
+    thread_local!(static SEED: Cell<u64> = const { Cell::new(0) });
+    SEED.set(SEED.get() + 1);
+    Arc::new(SeededEntropy::new(SEED.get()))
+}
+
+fn copy_tree(source: &dyn Disk, from: &Path, target: &dyn Disk, to: &Path) {
+    if let Ok(names) = source.list(from) {
+        target.create_dir_all(to).expect("a new directory");
+        for name in names {
+            copy_tree(source, &from.join(&name), target, &to.join(&name));
         }
+    } else {
+        let bytes = api::disk::read(source, from).expect("a file");
+        api::disk::replace(target, to, &bytes).expect("copied");
     }
 }

@@ -1,0 +1,20 @@
+//! Scenarios that depend on timeouts, leases, elections or the order of messages.
+//!
+//! All times are simulated, so the results do not depend on the speed of the machine.
+
+mod connections;
+mod deletes;
+mod elections;
+mod front;
+mod hanging_nodes;
+mod keys;
+mod late_messages;
+mod lost_coordinators;
+mod moves;
+mod overheads;
+mod overwrites;
+mod races;
+mod slow_clients;
+mod slow_syncs;
+mod stalled_clients;
+mod support;

@@ -14,9 +14,12 @@
 //! line. `wait 2` lets two days pass. In place of a user, `ID/SECRET/TOKEN` are temporary
 //! credentials.
 
+mod events;
+mod failover;
 mod identities;
 mod limits;
 mod model;
+mod quotas;
 mod tokens;
 
 use std::any::Any;

@@ -4,6 +4,7 @@ mod backups;
 mod commits;
 mod failover;
 mod linear;
+mod lost;
 mod partitions;
 pub mod proxy;
 pub(crate) mod race;
@@ -61,6 +62,9 @@ pub fn sections() -> Vec<Section> {
             "every path of every listener, without the right credentials",
             |quick| run(strangers::run(quick)),
         ),
+        Section::long("lost", "coordinators that lose their disks", |quick| {
+            run(lost::run(quick))
+        }),
         Section::test(
             "restarts",
             "everything restarted, and nodes that are not themselves",

@@ -41,6 +41,8 @@ pub struct Simulated {
     options: Options,
     plant: Option<InjectedBug>,
     front: Front,
+    /// Whether the gateways accept requests without a signature.
+    skips_auth: bool,
     cluster: Shared,
     shape: Shape,
     /// Processes that were started, also those that have ended.
@@ -57,6 +59,7 @@ impl Simulated {
             options,
             plant,
             front: Front::new(),
+            skips_auth: false,
             cluster,
             shape: Shape {
                 nodes: 0,
@@ -102,7 +105,11 @@ impl Simulated {
                     keys.until_ready().await;
                     let edge = edge::router(Edge {
                         objects,
-                        auth: Auth::UrlKey(keys),
+                        auth: if self.skips_auth {
+                            Auth::Skip
+                        } else {
+                            Auth::UrlKey(keys)
+                        },
                         clock: cluster.clock().clone(),
                         counts: Counts::register(&Metrics::new()),
                         audit: None,
@@ -220,6 +227,9 @@ impl demos::Cluster for Simulated {
             created_ms: sim::cluster::BEGIN_MS,
         });
         settings::apply(settings, &mut options)?;
+        self.skips_auth = settings
+            .iter()
+            .any(|(name, value)| name == "skip-auth" && value == "1");
 
         let cluster = Cluster::new(options);
         cluster.plant(self.plant);

@@ -37,6 +37,8 @@ pub fn apply(settings: &GatewaySettings, options: &mut Options) -> Result<(), De
             "repair-after" => coord.repair_after = time(name, value)?,
             "repair-rate" => coord.repair_rate = number(name, value)?,
             "rebalance-after" => coord.rebalance_after = time(name, value)?,
+            // It is a setting of the routes, and not of the simulated cluster.
+            "skip-auth" => {}
             other => {
                 let problem = format!("the lab does not have the setting `{other}`");
                 return Err(DemoError::usage(problem));

@@ -12,7 +12,7 @@ pub const DEADLINE: Duration = Duration::from_secs(120);
 const SHORTEST_PAUSE: Duration = Duration::from_millis(10);
 
 /// The longest pause. An attempt can start a process, so it must leave the cores to the servers.
-const LONGEST_PAUSE: Duration = Duration::from_millis(250);
+const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 
 /// Repeats `attempt` until it succeeds. After two minutes, fails with its last error, which should
 /// describe the state that it has found. The runner adds the [logs](crate::logs).

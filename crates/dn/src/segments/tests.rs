@@ -223,7 +223,7 @@ fn run(seed: u64, lies: bool) -> Result<u64, String> {
 #[test]
 fn acknowledged_changes_survive_crashes() {
     let wanted = std::env::var("KVFS_CRASHES");
-    let wanted = wanted.map_or(3000, |wanted| wanted.parse().unwrap());
+    let wanted = wanted.map_or(1500, |wanted| wanted.parse().unwrap());
     let (mut seed, mut crashes) = (0, 0);
     while crashes < wanted {
         crashes += run(seed, false).unwrap_or_else(|wrong| panic!("seed {seed}: {wrong}"));

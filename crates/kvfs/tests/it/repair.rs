@@ -10,12 +10,12 @@ use super::support::{self, SECRETS, kvfs, noise, wait};
 
 #[rustfmt::skip]
 const EAGER: [(&str, &str); 7] = [
-    ("EDGE_SCRUB_PERIOD", "1s"),
+    ("EDGE_SCRUB_PERIOD", "4s"),
     ("EDGE_REBALANCE_AFTER", "1s"),
     ("EDGE_REPAIR_AFTER", "1s"),
-    ("EDGE_GC_INTERVAL", "100ms"),
+    ("EDGE_GC_INTERVAL", "250ms"),
     ("EDGE_GC_DELAY", "0s"),
-    ("EDGE_SWEEP_INTERVAL", "100ms"),
+    ("EDGE_SWEEP_INTERVAL", "1s"),
     ("EDGE_SWEEP_DELAY", "0s"),
 ];
 

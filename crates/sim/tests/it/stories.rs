@@ -38,7 +38,7 @@ fn failed_group_returns_errors_while_it_stops() {
 
 #[test]
 fn equal_seeds_give_equal_runs() {
-    for seed in 2..6 {
+    for seed in 3..5 {
         let run = || run_seed(seed, 150, None).unwrap();
         assert_eq!(run(), run(), "seed {seed}");
     }

@@ -157,8 +157,8 @@ fn a_wrong_clock_expires_nothing_early() {
             for line in [
                 "alice PUT /docs -> 200",
                 &rules(
-                    "<Expiration><Days>20</Days></Expiration><AbortIncompleteMultipartUpload>\
-                    <DaysAfterInitiation>20</DaysAfterInitiation></AbortIncompleteMultipartUpload>",
+                    "<Expiration><Days>4</Days></Expiration><AbortIncompleteMultipartUpload>\
+                    <DaysAfterInitiation>4</DaysAfterInitiation></AbortIncompleteMultipartUpload>",
                 ),
                 "alice PUT /docs/a | x -> 200",
                 "alice POST /docs/b?uploads -> 200",
@@ -170,7 +170,7 @@ fn a_wrong_clock_expires_nothing_early() {
             clock.set_skew_ms(0);
             clock.set_skew_ms((run.clock.wall_ms() - clock.wall_ms()).cast_signed() + own);
             for line in [
-                "wait 19",
+                "wait 3",
                 "alice GET /docs/a -> 200",
                 "alice GET /docs?uploads -> 200 <Upload>",
                 "wait 3",

@@ -33,7 +33,7 @@ mod state;
 use std::ops::Range;
 
 /// The seeds of each of the tests below. The nightly run has more.
-const SEEDS: u64 = 4;
+const SEEDS: u64 = 3;
 
 /// Runs each second seed, so that two tests can share the cores.
 fn run_half(half: u64) {

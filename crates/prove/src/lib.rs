@@ -92,7 +92,13 @@ pub fn sections() -> Result<Sections> {
 /// Returns the sections of a tier: all, those of the suite that `selection` begins with, or those
 /// that it names after the suite. Fails for a name that selects nothing.
 fn select(mut selected: Sections, tier: Tier, selection: &[&str]) -> Result<Sections> {
-    selected.retain(|(_, section)| section.tiers.contains(&tier));
+    // By its name, a long section can run in its short form too.
+    let also = if tier == Tier::Test && selection.len() > 1 {
+        Tier::Long
+    } else {
+        tier
+    };
+    selected.retain(|(_, it)| it.tiers.contains(&tier) || it.tiers.contains(&also));
     let [suite, names @ ..] = selection else {
         return Ok(selected);
     };
@@ -121,7 +127,8 @@ mod tests {
         };
         assert_eq!(count(Tier::Bench, &["speed", "many"]), Some(1));
         assert_eq!(count(Tier::Bench, &["speed", "many", "man"]), None);
-        assert_eq!(count(Tier::Test, &["speed", "many"]), None);
+        assert_eq!(count(Tier::Test, &["speed", "many"]), Some(1));
+        assert_eq!(count(Tier::Test, &["demos", "times"]), None);
         assert_eq!(count(Tier::Long, &["sped"]), None);
     }
 }

@@ -18,6 +18,9 @@ use crate::section::Section;
 /// The demo that a new user sees first.
 const FIRST: &str = "replication-survives-a-dead-node";
 
+/// The demo that measures memory. That needs the release binary, so it is no test.
+const MEMORY: &str = "memory-does-not-grow-with-object-size";
+
 /// The demo that cuts links between network namespaces.
 const PARTITION: &str = "a-cut-network-makes-no-second-truth";
 
@@ -36,7 +39,8 @@ pub fn sections() -> Result<Vec<Section>> {
             }
             Ok(())
         });
-        let section = section.test_if(name == FIRST || NOT_HERE.contains(&&*name));
+        let section =
+            section.test_if(name == FIRST || NOT_HERE.contains(&&*name) && name != MEMORY);
         sections.push(section.needs(if name == PARTITION {
             &[Need::Namespaces]
         } else {

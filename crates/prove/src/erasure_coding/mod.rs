@@ -23,7 +23,7 @@ pub fn sections() -> Vec<Section> {
             |quick| run(releases::run(quick)),
         ),
         Section::test("placement", "movement, loads and racks", placement::run),
-        Section::test(
+        Section::long(
             "stripes",
             "large objects with M shards of each stripe gone, and with one more",
             |quick| run(stripes::run(quick)),

@@ -21,7 +21,7 @@ use crate::section::Section;
 /// Returns the sections of this suite.
 pub fn sections() -> Vec<Section> {
     vec![
-        Section::test(
+        Section::long(
             "honesty",
             "random faults, and a status that fsck confirms",
             |quick| run(honesty::run(quick)),
@@ -57,7 +57,7 @@ pub fn sections() -> Vec<Section> {
         Section::test("flips", "damaged files on a node", |quick| {
             run(flips::run(quick))
         }),
-        Section::test(
+        Section::long(
             "lost_coordinator",
             "the only coordinator loses its disk, and the data nodes have a backup",
             |quick| run(lost_coordinator::run(quick)),

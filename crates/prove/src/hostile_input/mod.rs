@@ -23,7 +23,7 @@ pub fn sections() -> Vec<Section> {
             "wrong requests, each with its exact answer",
             |quick| run(hostile::run(quick)),
         ),
-        Section::test(
+        Section::long(
             "flood",
             "a thousand S3 clients without a secret, in bounded memory",
             |_| run(flood::run()),

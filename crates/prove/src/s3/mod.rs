@@ -38,7 +38,7 @@ pub fn sections() -> Vec<Section> {
             Need::Program("restic"),
             Need::Python("boto3"),
         ]),
-        Section::test(
+        Section::long(
             "members",
             "each member of botocore's model has its effect, or is refused",
             |quick| run(programs::members(quick)),
@@ -69,7 +69,7 @@ pub fn sections() -> Vec<Section> {
             run(programs::differences())
         })
         .needs(&[MINIO]),
-        Section::test(
+        Section::long(
             "import",
             "from another kvfs, killed while a client writes",
             |_| run(programs::script("import_live.py kvfs")),
@@ -107,7 +107,7 @@ pub fn sections() -> Vec<Section> {
             Need::Program("time"),
             MINIO,
         ]),
-        Section::test(
+        Section::long(
             "history",
             "a restic repository is destroyed and restored; rights, limits and webhooks",
             |_| run(programs::script("history.py")),
@@ -122,7 +122,7 @@ pub fn sections() -> Vec<Section> {
             run(programs::script("events_mc.py"))
         })
         .needs(&[Need::Python("boto3"), Need::Program("mc")]),
-        Section::test("mirror", "to another kvfs, with kills on all sides", |_| {
+        Section::long("mirror", "to another kvfs, with kills on all sides", |_| {
             run(programs::script("mirror_live.py kvfs 3"))
         })
         .needs(&[Need::Python("boto3"), Need::Program("rclone")]),
@@ -190,7 +190,7 @@ pub fn sections() -> Vec<Section> {
             Need::Python("secrets"),
             Need::Program("pgrep"),
         ]),
-        Section::test(
+        Section::long(
             "container-users",
             "giving up root never stops a start",
             |_| run(programs::script("container_users.py")),
@@ -202,7 +202,7 @@ pub fn sections() -> Vec<Section> {
             Need::Program("pgrep"),
             Need::Fuse,
         ]),
-        Section::test(
+        Section::long(
             "three-servers",
             "servers join, fail, move and leave under load",
             |_| run(programs::script("three_servers.py")),

@@ -41,7 +41,7 @@ pub fn sections() -> Vec<Section> {
             "three servers lose their data directories after a change of the secret",
             |_| run(table::cell(THREE, Procedure::ChangeSecret)),
         ),
-        Section::test(
+        Section::long(
             "six_servers",
             "six servers lose their data directories after a new master key",
             |_| run(table::cell(SIX, Procedure::MasterKey)),
@@ -51,17 +51,17 @@ pub fn sections() -> Vec<Section> {
             "the disks of a stopped server go into a new machine",
             |_| run(recoveries::moved_disks()),
         ),
-        Section::test(
+        Section::long(
             "lost_majority",
             "two of three servers are exchanged for empty ones",
             |_| run(recoveries::lost_majority()),
         ),
-        Section::test(
+        Section::long(
             "lost_first",
             "the only voter of two servers is lost, and returns later",
             |_| run(recoveries::lost_first()),
         ),
-        Section::test(
+        Section::long(
             "old_file",
             "a backup file from before new servers is restored",
             |_| run(recoveries::old_file()),
@@ -86,12 +86,12 @@ pub fn sections() -> Vec<Section> {
             "starts with a wrong secret, name, disk or cluster change no file",
             |_| run(starts::wrong_starts()),
         ),
-        Section::test(
+        Section::long(
             "second_store",
             "an empty machine creates a store in the place of a server",
             |_| run(starts::second_store()),
         ),
-        Section::test(
+        Section::long(
             "one_name",
             "a second machine, and a clone, have the name of a server",
             |_| run(starts::one_name()),
@@ -106,7 +106,7 @@ pub fn sections() -> Vec<Section> {
             "three machines are exchanged one by one",
             |_| run(rolls::exchange()),
         ),
-        Section::test(
+        Section::long(
             "cold_starts",
             "one, two and five servers become ready, also with single copies",
             |_| run(rolls::cold_starts()),

@@ -36,7 +36,7 @@ pub fn sections() -> Vec<Section> {
             "bytes read for a short range after a restart",
             |_| run(resources::ranges()),
         ),
-        Section::test(
+        Section::long(
             "memory",
             "`kvfs up` with 16 writers of small objects",
             |quick| run(resources::small_writers(quick)),

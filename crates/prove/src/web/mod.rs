@@ -18,7 +18,7 @@ const BROWSER: &[Need] = &[Need::Program(browser::DRIVER)];
 /// Returns the sections of this suite.
 pub fn sections() -> Vec<Section> {
     vec![
-        Section::test(
+        Section::long(
             "recordings",
             "equal stories in different processes",
             recordings::run,

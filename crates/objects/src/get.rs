@@ -337,7 +337,7 @@ impl ObjectReader {
 
         let (counter, name) = (objects.clone(), self.request.name.clone());
         let forged = move || {
-            tracing::error!(object = %name, "a packet has a wrong tag");
+            tracing::error!(object = ?name.to_string(), "a packet has a wrong tag");
             counter.inner.forged.fetch_add(1, Ordering::Relaxed);
             ObjectError::Forged
         };

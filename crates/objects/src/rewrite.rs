@@ -146,7 +146,8 @@ impl Job<'_> {
                         | ObjectError::NotReady(_)),
                     ) => return Err(error),
                     Err(error) => {
-                        tracing::warn!(object = %name, %error, "an object was not rewritten");
+                        let object = name.to_string();
+                        tracing::warn!(?object, %error, "an object was not rewritten");
                         progress.failed += 1;
                         progress.last_error = Some(format!("{name}: {error}"));
                     }

@@ -219,7 +219,8 @@ impl Source {
             // A body of parts has no extents of chunks.
             Err(ObjectError::NotFound) if extent == 0 => {}
             Err(error) => {
-                tracing::warn!(object = %self.name, extent, %error, "failed to fetch an extent");
+                let object = self.name.to_string();
+                tracing::warn!(?object, extent, %error, "failed to fetch an extent");
             }
             Ok(_) => {}
         }

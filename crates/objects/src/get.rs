@@ -505,7 +505,7 @@ impl ReaderPace {
 impl Streaming {
     async fn step(mut self) -> Result<Option<(Bytes, Self)>, ObjectError> {
         self.pace.taken();
-        if self.buffers.is_empty() && !self.refill().await? {
+        if self.buffers.is_empty() && !self.refill().await.inspect_err(|it| self.source.log(it))? {
             return Ok(None);
         }
         let Some(frame) = self.buffers.pop_front() else {

@@ -53,6 +53,12 @@ impl Source {
         buffers
     }
 
+    /// Logs an error after the response has begun. The client only sees a broken connection.
+    pub fn log(&self, error: &ObjectError) {
+        let (id, object) = (self.request_id.as_deref(), self.name.to_string());
+        tracing::warn!(id, ?object, error = ?error.to_string(), "download failed");
+    }
+
     async fn fetch_now(
         &self,
         part: WantedPart,
@@ -90,9 +96,10 @@ impl Source {
         let Ok(_floor) = self.objects.begin() else {
             return Err(error.into());
         };
-        let again = part
-            .clone()
-            .located(&self.extent(part.place.span, part.place.extent).await?);
+        let extent = self.extent(part.place.span, part.place.extent).await;
+        let extent =
+            extent.inspect_err(|_| tracing::warn!(%error, "failed to read from the nodes"))?;
+        let again = part.clone().located(&extent);
         if again.wanted == part.wanted {
             let nodes = &self.objects.inner.nodes;
             if let (Wanted::Chunk(chunk, range), 0 | 1) = (&part.wanted, self.read_quorum)

@@ -5,6 +5,7 @@ mod backups;
 mod command_line;
 mod cutting;
 mod demos;
+mod failed_requests;
 mod formats;
 mod fsck;
 mod group;

@@ -290,7 +290,7 @@ impl Machine {
 
     fn end_of_log(&self) -> String {
         let log = self.log();
-        let lines: Vec<_> = log.lines().collect();
+        let lines: Vec<_> = log.lines().filter(|it| !it.contains(" access: ")).collect();
         let last = lines[lines.len().saturating_sub(LOG_LINES)..].join("\n");
         format!("the log of {} ends with:\n{last}\n", self.name())
     }

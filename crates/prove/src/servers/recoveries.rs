@@ -166,18 +166,21 @@ pub async fn rehearsal() -> Result<()> {
         .await?;
     ensure!(status.warnings.is_empty(), "{:?}", status.warnings);
 
-    for disk in &servers[0].disks {
-        let directory = dn::directory::open(Arc::new(RealDisk), &disk.join("kvfs"))?;
-        let list = decode_list(&directory.backups()?.context("no list")?)?;
-        for chunk in list.iter().flat_map(|it| &it.chunks) {
-            directory.write(chunk.id, &vec![1; chunk.length as usize])?;
-        }
-    }
     let machine = &servers[0];
-    machine.kvfs(&["keys", "create", "admin"]).await?;
+    // The store can write another backup at any time, so each attempt damages what is listed now.
+    let last_age = std::cell::Cell::new(Some(u64::MAX));
     machine
-        .until("the rehearsal fails", |it| {
-            warning(it, WarningCode::RestoreFails).is_some()
+        .eventually("the rehearsal fails", || async {
+            let status = machine.admin()?.status().await?;
+            if warning(&status, WarningCode::RestoreFails).is_some() {
+                return Ok(());
+            }
+            damage_backups(&machine.disks)?;
+            // After each rehearsal that has worked, a new key causes the next one.
+            if last_age.replace(status.rehearsal_age_seconds) > status.rehearsal_age_seconds {
+                machine.kvfs(&["keys", "create", "admin"]).await?;
+            }
+            anyhow::bail!("{status:?}")
         })
         .await?;
     machine
@@ -260,4 +263,15 @@ pub async fn grown_from_up() -> Result<()> {
     lose_data_dirs(&mut servers).await?;
     recover(&servers[0], &["--lost", "a"]).await?;
     check(&servers[0], 0..101).await
+}
+
+fn damage_backups(disks: &[std::path::PathBuf]) -> Result<()> {
+    for disk in disks {
+        let directory = dn::directory::open(Arc::new(RealDisk), &disk.join("kvfs"))?;
+        let list = decode_list(&directory.backups()?.context("no list")?)?;
+        for chunk in list.iter().flat_map(|it| &it.chunks) {
+            directory.write(chunk.id, &vec![1; chunk.length as usize])?;
+        }
+    }
+    Ok(())
 }

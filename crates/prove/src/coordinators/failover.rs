@@ -1,9 +1,9 @@
-//! The leader of separate coordinators is killed again and again, and S3 clients notice nothing.
+//! The leader of separate coordinators is killed again and again, and clients notice nothing.
 
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use harness::{Cluster, Role, Stopwatch, USUAL, eventually};
+use harness::{Cluster, Role, Stopwatch, USUAL};
 
 use crate::report::{number, within};
 use crate::s3_load::S3Load;
@@ -26,7 +26,7 @@ pub async fn run(quick: bool) -> Result<()> {
         let leader = group.until_led().await?;
         group.kill_coord(leader).await?;
         let killed = Stopwatch::start();
-        eventually("a put succeeds", || put(group.native(), nth)).await?;
+        put(group.native(), nth).await?;
         gaps.push(killed.elapsed());
         // Each second one misses more entries.
         load.go_on(nth % 2 * 30).await?;

@@ -19,6 +19,10 @@ pub async fn run(quick: bool) -> Result<()> {
     let mut random = first_seed();
     let mut servers = Servers::three().await?;
     let mut load = S3Load::start(servers.s3_clients(), WRITERS).await?;
+    // From the first restart on, kills also hit the garbage collector. By default, it waits for
+    // longer than the section runs.
+    servers.set("KVFS_GC_DELAY", "1s");
+    servers.set("KVFS_GC_INTERVAL", "500ms");
     for (round, victims) in (1..=kills).zip(VICTIMS.into_iter().cycle()) {
         let operations = 10 + split_mix(&mut random) % 60;
         let crashed = crash(&mut servers, &mut load, operations, victims).await;

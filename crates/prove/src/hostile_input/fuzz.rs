@@ -11,7 +11,7 @@ use crate::report::number;
 const EXECUTIONS: u64 = 1_000_000;
 
 /// Targets that must be there: fewer would mean that some were not found.
-const TARGETS: usize = 21;
+const TARGETS: usize = 33;
 
 /// Runs them, on the dev profile, whose arithmetic is checked.
 pub fn run() -> Result<()> {

@@ -240,7 +240,7 @@ pub fn sections() -> Vec<Section> {
         )
         .needs(&[Need::Namespaces, Need::Program("aws")]),
         Section::long("fuzz", "a million inputs for each target", |_| {
-            fuzz::run_in("s3", 5)
+            fuzz::run_in("s3", 15)
         }),
         Section::long("upgrade", "each process replaced under load", |_| {
             run(upgrade::run(&path_in("KVFS_OLD_BIN")))

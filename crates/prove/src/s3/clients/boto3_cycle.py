@@ -15,7 +15,7 @@ for name in ("small", "big"):
 big = open("big", "rb").read()
 part = s3.get_object(Bucket=bucket, Key="big", Range="bytes=1000000-1000999")
 assert part["Body"].read() == big[1000000:1001000]
-pages = s3.get_paginator("list_objects_v2").paginate(Bucket=listed)
+pages = s3.get_paginator("list_objects_v2").paginate(Bucket=listed, PaginationConfig={"PageSize": int(os.environ["KEYS"]) // 3})
 keys = [entry["Key"] for page in pages for entry in page["Contents"]]
 assert len(keys) == int(os.environ["KEYS"]) and keys == sorted(keys)
 

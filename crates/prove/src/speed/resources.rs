@@ -117,7 +117,8 @@ pub async fn ranges() -> Result<()> {
         );
         lowest = lowest.min((after[0] - before[0]).max(after[1] - before[1]));
     }
-    at_most("nodes read for a range of 64 KiB", lowest >> 10, 512, "KiB")
+    // Two blocks are 512 KiB, and three 768. The counters also have the background work of nodes.
+    at_most("nodes read for a range of 64 KiB", lowest >> 10, 640, "KiB")
 }
 
 /// Writes and reads small objects in a `kvfs up`.

@@ -86,6 +86,10 @@ pub async fn inside(name: &str, quick: bool) -> Result<()> {
             registers.go_on(&ALL, writes).await?;
             let victim = (servers.until_led().await? + who as usize) % 3;
             switch(&servers, &proxies, fault, victim, true)?;
+            if writable(fault, victim).is_empty() {
+                // waits: for the length of a fault in which no progress is promised
+                tokio::time::sleep(Duration::from_secs(4)).await;
+            }
             registers
                 .go_on(&writable(fault, victim), writes)
                 .await

@@ -1,4 +1,4 @@
-//! What some tests need besides Rust, and whether this machine has it.
+//! The requirements of tests besides Rust, and probes for them.
 //!
 //! A need is probed by doing it. Root in a container may not mount, and an installed `strace` may
 //! not trace. A test whose need is missing is skipped, with the reason. `cargo xtask test` installs

@@ -10,7 +10,7 @@ use crate::s3_load::S3Load;
 
 const WRITERS: u64 = 8;
 
-/// How many servers are killed, in turn. The leader is always among them.
+/// The numbers of killed servers, in turn. The leader is always among them.
 const VICTIMS: [usize; 4] = [3, 1, 3, 2];
 
 /// Runs the section.

@@ -1,4 +1,4 @@
-//! What the store needs for its speed: memory, bytes read, space and code.
+//! The resources of the store: memory, bytes read, space and code.
 
 mod engine;
 mod many_objects;

@@ -20,7 +20,7 @@ const CONNECTIONS: usize = 16;
 /// The gateway's setting for the bytes of all bodies. The load has eight times as many, or more.
 const BUDGET_MIB: u64 = 32;
 
-/// What the gateway may need beyond that: connections, the tables, and free pages of the allocator.
+/// The gateway's memory beyond that: connections, the tables, and free pages of the allocator.
 const BEYOND_BUDGET_MIB: u64 = 48;
 
 /// The limit for a data node, and for `kvfs up` with small objects.

@@ -53,6 +53,7 @@ pub async fn inside(name: &str, quick: bool) -> Result<()> {
     let mut servers = Servers::new(3, 1)?;
     ALL.into_iter()
         .for_each(|nth| servers[nth].move_to_network(nth));
+    servers.set("KVFS_JOIN", &servers.join_list());
     let mut proxies = Vec::new();
     let faults: &[Fault] = match name {
         "links" => {
@@ -71,7 +72,6 @@ pub async fn inside(name: &str, quick: bool) -> Result<()> {
             Fault::Paused,
         ],
     };
-    servers.set("KVFS_JOIN", &servers.join_list());
     servers.start().await?;
     servers.until_led().await?;
 
@@ -152,6 +152,9 @@ async fn behind_proxies(servers: &mut Servers) -> Result<Vec<Proxy>> {
         machine.set("KVFS_ADVERTISE", &proxy.address);
         proxies.push(proxy);
     }
+    // A server would keep using an address from this list.
+    let addresses: Vec<_> = proxies.iter().map(|it| &*it.address).collect();
+    servers.set("KVFS_JOIN", &addresses.join(","));
     Ok(proxies)
 }
 

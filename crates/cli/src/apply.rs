@@ -7,6 +7,7 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::Args;
+use client::ErrorCode;
 
 use self::file::{Entity, File};
 use crate::iam::rights::{self, BucketRights, Holder};
@@ -189,7 +190,7 @@ async fn set_holder(
     let with_key = Iam::new(session.s3_with(&key.id, &key.secret)?);
     let differs = async || {
         let refused = with_key.call("GetCallerIdentity", &[]).await.err();
-        refused.is_some_and(|error| has_code(&error, "SignatureDoesNotMatch"))
+        refused.is_some_and(|error| has_code(&error, ErrorCode::SignatureDoesNotMatch))
     };
     if !key_ids(iam, holder.name).await?.contains(&key.id) || differs().await {
         iam.changes

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use anyhow::{Context, Result, bail};
 use bytes::{Bytes, BytesMut};
-use client::native::Download;
+use client::{Download, NativeError};
 use futures_util::Stream;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 
@@ -103,14 +103,14 @@ pub(crate) async fn copy(
     progress: &Progress,
 ) -> Result<u64> {
     let mut bytes = 0;
-    while let Some(piece) = download.next().await? {
+    while let Some(piece) = download.next().await.map_err(NativeError::from)? {
         out.write_all(&piece)
             .await
             .context("writing the downloaded data")?;
         bytes += piece.len() as u64;
         progress.moved(piece.len() as u64);
     }
-    match download.length {
+    match download.length() {
         Some(length) if length != bytes => {
             bail!("the download ended after {bytes} of {length} bytes; try again")
         }

@@ -50,7 +50,7 @@ impl Get {
         } else {
             path.to_path_buf()
         };
-        let progress = Progress::of_one(download.length);
+        let progress = Progress::of_one(download.length());
         let copied = into_file(download, &path, &progress).await;
         progress.end();
         let bytes = copied?;
@@ -74,5 +74,53 @@ impl Get {
             headers.insert(api::routes::HEADER_R, value);
         }
         Ok(headers)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use bootstrap::SystemClock;
+    use client::{Connector, Native, Stream};
+    use tokio::io::AsyncReadExt;
+    use tokio::time::{Instant, timeout};
+
+    use super::*;
+    use crate::errors::exit_code;
+
+    /// A gateway that sends half of a body, and keeps the connection open.
+    struct Stalling;
+
+    #[async_trait::async_trait]
+    impl Connector for Stalling {
+        async fn connect(&self, _: &str) -> std::io::Result<Box<dyn Stream>> {
+            let (near, mut far) = tokio::io::duplex(4096);
+            tokio::spawn(async move {
+                far.read_u8().await?;
+                let response = b"HTTP/1.1 200 OK\r\ncontent-length: 8\r\n\r\nhalf";
+                far.write_all(response).await?;
+                far.read_to_end(&mut Vec::new()).await
+            });
+            Ok(Box::new(near))
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn stall_in_the_body_gives_exit_code_5_after_a_minute() {
+        let clock = Arc::new(SystemClock::new());
+        let native = Native::new(Arc::new(Stalling), clock, "a:1", "v1", b"secret");
+        let download = native.get("b", b"k", HeaderMap::new()).await.unwrap();
+
+        let begun = Instant::now();
+        let mut out = Vec::new();
+        let progress = Progress::quiet();
+        let copying = copy(download, &mut out, &progress);
+        let copied = timeout(Duration::from_secs(300), copying).await.unwrap();
+
+        assert_eq!(exit_code(&copied.unwrap_err()), 5);
+        assert_eq!(begun.elapsed().as_secs(), 60);
+        assert_eq!(out, b"half");
     }
 }

@@ -6,12 +6,10 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, Result};
 use client::s3::Target;
-use client::{NativeError, S3};
+use client::{ErrorCode, NativeError, S3};
 use http::{HeaderMap, Method};
 use s3::wire::query::{decode, encode};
 use s3::wire::xml::Element;
-
-use crate::bucket::settings::is_missing;
 
 /// Names and values of parameters.
 pub(crate) type Pairs<'a> = &'a [(&'a str, &'a str)];
@@ -59,7 +57,7 @@ impl Iam {
     /// Calls an action that reads something. Returns `None` if that does not exist.
     pub async fn find(&self, action: &str, pairs: Pairs<'_>) -> Result<Option<Node>> {
         match self.call(action, pairs).await {
-            Err(error) if has_code(&error, "NoSuchEntity") => Ok(None),
+            Err(error) if has_code(&error, ErrorCode::NoSuchEntity) => Ok(None),
             found => found.map(Some),
         }
     }
@@ -89,10 +87,10 @@ impl Iam {
 }
 
 /// Returns whether the store has refused a request with this code.
-pub(crate) fn has_code(error: &anyhow::Error, code: &str) -> bool {
+pub(crate) fn has_code(error: &anyhow::Error, code: ErrorCode) -> bool {
     error
         .downcast_ref::<NativeError>()
-        .is_some_and(|it| is_missing(it, code))
+        .is_some_and(|it| it.code() == Some(&code))
 }
 
 impl Node {

@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow};
 use clap::{Args, ValueEnum};
-use transfer::remote::{Endpoint, Remote};
+use client::Endpoint;
+use transfer::remote::Remote;
 use transfer::{Options, Report, Skipped, Transfer};
 
 use crate::errors::DifferentCopies;

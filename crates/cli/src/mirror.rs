@@ -8,8 +8,9 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 use clap::builder::BoolishValueParser;
+use client::{Endpoint, ExternalConnector};
 use sha2::{Digest, Sha256};
-use transfer::remote::{Endpoint, FarConnector, Remote};
+use transfer::remote::Remote;
 use transfer::{MirrorOptions, Round};
 
 use crate::errors::DifferentCopies;
@@ -144,7 +145,7 @@ impl Mirror {
             let keys = Keys::parse(&self.from).context(wrong)?;
             return Ok((own_store(session)?, own_endpoint(session)?, keys));
         };
-        let connector = Arc::new(FarConnector::to(&endpoint, self.from_ca.as_deref())?);
+        let connector = Arc::new(ExternalConnector::to(&endpoint, self.from_ca.as_deref())?);
         let keys = Keys::parse(path).context(wrong)?;
         Ok((
             kvfs_at(session, endpoint.clone(), connector)?,

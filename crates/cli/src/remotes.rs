@@ -7,14 +7,12 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use bootstrap::text::variable;
 use clap::Args;
-use client::Connector;
-use transfer::remote::{Credentials, Endpoint, FarConnector, Remote, Settings};
+use client::ask::GATEWAY_TIMEOUT;
+use client::{Connector, Endpoint, ExternalConnector};
+use transfer::remote::{Credentials, Remote, Settings};
 
 use crate::client_file::DEFAULT_REGION;
 use crate::session::Session;
-
-/// The timeout for this store. A commit can take 10 s, and a request for changes 30 s.
-const OWN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The options for the other store.
 #[derive(Args)]
@@ -57,7 +55,7 @@ impl OtherStore {
         let region = named.or(variable("AWS_DEFAULT_REGION")).or(region);
         Ok(Remote::new(Settings {
             name: format!("the {role} at {}", endpoint.address()),
-            connector: Arc::new(FarConnector::to(&endpoint, self.ca.as_deref())?),
+            connector: Arc::new(ExternalConnector::to(&endpoint, self.ca.as_deref())?),
             endpoint,
             credentials,
             region: region.unwrap_or_else(|| DEFAULT_REGION.into()),
@@ -95,6 +93,6 @@ pub(crate) fn kvfs_at(
         region: key.region,
         is_virtual: false,
         bucket: None,
-        timeout: OWN_TIMEOUT,
+        timeout: GATEWAY_TIMEOUT,
     }))
 }

@@ -1,11 +1,18 @@
 //! Types for requests, responses and their errors.
 
+use std::error::Error;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use ::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use bytes::Bytes;
+
+use crate::tls;
+
+/// A request to a gateway fails if no bytes move in either direction for this long. A commit can
+/// take 10 s, and a request for changes 30 s.
+pub const GATEWAY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A request.
 #[derive(Clone, Debug)]
@@ -69,17 +76,27 @@ impl Ask {
         self
     }
 
-    /// Counts a received piece of the response.
-    pub(crate) fn piece_received(&self) {
-        if let Some(pieces) = &self.pieces_received {
-            pieces.fetch_add(1, Ordering::Relaxed);
-        }
-    }
-
     /// Disables the retry after a broken connection, for requests that must not be sent twice.
     pub fn once(mut self) -> Self {
         self.repeatable = false;
         self
+    }
+
+    /// Returns the `Content-Length` that is sent and signed. POST and PUT always have one, other
+    /// methods only with a body.
+    pub(crate) fn announced_length(&self) -> Option<usize> {
+        let has_length = !self.body.is_empty() || matches!(self.method, Method::POST | Method::PUT);
+        has_length.then_some(self.body.len())
+    }
+
+    /// Returns a request to a public API. Only one that reads may be sent twice.
+    pub(crate) fn public(method: Method, target: String, headers: HeaderMap) -> Self {
+        Self {
+            headers,
+            timeout: GATEWAY_TIMEOUT,
+            repeatable: matches!(method, Method::GET | Method::HEAD),
+            ..Self::new(method, target)
+        }
     }
 }
 
@@ -146,4 +163,16 @@ pub enum HttpError {
         /// Cause.
         reason: String,
     },
+}
+
+/// Returns the message of the innermost cause. The outer errors of hyper only say that something
+/// failed.
+pub(crate) fn causes(error: &(dyn Error + 'static)) -> String {
+    let mut innermost = error;
+    while let Some(source) = innermost.source() {
+        innermost = source;
+    }
+    innermost
+        .downcast_ref::<std::io::Error>()
+        .map_or_else(|| innermost.to_string(), tls::said)
 }

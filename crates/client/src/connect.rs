@@ -54,7 +54,7 @@ impl Connector for TcpConnector {
 
 /// Adapts a [`Connector`] to the trait that hyper requires.
 #[derive(Clone)]
-pub struct Connecting(pub Arc<dyn Connector>);
+pub(crate) struct Connecting(pub Arc<dyn Connector>);
 
 impl tower::Service<Uri> for Connecting {
     type Response = Line;
@@ -76,7 +76,7 @@ impl tower::Service<Uri> for Connecting {
 }
 
 /// Adapts a [`Stream`] to the traits that hyper requires.
-pub struct Line(TokioIo<Box<dyn Stream>>, Arc<()>);
+pub(crate) struct Line(TokioIo<Box<dyn Stream>>, Arc<()>);
 
 /// Tells whether a [`Line`] still exists.
 #[derive(Clone)]

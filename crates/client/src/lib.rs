@@ -1,8 +1,13 @@
 //! Clients for the HTTP APIs of kvfs. They implement the traits of the `api` crate, so callers can
 //! use a remote process like a local one.
 //!
-//! [`Http`] sends requests. It pools connections, signs requests with the cluster secret, and has
-//! timeouts. [`HttpChunkStore`] uses it to access a data node.
+//! All HTTP requests go through a [`Transport`], which has the connections, timeouts and limits.
+//! Four clients use it:
+//!
+//! - [`Http`] signs with the cluster secret. [`HttpChunkStore`] uses it to access a data node.
+//! - [`Native`] signs with a URL key.
+//! - [`S3`] signs with an access key.
+//! - [`ExternalClient`] calls webhooks, OIDC providers and collectors of traces.
 
 pub mod admin;
 pub mod ask;
@@ -11,26 +16,32 @@ pub mod calls;
 mod chunk_store;
 pub mod connect;
 mod download;
+pub mod error;
+mod external;
 mod frames;
 pub mod http;
 mod meta_admin;
 pub mod metadata;
 mod names;
 pub mod native;
-mod pieces;
-pub mod pool;
 pub mod s3;
+#[cfg(test)]
+mod tests;
 mod tls;
+mod transport;
 
 pub use admin::HttpAdmin;
 pub use ask::{Ask, HttpError, Reply};
 pub use calls::Calls;
 pub use chunk_store::HttpChunkStore;
-pub use connect::{Connecting, Connector, Stream, TcpConnector};
+pub use connect::{Connector, Stream, TcpConnector};
 pub use download::Download;
+pub use error::{ErrorCode, NativeError};
+pub use external::{Endpoint, ExternalClient, ExternalConnector};
 pub use frames::NoAnswer;
 pub use http::Http;
 pub use metadata::{HttpMetadata, framed_metadata, http_metadata};
-pub use native::{Native, NativeError};
+pub use native::Native;
 pub use s3::S3;
 pub use tls::TlsConnector;
+pub use transport::{Payload, Transport};

@@ -2,90 +2,36 @@
 
 use std::error::Error;
 use std::sync::Arc;
-use std::time::Duration;
 
-use ::http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
+use ::http::{HeaderMap, Method, header};
 use api::{Clock, routes};
 use bytes::Bytes;
 use domain::BucketName;
-use domain::sigv4::{AccessKey, Unsigned};
+use domain::sigv4::AccessKey;
 use domain::urlkey;
 use futures_util::Stream;
 use futures_util::future::BoxFuture;
-use http_body_util::{BodyExt, Full, StreamBody, combinators::BoxBody};
-use hyper::body::{Frame, Incoming};
-use hyper::client::conn::http1::SendRequest;
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use parking_lot::Mutex;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
+use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use tokio::time::Instant;
 
-use crate::connect::{Connecting, Connector};
-use crate::http::causes;
-
-/// Characters that are not escaped in a query.
-pub(crate) const UNRESERVED: &AsciiSet = &NON_ALPHANUMERIC
-    .remove(b'-')
-    .remove(b'_')
-    .remove(b'.')
-    .remove(b'~');
-
-/// Characters that are not escaped in a path. A key can contain slashes.
-pub(crate) const PATH: &AsciiSet = &UNRESERVED.remove(b'/');
-
-/// Timeout for requests: fails if no bytes move in either direction for this long.
-const SILENCE: Duration = Duration::from_secs(60);
-
-/// Validity of the signatures in seconds.
-const GOOD_FOR_S: i64 = 900;
-
-type Body = BoxBody<Bytes, Box<dyn Error + Send + Sync>>;
+use crate::ask::Ask;
+use crate::connect::Connector;
+use crate::download::Download;
+use crate::error::{NativeError, successful};
+use crate::s3::{GOOD_FOR_S, MAX_RESPONSE_BYTES, PATH, S3, Settings, Target};
+use crate::transport::{Payload, Transport};
 
 /// A client for one gateway, which signs requests with a URL key.
 #[derive(Clone)]
 pub struct Native {
-    client: Client<Connecting, Body>,
-    connector: Arc<dyn Connector>,
-    /// The connection of a client that uses only one.
-    line: Option<Arc<tokio::sync::Mutex<Option<SendRequest<Body>>>>>,
+    transport: Transport,
     address: String,
     kid: String,
     secret: Arc<[u8]>,
-    /// Signs requests to the S3 API, if that is used.
-    access: Option<Arc<AccessKey>>,
+    /// The settings for the S3 API, if requests about objects and buckets go there.
+    s3: Option<Arc<Settings>>,
     clock: Arc<dyn Clock>,
-}
-
-/// Why a request to a gateway failed.
-#[derive(Debug, thiserror::Error)]
-pub enum NativeError {
-    /// The gateway did not respond.
-    #[error("no response from {address}: {reason}")]
-    Unreachable {
-        /// Address of the gateway.
-        address: String,
-        /// Cause.
-        reason: String,
-    },
-    /// The gateway rejected the request.
-    #[error("{message}")]
-    Refused {
-        /// Status of the response.
-        status: StatusCode,
-        /// Message of the gateway.
-        message: String,
-    },
-    /// The response was incomplete or invalid.
-    #[error("invalid response from {address}: {reason}")]
-    Broken {
-        /// Address of the gateway.
-        address: String,
-        /// Cause.
-        reason: String,
-    },
 }
 
 /// Response to a put.
@@ -179,29 +125,6 @@ pub struct BucketsAnswer {
     pub next: Option<String>,
 }
 
-/// An object that is being downloaded.
-pub struct Download {
-    /// Headers of the response.
-    pub headers: HeaderMap,
-    /// Length of the body, if the gateway sent it.
-    pub length: Option<u64>,
-    body: Incoming,
-    address: String,
-}
-
-impl Download {
-    /// Returns the next bytes, or `None` at the end. Fails if the body ends early.
-    pub async fn next(&mut self) -> Result<Option<Bytes>, NativeError> {
-        while let Some(frame) = self.body.frame().await {
-            let frame = frame.map_err(|error| broken(&self.address, &error))?;
-            if let Ok(bytes) = frame.into_data() {
-                return Ok(Some(bytes));
-            }
-        }
-        Ok(None)
-    }
-}
-
 impl Native {
     /// Returns a client for the gateway at `address` (`host:port`) that signs with the key `kid`.
     pub fn new(
@@ -211,18 +134,12 @@ impl Native {
         kid: impl Into<String>,
         secret: &[u8],
     ) -> Self {
-        let client = Client::builder(TokioExecutor::new())
-            .pool_timer(TokioTimer::new())
-            .pool_idle_timeout(Duration::from_secs(8))
-            .build(Connecting(connector.clone()));
         Self {
-            client,
-            connector,
-            line: None,
+            transport: Transport::new(connector),
             address: address.into(),
             kid: kid.into(),
             secret: secret.into(),
-            access: None,
+            s3: None,
             clock,
         }
     }
@@ -230,7 +147,7 @@ impl Native {
     /// Returns a client that sends the requests about objects to the S3 API of the same gateway.
     pub fn over_s3(&self, key: AccessKey) -> Self {
         Self {
-            access: Some(Arc::new(key)),
+            s3: Some(Arc::new(Settings::gateway(self.address.clone(), key))),
             ..self.clone()
         }
     }
@@ -239,7 +156,7 @@ impl Native {
     /// benchmarks: it needs less processor time than a pool.
     pub fn on_one_connection(&self) -> Self {
         Self {
-            line: Some(Arc::default()),
+            transport: self.transport.on_one_connection(),
             ..self.clone()
         }
     }
@@ -289,68 +206,24 @@ impl Native {
         bucket: &str,
         key: &[u8],
         length: Option<u64>,
-        headers: HeaderMap,
+        mut headers: HeaderMap,
         body: S,
-    ) -> Result<Response<Incoming>, NativeError>
+    ) -> Result<Download, NativeError>
     where
         S: Stream<Item = Result<Bytes, E>> + Send + Sync + 'static,
         E: Into<Box<dyn Error + Send + Sync>> + 'static,
     {
-        let path = self.path(bucket, key);
-        self.put_body(&path, "", length, headers, body).await
-    }
-
-    /// Sends a put with a body to `path`. `length` is its length, if known.
-    pub(crate) async fn put_body<S, E>(
-        &self,
-        path: &str,
-        query: &str,
-        length: Option<u64>,
-        headers: HeaderMap,
-        body: S,
-    ) -> Result<Response<Incoming>, NativeError>
-    where
-        S: Stream<Item = Result<Bytes, E>> + Send + Sync + 'static,
-        E: Into<Box<dyn Error + Send + Sync>> + 'static,
-    {
-        use futures_util::StreamExt;
-        // Each piece of the body that is sent restarts the timeout.
-        let progress = Arc::new(Mutex::new(Instant::now()));
-        let moved = progress.clone();
-        let frames = body.map(move |bytes| {
-            *moved.lock() = Instant::now();
-            bytes.map(Frame::data).map_err(Into::into)
-        });
-
-        let mut headers = headers;
         if let Some(length) = length {
-            headers.insert(header::CONTENT_LENGTH, HeaderValue::from(length));
+            headers.insert(header::CONTENT_LENGTH, length.into());
         }
-        let body = BoxBody::new(StreamBody::new(frames));
-        let answer = self.send(Method::PUT, path, query, headers, body);
-        self.unless_silent(progress, answer).await
-    }
-
-    /// Returns the address of the gateway.
-    pub(crate) fn address(&self) -> &str {
-        &self.address
-    }
-
-    fn bucket_path(&self, bucket: &str) -> String {
-        let prefix = if self.access.is_some() {
-            "/"
-        } else {
-            routes::BUCKET_PREFIX
-        };
-        format!("{prefix}{}", percent_encode(bucket.as_bytes(), PATH))
-    }
-
-    fn path(&self, bucket: &str, key: &[u8]) -> String {
-        if self.access.is_some() {
-            format!("/{bucket}/{}", percent_encode(key, PATH))
-        } else {
-            Self::object_path(bucket, key)
-        }
+        self.request(
+            Method::PUT,
+            bucket,
+            Some(key),
+            headers,
+            Payload::stream(body),
+        )
+        .await
     }
 
     /// Reads an object. `headers` may select a range or a condition.
@@ -360,33 +233,7 @@ impl Native {
         key: &'a [u8],
         headers: HeaderMap,
     ) -> BoxFuture<'a, Result<Download, NativeError>> {
-        Box::pin(async move {
-            let path = self.path(bucket, key);
-            self.download(&path, "", headers).await
-        })
-    }
-
-    /// Reads what is at `path`.
-    pub(crate) async fn download(
-        &self,
-        path: &str,
-        query: &str,
-        headers: HeaderMap,
-    ) -> Result<Download, NativeError> {
-        let answer = self
-            .send(Method::GET, path, query, headers, empty())
-            .await?;
-        let (head, body) = answer.into_parts();
-        let length = head
-            .headers
-            .get(header::CONTENT_LENGTH)
-            .and_then(|value| value.to_str().ok()?.parse().ok());
-        Ok(Download {
-            headers: head.headers,
-            length,
-            body,
-            address: self.address.clone(),
-        })
+        Box::pin(self.request(Method::GET, bucket, Some(key), headers, Payload::EMPTY))
     }
 
     /// Returns the headers of an object.
@@ -395,15 +242,7 @@ impl Native {
         bucket: &'a str,
         key: &'a [u8],
     ) -> BoxFuture<'a, Result<HeaderMap, NativeError>> {
-        Box::pin(async move {
-            let path = self.path(bucket, key);
-            Ok(self
-                .send(Method::HEAD, &path, "", HeaderMap::new(), empty())
-                .await?
-                .into_parts()
-                .0
-                .headers)
-        })
+        Box::pin(async move { Ok(self.plain(Method::HEAD, bucket, Some(key)).await?.headers) })
     }
 
     /// Deletes an object.
@@ -413,8 +252,7 @@ impl Native {
         key: &'a [u8],
     ) -> BoxFuture<'a, Result<(), NativeError>> {
         Box::pin(async move {
-            let path = self.path(bucket, key);
-            self.send(Method::DELETE, &path, "", HeaderMap::new(), empty())
+            self.plain(Method::DELETE, bucket, Some(key))
                 .await
                 .map(drop)
         })
@@ -439,8 +277,7 @@ impl Native {
                 percent_encode(prefix, NON_ALPHANUMERIC),
                 after.unwrap_or_default()
             );
-            self.json(Method::GET, &path, &query, HeaderMap::new(), empty())
-                .await
+            self.json(&path, &query).await
         })
     }
 
@@ -454,245 +291,76 @@ impl Native {
                 "&after={}",
                 percent_encode(after.unwrap_or_default().as_bytes(), NON_ALPHANUMERIC)
             );
-            self.json(
-                Method::GET,
-                routes::BUCKETS,
-                &query,
-                HeaderMap::new(),
-                empty(),
-            )
-            .await
+            self.json(routes::BUCKETS, &query).await
         })
     }
 
     /// Creates a bucket.
     pub fn create_bucket<'a>(&'a self, bucket: &'a str) -> BoxFuture<'a, Result<(), NativeError>> {
-        Box::pin(async move {
-            let path = self.bucket_path(bucket);
-            let answer = self.send(Method::PUT, &path, "", HeaderMap::new(), empty());
-            self.unless_silent(Arc::new(Mutex::new(Instant::now())), answer)
-                .await
-                .map(drop)
-        })
+        Box::pin(async move { self.plain(Method::PUT, bucket, None).await.map(drop) })
     }
 
     /// Deletes an empty bucket.
     pub fn delete_bucket<'a>(&'a self, bucket: &'a str) -> BoxFuture<'a, Result<(), NativeError>> {
-        Box::pin(async move {
-            let path = self.bucket_path(bucket);
-            self.send(Method::DELETE, &path, "", HeaderMap::new(), empty())
-                .await
-                .map(drop)
+        Box::pin(async move { self.plain(Method::DELETE, bucket, None).await.map(drop) })
+    }
+
+    /// Like [`Self::request`], without headers and content.
+    async fn plain(
+        &self,
+        method: Method,
+        bucket: &str,
+        key: Option<&[u8]>,
+    ) -> Result<Download, NativeError> {
+        self.request(method, bucket, key, HeaderMap::new(), Payload::EMPTY)
+            .await
+    }
+
+    /// Sends a request about an object, or without a `key` about its bucket.
+    async fn request(
+        &self,
+        method: Method,
+        bucket: &str,
+        key: Option<&[u8]>,
+        headers: HeaderMap,
+        payload: Payload,
+    ) -> Result<Download, NativeError> {
+        if let Some(settings) = &self.s3 {
+            let s3 = S3::on(self.transport.clone(), self.clock.clone(), settings.clone());
+            let target = Target {
+                bucket,
+                key: key.unwrap_or_default(),
+                query: &[],
+            };
+            return successful(s3.send(method, target, headers, payload).await).await;
+        }
+
+        let path = match key {
+            Some(key) => Self::object_path(bucket, key),
+            None => {
+                let bucket = percent_encode(bucket.as_bytes(), PATH);
+                format!("{}{bucket}", routes::BUCKET_PREFIX)
+            }
+        };
+        let target = self.sign(method.as_str(), &path, GOOD_FOR_S.into());
+        let ask = Ask::public(method, target, headers);
+        successful(self.transport.send(&self.address, ask, payload).await).await
+    }
+
+    async fn json<T: DeserializeOwned>(&self, path: &str, query: &str) -> Result<T, NativeError> {
+        let target = self.sign("GET", path, GOOD_FOR_S.into()) + query;
+        let ask = Ask::public(Method::GET, target, HeaderMap::new());
+        let sending = self.transport.send(&self.address, ask, Payload::EMPTY);
+        self.parse(successful(sending.await).await?).await
+    }
+
+    async fn parse<T: DeserializeOwned>(&self, mut response: Download) -> Result<T, NativeError> {
+        let bytes = response.bytes(MAX_RESPONSE_BYTES).await?;
+        serde_json::from_slice(&bytes).map_err(|error| NativeError::Broken {
+            address: self.address.clone(),
+            reason: error.to_string(),
         })
     }
-
-    /// Waits for `answer`. Fails if no bytes of the body are sent for the timeout.
-    pub(crate) async fn unless_silent<T>(
-        &self,
-        progress: Arc<Mutex<Instant>>,
-        answer: impl Future<Output = Result<T, NativeError>>,
-    ) -> Result<T, NativeError> {
-        let mut answer = std::pin::pin!(answer);
-        loop {
-            let until = *progress.lock() + SILENCE;
-            match tokio::time::timeout_at(until, answer.as_mut()).await {
-                Ok(answer) => return answer,
-                Err(_) if *progress.lock() + SILENCE > Instant::now() => {}
-                Err(_) => {
-                    let reason = format!("no progress for {} s", SILENCE.as_secs());
-                    return Err(NativeError::Unreachable {
-                        address: self.address.clone(),
-                        reason,
-                    });
-                }
-            }
-        }
-    }
-
-    async fn json<T: DeserializeOwned>(
-        &self,
-        method: Method,
-        path: &str,
-        query: &str,
-        headers: HeaderMap,
-        body: Body,
-    ) -> Result<T, NativeError> {
-        let answer = self.send(method, path, query, headers, body).await?;
-        self.parse(answer).await
-    }
-
-    async fn parse<T: DeserializeOwned>(
-        &self,
-        answer: Response<Incoming>,
-    ) -> Result<T, NativeError> {
-        let bytes = answer
-            .into_body()
-            .collect()
-            .await
-            .map_err(|error| broken(&self.address, &error))?
-            .to_bytes();
-        serde_json::from_slice(&bytes).map_err(|error| broken(&self.address, &error))
-    }
-
-    /// Sends a request. Requests that only read are retried once if the connection breaks, because
-    /// the gateway may just have closed it. It does so after rejecting an upload without reading
-    /// its body.
-    pub(crate) async fn send(
-        &self,
-        method: Method,
-        path: &str,
-        query: &str,
-        headers: HeaderMap,
-        body: Body,
-    ) -> Result<Response<Incoming>, NativeError> {
-        let reads = matches!(method, Method::GET | Method::HEAD);
-        let begun = Instant::now();
-
-        match self
-            .send_once(method.clone(), path, query, headers.clone(), body)
-            .await
-        {
-            Err(NativeError::Unreachable { .. }) if reads && begun.elapsed() < SILENCE => {
-                self.send_once(method, path, query, headers, empty()).await
-            }
-            sent => sent,
-        }
-    }
-
-    async fn send_once(
-        &self,
-        method: Method,
-        path: &str,
-        query: &str,
-        headers: HeaderMap,
-        body: Body,
-    ) -> Result<Response<Incoming>, NativeError> {
-        let signed = match &self.access {
-            None => format!("{}{query}", self.sign(method.as_str(), path, GOOD_FOR_S)),
-            Some(key) => {
-                let pairs = query.split('&').filter(|pair| !pair.is_empty());
-                let pairs: Vec<String> = pairs.map(str::to_string).collect();
-                let text = |value: &HeaderValue| String::from_utf8_lossy(value.as_bytes()).into();
-                let signed = headers.iter();
-                let signed = signed.filter(|(name, _)| name.as_str().starts_with("x-amz-"));
-                let signed: Vec<(&str, String)> = signed
-                    .map(|(name, value)| (name.as_str(), text(value)))
-                    .collect();
-                let request = Unsigned {
-                    method: method.as_str(),
-                    // Clients leave out the usual port.
-                    host: self.address.strip_suffix(":80").unwrap_or(&self.address),
-                    path,
-                    query: &pairs,
-                    headers: &signed,
-                    payload: None,
-                };
-                let query = key.presign(&request, self.clock.wall_ms(), GOOD_FOR_S as u32);
-                format!("{path}?{query}")
-            }
-        };
-        let target = format!("http://{}{signed}", self.address);
-        let unusable = |error: &(dyn Error + 'static)| NativeError::Unreachable {
-            address: self.address.clone(),
-            reason: causes(error),
-        };
-
-        let mut request = Request::builder()
-            .method(method.clone())
-            .uri(target)
-            .body(body)
-            .map_err(|error| unusable(&error))?;
-        *request.headers_mut() = headers;
-        // The response to a put comes after its body, which may take long. So `put` has its own
-        // timeout.
-
-        let answering = self.answer(request);
-        let answer = if method == Method::PUT {
-            answering.await
-        } else {
-            tokio::time::timeout(SILENCE, answering)
-                .await
-                .map_err(|_| NativeError::Unreachable {
-                    address: self.address.clone(),
-                    reason: format!("no response for {} s", SILENCE.as_secs()),
-                })?
-        };
-
-        let answer = answer.map_err(|error| unusable(&*error))?;
-        match answer.status() {
-            status if status.is_success() => Ok(answer),
-            status => Err(refused(status, answer).await),
-        }
-    }
-}
-
-impl Native {
-    async fn answer(
-        &self,
-        mut request: Request<Body>,
-    ) -> Result<Response<Incoming>, Box<dyn Error + Send + Sync>> {
-        let Some(line) = &self.line else {
-            return crate::pool::send(&self.client, request).await;
-        };
-        let host = HeaderValue::from_str(&self.address)?;
-        request.headers_mut().insert(header::HOST, host);
-        let target = request
-            .uri()
-            .path_and_query()
-            .map_or("/", |target| target.as_str());
-        *request.uri_mut() = target.parse()?;
-
-        let mut line = line.lock().await;
-        let mut sender = match line.take().filter(|sender| !sender.is_closed()) {
-            Some(sender) => sender,
-            None => {
-                let stream = TokioIo::new(self.connector.connect(&self.address).await?);
-                let (sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
-                tokio::spawn(connection);
-                sender
-            }
-        };
-        sender.ready().await?;
-        let response = sender.send_request(request).await?;
-        *line = Some(sender);
-        Ok(response)
-    }
-}
-
-async fn refused(status: StatusCode, answer: Response<Incoming>) -> NativeError {
-    let body = answer
-        .into_body()
-        .collect()
-        .await
-        .map(|body| body.to_bytes())
-        .unwrap_or_default();
-    let said = serde_json::from_slice::<serde_json::Value>(&body).ok();
-    let said = said.and_then(|json| json["error"].as_str().map(str::to_string));
-    let said = said.or_else(|| message_of_s3(&body));
-    let message = said.unwrap_or_else(|| match status {
-        StatusCode::NOT_FOUND => "object not found".to_string(),
-        _ => format!("the gateway responded with {status}"),
-    });
-    NativeError::Refused { status, message }
-}
-
-/// Returns code and message of an S3 error.
-fn message_of_s3(body: &[u8]) -> Option<String> {
-    let text = std::str::from_utf8(body).ok()?;
-    let element = |name: &str| {
-        let (_, rest) = text.split_once(&format!("<{name}>"))?;
-        rest.split_once('<').map(|(text, _)| text)
-    };
-    let (code, message) = (element("Code")?, element("Message").unwrap_or_default());
-    let entities = [
-        ("&quot;", "\""),
-        ("&apos;", "'"),
-        ("&lt;", "<"),
-        ("&gt;", ">"),
-        ("&amp;", "&"),
-    ];
-    let plain = |text: String, (entity, character): &(&str, &str)| text.replace(entity, character);
-    Some(entities.iter().fold(format!("{code}: {message}"), plain))
 }
 
 /// Checks whether `name` is a valid bucket name, before a request is sent.
@@ -700,21 +368,12 @@ pub fn check_bucket(name: &str) -> Result<(), domain::id::ParseError> {
     BucketName::parse(name).map(drop)
 }
 
-fn empty() -> Body {
-    Full::new(Bytes::new())
-        .map_err(|never| match never {})
-        .boxed()
-}
-
-pub(crate) fn broken(address: &str, error: &(dyn Error + 'static)) -> NativeError {
-    NativeError::Broken {
-        address: address.to_string(),
-        reason: causes(error),
-    }
-}
-
 #[cfg(test)]
 pub(crate) mod tests {
+    use std::time::Duration;
+
+    use ::http::StatusCode;
+
     use super::*;
     use crate::TcpConnector;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};

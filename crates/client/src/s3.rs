@@ -1,24 +1,63 @@
 //! A client for the S3 API of this store, or of another one.
+//!
+//! It addresses and signs requests. The crate `transfer` adds backoff, redirects and temporary
+//! credentials.
 
-use std::error::Error;
 use std::sync::Arc;
+use std::time::Duration;
 
-use ::http::{HeaderMap, Method};
+use ::http::{HeaderMap, HeaderValue, Method};
 use api::Clock;
 use bytes::Bytes;
-use domain::sigv4::AccessKey;
-use futures_util::Stream;
-use http_body_util::{BodyExt, Full};
-use parking_lot::Mutex;
-use percent_encoding::percent_encode;
-use tokio::time::Instant;
+use domain::sigv4::{AccessKey, Unsigned};
+use domain::timestamp::stamp;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 
+use crate::ask::{Ask, GATEWAY_TIMEOUT, HttpError};
 use crate::connect::Connector;
-use crate::native::{Download, Native, NativeError, PATH, UNRESERVED, broken};
+use crate::download::Download;
+use crate::error::{NativeError, successful};
+use crate::transport::{Payload, Transport};
+
+/// Characters that are not escaped in a query.
+const UNRESERVED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'_')
+    .remove(b'.')
+    .remove(b'~');
+
+/// Characters that are not escaped in a path. A key can contain slashes.
+pub(crate) const PATH: &AsciiSet = &UNRESERVED.remove(b'/');
+
+/// Validity of the signatures in seconds.
+pub(crate) const GOOD_FOR_S: u32 = 900;
+
+/// The longest response of a gateway that is read into memory. It can be an object.
+pub(crate) const MAX_RESPONSE_BYTES: usize = 1 << 30;
 
 /// Sends signed requests to an S3 API.
 #[derive(Clone)]
-pub struct S3(Native);
+pub struct S3 {
+    transport: Transport,
+    clock: Arc<dyn Clock>,
+    settings: Arc<Settings>,
+}
+
+/// Where requests go, and how they are signed.
+pub struct Settings {
+    /// The `host:port` to connect to.
+    pub address: String,
+    /// The value of the header `Host`.
+    pub host: String,
+    /// Whether the host names the bucket, so that the path does not.
+    pub is_virtual: bool,
+    /// The access key, with the region to sign for.
+    pub key: AccessKey,
+    /// Whether the signature is in the URL, and not in the header `Authorization`.
+    pub is_presigned: bool,
+    /// The longest time without a byte.
+    pub timeout: Duration,
+}
 
 /// The address of a request.
 #[derive(Clone, Copy, Debug, Default)]
@@ -31,15 +70,39 @@ pub struct Target<'a> {
     pub query: &'a [(&'a str, &'a str)],
 }
 
+impl Settings {
+    pub(crate) fn gateway(address: String, key: AccessKey) -> Self {
+        Self {
+            // Clients leave out the usual port.
+            host: address.strip_suffix(":80").unwrap_or(&address).into(),
+            address,
+            is_virtual: false,
+            key,
+            is_presigned: true,
+            timeout: GATEWAY_TIMEOUT,
+        }
+    }
+}
+
 impl S3 {
-    /// Returns a client for the store at `address` (`host:port`).
+    /// Returns a client for the gateway at `address` (`host:port`).
     pub fn new(
         connector: Arc<dyn Connector>,
         clock: Arc<dyn Clock>,
         address: impl Into<String>,
         key: AccessKey,
     ) -> Self {
-        Self(Native::new(connector, clock, address, "", b"").over_s3(key))
+        let settings = Settings::gateway(address.into(), key);
+        Self::on(Transport::new(connector), clock, Arc::new(settings))
+    }
+
+    /// Returns a client for any store, which shares the connections of `transport`.
+    pub fn on(transport: Transport, clock: Arc<dyn Clock>, settings: Arc<Settings>) -> Self {
+        Self {
+            transport,
+            clock,
+            settings,
+        }
     }
 
     /// Sends a request with a document, which may be empty. Returns the headers and the document of
@@ -47,65 +110,121 @@ impl S3 {
     pub async fn ask(
         &self,
         method: Method,
-        place: Target<'_>,
+        target: Target<'_>,
         headers: HeaderMap,
         document: impl Into<Bytes>,
     ) -> Result<(HeaderMap, Bytes), NativeError> {
-        let body = Full::new(document.into());
-        let body = body.map_err(|never| match never {}).boxed();
-        let (path, query) = place.encoded();
-        let sending = self.0.send(method, &path, &query, headers, body);
-        let begun = Arc::new(Mutex::new(Instant::now()));
-        let response = self.0.unless_silent(begun, sending).await?;
-        let (head, body) = response.into_parts();
-        let body = body.collect().await;
-        let body = body.map_err(|error| broken(self.address(), &error))?;
-        Ok((head.headers, body.to_bytes()))
+        let payload = Payload::Bytes(document.into());
+        let mut response = successful(self.send(method, target, headers, payload).await).await?;
+        let body = response.bytes(MAX_RESPONSE_BYTES).await?;
+        Ok((response.headers, body))
     }
 
-    /// Reads an object.
-    pub async fn read(
+    /// Sends a request. Returns as soon as the head of the response has arrived, whatever its
+    /// status.
+    pub async fn send(
         &self,
-        place: Target<'_>,
+        method: Method,
+        target: Target<'_>,
         headers: HeaderMap,
-    ) -> Result<Download, NativeError> {
-        let (path, query) = place.encoded();
-        self.0.download(&path, &query, headers).await
-    }
-
-    /// Writes an object or a part of `length` bytes. Returns the headers of the response.
-    pub async fn write<S, E>(
-        &self,
-        place: Target<'_>,
-        headers: HeaderMap,
-        length: u64,
-        body: S,
-    ) -> Result<HeaderMap, NativeError>
-    where
-        S: Stream<Item = Result<Bytes, E>> + Send + Sync + 'static,
-        E: Into<Box<dyn Error + Send + Sync>> + 'static,
-    {
-        let (path, query) = place.encoded();
-        let sending = self.0.put_body(&path, &query, Some(length), headers, body);
-        Ok(sending.await?.into_parts().0.headers)
+        payload: Payload,
+    ) -> Result<Download, HttpError> {
+        let ask = self.sign(method, target, headers)?;
+        self.transport.send(self.address(), ask, payload).await
     }
 
     /// Returns the address of the store.
     pub fn address(&self) -> &str {
-        self.0.address()
+        &self.settings.address
+    }
+
+    fn sign(
+        &self,
+        method: Method,
+        target: Target<'_>,
+        mut headers: HeaderMap,
+    ) -> Result<Ask, HttpError> {
+        let settings = &self.settings;
+        let path = target.path(settings.is_virtual);
+        let pairs = target.pairs();
+        let request = Unsigned {
+            method: method.as_str(),
+            host: &settings.host,
+            path: &path,
+            query: &pairs,
+            headers: &[],
+            payload: None,
+        };
+        let query = if settings.is_presigned {
+            self.presign(request, &headers)
+        } else {
+            self.authorize(request, &mut headers)?;
+            pairs.join("&")
+        };
+
+        let mark = if query.is_empty() { "" } else { "?" };
+        let ask = Ask::public(method, format!("{path}{mark}{query}"), headers);
+        Ok(ask.header("host", &settings.host).timeout(settings.timeout))
+    }
+
+    /// Returns the query with the signature.
+    fn presign(&self, request: Unsigned<'_>, headers: &HeaderMap) -> String {
+        let text = |value: &HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned();
+        let signed: Vec<_> = headers
+            .iter()
+            .filter(|(name, _)| name.as_str().starts_with("x-amz-"))
+            .map(|(name, value)| (name.as_str(), text(value)))
+            .collect();
+        let request = Unsigned {
+            headers: &signed,
+            ..request
+        };
+        let now_ms = self.clock.wall_ms();
+        self.settings.key.presign(&request, now_ms, GOOD_FOR_S)
+    }
+
+    /// Adds the headers with the signature.
+    fn authorize(&self, request: Unsigned<'_>, headers: &mut HeaderMap) -> Result<(), HttpError> {
+        let value = |text: &str| {
+            HeaderValue::from_str(text).map_err(|_| HttpError::Invalid {
+                address: self.address().into(),
+                reason: "the access key id or the region is not one line".into(),
+            })
+        };
+        let now_ms = self.clock.wall_ms();
+        headers.insert("x-amz-content-sha256", value("UNSIGNED-PAYLOAD")?);
+        headers.insert("x-amz-date", value(&stamp(now_ms))?);
+
+        // Proxies may change the others.
+        let signed: Vec<_> = headers
+            .iter()
+            .map(|(name, value)| (name.as_str(), value.as_bytes()))
+            .filter(|(name, _)| name.starts_with("x-amz-") || *name == "content-type")
+            .collect();
+        let authorization = self.settings.key.authorize(&request, &signed, now_ms);
+        headers.insert("authorization", value(&authorization)?);
+        Ok(())
     }
 }
 
 impl Target<'_> {
-    fn encoded(&self) -> (String, String) {
-        let mut path = format!("/{}", self.bucket);
-        if !self.key.is_empty() {
-            path += &format!("/{}", percent_encode(self.key, PATH));
+    fn path(&self, is_virtual: bool) -> String {
+        let bucket = percent_encode(self.bucket.as_bytes(), UNRESERVED);
+        let key = percent_encode(self.key, PATH);
+        if is_virtual {
+            format!("/{key}")
+        } else if self.key.is_empty() {
+            format!("/{bucket}")
+        } else {
+            format!("/{bucket}/{key}")
         }
+    }
+
+    /// Returns each parameter as `name=value`.
+    fn pairs(&self) -> Vec<String> {
         let encode = |text: &str| percent_encode(text.as_bytes(), UNRESERVED).to_string();
-        let pairs = self.query.iter();
-        let pairs = pairs.map(|(name, value)| format!("&{}={}", encode(name), encode(value)));
-        (path, pairs.collect())
+        let pair = |(name, value): &(&str, &str)| format!("{}={}", encode(name), encode(value));
+        self.query.iter().map(pair).collect()
     }
 }
 
@@ -115,13 +234,14 @@ mod tests {
 
     #[test]
     fn addresses_are_encoded() {
-        let place = Target {
+        let target = Target {
             bucket: "b",
             key: b"a b/\xff?",
             query: &[("versions", ""), ("prefix", "a/+")],
         };
-        let (path, query) = place.encoded();
-        assert_eq!(path, "/b/a%20b/%FF%3F");
-        assert_eq!(query, "&versions=&prefix=a%2F%2B");
+        assert_eq!(target.path(false), "/b/a%20b/%FF%3F");
+        assert_eq!(target.path(true), "/a%20b/%FF%3F");
+        assert_eq!(target.pairs(), ["versions=", "prefix=a%2F%2B"]);
+        assert_eq!(Target::default().path(false), "/");
     }
 }

@@ -197,7 +197,7 @@ impl Stage {
 
         let mut read = 0;
         while read < wanted {
-            match download.next().await? {
+            match download.next().await.map_err(NativeError::from)? {
                 Some(piece) => read += piece.len() as u64,
                 None => return Ok(format!("all of it: {read} bytes")),
             }

@@ -153,7 +153,7 @@ pub async fn fetch(
             }
             Ok(None) => break,
             Err(error) => {
-                broken = Some(error);
+                broken = Some(error.into());
                 break;
             }
         }

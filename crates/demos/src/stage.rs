@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use api::Clock;
-use client::native::{Download, PutAnswer, PutChunk, PutStripe};
+use client::Download;
+use client::native::{PutAnswer, PutChunk, PutStripe};
 use domain::ChunkId;
 use domain::registry::NodeState;
 

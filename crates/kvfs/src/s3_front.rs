@@ -13,12 +13,12 @@ use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use bootstrap::Secret;
 use bootstrap::audit::{self, Audit};
+use client::ExternalClient;
 use objects::Objects;
 use s3::cluster::{ADMIN, Cluster, Notifier};
 use s3::front::Front;
 use s3::iam::oidc::Providers;
 use s3::iam::sign_on::ConsoleSignOn;
-use transfer::remote::OutsideClient;
 use web::Console;
 
 use crate::data_dir::DataDir;
@@ -56,7 +56,7 @@ pub fn store(
 pub fn notify(store: &Arc<Cluster>, settings: &S3) {
     let notifier = Notifier {
         store: Arc::downgrade(store),
-        outside: Arc::new(OutsideClient::new(
+        outside: Arc::new(ExternalClient::new(
             settings.webhook_ca.clone(),
             WEBHOOK_WITHIN,
         )),
@@ -67,7 +67,7 @@ pub fn notify(store: &Arc<Cluster>, settings: &S3) {
 
 /// Returns a gateway's connection to OIDC providers.
 pub fn providers(settings: &S3, platform: &Platform) -> Arc<Providers> {
-    let outside = OutsideClient::new(settings.oidc_ca.clone(), PROVIDER_WITHIN);
+    let outside = ExternalClient::new(settings.oidc_ca.clone(), PROVIDER_WITHIN);
     Arc::new(Providers::new(Arc::new(outside), platform.clock.clone()))
 }
 

@@ -3,7 +3,7 @@
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use client::native::Download;
+use client::Download;
 use client::{Native, NativeError};
 use http::HeaderMap;
 use sha2::{Digest, Sha256};

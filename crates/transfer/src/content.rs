@@ -8,22 +8,19 @@ use std::ops::Range;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use client::{Download, ErrorCode, Payload};
 use domain::id::{hex, unhex};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::{HeaderMap, Method, StatusCode, header};
-use http_body_util::{BodyExt, Empty, StreamBody};
-use hyper::body::Frame;
 use md5::{Digest, Md5};
-use parking_lot::Mutex;
 use s3::wire::checksum::Algorithm;
 use s3::wire::xml::{Element, NAMESPACE, XmlWriter};
-use tokio::time::Instant;
 
 use crate::error::{Result, TransferError};
 use crate::job::{Job, MARK};
 use crate::plan::Version;
 use crate::properties::Properties;
-use crate::remote::{Download, Remote, Request, text};
+use crate::remote::{Remote, Request, text};
 
 /// Parts of an object that are copied at the same time.
 const PARTS_AT_ONCE: usize = 4;
@@ -95,7 +92,7 @@ impl Job {
             return self.copy_parts(new, count.unwrap_or(0)).await;
         }
         match source.retrying(|| self.copy_whole(new, None)).await {
-            Err(error) if error.is_one_of(&["BadDigest"]) => {
+            Err(error) if error.is_one_of(&[ErrorCode::BadDigest]) => {
                 let md5 = self.hash::<Md5>(source, new.key, version, None).await?;
                 source.retrying(|| self.copy_whole(new, Some(&md5))).await
             }
@@ -276,22 +273,15 @@ impl Job {
         request
             .headers
             .insert(header::CONTENT_LENGTH, length.into());
-        let moved = std::sync::Arc::new(Mutex::new(Instant::now()));
-        let state = (found, moved.clone(), self.transfer.tally.clone());
-        let frames = stream::try_unfold(state, |(mut found, moved, tally)| async move {
-            let Some(bytes) = found.next().await? else {
-                return Ok(None);
-            };
-            *moved.lock() = Instant::now();
-            tally.moved.lock().add(0, bytes.len() as u64);
-            Ok(Some((Frame::data(bytes), (found, moved, tally))))
+        let pieces = stream::try_unfold(found, |mut found| async move {
+            Ok(found.next().await?.map(|bytes| (bytes, found)))
         });
-        let body = BodyExt::boxed(StreamBody::new(frames));
-        let response = self
-            .transfer
-            .target
-            .send(&request, body, Some(&moved))
-            .await?;
+        let source = self.transfer.source.clone();
+        let tally = self.transfer.tally.clone();
+        let body = pieces
+            .map_err(move |error| source.failed(error))
+            .inspect_ok(move |bytes| tally.moved.lock().add(0, bytes.len() as u64));
+        let response = self.transfer.target.upload(&request, body).await?;
         Ok(written(&response.headers))
     }
 
@@ -316,15 +306,14 @@ impl Job {
         let mut length = None;
         for encoding in ["identity", "gzip"] {
             let request = request.clone().header("accept-encoding", encoding)?;
-            let nothing = Empty::new().map_err(|never| match never {}).boxed();
-            let mut found = store.send(&request, nothing, None).await?;
+            let mut found = store.send(&request, Payload::EMPTY).await?;
             let tag = text(&found.headers, "etag")
                 .map(|it| it.trim_start_matches("W/").trim_matches('"'));
             match tag {
                 // Not every store evaluates If-Match.
                 Some(tag) if tag != version.etag => return Err(TransferError::Changed),
                 None if !version.etag.is_empty() => {
-                    let body = found.all(1 << 16).await.unwrap_or_default();
+                    let body = found.bytes(1 << 16).await.unwrap_or_default();
                     return Err(store.refusal(&request, StatusCode::OK, &body));
                 }
                 _ if found.length() == Some(expected) => return Ok(found),
@@ -370,7 +359,7 @@ impl Job {
         let attempt = || async {
             let mut found = self.read(store, key, version, range.clone()).await?;
             let mut digest = D::new();
-            while let Some(bytes) = found.next().await? {
+            while let Some(bytes) = found.next().await.map_err(|error| store.failed(error))? {
                 self.transfer.tally.moved.lock().add(0, bytes.len() as u64);
                 digest.update(bytes);
             }

@@ -1,5 +1,6 @@
 //! Why a request to one of the two stores has failed.
 
+use client::ErrorCode;
 use http::StatusCode;
 
 /// An error of a transfer.
@@ -26,7 +27,7 @@ pub enum TransferError {
         /// The status. It can be 200.
         status: StatusCode,
         /// The code of S3, or else the status.
-        code: String,
+        code: ErrorCode,
         /// The store's explanation.
         message: String,
     },
@@ -54,11 +55,15 @@ impl TransferError {
         let status = self.status().map(|status| status.as_u16());
         matches!(self, Self::Broken { .. })
             || matches!(status, Some(200 | 408 | 429 | 500 | 502..=504))
-            || self.is_one_of(&["ExpiredToken", "OperationAborted", "RequestTimeout"])
+            || self.is_one_of(&[
+                ErrorCode::ExpiredToken,
+                ErrorCode::OperationAborted,
+                ErrorCode::RequestTimeout,
+            ])
     }
 
-    pub(crate) fn is_one_of(&self, codes: &[&str]) -> bool {
-        matches!(self, Self::Refused { code, .. } if codes.contains(&code.as_str()))
+    pub(crate) fn is_one_of(&self, codes: &[ErrorCode]) -> bool {
+        matches!(self, Self::Refused { code, .. } if codes.contains(code))
     }
 
     pub(crate) fn is_not_found(&self) -> bool {
@@ -67,13 +72,18 @@ impl TransferError {
 
     /// Returns whether the store lacks the operation.
     pub(crate) fn is_unsupported(&self) -> bool {
-        self.status() == Some(StatusCode::NOT_IMPLEMENTED) || self.is_one_of(&["NotImplemented"])
+        self.status() == Some(StatusCode::NOT_IMPLEMENTED)
+            || self.is_one_of(&[ErrorCode::NotImplemented])
     }
 
     /// Returns whether a client was faster, on either side. The next round sees its change.
     pub(crate) fn is_race(&self) -> bool {
         matches!(self, Self::Changed)
             || self.status() == Some(StatusCode::PRECONDITION_FAILED)
-            || self.is_one_of(&["NoSuchKey", "NoSuchVersion", "404"])
+            || self.is_one_of(&[
+                ErrorCode::NoSuchKey,
+                ErrorCode::NoSuchVersion,
+                ErrorCode::Status(StatusCode::NOT_FOUND),
+            ])
     }
 }

@@ -4,6 +4,7 @@ mod adoption;
 
 use std::fmt::Display;
 
+use client::ErrorCode;
 use http::Method;
 use s3::store::SourceMark;
 
@@ -169,7 +170,7 @@ impl KeyWork<'_> {
             let Err(error) = self.copy(at).await else {
                 continue;
             };
-            if !error.is_one_of(&["InvalidObjectState"]) {
+            if !error.is_one_of(&[ErrorCode::InvalidObjectState]) {
                 let ends = error.is_race() || error.is_transient();
                 self.miss(1 + if ends { missing.len() } else { 0 }, &error);
                 if ends {

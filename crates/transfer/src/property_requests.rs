@@ -1,5 +1,6 @@
 //! Reads tags and locks in the source, and sets them here.
 
+use client::ErrorCode;
 use http::Method;
 
 use crate::error::Result;
@@ -55,7 +56,12 @@ impl Job {
             .ask(&request, b"", root, |it| kind.parse(it))
             .await
         {
-            Err(error) if error.is_one_of(&["NoSuchObjectLockConfiguration", "NoSuchTagSet"]) => {
+            Err(error)
+                if error.is_one_of(&[
+                    ErrorCode::NoSuchObjectLockConfiguration,
+                    ErrorCode::NoSuchTagSet,
+                ]) =>
+            {
                 Ok(String::new())
             }
             found => found,

@@ -1,11 +1,9 @@
-//! A client for an S3 store that may be far away, slow, or in another region.
+//! The S3 client of `client`, for a store that may be far away, slow, or in another region.
 //!
-//! It repeats requests after transient errors, with exponential backoff, follows a bucket to its
-//! region and host, and gives up on a response that stalls.
+//! This layer repeats requests after transient errors, with exponential backoff, follows a bucket
+//! to its region and host, and renews temporary credentials.
 
-mod connect;
 mod credentials;
-mod outside;
 mod request;
 
 use std::collections::HashMap;
@@ -14,20 +12,15 @@ use std::time::Duration;
 
 use api::{Clock, Entropy};
 use bootstrap::{SystemClock, SystemEntropy};
-use bytes::{Bytes, BytesMut};
-use client::{Connecting, Connector};
-use http::{HeaderMap, Response, StatusCode, header};
-use http_body_util::combinators::BoxBody;
-use http_body_util::{BodyExt, Full};
-use hyper::body::Incoming;
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::{TokioExecutor, TokioTimer};
+use bytes::Bytes;
+use client::error::{ErrorDocument, MAX_ERROR_BYTES};
+use client::s3::Target;
+use client::{Connector, Download, Endpoint, ErrorCode, HttpError, Payload, S3, Transport};
+use futures_util::{Stream, TryStreamExt};
+use http::{HeaderMap, StatusCode};
 use parking_lot::Mutex;
 use s3::wire::xml::Element;
-use tokio::time::Instant;
 
-pub use self::outside::OutsideClient;
-pub use connect::{Endpoint, FarConnector};
 pub use credentials::Credentials;
 pub(crate) use request::Request;
 
@@ -44,11 +37,6 @@ const FIRST_ATTEMPTS: u32 = 3;
 
 /// The longest document, in bytes. A page of a list with metadata has up to 12 MiB.
 const MAX_DOCUMENT: usize = 64 << 20;
-
-/// The longest error that is read, in bytes.
-const MAX_ERROR: usize = 64 << 10;
-
-pub(crate) type Body = BoxBody<Bytes, TransferError>;
 
 /// The address of a store, and how to use it.
 pub struct Settings {
@@ -76,32 +64,20 @@ pub struct Remote(Arc<Shared>);
 
 struct Shared {
     settings: Settings,
-    client: Client<Connecting, Body>,
+    transport: Transport,
     /// The place of each bucket that the store has answered about.
     places: Mutex<HashMap<String, Place>>,
-    clock: SystemClock,
-}
-
-/// A response whose body is still arriving.
-pub(crate) struct Download {
-    pub status: StatusCode,
-    pub headers: HeaderMap,
-    body: Incoming,
-    remote: Remote,
+    clock: Arc<SystemClock>,
 }
 
 impl Remote {
     /// Creates a client. It connects at its first request.
     pub fn new(settings: Settings) -> Self {
-        let client = Client::builder(TokioExecutor::new())
-            .pool_timer(TokioTimer::new())
-            .pool_idle_timeout(Duration::from_secs(8))
-            .build(Connecting(settings.connector.clone()));
         Self(Arc::new(Shared {
+            transport: Transport::new(settings.connector.clone()),
             settings,
-            client,
             places: Mutex::default(),
-            clock: SystemClock::new(),
+            clock: Arc::new(SystemClock::new()),
         }))
     }
 
@@ -188,23 +164,33 @@ impl Remote {
         request: &Request<'_>,
         document: &[u8],
     ) -> Result<(HeaderMap, Bytes)> {
-        let body = Full::new(Bytes::copy_from_slice(document)).map_err(|never| match never {});
-        let mut download = self.send(request, body.boxed(), None).await?;
-        let body = download.all(MAX_DOCUMENT).await?;
+        let payload = Payload::Bytes(Bytes::copy_from_slice(document));
+        let mut download = self.send(request, payload).await?;
+        let body = download.bytes(MAX_DOCUMENT).await;
+        let body = body.map_err(|error| self.failed(error))?;
         // A store that has sent status 200 can still fail.
-        if Element::parse(&body[..body.len().min(MAX_ERROR)], "Error").is_ok() {
+        if Element::parse(&body[..body.len().min(MAX_ERROR_BYTES)], "Error").is_ok() {
             return Err(self.refusal(request, download.status, &body));
         }
         Ok((download.headers, body))
     }
 
-    /// Sends a request once. `moved` is the last time at which a piece of `body` was taken.
-    pub(crate) async fn send(
+    /// Sends a request once, with a body that is read from another store.
+    pub(crate) async fn upload(
         &self,
         request: &Request<'_>,
-        body: Body,
-        moved: Option<&Mutex<Instant>>,
+        body: impl Stream<Item = Result<Bytes>> + Send + 'static,
     ) -> Result<Download> {
+        // If the other store fails, this connection breaks too. Report the cause.
+        let cause = Arc::new(Mutex::new(None));
+        let noted = cause.clone();
+        let body = body.inspect_err(move |error| *noted.lock() = Some(error.clone()));
+        let sent = self.send(request, Payload::stream(body)).await;
+        sent.map_err(|error| cause.lock().take().unwrap_or(error))
+    }
+
+    /// Sends a request without backoff, and returns the beginning of a successful response.
+    pub(crate) async fn send(&self, request: &Request<'_>, payload: Payload) -> Result<Download> {
         let settings = &self.0.settings;
         let renamed = settings.bucket.as_deref().map(|bucket| Request {
             bucket,
@@ -213,28 +199,20 @@ impl Remote {
         let request = renamed.as_ref().unwrap_or(request);
         let known = self.0.places.lock().get(request.bucket).cloned();
         let place = known.unwrap_or_else(|| Place::first(settings, request.bucket));
-        let key = settings.credentials.get().await?;
-        let signed = request.signed(&place, &key, self.now_ms(), body)?;
-        let (head, body) = self.respond(signed, moved).await?.into_parts();
+        let mut download = self.send_to(&place, request, payload).await?;
         self.0
             .places
             .lock()
             .entry(request.bucket.into())
             .or_insert_with(|| place.clone());
-        let mut download = Download {
-            status: head.status,
-            headers: head.headers,
-            body,
-            remote: self.clone(),
-        };
-        if head.status.is_success() {
+        if download.status.is_success() {
             return Ok(download);
         }
 
         // The status alone is an answer too.
-        let body = download.all(MAX_ERROR).await.unwrap_or_default();
-        let error = self.refusal(request, head.status, &body);
-        if error.is_one_of(&["ExpiredToken"]) {
+        let body = download.bytes(MAX_ERROR_BYTES).await.unwrap_or_default();
+        let error = self.refusal(request, download.status, &body);
+        if error.is_one_of(&[ErrorCode::ExpiredToken]) {
             settings.credentials.forget().await;
         }
         match place.moved(request.bucket, &download, &body) {
@@ -246,24 +224,35 @@ impl Remote {
         }
     }
 
-    /// Waits for the head of a response, as long as the body of the request moves.
-    async fn respond(
+    async fn send_to(
         &self,
-        request: http::Request<Body>,
-        moved: Option<&Mutex<Instant>>,
-    ) -> Result<Response<Incoming>> {
-        let timeout = self.0.settings.timeout;
-        let begun = Instant::now();
-        // A body that is read from another store has the same timeout, which should end first.
-        let deadline = || moved.map_or(begun + timeout, |moved| *moved.lock() + 2 * timeout);
-        let mut response = std::pin::pin!(client::pool::send(&self.0.client, request));
-        loop {
-            match tokio::time::timeout_at(deadline(), &mut response).await {
-                Ok(response) => return response.map_err(|error| self.failed(&*error)),
-                Err(_) if deadline() > Instant::now() => {}
-                Err(_) => return Err(self.stalled()),
-            }
+        place: &Place,
+        request: &Request<'_>,
+        payload: Payload,
+    ) -> Result<Download> {
+        let key = self.0.settings.credentials.get().await?;
+        let mut headers = request.headers.clone();
+        if let Some(token) = key.session_token.as_ref().filter(|it| !it.is_empty()) {
+            let invalid = |_| TransferError::Invalid("the session token is not one line".into());
+            headers.insert("x-amz-security-token", token.parse().map_err(invalid)?);
         }
+
+        let timeout = match payload {
+            Payload::Bytes(_) => self.0.settings.timeout,
+            // The read from the other store has a timeout too, which should end first.
+            Payload::Stream(_) => 2 * self.0.settings.timeout,
+        };
+        let settings = Arc::new(place.settings(request.bucket, &key, timeout));
+        let s3 = S3::on(self.0.transport.clone(), self.0.clock.clone(), settings);
+
+        let query: Vec<_> = request.query.iter().map(|it| (it.0, &*it.1)).collect();
+        let target = Target {
+            bucket: request.bucket,
+            key: request.key.as_bytes(),
+            query: &query,
+        };
+        let sending = s3.send(request.method.clone(), target, headers, payload);
+        sending.await.map_err(|error| self.failed(error))
     }
 
     pub(crate) fn refusal(
@@ -272,18 +261,14 @@ impl Remote {
         status: StatusCode,
         body: &[u8],
     ) -> TransferError {
-        let document = Element::parse(body, "Error").unwrap_or_default();
-        let text = |name| document.text_of(name).ok().flatten();
+        let document = ErrorDocument(body);
+        let message = document.field("Message").unwrap_or_default();
         TransferError::Refused {
             store: self.0.settings.name.clone(),
             request: request.to_string(),
             status,
-            code: text("Code").unwrap_or(status.as_str()).into(),
-            message: text("Message")
-                .unwrap_or_default()
-                .chars()
-                .take(300)
-                .collect(),
+            code: document.code(status),
+            message: message.chars().take(300).collect(),
         }
     }
 
@@ -292,54 +277,20 @@ impl Remote {
         TransferError::Broken { store, reason }
     }
 
-    fn stalled(&self) -> TransferError {
-        let timeout = bootstrap::durations::show(self.0.settings.timeout);
-        self.broken(format!("no byte has arrived for {timeout}"))
-    }
-
-    /// Describes a failed connection by its last cause. That can be the failure of a body.
-    fn failed(&self, error: &(dyn std::error::Error + 'static)) -> TransferError {
-        let causes = std::iter::successors(Some(error), |error| error.source());
-        let cause = causes.last().unwrap_or(error);
-        let own = cause.downcast_ref::<TransferError>().cloned();
-        own.unwrap_or_else(|| self.broken(format!("the connection has failed: {cause}")))
-    }
-}
-
-impl Download {
-    /// Returns the next bytes, or `None` at the end.
-    pub async fn next(&mut self) -> Result<Option<Bytes>> {
-        let timeout = self.remote.0.settings.timeout;
-        loop {
-            let frame = tokio::time::timeout(timeout, self.body.frame()).await;
-            let Some(frame) = frame.map_err(|_| self.remote.stalled())? else {
-                return Ok(None);
-            };
-            if let Ok(bytes) = frame.map_err(|it| self.remote.failed(&it))?.into_data() {
-                return Ok(Some(bytes));
+    /// Describes a failed request to this store.
+    pub(crate) fn failed(&self, error: HttpError) -> TransferError {
+        match error {
+            HttpError::Silent { waited, .. } => {
+                let waited = bootstrap::durations::show(waited);
+                self.broken(format!("no byte has arrived for {waited}"))
+            }
+            HttpError::Connect { reason, .. } | HttpError::Broken { reason, .. } => {
+                self.broken(format!("the connection has failed: {reason}"))
+            }
+            HttpError::Invalid { reason, .. } => {
+                TransferError::Invalid(format!("{}: {reason}", self.0.settings.name))
             }
         }
-    }
-
-    /// Returns the whole body, which must have at most `most` bytes.
-    pub async fn all(&mut self, most: usize) -> Result<Bytes> {
-        let mut all = BytesMut::new();
-        while let Some(bytes) = self.next().await? {
-            if all.len() + bytes.len() > most {
-                let name = &self.remote.0.settings.name;
-                let message = format!("{name} sends a document of more than {most} bytes");
-                return Err(TransferError::Invalid(message));
-            }
-            all.extend_from_slice(&bytes);
-        }
-        Ok(all.freeze())
-    }
-
-    /// Returns the announced length of the body.
-    pub fn length(&self) -> Option<u64> {
-        text(&self.headers, header::CONTENT_LENGTH.as_str())?
-            .parse()
-            .ok()
     }
 }
 

@@ -4,6 +4,7 @@
 //! request.
 
 use bytes::Bytes;
+use client::ErrorCode;
 use http::Method;
 use s3::access::lock::BucketLock;
 use s3::wire::xml::Element;
@@ -94,7 +95,7 @@ pub(crate) async fn begin(
         .with("max-keys", "1");
     match transfer.source.fetch(&probe).await {
         // The key may be allowed to list only a prefix.
-        Err(error) if error.is_one_of(&["AccessDenied"]) => {}
+        Err(error) if error.is_one_of(&[ErrorCode::AccessDenied]) => {}
         found => drop(found?),
     }
     let status = match versioning(&transfer.source, bucket).await {
@@ -183,7 +184,7 @@ impl Job {
         for (name, subresource, sign) in LEFT_BEHIND {
             let message = match self.setting(&self.transfer.source, subresource).await {
                 Ok(Some(text)) if String::from_utf8_lossy(&text).contains(sign) => name.into(),
-                Err(error) if error.is_one_of(&["AccessDenied"]) => {
+                Err(error) if error.is_one_of(&[ErrorCode::AccessDenied]) => {
                     format!("{name}, if any: the key may not read that")
                 }
                 _ => continue,
@@ -270,7 +271,9 @@ impl Job {
 /// Returns the document in the response for a setting. `None` if the bucket has none.
 fn document(response: Result<Bytes>) -> Result<Option<Bytes>> {
     match response {
-        Err(error) if error.is_not_found() && !error.is_one_of(&["NoSuchBucket"]) => Ok(None),
+        Err(error) if error.is_not_found() && !error.is_one_of(&[ErrorCode::NoSuchBucket]) => {
+            Ok(None)
+        }
         // A store that ignores the subresource sends a list.
         found => Ok(Some(found?)
             .filter(|it| !it.is_empty() && Element::parse(it, "ListBucketResult").is_err())),

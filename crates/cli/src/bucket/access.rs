@@ -8,7 +8,7 @@ use std::io::Write;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use client::{NativeError, S3};
+use client::{ErrorCode, NativeError, S3};
 use domain::secret::is_key_name;
 use http::{Method, StatusCode};
 use s3::access::acl::{Acl, Grantee};
@@ -198,7 +198,7 @@ async fn acl_grants(s3: &S3, bucket: &str) -> Result<Option<Vec<String>>> {
 /// Returns the statements of a bucket's policy.
 async fn statements(s3: &S3, bucket: &str) -> Result<Vec<Value>> {
     let policy = match settings::get(s3, bucket, "policy").await {
-        Err(error) if settings::is_missing(&error, "NoSuchBucketPolicy") => return Ok(Vec::new()),
+        Err(error) if error.code() == Some(&ErrorCode::NoSuchBucketPolicy) => return Ok(Vec::new()),
         policy => policy?,
     };
     let mut policy: Value = serde_json::from_slice(&policy).context("reading the policy")?;

@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use clap::Args;
+use client::ErrorCode;
 use domain::encryption::{BucketEncryption, DEFAULT_KEY};
 use http::Method;
 use s3::wire::encryption;
@@ -58,7 +59,8 @@ impl Encrypt {
 
         let key = match settings::get(&s3, &bucket, "encryption").await {
             Err(error)
-                if settings::is_missing(&error, "ServerSideEncryptionConfigurationNotFound") =>
+                if error.code()
+                    == Some(&ErrorCode::ServerSideEncryptionConfigurationNotFoundError) =>
             {
                 None
             }

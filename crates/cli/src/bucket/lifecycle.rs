@@ -4,6 +4,7 @@ use std::io::Write;
 
 use anyhow::{Result, bail};
 use clap::Args;
+use client::ErrorCode;
 use http::Method;
 use s3::wire::lifecycle::{self, Expire, Filter, Rule};
 use s3::wire::xml::{NAMESPACE, XmlWriter};
@@ -56,7 +57,7 @@ impl Lifecycle {
             settings::change(&s3, Method::DELETE, &self.bucket, name, "").await?;
         }
         let mut rules = match settings::get(&s3, &self.bucket, name).await {
-            Err(error) if settings::is_missing(&error, "NoSuchLifecycleConfiguration") => {
+            Err(error) if error.code() == Some(&ErrorCode::NoSuchLifecycleConfiguration) => {
                 Vec::new()
             }
             document => lifecycle::parse(&document?)?,

@@ -26,8 +26,3 @@ pub async fn change(
     let asked = s3.ask(method, place, HeaderMap::new(), document);
     Ok(asked.await?.1)
 }
-
-/// Returns whether a setting does not exist. `code` is the S3 error for that.
-pub fn is_missing(error: &NativeError, code: &str) -> bool {
-    matches!(error, NativeError::Refused { message, .. } if message.starts_with(code))
-}

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context, Result, bail};
+use client::ErrorCode;
 use domain::BucketName;
 use s3::access::policy::{Kind, Policy};
 use serde::Serialize;
@@ -196,7 +197,7 @@ impl<'a> Holder<'a> {
                 .replace_inline(iam, BUCKETS, old.as_deref(), text)
                 .await
             {
-                Err(error) if has_code(&error, "ConcurrentModification") => {}
+                Err(error) if has_code(&error, ErrorCode::ConcurrentModification) => {}
                 done => return done,
             }
         }

@@ -2,6 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use client::ErrorCode;
 use futures_util::{StreamExt, stream};
 use http::{Method, StatusCode};
 use md5::{Digest, Md5};
@@ -17,11 +18,17 @@ use crate::remote::text;
 
 /// Codes with which a target refuses one object for good. Any other error stops the mirror until it
 /// ends, because it would hit all objects.
-#[rustfmt::skip]
-const ABOUT_ONE_OBJECT: [&str; 10] = [
-    "EntityTooLarge", "InvalidObjectName", "InvalidTag", "KeyTooLong", "KeyTooLongError",
-    "MetadataTooLarge", "XMinioInvalidObjectName", "XMinioInvalidResourceName",
-    "XMinioObjectExistsAsDirectory", "XMinioParentIsObject",
+const ABOUT_ONE_OBJECT: [ErrorCode; 10] = [
+    ErrorCode::EntityTooLarge,
+    ErrorCode::InvalidObjectName,
+    ErrorCode::InvalidTag,
+    ErrorCode::KeyTooLong,
+    ErrorCode::KeyTooLongError,
+    ErrorCode::MetadataTooLarge,
+    ErrorCode::XMinioInvalidObjectName,
+    ErrorCode::XMinioInvalidResourceName,
+    ErrorCode::XMinioObjectExistsAsDirectory,
+    ErrorCode::XMinioParentIsObject,
 ];
 
 const RENAMED: &str = "the target stores this name as another key";
@@ -163,7 +170,11 @@ impl Job {
         // An object with SSE-C cannot be read without the key of its client.
         let source = &self.transfer.source.settings().name;
         let is_of_source = matches!(error, TransferError::Refused { store, .. } if store == source);
-        let is_unreadable = is_of_source && error.is_one_of(&["InvalidRequest", "400"]);
+        let is_unreadable = is_of_source
+            && error.is_one_of(&[
+                ErrorCode::InvalidRequest,
+                ErrorCode::Status(StatusCode::BAD_REQUEST),
+            ]);
         is_unreadable || error.is_one_of(&ABOUT_ONE_OBJECT)
     }
 
@@ -196,7 +207,7 @@ impl Job {
             .call(&self.request(Method::DELETE, key), b"")
             .await
         {
-            Err(error) if !error.is_one_of(&["NoSuchKey"]) => Err(error),
+            Err(error) if !error.is_one_of(&[ErrorCode::NoSuchKey]) => Err(error),
             _ => Ok(Done::Deleted),
         }
     }
@@ -247,7 +258,7 @@ impl Job {
             .ask(&request(Method::GET), b"", root, |it| Kind::Tags.parse(it))
             .await
         {
-            Err(error) if error.is_unsupported() || error.is_one_of(&["NoSuchTagSet"]) => {
+            Err(error) if error.is_unsupported() || error.is_one_of(&[ErrorCode::NoSuchTagSet]) => {
                 String::new()
             }
             present => present?,

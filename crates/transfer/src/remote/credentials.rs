@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use api::outside::Outside;
 use bytes::Bytes;
+use client::{Endpoint, ExternalClient};
 use reqsign_aws_core::{Credential, DefaultCredentialProvider, SharedConfig};
 use reqsign_core::{
     CommandExecute, CommandOutput, Context, Env, Error, FileRead, HttpSend, OsEnv,
@@ -15,7 +16,6 @@ use reqsign_core::{
 use sha2::Digest;
 use tokio::sync::Mutex;
 
-use super::{Endpoint, OutsideClient};
 use crate::error::{Result, TransferError};
 
 /// Time limit of a request for temporary credentials.
@@ -156,7 +156,7 @@ impl HttpSend for System {
         &self,
         request: http::Request<Bytes>,
     ) -> reqsign_core::Result<http::Response<Bytes>> {
-        let client = OutsideClient::new(None, TIMEOUT);
+        let client = ExternalClient::new(None, TIMEOUT);
         client.send(request).await.map_err(Error::unexpected)
     }
 }

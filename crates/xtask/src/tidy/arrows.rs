@@ -17,7 +17,7 @@ const TABLE: &[(&str, &[&str])] = &[
     // Contract.
     ("api", &["domain"]),
     // Machinery.
-    ("client", &["api"]),
+    ("client", &["bootstrap"]),
     ("datapath", &["api", "erasure"]),
     ("objects", &["datapath"]),
     ("consensus", &["meta", "api"]),

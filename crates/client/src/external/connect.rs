@@ -1,4 +1,4 @@
-//! Addresses of other stores, and connections to them.
+//! Addresses of other stores and services, and connections to them.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -6,21 +6,23 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bootstrap::tls::{ClientFiles, ClientTls};
-use client::{Connector, Stream, TlsConnector};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::net::TcpStream;
 
-use crate::error::{Result, TransferError};
+use crate::connect::{Connector, Stream};
+use crate::tls::TlsConnector;
 
 /// The delay before the next address of a name is tried as well (RFC 8305).
 const NEXT_ADDRESS: Duration = Duration::from_millis(250);
 
-/// The scheme, host and port of a store.
+/// The scheme, host and port of a store or a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
-    pub(super) host: String,
+    /// A name in lower case, or an IP address.
+    pub host: String,
     port: u16,
-    pub(super) is_tls: bool,
+    /// Whether the scheme is `https`.
+    pub is_tls: bool,
 }
 
 impl Endpoint {
@@ -55,7 +57,7 @@ impl Endpoint {
     }
 
     /// Returns the value of the header `Host`.
-    pub(super) fn authority(&self) -> String {
+    pub fn authority(&self) -> String {
         if self.port == usual_port(self.is_tls) {
             self.host.clone()
         } else {
@@ -68,13 +70,13 @@ fn usual_port(is_tls: bool) -> u16 {
     if is_tls { 443 } else { 80 }
 }
 
-/// Connects to a store outside of the cluster. It has no timeouts of its own, because a name or a
+/// Connects to a host outside of the cluster. It has no timeouts of its own, because a name or a
 /// handshake can take seconds there. That of the request applies.
-pub struct FarConnector(Option<TlsConnector>);
+pub struct ExternalConnector(Option<TlsConnector>);
 
-impl FarConnector {
+impl ExternalConnector {
     /// Returns the connector for an endpoint. Without `ca`, TLS trusts what this system trusts.
-    pub fn to(endpoint: &Endpoint, ca: Option<&Path>) -> Result<Self> {
+    pub fn to(endpoint: &Endpoint, ca: Option<&Path>) -> io::Result<Self> {
         if !endpoint.is_tls {
             return Ok(Self(None));
         }
@@ -84,15 +86,15 @@ impl FarConnector {
             .or(named)
             .or_else(bootstrap::tls::system_cas);
         let missing = "found no certificates of public authorities; name --ca FILE";
-        let ca = ca.ok_or_else(|| TransferError::Invalid(missing.into()))?;
+        let ca = ca.ok_or_else(|| io::Error::other(missing))?;
         let tls = ClientTls::open(ClientFiles { ca, pair: None });
-        let tls = tls.map_err(|error| TransferError::Invalid(error.to_string()))?;
+        let tls = tls.map_err(io::Error::other)?;
         Ok(Self(Some(TlsConnector::new(move || tls.current()))))
     }
 }
 
 #[async_trait]
-impl Connector for FarConnector {
+impl Connector for ExternalConnector {
     async fn connect(&self, address: &str) -> io::Result<Box<dyn Stream>> {
         // These names always mean this machine (RFC 6761), but not every resolver knows that.
         let name = match address.rsplit_once(".localhost:") {

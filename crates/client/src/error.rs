@@ -1,0 +1,234 @@
+//! The errors of the native API and of S3.
+
+use std::fmt;
+
+use ::http::StatusCode;
+use bootstrap::durations;
+
+use crate::ask::HttpError;
+use crate::download::Download;
+
+/// The longest error document that is read, in bytes.
+pub const MAX_ERROR_BYTES: usize = 64 << 10;
+
+/// Why a request to a gateway failed.
+#[derive(Debug, thiserror::Error)]
+pub enum NativeError {
+    /// The gateway did not respond.
+    #[error("no response from {address}: {reason}")]
+    Unreachable {
+        /// Address of the gateway.
+        address: String,
+        /// Cause.
+        reason: String,
+    },
+    /// The gateway rejected the request.
+    #[error("{message}")]
+    Refused {
+        /// Status of the response.
+        status: StatusCode,
+        /// The code of S3. The native API has only the status.
+        code: ErrorCode,
+        /// Message of the gateway.
+        message: String,
+    },
+    /// The response was incomplete or invalid.
+    #[error("invalid response from {address}: {reason}")]
+    Broken {
+        /// Address of the gateway.
+        address: String,
+        /// Cause.
+        reason: String,
+    },
+}
+
+impl NativeError {
+    /// Returns the code of a refusal.
+    pub fn code(&self) -> Option<&ErrorCode> {
+        match self {
+            Self::Refused { code, .. } => Some(code),
+            _ => None,
+        }
+    }
+}
+
+/// Converts an error in the body of a response.
+impl From<HttpError> for NativeError {
+    fn from(error: HttpError) -> Self {
+        let (address, reason) = address_and_reason(error);
+        Self::Broken { address, reason }
+    }
+}
+
+macro_rules! error_codes {
+    ($($name:ident,)*) => {
+        /// The code of an error of S3 or IAM. Those that a caller acts on have a variant.
+        #[derive(Clone, Debug, PartialEq, Eq)]
+        #[expect(missing_docs)]
+        pub enum ErrorCode {
+            $($name,)*
+            Other(String),
+            /// The response has no code, like that to a `HEAD`.
+            Status(StatusCode),
+        }
+
+        impl ErrorCode {
+            fn named(name: String) -> Self {
+                match name.as_str() {
+                    $(stringify!($name) => Self::$name,)*
+                    _ => Self::Other(name),
+                }
+            }
+        }
+
+        impl fmt::Display for ErrorCode {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str(match self {
+                    $(Self::$name => stringify!($name),)*
+                    Self::Other(name) => name,
+                    Self::Status(status) => status.as_str(),
+                })
+            }
+        }
+    };
+}
+
+error_codes! {
+    AccessDenied,
+    BadDigest,
+    ConcurrentModification,
+    EntityTooLarge,
+    ExpiredToken,
+    InvalidObjectName,
+    InvalidObjectState,
+    InvalidRequest,
+    InvalidTag,
+    KeyTooLong,
+    KeyTooLongError,
+    MetadataTooLarge,
+    NoSuchBucket,
+    NoSuchBucketPolicy,
+    NoSuchEntity,
+    NoSuchKey,
+    NoSuchLifecycleConfiguration,
+    NoSuchObjectLockConfiguration,
+    NoSuchTagSet,
+    NoSuchVersion,
+    NotImplemented,
+    OperationAborted,
+    RequestTimeout,
+    ServerSideEncryptionConfigurationNotFoundError,
+    SignatureDoesNotMatch,
+    XMinioInvalidObjectName,
+    XMinioInvalidResourceName,
+    XMinioObjectExistsAsDirectory,
+    XMinioParentIsObject,
+}
+
+/// The body of a response with an error of S3 or IAM.
+pub struct ErrorDocument<'a>(pub &'a [u8]);
+
+impl ErrorDocument<'_> {
+    /// Returns its code, or else `status`.
+    pub fn code(&self, status: StatusCode) -> ErrorCode {
+        self.field("Code")
+            .map_or(ErrorCode::Status(status), ErrorCode::named)
+    }
+
+    /// Returns the text of an element of the error, such as `Message` or `Region`.
+    pub fn field(&self, name: &str) -> Option<String> {
+        let (_, error) = std::str::from_utf8(self.0).ok()?.split_once("<Error")?;
+        let (_, rest) = error.split_once(&format!("<{name}>"))?;
+        let (text, _) = rest.split_once(&format!("</{name}>"))?;
+        match text.strip_prefix("<![CDATA[") {
+            Some(literal) => literal.strip_suffix("]]>").map(Into::into),
+            None => Some(
+                quick_xml::escape::unescape(text)
+                    .unwrap_or(text.into())
+                    .into(),
+            ),
+        }
+    }
+}
+
+/// Returns the response of a gateway, if there is one and its status means success.
+pub(crate) async fn successful(sent: Result<Download, HttpError>) -> Result<Download, NativeError> {
+    let response = sent.map_err(|error| {
+        let (address, reason) = address_and_reason(error);
+        NativeError::Unreachable { address, reason }
+    })?;
+    match response.status {
+        status if status.is_success() => Ok(response),
+        status => Err(refusal(status, &response.text(MAX_ERROR_BYTES).await)),
+    }
+}
+
+fn refusal(status: StatusCode, body: &[u8]) -> NativeError {
+    let json: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
+    if let Some(message) = json["error"].as_str() {
+        return NativeError::Refused {
+            status,
+            code: ErrorCode::Status(status),
+            message: message.into(),
+        };
+    }
+
+    let document = ErrorDocument(body);
+    let code = document.code(status);
+    let message = match code {
+        ErrorCode::Status(StatusCode::NOT_FOUND) => "object not found".into(),
+        ErrorCode::Status(_) => format!("the gateway responded with {status}"),
+        _ => format!("{code}: {}", document.field("Message").unwrap_or_default()),
+    };
+    NativeError::Refused {
+        status,
+        code,
+        message,
+    }
+}
+
+fn address_and_reason(error: HttpError) -> (String, String) {
+    match error {
+        HttpError::Silent { address, waited } => (
+            address,
+            format!("no progress for {}", durations::show(waited)),
+        ),
+        HttpError::Connect { address, reason }
+        | HttpError::Broken { address, reason }
+        | HttpError::Invalid { address, reason } => (address, reason),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refusals_have_a_typed_code() {
+        let none = || ErrorCode::Status(StatusCode::NOT_FOUND);
+        let cases = [
+            (
+                "<Error><Code>NoSuchBucketPolicy</Code><Message>a &lt;&#98;</Message></Error>",
+                ErrorCode::NoSuchBucketPolicy,
+                "NoSuchBucketPolicy: a <b",
+            ),
+            (
+                "<ErrorResponse><Error><Code>NoSuchEntity</Code></Error></ErrorResponse>",
+                ErrorCode::NoSuchEntity,
+                "NoSuchEntity: ",
+            ),
+            (
+                "<Error><Code>NoSuchKeyring</Code><Message><![CDATA[<]]></Message></Error>",
+                ErrorCode::Other("NoSuchKeyring".into()),
+                "NoSuchKeyring: <",
+            ),
+            (r#"{"error": "NoSuchKey"}"#, none(), "NoSuchKey"),
+            ("<html><Code>1</Code></html>", none(), "object not found"),
+        ];
+        for (body, code, message) in cases {
+            let error = refusal(StatusCode::NOT_FOUND, body.as_bytes());
+            assert_eq!(error.code(), Some(&code), "{body}");
+            assert_eq!(error.to_string(), message);
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! The timeouts, retries and limits of the transport, as its clients see them.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use domain::sigv4::AccessKey;
+use futures_util::{StreamExt, stream};
+use http::{HeaderMap, Method};
+use parking_lot::Mutex;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::{Instant, sleep};
+
+use crate::native::tests::Epoch;
+use crate::s3::Target;
+use crate::{Ask, Connector, Http, HttpError, Native, NativeError, S3, Stream};
+
+/// A server that sends the same bytes on each connection, and then only reads. Without any, it
+/// closes the connection.
+struct Server {
+    response: Option<&'static str>,
+    /// The addresses of the connections that have ended, in order.
+    closed: Arc<Mutex<Vec<String>>>,
+}
+
+#[async_trait::async_trait]
+impl Connector for Server {
+    async fn connect(&self, address: &str) -> io::Result<Box<dyn Stream>> {
+        let (near, mut far) = tokio::io::duplex(4096);
+        let response = self.response;
+        let closed = self.closed.clone();
+        let address = address.to_string();
+        tokio::spawn(async move {
+            far.read_u8().await.unwrap();
+            if let Some(response) = response {
+                far.write_all(response.as_bytes()).await.unwrap();
+                far.read_to_end(&mut Vec::new()).await.unwrap();
+            }
+            closed.lock().push(address);
+        });
+        Ok(Box::new(near))
+    }
+}
+
+fn server(response: Option<&'static str>) -> Arc<Server> {
+    let closed = Arc::default();
+    Arc::new(Server { response, closed })
+}
+
+async fn ask_s3(server: Arc<Server>, method: Method) -> NativeError {
+    let key = AccessKey {
+        id: "id".into(),
+        secret: "secret".into(),
+        region: "region".into(),
+    };
+    let s3 = S3::new(server, Arc::new(Epoch), "a:1", key);
+    let asking = s3.ask(method, Target::default(), HeaderMap::new(), "");
+    asking.await.unwrap_err()
+}
+
+#[tokio::test(start_paused = true)]
+async fn stall_in_any_part_of_a_response_ends_after_a_minute() {
+    for response in [
+        "",
+        "HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\nhalf",
+        "HTTP/1.1 503 Busy\r\ncontent-length: 9\r\n\r\nhalf",
+    ] {
+        let server = server(Some(response));
+        let begun = Instant::now();
+        ask_s3(server.clone(), Method::GET).await;
+        assert_eq!(begun.elapsed().as_secs(), 60, "{response}");
+
+        let native = Native::new(server, Arc::new(Epoch), "a:1", "v1", b"secret");
+        native.buckets(None).await.unwrap_err();
+        assert_eq!(begun.elapsed().as_secs(), 120, "{response}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_piece_of_an_upload_restarts_the_timeout() {
+    let native = Native::new(server(Some("")), Arc::new(Epoch), "a:1", "v1", b"secret");
+    let body = stream::iter(0..3).then(|_| async {
+        // waits: the clock is paused
+        sleep(Duration::from_secs(50)).await;
+        io::Result::Ok(Bytes::from("x"))
+    });
+
+    let begun = Instant::now();
+    let sent = native.upload("b", b"k", None, HeaderMap::new(), body).await;
+    assert!(matches!(sent, Err(NativeError::Unreachable { .. })));
+    assert_eq!(begun.elapsed().as_secs(), 3 * 50 + 60);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_reads_are_sent_again() {
+    for (method, attempts) in [
+        (Method::GET, 2),
+        (Method::HEAD, 2),
+        (Method::PUT, 1),
+        (Method::POST, 1),
+        (Method::DELETE, 1),
+    ] {
+        let server = server(None);
+        ask_s3(server.clone(), method.clone()).await;
+        assert_eq!(server.closed.lock().len(), attempts, "{method}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn long_responses_are_refused() {
+    for response in [
+        "HTTP/1.1 200 OK\r\ncontent-length: 4\r\n\r\n",
+        "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n2\r\nab\r\n2\r\ncd\r\n",
+    ] {
+        let http = Http::new(server(Some(response)), Arc::new(Epoch), None);
+        let ask = Ask::new(Method::GET, "/").max_reply_bytes(3);
+        let sent = http.send("a:1", &ask).await;
+        assert!(matches!(sent, Err(HttpError::Invalid { .. })), "{sent:?}");
+    }
+}
+
+#[test]
+fn idle_connections_close_in_the_same_order_in_each_run() {
+    #[tokio::main(flavor = "current_thread", start_paused = true)]
+    async fn run() -> Vec<String> {
+        let server = server(Some("HTTP/1.1 204 No Content\r\n\r\n"));
+        let http = Http::new(server.clone(), Arc::new(Epoch), None);
+        let ask = Ask::new(Method::GET, "/");
+        for port in 1..=12 {
+            http.send(&format!("a:{port}"), &ask).await.unwrap();
+        }
+        assert!(server.closed.lock().is_empty());
+
+        // waits: the clock is paused
+        sleep(Duration::from_secs(20)).await;
+        server.closed.lock().clone()
+    }
+
+    let first = run();
+    assert_eq!(first.len(), 12);
+    assert_eq!(run(), first);
+}

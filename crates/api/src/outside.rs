@@ -3,6 +3,10 @@
 //! Only the operator chooses their addresses. No request of a client can make a gateway call a new
 //! one.
 
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
 use async_trait::async_trait;
 use bytes::Bytes;
 use http::{Request, Response};
@@ -16,3 +20,6 @@ pub trait Outside: Send + Sync + 'static {
     /// Sends a request. The error says why there is no complete response.
     async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, String>;
 }
+
+/// Creates a client from the file with the authorities that it trusts, and its timeout.
+pub type NewClient = fn(Option<PathBuf>, Duration) -> Arc<dyn Outside>;

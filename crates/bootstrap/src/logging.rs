@@ -6,6 +6,7 @@
 
 use std::io::IsTerminal;
 
+use api::outside::NewClient;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer};
@@ -22,8 +23,15 @@ const QUIET: &str = "openraft=error,raft_log=warn,chunked_wal=warn";
 /// Starts logging for this process, as text or as JSON. `role` is the name of the service in
 /// traces. Further calls have no effect, so tests may call it too.
 ///
+/// `new_client` creates the client that sends the traces.
+///
 /// Returns an error if the filter is invalid. The default is `info`.
-pub fn start(filter: Option<&str>, json: bool, role: &str) -> Result<Logging, String> {
+pub fn start(
+    filter: Option<&str>,
+    json: bool,
+    role: &str,
+    new_client: NewClient,
+) -> Result<Logging, String> {
     let text = filter
         .filter(|text| !text.trim().is_empty())
         .unwrap_or("info");
@@ -51,7 +59,7 @@ pub fn start(filter: Option<&str>, json: bool, role: &str) -> Result<Logging, St
     // process.
     #[cfg(feature = "otlp")]
     {
-        let (layer, traces) = crate::traces::layer(role)?.unzip();
+        let (layer, traces) = crate::traces::layer(role, new_client)?.unzip();
         let requests =
             tracing_subscriber::filter::Targets::new().with_target(REQUESTS, tracing::Level::INFO);
         registry.with(layer.with_filter(requests)).try_init().ok();
@@ -60,7 +68,7 @@ pub fn start(filter: Option<&str>, json: bool, role: &str) -> Result<Logging, St
     }
     #[cfg(not(feature = "otlp"))]
     {
-        let _ = role;
+        let _ = (role, new_client);
         registry.try_init().ok();
         Ok(Logging {})
     }

@@ -15,6 +15,7 @@ mod poster;
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use api::outside::NewClient;
 use http::HeaderMap;
 use opentelemetry::Context;
 use opentelemetry::trace::{
@@ -60,7 +61,7 @@ pub type Tracing<S> = (OpenTelemetryLayer<S, Tracer>, Traces);
 /// the name of the role.
 ///
 /// Must be called inside a tokio runtime.
-pub fn layer<S>(service: &str) -> Result<Option<Tracing<S>>, String>
+pub fn layer<S>(service: &str, new_client: NewClient) -> Result<Option<Tracing<S>>, String>
 where
     S: tracing::Subscriber + for<'span> LookupSpan<'span>,
 {
@@ -81,7 +82,7 @@ where
     let exporter = SpanExporter::builder()
         .with_http()
         .with_protocol(Protocol::HttpBinary)
-        .with_http_client(Poster::to(&endpoint, ca)?)
+        .with_http_client(Poster::to(&endpoint, ca, new_client)?)
         .build()
         .map_err(|error| invalid(error.to_string()))?;
     let service = variable("OTEL_SERVICE_NAME").unwrap_or_else(|| format!("kvfs-{service}"));

@@ -100,7 +100,8 @@ async fn run(cli: Cli, server: Option<Read<Settings>>) -> anyhow::Result<ExitCod
     }
     let json = cli.log_format == LogFormat::Json;
     let filter = log_filter(cli.log.as_deref(), role);
-    let logging = bootstrap::logging::start(filter, json, role).map_err(anyhow::Error::msg)?;
+    let logging = bootstrap::logging::start(filter, json, role, client::ExternalClient::shared)
+        .map_err(anyhow::Error::msg)?;
     if role != "server" {
         variables::warn_about_unknown();
     }
@@ -165,7 +166,8 @@ async fn command(cli: Cli) -> anyhow::Result<ExitCode> {
         } => {
             // Show the same warnings as a start of the role.
             let json = cli.log_format == LogFormat::Json;
-            bootstrap::logging::start(Some("warn"), json, "config").map_err(anyhow::Error::msg)?;
+            bootstrap::logging::start(Some("warn"), json, "config", client::ExternalClient::shared)
+                .map_err(anyhow::Error::msg)?;
             if !matches!(role, args::Role::Server) {
                 variables::warn_about_unknown();
             }

@@ -1,10 +1,13 @@
-//! Durations in the format of Go, which the settings of the Go version use: `500ms`, `1h30m`,
-//! `1.5s`.
+//! Durations in flags, settings and files: `500ms`, `1h30m`, `1.5s`, `14d`, `2 weeks`, `PT36H`.
+//!
+//! A day has 24 hours. Months and years are refused, because their length varies.
 
 use std::time::Duration;
 
+use jiff::{Span, SpanRelativeTo};
+
 /// Units and their length in nanoseconds. `ms` comes before `m`, because the first match is used.
-const UNITS: [(&str, u64); 7] = [
+const UNITS: [(&str, u64); 9] = [
     ("ns", 1),
     ("us", 1_000),
     ("µs", 1_000),
@@ -12,36 +15,51 @@ const UNITS: [(&str, u64); 7] = [
     ("s", 1_000_000_000),
     ("m", 60_000_000_000),
     ("h", 3_600_000_000_000),
+    ("d", 86_400_000_000_000),
+    ("w", 604_800_000_000_000),
 ];
 
+/// About 20,000 years, the limit of `jiff`. Adding it to a point in time cannot overflow.
+const LONGEST: Duration = Duration::from_hours(20_000 * 366 * 24);
+
 /// Description of valid durations, for error messages.
-pub const EXPECTATION: &str = "a duration such as 500ms, 10s, 1h30m or 0";
+pub const EXPECTATION: &str = "a duration such as 500ms, 10s, 1h30m, 7d or 0";
 
 /// Parses a duration: numbers with units, or `0`. Negative durations are invalid.
 pub fn parse(text: &str) -> Result<Duration, String> {
-    let wrong = || format!("{text:?} is not {EXPECTATION}");
+    let trimmed = crate::text::trimmed(text);
+    let duration = compact(trimmed).or_else(|| spelled_out(trimmed));
+    duration
+        .filter(|it| *it <= LONGEST)
+        .ok_or_else(|| format!("{text:?} is not {EXPECTATION}"))
+}
+
+/// Reads the format of Go, with days and weeks. Unlike `jiff`, it allows units in any order, each
+/// with a fraction.
+fn compact(text: &str) -> Option<Duration> {
     if text == "0" {
-        return Ok(Duration::ZERO);
+        return Some(Duration::ZERO);
     }
+
     let mut rest = text;
     let mut nanos = 0u128;
     while !rest.is_empty() {
-        let digits = rest
-            .find(|c: char| !c.is_ascii_digit() && c != '.')
-            .ok_or_else(wrong)?;
+        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
         let (number, after) = rest.split_at(digits);
-        let (unit, length) = UNITS
-            .iter()
-            .find(|(name, _)| after.starts_with(name))
-            .ok_or_else(wrong)?;
-        nanos += scaled(number, *length).ok_or_else(wrong)?;
+        let (unit, length) = UNITS.iter().find(|(name, _)| after.starts_with(name))?;
+        nanos += scaled(number, *length)?;
         rest = &after[unit.len()..];
     }
 
-    match u64::try_from(nanos) {
-        Ok(nanos) if !text.is_empty() => Ok(Duration::from_nanos(nanos)),
-        _ => Err(wrong()),
-    }
+    let is_valid = !text.is_empty() && nanos <= LONGEST.as_nanos();
+    is_valid.then(|| Duration::from_nanos_u128(nanos))
+}
+
+/// Reads units in words, `HH:MM:SS` and ISO 8601.
+fn spelled_out(text: &str) -> Option<Duration> {
+    let span: Span = text.parse().ok()?;
+    let signed = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
+    signed.try_into().ok()
 }
 
 /// Returns `number` × `length`. The number may have up to nine decimal places.
@@ -88,6 +106,28 @@ mod tests {
     use super::*;
 
     #[test]
+    fn durations_have_days_weeks_and_words() {
+        for (text, seconds) in [
+            ("14d", 1_209_600),
+            ("2w", 1_209_600),
+            ("2 weeks", 1_209_600),
+            ("1.5d", 129_600),
+            ("1d12h", 129_600),
+            ("PT36H", 129_600),
+            ("P7D", 604_800),
+            ("30m1h", 5400),
+            ("1h 30min", 5400),
+            ("01:30:00", 5400),
+            (" 43 s\n", 43),
+            ("12 min", 720),
+            ("3 days", 259_200),
+            ("999999d", 86_399_913_600),
+        ] {
+            assert_eq!(parse(text), Ok(Duration::from_secs(seconds)), "{text}");
+        }
+    }
+
+    #[test]
     fn durations_use_the_go_format() {
         let table = [
             ("500ms", 500_000_000, "500ms"),
@@ -109,7 +149,10 @@ mod tests {
             "5",
             "s",
             "-1s",
-            "1 s",
+            "1 month",
+            "1M",
+            "1y",
+            "2h ago",
             "1x",
             "1..5s",
             "1.s.",
@@ -123,7 +166,7 @@ mod tests {
 
         assert_eq!(
             parse("soon"),
-            Err("\"soon\" is not a duration such as 500ms, 10s, 1h30m or 0".into())
+            Err("\"soon\" is not a duration such as 500ms, 10s, 1h30m, 7d or 0".into())
         );
     }
 }

@@ -213,16 +213,13 @@ impl Reader {
         })
     }
 
-    /// Reads a duration in the format of Go, such as `1h30m`.
+    /// Reads a duration such as `1h30m` or `14d`.
     pub fn duration(&mut self, name: &str, default: Duration) -> Duration {
         self.read(
             name,
             default,
             |value| durations::show(*value),
-            |text| {
-                durations::parse(crate::text::trimmed(text))
-                    .map_err(|_| durations::EXPECTATION.to_owned())
-            },
+            |text| durations::parse(text).map_err(|_| durations::EXPECTATION.to_owned()),
         )
     }
 

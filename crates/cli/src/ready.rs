@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use api::AdminError;
-use bootstrap::SystemClock;
+use bootstrap::{SystemClock, durations};
 use clap::Args;
 use client::{Ask, Http};
 use http::Method;
@@ -22,12 +22,8 @@ const ASK_EVERY: Duration = Duration::from_millis(100);
 #[derive(Args)]
 pub struct Ready {
     /// Ask again for up to this time, such as 30s.
-    #[arg(long, default_value = "0s", value_name = "DURATION", value_parser = duration)]
+    #[arg(long, default_value = "0s", value_name = "DURATION", value_parser = durations::parse)]
     wait: Duration,
-}
-
-fn duration(text: &str) -> Result<Duration, &'static str> {
-    bootstrap::durations::parse(text).map_err(|_| bootstrap::durations::EXPECTATION)
 }
 
 impl Ready {

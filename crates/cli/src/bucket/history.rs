@@ -5,10 +5,11 @@ use std::io::{self, Write};
 use anyhow::Result;
 use api::BucketAdmin;
 use api::history::{HistoryChange, HistoryReport};
+use bootstrap::durations;
 use clap::Args;
 use domain::BucketName;
 
-use crate::history::{describe, moment};
+use crate::history::describe;
 use crate::output::{human, span};
 use crate::session::Session;
 
@@ -28,7 +29,7 @@ pub struct History {
     /// Name of the bucket.
     bucket: String,
     /// Keep changes for this time, such as 36h or 7d.
-    #[arg(long, value_name = "DURATION", value_parser = moment::seconds)]
+    #[arg(long, value_name = "DURATION", value_parser = seconds)]
     keep: Option<u64>,
     /// Keep at most this many changes. Default: ten million.
     #[arg(long, value_name = "NUMBER")]
@@ -73,6 +74,13 @@ impl History {
     }
 }
 
+fn seconds(text: &str) -> Result<u64, &'static str> {
+    let seconds = durations::parse(text).ok().map(|it| it.as_secs());
+    seconds
+        .filter(|it| *it > 0)
+        .ok_or("expected hours, days or weeks, such as 36h, 7d or 2w")
+}
+
 fn show(out: &mut dyn Write, bucket: &str, report: &HistoryReport) -> io::Result<()> {
     let keep = span(report.keep_seconds);
     match &report.restorable_since {
@@ -106,4 +114,19 @@ fn show(out: &mut dyn Write, bucket: &str, report: &HistoryReport) -> io::Result
         .cursors
         .iter()
         .try_for_each(|it| writeln!(out, "{}", describe(it)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn durations_have_days_and_weeks() {
+        let found = [
+            "7d", "36h", "2 weeks", "1h30m", "7", "0s", "1 month", "2h ago",
+        ]
+        .map(|it| seconds(it).ok());
+        let expected = [604_800, 129_600, 1_209_600, 5400].map(Some);
+        assert_eq!(found[..], [expected, [None; 4]].concat());
+    }
 }

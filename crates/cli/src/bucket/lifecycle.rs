@@ -1,8 +1,10 @@
 //! `kvfs bucket lifecycle`: rules that delete objects after some time.
 
 use std::io::Write;
+use std::time::Duration;
 
 use anyhow::{Result, bail};
+use bootstrap::durations;
 use clap::Args;
 use client::ErrorCode;
 use http::Method;
@@ -32,13 +34,13 @@ pub struct Lifecycle {
     #[arg(long, default_value = "")]
     prefix: String,
     /// Delete objects this many days after they were written.
-    #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "DAYS", value_parser = days)]
     expire: Option<u32>,
     /// Delete old versions this many days after they were replaced.
-    #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "DAYS", value_parser = days)]
     old_versions: Option<u32>,
     /// Abort uploads this many days after they began.
-    #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "DAYS", value_parser = days)]
     uploads: Option<u32>,
     /// Remove all rules.
     #[arg(long, conflicts_with_all = ["prefix", "expire", "old_versions", "uploads"])]
@@ -90,6 +92,19 @@ impl Lifecycle {
             ..Rule::default()
         })
     }
+}
+
+/// Parses a number of days, or a duration of whole days.
+fn days(text: &str) -> Result<u32, &'static str> {
+    const DAY: Duration = Duration::from_hours(24);
+    let of_duration = || {
+        let duration = durations::parse(text).ok()?;
+        let days = u32::try_from(duration.as_secs() / DAY.as_secs()).ok()?;
+        (DAY * days == duration).then_some(days)
+    };
+    let days = text.parse().ok().or_else(of_duration);
+    days.filter(|it| *it > 0)
+        .ok_or("expected one or more whole days, such as 30, 30d or 2w")
 }
 
 /// A rule, as it is shown.
@@ -154,4 +169,17 @@ fn show(out: &mut dyn Write, bucket: &str, rules: &[Shown]) -> std::io::Result<(
         )?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn days_are_numbers_or_durations() {
+        assert_eq!(["14", "14d", "2w", "336h"].map(days), [Ok(14); 4]);
+        for wrong in ["0", "0d", "36h", "-1", "1 month"] {
+            assert!(days(wrong).is_err(), "{wrong}");
+        }
+    }
 }

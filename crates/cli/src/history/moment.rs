@@ -1,8 +1,8 @@
-//! Reads times and durations as people write them.
+//! Reads times as people write them.
 
 use jiff::civil::{DateTime, Time};
 use jiff::tz::TimeZone;
-use jiff::{Span, SpanRelativeTo, Timestamp, Unit, ZonedDateTime};
+use jiff::{Span, Timestamp, ZonedDateTime};
 
 use crate::errors::WrongTime;
 use crate::output::span;
@@ -101,23 +101,6 @@ fn civil(text: &str, now: &ZonedDateTime) -> Option<DateTime> {
     Some(day.to_datetime(time))
 }
 
-/// Returns the seconds of a duration such as `7d`, `36h` or `2 weeks`.
-pub(crate) fn seconds(text: &str) -> Result<u64, &'static str> {
-    let total = |span: Span| {
-        span.total((Unit::Second, SpanRelativeTo::days_are_24_hours()))
-            .ok()
-    };
-    let seconds = text
-        .trim()
-        .parse()
-        .ok()
-        .and_then(total)
-        .filter(|it| *it >= 1.0);
-    seconds
-        .map(|it| it as u64)
-        .ok_or("expected hours, days or weeks, such as 36h, 7d or 2w")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -162,15 +145,5 @@ mod tests {
                 (found, _) => panic!("{text}: {:?}", found.map(|it| it.utc)),
             }
         }
-    }
-
-    #[test]
-    fn durations_have_days_and_weeks() {
-        let found = [
-            "7d", "36h", "2 weeks", "1h30m", "7", "0s", "1 month", "2h ago",
-        ]
-        .map(|it| seconds(it).ok());
-        let expected = [604_800, 129_600, 1_209_600, 5400].map(Some);
-        assert_eq!(found[..], [expected, [None; 4]].concat());
     }
 }

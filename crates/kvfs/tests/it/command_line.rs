@@ -129,7 +129,7 @@ fn settings_that_cannot_be_used_are_listed_together() {
     let output = kvfs(dir.path())
         .args(["up", "--nodes", "2", "--config", "kvfs.toml"])
         .env("UP_CHUNK_SIZE", "large")
-        .env("UP_GC_DELAY", "5 minutes")
+        .env("UP_GC_DELAY", "5 months")
         .output()
         .unwrap();
     let (code, text) = failed(&output);

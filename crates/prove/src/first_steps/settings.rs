@@ -64,7 +64,7 @@ const TABLE: &[SettingsCase] = &[
         "",
         "at least 33554432 bytes",
     ),
-    (&["up"], &[("UP_GC_DELAY", "5 minutes")], "", "UP_GC_DELAY"),
+    (&["up"], &[("UP_GC_DELAY", "5 months")], "", "UP_GC_DELAY"),
     (&["up"], &[("UP_GC_INTERVAL", "-5s")], "", "UP_GC_INTERVAL"),
     (&["up", "--addr", "nowhere"], &[], "", "nowhere"),
     (

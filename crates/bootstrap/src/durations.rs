@@ -47,7 +47,7 @@ fn compact(text: &str) -> Option<Duration> {
         let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
         let (number, after) = rest.split_at(digits);
         let (unit, length) = UNITS.iter().find(|(name, _)| after.starts_with(name))?;
-        nanos += scaled(number, *length)?;
+        nanos = nanos.checked_add(scaled(number, *length)?)?;
         rest = &after[unit.len()..];
     }
 
@@ -63,9 +63,9 @@ fn spelled_out(text: &str) -> Option<Duration> {
 }
 
 /// Returns `number` × `length`. The number may have up to nine decimal places.
-fn scaled(number: &str, length: u64) -> Option<u128> {
+pub(crate) fn scaled(number: &str, length: u64) -> Option<u128> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-    if whole.len() + fraction.len() == 0 || whole.len() > 12 || fraction.len() > 9 {
+    if whole.len() + fraction.len() == 0 || whole.len() > 20 || fraction.len() > 9 {
         return None;
     }
     let digits = |text: &str| {

@@ -35,6 +35,7 @@ pub mod secrets;
 pub mod server;
 pub mod settings;
 pub mod shutdown;
+pub mod sizes;
 pub mod system;
 pub mod text;
 pub mod tls;

@@ -60,23 +60,6 @@ pub fn span(seconds: u64) -> String {
     }
 }
 
-/// Parses a number of bytes, such as `1048576`, `32MiB` or `1 GiB`.
-pub fn parse_size(text: &str) -> anyhow::Result<u64> {
-    let digits = text.trim_end_matches(|char: char| !char.is_ascii_digit());
-    let shift = match text[digits.len()..].trim().to_ascii_lowercase().as_str() {
-        "" | "b" => Some(0),
-        "k" | "kib" => Some(10),
-        "m" | "mib" => Some(20),
-        "g" | "gib" => Some(30),
-        "t" | "tib" => Some(40),
-        _ => None,
-    };
-    let size = shift.and_then(|shift| digits.parse::<u64>().ok()?.checked_mul(1 << shift));
-    size.ok_or_else(|| {
-        anyhow::anyhow!("{text:?} is not a size; expected bytes, or a number such as 32MiB")
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -96,22 +79,13 @@ mod tests {
     }
 
     #[test]
-    fn sizes_have_binary_units() {
-        let table = [
-            ("0", Some(0)),
-            ("1048576", Some(1 << 20)),
-            ("32MiB", Some(32 << 20)),
-            ("1 gib", Some(1 << 30)),
-            ("5k", Some(5 << 10)),
-            ("", None),
-            ("MiB", None),
-            ("1.5MiB", None),
-            ("-1", None),
-            ("99999999999TiB", None),
-            ("5MB", None),
-        ];
-        for (text, bytes) in table {
-            assert_eq!(parse_size(text).ok(), bytes, "{text:?}");
+    fn printed_sizes_and_durations_can_be_read_again() {
+        for bytes in [0_u64, 1023, 1536, 15 << 20, 500 << 30, 2 << 40, 3 << 50] {
+            assert_eq!(bootstrap::sizes::parse(&human(bytes)), Ok(bytes));
+        }
+        for seconds in [0, 43, 720, 7200, 259_200] {
+            let read = bootstrap::durations::parse(&span(seconds)).unwrap();
+            assert_eq!(read.as_secs(), seconds);
         }
     }
 

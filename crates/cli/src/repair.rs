@@ -6,11 +6,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail};
 use api::repair::{CheckState, DataReport, DataState, RepairChange, RepairPlan, RepairRun, WhatIf};
 use api::{Admin, RepairAdmin};
+use bootstrap::sizes;
 use clap::{Args, Subcommand};
 use domain::record::Paused;
 
 use crate::errors::NotSafe;
-use crate::output::{human, parse_size, span};
+use crate::output::{human, span};
 use crate::session::Session;
 use crate::status;
 
@@ -91,7 +92,7 @@ impl Repair {
             Repair::Limit { rate } => {
                 let rate = match rate.as_str() {
                     "default" => 0,
-                    rate => parse_size(rate)?,
+                    rate => sizes::parse_rate(rate)?,
                 };
                 change(session, None, Some(rate)).await
             }

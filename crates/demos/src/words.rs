@@ -96,20 +96,9 @@ impl Words {
 
 /// Parses a number with an optional unit: `12`, `64KiB`, `256MiB`, `1GiB`.
 pub fn amount(text: &str) -> Result<u64, String> {
-    let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let unit: u64 = match &text[digits.len()..] {
-        "" => 1,
-        "KiB" => 1 << 10,
-        "MiB" => 1 << 20,
-        "GiB" => 1 << 30,
-        _ => 0,
-    };
-
-    let number: Option<u64> = digits.parse().ok();
-    match number
-        .and_then(|number| number.checked_mul(unit))
-        .filter(|_| unit > 0)
-    {
+    // Values of any kind are tried as amounts, and `5m` is a duration.
+    let is_amount = text.ends_with("iB") || text.ends_with(|c: char| c.is_ascii_digit());
+    match bootstrap::sizes::parse(text).ok().filter(|_| is_amount) {
         Some(amount) => Ok(amount),
         None => Err(format!(
             "found `{text}`, expected a number, optionally with KiB, MiB or GiB"
@@ -217,6 +206,7 @@ mod tests {
             ("64KiB", 65_536),
             ("256MiB", 268_435_456),
             ("1GiB", 1 << 30),
+            ("1.5MiB", 3 << 19),
         ] {
             assert_eq!(amount(text), Ok(bytes), "{text}");
         }
@@ -224,7 +214,7 @@ mod tests {
         for bad in [
             "",
             "MiB",
-            "1.5MiB",
+            "5m",
             "1MB",
             "-1",
             "99999999999999999999",

@@ -7,6 +7,7 @@ use anyhow::Result;
 use bootstrap::Secret;
 use bootstrap::server::is_loopback;
 use bootstrap::settings::{Resolved, Sources};
+use bootstrap::sizes::{self, Rate, Size};
 use cli::link;
 use domain::chunking::ChunkMode;
 use domain::quorum;
@@ -230,7 +231,7 @@ pub fn dn(sources: Sources) -> Read<Dn> {
     let addr = listener(&mut reader, "ADDR");
     let data_dir = directory(&mut reader);
     let ready_file = reader.path("READY_FILE");
-    let queue: u64 = reader.number("QUEUE_BYTES", "a number of bytes");
+    let Size::<u64>(queue) = reader.number("QUEUE_BYTES", "a size such as 256MiB");
     let reserve_bytes = reserve_bytes(&mut reader);
     let segments = reader.switch("SEGMENTS").then(dn::SegmentSizes::default);
     let common = common(&mut reader, &addr);
@@ -478,11 +479,8 @@ pub fn objects(reader: &mut RoleReader) -> objects::Settings {
         "QUORUM_WRITE",
         "a number of copies, or 0 for more than half",
     );
-    let chunk: u32 = reader.number(
-        "CHUNK_SIZE",
-        "a number of bytes, 1 to 16777216, or 0 for 4 MiB",
-    );
-    let budget: usize = reader.number("BODY_BUDGET", "a number of bytes");
+    let Size::<u32>(chunk) = reader.number("CHUNK_SIZE", "a size of up to 16MiB, or 0 for 4 MiB");
+    let Size::<usize>(budget) = reader.number("BODY_BUDGET", "a size such as 256MiB");
     let mode = reader.text("CHUNK_MODE");
     if !(1..=16).contains(&copies) {
         reader.problem(
@@ -571,7 +569,9 @@ pub fn coord_loops(reader: &mut RoleReader) -> coord::Settings {
         repair_after: reader.duration("REPAIR_AFTER"),
         rebalance_after: reader.duration("REBALANCE_AFTER"),
         scrub_period: reader.duration("SCRUB_PERIOD"),
-        repair_rate: reader.number("REPAIR_RATE", "a number of bytes"),
+        repair_rate: reader
+            .number::<Rate>("REPAIR_RATE", "a size such as 32MiB")
+            .0,
         repair_concurrency: concurrency(reader, "REPAIR_CONCURRENCY"),
         rebalance_concurrency: concurrency(reader, "REBALANCE_CONCURRENCY"),
         gc_every: reader.duration("GC_INTERVAL"),
@@ -653,8 +653,8 @@ fn backups(reader: &mut RoleReader) -> Option<coord::BackupSchedule> {
 
 pub fn group_log(reader: &mut RoleReader) -> GroupLog {
     let path = reader.path("WAL_PATH");
-    let expected = "a number of bytes, at least 1048576";
-    let parse = |text: &str| text.parse().ok().filter(|bytes| *bytes >= 1 << 20);
+    let expected = "a size of at least 1MiB";
+    let parse = |text: &str| sizes::parse(text).ok().filter(|bytes| *bytes >= 1 << 20);
     let cache = reader.optional("TABLE_CACHE_BYTES", expected, parse);
     GroupLog {
         table_cache_bytes: cache.unwrap_or(consensus::Settings::new("").table_cache_bytes),
@@ -689,8 +689,8 @@ pub fn list(text: &str) -> Vec<String> {
 }
 
 pub fn reserve_bytes(reader: &mut RoleReader) -> Option<u64> {
-    let expected = "a number of bytes, or -1 for 1 GiB, but between 2 % and 10 % of the disk";
-    let bytes: i64 = reader.number("RESERVE_BYTES", expected);
+    let expected = "a size such as 256MiB, or -1 for 1 GiB, but between 2 % and 10 % of the disk";
+    let Size::<i64>(bytes) = reader.number("RESERVE_BYTES", expected);
     u64::try_from(bytes).ok()
 }
 

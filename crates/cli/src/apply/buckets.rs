@@ -16,7 +16,6 @@ use super::file::Bucket;
 use crate::bucket::quota::usage_of;
 use crate::bucket::settings;
 use crate::iam::Iam;
-use crate::output::parse_size;
 use crate::session::Session;
 
 /// The id of the lifecycle rule for the whole bucket, as `kvfs bucket lifecycle` writes it.
@@ -64,7 +63,7 @@ async fn set_quota(
     wanted: &Bucket,
     existed: bool,
 ) -> Result<()> {
-    if wanted.quota.is_none() && wanted.max_objects.is_none() {
+    if wanted.quota_bytes.is_none() && wanted.max_objects.is_none() {
         return Ok(());
     }
     let (admin, bucket) = (session.admin()?, BucketName::parse(name)?);
@@ -75,12 +74,7 @@ async fn set_quota(
         QuotaJson::default()
     };
     let new = QuotaJson {
-        bytes: wanted
-            .quota
-            .as_deref()
-            .map(parse_size)
-            .transpose()?
-            .or(old.bytes),
+        bytes: wanted.quota_bytes.or(old.bytes),
         objects: wanted.max_objects.or(old.objects),
     };
     if new != old {

@@ -6,13 +6,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use api::keys::NewAccessKey;
-use bootstrap::text;
+use bootstrap::{sizes, text};
 use s3::iam::parameters::is_in_names;
 use serde::Deserialize;
 
 use crate::iam::rights;
 use crate::keys::read_secret;
-use crate::output::parse_size;
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -31,8 +30,10 @@ pub(super) struct Bucket {
     pub encrypt: Option<bool>,
     pub expire_days: Option<NonZeroU32>,
     pub old_versions_days: Option<NonZeroU32>,
-    /// A size such as `500GiB`.
-    pub quota: Option<String>,
+    /// A size such as `"500GiB"`, or a number of bytes.
+    quota: Option<toml::Value>,
+    #[serde(skip)]
+    pub quota_bytes: Option<u64>,
     pub max_objects: Option<u64>,
     pub policy: Option<Policy>,
 }
@@ -143,7 +144,11 @@ impl Bucket {
         if let Some(problem) = s3::wire::address::problem_with_name(name) {
             bail!("{problem}");
         }
-        self.quota.as_deref().map(parse_size).transpose()?;
+        self.quota_bytes = match &self.quota {
+            Some(toml::Value::String(text)) => Some(sizes::parse(text)?),
+            Some(other) => Some(sizes::parse(&other.to_string())?),
+            None => None,
+        };
         if let Some(policy) = &mut self.policy {
             policy.read(dir)?;
             let parsed =

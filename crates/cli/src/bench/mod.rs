@@ -21,14 +21,14 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
 use api::Entropy;
-use bootstrap::{SystemEntropy, durations};
+use bootstrap::{SystemEntropy, durations, sizes};
 use clap::{Args, Subcommand};
 use client::Native;
 use rustix::time::{ClockId, clock_gettime};
 
 use self::meta::MetaBench;
 use self::native::NativeBench;
-use crate::output::{Output, parse_size};
+use crate::output::Output;
 use crate::session::Session;
 
 /// Duration of a benchmark.
@@ -70,7 +70,7 @@ pub struct ObjectBench {
 
 impl ObjectBench {
     async fn run(self, session: &mut Session<'_>, native: &Native) -> Result<()> {
-        let sizes = self.sizes.iter().map(|size| parse_size(size));
+        let sizes = self.sizes.iter().map(|size| Ok(sizes::parse(size)?));
         let bench = NativeBench {
             sizes: sizes.collect::<Result<_>>()?,
             connections: self.connections,
@@ -149,6 +149,7 @@ Example: kvfs bench erasure --shapes 4+2,10+4 --shard-bytes 65536,1048576 --outp
         shapes: Vec<String>,
         /// Shard lengths, separated by commas.
         #[arg(long, value_delimiter = ',', default_value = "65536,1048576")]
+        #[arg(value_parser = sizes::parse::<usize>)]
         shard_bytes: Vec<usize>,
         /// Duration.
         #[command(flatten)]
@@ -158,6 +159,7 @@ Example: kvfs bench erasure --shapes 4+2,10+4 --shard-bytes 65536,1048576 --outp
     Chunking {
         /// Length of the body.
         #[arg(long, default_value_t = 64 << 20)]
+        #[arg(value_parser = sizes::parse::<usize>)]
         body_bytes: usize,
         /// Duration.
         #[command(flatten)]
@@ -188,6 +190,7 @@ Example: kvfs bench erasure --shapes 4+2,10+4 --shard-bytes 65536,1048576 --outp
     Hash {
         /// Lengths, separated by commas.
         #[arg(long, value_delimiter = ',', default_value = "1024,65536,4194304")]
+        #[arg(value_parser = sizes::parse::<usize>)]
         bytes: Vec<usize>,
         /// Duration.
         #[command(flatten)]

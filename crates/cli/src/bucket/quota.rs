@@ -3,10 +3,10 @@
 use anyhow::{Context, Result};
 use api::BucketAdmin;
 use api::usage::{BucketUsage, QuotaJson, UsageQuery};
+use bootstrap::sizes;
 use clap::Args;
 use domain::BucketName;
 
-use crate::output::parse_size;
 use crate::session::Session;
 use crate::usage::table;
 
@@ -24,7 +24,7 @@ pub struct Quota {
     /// Name of the bucket.
     bucket: String,
     /// Limit the size, as in `500GiB`, or `none`.
-    #[arg(long, value_parser = |text: &str| NewLimit::parse(text, parse_size))]
+    #[arg(long, value_parser = |text: &str| NewLimit::parse(text, |it| Ok(sizes::parse(it)?)))]
     size: Option<NewLimit>,
     /// Limit the number of objects, or `none`.
     #[arg(long, value_name = "NUMBER")]

@@ -63,6 +63,25 @@ fn show(variable: &str, variables: Variables) -> Shown {
 }
 
 #[test]
+fn sizes_and_durations_have_units() {
+    for (role, name, text, value) in [
+        ("SERVER", "KVFS_SCRUB_PERIOD", "14d", "336h"),
+        ("SERVER", "KVFS_REPAIR_RATE", "32MiB", "33554432"),
+        ("SERVER", "KVFS_REPAIR_RATE", "50 MB/s", "50000000"),
+        ("SERVER", "KVFS_CHUNK_SIZE", "1 MiB", "1048576"),
+        ("SERVER", "KVFS_BODY_BUDGET", "1.5GiB", "1610612736"),
+        ("SERVER", "KVFS_TABLE_CACHE_BYTES", "64Mi", "64Mi"),
+        ("SERVER", "KVFS_RESERVE_BYTES", "10GB", "10000000000"),
+        ("SERVER", "KVFS_RESERVE_BYTES", "-1", "-1"),
+        ("DN", "DN_QUEUE_BYTES", "32M", "33554432"),
+    ] {
+        let shown = show(role, &[(name, text)]);
+        assert_eq!(shown.code, Some(0), "{shown:?}");
+        assert_eq!(shown.values[name], value, "{name}={text}");
+    }
+}
+
+#[test]
 fn each_variable_of_the_go_version_is_read_or_reported() {
     for name in GO_VARIABLES.split_whitespace() {
         let unset = show(name, &[]);

@@ -51,12 +51,7 @@ const TABLE: &[SettingsCase] = &[
         "",
         "at most 16777216 bytes",
     ),
-    (
-        &["up"],
-        &[("UP_CHUNK_SIZE", "4 MiB")],
-        "",
-        "a number of bytes",
-    ),
+    (&["up"], &[("UP_CHUNK_SIZE", "4 blocks")], "", "a size"),
     (&["up"], &[("UP_CHUNK_MODE", "random")], "", "UP_CHUNK_MODE"),
     (
         &["up"],

@@ -1,0 +1,134 @@
+//! Sizes in flags, settings and files: `1048576`, `32MiB`, `1.5 GiB`, `500GB`.
+//!
+//! `kB`, `MB` and so on are powers of 1000. `KiB`, `Ki` and `K` are powers of 1024, as in the GNU
+//! tools. Case does not matter.
+
+use std::fmt::{self, Display};
+use std::str::FromStr;
+
+use crate::durations::scaled;
+use crate::text::trimmed;
+
+/// A text that is no size, or too large a size.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0:?} is not a size; expected bytes, or a number such as 32MiB, 1.5GiB or 500GB")]
+pub struct InvalidSize(String);
+
+/// Parses a size into a number of bytes. A fraction of a byte is dropped.
+pub fn parse<T: TryFrom<u128>>(text: &str) -> Result<T, InvalidSize> {
+    let bytes = bytes(trimmed(text)).and_then(|it| it.try_into().ok());
+    bytes.ok_or_else(|| InvalidSize(text.into()))
+}
+
+/// Parses bytes per second: a size, with or without `/s`.
+pub fn parse_rate(text: &str) -> Result<u64, InvalidSize> {
+    parse(trimmed(text).strip_suffix("/s").unwrap_or(text))
+}
+
+/// The value of a setting in bytes. With a signed `T`, it can also be a number such as -1.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Size<T>(pub T);
+
+impl<T: FromStr + TryFrom<u128>> FromStr for Size<T> {
+    type Err = InvalidSize;
+
+    fn from_str(text: &str) -> Result<Self, InvalidSize> {
+        text.parse().or_else(|_| parse(text)).map(Self)
+    }
+}
+
+impl<T: Display> Display for Size<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// The value of a setting in bytes per second.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Rate(pub u64);
+
+impl FromStr for Rate {
+    type Err = InvalidSize;
+
+    fn from_str(text: &str) -> Result<Self, InvalidSize> {
+        parse_rate(text).map(Self)
+    }
+}
+
+impl Display for Rate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+fn bytes(text: &str) -> Option<u128> {
+    let text = text.strip_prefix('+').unwrap_or(text);
+    let unit = text.trim_start_matches(|it: char| it.is_ascii_digit() || it == '.');
+    let number = text.strip_suffix(unit)?;
+    let unit = unit.trim_start().to_ascii_lowercase();
+    if matches!(unit.as_str(), "" | "b") {
+        return number.parse().ok();
+    }
+
+    let (prefix, suffix) = unit.split_at_checked(1)?;
+    let power = "kmgtp".find(prefix)? as u32 + 1;
+    let base: u64 = match suffix {
+        "" | "i" | "ib" => 1024,
+        "b" => 1000,
+        _ => return None,
+    };
+    scaled(number, base.pow(power))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_have_binary_and_decimal_units() {
+        for (text, bytes) in [
+            ("0", 0),
+            ("+7", 7),
+            ("10B", 10),
+            ("1048576", 1 << 20),
+            ("18446744073709551615", u64::MAX),
+            ("32MiB", 32 << 20),
+            ("1 gib", 1 << 30),
+            ("5k", 5 << 10),
+            ("2Gi", 2 << 30),
+            (" 1.5GiB\n", 3 << 29),
+            ("1.01 KiB", 1034),
+            ("2 PiB", 2 << 50),
+            ("5MB", 5_000_000),
+            ("500GB", 500_000_000_000),
+            ("0.1 TB", 100_000_000_000),
+        ] {
+            assert_eq!(parse(text), Ok(bytes), "{text:?}");
+        }
+
+        for wrong in [
+            "",
+            "MiB",
+            ".k",
+            "-1",
+            "1.5",
+            "1,5GB",
+            "1.2.3k",
+            "5Mbit",
+            "5ms",
+            "5µ",
+            "1k/s",
+            "99999999999TiB",
+        ] {
+            assert!(parse::<u64>(wrong).is_err(), "{wrong:?}");
+        }
+    }
+
+    #[test]
+    fn settings_keep_the_range_of_their_type() {
+        assert_eq!("-1".parse(), Ok(Size(-1_i64)));
+        assert_eq!("3GiB".parse(), Ok(Size(3_u32 << 30)));
+        assert!("4GiB".parse::<Size<u32>>().is_err());
+        assert_eq!("32.0 MiB/s".parse(), Ok(Rate(32 << 20)));
+    }
+}

@@ -1,5 +1,6 @@
 //! Reads times as people write them.
 
+use bootstrap::text::variable;
 use jiff::civil::{DateTime, Time};
 use jiff::tz::TimeZone;
 use jiff::{Span, Timestamp, ZonedDateTime};
@@ -21,7 +22,7 @@ pub(crate) struct Moment {
 impl Moment {
     /// Reads `text`. `now` is the time of the store, because this machine's clock may be wrong.
     pub fn parse(text: &str, now: &str) -> anyhow::Result<Self> {
-        let zone = TimeZone::try_system().unwrap_or(TimeZone::UTC);
+        let zone = local_zone(TimeZone::try_system().ok(), variable("TZ"))?;
         let now = now.parse::<Timestamp>()?.to_zoned_datetime(zone);
         Ok(Self::at(text, &now).map_err(|why| WrongTime(format!("{text:?}: {why}")))?)
     }
@@ -46,6 +47,18 @@ impl Moment {
                 span(ago.as_secs().unsigned_abs())
             ),
         })
+    }
+}
+
+/// Returns the zone that the system has `found`. A machine without one uses UTC, unless `TZ` has
+/// `named` one.
+fn local_zone(found: Option<TimeZone>, named: Option<String>) -> Result<TimeZone, WrongTime> {
+    match (found, named) {
+        (Some(zone), _) => Ok(zone),
+        (None, None) => Ok(TimeZone::UTC),
+        (None, Some(name)) => Err(WrongTime(format!(
+            "TZ={name:?}: expected a time zone such as Europe/Berlin or UTC"
+        ))),
     }
 }
 
@@ -104,6 +117,22 @@ fn civil(text: &str, now: &ZonedDateTime) -> Option<DateTime> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn zones_need_no_files() {
+        let seoul = jiff::tz::TimeZoneDatabase::bundled().get("Asia/Seoul");
+        let now: Timestamp = "2026-12-25T09:30:00Z".parse().unwrap();
+        let now = now.to_zoned_datetime(seoul.unwrap());
+        let moment = Moment::at("2026-12-24 14:00:00", &now).unwrap();
+        assert_eq!(moment.utc, "2026-12-24T05:00:00.000Z");
+    }
+
+    #[test]
+    fn unknown_zone_is_an_error() {
+        assert_eq!(local_zone(None, None).unwrap(), TimeZone::UTC);
+        let error = local_zone(None, Some("Asia/Soul".into())).unwrap_err();
+        assert!(error.to_string().contains("Asia/Soul"), "{error}");
+    }
 
     #[test]
     fn times_are_read_as_people_write_them() {

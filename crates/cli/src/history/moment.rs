@@ -1,4 +1,4 @@
-//! Reads times as people write them.
+//! Reads times as people write them and as tools print them.
 
 use bootstrap::text::variable;
 use jiff::civil::{DateTime, Time};
@@ -10,6 +10,16 @@ use crate::output::span;
 
 const EXPECTED: &str = "expected a time such as \"2026-12-24 14:00\", \"2026-12-24 14:00 UTC\", \
                         \"yesterday 14:00\" or \"2h ago\"";
+
+/// The forms in which tools print a time, without the day of the week, commas and the zone.
+const PRINTED: [&str; 6] = [
+    "%d %b %Y %H:%M:%S",    // HTTP, `kvfs stat`, `date -R`
+    "%b %d %H:%M:%S %Y",    // `date`, git
+    "%b %d %I:%M:%S %p %Y", // `date` in the United States
+    "%d %b %Y %I:%M:%S %p", // the same, on older systems
+    "%Y-%m-%d %H:%M:%S%.f", // `mc`, systemd, Go
+    "%d/%b/%Y:%H:%M:%S",    // access logs
+];
 
 /// A moment in the past.
 pub(crate) struct Moment {
@@ -28,7 +38,7 @@ impl Moment {
     }
 
     fn at(text: &str, now: &ZonedDateTime) -> Result<Self, String> {
-        let moment = read(text.trim(), now)?;
+        let moment = read(text.trim(), now).or_else(|why| printed(text, now).ok_or(why))?;
         let (local, utc) = (
             moment.strftime("%Y-%m-%d %H:%M:%S%.f %:z"),
             moment.timestamp(),
@@ -114,6 +124,41 @@ fn civil(text: &str, now: &ZonedDateTime) -> Option<DateTime> {
     Some(day.to_datetime(time))
 }
 
+/// Reads a time in one of the forms of [`PRINTED`].
+fn printed(text: &str, now: &ZonedDateTime) -> Option<ZonedDateTime> {
+    let words = text.trim().split([' ', ',', '[', ']']);
+    let is_offset = |word: &str| word.starts_with(['+', '-']);
+    let is_name = |word: &str| word.len() > 2 && word.bytes().all(|it| it.is_ascii_uppercase());
+    let (zones, rest): (Vec<_>, Vec<_>) = words
+        .filter(|it| !it.is_empty())
+        .partition(|it| is_offset(it) || is_name(it));
+    let rest = rest.join(" ");
+    let on_clock = PRINTED.iter().find_map(|form| {
+        let with_weekday = DateTime::strptime(format!("%a {form}"), &rest);
+        with_weekday
+            .or_else(|_| DateTime::strptime(form, &rest))
+            .ok()
+    })?;
+
+    let local = now.time_zone();
+    let on_local_clock = || local.to_ambiguous_zoned_datetime(on_clock);
+    match zones[..] {
+        [] => on_local_clock().unambiguous().ok(),
+        // Go prints a name after the offset.
+        [offset] | [offset, _] if is_offset(offset) => {
+            let moment: Timestamp = format!("{on_clock}{offset}").parse().ok()?;
+            Some(moment.to_zoned_datetime(local.clone()))
+        }
+        ["UTC" | "GMT"] => on_clock.to_zoned_datetime(TimeZone::UTC).ok(),
+        // Several zones share an abbreviation such as IST, so only those of the local one count.
+        [name] => [on_local_clock().earlier(), on_local_clock().later()]
+            .into_iter()
+            .flatten()
+            .find(|it| it.datetime() == on_clock && it.strftime("%Z").to_string() == name),
+        _ => None,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -157,6 +202,20 @@ mod tests {
             ("2h ago",                    Ok("2026-12-25T07:30:00.000Z")),
             ("1 day 5 minutes ago",       Ok("2026-12-24T09:25:00.000Z")),
             ("@1798000000",               Ok("2026-12-23T04:26:40.000Z")),
+            ("Thu, 24 Dec 2026 14:00:00 GMT",   Ok("2026-12-24T14:00:00.000Z")),
+            ("Thu, 24 Dec 2026 14:00:00 +0900", Ok("2026-12-24T05:00:00.000Z")),
+            ("Thu Dec 24 14:00:00 2026",        Ok("2026-12-24T13:00:00.000Z")),
+            ("Thu Dec 24 14:00:00 2026 -0500",  Ok("2026-12-24T19:00:00.000Z")),
+            ("Wed Jul  1 14:00:00 CEST 2026",   Ok("2026-07-01T12:00:00.000Z")),
+            ("Thu Dec 24 02:00:00 PM UTC 2026", Ok("2026-12-24T14:00:00.000Z")),
+            ("Thu 24 Dec 2026 02:00:00 PM CET", Ok("2026-12-24T13:00:00.000Z")),
+            ("Sun 2026-10-25 02:30:00 CEST",    Ok("2026-10-25T00:30:00.000Z")),
+            ("[2026-10-25 02:30:00 CET]",       Ok("2026-10-25T01:30:00.000Z")),
+            ("2026-12-24 14:00:00.5 +0900 KST", Ok("2026-12-24T05:00:00.500Z")),
+            ("[24/Dec/2026:14:00:00 +0000]",    Ok("2026-12-24T14:00:00.000Z")),
+            ("20261224T140000Z",                Ok("2026-12-24T14:00:00.000Z")),
+            ("Thu, 24 Dec 2026 14:00:00 IST",   Err("expected a time")),
+            ("Fri, 24 Dec 2026 14:00:00 GMT",   Err("expected a time")),
             ("2026-10-25 02:30",          Err("skipped or repeated")),
             ("2026-03-29 02:30",          Err("skipped or repeated")),
             ("14:00",                     Err("in the future")),

@@ -17,7 +17,8 @@ use client::HttpAdmin;
 use domain::view::Health;
 use serde_json::json;
 
-use crate::output::human;
+use crate::output::Column::{Left, Right};
+use crate::output::{Table, human};
 use crate::repair::progress_line;
 use crate::session::Session;
 use crate::terminal::OneLine;
@@ -131,11 +132,15 @@ fn named(listing: Listing, name: &str) -> Result<Server, AdminError> {
 }
 
 fn table(out: &mut dyn Write, servers: &[Server]) -> io::Result<()> {
-    writeln!(
-        out,
-        "{:<16} {:<24} {:<6} {:<9} {:>5} {:>11} {:>11}",
-        "SERVER", "ADDRESS", "STATE", "METADATA", "DISKS", "FREE", "SIZE"
-    )?;
+    let mut table = Table::new(&[
+        Left("SERVER"),
+        Left("ADDRESS"),
+        Left("STATE"),
+        Left("METADATA"),
+        Right("DISKS"),
+        Right("FREE"),
+        Right("SIZE"),
+    ]);
     for server in servers {
         let role = match &server.coordinator {
             Some(member) if member.leader => "leader",
@@ -145,22 +150,20 @@ fn table(out: &mut dyn Write, servers: &[Server]) -> io::Result<()> {
         };
         let sum =
             |of: fn(&NodeInfo) -> Option<u64>| human(server.disks.iter().filter_map(of).sum());
-        let (free, size) = (sum(|it| it.free_bytes), sum(|it| it.total_bytes));
+        let free = sum(|it| it.free_bytes);
+        let size = sum(|it| it.total_bytes);
         let up = server.disks.iter().filter(|it| it.health == Health::Up);
         let disks = format!("{}/{}", up.count(), server.disks.len());
-        let (name, address) = (&server.name, server.address.as_deref().unwrap_or("?"));
+        let address = server.address.as_deref().unwrap_or("?");
         let state = if server.is_up { "up" } else { "down" };
-        writeln!(
-            out,
-            "{name:<16} {address:<24} {state:<6} {role:<9} {disks:>5} {free:>11} {size:>11}"
-        )?;
+        table.row(&[&server.name, &address, &state, &role, &disks, &free, &size]);
         for disk in server.disks.iter().filter(|_| server.is_up) {
             if let Some(problem) = &disk.problem {
-                writeln!(out, "  {}: {}", disk.addr, OneLine(problem))?;
+                table.note(format!("{}: {problem}", disk.addr));
             }
         }
     }
-    Ok(())
+    table.write(out)
 }
 
 /// Returns the generated secret, or else the one of the environment.

@@ -7,7 +7,8 @@ use clap::Args;
 use domain::record::ObjectName;
 use domain::{BucketName, ObjectKey};
 
-use crate::output::human;
+use crate::output::Column::{Left, Right};
+use crate::output::{Table, human};
 use crate::session::Session;
 use crate::target::Target;
 use crate::terminal::OneLine;
@@ -17,35 +18,38 @@ pub async fn heartbeat(session: &mut Session<'_>) -> Result<()> {
     let admin = session.admin()?;
     let beat = admin.heartbeat().await?;
     session.show(&beat, |out, beat: &Heartbeat| {
-        writeln!(
-            out,
-            "{:<24} {:<8} {:<25} {:>8} {:>6} {:>8}",
-            "NODE", "HEALTH", "LAST SEEN", "LATENCY", "FAILS", "PROBES"
-        )?;
+        let mut table = Table::new(&[
+            Left("NODE"),
+            Left("HEALTH"),
+            Left("LAST SEEN"),
+            Right("LATENCY"),
+            Right("FAILS"),
+            Right("PROBES"),
+        ]);
         for node in &beat.statuses {
             let health = format!("{:?}", node.health);
             let latency = format!("{} ms", node.latency_ms);
-            let fails = node.consec_fails;
-            let probes = node.total_probes;
-            writeln!(
-                out,
-                "{:<24} {health:<8} {:<25} {latency:>8} {fails:>6} {probes:>8}",
-                node.addr, node.last_seen
-            )?;
+            table.row(&[
+                &node.addr,
+                &health,
+                &node.last_seen,
+                &latency,
+                &node.consec_fails,
+                &node.total_probes,
+            ]);
 
             if let Some(error) = &node.last_error {
-                writeln!(out, "  {error}")?;
+                table.note(error);
             }
             if node.gateways_reaching + node.gateways_missing > 0 {
                 let reaching = node.gateways_reaching;
                 let missing = node.gateways_missing;
-                writeln!(
-                    out,
-                    "  reachable from {reaching} gateways, unreachable from {missing}"
-                )?;
+                table.note(format!(
+                    "reachable from {reaching} gateways, unreachable from {missing}"
+                ));
             }
         }
-        Ok(())
+        table.write(out)
     })
 }
 

@@ -12,6 +12,8 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 
 use crate::client_file::{ClientFile, DEFAULT_REGION};
+use crate::output::Column::Left;
+use crate::output::Table;
 use crate::session::Session;
 use crate::users;
 
@@ -213,17 +215,16 @@ async fn set_enabled(session: &mut Session<'_>, id: &str, is_enabled: bool) -> R
 }
 
 fn table(out: &mut dyn Write, keys: &[AccessKeyInfo]) -> io::Result<()> {
-    writeln!(out, "{:<22} {:<20} {:<9} CREATED", "KEY", "USER", "STATE")?;
+    let mut table = Table::new(&[Left("KEY"), Left("USER"), Left("STATE"), Left("CREATED")]);
     for key in keys {
         let state = if key.is_enabled {
             "enabled"
         } else {
             "disabled"
         };
-        let (id, user) = (&key.id, &key.user);
-        writeln!(out, "{id:<22} {user:<20} {state:<9} {}", key.created_at)?;
+        table.row(&[&key.id, &key.user, &state, &key.created_at]);
     }
-    Ok(())
+    table.write(out)
 }
 
 /// Prints the access key of the client file, as settings of the AWS tools.

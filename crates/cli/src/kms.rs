@@ -13,6 +13,8 @@ use clap::{Subcommand, ValueEnum};
 use client::{Http, HttpAdmin};
 use objects::encryption::MasterKeys;
 
+use crate::output::Column::Left;
+use crate::output::Table;
 use crate::session::Session;
 use crate::terminal::OneLine;
 
@@ -176,29 +178,20 @@ fn show(out: &mut dyn Write, keys: &NamedKeys) -> io::Result<()> {
             "no keys; the first request for SSE-S3 creates `default`"
         );
     };
-    let width = keys
-        .keys
-        .iter()
-        .map(|key| key.name.len())
-        .max()
-        .unwrap_or(0);
+    let mut table = Table::new(&[Left(""); 4]);
     for key in &keys.keys {
         let state = if key.is_enabled {
-            "enabled "
+            "enabled"
         } else {
             "disabled"
         };
-        let name = OneLine(&key.name).to_string();
-        write!(
-            out,
-            "{name:<width$}  {state}  version {} of {}",
-            key.version,
-            OneLine(&key.created_at)
-        )?;
-        match &key.problem {
-            Some(problem) => writeln!(out, "  cannot be opened: {}", OneLine(problem))?,
-            None => writeln!(out)?,
-        }
+        let version = format!("version {} of {}", key.version, key.created_at);
+        let problem = key
+            .problem
+            .as_ref()
+            .map(|it| format!("cannot be opened: {it}"));
+        table.row(&[&key.name, &state, &version, &problem.unwrap_or_default()]);
     }
+    table.write(out)?;
     writeln!(out, "{roots}")
 }

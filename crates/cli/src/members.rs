@@ -10,6 +10,8 @@ use api::{Admin, AdminError};
 use clap::Subcommand;
 
 use crate::offline::{self, host_port};
+use crate::output::Column::{Left, Right};
+use crate::output::Table;
 use crate::session::Session;
 
 /// Interval between checks whether a learner has caught up.
@@ -203,24 +205,21 @@ fn find(members: &[CoordInfo], text: &str) -> Result<u64> {
 }
 
 fn table(out: &mut dyn Write, members: &[CoordInfo]) -> io::Result<()> {
-    writeln!(
-        out,
-        "{:<8} {:<24} {:<8} {:<8} {:>8}",
-        "NUMBER", "ADDRESS", "VOTE", "ROLE", "LACKS"
-    )?;
+    let mut table = Table::new(&[
+        Left("NUMBER"),
+        Left("ADDRESS"),
+        Left("VOTE"),
+        Left("ROLE"),
+        Right("LACKS"),
+    ]);
     for member in members {
         let vote = if member.voter { "voter" } else { "learner" };
         let role = if member.leader { "leader" } else { "follower" };
         let lag = member.lag.map_or("?".to_string(), |lag| lag.to_string());
-        writeln!(
-            out,
-            "{:<8} {:<24} {vote:<8} {role:<8} {lag:>8}",
-            member.node, member.addr
-        )?;
+        table.row(&[&member.node, &member.addr, &vote, &role, &lag]);
         if let Some(why) = &member.rolled_back {
-            writeln!(out, "         ROLLED BACK: {why}")?;
+            table.note(format!("ROLLED BACK: {why}"));
         }
     }
-
-    Ok(())
+    table.write(out)
 }

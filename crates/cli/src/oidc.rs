@@ -15,8 +15,9 @@ use crate::iam::Iam;
 use crate::iam::rights::{self, BucketRights, Holder};
 use crate::keys::read_secret;
 use crate::kms::gateway_admin;
+use crate::output::Column::Left;
+use crate::output::Table;
 use crate::session::Session;
-use crate::terminal::OneLine;
 use crate::user::show_changes;
 
 /// The longest session of a role for people: a working day, in seconds.
@@ -227,9 +228,9 @@ impl<'a> Role<'a> {
 }
 
 fn table(out: &mut dyn Write, issuers: &[Issuer]) -> io::Result<()> {
-    writeln!(out, "{:<48} CLIENT OF THE CONSOLE", "ISSUER")?;
-    issuers.iter().try_for_each(|issuer| {
-        let client = OneLine(issuer.client_id.as_deref().unwrap_or("-"));
-        writeln!(out, "{:<48} {client}", issuer.url)
-    })
+    let mut table = Table::new(&[Left("ISSUER"), Left("CLIENT OF THE CONSOLE")]);
+    for issuer in issuers {
+        table.row(&[&issuer.url, &issuer.client_id.as_deref().unwrap_or("-")]);
+    }
+    table.write(out)
 }

@@ -1,9 +1,13 @@
 //! Output of commands: text for people, or one JSON value for programs.
 
+mod table;
+
 use std::io::{self, Write};
 
 use clap::ValueEnum;
 use serde::Serialize;
+
+pub(crate) use self::table::{Column, Table};
 
 /// Output format of a command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]

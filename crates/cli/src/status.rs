@@ -10,7 +10,8 @@ use clap::Args;
 use domain::record::Paused;
 
 use crate::errors::NotSafe;
-use crate::output::{human, span};
+use crate::output::Column::{Left, Right};
+use crate::output::{Table, human, span};
 use crate::session::Session;
 use crate::terminal::OneLine;
 
@@ -278,11 +279,18 @@ fn metadata(out: &mut dyn Write, status: &ClusterStatus) -> io::Result<()> {
 }
 
 pub(crate) fn node_table(out: &mut dyn Write, nodes: &[NodeInfo]) -> io::Result<()> {
-    writeln!(
-        out,
-        "{:<5} {:<24} {:<9} {:<8} {:>9} {:>11} {:>11}  {:<8} {:<12} {:>6}",
-        "NODE", "ADDRESS", "STATE", "HEALTH", "CHUNKS", "FREE", "SIZE", "CLASS", "DOMAIN", "WEIGHT"
-    )?;
+    let mut table = Table::new(&[
+        Left("NODE"),
+        Left("ADDRESS"),
+        Left("STATE"),
+        Left("HEALTH"),
+        Right("CHUNKS"),
+        Right("FREE"),
+        Right("SIZE"),
+        Left("CLASS"),
+        Left("DOMAIN"),
+        Right("WEIGHT"),
+    ]);
     let size = |bytes: Option<u64>| bytes.map_or("?".to_string(), human);
     for node in nodes {
         let state = format!("{:?}", node.state);
@@ -290,29 +298,29 @@ pub(crate) fn node_table(out: &mut dyn Write, nodes: &[NodeInfo]) -> io::Result<
         let chunks = node
             .chunks
             .map_or("?".to_string(), |chunks| chunks.to_string());
-        let free = size(node.free_bytes);
-        let total = size(node.total_bytes);
-        let id = node.id.to_string();
         let health = if node.lost {
             "Lost".to_string()
         } else {
             health
         };
 
-        write!(
-            out,
-            "{id:<5} {:<24} {state:<9} {health:<8} {chunks:>9} {free:>11} {total:>11}",
-            node.addr
-        )?;
-        let class = or_dash(&node.class);
-        let domain = or_dash(&node.domain);
-        writeln!(out, "  {class:<8} {domain:<12} {:>6}", node.weight)?;
+        table.row(&[
+            &node.id,
+            &node.addr,
+            &state,
+            &health,
+            &chunks,
+            &size(node.free_bytes),
+            &size(node.total_bytes),
+            &or_dash(&node.class),
+            &or_dash(&node.domain),
+            &node.weight,
+        ]);
         if let Some(problem) = &node.problem {
-            writeln!(out, "      {problem}")?;
+            table.note(problem);
         }
     }
-
-    Ok(())
+    table.write(out)
 }
 
 pub(crate) fn or_dash(label: &str) -> &str {

@@ -13,7 +13,8 @@ use serde_json::json;
 
 use crate::client_file::{ClientFile, secret_text};
 use crate::errors::NowhereToKeep;
-use crate::output::Output;
+use crate::output::Column::Left;
+use crate::output::{Output, Table};
 use crate::session::Session;
 
 /// URL keys: list, rotate, remove.
@@ -151,10 +152,10 @@ fn keep(path: &Path, rotation: &Rotation) -> Result<()> {
 }
 
 fn table(out: &mut dyn Write, keys: &[UrlKeyInfo]) -> io::Result<()> {
-    writeln!(out, "  {:<24} REGISTERED", "KEY")?;
+    let mut table = Table::new(&[Left("  KEY"), Left("REGISTERED")]);
     for key in keys {
         let mark = if key.is_primary { '*' } else { ' ' };
-        writeln!(out, "{mark} {:<24} {}", key.kid, key.created_at)?;
+        table.row(&[&format!("{mark} {}", key.kid), &key.created_at]);
     }
-    Ok(())
+    table.write(out)
 }

@@ -8,9 +8,9 @@ use api::usage::{BucketUsage, UsageQuery};
 use clap::Args;
 use serde_json::json;
 
-use crate::output::human;
+use crate::output::Column::{Left, Right};
+use crate::output::{Table, human};
 use crate::session::Session;
-use crate::terminal::OneLine;
 
 /// Show what each bucket contains, and its quota.
 #[derive(Args)]
@@ -50,19 +50,19 @@ impl Usage {
 
 /// Writes a line for each bucket, below a line with the titles.
 pub(crate) fn table(out: &mut dyn Write, buckets: &[BucketUsage]) -> io::Result<()> {
-    let titles = ["BUCKET", "OWNER", "OBJECTS", "SIZE", "UPLOADS", "QUOTA"].map(String::from);
-    let rows: Vec<_> = [titles]
-        .into_iter()
-        .chain(buckets.iter().map(row))
-        .collect();
-    let width = |nth: usize| rows.iter().map(|row| row[nth].len()).max().unwrap_or(0);
-    let [first, second, third] = [0, 1, 2].map(width);
-    for [bucket, owner, objects, size, uploads, quota] in &rows {
-        writeln!(
-            out,
-            "{bucket:first$}  {owner:second$}  {objects:>third$}  {size:>9}  {uploads:>9}  {quota}"
-        )?;
+    let mut table = Table::new(&[
+        Left("BUCKET"),
+        Left("OWNER"),
+        Right("OBJECTS"),
+        Right("SIZE"),
+        Right("UPLOADS"),
+        Left("QUOTA"),
+    ]);
+    for usage in buckets {
+        table.row_of(row(usage));
     }
+    table.write(out)?;
+
     for usage in buckets {
         if let Some(size) = usage.history_bytes.map(human) {
             writeln!(out, "the history of {} keeps another {size}", usage.bucket)?;
@@ -88,7 +88,7 @@ fn row(usage: &BucketUsage) -> [String; 6] {
     };
     [
         usage.bucket.clone(),
-        OneLine(&usage.owner).to_string(),
+        usage.owner.clone(),
         counted(usage.objects.to_string()),
         counted(human(usage.bytes)),
         counted(human(usage.upload_bytes)),

@@ -12,6 +12,8 @@ use serde_json::json;
 use crate::iam::Iam;
 use crate::iam::rights::{self, BUCKETS, BucketRights, Holder};
 use crate::keys::Existing;
+use crate::output::Column::Left;
+use crate::output::Table;
 use crate::session::Session;
 use crate::terminal::OneLine;
 
@@ -300,7 +302,7 @@ async fn list(session: &mut Session<'_>, iam: &Iam) -> Result<()> {
 }
 
 fn table(out: &mut dyn Write, users: &[Shown]) -> io::Result<()> {
-    writeln!(out, "{:<20} {:<22} RIGHTS", "USER", "KEYS")?;
+    let mut table = Table::new(&[Left("USER"), Left("KEYS"), Left("RIGHTS")]);
     for user in users {
         let buckets: BucketRights = user
             .buckets
@@ -311,15 +313,9 @@ fn table(out: &mut dyn Write, users: &[Shown]) -> io::Result<()> {
         rights.extend(user.groups.iter().map(|it| format!("group {it}")));
         rights.extend(user.policies.iter().map(|it| format!("policy {it}")));
         rights.retain(|it| !it.is_empty());
-        writeln!(
-            out,
-            "{:<20} {:<22} {}",
-            user.name,
-            user.keys.join(","),
-            OneLine(rights.join(", "))
-        )?;
+        table.row(&[&user.name, &user.keys.join(","), &rights.join(", ")]);
     }
-    Ok(())
+    table.write(out)
 }
 
 async fn check(

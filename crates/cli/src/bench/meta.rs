@@ -28,6 +28,9 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::task::JoinSet;
 
+use crate::output::Column::Right;
+use crate::output::Table;
+
 /// Bucket for all objects of the benchmark.
 const BUCKET: &str = "kvfs-bench";
 
@@ -322,28 +325,25 @@ async fn measure(writer: Arc<Writer>, concurrency: usize, bench: &MetaBench) -> 
 
 /// Writes the measurements as a table.
 pub fn table(out: &mut dyn Write, all: &[Measured]) -> io::Result<()> {
-    writeln!(
-        out,
-        "{:>8} {:>10} {:>12} {:>10} {:>10} {:>10} {:>10}",
-        "PARALLEL", "COMMITS", "PER SECOND", "P50 MS", "P99 MS", "P99.9 MS", "MAX MS"
-    )?;
+    let mut table = Table::new(&[
+        Right("PARALLEL"),
+        Right("COMMITS"),
+        Right("PER SECOND"),
+        Right("P50 MS"),
+        Right("P99 MS"),
+        Right("P99.9 MS"),
+        Right("MAX MS"),
+    ]);
     for one in all {
-        let Measured {
-            concurrency,
-            commits,
-            per_second,
-            p50_ms,
-            p99_ms,
-            p999_ms,
-            max_ms,
-            ..
-        } = one;
-        writeln!(
-            out,
-            "{concurrency:>8} {commits:>10} {per_second:>12.0} {p50_ms:>10.2} {p99_ms:>10.2} \
-                 {p999_ms:>10.2} {max_ms:>10.2}"
-        )?;
+        table.row(&[
+            &one.concurrency,
+            &one.commits,
+            &format!("{:.0}", one.per_second),
+            &format!("{:.2}", one.p50_ms),
+            &format!("{:.2}", one.p99_ms),
+            &format!("{:.2}", one.p999_ms),
+            &format!("{:.2}", one.max_ms),
+        ]);
     }
-
-    Ok(())
+    table.write(out)
 }

@@ -28,7 +28,8 @@ use rustix::time::{ClockId, clock_gettime};
 
 use self::meta::MetaBench;
 use self::native::NativeBench;
-use crate::output::Output;
+use crate::output::Column::{Left, Right};
+use crate::output::{Output, Table};
 use crate::session::Session;
 
 /// Duration of a benchmark.
@@ -309,20 +310,13 @@ fn body(bytes: usize) -> Vec<u8> {
 
 /// Writes a table. The first column is aligned to the left, the others to the right.
 fn table(out: &mut dyn Write, rows: &[Vec<String>]) -> io::Result<()> {
-    let columns = rows.first().map_or(0, Vec::len);
-    let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
-    let widths: Vec<_> = (0..columns).map(width).collect();
+    let mut columns = vec![Left("")];
+    columns.resize(rows.first().map_or(0, Vec::len), Right(""));
+    let mut table = Table::new(&columns);
     for row in rows {
-        let mut line = String::new();
-        for (column, (cell, width)) in row.iter().zip(&widths).enumerate() {
-            match column {
-                0 => line += &format!("{cell:<width$}"),
-                _ => line += &format!("  {cell:>width$}"),
-            }
-        }
-        writeln!(out, "{}", line.trim_end())?;
+        table.row_of(row);
     }
-    Ok(())
+    table.write(out)
 }
 
 #[cfg(test)]

@@ -19,9 +19,8 @@ use serde_json::json;
 
 use crate::output::Column::{Left, Right};
 use crate::output::{Table, human};
-use crate::repair::progress_line;
+use crate::progress::Progress;
 use crate::session::Session;
-use crate::terminal::OneLine;
 
 /// Time between two looks at a server that is being removed.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -246,27 +245,31 @@ async fn remove(admin: &HttpAdmin, mut server: Server) -> Result<()> {
             return Err(error.into());
         }
     }
+    let progress = Progress::of_text();
     loop {
-        match step(admin, &server).await {
+        match step(admin, &server, &progress).await {
             Ok(Some(later)) => server = later,
             Ok(None) => break,
             // The vote that moves can be that of the leader.
-            Err(AdminError::Unavailable(reason)) => {
-                progress_line(&format!("waiting   {reason}"), false)
-            }
+            Err(AdminError::Unavailable(reason)) => progress.show(format!("waiting   {reason}")),
             Err(error) => return Err(error.into()),
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }
-    progress_line("draining  done", true);
+    progress.finish("draining  done");
     Ok(())
 }
 
 /// Removes the disks that are empty. Returns what is left of the server.
-async fn step(admin: &HttpAdmin, server: &Server) -> Result<Option<Server>, AdminError> {
+async fn step(
+    admin: &HttpAdmin,
+    server: &Server,
+    progress: &Progress,
+) -> Result<Option<Server>, AdminError> {
     let status = admin.status().await?;
     let is_own = |it: &&NodeInfo| servers::names::server(&it.addr) == Some(&server.name);
-    let (mut files, mut bytes) = (0, 0);
+    let mut files = 0;
+    let mut bytes = 0;
     for disk in status.nodes.iter().filter(is_own) {
         let done = if disk.copies == 0 {
             admin.remove_node(&disk.addr).await
@@ -279,7 +282,8 @@ async fn step(admin: &HttpAdmin, server: &Server) -> Result<Option<Server>, Admi
         if !matches!(done, Err(AdminError::Conflict(_))) {
             done?;
         }
-        (files, bytes) = (files + disk.copies, bytes + disk.copy_bytes);
+        files += disk.copies;
+        bytes += disk.copy_bytes;
     }
     if files > 0 && status.garbage > 0 && status.data.copy_bytes == 0 {
         admin.collect_garbage().await?;
@@ -289,12 +293,10 @@ async fn step(admin: &HttpAdmin, server: &Server) -> Result<Option<Server>, Admi
         .iter()
         .map(|it| &it.text)
         .chain(&status.data.reasons);
-    let note = notes
-        .next()
-        .map_or(String::new(), |it| format!("; {}", OneLine(it)));
-    progress_line(
-        &format!("draining  {files} files left, {}{note}", human(bytes)),
-        false,
-    );
+    let note = notes.next().map_or(String::new(), |it| format!("; {it}"));
+    progress.show(format!(
+        "draining  {files} files left, {}{note}",
+        human(bytes)
+    ));
     Ok(named(list(admin).await?, &server.name).ok())
 }

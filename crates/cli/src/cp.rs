@@ -28,7 +28,7 @@ use http::{HeaderMap, HeaderValue};
 use serde::Serialize;
 
 use crate::files::{into_file, last_part, pieces, still_has};
-use crate::output::{Output, human};
+use crate::output::human;
 use crate::progress::Progress;
 use crate::session::Session;
 use crate::target::Target;
@@ -98,13 +98,8 @@ impl Cp {
             (Direction::Down, target.bucket, items, report)
         };
 
-        let progress = match session.output {
-            Output::Text => Progress::of_many(
-                items.len() as u64,
-                items.iter().map(|item| item.bytes).sum(),
-            ),
-            Output::Json => Progress::quiet(),
-        };
+        let bytes = items.iter().map(|item| item.bytes).sum();
+        let progress = Progress::of_many(items.len() as u64, bytes).unless_json(session.output);
 
         let copying = items
             .iter()

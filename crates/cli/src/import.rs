@@ -8,11 +8,13 @@ use std::sync::Arc;
 use anyhow::{Context, Result, anyhow};
 use clap::{Args, ValueEnum};
 use client::Endpoint;
+use tokio::task::JoinSet;
 use transfer::remote::Remote;
 use transfer::{Options, Report, Skipped, Transfer};
 
 use crate::errors::DifferentCopies;
 use crate::output::{Output, human};
+use crate::progress::Progress;
 use crate::remotes::{OtherStore, own_store};
 use crate::session::Session;
 use crate::terminal::OneLine;
@@ -109,16 +111,26 @@ impl Import {
         let buckets = self.buckets(&transfer.source).await?;
 
         let is_text = session.output == Output::Text;
-        let display = is_text.then(|| progress::Display::start(&transfer, &buckets));
+        let progress = Progress::of_text().delayed();
+        // Dropping the set aborts its task.
+        let mut estimating = JoinSet::new();
+        if is_text {
+            estimating.spawn(progress::run(
+                transfer.clone(),
+                buckets.clone(),
+                progress.clone(),
+            ));
+        }
         let mut reports = Vec::new();
         for (bucket, prefix) in &buckets {
             let report = transfer::transfer(&transfer, bucket, prefix).await;
-            if let Some(display) = &display {
-                display.suspend(|| show(session.out, &report))?;
+            if is_text {
+                progress.suspend(|| show(session.out, &report))?;
             }
             reports.push(report);
         }
-        drop(display);
+        estimating.shutdown().await;
+        drop(progress);
         if self.sources.iter().any(|url| url == "s3://") {
             let present: Vec<&str> = buckets.iter().map(|it| it.0.as_str()).collect();
             for report in transfer::surplus_buckets(&transfer, &present).await? {

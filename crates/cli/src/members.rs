@@ -12,6 +12,7 @@ use clap::Subcommand;
 use crate::offline::{self, host_port};
 use crate::output::Column::{Left, Right};
 use crate::output::Table;
+use crate::progress::Progress;
 use crate::session::Session;
 
 /// Interval between checks whether a learner has caught up.
@@ -156,7 +157,7 @@ async fn take_in(admin: &dyn Admin, addr: &str) -> Result<u64> {
 
 /// Waits until a learner has almost the whole log, and prints its progress to stderr.
 async fn until_close(admin: &dyn Admin, node: u64) -> Result<()> {
-    let mut printed = None;
+    let progress = Progress::of_text();
     loop {
         let members = match admin.coordinators().await {
             Ok(members) => members,
@@ -174,11 +175,8 @@ async fn until_close(admin: &dyn Admin, node: u64) -> Result<()> {
             None if !members.is_empty() => {
                 bail!("coordinator {node} was removed before it had caught up")
             }
-            lag if lag != printed => {
-                printed = lag;
-                if let Some(Some(lag)) = lag {
-                    eprintln!("coordinator {node} still lacks {lag} log entries");
-                }
+            Some(Some(lag)) => {
+                progress.show(format!("coordinator {node} still lacks {lag} log entries"))
             }
             _ => {}
         }

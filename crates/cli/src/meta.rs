@@ -12,6 +12,7 @@ use clap::Subcommand;
 
 use crate::offline;
 use crate::output::human;
+use crate::progress::Progress;
 use crate::restore::Restore;
 use crate::session::Session;
 use crate::stat::bytes;
@@ -232,18 +233,16 @@ async fn release_hold(session: &mut Session<'_>, force: bool) -> Result<()> {
     }
 
     audit = admin.audit_hold().await?;
-    let mut printed = std::time::Instant::now();
+    let progress = Progress::of_text().delayed();
     while audit.state == AuditState::Running {
         tokio::time::sleep(LOOK_EVERY).await;
         audit = admin.hold().await?;
-        if printed.elapsed() >= Duration::from_secs(5) {
-            printed = std::time::Instant::now();
-            eprintln!(
-                "compared {} of {} chunk records, {} chunks lost",
-                audit.chunks_done, audit.chunks, audit.chunks_lost
-            );
-        }
+        progress.show(format!(
+            "compared {} of {} chunk records, {} chunks lost",
+            audit.chunks_done, audit.chunks, audit.chunks_lost
+        ));
     }
+    progress.end();
 
     let released = admin.release_hold(force).await;
     if let Ok(after) = &released {

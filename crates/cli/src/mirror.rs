@@ -16,6 +16,7 @@ use transfer::{MirrorOptions, Round};
 use crate::errors::DifferentCopies;
 use crate::history::Keys;
 use crate::output::{Output, human};
+use crate::progress::Progress;
 use crate::remotes::{OtherStore, kvfs_at, own_endpoint, own_store};
 use crate::session::Session;
 use crate::terminal::OneLine;
@@ -161,15 +162,21 @@ async fn with_progress(
     waits: bool,
     output: Output,
 ) -> Result<Round, transfer::TransferError> {
-    let progress = mirror.progress();
-    let (mut shown, mut round) = (progress(), std::pin::pin!(mirror.round(waits)));
+    let progress = Progress::of_text().unless_json(output);
+    let copied = mirror.progress();
+    let before = copied();
+    let mut round = std::pin::pin!(mirror.round(waits));
     loop {
         if let Ok(done) = tokio::time::timeout(PAUSE, &mut round).await {
             return done;
         }
-        let now = progress();
-        if std::mem::replace(&mut shown, now) != now && output == Output::Text {
-            eprintln!("{} objects and {} so far", now.versions, human(now.bytes));
+        let now = copied();
+        if now != before {
+            progress.announce(format!(
+                "{} objects and {} so far",
+                now.versions,
+                human(now.bytes)
+            ));
         }
     }
 }

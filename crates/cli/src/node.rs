@@ -1,8 +1,9 @@
 //! `kvfs node` and `kvfs dns`.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use api::admin::{ClusterStatus, NodeInfo};
 use api::warning::{Warning, WarningCode};
 use api::{Admin, NodeAdmin, RepairAdmin};
 use clap::Subcommand;
@@ -10,15 +11,12 @@ use domain::registry::{NodeLabels, NodeState};
 use serde_json::json;
 
 use crate::output::{human, span};
-use crate::repair::progress_line;
+use crate::progress::Progress;
 use crate::session::Session;
 use crate::status::{node_table, or_dash};
 
 /// Interval between two looks at a node that is being drained.
 const DRAIN_LOOK_EVERY: Duration = Duration::from_millis(200);
-
-/// Interval between two lines of progress.
-const DRAIN_SHOW_EVERY: Duration = Duration::from_secs(2);
 
 /// Data nodes: add, remove, drain, lose, replace, relabel, move, list.
 #[derive(Subcommand)]
@@ -254,49 +252,23 @@ async fn node_drain(session: &mut Session<'_>, addr: &str, wait: bool, drain: bo
     let admin = session.admin()?;
     let mut node = admin.drain_node(addr, drain).await?;
     let all = node.copies;
-    let mut shown: Option<Instant> = None;
+    let progress = Progress::of_text();
     while wait && node.copies > 0 {
         let status = admin.status().await?;
-        let found = status.nodes.into_iter().find(|other| other.id == node.id);
+        let found = status
+            .nodes
+            .iter()
+            .find(|other| other.id == node.id)
+            .cloned();
         node = found.with_context(|| format!("{addr} was removed meanwhile"))?;
         if node.state != NodeState::Draining {
             bail!("{addr} is used again, the drain was stopped");
         }
-        if shown.is_none_or(|shown| shown.elapsed() >= DRAIN_SHOW_EVERY) {
-            shown = Some(Instant::now());
-            let speed = match status.data.bytes_per_second {
-                0 => String::new(),
-                speed => format!(", {}/s", human(speed)),
-            };
-            let left = match node.copy_bytes.checked_div(status.data.bytes_per_second) {
-                Some(seconds) => format!(", about {}", span(seconds)),
-                None => String::new(),
-            };
-            let begins = match status.data.moves_begin_seconds {
-                Some(seconds) => format!("; this begins in {}", span(seconds)),
-                None => String::new(),
-            };
-            let (copies, bytes) = (node.copies, human(node.copy_bytes));
-            let reason = match (status.data.waiting, status.data.misplaced) {
-                (0, 0) if status.garbage > 0 => {
-                    "; they belong to removed objects and are deleted later, or now by `kvfs gc \
-                    --apply`"
-                }
-                (0, _) => "",
-                _ => "; there are fewer nodes than copies, add one",
-            };
-            let waits = |it: &&Warning| it.code == WarningCode::DrainWaits && it.subject == addr;
-            let state = match status.warnings.iter().find(waits) {
-                Some(warning) => format!("; {}", warning.text),
-                None => format!("{speed}{left}{begins}{reason}"),
-            };
-            let text = format!("draining  {copies} of {all} files left, {bytes}{state}");
-            progress_line(&text, false);
-        }
+        progress.show(drain_state(&status, &node, all));
         tokio::time::sleep(DRAIN_LOOK_EVERY).await;
     }
-    if shown.is_some() {
-        progress_line(&format!("draining  {} files left", node.copies), true);
+    if wait && all > 0 {
+        progress.finish(format!("draining  {} files left", node.copies));
     }
     session.show(&node, |out, node| match (node.state, node.copies) {
         (NodeState::In, _) => writeln!(out, "{addr} is used again"),
@@ -310,6 +282,38 @@ async fn node_drain(session: &mut Session<'_>, addr: &str, wait: bool, drain: bo
             {addr} --wait`"
         ),
     })
+}
+
+/// Describes the progress of a drain that has begun with `all` files.
+fn drain_state(status: &ClusterStatus, node: &NodeInfo, all: u64) -> String {
+    let speed = match status.data.bytes_per_second {
+        0 => String::new(),
+        speed => format!(", {}/s", human(speed)),
+    };
+    let left = match node.copy_bytes.checked_div(status.data.bytes_per_second) {
+        Some(seconds) => format!(", about {}", span(seconds)),
+        None => String::new(),
+    };
+    let begins = match status.data.moves_begin_seconds {
+        Some(seconds) => format!("; this begins in {}", span(seconds)),
+        None => String::new(),
+    };
+    let copies = node.copies;
+    let bytes = human(node.copy_bytes);
+    let reason = match (status.data.waiting, status.data.misplaced) {
+        (0, 0) if status.garbage > 0 => {
+            "; they belong to removed objects and are deleted later, or now by `kvfs gc \
+            --apply`"
+        }
+        (0, _) => "",
+        _ => "; there are fewer nodes than copies, add one",
+    };
+    let waits = |it: &&Warning| it.code == WarningCode::DrainWaits && it.subject == node.addr;
+    let state = match status.warnings.iter().find(waits) {
+        Some(warning) => format!("; {}", warning.text),
+        None => format!("{speed}{left}{begins}{reason}"),
+    };
+    format!("draining  {copies} of {all} files left, {bytes}{state}")
 }
 
 /// Gives up a node that does not answer.

@@ -1,7 +1,7 @@
 //! `kvfs repair`: what repairs do, and how to control them.
 
-use std::io::{self, IsTerminal, Write};
-use std::time::{Duration, Instant};
+use std::io::{self, Write};
+use std::time::Duration;
 
 use anyhow::{Result, bail};
 use api::repair::{CheckState, DataReport, DataState, RepairChange, RepairPlan, RepairRun, WhatIf};
@@ -12,14 +12,12 @@ use domain::record::Paused;
 
 use crate::errors::NotSafe;
 use crate::output::{human, span};
+use crate::progress::Progress;
 use crate::session::Session;
 use crate::status;
 
 /// Interval between two looks at a running check.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-
-/// Interval between two lines of progress.
-const LINE_EVERY: Duration = Duration::from_secs(5);
 
 /// Repairs: what they would do, and how fast. They run by themselves.
 #[derive(Subcommand)]
@@ -209,7 +207,7 @@ async fn run(session: &mut Session<'_>, max: Option<u64>) -> Result<()> {
 async fn check(session: &mut Session<'_>) -> Result<()> {
     let admin = session.admin()?;
     let mut report = admin.check_data().await?;
-    let mut shown = Instant::now() - LINE_EVERY;
+    let progress = Progress::of_text();
     loop {
         match report.check.state {
             CheckState::Done => break,
@@ -223,13 +221,11 @@ async fn check(session: &mut Session<'_>) -> Result<()> {
             ),
             _ => {}
         }
-        if shown.elapsed() >= LINE_EVERY {
-            shown = Instant::now();
-            eprintln!("{}", progress(&report));
-        }
+        progress.show(check_state(&report));
         tokio::time::sleep(LOOK_EVERY).await;
         report = admin.status().await?.data;
     }
+    progress.end();
     session.show(&report, |out, report| status::data(out, report))?;
     if report.state == DataState::Safe {
         Ok(())
@@ -238,7 +234,7 @@ async fn check(session: &mut Session<'_>) -> Result<()> {
     }
 }
 
-fn progress(report: &DataReport) -> String {
+fn check_state(report: &DataReport) -> String {
     let check = &report.check;
     match check.state {
         CheckState::Reading => format!(
@@ -249,16 +245,4 @@ fn progress(report: &DataReport) -> String {
         CheckState::Repairing => format!("repairing: {} to copy", human(report.copy_bytes)),
         _ => "comparing the files of all nodes with the metadata".into(),
     }
-}
-
-/// Writes a line of progress. On a terminal, it replaces the last one.
-pub(crate) fn progress_line(text: &str, is_last: bool) {
-    let mut stderr = io::stderr();
-    let written = if stderr.is_terminal() {
-        write!(stderr, "\r\x1b[K{text}{}", if is_last { "\n" } else { "" })
-    } else {
-        writeln!(stderr, "{text}")
-    };
-    // Without a reader, there is no need for progress.
-    drop(written);
 }

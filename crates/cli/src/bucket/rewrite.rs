@@ -1,6 +1,6 @@
 //! `kvfs bucket rewrite`: gives existing objects the redundancy of their bucket's policy.
 
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, Write};
 use std::time::Duration;
 
 use anyhow::{Result, bail};
@@ -10,6 +10,7 @@ use clap::Args;
 use domain::BucketName;
 
 use crate::output::human;
+use crate::progress::Progress;
 use crate::session::Session;
 use crate::terminal::OneLine;
 
@@ -57,17 +58,13 @@ impl Rewrite {
             report = admin.rewrite(&name, Some(true)).await?;
         }
 
-        let shows_progress = self.wait && runs(&report) && io::stderr().is_terminal();
+        let progress = Progress::of_text().only_on_terminal();
         while self.wait && runs(&report) {
-            if shows_progress {
-                eprint!("\r{} of {} objects", report.checked, report.objects);
-            }
+            progress.show(format!("{} of {} objects", report.checked, report.objects));
             tokio::time::sleep(LOOK_EVERY).await;
             report = admin.rewrite(&name, None).await?;
         }
-        if shows_progress {
-            eprintln!();
-        }
+        progress.end();
 
         session.show(&report, |out, report| show(out, &name, report))?;
         match report.state {

@@ -17,7 +17,7 @@ use domain::view::Health;
 use serde_json::json;
 
 use crate::output::human;
-use crate::repair::progress_line;
+use crate::progress::Progress;
 use crate::session::Session;
 use crate::terminal::OneLine;
 
@@ -100,8 +100,8 @@ async fn plan(
     session: &Session<'_>,
     options: RecoveryOptions,
 ) -> Result<(RecoveryJob, RecoveryPlan)> {
-    let mut progress = Steps::default();
-    progress.show("asking the servers".into());
+    let progress = Progress::of_text();
+    progress.announce("asking the servers");
     let state = call(session, RecoveryRequest::Plan(options)).await;
     let mut state = state.context(
         "no server was reached; start `kvfs server` with its disks, and leave it running",
@@ -129,8 +129,8 @@ async fn call(session: &Session<'_>, request: RecoveryRequest) -> Result<Recover
 
 /// Brings the disks into the restored cluster, and releases the hold.
 async fn complete(session: &Session<'_>, plan: &RecoveryPlan, force: bool) -> Result<()> {
-    let mut progress = Steps::default();
-    progress.show("waiting for the servers to start again".into());
+    let progress = Progress::of_text();
+    progress.announce("waiting for the servers to start again");
     retry(async || accept_disks(session, plan).await).await?;
 
     // The audit records the copies that have moved since. It starts again after an election.
@@ -285,25 +285,4 @@ fn list(out: &mut dyn Write, title: &str, names: &[String]) -> io::Result<()> {
         writeln!(out, "            and more, see --output json")?;
     }
     Ok(())
-}
-
-/// The line of progress. It is written only when it changes.
-#[derive(Default)]
-struct Steps(String);
-
-impl Steps {
-    fn show(&mut self, step: String) {
-        if self.0 != step {
-            progress_line(&step, false);
-            self.0 = step;
-        }
-    }
-}
-
-impl Drop for Steps {
-    fn drop(&mut self) {
-        if io::IsTerminal::is_terminal(&io::stderr()) {
-            progress_line("", false);
-        }
-    }
 }

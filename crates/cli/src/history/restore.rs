@@ -1,7 +1,6 @@
 //! `kvfs restore`: reads the feed from a moment on, and undoes the changes of each key.
 
 use std::io::{self, Write};
-use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use api::changes::{PlannedKey, RestorePlan, RevertRequest, RevertResponse};
@@ -15,11 +14,9 @@ use super::Keys;
 use super::moment::Moment;
 use crate::errors::NotRestored;
 use crate::output::Output;
+use crate::progress::Progress;
 use crate::session::Session;
 use crate::terminal::OneLine;
-
-/// Time between two lines of progress.
-const LINE_EVERY: Duration = Duration::from_secs(2);
 
 /// Put objects back to an earlier time.
 #[derive(Args)]
@@ -118,16 +115,17 @@ struct Failed<'a> {
 impl Restore {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
-        let (s3, is_text) = (session.s3()?, session.output == Output::Text);
+        let s3 = session.s3()?;
+        let is_text = session.output == Output::Text;
         let mut plan = RestorePlan::default();
         let mut report = Report {
             is_dry_run: self.dry_run,
             ..Report::default()
         };
-        let mut progress = Progress(is_text.then(Instant::now));
+        let output = session.output;
+        let progress = || Progress::of_text().delayed().unless_json(output);
         let start = self.start(&s3, session, &mut report).await?;
-        (report.cursor, report.undo_cursor) =
-            self.read(&s3, start, &mut plan, &mut progress).await?;
+        (report.cursor, report.undo_cursor) = self.read(&s3, start, &mut plan, progress()).await?;
 
         let planned = plan.keys().map(|(key, state)| Planned {
             key,
@@ -152,6 +150,7 @@ impl Restore {
         // Deletes make room in a quota.
         changed.sort_by_key(|it| it.action != Action::Delete);
         report.undo_cursor = self.keys.page(&s3, &[]).await?.end;
+        let progress = progress();
         for (nth, keys) in changed.chunks(MAX_CHANGES).enumerate() {
             progress.show(format_args!(
                 "restored {} of {} objects",
@@ -166,6 +165,7 @@ impl Restore {
                 )
             })?;
         }
+        progress.end();
         report.undo_until = Some(self.keys.page(&s3, &[]).await?.end);
         session.show(&report, |out, report| self.show(out, report))?;
         ensure!(report.failed.is_empty(), NotRestored(report.failed.len()));
@@ -203,7 +203,7 @@ impl Restore {
         s3: &S3,
         (name, value): (&str, String),
         plan: &mut RestorePlan,
-        progress: &mut Progress,
+        progress: Progress,
     ) -> Result<(String, String)> {
         let mut page = self
             .keys
@@ -355,18 +355,6 @@ impl Report<'_> {
             Action::Delete => self.deleted += 1,
             Action::Keep => self.kept_new += 1,
             Action::Forgotten => {}
-        }
-    }
-}
-
-/// The time of the last line of progress. `None` shows none.
-struct Progress(Option<Instant>);
-
-impl Progress {
-    fn show(&mut self, line: std::fmt::Arguments<'_>) {
-        if let Some(last) = self.0.as_mut().filter(|it| it.elapsed() >= LINE_EVERY) {
-            *last = Instant::now();
-            eprintln!("{line}");
         }
     }
 }

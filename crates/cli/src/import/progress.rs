@@ -1,52 +1,26 @@
-//! The progress of an import, on stderr: one line that changes on a terminal, otherwise a new one
-//! every few seconds.
+//! Estimates the progress of an import.
 //!
 //! An import knows only one page of keys. So a second list of the source counts them all.
 
-use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
-use indicatif::ProgressBar;
 use parking_lot::Mutex;
-use tokio::task::JoinHandle;
 use transfer::{Amount, Transfer};
 
 use crate::output::human;
+use crate::progress::Progress;
 
 /// The delay before the count begins. A shorter import needs none.
 const COUNT_AFTER: Duration = Duration::from_secs(2);
 
+/// Time between two estimates.
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+
 /// The bytes that take about as long as the requests for one version. This is a guess.
 const VERSION_BYTES: u64 = 128 << 10;
 
-/// Shows the progress until it is dropped.
-pub struct Display {
-    bar: ProgressBar,
-    task: JoinHandle<()>,
-}
-
-impl Display {
-    /// Starts it for these buckets and prefixes.
-    pub fn start(transfer: &Transfer, buckets: &[(String, String)]) -> Self {
-        let bar = ProgressBar::new_spinner();
-        let task = tokio::spawn(run(transfer.clone(), buckets.to_vec(), bar.clone()));
-        Self { bar, task }
-    }
-
-    /// Hides the line while `print` runs.
-    pub fn suspend<T>(&self, print: impl FnOnce() -> T) -> T {
-        self.bar.suspend(print)
-    }
-}
-
-impl Drop for Display {
-    fn drop(&mut self) {
-        self.task.abort();
-        self.bar.finish_and_clear();
-    }
-}
-
-async fn run(transfer: Transfer, buckets: Vec<(String, String)>, bar: ProgressBar) {
+/// Shows the progress for these buckets and prefixes, until it is aborted.
+pub async fn run(transfer: Transfer, buckets: Vec<(String, String)>, progress: Progress) {
     let total = Mutex::new(None);
     let count = async {
         tokio::time::sleep(COUNT_AFTER).await;
@@ -62,16 +36,12 @@ async fn run(transfer: Transfer, buckets: Vec<(String, String)>, bar: ProgressBa
         *total.lock() = Some(sum);
     };
     let show = async {
-        let (begun, is_terminal) = (Instant::now(), std::io::stderr().is_terminal());
+        let begun = Instant::now();
         loop {
-            tokio::time::sleep(Duration::from_millis(if is_terminal { 250 } else { 5000 })).await;
-            let (moved, passed) = (*transfer.tally.moved.lock(), *transfer.tally.passed.lock());
-            let line = line(moved, passed, *total.lock(), begun.elapsed());
-            if is_terminal {
-                bar.set_message(line);
-            } else {
-                eprintln!("{line}");
-            }
+            tokio::time::sleep(LOOK_EVERY).await;
+            let moved = *transfer.tally.moved.lock();
+            let passed = *transfer.tally.passed.lock();
+            progress.show(line(moved, passed, *total.lock(), begun.elapsed()));
         }
     };
     tokio::join!(count, show);

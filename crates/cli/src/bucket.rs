@@ -8,7 +8,7 @@ mod limit;
 pub(crate) mod quota;
 mod rewrite;
 pub(crate) mod settings;
-pub(crate) mod versions;
+mod versions;
 
 use anyhow::Result;
 use api::BucketAdmin;

@@ -8,16 +8,16 @@ use std::io::Write;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use client::{ErrorCode, NativeError, S3};
+use client::NativeError;
 use domain::secret::is_key_name;
-use http::{Method, StatusCode};
+use http::StatusCode;
 use s3::access::acl::{Acl, Grantee};
 use s3::access::policy::MANAGED_SID as SID;
 use s3::wire::xml::Element;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::settings;
+use super::settings::{Change, Settings};
 use crate::session::Session;
 use crate::users;
 
@@ -95,7 +95,8 @@ impl Access {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let s3 = session.s3()?;
-        let mut statements = statements(&s3, &self.bucket).await?;
+        let settings = Settings::of(&s3, &self.bucket);
+        let mut statements = statements(&settings).await?;
         let before = statements.clone();
         let all = self.read.iter().chain(&self.write).chain(&self.remove);
         for user in all {
@@ -116,20 +117,16 @@ impl Access {
         }
 
         if statements != before {
-            let (method, policy) = if statements.is_empty() {
-                (Method::DELETE, String::new())
-            } else {
-                let policy = json!({ "Version": "2012-10-17", "Statement": statements });
-                (Method::PUT, policy.to_string())
-            };
-            settings::change(&s3, method, &self.bucket, "policy", policy).await?;
+            let policy = json!({ "Version": "2012-10-17", "Statement": statements });
+            let policy = (!statements.is_empty()).then(|| policy.to_string());
+            settings.set(Change::Policy(policy)).await?;
         }
         self.warn_about_names(session).await;
         if !self.write.is_empty() {
-            warn_about_ownership(&s3, &self.bucket).await;
+            warn_about_ownership(&settings, &self.bucket).await;
         }
 
-        let acl_grants = acl_grants(&s3, &self.bucket).await?;
+        let acl_grants = acl_grants(&settings).await?;
         let rights = Rights::of(self.bucket, &statements, acl_grants);
         session.show(&rights, Rights::show)
     }
@@ -157,9 +154,9 @@ impl Access {
 }
 
 /// Warns if the ownership controls of a bucket give objects to their writers.
-async fn warn_about_ownership(s3: &S3, bucket: &str) {
+async fn warn_about_ownership(settings: &Settings<'_>, bucket: &str) {
     // Most buckets have none, which is an error in S3.
-    let Ok(controls) = settings::get(s3, bucket, "ownershipControls").await else {
+    let Ok(Some(controls)) = settings.get("ownershipControls").await else {
         return;
     };
     if !String::from_utf8_lossy(&controls).contains("BucketOwnerEnforced") {
@@ -172,13 +169,13 @@ async fn warn_about_ownership(s3: &S3, bucket: &str) {
 
 /// Returns what the ACL of a bucket grants to others than its owner, or `None` if the caller may
 /// not read it.
-async fn acl_grants(s3: &S3, bucket: &str) -> Result<Option<Vec<String>>> {
-    let document = match settings::get(s3, bucket, "acl").await {
+async fn acl_grants(settings: &Settings<'_>) -> Result<Option<Vec<String>>> {
+    let document = match settings.get("acl").await {
         Err(NativeError::Refused {
             status: StatusCode::FORBIDDEN,
             ..
         }) => return Ok(None),
-        document => document?,
+        document => document?.unwrap_or_default(),
     };
     let root = Element::parse(&document, "AccessControlPolicy")?;
     let owner = root.child("Owner")?.context("the ACL has no owner")?;
@@ -196,10 +193,9 @@ async fn acl_grants(s3: &S3, bucket: &str) -> Result<Option<Vec<String>>> {
 }
 
 /// Returns the statements of a bucket's policy.
-async fn statements(s3: &S3, bucket: &str) -> Result<Vec<Value>> {
-    let policy = match settings::get(s3, bucket, "policy").await {
-        Err(error) if error.code() == Some(&ErrorCode::NoSuchBucketPolicy) => return Ok(Vec::new()),
-        policy => policy?,
+async fn statements(settings: &Settings<'_>) -> Result<Vec<Value>> {
+    let Some(policy) = settings.get("policy").await? else {
+        return Ok(Vec::new());
     };
     let mut policy: Value = serde_json::from_slice(&policy).context("reading the policy")?;
     Ok(match policy["Statement"].take() {

@@ -2,13 +2,10 @@
 
 use anyhow::Result;
 use clap::Args;
-use client::ErrorCode;
 use domain::encryption::{BucketEncryption, DEFAULT_KEY};
-use http::Method;
-use s3::wire::encryption;
 use serde_json::json;
 
-use super::settings;
+use super::settings::{Change, Settings};
 use crate::session::Session;
 use crate::terminal::OneLine;
 
@@ -38,38 +35,22 @@ pub struct Encrypt {
 impl Encrypt {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
-        let (s3, bucket) = (session.s3()?, self.bucket);
+        let s3 = session.s3()?;
+        let bucket = self.bucket;
+        let settings = Settings::of(&s3, &bucket);
         if self.off {
-            settings::change(&s3, Method::DELETE, &bucket, "encryption", "").await?;
+            settings.set(Change::Encryption(None)).await?;
         } else if !self.show {
             let default = BucketEncryption {
                 is_kms: self.key.is_some(),
                 key_id: self.key,
                 has_bucket_key: false,
             };
-            settings::change(
-                &s3,
-                Method::PUT,
-                &bucket,
-                "encryption",
-                encryption::document(&default),
-            )
-            .await?;
+            settings.set(Change::Encryption(Some(default))).await?;
         }
 
-        let key = match settings::get(&s3, &bucket, "encryption").await {
-            Err(error)
-                if error.code()
-                    == Some(&ErrorCode::ServerSideEncryptionConfigurationNotFoundError) =>
-            {
-                None
-            }
-            document => Some(
-                encryption::parse(&document?)?
-                    .key_id
-                    .unwrap_or(DEFAULT_KEY.into()),
-            ),
-        };
+        let default = settings.encryption().await?;
+        let key = default.map(|it| it.key_id.unwrap_or(DEFAULT_KEY.into()));
         session.show(
             &json!({ "bucket": bucket, "key": key }),
             |out, _| match &key {

@@ -6,13 +6,10 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use bootstrap::durations;
 use clap::Args;
-use client::ErrorCode;
-use http::Method;
-use s3::wire::lifecycle::{self, Expire, Filter, Rule};
-use s3::wire::xml::{NAMESPACE, XmlWriter};
+use s3::wire::lifecycle::{Expire, Filter, Rule};
 use serde::Serialize;
 
-use super::settings;
+use super::settings::{Change, Settings, rule_id};
 use crate::session::Session;
 use crate::terminal::OneLine;
 
@@ -54,23 +51,15 @@ impl Lifecycle {
             bail!("--prefix needs a number of days: --expire, --old-versions or --uploads");
         }
         let s3 = session.s3()?;
-        let name = "lifecycle";
+        let settings = Settings::of(&s3, &self.bucket);
         if self.reset {
-            settings::change(&s3, Method::DELETE, &self.bucket, name, "").await?;
+            settings.set(Change::Lifecycle(Vec::new())).await?;
         }
-        let mut rules = match settings::get(&s3, &self.bucket, name).await {
-            Err(error) if error.code() == Some(&ErrorCode::NoSuchLifecycleConfiguration) => {
-                Vec::new()
-            }
-            document => lifecycle::parse(&document?)?,
-        };
+        let mut rules = settings.lifecycle().await?;
         if let Some(rule) = self.rule() {
             rules.retain(|known| known.id != rule.id);
             rules.push(rule);
-            let document = XmlWriter::document("LifecycleConfiguration", NAMESPACE, |xml| {
-                lifecycle::write(&rules, xml);
-            });
-            settings::change(&s3, Method::PUT, &self.bucket, name, document).await?;
+            settings.set(Change::Lifecycle(rules.clone())).await?;
         }
         let rules: Vec<Shown> = rules.into_iter().map(Shown::from).collect();
         session.show(&rules, |out, rules| show(out, &self.bucket, rules))
@@ -80,7 +69,7 @@ impl Lifecycle {
     fn rule(&self) -> Option<Rule> {
         let has_days = self.expire.or(self.old_versions).or(self.uploads).is_some();
         has_days.then(|| Rule {
-            id: format!("kvfs:{}", self.prefix),
+            id: rule_id(&self.prefix),
             is_enabled: true,
             filter: Filter {
                 prefix: self.prefix.clone(),

@@ -1,28 +1,125 @@
-//! Reads and changes the settings of a bucket over S3.
+//! Reads and changes the settings of a bucket over S3, for `kvfs bucket` and `kvfs apply`.
 
+use anyhow::Result;
 use bytes::Bytes;
 use client::s3::Target;
-use client::{NativeError, S3};
-use http::{HeaderMap, Method};
+use client::{ErrorCode, NativeError, S3};
+use domain::encryption::BucketEncryption;
+use http::{HeaderMap, Method, StatusCode};
+use s3::wire::encryption;
+use s3::wire::lifecycle::{self, Rule};
+use s3::wire::xml::{Element, NAMESPACE, XmlWriter};
 
-/// Returns the document of a setting, for example `versioning`.
-pub async fn get(s3: &S3, bucket: &str, setting: &str) -> Result<Bytes, NativeError> {
-    change(s3, Method::GET, bucket, setting, "").await
+/// The settings of one bucket.
+pub struct Settings<'a> {
+    s3: &'a S3,
+    bucket: &'a str,
+    /// Whether a dry run has only planned the bucket. It then has no settings.
+    pub is_planned: bool,
 }
 
-/// Sends a request about a setting. Returns the document of the response.
-pub async fn change(
-    s3: &S3,
-    method: Method,
-    bucket: &str,
-    setting: &str,
-    document: impl Into<Bytes>,
-) -> Result<Bytes, NativeError> {
-    let place = Target {
-        bucket,
-        key: b"",
-        query: &[(setting, "")],
-    };
-    let asked = s3.ask(method, place, HeaderMap::new(), document);
-    Ok(asked.await?.1)
+/// The new value of a setting. `None` and an empty list remove it.
+pub enum Change {
+    Versioning { is_enabled: bool },
+    Encryption(Option<BucketEncryption>),
+    Policy(Option<String>),
+    Lifecycle(Vec<Rule>),
+}
+
+/// Returns the id of the lifecycle rule that commands write for a prefix.
+pub fn rule_id(prefix: &str) -> String {
+    format!("kvfs:{prefix}")
+}
+
+impl<'a> Settings<'a> {
+    pub fn of(s3: &'a S3, bucket: &'a str) -> Self {
+        Self {
+            s3,
+            bucket,
+            is_planned: false,
+        }
+    }
+
+    /// Returns `Enabled`, `Suspended`, or an empty text if the bucket never had versions.
+    pub async fn versioning(&self) -> Result<String> {
+        let document = match self.get("versioning").await {
+            // Some other stores have no versions.
+            Err(NativeError::Refused {
+                status: StatusCode::NOT_IMPLEMENTED,
+                ..
+            }) => None,
+            document => document?,
+        };
+        let Some(document) = document else {
+            return Ok(String::new());
+        };
+        let root = Element::parse(&document, "VersioningConfiguration")?;
+        Ok(root.text_of("Status")?.unwrap_or_default().to_string())
+    }
+
+    pub async fn encryption(&self) -> Result<Option<BucketEncryption>> {
+        let document = self.get("encryption").await?;
+        Ok(document.map(|it| encryption::parse(&it)).transpose()?)
+    }
+
+    pub async fn lifecycle(&self) -> Result<Vec<Rule>> {
+        let document = self.get("lifecycle").await?;
+        let rules = document.map(|it| lifecycle::parse(&it)).transpose()?;
+        Ok(rules.unwrap_or_default())
+    }
+
+    /// Returns the document of a subresource such as `policy`, or `None` if the bucket has none.
+    pub async fn get(&self, subresource: &str) -> Result<Option<Bytes>, NativeError> {
+        if self.is_planned {
+            return Ok(None);
+        }
+        match self.send(Method::GET, subresource, String::new()).await {
+            Err(NativeError::Refused {
+                code:
+                    ErrorCode::NoSuchBucketPolicy
+                    | ErrorCode::NoSuchLifecycleConfiguration
+                    | ErrorCode::ServerSideEncryptionConfigurationNotFoundError,
+                ..
+            }) => Ok(None),
+            document => document.map(Some),
+        }
+    }
+
+    pub async fn set(&self, change: Change) -> Result<()> {
+        let (subresource, document) = match change {
+            Change::Versioning { is_enabled } => {
+                let status = if is_enabled { "Enabled" } else { "Suspended" };
+                let write = |xml: &mut XmlWriter| xml.text("Status", status);
+                let document = XmlWriter::document("VersioningConfiguration", NAMESPACE, write);
+                ("versioning", Some(document))
+            }
+            Change::Encryption(new) => ("encryption", new.as_ref().map(encryption::document)),
+            Change::Policy(text) => ("policy", text),
+            Change::Lifecycle(rules) => {
+                let write = |xml: &mut XmlWriter| lifecycle::write(&rules, xml);
+                let document = XmlWriter::document("LifecycleConfiguration", NAMESPACE, write);
+                ("lifecycle", (!rules.is_empty()).then_some(document))
+            }
+        };
+
+        let method = document.as_ref().map_or(Method::DELETE, |_| Method::PUT);
+        self.send(method, subresource, document.unwrap_or_default())
+            .await?;
+        Ok(())
+    }
+
+    async fn send(
+        &self,
+        method: Method,
+        subresource: &str,
+        document: String,
+    ) -> Result<Bytes, NativeError> {
+        let target = Target {
+            bucket: self.bucket,
+            key: b"",
+            query: &[(subresource, "")],
+        };
+        let asked = self.s3.ask(method, target, HeaderMap::new(), document);
+        Ok(asked.await?.1)
+    }
 }

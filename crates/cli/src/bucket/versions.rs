@@ -2,12 +2,9 @@
 
 use anyhow::Result;
 use clap::{Args, ValueEnum};
-use client::S3;
-use http::{Method, StatusCode};
-use s3::wire::xml::{Element, NAMESPACE, XmlWriter};
 use serde_json::json;
 
-use super::settings;
+use super::settings::{Change, Settings};
 use crate::session::Session;
 
 /// Show whether a bucket keeps old versions. With `on` or `off`, change it.
@@ -36,14 +33,13 @@ impl Versions {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let s3 = session.s3()?;
+        let settings = Settings::of(&s3, &self.bucket);
         if let Some(switch) = self.switch {
-            let status = match switch {
-                Switch::On => "Enabled",
-                Switch::Off => "Suspended",
-            };
-            set(&s3, &self.bucket, status).await?;
+            let is_enabled = matches!(switch, Switch::On);
+            settings.set(Change::Versioning { is_enabled }).await?;
         }
-        let status = status(&s3, &self.bucket).await?;
+
+        let status = settings.versioning().await?;
         let bucket = self.bucket;
         session.show(
             &json!({ "bucket": bucket, "versioning": status }),
@@ -54,28 +50,4 @@ impl Versions {
             },
         )
     }
-}
-
-/// Returns `Enabled`, `Suspended`, or an empty text if the bucket never had versions.
-pub async fn status(s3: &S3, bucket: &str) -> Result<String> {
-    let document = match settings::get(s3, bucket, "versioning").await {
-        // Some other stores have no versions.
-        Err(client::NativeError::Refused { status, .. })
-            if status == StatusCode::NOT_IMPLEMENTED =>
-        {
-            return Ok(String::new());
-        }
-        document => document?,
-    };
-    let root = Element::parse(&document, "VersioningConfiguration")?;
-    Ok(root.text_of("Status")?.unwrap_or_default().to_string())
-}
-
-/// Sets the status to `Enabled` or `Suspended`.
-pub async fn set(s3: &S3, bucket: &str, status: &str) -> Result<()> {
-    let document = XmlWriter::document("VersioningConfiguration", NAMESPACE, |xml| {
-        xml.text("Status", status);
-    });
-    settings::change(s3, Method::PUT, bucket, "versioning", document).await?;
-    Ok(())
 }

@@ -1,6 +1,6 @@
 //! `kvfs mb`, `kvfs rb` and `kvfs bucket`.
 
-pub(crate) mod access;
+mod access;
 mod encrypt;
 mod history;
 mod lifecycle;

@@ -18,32 +18,12 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::settings::{Change, Settings};
+use crate::iam::rights::{READ, WRITE};
 use crate::session::Session;
 use crate::users;
 
 /// Name of the callers without a key.
 const PUBLIC: &str = "public";
-
-/// What readers can do. The public can only read objects whose names it knows.
-pub(crate) const READ: &[&str] = &[
-    "s3:GetObject",
-    "s3:GetObjectVersion",
-    "s3:GetObjectAttributes",
-    "s3:GetObjectTagging",
-    "s3:GetBucketLocation",
-    "s3:ListBucket",
-    "s3:ListBucketVersions",
-];
-
-/// What writers can do in addition.
-pub(crate) const WRITE: &[&str] = &[
-    "s3:PutObject",
-    "s3:PutObjectTagging",
-    "s3:DeleteObject",
-    "s3:AbortMultipartUpload",
-    "s3:ListMultipartUploadParts",
-    "s3:ListBucketMultipartUploads",
-];
 
 /// Show who may use a bucket besides its owner. With options, change it.
 #[derive(Args)]

@@ -14,10 +14,30 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::{Iam, has_code};
-use crate::bucket::access::{READ, WRITE};
 
 /// The name of the inline policy with the rights for buckets.
 pub(crate) const BUCKETS: &str = "kvfs-buckets";
+
+/// What readers can do. The public can only read objects whose names it knows.
+pub(crate) const READ: &[&str] = &[
+    "s3:GetObject",
+    "s3:GetObjectVersion",
+    "s3:GetObjectAttributes",
+    "s3:GetObjectTagging",
+    "s3:GetBucketLocation",
+    "s3:ListBucket",
+    "s3:ListBucketVersions",
+];
+
+/// What writers can do in addition.
+pub(crate) const WRITE: &[&str] = &[
+    "s3:PutObject",
+    "s3:PutObjectTagging",
+    "s3:DeleteObject",
+    "s3:AbortMultipartUpload",
+    "s3:ListMultipartUploadParts",
+    "s3:ListBucketMultipartUploads",
+];
 
 /// Attempts of a change. Each one fails only if another change has succeeded.
 const ATTEMPTS: usize = 50;

@@ -10,11 +10,11 @@ use clap::Args;
 use client::ErrorCode;
 
 use self::file::{Entity, File};
-use crate::iam::rights::{self, BucketRights, Holder};
-use crate::iam::{Iam, has_code};
+use crate::identities::iam::rights::{self, BucketRights, Holder};
+use crate::identities::iam::{Iam, has_code};
+use crate::identities::user::{key_ids, set_key, show_changes};
+use crate::output::terminal::OneLine;
 use crate::session::Session;
-use crate::terminal::OneLine;
-use crate::user::{key_ids, set_key, show_changes};
 
 /// The most versions that a managed policy can have.
 const MAX_VERSIONS: usize = 5;

@@ -1,4 +1,4 @@
-//! `kvfs mb`, `kvfs rb` and `kvfs bucket`.
+//! `kvfs mb`, `kvfs rb`, `kvfs bucket` and `kvfs usage`.
 
 mod access;
 mod encrypt;
@@ -8,6 +8,7 @@ mod limit;
 pub(crate) mod quota;
 mod rewrite;
 pub(crate) mod settings;
+pub(crate) mod usage;
 mod versions;
 
 use anyhow::Result;

@@ -1,6 +1,17 @@
 //! `kvfs cluster`: the servers of a cluster, each with all of its disks.
+//!
+//! The other commands for a running cluster are below this module: nodes, repairs and the status.
 
+pub(crate) mod go_commands;
+pub(crate) mod insight;
+pub(crate) mod members;
+pub(crate) mod node;
+pub(crate) mod placement_sim;
+pub(crate) mod ready;
 mod recover;
+pub(crate) mod repair;
+pub(crate) mod status;
+pub(crate) mod ui;
 
 use std::io::{self, Write};
 use std::time::Duration;
@@ -18,8 +29,8 @@ use domain::view::Health;
 use serde_json::json;
 
 use crate::output::Column::{Left, Right};
+use crate::output::progress::Progress;
 use crate::output::{Table, human};
-use crate::progress::Progress;
 use crate::session::Session;
 
 /// Time between two looks at a server that is being removed.
@@ -181,7 +192,7 @@ fn secret(session: &Session<'_>) -> Result<String> {
 fn token(session: &mut Session<'_>, join: &str) -> Result<()> {
     let secret = secret(session)?;
     session.show(&json!({ "secret": secret, "join": join }), |out, _| {
-        let secret = crate::keys::quoted(&secret);
+        let secret = crate::identities::keys::quoted(&secret);
         writeln!(
             out,
             "KVFS_CLUSTER_SECRET={secret} kvfs server --join {join} DISK..."

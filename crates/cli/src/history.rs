@@ -4,6 +4,7 @@ pub(crate) mod moment;
 pub(crate) mod restore;
 pub(crate) mod snapshot;
 pub(crate) mod watch;
+pub(crate) mod webhooks;
 
 use anyhow::{Context, Result};
 use api::changes::ChangesPage;
@@ -15,7 +16,7 @@ use http::{HeaderMap, Method};
 use serde::de::DeserializeOwned;
 
 use crate::output::span;
-use crate::terminal::OneLine;
+use crate::output::terminal::OneLine;
 
 /// A bucket, or those of its keys that have a prefix.
 #[derive(Clone)]

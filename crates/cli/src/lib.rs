@@ -10,51 +10,15 @@ mod bucket;
 pub mod client_file;
 mod cluster;
 pub mod container;
-mod cp;
-mod encrypted_backup;
 mod errors;
-mod files;
-mod fsck;
-mod get;
-mod go_commands;
 mod history;
-mod iam;
-mod import;
-mod insight;
-mod keys;
-mod kms;
+mod identities;
 pub mod link;
-mod ls;
-mod members;
-mod meta;
-pub mod migrate;
-mod mirror;
-mod node;
-mod node_backups;
-mod offline;
-mod oidc;
+mod objects;
 pub mod output;
-mod placement_sim;
-pub mod progress;
-mod put;
-mod ready;
-mod recovery_keys;
-mod remotes;
-mod repair;
-mod restore;
-mod rm;
+mod recovery;
+mod replication;
 mod session;
-mod sign;
-mod stat;
-mod status;
-pub mod target;
-pub mod terminal;
-mod ui;
-mod urlkey;
-mod usage;
-mod user;
-mod users;
-mod webhooks;
 
 use std::path::PathBuf;
 
@@ -64,24 +28,25 @@ use futures_util::future::LocalBoxFuture;
 
 pub use client_file::ClientFile;
 pub use errors::{exit_code, hint};
-pub use kms::read_master_keys;
-pub use output::Output;
+pub use identities::kms::read_master_keys;
+pub use objects::target::Target;
+pub use output::{Output, progress, terminal};
+pub use recovery::migrate;
 pub use session::{ClientOptions, FIRST_KID, Session};
-pub use target::Target;
 
 /// The commands for a running store.
 #[derive(Subcommand)]
 pub enum Command {
     /// Store a file, or standard input, as an object.
-    Put(put::Put),
+    Put(objects::put::Put),
     /// Fetch an object into a file, or to standard output.
-    Get(get::Get),
+    Get(objects::get::Get),
     /// Copy files and directories into the store, or out of it.
-    Cp(cp::Cp),
+    Cp(objects::cp::Cp),
     /// Copy buckets from another S3 store, such as MinIO, AWS, Garage or Ceph.
-    Import(import::Import),
+    Import(replication::import::Import),
     /// Keep a copy of a bucket in another S3 store.
-    Mirror(mirror::Mirror),
+    Mirror(replication::mirror::Mirror),
     /// Put objects back to an earlier time.
     Restore(history::restore::Restore),
     /// Named states of a bucket that can be restored: create, list, remove.
@@ -91,51 +56,51 @@ pub enum Command {
     Watch(history::watch::Watch),
     /// Webhooks for event notifications: add, list, remove, skip.
     #[command(subcommand)]
-    Target(webhooks::Webhooks),
+    Target(history::webhooks::Webhooks),
     /// List buckets, or a bucket's objects.
-    Ls(ls::Ls),
+    Ls(objects::ls::Ls),
     /// Show an object. Without a name, show the totals of all objects and the space that
     /// deduplication saves.
-    Stat(stat::Stat),
+    Stat(objects::stat::Stat),
     /// Remove an object.
-    Rm(rm::Rm),
+    Rm(objects::rm::Rm),
     /// Make a bucket.
     Mb(bucket::Mb),
     /// Remove an empty bucket.
     Rb(bucket::Rb),
     /// Sign a URL: prints `path?query`, which permits METHOD on PATH without other credentials.
-    Sign(sign::Sign),
+    Sign(objects::sign::Sign),
     /// Servers: list, token, replace, remove.
     #[command(subcommand)]
     Cluster(cluster::Cluster),
     /// Check whether the store accepts writes. The exit code is 0 if it does, and 5 if not.
-    Ready(ready::Ready),
+    Ready(cluster::ready::Ready),
     /// Data nodes: add, remove, replace, relabel, move, list.
     #[command(subcommand)]
-    Node(node::Node),
+    Node(cluster::node::Node),
     /// Data nodes: list, add, remove, class, domain.
     #[command(subcommand)]
-    Dns(node::Dns),
+    Dns(cluster::node::Dns),
     /// Buckets: storage policy, access, history, versions, lifecycle, encryption, quotas.
     #[command(subcommand)]
     Bucket(bucket::Bucket),
     /// Show what each bucket contains, and its quota.
-    Usage(usage::Usage),
+    Usage(bucket::usage::Usage),
     /// URL keys: list, rotate, remove.
     #[command(subcommand)]
-    Urlkey(urlkey::Urlkey),
+    Urlkey(identities::urlkey::Urlkey),
     /// Access keys for S3: create, rotate, list, disable, enable, remove, env.
     #[command(subcommand)]
-    Keys(keys::Keys),
+    Keys(identities::keys::Keys),
     /// Keys for server-side encryption: create, rotate, list, disable, enable, rewrap.
     #[command(subcommand)]
-    Kms(kms::Kms),
+    Kms(identities::kms::Kms),
     /// Users within your account: add, list, check, key, detach, revoke, remove.
     #[command(subcommand)]
-    User(user::User),
+    User(identities::user::User),
     /// Providers for single sign-on and service accounts: add, list, remove.
     #[command(subcommand)]
-    Oidc(oidc::Oidc),
+    Oidc(identities::oidc::Oidc),
     /// Set up the buckets, policies, groups, users and keys of a file.
     Apply(apply::Apply),
     /// Show the probes of each data node.
@@ -143,11 +108,11 @@ pub enum Command {
     /// Show whether this gateway accepts changes, or which one does.
     Role,
     /// Show an object's record: its chunks, and the nodes that have them.
-    Inspect(insight::Inspect),
+    Inspect(cluster::insight::Inspect),
     /// Show whether the data is safe, and the state of the cluster.
-    Status(status::Status),
+    Status(cluster::status::Status),
     /// Show what has happened: lost nodes, elections, new keys and buckets.
-    Events(insight::Events),
+    Events(cluster::insight::Events),
     /// Print a link to the console, which shows and administers the store in your browser.
     Ui,
     /// Repairs: plan, pause, limit, run, check. They run by themselves.
@@ -155,34 +120,34 @@ pub enum Command {
     Repair {
         /// A command about repairs.
         #[command(subcommand)]
-        verb: Option<repair::Repair>,
+        verb: Option<cluster::repair::Repair>,
         /// The flags of the Go version.
         #[command(flatten)]
-        go: go_commands::PlanOrApply,
+        go: cluster::go_commands::PlanOrApply,
     },
     /// The same as `repair`, for users of the Go version.
     #[command(hide = true)]
-    Rebalance(go_commands::PlanOrApply),
+    Rebalance(cluster::go_commands::PlanOrApply),
     /// Show or delete what nothing refers to. This also happens by itself.
-    Gc(go_commands::Gc),
+    Gc(cluster::go_commands::Gc),
     /// Show what repairs do by themselves.
     #[command(hide = true)]
     Auto,
     /// Compare nodes and metadata, for users of the Go version.
     #[command(hide = true, subcommand)]
-    AntiEntropy(go_commands::AntiEntropy),
+    AntiEntropy(cluster::go_commands::AntiEntropy),
     /// Metadata: back up, verify, restore, count.
     #[command(subcommand)]
-    Meta(meta::Meta),
+    Meta(recovery::meta::Meta),
     /// Compare a backup of the metadata with the files of all nodes.
-    Fsck(fsck::Fsck),
+    Fsck(recovery::fsck::Fsck),
     /// Write all readable objects of a stopped store as files.
-    Recover(fsck::Recover),
+    Recover(recovery::fsck::Recover),
     /// Convert a directory or a backup that the first release has written (format 1).
-    Migrate(migrate::Migrate),
+    Migrate(recovery::migrate::Migrate),
     /// Simulate the placement of chunks, and count how many would move if nodes were added, removed
     /// or relabelled.
-    PlacementSim(placement_sim::PlacementSim),
+    PlacementSim(cluster::placement_sim::PlacementSim),
     /// Measure the speed of single parts of the store.
     #[command(subcommand)]
     Bench(bench::Bench),
@@ -220,12 +185,12 @@ impl Command {
                 Command::User(user) => user.run(session).await,
                 Command::Oidc(oidc) => oidc.run(session).await,
                 Command::Apply(apply) => apply.run(session).await,
-                Command::Heartbeat => insight::heartbeat(session).await,
-                Command::Role => insight::role(session).await,
+                Command::Heartbeat => cluster::insight::heartbeat(session).await,
+                Command::Role => cluster::insight::role(session).await,
                 Command::Inspect(inspect) => inspect.run(session).await,
                 Command::Status(status) => status.run(session).await,
                 Command::Events(events) => events.run(session).await,
-                Command::Ui => ui::run(session).await,
+                Command::Ui => cluster::ui::run(session).await,
                 Command::Repair {
                     verb: Some(verb), ..
                 } => verb.run(session).await,
@@ -233,7 +198,7 @@ impl Command {
                     go.repair(session).await
                 }
                 Command::Gc(go) => go.run(session).await,
-                Command::Auto => go_commands::auto(session).await,
+                Command::Auto => cluster::go_commands::auto(session).await,
                 Command::AntiEntropy(verb) => verb.run(session).await,
                 Command::Meta(meta) => meta.run(session).await,
                 Command::Fsck(fsck) => fsck.run(session).await,
@@ -262,7 +227,7 @@ pub enum Coord {
     },
     /// The coordinators of a group: list, add, promote, remove, replace.
     #[command(subcommand)]
-    Members(members::Members),
+    Members(cluster::members::Members),
 }
 
 impl Coord {
@@ -270,9 +235,11 @@ impl Coord {
     pub fn run<'a>(self, session: &'a mut Session<'_>) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(async move {
             match self {
-                Coord::Init { data_dir, self_url } => {
-                    offline::init(session, &data_dir, &offline::host_port(&self_url))
-                }
+                Coord::Init { data_dir, self_url } => recovery::offline::init(
+                    session,
+                    &data_dir,
+                    &recovery::offline::host_port(&self_url),
+                ),
                 Coord::Members(members) => members.run(session).await,
             }
         })

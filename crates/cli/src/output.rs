@@ -1,6 +1,8 @@
 //! Output of commands: text for people, or one JSON value for programs.
 
+pub mod progress;
 mod table;
+pub mod terminal;
 
 use std::io::{self, Write};
 

@@ -10,8 +10,8 @@ use bootstrap::{sizes, text};
 use s3::iam::parameters::is_in_names;
 use serde::Deserialize;
 
-use crate::iam::rights;
-use crate::keys::read_secret;
+use crate::identities::iam::rights;
+use crate::identities::keys::read_secret;
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]

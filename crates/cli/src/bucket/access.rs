@@ -18,9 +18,9 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::settings::{Change, Settings};
-use crate::iam::rights::{READ, WRITE};
+use crate::identities::iam::rights::{READ, WRITE};
+use crate::identities::users;
 use crate::session::Session;
-use crate::users;
 
 /// Name of the callers without a key.
 const PUBLIC: &str = "public";

@@ -6,8 +6,8 @@ use domain::encryption::{BucketEncryption, DEFAULT_KEY};
 use serde_json::json;
 
 use super::settings::{Change, Settings};
+use crate::output::terminal::OneLine;
 use crate::session::Session;
-use crate::terminal::OneLine;
 
 /// Encrypt all new objects of a bucket.
 #[derive(Args)]

@@ -10,8 +10,8 @@ use s3::wire::lifecycle::{Expire, Filter, Rule};
 use serde::Serialize;
 
 use super::settings::{Change, Settings, rule_id};
+use crate::output::terminal::OneLine;
 use crate::session::Session;
-use crate::terminal::OneLine;
 
 /// Show the rules that delete objects of a bucket. With options, add or replace a rule.
 #[derive(Args)]

@@ -7,8 +7,8 @@ use bootstrap::sizes;
 use clap::Args;
 use domain::BucketName;
 
+use crate::bucket::usage::table;
 use crate::session::Session;
-use crate::usage::table;
 
 /// Show how much a bucket may contain. With options, change it.
 #[derive(Args)]

@@ -10,9 +10,9 @@ use clap::Args;
 use domain::BucketName;
 
 use crate::output::human;
-use crate::progress::Progress;
+use crate::output::progress::Progress;
+use crate::output::terminal::OneLine;
 use crate::session::Session;
-use crate::terminal::OneLine;
 
 /// Time between two looks at the progress.
 const LOOK_EVERY: Duration = Duration::from_millis(250);

@@ -17,9 +17,9 @@ use domain::view::Health;
 use serde_json::json;
 
 use crate::output::human;
-use crate::progress::Progress;
+use crate::output::progress::Progress;
+use crate::output::terminal::OneLine;
 use crate::session::Session;
-use crate::terminal::OneLine;
 
 /// Time between two requests for the progress.
 const LOOK_EVERY: Duration = Duration::from_millis(250);

@@ -14,9 +14,9 @@ use super::Keys;
 use super::moment::Moment;
 use crate::errors::NotRestored;
 use crate::output::Output;
-use crate::progress::Progress;
+use crate::output::progress::Progress;
+use crate::output::terminal::OneLine;
 use crate::session::Session;
-use crate::terminal::OneLine;
 
 /// Put objects back to an earlier time.
 #[derive(Args)]

@@ -10,9 +10,9 @@ use clap::Args;
 use super::Keys;
 use super::moment::Moment;
 use crate::errors::exit_code;
+use crate::output::terminal::OneLine;
 use crate::output::{Output, human};
 use crate::session::Session;
-use crate::terminal::OneLine;
 
 /// The exit code of errors that end by themselves.
 const UNAVAILABLE: u8 = 5;

@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::io::{self, Write};
 
-use crate::terminal::OneLine;
+use crate::output::terminal::OneLine;
 
 /// The alignment of a column, with its title.
 #[derive(Clone, Copy)]

@@ -1,0 +1,120 @@
+//! Commands of the Go version that have another name here. They are accepted, and `--help` does not
+//! list them.
+
+use anyhow::{Result, bail};
+use api::{Admin, RepairAdmin};
+use clap::{Args, Subcommand};
+
+use crate::cluster::repair::{Plan, Repair};
+use crate::cluster::status;
+use crate::session::Session;
+
+/// `--plan` or `--apply`.
+#[derive(Args)]
+pub struct PlanOrApply {
+    /// Show what would be done.
+    #[arg(long, hide = true)]
+    plan: bool,
+    /// Do it.
+    #[arg(long, hide = true, conflicts_with = "plan")]
+    apply: bool,
+    /// Accepted without effect: the store decides how much it does at once.
+    #[arg(long, hide = true)]
+    concurrency: Option<u32>,
+}
+
+impl PlanOrApply {
+    /// Runs `kvfs rebalance` or `kvfs repair`, which are the same here.
+    pub async fn repair(self, session: &mut Session<'_>) -> Result<()> {
+        match (self.plan, self.apply) {
+            (_, true) => Repair::Run { max: None }.run(session).await,
+            (true, _) => Repair::Plan(Plan::default()).run(session).await,
+            _ => bail!(
+                "expected a command, for example `kvfs repair plan`; see `kvfs repair --help`"
+            ),
+        }
+    }
+}
+
+/// `kvfs gc`, which is the same in the Go version.
+#[derive(Args)]
+pub struct Gc {
+    /// Delete everything that no object needs now, without a delay.
+    #[arg(long)]
+    apply: bool,
+    /// Show how much there is. This is the default.
+    #[arg(long, conflicts_with = "apply")]
+    plan: bool,
+    /// Accepted without effect: the store decides how much it does at once.
+    #[arg(long, hide = true)]
+    concurrency: Option<u32>,
+}
+
+impl Gc {
+    /// Runs the command.
+    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        let admin = session.admin()?;
+        if self.apply {
+            let report = admin.collect_garbage().await?;
+            return session.show(&report, |out, report| {
+                writeln!(
+                    out,
+                    "deleted {} records and {} copies since the start",
+                    report.records, report.copies
+                )
+            });
+        }
+        let status = admin.status().await?;
+        session.show(&status, |out, status| {
+            writeln!(
+                out,
+                "{} removed objects and {} chunks wait to be deleted",
+                status.trash, status.garbage
+            )
+        })
+    }
+}
+
+/// Compares nodes and metadata.
+#[derive(Subcommand)]
+pub enum AntiEntropy {
+    /// Compare and read all files.
+    Run,
+    /// Repair what is missing.
+    Repair {
+        /// Show what would be done.
+        #[arg(long)]
+        dry_run: bool,
+        /// Accepted without effect: damaged files are always repaired.
+        #[arg(long)]
+        corrupt: bool,
+        /// Accepted without effect: stripes are always repaired.
+        #[arg(long)]
+        ec: bool,
+        /// At most this many chunks. 0 means all.
+        #[arg(long, default_value_t = 0)]
+        max_repairs: u64,
+    },
+}
+
+impl AntiEntropy {
+    /// Runs the command.
+    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        match self {
+            AntiEntropy::Run => Repair::Check.run(session).await,
+            AntiEntropy::Repair { dry_run: true, .. } => {
+                Repair::Plan(Plan::default()).run(session).await
+            }
+            AntiEntropy::Repair { max_repairs, .. } => {
+                let max = Some(max_repairs).filter(|max| *max > 0);
+                Repair::Run { max }.run(session).await
+            }
+        }
+    }
+}
+
+/// Shows what repairs do by themselves.
+pub async fn auto(session: &mut Session<'_>) -> Result<()> {
+    let report = session.admin()?.status().await?.data;
+    session.show(&report, |out, report| status::data(out, report))
+}

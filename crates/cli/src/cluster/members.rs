@@ -1,0 +1,223 @@
+//! `kvfs coord members`: shows the list of coordinators, and changes it while they run.
+
+use std::io::{self, Write};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Result, anyhow, bail};
+use api::admin::{CoordChange, CoordInfo};
+use api::{Admin, AdminError};
+use clap::Subcommand;
+
+use crate::output::Column::{Left, Right};
+use crate::output::Table;
+use crate::output::progress::Progress;
+use crate::recovery::offline::{self, host_port};
+use crate::session::Session;
+
+/// Interval between checks whether a learner has caught up.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+
+/// Number of log entries that a learner may lack when it gets its vote. The coordinators reject the
+/// change if it lacks more than their limit, which is higher.
+const CLOSE: u64 = 1_000;
+
+/// The coordinators of a group: list, add, promote, remove, replace.
+#[derive(Subcommand)]
+pub enum Members {
+    /// List the members, and the number of log entries that each lacks.
+    List,
+    /// Add a new coordinator as a learner. It gets the metadata but has no vote yet.
+    Add {
+        /// host:port of a coordinator with an empty directory.
+        addr: String,
+        /// Wait until it has all entries, then let it vote.
+        #[arg(long)]
+        promote: bool,
+    },
+    /// Let a learner vote, once it has all entries.
+    Promote {
+        /// Its id or its host:port.
+        member: String,
+    },
+    /// Remove a coordinator.
+    Remove {
+        /// Its id or its host:port.
+        member: String,
+    },
+    /// Create a new group from one surviving coordinator, after more than half of them were lost
+    /// for good. The coordinator must not be running.
+    #[command(after_help = "\
+The price: what was acknowledged and did not reach this survivor is gone. If any of the lost ones \
+may come back, wait for it instead; if several
+survive, take the one with the highest last log entry. Stop all coordinators, run this on the \
+survivor's directory, start it, empty the others' directories,
+and take them in with `members add --promote`. Deletes stay on hold until `kvfs meta release-hold` \
+has looked for every copy.
+
+Example: kvfs coord members recover --data-dir coord-data --self-url a:9000 --accept-loss")]
+    Recover {
+        /// The survivor's directory (COORD_DATA_DIR).
+        #[arg(long)]
+        data_dir: PathBuf,
+        /// Address at which other coordinators reach it (COORD_SELF_URL). Leave this out for a
+        /// coordinator without a group.
+        #[arg(long)]
+        self_url: Option<String>,
+        /// Confirm that changes which are missing from this directory will be lost.
+        #[arg(long)]
+        accept_loss: bool,
+    },
+    /// Replace a lost coordinator by a new one. The new one gets the metadata and the vote, and the
+    /// lost one is removed.
+    Replace {
+        /// The lost coordinator: its id or its host:port.
+        old: String,
+        /// host:port of a coordinator with an empty directory. Can be the lost one's address.
+        new: String,
+    },
+}
+
+impl Members {
+    /// Runs the command.
+    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        if let Members::Recover {
+            data_dir,
+            self_url,
+            accept_loss,
+        } = self
+        {
+            let own = self_url.as_deref().map(host_port);
+            return offline::recover(session, &data_dir, own, accept_loss);
+        }
+
+        let admin = &session.admin()?;
+        let members = self.change(admin).await?;
+        session.show(&members, |out, members| table(out, members))
+    }
+
+    /// Changes the members, if the command says so, and returns them.
+    async fn change(self, admin: &dyn Admin) -> Result<Vec<CoordInfo>> {
+        let change = match self {
+            Members::List | Members::Recover { .. } => return Ok(admin.coordinators().await?),
+            Members::Add { addr, promote } => {
+                let node = take_in(admin, &addr).await?;
+                if !promote {
+                    return Ok(admin.coordinators().await?);
+                }
+                until_close(admin, node).await?;
+                CoordChange::Promote { node }
+            }
+            Members::Promote { member } => CoordChange::Promote {
+                node: find(&admin.coordinators().await?, &member)?,
+            },
+            Members::Remove { member } => CoordChange::Remove {
+                node: find(&admin.coordinators().await?, &member)?,
+            },
+            Members::Replace { old, new } => {
+                let members = admin.coordinators().await?;
+                let old = find(&members, &old)?;
+                // If an earlier call was interrupted, this one continues from there.
+                let begun = members
+                    .iter()
+                    .find(|member| member.addr == new && member.node != old && !member.voter);
+                let new = match begun {
+                    Some(learner) => learner.node,
+                    None => take_in(admin, &new).await?,
+                };
+                until_close(admin, new).await?;
+                CoordChange::Replace { old, new }
+            }
+        };
+        Ok(admin.change_coordinators(&change).await?)
+    }
+}
+
+/// Adds a learner and returns its number.
+async fn take_in(admin: &dyn Admin, addr: &str) -> Result<u64> {
+    let before: Vec<u64> = admin
+        .coordinators()
+        .await?
+        .iter()
+        .map(|member| member.node)
+        .collect();
+
+    let change = CoordChange::Add { addr: addr.into() };
+    let after = admin.change_coordinators(&change).await?;
+    let new = after
+        .iter()
+        .find(|member| member.addr == addr && !before.contains(&member.node));
+
+    Ok(new
+        .ok_or_else(|| {
+            anyhow!("{addr} was added, but is not listed; check `kvfs coord members list`")
+        })?
+        .node)
+}
+
+/// Waits until a learner has almost the whole log, and prints its progress to stderr.
+async fn until_close(admin: &dyn Admin, node: u64) -> Result<()> {
+    let progress = Progress::of_text();
+    loop {
+        let members = match admin.coordinators().await {
+            Ok(members) => members,
+            // There may be an election. Try again.
+            Err(AdminError::Unavailable(_)) => Vec::new(),
+            Err(error) => return Err(error.into()),
+        };
+
+        let lag = members
+            .iter()
+            .find(|member| member.node == node)
+            .map(|member| member.lag);
+        match lag {
+            Some(Some(lag)) if lag <= CLOSE => return Ok(()),
+            None if !members.is_empty() => {
+                bail!("coordinator {node} was removed before it had caught up")
+            }
+            Some(Some(lag)) => {
+                progress.show(format!("coordinator {node} still lacks {lag} log entries"))
+            }
+            _ => {}
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+}
+
+/// Returns the number of a coordinator. `text` is its number, or its address if no other has the
+/// same.
+fn find(members: &[CoordInfo], text: &str) -> Result<u64> {
+    let by_number = text.parse::<u64>().ok();
+    let mut fitting = members
+        .iter()
+        .filter(|member| Some(member.node) == by_number || member.addr == text);
+    match (fitting.next(), fitting.next()) {
+        (Some(one), None) => Ok(one.node),
+        (Some(_), Some(_)) => {
+            bail!("several coordinators have the address {text}: use the number instead")
+        }
+        (None, _) => Err(anyhow!(AdminError::NotFound(format!(
+            "no coordinator has the number or address {text}"
+        )))),
+    }
+}
+
+fn table(out: &mut dyn Write, members: &[CoordInfo]) -> io::Result<()> {
+    let mut table = Table::new(&[
+        Left("NUMBER"),
+        Left("ADDRESS"),
+        Left("VOTE"),
+        Left("ROLE"),
+        Right("LACKS"),
+    ]);
+    for member in members {
+        let vote = if member.voter { "voter" } else { "learner" };
+        let role = if member.leader { "leader" } else { "follower" };
+        let lag = member.lag.map_or("?".to_string(), |lag| lag.to_string());
+        table.row(&[&member.node, &member.addr, &vote, &role, &lag]);
+        if let Some(why) = &member.rolled_back {
+            table.note(format!("ROLLED BACK: {why}"));
+        }
+    }
+    table.write(out)
+}

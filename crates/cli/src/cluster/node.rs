@@ -1,0 +1,346 @@
+//! `kvfs node` and `kvfs dns`.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use api::admin::{ClusterStatus, NodeInfo};
+use api::warning::{Warning, WarningCode};
+use api::{Admin, NodeAdmin, RepairAdmin};
+use clap::Subcommand;
+use domain::registry::{NodeLabels, NodeState};
+use serde_json::json;
+
+use crate::cluster::status::{node_table, or_dash};
+use crate::output::progress::Progress;
+use crate::output::{human, span};
+use crate::session::Session;
+
+/// Interval between two looks at a node that is being drained.
+const DRAIN_LOOK_EVERY: Duration = Duration::from_millis(200);
+
+/// Data nodes: add, remove, drain, lose, replace, relabel, move, list.
+#[derive(Subcommand)]
+pub enum Node {
+    /// Register a data node. One that is registered already keeps its labels.
+    Add {
+        /// host:port.
+        addr: String,
+    },
+    /// Remove a data node that has no chunks, if enough other nodes remain.
+    Remove {
+        /// host:port.
+        addr: String,
+    },
+    /// Accept the new directory of a data node, for example after its disk was replaced.
+    #[command(after_help = "\
+A node whose directory was emptied, swapped or rolled back is shown as Lost, and everything that \
+it held counts as missing. Start it
+on the directory that it is to have, empty or with what was saved, and replace it: from then on \
+that directory counts.")]
+    Replace {
+        /// host:port.
+        addr: String,
+    },
+    /// Change a data node's storage class, failure domain or weight.
+    #[command(after_help = "\
+Examples:
+  kvfs node relabel dn1:8080 --domain rack-1
+  kvfs node relabel dn1:8080 --class ssd --weight 2
+  kvfs node relabel dn1:8080 --class ''            back to the default class")]
+    Relabel {
+        /// host:port.
+        addr: String,
+        /// Storage class; '' means the default class.
+        #[arg(long)]
+        class: Option<String>,
+        /// Failure domain: nodes that can fail together, such as a rack. With '', the node has its
+        /// own.
+        #[arg(long)]
+        domain: Option<String>,
+        /// Share of the load, relative to other nodes' weights.
+        #[arg(long)]
+        weight: Option<u32>,
+    },
+    /// Change the address of a data node. It keeps its name, and so its chunks.
+    Move {
+        /// Old address, host:port.
+        addr: String,
+        /// New address, host:port.
+        to: String,
+    },
+    /// Move everything away from a data node, so that it can be removed. Reads and writes continue.
+    #[command(after_help = "\
+Examples:
+  kvfs node drain dn3:8080 --wait && kvfs node remove dn3:8080
+  kvfs node drain dn3:8080 --undo")]
+    Drain {
+        /// host:port.
+        addr: String,
+        /// Wait until the node is empty, and show the progress.
+        #[arg(long, conflicts_with = "undo")]
+        wait: bool,
+        /// Use the node again.
+        #[arg(long)]
+        undo: bool,
+    },
+    /// Give up a data node that does not answer. Its copies are created again on other nodes at
+    /// once.
+    ///
+    /// This happens by itself after some time (REPAIR_AFTER), unless half of the nodes do not
+    /// answer. If the node returns, its copies are used again.
+    Lose {
+        /// host:port.
+        addr: String,
+        /// Give it up even if it answers. It stays lost until `kvfs node replace`.
+        #[arg(long)]
+        force: bool,
+    },
+    /// List data nodes.
+    List,
+}
+
+/// Data nodes: list, add, remove, class, domain.
+#[derive(Subcommand)]
+pub enum Dns {
+    /// List the addresses of data nodes.
+    List,
+    /// Register a data node.
+    Add {
+        /// host:port.
+        addr: String,
+    },
+    /// Remove a data node that has no chunks.
+    Remove {
+        /// host:port.
+        addr: String,
+    },
+    /// Set a data node's storage class.
+    Class {
+        /// host:port.
+        addr: String,
+        /// The class; '' means the default class.
+        class: String,
+    },
+    /// Set a data node's failure domain.
+    Domain {
+        /// host:port.
+        addr: String,
+        /// The domain; with '', the node has its own.
+        domain: String,
+    },
+}
+
+impl Node {
+    /// Runs the command.
+    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        match self {
+            Node::Add { addr } => node_add(session, &addr).await,
+            Node::Remove { addr } => node_remove(session, &addr).await,
+            Node::Replace { addr } => node_replace(session, &addr).await,
+            Node::Relabel {
+                addr,
+                class,
+                domain,
+                weight,
+            } => {
+                let labels = NodeLabels {
+                    class,
+                    domain,
+                    weight,
+                };
+                node_label(session, &addr, &labels).await
+            }
+            Node::Move { addr, to } => node_move(session, &addr, &to).await,
+            Node::Drain { addr, wait, undo } => node_drain(session, &addr, wait, !undo).await,
+            Node::Lose { addr, force } => node_lose(session, &addr, force).await,
+            Node::List => node_list(session).await,
+        }
+    }
+}
+
+impl Dns {
+    /// Runs the command.
+    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        let mut labels = NodeLabels::default();
+        match self {
+            Dns::List => dns_list(session).await,
+            Dns::Add { addr } => node_add(session, &addr).await,
+            Dns::Remove { addr } => node_remove(session, &addr).await,
+            Dns::Class { addr, class } => {
+                labels.class = Some(class);
+                node_label(session, &addr, &labels).await
+            }
+            Dns::Domain { addr, domain } => {
+                labels.domain = Some(domain);
+                node_label(session, &addr, &labels).await
+            }
+        }
+    }
+}
+
+/// Registers a data node.
+async fn node_add(session: &mut Session<'_>, addr: &str) -> Result<()> {
+    let admin = session.admin()?;
+    let node = admin.add_node(addr).await?;
+    session.show(&node, |out, node| {
+        writeln!(
+            out,
+            "{} is registered as node {}, health: {:?}",
+            node.addr, node.id, node.health
+        )?;
+        node.problem
+            .iter()
+            .try_for_each(|problem| writeln!(out, "  {problem}"))
+    })
+}
+
+/// Removes a data node that stores no chunks.
+async fn node_remove(session: &mut Session<'_>, addr: &str) -> Result<()> {
+    let admin = session.admin()?;
+    admin.remove_node(addr).await?;
+    session.show(&json!({ "removed": addr }), |out, _| {
+        writeln!(out, "removed {addr}")
+    })
+}
+
+/// Registers a node again whose data directory was replaced by a new one.
+async fn node_replace(session: &mut Session<'_>, addr: &str) -> Result<()> {
+    let admin = session.admin()?;
+    let node = admin.replace_node(addr).await?;
+    session.show(&node, |out, node| {
+        writeln!(
+            out,
+            "{} is registered again as node {}; all its previous copies count as missing",
+            node.addr, node.id
+        )
+    })
+}
+
+/// Changes a data node's class, failure domain or weight.
+async fn node_label(session: &mut Session<'_>, addr: &str, labels: &NodeLabels) -> Result<()> {
+    let admin = session.admin()?;
+    let node = admin.label_node(addr, labels).await?;
+    session.show(&node, |out, node| {
+        let class = or_dash(&node.class);
+        let domain = or_dash(&node.domain);
+        writeln!(
+            out,
+            "{}: class {class}, domain {domain}, weight {}",
+            node.addr, node.weight
+        )
+    })
+}
+
+/// Changes the address of a data node.
+async fn node_move(session: &mut Session<'_>, addr: &str, to: &str) -> Result<()> {
+    let admin = session.admin()?;
+    let node = admin.move_node(addr, to).await?;
+    session.show(&node, |out, node| {
+        writeln!(
+            out,
+            "node {} has the address {}, health: {:?}; its placement name is still {}",
+            node.id, node.addr, node.health, node.name
+        )?;
+        node.problem
+            .iter()
+            .try_for_each(|problem| writeln!(out, "  {problem}"))
+    })
+}
+
+/// Moves everything away from a node, or stops that.
+async fn node_drain(session: &mut Session<'_>, addr: &str, wait: bool, drain: bool) -> Result<()> {
+    let admin = session.admin()?;
+    let mut node = admin.drain_node(addr, drain).await?;
+    let all = node.copies;
+    let progress = Progress::of_text();
+    while wait && node.copies > 0 {
+        let status = admin.status().await?;
+        let found = status
+            .nodes
+            .iter()
+            .find(|other| other.id == node.id)
+            .cloned();
+        node = found.with_context(|| format!("{addr} was removed meanwhile"))?;
+        if node.state != NodeState::Draining {
+            bail!("{addr} is used again, the drain was stopped");
+        }
+        progress.show(drain_state(&status, &node, all));
+        tokio::time::sleep(DRAIN_LOOK_EVERY).await;
+    }
+    if wait && all > 0 {
+        progress.finish(format!("draining  {} files left", node.copies));
+    }
+    session.show(&node, |out, node| match (node.state, node.copies) {
+        (NodeState::In, _) => writeln!(out, "{addr} is used again"),
+        (_, 0) => writeln!(
+            out,
+            "{addr} is empty; remove it with `kvfs node remove {addr}`"
+        ),
+        (_, copies) => writeln!(
+            out,
+            "{copies} files are being moved away from {addr}; follow it with `kvfs node drain \
+            {addr} --wait`"
+        ),
+    })
+}
+
+/// Describes the progress of a drain that has begun with `all` files.
+fn drain_state(status: &ClusterStatus, node: &NodeInfo, all: u64) -> String {
+    let speed = match status.data.bytes_per_second {
+        0 => String::new(),
+        speed => format!(", {}/s", human(speed)),
+    };
+    let left = match node.copy_bytes.checked_div(status.data.bytes_per_second) {
+        Some(seconds) => format!(", about {}", span(seconds)),
+        None => String::new(),
+    };
+    let begins = match status.data.moves_begin_seconds {
+        Some(seconds) => format!("; this begins in {}", span(seconds)),
+        None => String::new(),
+    };
+    let copies = node.copies;
+    let bytes = human(node.copy_bytes);
+    let reason = match (status.data.waiting, status.data.misplaced) {
+        (0, 0) if status.garbage > 0 => {
+            "; they belong to removed objects and are deleted later, or now by `kvfs gc \
+            --apply`"
+        }
+        (0, _) => "",
+        _ => "; there are fewer nodes than copies, add one",
+    };
+    let waits = |it: &&Warning| it.code == WarningCode::DrainWaits && it.subject == node.addr;
+    let state = match status.warnings.iter().find(waits) {
+        Some(warning) => format!("; {}", warning.text),
+        None => format!("{speed}{left}{begins}{reason}"),
+    };
+    format!("draining  {copies} of {all} files left, {bytes}{state}")
+}
+
+/// Gives up a node that does not answer.
+async fn node_lose(session: &mut Session<'_>, addr: &str, force: bool) -> Result<()> {
+    session.admin()?.lose_node(addr, force).await?;
+    session.show(&json!({ "lost": addr }), |out, _| {
+        writeln!(
+            out,
+            "{addr} is lost, its copies are created again; see `kvfs status`"
+        )
+    })
+}
+
+/// Lists the data nodes.
+async fn node_list(session: &mut Session<'_>) -> Result<()> {
+    let admin = session.admin()?;
+    let status = admin.status().await?;
+    session.show(&status.nodes, |out, nodes| node_table(out, nodes))
+}
+
+/// Lists the addresses of the data nodes, one per line, in the format of the Go version.
+async fn dns_list(session: &mut Session<'_>) -> Result<()> {
+    let admin = session.admin()?;
+    let status = admin.status().await?;
+    let dns: Vec<_> = status.nodes.iter().map(|node| node.addr.as_str()).collect();
+    session.show(&json!({ "dns": dns }), |out, _| {
+        writeln!(out, "{} data nodes", dns.len())?;
+        dns.iter().try_for_each(|addr| writeln!(out, "{addr}"))
+    })
+}

@@ -1,0 +1,248 @@
+//! `kvfs repair`: what repairs do, and how to control them.
+
+use std::io::{self, Write};
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+use api::repair::{CheckState, DataReport, DataState, RepairChange, RepairPlan, RepairRun, WhatIf};
+use api::{Admin, RepairAdmin};
+use bootstrap::sizes;
+use clap::{Args, Subcommand};
+use domain::record::Paused;
+
+use crate::cluster::status;
+use crate::errors::NotSafe;
+use crate::output::progress::Progress;
+use crate::output::{human, span};
+use crate::session::Session;
+
+/// Interval between two looks at a running check.
+const LOOK_EVERY: Duration = Duration::from_millis(200);
+
+/// Repairs: what they would do, and how fast. They run by themselves.
+#[derive(Subcommand)]
+pub enum Repair {
+    /// Show what repairs and moves would do, and change nothing.
+    #[command(after_help = "\
+Examples:
+  kvfs repair plan                              what is left to do
+  kvfs repair plan --drain dn3:8080             what would move if this node had to go
+  kvfs repair plan --lose dn1:8080 --lose dn2:8080
+  kvfs repair plan --add dn7:8080")]
+    Plan(Plan),
+    /// Pause repairs and moves. Chunks that the next failure can destroy are still repaired.
+    Pause {
+        /// Pause those, too.
+        #[arg(long)]
+        all: bool,
+    },
+    /// Continue after a pause.
+    Resume,
+    /// Limit the speed of repairs and moves. Chunks that the next failure can destroy have no
+    /// limit.
+    #[command(after_help = "\
+Examples:
+  kvfs repair limit 32MiB
+  kvfs repair limit default        the speed in the settings (REPAIR_RATE)")]
+    Limit {
+        /// Bytes in a second, such as 32MiB, or `default`.
+        rate: String,
+    },
+    /// Repair and move chunks now, also during a pause.
+    Run {
+        /// At most this many chunks.
+        #[arg(long, value_name = "N")]
+        max: Option<u64>,
+    },
+    /// Compare and read all files now, repair what is missing, and say whether the data is safe.
+    ///
+    /// Reads every byte on all nodes. Exit codes as for `kvfs status --check`.
+    Check,
+}
+
+/// Changes of the nodes to plan for.
+#[derive(Args, Default)]
+pub struct Plan {
+    /// A node that would be drained.
+    #[arg(long, value_name = "HOST:PORT")]
+    drain: Vec<String>,
+    /// A node that would be lost.
+    #[arg(long, value_name = "HOST:PORT")]
+    lose: Vec<String>,
+    /// A node that would be added.
+    #[arg(long, value_name = "HOST:PORT")]
+    add: Vec<String>,
+    /// Show each file, at most the first thousand.
+    #[arg(long, short)]
+    verbose: bool,
+}
+
+impl Repair {
+    /// Runs the command.
+    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        match self {
+            Repair::Plan(plan) => plan.run(session).await,
+            Repair::Pause { all } => {
+                let paused = if all { Paused::All } else { Paused::Most };
+                change(session, Some(paused), None).await
+            }
+            Repair::Resume => change(session, Some(Paused::Nothing), None).await,
+            Repair::Limit { rate } => {
+                let rate = match rate.as_str() {
+                    "default" => 0,
+                    rate => sizes::parse_rate(rate)?,
+                };
+                change(session, None, Some(rate)).await
+            }
+            Repair::Run { max } => run(session, max).await,
+            Repair::Check => check(session).await,
+        }
+    }
+}
+
+impl Plan {
+    async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        let what_if = WhatIf {
+            drain: self.drain,
+            lose: self.lose,
+            add: self.add,
+        };
+        let admin = session.admin()?;
+        let plan = admin.plan_repairs(&what_if).await?;
+        let rate = admin.status().await?.data.rate;
+        session.show(&plan, |out, plan| show_plan(out, plan, rate, self.verbose))
+    }
+}
+
+fn show_plan(out: &mut dyn Write, plan: &RepairPlan, rate: u64, verbose: bool) -> io::Result<()> {
+    if plan.unreadable > 0 {
+        writeln!(
+            out,
+            "lost      {} chunks could not be read",
+            plan.unreadable
+        )?;
+    }
+    if plan.waiting > 0 {
+        writeln!(
+            out,
+            "waiting   {} chunks should have more copies than there are nodes",
+            plan.waiting
+        )?;
+    }
+    if plan.copies + plan.releases == 0 {
+        return writeln!(out, "nothing to do");
+    }
+
+    if plan.copies > 0 {
+        let to = plan.nodes.iter().filter(|node| node.copies > 0);
+        let to = to.map(|node| format!("{} +{}", node.addr, human(node.copy_bytes)));
+        writeln!(
+            out,
+            "copy      {} chunks, {}: {}",
+            plan.copies,
+            human(plan.copy_bytes),
+            to.collect::<Vec<_>>().join(", ")
+        )?;
+    }
+    let from = plan.nodes.iter().filter(|node| node.releases > 0);
+    let from = from.map(|node| format!("{} on {}", node.releases, node.addr));
+    let from: Vec<_> = from.collect();
+    if !from.is_empty() {
+        writeln!(out, "release   {}, after the copies exist", from.join(", "))?;
+    }
+    if let Some(seconds) = plan.copy_bytes.checked_div(rate)
+        && plan.copies > 0
+    {
+        let time = span(seconds.max(1));
+        writeln!(out, "time      at least {time} at {}/s", human(rate))?;
+    }
+    if verbose {
+        for step in &plan.steps {
+            let (action, unit, node) = (&step.action, &step.unit, &step.node);
+            writeln!(out, "{action:<9} {unit} shard {} on {node}", step.shard)?;
+        }
+    }
+    Ok(())
+}
+
+async fn change(
+    session: &mut Session<'_>,
+    paused: Option<Paused>,
+    rate: Option<u64>,
+) -> Result<()> {
+    let change = RepairChange { paused, rate };
+    let report = session.admin()?.change_repairs(&change).await?;
+    session.show(&report, |out, report| {
+        let state = match report.paused {
+            Paused::Nothing => "repairs run",
+            Paused::Most => "repairs are paused, except for chunks with one copy left",
+            Paused::All => "repairs are paused",
+        };
+        writeln!(out, "{state}, at most {}/s", human(report.rate))
+    })
+}
+
+async fn run(session: &mut Session<'_>, max: Option<u64>) -> Result<()> {
+    let admin = session.admin()?;
+    let mut total = RepairRun::default();
+    loop {
+        // Without a limit, one request after the other, so that none takes too long.
+        let done = admin.run_repairs(max).await?;
+        total.units += done.units;
+        total.copies += done.copies;
+        total.left = done.left;
+        if max.is_some() || done.units == 0 {
+            break;
+        }
+    }
+    session.show(&total, |out, total| {
+        writeln!(
+            out,
+            "worked on {} chunks, created {} copies; {} chunks are left",
+            total.units, total.copies, total.left
+        )
+    })
+}
+
+async fn check(session: &mut Session<'_>) -> Result<()> {
+    let admin = session.admin()?;
+    let mut report = admin.check_data().await?;
+    let progress = Progress::of_text();
+    loop {
+        match report.check.state {
+            CheckState::Done => break,
+            CheckState::Failed | CheckState::None => bail!(
+                "the check is incomplete: {}",
+                report
+                    .check
+                    .failure
+                    .as_deref()
+                    .unwrap_or("another coordinator leads now")
+            ),
+            _ => {}
+        }
+        progress.show(check_state(&report));
+        tokio::time::sleep(LOOK_EVERY).await;
+        report = admin.status().await?.data;
+    }
+    progress.end();
+    session.show(&report, |out, report| status::data(out, report))?;
+    if report.state == DataState::Safe {
+        Ok(())
+    } else {
+        Err(NotSafe(report.state).into())
+    }
+}
+
+fn check_state(report: &DataReport) -> String {
+    let check = &report.check;
+    match check.state {
+        CheckState::Reading => format!(
+            "reading all files: {} of {}",
+            human(check.read_bytes),
+            human(check.all_bytes)
+        ),
+        CheckState::Repairing => format!("repairing: {} to copy", human(report.copy_bytes)),
+        _ => "comparing the files of all nodes with the metadata".into(),
+    }
+}

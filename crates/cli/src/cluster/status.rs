@@ -1,0 +1,377 @@
+//! `kvfs status`.
+
+use std::io::{self, Write};
+
+use anyhow::Result;
+use api::Admin;
+use api::admin::{ClusterStatus, NodeInfo};
+use api::repair::{DataReport, DataState, Reason};
+use clap::Args;
+use domain::record::Paused;
+
+use crate::errors::NotSafe;
+use crate::output::Column::{Left, Right};
+use crate::output::terminal::OneLine;
+use crate::output::{Table, human, span};
+use crate::session::Session;
+
+/// The most targets and mirrors in the text.
+const SHOWN_READERS: usize = 10;
+
+/// Show whether the data is safe, and the state of the cluster.
+#[derive(Args)]
+#[command(after_help = "\
+The first line answers the question \"is my data safe?\":
+  safe        every chunk has all its copies, and all nodes were compared with the metadata
+  reduced     everything can be read, but copies are missing
+  unprotected the store has one disk, so each chunk has one copy; --check calls this reduced
+  unreadable  some objects cannot be read at present
+  checking    nothing is known to be missing, but not everything was compared yet
+
+With --check, the exit code says the same: 0 safe, 10 reduced, 11 unreadable, 12 checking.
+Lines with \"warning\" need attention, even if the data is safe.
+`kvfs repair check` compares and reads everything now.")]
+pub struct Status {
+    /// Exit with a code that says whether the data is safe.
+    #[arg(long)]
+    check: bool,
+}
+
+impl Status {
+    /// Runs the command.
+    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        let mut status = session.admin()?.status().await?;
+        let keys = crate::identities::kms::if_any(session).await;
+        // Coordinators have no master key, so only a gateway knows this.
+        for reason in keys.iter().flat_map(crate::identities::kms::locked) {
+            status.data.state = DataState::Unreadable;
+            status.data.reasons.push(reason);
+        }
+        session.show(&status, |out, status| {
+            if has_one_disk(status) {
+                writeln!(
+                    out,
+                    "data      unprotected: one disk. Add a disk or a server"
+                )?;
+            } else {
+                data(out, &status.data)?;
+            }
+            metadata(out, status)?;
+            if let Some(roots) = keys.as_ref().and_then(crate::identities::kms::about_roots) {
+                writeln!(out, "keys      {roots}")?;
+            }
+            // The ones that are furthest behind come first.
+            for reader in status.readers.iter().take(SHOWN_READERS) {
+                writeln!(out, "{}", crate::history::describe(reader))?;
+            }
+            if status.readers.len() > SHOWN_READERS {
+                let rest = "`kvfs bucket history BUCKET` lists further targets and mirrors";
+                writeln!(out, "          {rest}")?;
+            }
+            for note in &status.notes {
+                writeln!(out, "note      {}", OneLine(note))?;
+            }
+            for warning in &status.warnings {
+                writeln!(out, "warning   {}", OneLine(&warning.text))?;
+            }
+            writeln!(out)?;
+            node_table(out, &status.nodes)
+        })?;
+        if self.check && status.data.state != DataState::Safe {
+            return Err(NotSafe(status.data.state).into());
+        }
+        Ok(())
+    }
+}
+
+/// Returns whether the store is one server with one disk, and has no other problem.
+fn has_one_disk(status: &ClusterStatus) -> bool {
+    let is_expected = |it: &Reason| matches!(it, Reason::Critical | Reason::TooFewNodes);
+    let is_server =
+        matches!(&status.nodes[..], [only] if servers::names::server(&only.addr).is_some());
+    is_server
+        && status.data.state != DataState::Unreadable
+        && status.data.reason_codes.iter().all(is_expected)
+}
+
+/// Writes whether the data is safe, and what is done about it.
+pub(crate) fn data(out: &mut dyn Write, report: &DataReport) -> io::Result<()> {
+    let stripes = match report.stripes {
+        0 => String::new(),
+        count => format!(" and {}", count_of(count, "stripe", "stripes")),
+    };
+    let units = count_of(report.chunks, "chunk", "chunks") + &stripes;
+    let are = if report.chunks + report.stripes == 1 {
+        "is"
+    } else {
+        "are"
+    };
+    match report.state {
+        DataState::Safe => {
+            writeln!(
+                out,
+                "data      safe: {units} {are} complete{}",
+                disks(report)
+            )?;
+        }
+        DataState::Checking => writeln!(out, "data      checking: {units}")?,
+        DataState::Reduced => writeln!(
+            out,
+            "data      reduced: everything can be read{}",
+            disks(report)
+        )?,
+        DataState::Unreadable => {
+            writeln!(out, "data      unreadable: some objects cannot be read")?
+        }
+    }
+    for reason in &report.reasons {
+        writeln!(out, "          {reason}")?;
+    }
+    unreadable_objects(out, report)?;
+    repairs(out, report)?;
+
+    let audited = match report.audit_age_seconds {
+        Some(seconds) => format!("files compared {} ago", span(seconds)),
+        None => "files not compared yet".into(),
+    };
+    let verified = match report.verified_percent {
+        0 => "no bytes were read again yet".to_string(),
+        percent => format!("{percent} % of all bytes read in the last pass"),
+    };
+    writeln!(out, "checked   {audited}, {verified}")
+}
+
+fn count_of(count: u64, one: &str, many: &str) -> String {
+    format!("{count} {}", if count == 1 { one } else { many })
+}
+
+fn disks(report: &DataReport) -> String {
+    let disks = match report.disks_may_fail {
+        None => return String::new(),
+        Some(0) => return ", but the failure of a single disk can destroy data".into(),
+        Some(1) => "; any disk may fail".into(),
+        Some(disks) => format!("; any {disks} disks may fail"),
+    };
+    match report.coordinators_may_fail {
+        Some(count) if Some(count) < report.disks_may_fail => disks + " among the data nodes",
+        _ => disks,
+    }
+}
+
+fn unreadable_objects(out: &mut dyn Write, report: &DataReport) -> io::Result<()> {
+    if report.unreadable == 0 {
+        return Ok(());
+    }
+    let Some(objects) = report.unreadable_objects else {
+        return writeln!(out, "          searching for the names of the objects");
+    };
+    let objects_are = count_of(objects, "object", "objects");
+    writeln!(out, "          {objects_are} cannot be read:")?;
+    let shown = report.unreadable_names.iter().take(10);
+    shown
+        .clone()
+        .try_for_each(|name| writeln!(out, "            {}", OneLine(name)))?;
+    let more = objects.saturating_sub(shown.count() as u64);
+    if more > 0 {
+        writeln!(out, "            and {more} more, see --output json")?;
+    }
+    Ok(())
+}
+
+fn repairs(out: &mut dyn Write, report: &DataReport) -> io::Result<()> {
+    if report.copy_bytes > 0 || report.misplaced > 0 {
+        let left = match report.seconds_left {
+            Some(seconds) => format!(
+                ", {}/s, about {} left",
+                human(report.bytes_per_second),
+                span(seconds)
+            ),
+            None => String::new(),
+        };
+        let misplaced = match report.misplaced {
+            0 => String::new(),
+            count => format!(
+                "; {} have surplus copies",
+                count_of(count, "chunk must move or", "chunks must move or")
+            ),
+        };
+        let begins = match report.moves_begin_seconds {
+            Some(seconds) => format!("; this begins in {}", span(seconds)),
+            None => String::new(),
+        };
+        let copy = human(report.copy_bytes);
+        writeln!(out, "repair    {copy} to copy{left}{misplaced}{begins}")?;
+    }
+    if let Some(seconds) = report.created_again_seconds {
+        writeln!(
+            out,
+            "          replicas on nodes that do not answer are created again in {}",
+            span(seconds)
+        )?;
+    }
+    match report.paused {
+        Paused::Nothing => {}
+        Paused::Most => writeln!(
+            out,
+            "          paused, except for chunks with one copy left; continue with `kvfs repair \
+            resume`"
+        )?,
+        Paused::All => writeln!(out, "          paused; continue with `kvfs repair resume`")?,
+    }
+    if report.rate == 0 {
+        writeln!(out, "          repairs are switched off by the settings")?;
+    }
+    Ok(())
+}
+
+fn metadata(out: &mut dyn Write, status: &ClusterStatus) -> io::Result<()> {
+    let log = &status.consensus;
+    writeln!(
+        out,
+        "metadata  term {}, log index {}; {} entries to apply, {} to save",
+        log.term,
+        log.last_log,
+        log.last_log.saturating_sub(log.applied),
+        log.last_log.saturating_sub(log.checkpointed)
+    )?;
+    let backup = match status.backup_age_seconds {
+        Some(seconds) => format!("the last backup is {} old", span(seconds)),
+        None => "no backup is known".into(),
+    };
+    match status.data.coordinators_may_fail {
+        None => {}
+        Some(0) => writeln!(
+            out,
+            "          no coordinator or its disk may fail; {backup}"
+        )?,
+        Some(count) => {
+            let coordinators = count_of(count.into(), "coordinator", "coordinators");
+            writeln!(out, "          {coordinators} may fail; {backup}")?;
+        }
+    }
+    if let Some(seconds) = status.rehearsal_age_seconds {
+        writeln!(
+            out,
+            "          a restore from the disks was rehearsed {} ago",
+            span(seconds)
+        )?;
+    }
+    if let Some(reason) = &status.outdated {
+        writeln!(out, "          OUTDATED, changes are rejected: {reason}")?;
+    }
+    if let Some(reason) = &status.hold_deletes {
+        writeln!(out, "          deletes are ON HOLD: {reason}")?;
+    }
+    if status.trash + status.garbage > 0 {
+        writeln!(
+            out,
+            "deleting  {} removed objects, {} chunks that nothing refers to",
+            status.trash, status.garbage
+        )?;
+    }
+    if let Some(note) = &status.gc.note {
+        writeln!(out, "          garbage collection: {note}")?;
+    }
+    if let Some(problem) = &status.repair.last_error {
+        writeln!(out, "          last problem of a repair: {problem}")?;
+    }
+    Ok(())
+}
+
+pub(crate) fn node_table(out: &mut dyn Write, nodes: &[NodeInfo]) -> io::Result<()> {
+    let mut table = Table::new(&[
+        Left("NODE"),
+        Left("ADDRESS"),
+        Left("STATE"),
+        Left("HEALTH"),
+        Right("CHUNKS"),
+        Right("FREE"),
+        Right("SIZE"),
+        Left("CLASS"),
+        Left("DOMAIN"),
+        Right("WEIGHT"),
+    ]);
+    let size = |bytes: Option<u64>| bytes.map_or("?".to_string(), human);
+    for node in nodes {
+        let state = format!("{:?}", node.state);
+        let health = format!("{:?}", node.health);
+        let chunks = node
+            .chunks
+            .map_or("?".to_string(), |chunks| chunks.to_string());
+        let health = if node.lost {
+            "Lost".to_string()
+        } else {
+            health
+        };
+
+        table.row(&[
+            &node.id,
+            &node.addr,
+            &state,
+            &health,
+            &chunks,
+            &size(node.free_bytes),
+            &size(node.total_bytes),
+            &or_dash(&node.class),
+            &or_dash(&node.domain),
+            &node.weight,
+        ]);
+        if let Some(problem) = &node.problem {
+            table.note(problem);
+        }
+    }
+    table.write(out)
+}
+
+pub(crate) fn or_dash(label: &str) -> &str {
+    if label.is_empty() { "-" } else { label }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn shown(report: DataReport) -> String {
+        let mut out = Vec::new();
+        data(&mut out, &report).unwrap();
+        String::from_utf8(out).unwrap()
+    }
+
+    #[test]
+    fn first_line_answers_the_question() {
+        let safe = DataReport {
+            state: DataState::Safe,
+            disks_may_fail: Some(2),
+            chunks: 48_310,
+            stripes: 212,
+            audit_age_seconds: Some(720),
+            verified_percent: 61,
+            rate: 1,
+            ..DataReport::default()
+        };
+        assert_eq!(
+            shown(safe.clone()),
+            "data      safe: 48310 chunks and 212 stripes are complete; any 2 disks may fail\n\
+             checked   files compared 12 min ago, 61 % of all bytes read in the last pass\n"
+        );
+
+        let reduced = DataReport {
+            state: DataState::Reduced,
+            reasons: vec!["the next disk failure can destroy 3 chunks".into()],
+            disks_may_fail: Some(0),
+            copy_bytes: 9 << 30,
+            bytes_per_second: 212 << 20,
+            seconds_left: Some(43),
+            ..safe
+        };
+        assert_eq!(
+            shown(reduced).lines().take(3).collect::<Vec<_>>(),
+            [
+                "data      reduced: everything can be read, but the failure of a single disk can \
+                destroy data",
+                "          the next disk failure can destroy 3 chunks",
+                "repair    9.00 GiB to copy, 212 MiB/s, about 43 s left",
+            ]
+        );
+    }
+}

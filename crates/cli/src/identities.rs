@@ -1,0 +1,9 @@
+//! The commands for users, their rights, and all kinds of keys.
+
+pub(crate) mod iam;
+pub(crate) mod keys;
+pub(crate) mod kms;
+pub(crate) mod oidc;
+pub(crate) mod urlkey;
+pub(crate) mod user;
+pub(crate) mod users;

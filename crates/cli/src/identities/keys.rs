@@ -1,0 +1,280 @@
+//! `kvfs keys`: access keys for S3. Only `create` prints a secret, and only once.
+
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, ensure};
+use api::keys::{AccessKeyInfo, NewAccessKey, access_key_id};
+use api::{AdminError, KeyAdmin};
+use bootstrap::{Secret, SystemEntropy, text};
+use clap::{Args, Subcommand};
+use serde_json::json;
+
+use crate::client_file::{ClientFile, DEFAULT_REGION};
+use crate::identities::users;
+use crate::output::Column::Left;
+use crate::output::Table;
+use crate::session::Session;
+
+/// Access keys for S3: create, rotate, list, disable, enable, remove, env.
+#[derive(Subcommand)]
+pub enum Keys {
+    /// Create an access key for a user, and print its secret. The secret is not shown again.
+    #[command(after_help = "\
+Examples:
+  kvfs keys create alice           a key for alice, who owns the buckets that she creates
+  kvfs keys create admin           a key that also sees buckets from `kvfs mb` and `kvfs put`
+  kvfs keys create app --id ID --secret-file FILE      a key from another store
+
+Such a user is an account: it can create buckets, and users of its own. For an application that \
+needs only some buckets, use `kvfs user add`. `kvfs bucket access BUCKET --read NAME` lets an \
+account read a bucket of another one.")]
+    Create {
+        /// Name of the user. A new name creates a user.
+        user: String,
+        #[command(flatten)]
+        existing: Existing,
+    },
+    /// Create another key for the user of a key, and print its secret. Both work until you remove
+    /// the old one.
+    Rotate {
+        /// The old access key id.
+        id: String,
+    },
+    /// List the access keys without their secrets.
+    List,
+    /// Refuse requests that are signed with a key, until it is enabled again.
+    Disable {
+        /// The access key id.
+        id: String,
+    },
+    /// Accept a disabled key again.
+    Enable {
+        /// The access key id.
+        id: String,
+    },
+    /// Remove a key for good. The buckets, objects and rights of its user remain, and a later key
+    /// with the same user name gets them.
+    Remove {
+        /// The access key id.
+        id: String,
+    },
+    /// Print shell commands that let `aws`, boto3 and the AWS SDKs use this store.
+    #[command(after_help = "\
+Example:
+  eval \"$(kvfs keys env)\"
+  aws s3 mb s3://photos")]
+    Env,
+}
+
+/// A key that applications have already.
+#[derive(Args, Default)]
+pub struct Existing {
+    /// Use this access key id. It needs the secret that belongs to it.
+    #[arg(long, requires = "secret")]
+    id: Option<String>,
+    /// Read the secret from this file; `-` is standard input. It has at least 8 bytes.
+    #[arg(long, value_name = "FILE", group = "secret")]
+    secret_file: Option<PathBuf>,
+    /// Read the secret from the environment variable with this name.
+    #[arg(long, value_name = "NAME", group = "secret")]
+    secret_env: Option<String>,
+}
+
+impl Existing {
+    /// Returns the id and the secret, if they are given.
+    pub fn key(&self) -> Result<Option<(String, String)>> {
+        let secret = read_secret(self.secret_env.as_deref(), self.secret_file.as_deref())?;
+        let id = |secret: &str| self.id.clone().unwrap_or_else(|| access_key_id(secret));
+        Ok(secret.map(|secret| (id(&secret), secret)))
+    }
+}
+
+/// Returns the secret in a variable or a file, if one is named. `-` is standard input.
+pub(crate) fn read_secret(variable: Option<&str>, path: Option<&Path>) -> Result<Option<String>> {
+    if let Some(name) = variable {
+        return Ok(Some(
+            text::variable(name).with_context(|| format!("{name} is not set"))?,
+        ));
+    }
+    let Some(path) = path else {
+        return Ok(None);
+    };
+    let file = if path == Path::new("-") {
+        Path::new("/dev/stdin")
+    } else {
+        path
+    };
+    let content = text::read(file).with_context(|| format!("reading {}", path.display()))?;
+    let secret = text::trimmed(&content);
+    ensure!(
+        !secret.contains('\n'),
+        "{} must contain only the secret, in one line",
+        path.display()
+    );
+    refuse_public(secret.as_bytes(), path)?;
+    Ok(Some(secret.into()))
+}
+
+/// Fails if the file at `path` has a public key in place of a secret.
+pub(crate) fn refuse_public(secret: &[u8], path: &Path) -> Result<()> {
+    ensure!(
+        !bootstrap::secrets::is_public(secret),
+        "{} has a public key or a certificate; create a secret with `openssl rand -hex 32`",
+        path.display()
+    );
+    Ok(())
+}
+
+impl Keys {
+    /// Runs the command.
+    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        match self {
+            Self::Create { user, existing } => create(session, user, existing).await,
+            Self::Rotate { id } => {
+                let keys = session.admin()?.access_keys().await?;
+                let old = keys.into_iter().find(|key| key.id == id);
+                let missing = || AdminError::NotFound(format!("there is no access key {id:?}"));
+                create(session, old.ok_or_else(missing)?.user, Existing::default()).await
+            }
+            Self::List => {
+                let keys = session.admin()?.access_keys().await?;
+                session.show(&keys, |out, keys| table(out, keys))
+            }
+            Self::Disable { id } => set_enabled(session, &id, false).await,
+            Self::Enable { id } => set_enabled(session, &id, true).await,
+            Self::Remove { id } => remove(session, &id).await,
+            Self::Env => env(session),
+        }
+    }
+}
+
+async fn create(session: &mut Session<'_>, user: String, existing: Existing) -> Result<()> {
+    let given = existing.key()?.map(|(_, secret)| secret);
+    let is_given = given.is_some();
+    let drawn = || String::from_utf8(Secret::draw(&SystemEntropy).expose().to_vec());
+    let secret = given.map_or_else(drawn, Ok)?;
+    let key = NewAccessKey {
+        id: existing.id.unwrap_or_else(|| access_key_id(&secret)),
+        secret,
+        user,
+    };
+    if is_given
+        && session
+            .admin()?
+            .access_keys()
+            .await?
+            .iter()
+            .any(|it| it.id == key.id)
+    {
+        let message = format!(
+            "the access key {:?} exists; `kvfs keys remove` removes it",
+            key.id
+        );
+        return Err(AdminError::Conflict(message).into());
+    }
+    let keys = session.admin()?.put_access_key(&key).await?;
+    let is_new_user = keys.iter().filter(|it| it.user == key.user).count() == 1;
+    if is_new_user {
+        users::warn_about_earlier_rights(session, &key.user).await;
+    }
+    if is_given {
+        let shown = json!({ "id": key.id, "user": key.user });
+        return session.show(&shown, |out, _| {
+            writeln!(out, "access key id:      {}", key.id)
+        });
+    }
+    session.show(&key, |out, key| {
+        writeln!(out, "access key id:      {}", key.id)?;
+        writeln!(out, "secret access key:  {}", key.secret)?;
+        writeln!(out, "Keep the secret. It is not shown again.")
+    })
+}
+
+async fn remove(session: &mut Session<'_>, id: &str) -> Result<()> {
+    let admin = session.admin()?;
+    let before = admin.access_keys().await?;
+    let keys = admin.remove_access_key(id).await?;
+    if let Some(AccessKeyInfo { user, .. }) = before.iter().find(|key| key.id == id)
+        && keys.iter().all(|key| key.user != *user)
+    {
+        eprintln!(
+            "warning: this was the last key of {user}. A later key with this name gets the same \
+             buckets and rights"
+        );
+    }
+    session.show(&json!({ "removed": id, "keys": keys }), |out, _| {
+        writeln!(out, "removed {id}")
+    })
+}
+
+async fn set_enabled(session: &mut Session<'_>, id: &str, is_enabled: bool) -> Result<()> {
+    let keys = session.admin()?.enable_access_key(id, is_enabled).await?;
+    session.show(&keys, |out, keys| table(out, keys))
+}
+
+fn table(out: &mut dyn Write, keys: &[AccessKeyInfo]) -> io::Result<()> {
+    let mut table = Table::new(&[Left("KEY"), Left("USER"), Left("STATE"), Left("CREATED")]);
+    for key in keys {
+        let state = if key.is_enabled {
+            "enabled"
+        } else {
+            "disabled"
+        };
+        table.row(&[&key.id, &key.user, &state, &key.created_at]);
+    }
+    table.write(out)
+}
+
+/// Prints the access key of the client file, as settings of the AWS tools.
+fn env(session: &mut Session<'_>) -> Result<()> {
+    let path = session.store.client_path();
+    let path = path.context("there is no client file here: run this where `kvfs up` runs")?;
+    let file = ClientFile::read(&path)?;
+    let secret = file.access_secret.with_context(|| {
+        format!(
+            "{} has no access key; `kvfs keys create USER` prints one",
+            path.display()
+        )
+    })?;
+    let scheme = if std::env::var_os("KVFS_TLS_CA").is_some() {
+        "https"
+    } else {
+        "http"
+    };
+    let region = file.region.unwrap_or_else(|| DEFAULT_REGION.into());
+    let variables = [
+        ("AWS_ACCESS_KEY_ID", access_key_id(&secret)),
+        ("AWS_SECRET_ACCESS_KEY", secret),
+        ("AWS_REGION", region.clone()),
+        ("AWS_DEFAULT_REGION", region),
+        ("AWS_ENDPOINT_URL", format!("{scheme}://{}", file.endpoint)),
+    ];
+    let json: BTreeMap<&str, &String> = variables.iter().map(|(name, it)| (*name, it)).collect();
+    session.show(&json, |out, _| {
+        for (name, value) in &variables {
+            writeln!(out, "export {name}={}", quoted(value))?;
+        }
+        // The token belongs to another key, and the store would refuse it.
+        if std::env::var_os("AWS_SESSION_TOKEN").is_some() {
+            writeln!(out, "unset AWS_SESSION_TOKEN")?;
+        }
+        Ok(())
+    })
+}
+
+/// Returns a value as one word of a shell. The client file can come from anybody who has written
+/// to the current directory.
+pub(crate) fn quoted(value: &str) -> String {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"+,-./:_".contains(&byte);
+    if value.bytes().all(is_plain) {
+        return value.to_string();
+    }
+    // In fish, a backslash has a meaning between single quotes too.
+    let escaped = value.chars().map(|character| match character {
+        '\'' | '\\' => format!("'\\{character}'"),
+        _ => character.to_string(),
+    });
+    format!("'{}'", escaped.collect::<String>())
+}

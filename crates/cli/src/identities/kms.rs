@@ -1,0 +1,197 @@
+//! `kvfs kms`: the named keys of server-side encryption.
+
+use std::io::{self, Read, Write};
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::{Context, Result, anyhow};
+use api::endpoints::requests::Nothing;
+use api::endpoints::{CHANGE_NAMED_KEYS, NAMED_KEYS};
+use api::kms::{KeyChange, NamedKeys, Root};
+use bootstrap::SystemClock;
+use clap::{Subcommand, ValueEnum};
+use client::{Http, HttpAdmin};
+use objects::encryption::MasterKeys;
+
+use crate::output::Column::Left;
+use crate::output::Table;
+use crate::output::terminal::OneLine;
+use crate::session::Session;
+
+/// The longest file with keys, in bytes. A device such as /dev/urandom has no end.
+const MAX_KEY_FILE_BYTES: u64 = 64 << 10;
+
+/// Keys for server-side encryption: create, rotate, list, disable, enable, rewrap.
+#[derive(Subcommand)]
+pub enum Kms {
+    /// List the keys, their roots, and whether this gateway can open them.
+    List,
+    /// Add a key for SSE-KMS. Keys cannot be deleted.
+    Create {
+        /// Its name.
+        name: String,
+    },
+    /// Add a version of a key, for new objects. Old versions stay, and no object is rewritten.
+    Rotate {
+        /// The name of the key.
+        name: String,
+    },
+    /// Refuse to read and write objects with a key. They can still be listed and deleted.
+    Disable {
+        /// The name of the key.
+        name: String,
+    },
+    /// Allow a key again.
+    Enable {
+        /// The name of the key.
+        name: String,
+    },
+    /// Protect all keys with another root. No object is rewritten.
+    #[command(
+        after_help = "First give every gateway the MASTER_KEY_FILE, with the new key in its \
+        first line and any old one below. Older backups of the metadata still need the old root."
+    )]
+    Rewrap {
+        /// The new root.
+        #[arg(long)]
+        root: NewRoot,
+    },
+}
+
+/// A root in an argument.
+#[derive(Clone, Copy, ValueEnum)]
+pub enum NewRoot {
+    /// The cluster secret.
+    Cluster,
+    /// The first key in the gateway's MASTER_KEY_FILE.
+    File,
+}
+
+impl Kms {
+    /// Runs the command.
+    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        let gateway = gateway_admin(session)?;
+        let change = match self {
+            Self::List => None,
+            Self::Create { name } => Some(KeyChange::Create { name }),
+            Self::Rotate { name } => Some(KeyChange::Rotate { name }),
+            Self::Disable { name } => Some(KeyChange::Disable { name }),
+            Self::Enable { name } => Some(KeyChange::Enable { name }),
+            Self::Rewrap {
+                root: NewRoot::Cluster,
+            } => Some(KeyChange::Rewrap {
+                root: Root::Cluster,
+            }),
+            Self::Rewrap {
+                root: NewRoot::File,
+            } => Some(KeyChange::Rewrap { root: Root::File }),
+        };
+        let keys = match change {
+            Some(change) => {
+                gateway
+                    .call(&CHANGE_NAMED_KEYS, &Nothing {}, &change)
+                    .await?
+            }
+            None => gateway.fetch(&NAMED_KEYS).await?,
+        };
+        session.show(&keys, |out, keys| show(out, keys))
+    }
+}
+
+/// Returns a client for the endpoints of the admin API that gateways serve.
+pub(crate) fn gateway_admin(session: &Session<'_>) -> Result<HttpAdmin> {
+    let (address, connector) = session.gateway()?;
+    let http = Http::new(connector, Arc::new(SystemClock::new()), None);
+    Ok(HttpAdmin::new(
+        http,
+        vec![address],
+        session.admin_token()?.unwrap_or_default(),
+    ))
+}
+
+/// Returns the keys for the status. A coordinator and an older gateway do not list them.
+pub(crate) async fn if_any(session: &Session<'_>) -> Option<NamedKeys> {
+    let gateway = gateway_admin(session).ok()?;
+    let within = std::time::Duration::from_secs(2);
+    tokio::time::timeout(within, gateway.fetch(&NAMED_KEYS))
+        .await
+        .ok()?
+        .ok()
+}
+
+/// Returns a sentence for each enabled key that the gateway cannot open.
+pub(crate) fn locked(keys: &NamedKeys) -> impl Iterator<Item = String> {
+    keys.keys
+        .iter()
+        .filter(|key| key.is_enabled)
+        .filter_map(|key| {
+            let (name, problem) = (OneLine(&key.name), OneLine(key.problem.as_ref()?));
+            Some(format!(
+                "this gateway cannot open the key {name}: {problem}"
+            ))
+        })
+}
+
+/// Reads a file with master keys.
+pub fn read_master_keys(path: &Path) -> Result<MasterKeys> {
+    let parsed = MasterKeys::parse(&read_key_file(path)?).map_err(|why| anyhow!(why));
+    parsed.with_context(|| format!("reading the keys in {}", path.display()))
+}
+
+/// Reads a small file.
+pub(crate) fn read_key_file(path: &Path) -> Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    let file = std::fs::File::open(path);
+    let read = file.and_then(|file| file.take(MAX_KEY_FILE_BYTES + 1).read_to_end(&mut bytes));
+    read.with_context(|| format!("reading {}", path.display()))?;
+    anyhow::ensure!(
+        bytes.len() as u64 <= MAX_KEY_FILE_BYTES,
+        "{} has more than 64 KiB, so it is no file with keys",
+        path.display()
+    );
+    Ok(bytes)
+}
+
+/// Returns a sentence about the roots of the keys. `None` if there is no key.
+pub(crate) fn about_roots(keys: &NamedKeys) -> Option<String> {
+    let has = |root| keys.keys.iter().any(|key| key.roots.contains(&root));
+    let roots = match (has(Root::Cluster), has(Root::File)) {
+        (false, false) => return None,
+        (true, false) => "the cluster secret",
+        (false, true) => "a master key file",
+        (true, true) => "the cluster secret, and a master key file",
+    };
+    let mut text = format!("the root of the keys is {roots}; without it, the objects are lost");
+    if has(Root::Cluster) && keys.is_secret_with_data {
+        text += "; the secret is in the data directory, so whoever has that can read them";
+    }
+    if has(Root::Cluster) && keys.has_master_key {
+        text += "; `kvfs kms rewrap --root file` switches to the master key";
+    }
+    Some(text)
+}
+
+fn show(out: &mut dyn Write, keys: &NamedKeys) -> io::Result<()> {
+    let Some(roots) = about_roots(keys) else {
+        return writeln!(
+            out,
+            "no keys; the first request for SSE-S3 creates `default`"
+        );
+    };
+    let mut table = Table::new(&[Left(""); 4]);
+    for key in &keys.keys {
+        let state = if key.is_enabled {
+            "enabled"
+        } else {
+            "disabled"
+        };
+        let version = format!("version {} of {}", key.version, key.created_at);
+        let problem = key
+            .problem
+            .as_ref()
+            .map(|it| format!("cannot be opened: {it}"));
+        table.row(&[&key.name, &state, &version, &problem.unwrap_or_default()]);
+    }
+    table.write(out)?;
+    writeln!(out, "{roots}")
+}

@@ -1,0 +1,236 @@
+//! `kvfs oidc`: the providers whose tokens can assume roles.
+
+use std::io::{self, Write};
+use std::path::PathBuf;
+
+use anyhow::{Context, Result};
+use api::endpoints::requests::Nothing;
+use api::endpoints::{ISSUERS, PUT_ISSUER, REMOVE_ISSUER};
+use api::sign_on::{Issuer, NewIssuer, WhichIssuer};
+use clap::{Args, Subcommand};
+use s3::iam::rows::host_of;
+use serde_json::{Value, json};
+
+use crate::identities::iam::Iam;
+use crate::identities::iam::rights::{self, BucketRights, Holder};
+use crate::identities::keys::read_secret;
+use crate::identities::kms::gateway_admin;
+use crate::identities::user::show_changes;
+use crate::output::Column::Left;
+use crate::output::Table;
+use crate::session::Session;
+
+/// The longest session of a role for people: a working day, in seconds.
+const WORKING_DAY_S: &str = "28800";
+
+/// Providers for single sign-on and service accounts: add, list, remove.
+#[derive(Subcommand)]
+pub enum Oidc {
+    /// Let gateways contact a provider, and create roles for its groups or subjects.
+    #[command(after_help = "\
+RIGHTS is a list with commas of: readonly, readwrite, admin, the name of a managed policy, \
+read:BUCKET and write:BUCKET. The command can be repeated, and removes no role or right.
+At the provider, allow the redirect URI https://YOUR-GATEWAY/ui/
+Examples:
+  kvfs oidc add https://id.example.org --client-id kvfs --group storage-admins=admin
+  kvfs oidc add https://kubernetes.example.org --client-id kvfs --no-console \\
+      --subject system:serviceaccount:logs:loki=write:logs")]
+    Add(Add),
+    /// List the providers that gateways may contact.
+    List,
+    /// Remove a provider. All credentials that came from its tokens end. Its roles stay.
+    Remove {
+        /// Its URL.
+        url: String,
+    },
+}
+
+/// The arguments of `kvfs oidc add`.
+#[derive(Args)]
+pub struct Add {
+    /// The URL of the issuer, as in the claim `iss` of its tokens.
+    url: String,
+    /// The client id of this store there. Tokens must have it as their audience.
+    #[arg(long)]
+    client_id: String,
+    /// Read the secret of the client from this file, if the provider requires one.
+    #[arg(long, value_name = "FILE", conflicts_with = "client_secret_env")]
+    client_secret_file: Option<PathBuf>,
+    /// Read it from the environment variable with this name.
+    #[arg(long, value_name = "NAME")]
+    client_secret_env: Option<String>,
+    /// The scopes that the console requests besides `openid`. Some providers need `groups`.
+    #[arg(long, default_value = "profile email")]
+    scopes: String,
+    /// Do not offer this provider on the console's sign-in page.
+    #[arg(long)]
+    no_console: bool,
+    /// Create a role for the members of a group.
+    #[arg(long, value_name = "GROUP=RIGHTS")]
+    group: Vec<String>,
+    /// The claim that lists a person's groups.
+    #[arg(long, value_name = "CLAIM", default_value = "groups")]
+    groups_claim: String,
+    /// Create a role for one subject, such as a service account.
+    #[arg(long, value_name = "SUBJECT=RIGHTS")]
+    subject: Vec<String>,
+}
+
+/// A role for the tokens in which a claim has a value.
+struct Role<'a> {
+    claim: &'a str,
+    value: &'a str,
+    buckets: BucketRights,
+    policies: Vec<(String, String)>,
+}
+
+impl Oidc {
+    /// Runs the command.
+    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        let gateway = gateway_admin(session)?;
+        let issuers = match self {
+            Self::Add(add) => return add.run(session).await,
+            Self::List => gateway.fetch(&ISSUERS).await?,
+            Self::Remove { url } => {
+                gateway
+                    .call(&REMOVE_ISSUER, &WhichIssuer { url }, &Nothing {})
+                    .await?
+            }
+        };
+        session.show(&issuers, |out, issuers| table(out, issuers))
+    }
+}
+
+impl Add {
+    async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        let mut iam = Iam::new(session.s3()?);
+        let all = rights::all_policies(&iam).await?;
+        let groups = self
+            .group
+            .iter()
+            .map(|it| Role::parse(&self.groups_claim, it, &all));
+        let subjects = self.subject.iter().map(|it| Role::parse("sub", it, &all));
+        let roles = groups.chain(subjects).collect::<Result<Vec<_>>>()?;
+        let new = NewIssuer {
+            issuer: Issuer {
+                url: self.url.clone(),
+                client_id: (!self.no_console).then(|| self.client_id.clone()),
+                scopes: self.scopes.replace(',', " "),
+            },
+            client_secret: read_secret(
+                self.client_secret_env.as_deref(),
+                self.client_secret_file.as_deref(),
+            )?,
+        };
+        gateway_admin(session)?
+            .call(&PUT_ISSUER, &Nothing {}, &new)
+            .await?;
+        iam.changes
+            .push(format!("let gateways contact {}", self.url));
+
+        let identity = iam.call("GetCallerIdentity", &[]).await?;
+        let (account, host) = (identity.get("Account"), host_of(&self.url));
+        let provider = format!("arn:aws:iam::{account}:oidc-provider/{host}");
+        let which = ("OpenIDConnectProviderArn", &*provider);
+        if iam
+            .find("GetOpenIDConnectProvider", &[which])
+            .await?
+            .is_none()
+        {
+            iam.call("CreateOpenIDConnectProvider", &[("Url", &self.url)])
+                .await?;
+        }
+        iam.call(
+            "AddClientIDToOpenIDConnectProvider",
+            &[which, ("ClientID", &self.client_id)],
+        )
+        .await?;
+
+        for role in roles {
+            let key = format!("{host}:{}", role.claim);
+            let value = role.value.replace('$', "${$}");
+            let statement = json!({
+                "Effect": "Allow",
+                "Principal": { "Federated": provider },
+                "Action": "sts:AssumeRoleWithWebIdentity",
+                "Condition": {
+                    "StringEquals": { format!("{host}:aud"): self.client_id },
+                    "ForAnyValue:StringEquals": { key: value },
+                },
+            });
+            role.set_up(&mut iam, account, statement).await?;
+        }
+        show_changes(session, &iam)
+    }
+}
+
+impl<'a> Role<'a> {
+    fn parse(claim: &'a str, text: &'a str, all: &[(String, String)]) -> Result<Self> {
+        let wrong = || format!("expected NAME=RIGHTS, such as staff=readonly, not {text:?}");
+        let (value, list) = text
+            .rsplit_once('=')
+            .filter(|it| !it.0.is_empty())
+            .with_context(wrong)?;
+        let (mut read, mut write, mut names) = (Vec::new(), Vec::new(), Vec::new());
+        for right in list.split(',').map(str::trim) {
+            match right.split_once(':') {
+                Some(("read", place)) => read.push(place.into()),
+                Some(("write", place)) => write.push(place.into()),
+                _ => names.push(right.into()),
+            }
+        }
+        Ok(Self {
+            claim,
+            value,
+            buckets: rights::bucket_rights(&read, &write)?,
+            policies: rights::resolve(all, &names)?,
+        })
+    }
+
+    /// Creates the role with a statement of trust, and gives it its rights.
+    async fn set_up(self, iam: &mut Iam, account: &str, statement: Value) -> Result<()> {
+        let name = self
+            .value
+            .trim_start_matches("system:serviceaccount:")
+            .trim_start_matches('/');
+        let name = name.replace(
+            |it: char| !it.is_ascii_alphanumeric() && !".@_-".contains(it),
+            "-",
+        );
+        let role = Holder {
+            kind: "Role",
+            name: &name[name.len().saturating_sub(64)..],
+        };
+        let trust = json!({ "Version": "2012-10-17", "Statement": [statement] });
+        match iam.find("GetRole", &[role.pair()]).await? {
+            None => {
+                let what = format!("create the role arn:aws:iam::{account}:role/{}", role.name);
+                let trust = trust.to_string();
+                let pairs = [
+                    role.pair(),
+                    ("AssumeRolePolicyDocument", &trust),
+                    ("MaxSessionDuration", WORKING_DAY_S),
+                ];
+                iam.change(what, "CreateRole", &pairs).await?;
+            }
+            // Otherwise, the subjects that it trusts now would get the new rights.
+            Some(found) => {
+                let known = found.child("Role").policy("AssumeRolePolicyDocument");
+                anyhow::ensure!(
+                    serde_json::from_str::<Value>(&known)? == trust,
+                    "the {role} exists with another trust policy; change it with `aws iam`"
+                );
+            }
+        }
+        role.add_buckets(iam, &self.buckets).await?;
+        role.attach(iam, &self.policies).await
+    }
+}
+
+fn table(out: &mut dyn Write, issuers: &[Issuer]) -> io::Result<()> {
+    let mut table = Table::new(&[Left("ISSUER"), Left("CLIENT OF THE CONSOLE")]);
+    for issuer in issuers {
+        table.row(&[&issuer.url, &issuer.client_id.as_deref().unwrap_or("-")]);
+    }
+    table.write(out)
+}

@@ -1,0 +1,427 @@
+//! `kvfs user`: users within the caller's account. The commands call the IAM API.
+
+use std::collections::BTreeSet;
+use std::io::{self, Write};
+use std::path::Path;
+
+use anyhow::{Context, Result, bail, ensure};
+use clap::{Args, Subcommand};
+use serde::Serialize;
+use serde_json::json;
+
+use crate::identities::iam::Iam;
+use crate::identities::iam::rights::{self, BUCKETS, BucketRights, Holder};
+use crate::identities::keys::Existing;
+use crate::output::Column::Left;
+use crate::output::Table;
+use crate::output::terminal::OneLine;
+use crate::session::Session;
+
+/// Users within your account: add, list, check, key, detach, revoke, remove.
+#[derive(Subcommand)]
+pub enum User {
+    /// Create a user and print its key, or add rights to an existing user.
+    #[command(after_help = "\
+Examples:
+  kvfs user add loki --write logs --read assets
+  kvfs user add ann --write home/ann/ --group staff
+  kvfs user add ci --policy policy.json
+  kvfs user add app --write data --id ID --secret-file FILE    a key from another store")]
+    Add(Add),
+    /// List the users with their groups, rights and keys.
+    List,
+    /// Show whether a user may do something, and which statement decides. The exit code is 0 if it
+    /// may, and 1 if not.
+    #[command(after_help = "Example: kvfs user check loki s3:PutObject logs/today.txt")]
+    Check {
+        /// Name of the user.
+        name: String,
+        /// The action, such as s3:GetObject.
+        action: String,
+        /// BUCKET, BUCKET/KEY, or an ARN.
+        #[arg(default_value = "*")]
+        resource: String,
+        /// A value for conditions, such as aws:SourceIp=10.0.0.7.
+        #[arg(long, value_name = "KEY=VALUE")]
+        with: Vec<String>,
+    },
+    /// Create another key for a user and print it, or remove one.
+    Key {
+        /// Name of the user.
+        name: String,
+        /// Remove the key with this id.
+        #[arg(long, value_name = "ID")]
+        remove: Option<String>,
+    },
+    /// Take rights away from a user.
+    #[command(group = clap::ArgGroup::new("what").required(true).multiple(true))]
+    Detach {
+        /// Name of the user.
+        name: String,
+        /// Remove the right for this bucket or folder.
+        #[arg(long, group = "what")]
+        bucket: Vec<String>,
+        /// Remove the user from this group.
+        #[arg(long, group = "what")]
+        group: Vec<String>,
+        /// Remove the policy with this name from the user.
+        #[arg(long, group = "what")]
+        policy: Vec<String>,
+    },
+    /// End all temporary credentials that a user has requested until now.
+    Revoke {
+        /// Name of the user.
+        name: String,
+        /// The name is that of a role.
+        #[arg(long)]
+        role: bool,
+    },
+    /// Remove a user with its keys and its own policies. Its objects stay in the account.
+    Remove {
+        /// Name of the user.
+        name: String,
+    },
+}
+
+/// The arguments of `kvfs user add`.
+#[derive(Args)]
+pub struct Add {
+    /// Name of the user.
+    name: String,
+    /// Let it list and read this bucket, or BUCKET/FOLDER/.
+    #[arg(long, value_name = "BUCKET")]
+    read: Vec<String>,
+    /// Let it also store and delete there.
+    #[arg(long, value_name = "BUCKET")]
+    write: Vec<String>,
+    /// Add it to this group, which is created if necessary.
+    #[arg(long)]
+    group: Vec<String>,
+    /// Give it a policy: a .json file, readonly, readwrite, admin or a managed policy.
+    #[arg(long, value_name = "FILE_OR_NAME")]
+    policy: Vec<String>,
+    #[command(flatten)]
+    existing: Existing,
+}
+
+/// A user, as it is shown.
+#[derive(Serialize)]
+struct Shown {
+    name: String,
+    groups: Vec<String>,
+    buckets: Vec<BucketRight>,
+    policies: Vec<String>,
+    keys: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct BucketRight {
+    bucket: String,
+    right: rights::Right,
+}
+
+impl User {
+    /// Runs the command.
+    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        let mut iam = Iam::new(session.s3()?);
+        match self {
+            Self::Add(add) => return add.run(session, iam).await,
+            Self::List => return list(session, &iam).await,
+            Self::Check {
+                name,
+                action,
+                resource,
+                with,
+            } => {
+                return check(session, &iam, &name, [&action, &resource], &with).await;
+            }
+            Self::Key { name, remove: None } => return new_key(session, &iam, &name).await,
+            Self::Key {
+                name,
+                remove: Some(id),
+            } => remove_key(&mut iam, &name, &id).await?,
+            Self::Detach {
+                name,
+                bucket,
+                group,
+                policy,
+            } => {
+                detach(&mut iam, Holder::user(&name), &bucket, &group, &policy).await?;
+            }
+            Self::Revoke { name, role } => {
+                let holder = Holder {
+                    kind: if role { "Role" } else { "User" },
+                    name: &name,
+                };
+                let what = format!("end the temporary credentials of the {holder}");
+                iam.change(
+                    what,
+                    &format!("Revoke{}Sessions", holder.kind),
+                    &[holder.pair()],
+                )
+                .await?;
+            }
+            Self::Remove { name } => remove(&mut iam, Holder::user(&name)).await?,
+        }
+        show_changes(session, &iam)
+    }
+}
+
+impl Add {
+    async fn run(self, session: &mut Session<'_>, mut iam: Iam) -> Result<()> {
+        // Read everything first, so that a mistake leaves no half-made user.
+        let new_rights = rights::bucket_rights(&self.read, &self.write)?;
+        let is_file = |it: &&String| it.ends_with(".json") || it.contains('/');
+        let (files, names): (Vec<&String>, Vec<&String>) = self.policy.iter().partition(is_file);
+        let inline = files.into_iter().map(|it| inline_policy(Path::new(it)));
+        let inline = inline.collect::<Result<Vec<_>>>()?;
+        let distinct: BTreeSet<_> = inline.iter().map(|(name, _)| name).collect();
+        ensure!(
+            distinct.len() == inline.len(),
+            "two files of --policy have the same name, so one would replace the other"
+        );
+        let names: Vec<String> = names.into_iter().cloned().collect();
+        let all = if names.is_empty() {
+            Vec::new()
+        } else {
+            rights::all_policies(&iam).await?
+        };
+        let attached = rights::resolve(&all, &names)?;
+        let given = self.existing.key()?;
+
+        let user = Holder::user(&self.name);
+        user.create(&mut iam).await?;
+        for (name, text) in &inline {
+            user.set_inline(&mut iam, name, Some(text)).await?;
+        }
+        user.attach(&mut iam, &attached).await?;
+        for group in &self.group {
+            Holder::group(group).create(&mut iam).await?;
+        }
+        user.join(&mut iam, &self.group).await?;
+        user.add_buckets(&mut iam, &new_rights).await?;
+
+        if let Some((id, secret)) = given {
+            set_key(&mut iam, &self.name, &id, &secret).await?;
+        } else if key_ids(&iam, &self.name).await?.is_empty() {
+            return new_key(session, &iam, &self.name).await;
+        }
+        show_changes(session, &iam)
+    }
+}
+
+/// Gives a user a key that an application has already.
+pub(crate) async fn set_key(iam: &mut Iam, user: &str, id: &str, secret: &str) -> Result<()> {
+    let pairs = [
+        ("UserName", user),
+        ("KvfsAccessKeyId", id),
+        ("KvfsSecretAccessKey", secret),
+    ];
+    let what = format!("set the key {id} of the user {user}");
+    let result = iam
+        .call("CreateAccessKey", &pairs)
+        .await
+        .context(what.clone())?;
+    if result.get("KvfsChanged") != "false" {
+        iam.changes.push(what);
+    }
+    Ok(())
+}
+
+/// Returns the ids of a user's keys.
+pub(crate) async fn key_ids(iam: &Iam, user: &str) -> Result<Vec<String>> {
+    let keys = iam
+        .list("ListAccessKeys", &[("UserName", user)], "AccessKeyMetadata")
+        .await?;
+    Ok(keys.iter().map(|it| it.get("AccessKeyId").into()).collect())
+}
+
+/// Prints what a command has changed.
+pub(crate) fn show_changes(session: &mut Session<'_>, iam: &Iam) -> Result<()> {
+    let shown = json!({ "changes": iam.changes, "dry_run": iam.is_dry_run });
+    session.show(&shown, |out, _| {
+        let mark = if iam.is_dry_run { "would" } else { "done:" };
+        if iam.changes.is_empty() {
+            writeln!(out, "nothing to change")?;
+        }
+        iam.changes
+            .iter()
+            .try_for_each(|it| writeln!(out, "{mark} {}", OneLine(it)))
+    })
+}
+
+/// Returns the name and the text of the policy in a file.
+fn inline_policy(path: &Path) -> Result<(String, String)> {
+    let stem = path.file_stem().unwrap_or_default().to_string_lossy();
+    let name = stem.replace(
+        |it: char| !it.is_ascii_alphanumeric() && !"._-".contains(it),
+        "-",
+    );
+    Ok((name, rights::read_policy(path)?))
+}
+
+async fn new_key(session: &mut Session<'_>, iam: &Iam, user: &str) -> Result<()> {
+    let result = iam.call("CreateAccessKey", &[("UserName", user)]).await?;
+    let key = result.child("AccessKey");
+    let (id, secret) = (key.get("AccessKeyId"), key.get("SecretAccessKey"));
+    session.show(
+        &json!({ "user": user, "id": id, "secret": secret }),
+        |out, _| {
+            writeln!(out, "access key id:      {id}")?;
+            writeln!(out, "secret access key:  {secret}")?;
+            writeln!(out, "Keep the secret. It is not shown again.")
+        },
+    )
+}
+
+async fn remove_key(iam: &mut Iam, user: &str, id: &str) -> Result<()> {
+    let pairs = [("UserName", user), ("AccessKeyId", id)];
+    iam.change(format!("remove the key {id}"), "DeleteAccessKey", &pairs)
+        .await
+}
+
+async fn list(session: &mut Session<'_>, iam: &Iam) -> Result<()> {
+    let mut users = Vec::new();
+    for found in iam.list("ListUsers", &[], "Users").await? {
+        let user = Holder::user(found.get("UserName"));
+        let mut policies = user.inline_names(iam).await?;
+        policies.retain(|it| it != BUCKETS);
+        policies.extend(user.attached(iam).await?.into_keys());
+        let buckets = user.buckets(iam).await?.into_iter();
+        users.push(Shown {
+            name: user.name.into(),
+            groups: user.groups(iam).await?,
+            buckets: buckets
+                .map(|(bucket, right)| BucketRight { bucket, right })
+                .collect(),
+            policies,
+            keys: key_ids(iam, user.name).await?,
+        });
+    }
+    session.show(&users, |out, users| table(out, users))
+}
+
+fn table(out: &mut dyn Write, users: &[Shown]) -> io::Result<()> {
+    let mut table = Table::new(&[Left("USER"), Left("KEYS"), Left("RIGHTS")]);
+    for user in users {
+        let buckets: BucketRights = user
+            .buckets
+            .iter()
+            .map(|it| (it.bucket.clone(), it.right))
+            .collect();
+        let mut rights = vec![rights::describe(&buckets)];
+        rights.extend(user.groups.iter().map(|it| format!("group {it}")));
+        rights.extend(user.policies.iter().map(|it| format!("policy {it}")));
+        rights.retain(|it| !it.is_empty());
+        table.row(&[&user.name, &user.keys.join(","), &rights.join(", ")]);
+    }
+    table.write(out)
+}
+
+async fn check(
+    session: &mut Session<'_>,
+    iam: &Iam,
+    user: &str,
+    [action, resource]: [&str; 2],
+    with: &[String],
+) -> Result<()> {
+    let resource = match resource.strip_prefix("s3://").unwrap_or(resource) {
+        arn if arn.starts_with("arn:") => arn.to_string(),
+        place => format!("arn:aws:s3:::{place}"),
+    };
+    let mut context = Vec::new();
+    for (pair, nth) in with.iter().zip(1..) {
+        let (key, value) = pair.split_once('=').context("--with needs KEY=VALUE")?;
+        context.push((format!("ContextEntries.member.{nth}.ContextKeyName"), key));
+        context.push((
+            format!("ContextEntries.member.{nth}.ContextKeyValues.member.1"),
+            value,
+        ));
+    }
+    let source = format!("arn:aws:iam:::user/{user}");
+    let mut pairs = vec![
+        ("PolicySourceArn", &*source),
+        ("ActionNames.member.1", action),
+        ("ResourceArns.member.1", &resource),
+    ];
+    pairs.extend(context.iter().map(|(name, value)| (&**name, *value)));
+
+    let result = iam.call("SimulatePrincipalPolicy", &pairs).await?;
+    let result = result
+        .members("EvaluationResults")
+        .first()
+        .context("the response has no result")?;
+    let (is_allowed, reason) = (
+        result.get("EvalDecision") == "allowed",
+        result.get("KvfsReason"),
+    );
+    session.show(
+        &json!({ "allowed": is_allowed, "reason": reason }),
+        |out, _| {
+            writeln!(
+                out,
+                "{}: {}",
+                if is_allowed { "allowed" } else { "refused" },
+                OneLine(reason)
+            )
+        },
+    )?;
+    ensure!(is_allowed, "{user} may not do that");
+    Ok(())
+}
+
+async fn detach(
+    iam: &mut Iam,
+    user: Holder<'_>,
+    buckets: &[String],
+    groups: &[String],
+    policies: &[String],
+) -> Result<()> {
+    iam.call("GetUser", &[user.pair()]).await?;
+    let remove = |rights: &mut BucketRights| {
+        for bucket in buckets {
+            rights.remove(&rights::place(bucket)?).with_context(|| {
+                format!("the {user} has no right for {bucket}; `kvfs user list` shows its rights")
+            })?;
+        }
+        Ok(())
+    };
+    user.edit_buckets(iam, remove).await?;
+    for group in groups {
+        let what = format!("remove the {user} from the group {group}");
+        iam.change(
+            what,
+            "RemoveUserFromGroup",
+            &[user.pair(), ("GroupName", group)],
+        )
+        .await?;
+    }
+    for name in policies {
+        let attached: Vec<_> = user.attached(iam).await?.into_iter().collect();
+        let found = rights::resolve(&attached, std::slice::from_ref(name)).unwrap_or_default();
+        for (name, arn) in &found {
+            user.detach(iam, name, arn).await?;
+        }
+        if user.inline(iam, name).await?.is_some() {
+            user.set_inline(iam, name, None).await?;
+        } else if found.is_empty() {
+            bail!("the {user} has no policy {name}; `kvfs user list` shows its rights");
+        }
+    }
+    Ok(())
+}
+
+async fn remove(iam: &mut Iam, user: Holder<'_>) -> Result<()> {
+    // Keys go first. Otherwise, the user could act between the removal of a Deny and of an Allow.
+    for id in key_ids(iam, user.name).await? {
+        remove_key(iam, user.name, &id).await?;
+    }
+    for name in user.inline_names(iam).await? {
+        user.set_inline(iam, &name, None).await?;
+    }
+    for (name, arn) in user.attached(iam).await? {
+        user.detach(iam, &name, &arn).await?;
+    }
+    iam.change(format!("remove the {user}"), "DeleteUser", &[user.pair()])
+        .await
+}

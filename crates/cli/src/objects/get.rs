@@ -1,0 +1,126 @@
+//! `kvfs get`.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result};
+use clap::Args;
+use http::{HeaderMap, HeaderValue};
+use serde_json::json;
+use tokio::io::AsyncWriteExt;
+
+use crate::objects::files::{copy, into_file, last_part};
+use crate::objects::target::Target;
+use crate::output::Output;
+use crate::output::progress::Progress;
+use crate::session::Session;
+
+/// Fetch an object into a file, or to standard output.
+#[derive(Args)]
+pub struct Get {
+    /// BUCKET/KEY.
+    object: String,
+    /// The file or directory; `-` or nothing is standard output.
+    file: Option<PathBuf>,
+    /// Only these bytes: FIRST-LAST, FIRST- or -COUNT.
+    #[arg(long)]
+    range: Option<String>,
+    /// Number of copies that must be read and agree (X-KVFS-R).
+    #[arg(short = 'R', long, value_name = "COPIES")]
+    read_quorum: Option<String>,
+}
+
+impl Get {
+    /// Returns when the last byte was verified. A file gets its name only when it is complete.
+    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        let target = Target::object(&self.object)?;
+        let native = session.native()?;
+        let download = native
+            .get(&target.bucket, &target.key, self.headers()?)
+            .await?;
+
+        let file = self.file.as_deref();
+        let Some(path) = file.filter(|path| *path != Path::new("-")) else {
+            let mut out = tokio::io::stdout();
+            copy(download, &mut out, &Progress::quiet()).await?;
+            return Ok(out.flush().await?);
+        };
+
+        let path = if path.is_dir() {
+            path.join(last_part(&target.key)?)
+        } else {
+            path.to_path_buf()
+        };
+        let progress = Progress::of_one(download.length());
+        let copied = into_file(download, &path, &progress).await;
+        progress.end();
+        let bytes = copied?;
+        if session.output == Output::Json {
+            let done = json!({ "object": self.object, "file": self.file, "bytes": bytes });
+            writeln!(session.out, "{done}")?;
+        }
+        Ok(())
+    }
+
+    fn headers(&self) -> Result<HeaderMap> {
+        let mut headers = HeaderMap::new();
+        if let Some(range) = &self.range {
+            let value = HeaderValue::from_str(&format!("bytes={range}"));
+            let value = value.with_context(|| format!("invalid range {range:?}"))?;
+            headers.insert("range", value);
+        }
+        if let Some(quorum) = &self.read_quorum {
+            let value = HeaderValue::from_str(quorum);
+            let value = value.with_context(|| format!("invalid number of copies {quorum:?}"))?;
+            headers.insert(api::routes::HEADER_R, value);
+        }
+        Ok(headers)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use bootstrap::SystemClock;
+    use client::{Connector, Native, Stream};
+    use tokio::io::AsyncReadExt;
+    use tokio::time::{Instant, timeout};
+
+    use super::*;
+    use crate::errors::exit_code;
+
+    /// A gateway that sends half of a body, and keeps the connection open.
+    struct Stalling;
+
+    #[async_trait::async_trait]
+    impl Connector for Stalling {
+        async fn connect(&self, _: &str) -> std::io::Result<Box<dyn Stream>> {
+            let (near, mut far) = tokio::io::duplex(4096);
+            tokio::spawn(async move {
+                far.read_u8().await?;
+                let response = b"HTTP/1.1 200 OK\r\ncontent-length: 8\r\n\r\nhalf";
+                far.write_all(response).await?;
+                far.read_to_end(&mut Vec::new()).await
+            });
+            Ok(Box::new(near))
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn stall_in_the_body_gives_exit_code_5_after_a_minute() {
+        let clock = Arc::new(SystemClock::new());
+        let native = Native::new(Arc::new(Stalling), clock, "a:1", "v1", b"secret");
+        let download = native.get("b", b"k", HeaderMap::new()).await.unwrap();
+
+        let begun = Instant::now();
+        let mut out = Vec::new();
+        let progress = Progress::quiet();
+        let copying = copy(download, &mut out, &progress);
+        let copied = timeout(Duration::from_secs(300), copying).await.unwrap();
+
+        assert_eq!(exit_code(&copied.unwrap_err()), 5);
+        assert_eq!(begun.elapsed().as_secs(), 60);
+        assert_eq!(out, b"half");
+    }
+}

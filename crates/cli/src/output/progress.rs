@@ -1,0 +1,243 @@
+//! Progress of long operations: one line that changes on a terminal, otherwise a new line every few
+//! seconds. It shows a text, or counts bytes and files.
+//!
+//! It is written to stderr, because stdout contains the result.
+
+use std::fmt::Display;
+use std::io::{self, Write};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use indicatif::{ProgressBar, ProgressStyle};
+use parking_lot::Mutex;
+
+use crate::output::terminal::OneLine;
+use crate::output::{Output, human};
+
+/// Interval between lines if stderr is not a terminal.
+const LINE_EVERY: Duration = Duration::from_secs(5);
+
+/// Reports progress. Clones share the counts, and the last one removes the line from a terminal.
+#[derive(Clone)]
+pub struct Progress(Option<Arc<Shared>>);
+
+struct Shared {
+    /// Hidden if stderr is not a terminal.
+    bar: ProgressBar,
+    begun: Instant,
+    state: Mutex<ProgressState>,
+    printed: Mutex<Printed>,
+}
+
+#[derive(Default)]
+struct ProgressState {
+    files: u64,
+    all_files: u64,
+    bytes: u64,
+    all_bytes: u64,
+}
+
+/// The last line that was printed without a terminal.
+#[derive(Default)]
+struct Printed {
+    text: String,
+    at: Option<Instant>,
+}
+
+impl Progress {
+    /// Returns a progress that shows nothing.
+    pub fn quiet() -> Self {
+        Self(None)
+    }
+
+    /// Returns the progress of one object with `bytes` bytes, or of unknown size. Only shown on a
+    /// terminal.
+    pub fn of_one(bytes: Option<u64>) -> Self {
+        Self::of_many(1, bytes.unwrap_or(0)).only_on_terminal()
+    }
+
+    /// Returns the progress of `files` files with `bytes` bytes in total.
+    pub fn of_many(files: u64, bytes: u64) -> Self {
+        let template = match bytes {
+            0 => "{binary_bytes} {binary_bytes_per_sec} {msg}",
+            _ => {
+                "{wide_bar} {binary_bytes} of {binary_total_bytes}  {binary_bytes_per_sec}  \
+                 {eta} left  {msg}"
+            }
+        };
+        let state = ProgressState {
+            all_files: files,
+            all_bytes: bytes,
+            ..ProgressState::default()
+        };
+        Self::new(template, state).delayed()
+    }
+
+    /// Returns a progress for the texts of [`Self::show`].
+    pub fn of_text() -> Self {
+        Self::new("{msg}", ProgressState::default())
+    }
+
+    fn new(template: &str, state: ProgressState) -> Self {
+        let bar = ProgressBar::new(state.all_bytes);
+        // The template is constant and valid. If it were not, the default bar would be shown.
+        if let Ok(style) = ProgressStyle::with_template(template) {
+            bar.set_style(style);
+        }
+        Self(Some(Arc::new(Shared {
+            bar,
+            begun: Instant::now(),
+            state: Mutex::new(state),
+            printed: Mutex::default(),
+        })))
+    }
+
+    /// Prints no line for an operation that ends within a few seconds.
+    pub fn delayed(self) -> Self {
+        if let Some(shared) = &self.0 {
+            shared.printed.lock().at = Some(Instant::now());
+        }
+        self
+    }
+
+    /// Shows nothing unless stderr is a terminal.
+    pub fn only_on_terminal(self) -> Self {
+        Self(self.0.filter(|shared| !shared.bar.is_hidden()))
+    }
+
+    /// Shows nothing if the output is for a program.
+    pub fn unless_json(self, output: Output) -> Self {
+        Self(self.0.filter(|_| output == Output::Text))
+    }
+
+    /// Shows the present state. Without a terminal, it is left out soon after another line.
+    pub fn show(&self, text: impl Display) {
+        self.report(text, LINE_EVERY);
+    }
+
+    /// Shows a state that must not be left out, such as the beginning of a step.
+    pub fn announce(&self, text: impl Display) {
+        self.report(text, Duration::ZERO);
+    }
+
+    /// Shows the last state, which stays on a terminal.
+    pub fn finish(self, text: impl Display) {
+        self.end();
+        if self.0.is_some() {
+            print(OneLine(text));
+        }
+    }
+
+    /// Hides the progress while `write` runs.
+    pub fn suspend<T>(&self, write: impl FnOnce() -> T) -> T {
+        match &self.0 {
+            Some(shared) => shared.bar.suspend(write),
+            None => write(),
+        }
+    }
+
+    /// Adds `bytes` transferred bytes.
+    pub fn moved(&self, bytes: u64) {
+        let Some(shared) = &self.0 else { return };
+        shared.bar.inc(bytes);
+        shared.state.lock().bytes += bytes;
+        shared.print_counts();
+    }
+
+    /// Subtracts `bytes` from the total, because they need not be transferred.
+    pub fn spared(&self, bytes: u64) {
+        let Some(shared) = &self.0 else { return };
+        let mut state = shared.state.lock();
+        state.all_bytes = state.all_bytes.saturating_sub(bytes);
+        shared.bar.set_length(state.all_bytes);
+    }
+
+    /// Counts a finished file.
+    pub fn file_done(&self) {
+        let Some(shared) = &self.0 else { return };
+        let mut state = shared.state.lock();
+        state.files += 1;
+        if state.all_files > 1 {
+            shared
+                .bar
+                .set_message(format!("{} of {} files", state.files, state.all_files));
+        }
+        drop(state);
+        shared.print_counts();
+    }
+
+    /// Removes the bar.
+    pub fn end(&self) {
+        if let Some(shared) = &self.0 {
+            shared.bar.finish_and_clear();
+        }
+    }
+
+    fn report(&self, text: impl Display, interval: Duration) {
+        let Some(shared) = &self.0 else { return };
+        let text = OneLine(text).to_string();
+        shared.bar.set_message(text.clone());
+        shared.print_line(interval, || text);
+    }
+}
+
+impl Shared {
+    fn print_counts(&self) {
+        self.print_line(LINE_EVERY, || {
+            line(&self.state.lock(), self.begun.elapsed())
+        });
+    }
+
+    /// Prints a line if there is no terminal, and the last one differs and is `interval` old.
+    fn print_line(&self, interval: Duration, text: impl FnOnce() -> String) {
+        let mut printed = self.printed.lock();
+        if !self.bar.is_hidden() || printed.at.is_some_and(|at| at.elapsed() < interval) {
+            return;
+        }
+        let text = text();
+        if text != printed.text {
+            print(&text);
+            printed.text = text;
+            printed.at = Some(Instant::now());
+        }
+    }
+}
+
+fn print(line: impl Display) {
+    // Without a reader, there is no need for progress.
+    writeln!(io::stderr(), "{line}").ok();
+}
+
+fn line(state: &ProgressState, elapsed: Duration) -> String {
+    let rate = state.bytes as f64 / elapsed.as_secs_f64().max(0.001);
+    let left = state.all_bytes.saturating_sub(state.bytes) as f64 / rate.max(1.0);
+    format!(
+        "{} of {} files, {} of {}, {}/s, {:.0} s left",
+        state.files,
+        state.all_files,
+        human(state.bytes),
+        human(state.all_bytes),
+        human(rate as u64),
+        left
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn line_shows_rate_and_remaining_time() {
+        let state = ProgressState {
+            files: 3,
+            all_files: 10,
+            bytes: 10 << 20,
+            all_bytes: 30 << 20,
+        };
+        let text = line(&state, Duration::from_secs(2));
+        assert_eq!(
+            text,
+            "3 of 10 files, 10.0 MiB of 30.0 MiB, 5.00 MiB/s, 4 s left"
+        );
+    }
+}

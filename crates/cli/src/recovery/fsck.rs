@@ -1,0 +1,259 @@
+//! `kvfs fsck` and `kvfs recover`: check a store that does not run, and save its objects.
+
+use std::fs::File;
+use std::io::Write;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use anyhow::{Context, Result};
+use api::{Disk, NodeDirectory};
+use bootstrap::RealDisk;
+use clap::Args;
+use domain::timestamp;
+use fsck::{Nodes, Records, RecordsReader, Report, Verdict};
+use recovery::{Backups, DataNode};
+
+use crate::errors::Incomplete;
+use crate::output::human;
+use crate::output::terminal::OneLine;
+use crate::recovery::node_backups;
+use crate::recovery::recovery_keys::RecoveryKeys;
+use crate::session::Session;
+
+/// A store that does not run.
+#[derive(Args)]
+struct Stopped {
+    /// A backup of the metadata, from `kvfs meta backup` or the scheduled backups. Without it, the
+    /// newest backup in the directories is used. That may need KVFS_CLUSTER_SECRET, and room for
+    /// the metadata in TMPDIR.
+    #[arg(long, value_name = "FILE")]
+    meta: Option<PathBuf>,
+    /// The directories of all nodes. The nodes must not be running.
+    #[arg(long = "node", value_name = "DIR", num_args = 1.., required = true)]
+    nodes: Vec<PathBuf>,
+}
+
+/// Compare a backup of the metadata with the files of all nodes.
+///
+/// Reads every file and changes nothing. Exit codes: 0 if all replicas and shards are good, 10 if
+/// some are missing, 11 if objects or the newest changes in the backup cannot be read.
+#[derive(Args)]
+#[command(after_help = "\
+Examples:
+  kvfs fsck --meta backup.kvfs --node kvfs-data/nodes/*    for a stopped `kvfs up`
+  kvfs fsck --node /disk1/dn /disk2/dn                     with the newest backup on these disks
+
+Objects that were written or deleted after the backup appear as files without a record, or as \
+missing. For an exact
+result, stop all writes before the backup.")]
+pub struct Fsck {
+    #[command(flatten)]
+    store: Stopped,
+}
+
+/// Write all readable objects of a stopped store as files.
+///
+/// Missing shards are computed. The directory gets BUCKET/KEY for each object,
+/// _versions/ID/BUCKET/KEY for each old version, and `unnamed.txt` for keys that cannot be file
+/// names. `kvfs cp -r` puts the result into a new store.
+#[derive(Args)]
+#[command(after_help = "\
+Examples:
+  kvfs recover --meta backup.kvfs --node /disk1/dn /disk2/dn --to saved
+  kvfs recover --node /disk1/dn /disk2/dn --to saved       with the newest backup on these disks
+
+Encrypted objects need the root of their keys: KVFS_CLUSTER_SECRET or --master-key-file.
+Exit code 11 means that some objects are lost, or locked because their key is missing. They are \
+listed. It also means that the newest backup is incomplete, so that later objects are missing.")]
+pub struct Recover {
+    #[command(flatten)]
+    store: Stopped,
+    /// An empty directory for the files.
+    #[arg(long, value_name = "DIR")]
+    to: PathBuf,
+    /// Decrypt objects whose keys have their root in this file.
+    #[arg(long, value_name = "FILE")]
+    master_key_file: Option<PathBuf>,
+    /// Decrypt objects of SSE-C with this key: 32 bytes, raw or in base64. Can be repeated.
+    #[arg(long = "client-key-file", value_name = "FILE")]
+    client_key_files: Vec<PathBuf>,
+}
+
+/// The opened files of a store. The directories of its nodes are locked.
+struct Opened {
+    records: Records,
+    nodes: Nodes,
+    /// Whether the nodes list later changes, which cannot be read.
+    lacks_changes: bool,
+    _locks: Vec<Box<dyn Send + Sync>>,
+}
+
+impl Stopped {
+    /// Opens the backup and the directories.
+    async fn open(&self, session: &Session<'_>) -> Result<Opened> {
+        let disk: Arc<dyn Disk> = Arc::new(RealDisk);
+        let (mut directories, mut locks) = (Vec::new(), Vec::new());
+        for path in &self.nodes {
+            let name = path.display().to_string();
+            let lock = disk.lock(path);
+            locks.push(lock.with_context(|| format!("{name} is in use: stop its node first"))?);
+            directories.push((name, dn::directory::open(disk.clone(), path)?));
+        }
+
+        let (records, lacks_changes) = self.records(session, &directories).await?;
+        let mut nodes = Nodes::new();
+        for (name, directory) in directories {
+            let node = records.owner(&*directory, &name)?;
+            if nodes.insert(node, directory).is_some() {
+                anyhow::bail!("{name}: another directory belongs to the same node");
+            }
+        }
+        Ok(Opened {
+            records,
+            nodes,
+            lacks_changes,
+            _locks: locks,
+        })
+    }
+
+    /// Reads the backup: the given file, or the newest one in the directories. Also returns
+    /// whether they list later changes.
+    async fn records(
+        &self,
+        session: &Session<'_>,
+        directories: &[(String, Box<dyn NodeDirectory>)],
+    ) -> Result<(Records, bool)> {
+        let keys = node_backups::keys(session)?;
+        let mut lacks_changes = false;
+        let nodes = directories.iter();
+        let nodes = nodes.map(|(name, open)| DataNode::Directory(&**open, name.clone()));
+        let backups = Backups::find(nodes.collect()).await?;
+        let mut records = match &self.meta {
+            Some(path) => {
+                let file = File::open(path);
+                let mut file = file.with_context(|| format!("opening {}", path.display()))?;
+                Records::read(&mut file)?
+            }
+            None => {
+                let scratch = tempfile::tempdir().context("making a temporary directory")?;
+                let mut found = node_backups::read(&backups, &keys, scratch.path()).await?;
+                lacks_changes = found.lacks_changes;
+                for skipped in found.skipped.iter().chain(&found.silent_nodes) {
+                    eprintln!("not used: {skipped}");
+                }
+                let written = timestamp::rfc3339(found.info.written_ms);
+                eprintln!("using the backup of {written} in these directories");
+                let mut backup = found.candidate.backup(found.info.written_ms)?;
+                let mut records = RecordsReader::default();
+                while let Some(block) = backup.next_block()? {
+                    records.push(&block)?;
+                }
+                records.finish()?
+            }
+        };
+        records.add_backups(backups.files(&keys).await);
+        Ok((records, lacks_changes))
+    }
+}
+
+impl Fsck {
+    /// Runs the command.
+    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        let store = self.store.open(session).await?;
+        let mut report = fsck::check(&store.records, &store.nodes)?;
+        if store.lacks_changes {
+            report.verdict = Verdict::Unreadable;
+            let problem = "the newest backup is incomplete, so later objects were not checked";
+            report.problems.insert(0, problem.into());
+        }
+        session.show(&report, |out, report| show(out, report))?;
+        match report.verdict {
+            Verdict::Complete => Ok(()),
+            verdict => Err(Incomplete(verdict).into()),
+        }
+    }
+}
+
+fn show(out: &mut dyn Write, report: &Report) -> std::io::Result<()> {
+    for problem in &report.problems {
+        writeln!(out, "{problem}")?;
+    }
+    for object in &report.unreadable {
+        writeln!(out, "cannot be read: {}", OneLine(object))?;
+    }
+    if !report.nodes_not_given.is_empty() {
+        let nodes = report.nodes_not_given.join(", ");
+        writeln!(out, "not checked, because no directory was given: {nodes}")?;
+    }
+    let verdict = match report.verdict {
+        Verdict::Complete => "complete",
+        Verdict::Reduced => "reduced",
+        Verdict::Unreadable => "unreadable",
+    };
+    writeln!(
+        out,
+        "{verdict:<10} {} files of {} chunks and {} stripes are good; {} missing, {} damaged, {} \
+        unrecorded, {} false records, {} wrong counts",
+        report.good_files,
+        report.chunks,
+        report.stripes,
+        report.missing,
+        report.damaged_files,
+        report.unrecorded_files,
+        report.false_records,
+        report.wrong_counts
+    )
+}
+
+impl Recover {
+    /// Runs the command.
+    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        let store = self.store.open(session).await?;
+        let keys = RecoveryKeys::read(
+            session,
+            &store.records,
+            self.master_key_file.as_deref(),
+            &self.client_key_files,
+        )?;
+        let recovered = fsck::recover(
+            &store.records,
+            &store.nodes,
+            &|it| keys.parent(it),
+            &self.to,
+        )?;
+        session.show(&recovered, |out, recovered| {
+            for object in &recovered.locked {
+                writeln!(out, "locked: {}", OneLine(object))?;
+            }
+            for object in &recovered.lost {
+                writeln!(out, "lost: {}", OneLine(object))?;
+            }
+            let (objects, bytes) = (recovered.objects, human(recovered.bytes));
+            writeln!(
+                out,
+                "saved {objects} objects, {bytes}, in {}",
+                self.to.display()
+            )?;
+            if recovered.old_versions > 0 {
+                let old = recovered.old_versions;
+                writeln!(
+                    out,
+                    "that size includes {old} old versions, which are in _versions"
+                )?;
+            }
+            if recovered.unnamed > 0 {
+                let unnamed = recovered.unnamed;
+                writeln!(
+                    out,
+                    "{unnamed} of them have keys that cannot be file names; see unnamed.txt"
+                )?;
+            }
+            Ok(())
+        })?;
+        if recovered.lost.is_empty() && recovered.locked.is_empty() && !store.lacks_changes {
+            Ok(())
+        } else {
+            Err(Incomplete(Verdict::Unreadable).into())
+        }
+    }
+}

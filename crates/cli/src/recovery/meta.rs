@@ -1,0 +1,310 @@
+//! `kvfs meta`: the metadata of a running cluster, and backups.
+
+use std::io::{self, Write};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::Result;
+use api::admin::MetaInfo;
+use api::meta_admin::{AuditState, BackupHistory, HoldAudit, NodeBackups};
+use api::{Admin, MetaAdmin};
+use clap::Subcommand;
+
+use crate::objects::stat::bytes;
+use crate::output::human;
+use crate::output::progress::Progress;
+use crate::output::terminal::OneLine;
+use crate::recovery::offline;
+use crate::recovery::restore::Restore;
+use crate::session::Session;
+
+/// Metadata: back up, verify, restore, count.
+#[derive(Subcommand)]
+pub enum Meta {
+    /// Show the number of rows.
+    Info,
+    /// Write all metadata of the running cluster to a file and verify it.
+    ///
+    /// The file contains the encrypted secrets of the URL keys. Protect it like a secret.
+    #[command(visible_alias = "snapshot")]
+    Backup {
+        /// The file; default: kvfs-meta-snapshot-TIME.kvfs, here.
+        #[arg(long, value_name = "FILE")]
+        out: Option<PathBuf>,
+        /// Encrypt the file with the first key in this one, such as the master key file.
+        #[arg(long, value_name = "FILE")]
+        key_file: Option<PathBuf>,
+    },
+    /// Decrypt and verify a backup, for the commands that read one. Needs no cluster.
+    Decrypt {
+        /// The encrypted backup.
+        file: PathBuf,
+        /// A file with the key that has encrypted it.
+        #[arg(long, value_name = "FILE")]
+        key_file: PathBuf,
+        /// The file for the plain backup.
+        #[arg(long, value_name = "FILE")]
+        out: PathBuf,
+    },
+    /// Verify a backup and show its contents. Needs no cluster.
+    Verify {
+        /// The backup.
+        file: PathBuf,
+    },
+    /// Show the hash of the running cluster's state or of a backup. Equal hashes mean equal
+    /// metadata.
+    Hash {
+        /// A backup.
+        file: Option<PathBuf>,
+    },
+    /// Show the scheduled backups.
+    History,
+    /// Apply an audit log to empty tables or to a backup, and show the hash of the resulting state.
+    Replay {
+        /// The audit log.
+        file: PathBuf,
+        /// A backup to start with. Entries that it contains already are skipped.
+        #[arg(long, value_name = "BACKUP")]
+        from: Option<PathBuf>,
+    },
+    /// Compare all records with all nodes after a restore, show what is missing, and allow deletes
+    /// again.
+    ///
+    /// If chunks are lost or nodes do not respond, they are listed and the hold stays. Once the
+    /// hold ends, copies that no record refers to are deleted for good.
+    ReleaseHold {
+        /// End the hold even if something is missing or unknown. The listed objects stay
+        /// unreadable, and copies without a record are deleted.
+        #[arg(long)]
+        force: bool,
+    },
+    Restore(Restore),
+}
+
+impl Meta {
+    /// Runs the command.
+    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        match self {
+            Meta::Info => info(session).await,
+            Meta::Backup { out, key_file } => {
+                offline::backup(session, out, key_file.as_deref()).await
+            }
+            Meta::Decrypt {
+                file,
+                key_file,
+                out,
+            } => offline::decrypt(session, &file, &key_file, &out).await,
+            Meta::Verify { file } => offline::verify(session, &file),
+            Meta::Hash { file: Some(file) } => offline::hash(session, &file),
+            Meta::Hash { file: None } => hash(session).await,
+            Meta::History => history(session).await,
+            Meta::Replay { file, from } => offline::replay(session, &file, from.as_deref()),
+            Meta::ReleaseHold { force } => release_hold(session, force).await,
+            Meta::Restore(restore) => restore.run(session).await,
+        }
+    }
+}
+
+/// Shows the number of rows in each metadata table.
+async fn info(session: &mut Session<'_>) -> Result<()> {
+    let admin = session.admin()?;
+    let info = admin.meta_info().await?;
+    session.show(&info, |out, info: &MetaInfo| {
+        let rows = [
+            ("buckets", info.buckets),
+            ("objects", info.objects),
+            ("chunks", info.chunks),
+            ("stripes", info.stripes),
+            ("nodes", info.nodes),
+            ("url keys", info.url_keys),
+            ("leases", info.leases),
+        ];
+        rows.iter()
+            .try_for_each(|(name, count)| writeln!(out, "{name:<10} {count}"))?;
+        writeln!(out, "{:<10} {}", "file", human(info.file_bytes))?;
+        bytes(out, info)
+    })
+}
+
+/// Shows the scheduled backups of the coordinator that responds.
+async fn history(session: &mut Session<'_>) -> Result<()> {
+    let admin = session.admin()?;
+    let history = admin.backup_history().await?;
+    session.show(&history, |out, history| {
+        if history.enabled {
+            show_directory(out, history)?;
+        } else {
+            writeln!(
+                out,
+                "no backups to a directory: set KVFS_SNAPSHOT_DIR (or COORD_, EDGE_, UP_) \
+                 and restart"
+            )?;
+        }
+        match &history.on_nodes {
+            Some(on_nodes) => show_on_nodes(out, on_nodes),
+            None => writeln!(
+                out,
+                "no backups to the data nodes: set KVFS_NODE_BACKUPS (or COORD_, EDGE_, UP_) \
+                 and restart"
+            ),
+        }
+    })
+}
+
+/// Shows the backups to a directory.
+fn show_directory(out: &mut dyn Write, history: &BackupHistory) -> io::Result<()> {
+    let or_never = |text: &Option<String>| text.clone().unwrap_or_else(|| "never".into());
+    writeln!(
+        out,
+        "directory  {}",
+        history.dir.as_deref().unwrap_or_default()
+    )?;
+    let every = history.interval.as_deref().unwrap_or_default();
+    let keep = history.keep.unwrap_or_default();
+    writeln!(out, "schedule   every {every}, keeping {keep}")?;
+    writeln!(out, "last run   {}", or_never(&history.last_run))?;
+    writeln!(
+        out,
+        "since start {} runs, {} failed",
+        history.total_runs, history.total_errors
+    )?;
+
+    if let Some(error) = &history.last_err {
+        writeln!(out, "the last run failed: {error}")?;
+    }
+    history.history.iter().try_for_each(|file| {
+        writeln!(
+            out,
+            "{}  {:>10}  {}",
+            file.mod_time,
+            human(file.size_bytes),
+            file.name
+        )
+    })
+}
+
+/// Shows the backups on the data nodes.
+fn show_on_nodes(out: &mut dyn Write, on_nodes: &NodeBackups) -> io::Result<()> {
+    match &on_nodes.interval {
+        Some(every) => writeln!(
+            out,
+            "data nodes in full at most every {every}, keeping the newest two"
+        )?,
+        None => writeln!(out, "data nodes switched off")?,
+    }
+    if let Some(time) = &on_nodes.log_time {
+        writeln!(out, "with the log, a restore has all changes until {time}")?;
+    }
+    if let Some(error) = &on_nodes.last_err {
+        writeln!(out, "the last backup to the data nodes failed: {error}")?;
+    }
+    on_nodes.history.iter().try_for_each(|backup| {
+        let (size, index) = (human(backup.size_bytes), backup.index);
+        let place = match backup.nodes {
+            0 => "not complete yet".into(),
+            nodes => format!("on {nodes} nodes"),
+        };
+        writeln!(out, "{}  {size:>10}  entry {index}, {place}", backup.time)
+    })
+}
+
+/// Shows the hash of the metadata state.
+async fn hash(session: &mut Session<'_>) -> Result<()> {
+    let admin = session.admin()?;
+    let hash = admin.state_hash().await?;
+    session.show(&hash, |out, hash| {
+        writeln!(out, "{}  entry {}", hash.hash, hash.index)
+    })
+}
+
+/// Interval between checks of a running audit.
+const LOOK_EVERY: Duration = Duration::from_millis(200);
+
+/// Compares all metadata records with the nodes, shows the result, and allows deletes again if no
+/// chunk is missing or `force` is set.
+async fn release_hold(session: &mut Session<'_>, force: bool) -> Result<()> {
+    let admin = session.admin()?;
+    let mut audit = admin.hold().await?;
+    if audit.hold.is_none() {
+        session.show(&audit, |out, _| {
+            writeln!(out, "deletes are not on hold; nothing to do")
+        })?;
+        return Ok(());
+    }
+
+    audit = admin.audit_hold().await?;
+    let progress = Progress::of_text().delayed();
+    while audit.state == AuditState::Running {
+        tokio::time::sleep(LOOK_EVERY).await;
+        audit = admin.hold().await?;
+        progress.show(format!(
+            "compared {} of {} chunk records, {} chunks lost",
+            audit.chunks_done, audit.chunks, audit.chunks_lost
+        ));
+    }
+    progress.end();
+
+    let released = admin.release_hold(force).await;
+    if let Ok(after) = &released {
+        audit = after.clone();
+    }
+    session.show(&audit, show_audit)?;
+    released?;
+    Ok(())
+}
+
+fn show_audit(out: &mut dyn Write, audit: &HoldAudit) -> io::Result<()> {
+    writeln!(
+        out,
+        "compared   {} chunk records with all nodes",
+        audit.chunks_done
+    )?;
+    writeln!(
+        out,
+        "missing    {} copies; {} chunks have no copy at all",
+        audit.copies_missing, audit.chunks_lost
+    )?;
+    writeln!(
+        out,
+        "unknown    {} copies that no record names",
+        audit.copies_unknown
+    )?;
+
+    if audit.chunks_unseen > 0 {
+        writeln!(
+            out,
+            "unchecked  {} chunks whose nodes did not respond",
+            audit.chunks_unseen
+        )?;
+    }
+
+    audit
+        .silent_nodes
+        .iter()
+        .try_for_each(|node| writeln!(out, "no response {node}"))?;
+
+    if audit.objects_hurt > 0 {
+        writeln!(out, "{} objects lack chunks:", audit.objects_hurt)?;
+        let line = |hurt: &api::meta_admin::DamagedObject| {
+            format!(
+                "{}  {} missing, {}",
+                OneLine(&hurt.name),
+                hurt.chunks_missing,
+                hurt.chunk
+            )
+        };
+        audit
+            .hurt
+            .iter()
+            .try_for_each(|hurt| writeln!(out, "  {}", line(hurt)))?;
+        let more = audit.objects_hurt.saturating_sub(audit.hurt.len() as u64);
+        if more > 0 {
+            writeln!(out, "  and {more} more")?;
+        }
+    }
+
+    match &audit.hold {
+        None => writeln!(out, "deletes are allowed again"),
+        Some(reason) => writeln!(out, "deletes are still ON HOLD: {reason}"),
+    }
+}

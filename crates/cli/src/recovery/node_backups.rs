@@ -1,0 +1,46 @@
+//! Reads the backups on data nodes for commands, with the secrets of the environment.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::{Context, Result};
+use async_trait::async_trait;
+use bootstrap::{BackupKey, RealDisk, Secret};
+use recovery::{Backups, LoadedBackup, Workspace};
+use servers::secret;
+
+use crate::output::progress::Progress;
+use crate::session::Session;
+
+/// Returns the present and the old cluster secret, each in all forms that a store can use.
+pub fn secrets(session: &Session<'_>) -> Result<Vec<Secret>> {
+    const OLD: &str = "KVFS_OLD_CLUSTER_SECRET";
+    let old = bootstrap::text::variable(OLD).map(|it| Secret::new(&it));
+    let given = [session.cluster_secret()?, old.transpose().context(OLD)?];
+    Ok(given.iter().flatten().flat_map(secret::forms).collect())
+}
+
+/// Returns the backup keys of [`secrets`].
+pub fn keys(session: &Session<'_>) -> Result<Vec<BackupKey>> {
+    Ok(secrets(session)?.iter().map(BackupKey::derive).collect())
+}
+
+/// Reads the newest complete backup into `dir`, and shows the progress.
+pub async fn read(backups: &Backups<'_>, keys: &[BackupKey], dir: &Path) -> Result<LoadedBackup> {
+    let progress = Progress::of_one(None);
+    let workspace = Workspace {
+        disk: Arc::new(RealDisk),
+        dir,
+        progress: &progress,
+    };
+    let loaded = backups.read(keys, &workspace).await;
+    progress.end();
+    Ok(loaded?)
+}
+
+#[async_trait]
+impl recovery::Progress for Progress {
+    async fn advance(&self, bytes: u64) {
+        self.moved(bytes);
+    }
+}

@@ -1,0 +1,309 @@
+//! Commands that read and write backups, and directories of coordinators that do not run.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::{Context, Result};
+use api::{AdminError, Clock, Disk, MetaAdmin};
+use bootstrap::{RealDisk, SystemClock, SystemEntropy};
+use consensus::Settings;
+use consensus::snapshot::{Block, Reader, SnapshotError, StateHash, Summary};
+use domain::id::hex;
+use domain::timestamp;
+use objects::encryption::MasterKeys;
+use serde_json::json;
+
+use crate::identities::kms::read_master_keys;
+use crate::output::human;
+use crate::output::progress::Progress;
+use crate::recovery::encrypted_backup::{Decrypted, Writer};
+use crate::session::Session;
+
+/// Number of bytes that are read at once.
+const PIECE_BYTES: usize = 1 << 20;
+
+/// Writes a backup of a running cluster to `file`. An existing file is replaced only when the
+/// backup is complete, verified and synced.
+pub async fn backup(
+    session: &mut Session<'_>,
+    file: Option<PathBuf>,
+    key_file: Option<&Path>,
+) -> Result<()> {
+    let keys = key_file.map(read_master_keys).transpose()?;
+    if let Some(keys) = &keys {
+        keys.check_first().map_err(anyhow::Error::msg)?;
+    }
+    let now = timestamp::stamp(SystemClock::new().wall_ms());
+    let file = file.unwrap_or_else(|| format!("kvfs-meta-snapshot-{now}.kvfs").into());
+    let mut stream = session.admin()?.backup().await?;
+    let early = "the coordinator ended the backup early: ask again, and see its log";
+    let next = async || Ok(stream.next().await?);
+    let (summary, hash) = save(&file, keys.as_ref(), next, early).await?;
+    show(session, &file, &summary, hash)
+}
+
+/// Writes the plaintext of an encrypted backup to `out`, like [`backup`].
+pub async fn decrypt(
+    session: &mut Session<'_>,
+    file: &Path,
+    key_file: &Path,
+    out: &Path,
+) -> Result<()> {
+    let keys = read_master_keys(key_file)?;
+    let reading = || format!("reading {}", file.display());
+    let opened = File::open(file).with_context(reading)?;
+    let mut plain = Decrypted::open(opened, &keys).with_context(reading)?;
+    let next = async || Ok(plain.next().with_context(reading)?.map(Into::into));
+    let (summary, hash) = save(out, None, next, "the encrypted backup is cut short").await?;
+    show(session, out, &summary, hash)
+}
+
+/// Verifies a backup while it arrives, and puts it in place. `early` is the error if it is short.
+async fn save(
+    file: &Path,
+    keys: Option<&MasterKeys>,
+    mut next: impl AsyncFnMut() -> Result<Option<bytes::Bytes>>,
+    early: &'static str,
+) -> Result<(Summary, [u8; 32])> {
+    let temporary = PathBuf::from(format!("{}.tmp", file.display()));
+    let writing = || format!("writing {}", temporary.display());
+    let receive = async {
+        let mut options = File::options();
+        let opened = options
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(0o600)
+            .open(&temporary);
+        let mut out = opened
+            .and_then(|it| Writer::new(it, keys))
+            .with_context(writing)?;
+        let (mut reader, mut hash, progress) =
+            (Reader::new(), StateHash::new(), Progress::of_one(None));
+        while let Some(piece) = next().await? {
+            reader.push(&piece, &mut |block| hashing(&mut hash, &block))?;
+            out.push(&piece).with_context(writing)?;
+            progress.moved(piece.len() as u64);
+        }
+
+        progress.end();
+        let summary = reader.finish().context(early)?;
+        out.finish()
+            .and_then(|it| it.sync_all())
+            .with_context(writing)?;
+        anyhow::Ok((summary, hash.finish()))
+    };
+    // If the file cannot be removed either, the first error says more.
+    let received = receive
+        .await
+        .inspect_err(|_| _ = std::fs::remove_file(&temporary))?;
+    let renamed = std::fs::rename(&temporary, file).and_then(|()| sync_parent(file));
+    renamed.with_context(|| format!("putting {} in place", file.display()))?;
+    Ok(received)
+}
+
+fn hashing(hash: &mut StateHash, block: &Block<'_>) -> io::Result<()> {
+    hash.block(block);
+    Ok(())
+}
+
+fn sync_parent(file: &Path) -> io::Result<()> {
+    let parent = file
+        .parent()
+        .filter(|parent| !parent.as_os_str().is_empty())
+        .unwrap_or(Path::new("."));
+    File::open(parent)?.sync_all()
+}
+
+/// Verifies a backup. The error names the first damage.
+pub fn verify(session: &mut Session<'_>, file: &Path) -> Result<()> {
+    let (summary, hash) = read(file)?;
+    show(session, file, &summary, hash)
+}
+
+/// Shows the hash of a backup.
+pub fn hash(session: &mut Session<'_>, file: &Path) -> Result<()> {
+    let (summary, hash) = read(file)?;
+    let (index, hash) = (summary.header.index(), hex(&hash));
+    session.show(&json!({ "index": index, "hash": hash }), |out, _| {
+        writeln!(out, "{hash}  entry {index}")
+    })
+}
+
+/// Applies an audit log to tables in a temporary directory.
+pub fn replay(session: &mut Session<'_>, file: &Path, from: Option<&Path>) -> Result<()> {
+    let scratch = std::env::temp_dir().join(format!("kvfs-replay-{}", std::process::id()));
+    std::fs::DirBuilder::new()
+        .mode(0o700)
+        .create(&scratch)
+        .with_context(|| format!("making {}", scratch.display()))?;
+    let disk: Arc<dyn Disk> = Arc::new(RealDisk);
+    let replayed = consensus::replay(file, from, &scratch, &disk);
+    let removed = std::fs::remove_dir_all(&scratch);
+    let replayed = replayed.with_context(|| format!("replaying {}", file.display()))?;
+    removed.with_context(|| format!("removing {}", scratch.display()))?;
+    let (index, entries, hash) = (replayed.index, replayed.entries, hex(&replayed.hash));
+    let value = json!({ "index": index, "entries": entries, "hash": hash });
+    session.show(&value, |out, _| {
+        writeln!(out, "{hash}  entry {index}, after {entries} entries")
+    })
+}
+
+/// Prepares a directory so that its coordinator initializes a group alone.
+pub fn init(session: &mut Session<'_>, dir: &Path, own: &str) -> Result<()> {
+    keep_private();
+    let key = consensus::init(dir, &RealDisk, own, &SystemEntropy)?;
+    let value =
+        json!({ "data_dir": dir, "self_url": own, "cluster_id": format!("{:032x}", key.cluster) });
+    session.show(&value, |out, _| {
+        writeln!(
+            out,
+            "{} is ready for cluster {:032x}: start the coordinator on it as {own}",
+            dir.display(),
+            key.cluster
+        )
+    })
+}
+
+/// Creates a new generation with a single surviving coordinator.
+pub fn recover(
+    session: &mut Session<'_>,
+    dir: &Path,
+    own: Option<String>,
+    accepted: bool,
+) -> Result<()> {
+    if !accepted {
+        let price = "acknowledged changes that did not reach this coordinator are lost, and so are \
+            those after damage in its log";
+        return Err(AdminError::Invalid(format!("{price}; say --accept-loss if it is so")).into());
+    }
+
+    keep_private();
+    let disk: Arc<dyn Disk> = Arc::new(RealDisk);
+    let now_ms = SystemClock::new().wall_ms();
+    let recovered = consensus::recover(&Settings::new(dir), &disk, own.as_deref(), now_ms, |_| {
+        let when = timestamp::rfc3339(now_ms);
+        format!(
+            "recovered {when} from one coordinator: `kvfs meta release-hold` looks for every copy, \
+            and then allows deletes again"
+        )
+    })?;
+    let cluster = &recovered.tables.cluster;
+    let value = json!({
+        "data_dir": dir,
+        "cluster_id": format!("{:032x}", cluster.cluster_id),
+        "generation": cluster.generation,
+        "index": recovered.index,
+        "kept": recovered.kept,
+        "hold_deletes": cluster.hold_deletes,
+    });
+
+    session.show(&value, |out, _| {
+        writeln!(
+            out,
+            "{} is the only coordinator now, of generation {}",
+            dir.display(),
+            cluster.generation
+        )?;
+        if let Some(kept) = &recovered.kept {
+            writeln!(out, "what was there before is in {}", kept.display())?;
+        }
+        if own.is_some() {
+            writeln!(
+                out,
+                "next: start it, empty the others' directories, and take them in: kvfs coord \
+                members add ADDR --promote"
+            )?;
+        }
+        writeln!(
+            out,
+            "until `kvfs meta release-hold` is done nothing is deleted on any node"
+        )
+    })
+}
+
+/// Other users must not read the files that are written from now on.
+pub(crate) fn keep_private() {
+    rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
+}
+
+/// Returns an address without its scheme.
+pub(crate) fn host_port(endpoint: &str) -> String {
+    endpoint
+        .split_once("://")
+        .map_or(endpoint, |(_, rest)| rest)
+        .trim_end_matches('/')
+        .to_string()
+}
+
+/// Verifies a backup. Returns its summary and the hash of its rows.
+pub(crate) fn read(path: &Path) -> Result<(Summary, [u8; 32])> {
+    let mut file = File::open(path).with_context(|| format!("opening {}", path.display()))?;
+    let bytes = file.metadata().map(|metadata| metadata.len()).ok();
+    let (mut reader, mut hash, progress) =
+        (Reader::new(), StateHash::new(), Progress::of_one(bytes));
+    let mut piece = vec![0; PIECE_BYTES];
+    let ended: Result<(), SnapshotError> = loop {
+        match file
+            .read(&mut piece)
+            .with_context(|| format!("reading {}", path.display()))?
+        {
+            0 => break Ok(()),
+            bytes => match reader.push(&piece[..bytes], &mut |block| hashing(&mut hash, &block)) {
+                Ok(()) => progress.moved(bytes as u64),
+                Err(error) => break Err(error),
+            },
+        }
+    };
+
+    progress.end();
+    let summary = ended
+        .and_then(|()| reader.finish())
+        .with_context(|| format!("{} is no backup", path.display()))?;
+    Ok((summary, hash.finish()))
+}
+
+fn show(session: &mut Session<'_>, file: &Path, summary: &Summary, hash: [u8; 32]) -> Result<()> {
+    let header = &summary.header;
+    let rows: serde_json::Map<_, _> = summary
+        .rows
+        .iter()
+        .map(|(table, n)| (table.name().into(), json!(n)))
+        .collect();
+    let members: Vec<_> = header.members();
+    let members = members
+        .iter()
+        .map(|(id, addr, votes)| json!({ "id": id, "address": addr, "voter": votes }));
+    let value = json!({
+        "file": file, "bytes": summary.bytes, "written": timestamp::rfc3339(header.written_ms),
+        "cluster_id": format!("{:032x}", header.cluster_id), "generation": header.generation,
+        "term": header.term(), "index": header.index(), "members": members.collect::<Vec<_>>(),
+        "rows": rows, "sha256": hex(&summary.digest), "state_hash": hex(&hash),
+    });
+
+    session.show(&value, |out, _| {
+        writeln!(out, "{}: whole, {}", file.display(), human(summary.bytes))?;
+        writeln!(out, "written    {}", timestamp::rfc3339(header.written_ms))?;
+        writeln!(
+            out,
+            "cluster    {:032x}, generation {}",
+            header.cluster_id, header.generation
+        )?;
+        writeln!(
+            out,
+            "log        term {}, entry {}",
+            header.term(),
+            header.index()
+        )?;
+        let counts = summary.rows.iter().filter(|(_, count)| **count > 0);
+        let counts: Vec<_> = counts
+            .map(|(table, count)| format!("{} {count}", table.name()))
+            .collect();
+        writeln!(out, "rows       {}", counts.join(", "))?;
+        writeln!(out, "sha256     {}", hex(&summary.digest))?;
+        writeln!(out, "state      {}", hex(&hash))
+    })
+}

@@ -1,0 +1,428 @@
+//! `kvfs meta restore`: writes a backup into the directory of a coordinator that does not run.
+
+use std::cmp::Ordering;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use api::{Clock, Disk, NodeDirectory};
+use bootstrap::seal::{Purpose, Sealer};
+use bootstrap::{BackupKey, RealDisk, Secret, SystemClock, durations, secrets};
+use clap::Args;
+use consensus::snapshot::Summary;
+use consensus::{Restored, Settings};
+use domain::backup::BackupRef;
+use domain::secret::Sealed;
+use domain::timestamp;
+use futures_util::future::join_all;
+use meta::lost_secrets::{self, SecretKind};
+use recovery::{Backups, DataNode, LoadedBackup};
+use serde_json::{Value, json};
+
+use crate::errors::ChangesDropped;
+use crate::output::human;
+use crate::recovery::node_backups;
+use crate::recovery::offline::{host_port, keep_private};
+use crate::session::Session;
+
+/// Restore a backup into the directory of a coordinator. The coordinator must not be running.
+///
+/// Buckets, objects and keys are as they were when the backup was made. Later changes are lost.
+/// No chunk is deleted until `kvfs meta release-hold` has checked all copies. Data nodes stay
+/// as they are. Stop all old coordinators: the nodes refuse them.
+///
+/// With --from-nodes, the backup comes from the data nodes, where the coordinator sends its changes
+/// every ten seconds. This needs no other file. Set KVFS_CLUSTER_SECRET as in all processes of the
+/// cluster, and KVFS_OLD_CLUSTER_SECRET if it has just changed. The exit code is 10 if the newest
+/// changes cannot be read. For `kvfs server`, use `kvfs cluster recover`.
+#[derive(Args)]
+#[command(after_help = "\
+Examples:
+  kvfs meta restore --from backup.kvfs --data-dir coord-data
+  kvfs meta restore --from backup.kvfs --data-dir kvfs-data/meta --force    for `kvfs up`; the old \
+files are kept beside
+  kvfs meta restore --from-nodes dn1:8080 dn2:8080 dn3:8080 --data-dir coord-data
+  kvfs meta restore --from-nodes /disk1/dn /disk2/dn --data-dir coord-data  for nodes that do not \
+run")]
+pub struct Restore {
+    /// The backup.
+    #[arg(
+        long,
+        value_name = "FILE",
+        required_unless_present = "from_nodes",
+        conflicts_with = "from_nodes"
+    )]
+    from: Option<PathBuf>,
+    /// Data nodes: the addresses of running ones, or the directories of others. Name all that are
+    /// left. The newest complete backup is used.
+    #[arg(long, value_name = "HOST:PORT|DIR", num_args = 1.., value_delimiter = ',')]
+    from_nodes: Vec<String>,
+    /// Use the backup of this log entry, instead of the newest one on the nodes.
+    #[arg(long, value_name = "NUMBER", conflicts_with = "from")]
+    entry: Option<u64>,
+    /// The coordinator's directory. For `kvfs up` it is kvfs-data/meta.
+    #[arg(long, value_name = "DIR")]
+    data_dir: PathBuf,
+    /// Address of this coordinator (COORD_SELF_URL), if others are to join it with `kvfs coord
+    /// members add`.
+    #[arg(long, value_name = "HOST:PORT")]
+    self_url: Option<String>,
+    /// Move existing files to a subdirectory.
+    #[arg(long)]
+    force: bool,
+}
+
+/// Time in which the nodes must tell their backups after a restore from a file.
+const LOOK_WITHIN: Duration = Duration::from_secs(3);
+
+/// The result of a restore.
+struct Done {
+    restored: Restored,
+    /// Names of URL keys and credentials that could not be decrypted any more.
+    lost_keys: Vec<String>,
+    /// Addresses of the nodes in the restored metadata.
+    nodes: Vec<String>,
+}
+
+impl Restore {
+    /// Runs the command.
+    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        let dir = &self.data_dir;
+        if dir.join("secrets").exists() {
+            bail!(
+                "{} is the directory of a `kvfs up` or `kvfs server`; its metadata are in {}",
+                dir.display(),
+                dir.join("meta").display()
+            );
+        }
+
+        keep_private();
+        let now_ms = SystemClock::new().wall_ms();
+        let Some(from) = &self.from else {
+            return self.restore_from_nodes(session, now_ms).await;
+        };
+        let done = self.restore(from, now_ms, None)?;
+        let others = self.later_backups(session, &done).await;
+        let value = json!({ "from": from, "other_backups": entries(&others) });
+        session.show(&self.describe(&done, value), |out, _| {
+            self.show(out, &done)?;
+            show_others(out, &others, &done)
+        })
+    }
+
+    /// Returns the backups on the data nodes that are newer than the restored one. Nodes that do
+    /// not answer are left out: the hold on deletes protects their data anyway.
+    async fn later_backups(&self, session: &Session<'_>, done: &Done) -> Vec<BackupRef> {
+        // The nodes of `kvfs up` are beside its metadata.
+        let beside = std::fs::read_dir(self.data_dir.join("../nodes"));
+        let open = |path: PathBuf| dn::directory::open(Arc::new(RealDisk), &path).ok();
+        let beside = beside.into_iter().flatten().flatten();
+        let directories: Vec<_> = beside.filter_map(|entry| open(entry.path())).collect();
+        let stopped = directories
+            .iter()
+            .map(|it| DataNode::Directory(&**it, String::new()));
+        let running = done.nodes.iter().filter(|addr| addr.contains(':'));
+        let running = running.filter_map(|addr| running_node(session, addr).ok());
+
+        let asked = stopped.chain(running);
+        let asked = asked.map(|node| tokio::time::timeout(LOOK_WITHIN, Backups::find(vec![node])));
+        let found: Vec<_> = join_all(asked)
+            .await
+            .into_iter()
+            .flatten()
+            .flatten()
+            .collect();
+        let header = &done.restored.summary.header;
+        let is_later = |backup: &&BackupRef| {
+            backup.cluster_id == header.cluster_id
+                && backup.newest().age() > (header.generation, header.index())
+        };
+        let all = found.iter().flat_map(Backups::list);
+        let mut later: Vec<_> = all.filter(is_later).cloned().collect();
+        later.sort_by_key(|backup| std::cmp::Reverse(backup.newest().age()));
+        later.dedup_by_key(|backup| backup.newest().age());
+        later
+    }
+
+    async fn restore_from_nodes(&self, session: &mut Session<'_>, now_ms: u64) -> Result<()> {
+        let secrets = node_backups::secrets(session)?;
+        let dir = &self.data_dir;
+        std::fs::create_dir_all(dir).with_context(|| format!("making {}", dir.display()))?;
+        let temporary = consensus::temporary_backup(dir);
+        let directories = self.directories()?;
+        let (mut found, others) = self.fetch(session, &directories, &secrets).await?;
+        // Without encryption, the coordinator had no cluster secret. Then its URL keys were
+        // encrypted with a file in its directory, which may be lost.
+        let key_file = self.key_file()?;
+        let sealer = Sealer::new(secrets.iter().chain(&key_file).map(Secret::expose));
+        // The keys of a server stay, because its secret can still come with the next start.
+        let of_server = meta::query::plain_config(&found.candidate.tables()?)?
+            .iter()
+            .any(|(path, _)| path == domain::config::UNCONFIRMED_SECRET);
+        let sealer = Some(&sealer).filter(|_| !found.info.encrypted && !of_server);
+
+        // An interrupted restore may have left the file.
+        std::fs::remove_file(&temporary).ok();
+        let saved = found
+            .candidate
+            .save(temporary.clone(), found.info.written_ms)
+            .await;
+        let saved = saved.with_context(|| format!("writing {}", temporary.display()));
+        let done = saved.and_then(|()| self.restore(&temporary, now_ms, sealer));
+        let removed = std::fs::remove_file(&temporary);
+        let done = done?;
+        removed.with_context(|| format!("removing {}", temporary.display()))?;
+
+        let (info, not_asked) = (&found.info, done.nodes.len().saturating_sub(found.answers));
+        let age = Duration::from_millis(now_ms.saturating_sub(info.written_ms));
+        let value = json!({
+            "from_nodes": found.nodes, "age_seconds": age.as_secs(), "entry": info.index,
+            "skipped": found.skipped, "lost_keys": done.lost_keys,
+            "other_backups": entries(&others), "silent_nodes": found.silent_nodes,
+            "nodes_not_asked": not_asked,
+        });
+        let value = self.describe(&done, value);
+        session.show(&value, |out, _| {
+            for skipped in &found.skipped {
+                writeln!(out, "not used: {skipped}")?;
+            }
+            for silent in &found.silent_nodes {
+                writeln!(out, "no answer: {silent}")?;
+            }
+            if not_asked > 0 {
+                writeln!(
+                    out,
+                    "warning: {not_asked} of the {} data nodes were not asked, or have not \
+                    answered. They may have a later backup: if they still exist, restore again \
+                    with all of them and --force",
+                    done.nodes.len()
+                )?;
+            }
+            let age = if info.written_ms > now_ms {
+                "of unknown age, because its time is ahead of this clock".to_string()
+            } else {
+                format!(
+                    "{} old",
+                    durations::show(Duration::from_secs(age.as_secs()))
+                )
+            };
+            let which = self.entry.map_or("newest", |_| "chosen");
+            let (nodes, size) = (found.nodes, human(info.bytes));
+            writeln!(
+                out,
+                "the {which} backup on the nodes is {age}; {nodes} nodes know it, and it has \
+                {size}"
+            )?;
+            self.show(out, &done)?;
+            show_lost_keys(out, &done.lost_keys)?;
+            show_others(out, &others, &done)
+        })?;
+        if found.lacks_changes {
+            return Err(ChangesDropped.into());
+        }
+        Ok(())
+    }
+
+    /// Opens those nodes that are directories.
+    fn directories(&self) -> Result<Vec<(Box<dyn NodeDirectory>, String)>> {
+        let disk: Arc<dyn Disk> = Arc::new(RealDisk);
+        let paths = self.from_nodes.iter();
+        let paths = paths.filter(|name| Path::new(name).is_dir());
+        let open = |path: &String| {
+            let directory = dn::directory::open(disk.clone(), Path::new(path))?;
+            Ok((directory, path.clone()))
+        };
+        paths.map(open).collect()
+    }
+
+    /// Reads the newest or chosen backup of the nodes. Also returns the backups that may
+    /// have changes which it lacks: later ones, and those of other generations.
+    async fn fetch(
+        &self,
+        session: &Session<'_>,
+        directories: &[(Box<dyn NodeDirectory>, String)],
+        secrets: &[Secret],
+    ) -> Result<(LoadedBackup, Vec<BackupRef>)> {
+        let stopped = directories.iter();
+        let stopped = stopped.map(|(open, path)| DataNode::Directory(&**open, path.clone()));
+        let mut nodes: Vec<_> = stopped.collect();
+        for name in &self.from_nodes {
+            if !Path::new(name).is_dir() {
+                nodes.push(running_node(session, name)?);
+            }
+        }
+        let keys: Vec<_> = secrets.iter().map(BackupKey::derive).collect();
+        let mut backups = Backups::find(nodes).await?;
+        let mut others: Vec<_> = backups.list().cloned().collect();
+        if let Some(entry) = self.entry {
+            backups.choose(entry)?;
+        }
+        let found = node_backups::read(&backups, &keys, &self.data_dir).await?;
+        let (generation, index) = found.info.age();
+        // Without a choice, all later ones have failed.
+        let is_untried = |end| end > index && self.entry.is_some_and(|entry| entry != end);
+        others.retain(|it| it.info.generation != generation || is_untried(it.newest().index));
+        others.dedup_by_key(|it| it.newest().age());
+        Ok((found, others))
+    }
+
+    /// Returns the key in the coordinator's directory, if it has one.
+    fn key_file(&self) -> Result<Option<Secret>> {
+        let path = self.data_dir.join("cluster.key");
+        match secrets::read(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            key => {
+                let key = key.with_context(|| format!("the key in {}", path.display()))?;
+                Ok(Some(key))
+            }
+        }
+    }
+
+    /// Restores the backup in `file`. If there is a `sealer`, removes the URL keys and credentials
+    /// that it cannot decrypt.
+    fn restore(&self, file: &Path, now_ms: u64, sealer: Option<&Sealer>) -> Result<Done> {
+        let can_open = |kind: SecretKind, name: &str, sealed: &Sealed| {
+            let purpose = match kind {
+                SecretKind::UrlKey => Purpose::UrlKey,
+                SecretKind::Credential => Purpose::Credential,
+            };
+            sealer.is_none_or(|sealer| sealer.open(purpose, name, sealed).is_ok())
+        };
+
+        let dir = &self.data_dir;
+        let key = self.key_file()?;
+        let disk: Arc<dyn Disk> = Arc::new(RealDisk);
+        let how = consensus::Restore {
+            from: file.into(),
+            force: self.force,
+            now_ms,
+            own: self.self_url.as_deref().map(host_port),
+        };
+        let (mut lost_keys, mut nodes) = (Vec::new(), Vec::new());
+        let restored =
+            consensus::restore_with(&Settings::new(dir), &disk, &how, |summary, rows| {
+                lost_keys = lost_secrets::remove(rows, &can_open).map_err(io::Error::other)?;
+                nodes = meta::query::nodes(rows).map_err(io::Error::other)?;
+                Ok(why_held(summary, now_ms))
+            })?;
+
+        // The old files were moved, but this one is still needed.
+        if let Some(key) = key {
+            api::disk::replace(&*disk, &dir.join("cluster.key"), key.expose())
+                .with_context(|| format!("writing cluster.key in {}", dir.display()))?;
+        }
+        Ok(Done {
+            restored,
+            lost_keys,
+            nodes: nodes.into_iter().map(|(_, row)| row.addr).collect(),
+        })
+    }
+
+    /// Returns the result for programs, together with the fields in `more`.
+    fn describe(&self, done: &Done, more: Value) -> Value {
+        let restored = &done.restored;
+        let (header, cluster) = (&restored.summary.header, &restored.tables.cluster);
+        let mut value = json!({
+            "data_dir": self.data_dir,
+            "written": timestamp::rfc3339(header.written_ms),
+            "kept": restored.kept,
+            "cluster_id": format!("{:032x}", cluster.cluster_id),
+            "generation": cluster.generation,
+            "index": restored.index,
+            "leases_ended": restored.tables.leases,
+            "uploads_ended": restored.tables.bodies,
+            "hold_deletes": cluster.hold_deletes,
+        });
+        if let (Value::Object(value), Value::Object(more)) = (&mut value, more) {
+            value.extend(more);
+        }
+        value
+    }
+
+    fn show(&self, out: &mut dyn Write, done: &Done) -> io::Result<()> {
+        let restored = &done.restored;
+        let written = timestamp::rfc3339(restored.summary.header.written_ms);
+        writeln!(
+            out,
+            "{} holds the metadata as of {written}, as generation {}",
+            self.data_dir.display(),
+            restored.tables.cluster.generation
+        )?;
+        writeln!(out, "changes after that time are lost")?;
+        if let Some(kept) = &restored.kept {
+            writeln!(out, "what was there before is in {}", kept.display())?;
+        }
+        writeln!(
+            out,
+            "next: start the coordinator on it, then run `kvfs meta release-hold`"
+        )?;
+        writeln!(out, "until that is done nothing is deleted on any node")
+    }
+}
+
+fn show_lost_keys(out: &mut dyn Write, lost: &[String]) -> io::Result<()> {
+    if lost.is_empty() {
+        return Ok(());
+    }
+    writeln!(
+        out,
+        "removed the keys {}: they were encrypted with cluster.key, which is lost with the \
+        coordinator",
+        lost.join(", ")
+    )?;
+    writeln!(
+        out,
+        "the coordinator draws a new cluster.key at its start, and registers EDGE_URLKEY_SECRET as \
+        the first URL key again"
+    )
+}
+
+/// Returns the log entries of these backups.
+fn entries(backups: &[BackupRef]) -> Vec<u64> {
+    backups.iter().map(|backup| backup.newest().index).collect()
+}
+
+fn show_others(out: &mut dyn Write, others: &[BackupRef], done: &Done) -> io::Result<()> {
+    if others.is_empty() {
+        return Ok(());
+    }
+    writeln!(
+        out,
+        "the data nodes have other backups; to use one, restore again with --from-nodes, --entry \
+        and --force:"
+    )?;
+    let restored = done.restored.summary.header.generation;
+    for backup in others {
+        let relation = match backup.info.generation.cmp(&restored) {
+            Ordering::Equal => "a later backup of these metadata",
+            Ordering::Less => "from before an earlier restore: it may have what that one left out",
+            Ordering::Greater => "from after another restore: it may lack what this one has",
+        };
+        let entry = backup.newest().index;
+        writeln!(
+            out,
+            "  {}, {relation} (--entry {entry})",
+            recovery::describe(backup)
+        )?;
+    }
+    Ok(())
+}
+
+fn why_held(summary: &Summary, now_ms: u64) -> String {
+    format!(
+        "restored {} from a backup of {}: `kvfs meta release-hold` looks for every copy, and then \
+        allows deletes again",
+        timestamp::rfc3339(now_ms),
+        timestamp::rfc3339(summary.header.written_ms)
+    )
+}
+
+/// Returns the running node at `address`.
+fn running_node(session: &Session<'_>, address: &str) -> Result<DataNode<'static>> {
+    Ok(DataNode::Running(
+        Arc::new(session.data_node(address)?),
+        address.into(),
+    ))
+}

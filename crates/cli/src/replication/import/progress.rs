@@ -1,0 +1,98 @@
+//! Estimates the progress of an import.
+//!
+//! An import knows only one page of keys. So a second list of the source counts them all.
+
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use transfer::{Amount, Transfer};
+
+use crate::output::human;
+use crate::output::progress::Progress;
+
+/// The delay before the count begins. A shorter import needs none.
+const COUNT_AFTER: Duration = Duration::from_secs(2);
+
+/// Time between two estimates.
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+
+/// The bytes that take about as long as the requests for one version. This is a guess.
+const VERSION_BYTES: u64 = 128 << 10;
+
+/// Shows the progress for these buckets and prefixes, until it is aborted.
+pub async fn run(transfer: Transfer, buckets: Vec<(String, String)>, progress: Progress) {
+    let total = Mutex::new(None);
+    let count = async {
+        tokio::time::sleep(COUNT_AFTER).await;
+        let mut sum = Amount::default();
+        for (bucket, prefix) in &buckets {
+            // The import itself reports a bucket that cannot be listed.
+            let found = transfer::count(&transfer, bucket, prefix)
+                .await
+                .unwrap_or_default();
+            sum.versions += found.versions;
+            sum.bytes += found.bytes;
+        }
+        *total.lock() = Some(sum);
+    };
+    let show = async {
+        let begun = Instant::now();
+        loop {
+            tokio::time::sleep(LOOK_EVERY).await;
+            let moved = *transfer.tally.moved.lock();
+            let passed = *transfer.tally.passed.lock();
+            progress.show(line(moved, passed, *total.lock(), begun.elapsed()));
+        }
+    };
+    tokio::join!(count, show);
+}
+
+fn line(moved: Amount, passed: Amount, total: Option<Amount>, elapsed: Duration) -> String {
+    let (versions, bytes) = (moved.versions + passed.versions, moved.bytes + passed.bytes);
+    let seconds = elapsed.as_secs_f64().max(0.001);
+    let rate = human((moved.bytes as f64 / seconds) as u64);
+    let Some(total) = total else {
+        return format!("{versions} versions, {}, {rate}/s", human(bytes));
+    };
+    let work = |it: Amount| it.bytes + it.versions * VERSION_BYTES;
+    let left = work(total).saturating_sub(work(moved) + work(passed)) as f64;
+    // While there is nothing to copy, the speed is that of the comparison.
+    let done = work(if moved == Amount::default() {
+        passed
+    } else {
+        moved
+    });
+    let left = match (left * seconds / done.max(1) as f64).ceil() as u64 {
+        0 => "comparing again".into(),
+        left => format!(
+            "{} left",
+            bootstrap::durations::show(Duration::from_secs(left))
+        ),
+    };
+    let (all, size) = (total.versions.max(versions), human(total.bytes.max(bytes)));
+    format!(
+        "{versions} of {all} versions, {} of {size}, {rate}/s, {left}",
+        human(bytes)
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn equal_versions_do_not_count_as_speed() {
+        let amount = |versions: u64| Amount {
+            versions,
+            bytes: versions << 20,
+        };
+        let found = line(
+            amount(10),
+            amount(50),
+            Some(amount(100)),
+            Duration::from_secs(10),
+        );
+        assert!(found.starts_with("60 of 100 versions"), "{found}");
+        assert!(found.ends_with("40s left"), "{found}");
+    }
+}

@@ -1,0 +1,239 @@
+//! `kvfs mirror`: a continuous copy of a bucket in another S3 store. `transfer` does the work.
+
+use std::io::{self, Write};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use clap::Args;
+use clap::builder::BoolishValueParser;
+use client::{Endpoint, ExternalConnector};
+use sha2::{Digest, Sha256};
+use transfer::remote::Remote;
+use transfer::{MirrorOptions, Round};
+
+use crate::errors::DifferentCopies;
+use crate::history::Keys;
+use crate::output::progress::Progress;
+use crate::output::terminal::OneLine;
+use crate::output::{Output, human};
+use crate::replication::remotes::{OtherStore, kvfs_at, own_endpoint, own_store};
+use crate::session::Session;
+
+/// Time between two lines of progress, and the pause after an error.
+const PAUSE: Duration = Duration::from_secs(5);
+
+/// Keep a copy of a bucket in another S3 store.
+#[derive(Args)]
+#[command(after_help = "\
+The access key for the source comes from KVFS_ACCESS_KEY_ID and KVFS_SECRET_ACCESS_KEY, or from \
+the client file. That for the target comes from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or \
+from a profile in ~/.aws.
+Examples:
+  kvfs mirror --from photos --to https://s3.example.org/photos
+  kvfs mirror --from https://site-a:9000/photos/2026/ --to http://minio:9000/copy --delete
+  kvfs mirror --from photos --to https://s3.example.org/photos --once --prune
+
+Current objects are copied with their metadata and tags, and replace those in the target. A mirror \
+runs until it is stopped, waits for a store that is down, and continues where it was. \
+`kvfs status` at the source shows its lag. With --output json, each line is a round of work.")]
+pub struct Mirror {
+    /// The source: BUCKET or BUCKET/PREFIX of this store, or the URL of one in another kvfs.
+    #[arg(long, env = "KVFS_MIRROR_FROM", value_name = "BUCKET")]
+    from: String,
+    /// The URL of the bucket to copy to. It is created if it is missing.
+    #[arg(long, env = "KVFS_MIRROR_TO", value_name = "URL")]
+    to: String,
+    /// Pass deletes on.
+    #[arg(long, env = "KVFS_MIRROR_DELETE", value_parser = BoolishValueParser::new())]
+    delete: bool,
+    /// Leave tags out, for a target that has none.
+    #[arg(long, env = "KVFS_MIRROR_NO_TAGS", value_parser = BoolishValueParser::new())]
+    no_tags: bool,
+    /// Beginning of its name in the status of the source. Default: the host of the target.
+    #[arg(long, env = "KVFS_MIRROR_NAME")]
+    name: Option<String>,
+    /// End when the target has caught up. The exit code is 10 if this run has left objects out.
+    #[arg(long)]
+    once: bool,
+    /// Compare both buckets first, for example after the target was changed.
+    #[arg(long)]
+    compare: bool,
+    /// With --once: compare both buckets, and delete what only the target has.
+    #[arg(long, requires = "once")]
+    prune: bool,
+    /// CA of the source, as a PEM file. Default: the authorities that this system trusts.
+    #[arg(long, env = "KVFS_MIRROR_FROM_CA", value_name = "FILE")]
+    from_ca: Option<PathBuf>,
+    #[command(flatten)]
+    other: OtherStore,
+    /// Number of keys to copy at the same time.
+    #[arg(short, long, default_value_t = 16)]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=256))]
+    jobs: u16,
+}
+
+impl Mirror {
+    /// Runs the command.
+    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        let mut mirror = self.connect(session).await?;
+        let (mut left_out, mut has_begun, mut was_caught_up) = (0, false, false);
+        loop {
+            let waits = was_caught_up && !self.once;
+            let round = match with_progress(&mut mirror, waits, session.output).await {
+                Ok(round) => round,
+                // A wrong key or name shows at once. Later, the cause may end by itself.
+                Err(error) if self.once || !has_begun && !error.is_transient() => {
+                    return Err(error.into());
+                }
+                Err(error) => {
+                    eprintln!("will retry: {}", OneLine(&error));
+                    was_caught_up = false;
+                    tokio::time::sleep(PAUSE).await;
+                    continue;
+                }
+            };
+
+            let has_worked = round.copied + round.updated + round.deleted + round.missed > 0;
+            if has_worked || round.is_comparison || round.is_caught_up && !was_caught_up {
+                session.show_line(&round, show)?;
+            }
+            (has_begun, was_caught_up) = (true, round.is_caught_up);
+            left_out += round.missed + if self.delete { round.surplus } else { 0 };
+            if self.once && round.is_caught_up {
+                return if left_out == 0 {
+                    Ok(())
+                } else {
+                    Err(DifferentCopies(left_out).into())
+                };
+            }
+        }
+    }
+
+    async fn connect(&self, session: &Session<'_>) -> Result<transfer::Mirror> {
+        let wrong = "--to: expected the URL of a bucket, such as https://s3.example.org/photos";
+        let (to, bucket) = split_url(&self.to).context(wrong)?;
+        let bucket = Keys::parse(bucket).context(wrong)?;
+        ensure!(
+            bucket.prefix.is_empty(),
+            "--to: keys keep their names, so name only the bucket"
+        );
+        let (source, from, keys) = self.source(session)?;
+        ensure!(
+            from != to || keys.bucket != bucket.bucket,
+            "--from and --to are the same bucket"
+        );
+
+        let name = cursor_name(self.name.as_deref(), &to, &bucket.bucket, &keys.prefix);
+        let options = MirrorOptions {
+            bucket: keys.bucket,
+            prefix: keys.prefix,
+            name,
+            jobs: self.jobs.into(),
+            deletes: self.delete || self.prune,
+            prunes: self.prune,
+            compares: self.compare || self.prune,
+            skips_tags: self.no_tags,
+        };
+        let target = self.other.remote("target", to, Some(bucket.bucket)).await?;
+        Ok(transfer::Mirror::new(source, target, options))
+    }
+
+    fn source(&self, session: &Session<'_>) -> Result<(Remote, Endpoint, Keys)> {
+        let wrong = "--from: expected BUCKET/PREFIX, or a URL such as https://site-a:9000/photos";
+        let Some((endpoint, path)) = split_url(&self.from) else {
+            let keys = Keys::parse(&self.from).context(wrong)?;
+            return Ok((own_store(session)?, own_endpoint(session)?, keys));
+        };
+        let connector = Arc::new(ExternalConnector::to(&endpoint, self.from_ca.as_deref())?);
+        let keys = Keys::parse(path).context(wrong)?;
+        Ok((
+            kvfs_at(session, endpoint.clone(), connector)?,
+            endpoint,
+            keys,
+        ))
+    }
+}
+
+/// Runs a round, and shows the progress of a long one.
+async fn with_progress(
+    mirror: &mut transfer::Mirror,
+    waits: bool,
+    output: Output,
+) -> Result<Round, transfer::TransferError> {
+    let progress = Progress::of_text().unless_json(output);
+    let copied = mirror.progress();
+    let before = copied();
+    let mut round = std::pin::pin!(mirror.round(waits));
+    loop {
+        if let Ok(done) = tokio::time::timeout(PAUSE, &mut round).await {
+            return done;
+        }
+        let now = copied();
+        if now != before {
+            progress.announce(format!(
+                "{} objects and {} so far",
+                now.versions,
+                human(now.bytes)
+            ));
+        }
+    }
+}
+
+/// Returns the store and the path of a URL.
+fn split_url(url: &str) -> Option<(Endpoint, &str)> {
+    let (scheme, rest) = url.trim().split_once("://")?;
+    let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
+    Some((Endpoint::parse(&format!("{scheme}://{authority}"))?, path))
+}
+
+/// Returns a name that people recognize. With another target or prefix, its hash changes, so that
+/// the mirror gets a new cursor and compares first.
+fn cursor_name(name: Option<&str>, target: &Endpoint, bucket: &str, prefix: &str) -> String {
+    let address = target.address();
+    let hash = Sha256::digest(format!("{address}/{bucket}/{prefix}"));
+    let host = address.rsplit_once(':').unwrap_or_default().0.chars();
+    let host: String = host
+        .filter(|it| it.is_ascii_alphanumeric() || ".-".contains(*it))
+        .take(50)
+        .collect();
+    format!("{}-{}", name.unwrap_or(&host), domain::id::hex(&hash[..4]))
+}
+
+fn show(out: &mut dyn Write, round: &Round) -> io::Result<()> {
+    for problem in &round.problems {
+        writeln!(out, "not copied: {}", OneLine(problem))?;
+    }
+    let state = match round {
+        Round {
+            is_comparison: true,
+            ..
+        } => "comparing",
+        Round {
+            is_caught_up: true, ..
+        } => "caught up",
+        _ => "catching up",
+    };
+    write!(
+        out,
+        "{state}: copied {} objects ({})",
+        round.copied,
+        human(round.copied_bytes)
+    )?;
+    for (count, what) in [
+        (round.equal, "were equal"),
+        (round.updated, "got other tags"),
+        (round.deleted, "were deleted"),
+        (round.missed, "cannot be copied"),
+        (
+            round.surplus,
+            "are only in the target (--once --prune deletes them)",
+        ),
+    ] {
+        if count > 0 {
+            write!(out, ", {count} {what}")?;
+        }
+    }
+    writeln!(out)
+}

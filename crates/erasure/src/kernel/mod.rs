@@ -16,6 +16,8 @@
 //! | `avx2-gfni` | a matrix of bits (`vgf2p8affineqb`) | 32 | AVX2, GFNI |
 //! | `avx512-gfni` | the same | 64 | AVX-512F, GFNI |
 //!
+//! The four vector kernels share the loop in `vector`.
+//!
 //! Computing several rows at once saves loads, which limit the speed. With one row at a time, each
 //! source byte would be loaded once for each row. With four rows, one load is enough for four
 //! products. The sums of more than four rows would not fit into the 16 registers of AVX2.
@@ -49,6 +51,8 @@ mod prefetch;
 mod scalar;
 #[cfg(target_arch = "x86_64")]
 mod tables;
+#[cfg(target_arch = "x86_64")]
+mod vector;
 
 use std::fmt;
 use std::sync::OnceLock;

@@ -11,6 +11,7 @@ use std::time::Duration;
 use api::MetaError;
 use api::background::essential;
 use api::repair::CheckReport;
+use domain::level::EVENTS_LEVEL;
 use meta::{Command, Reply, query};
 use tokio::task::JoinSet;
 
@@ -124,7 +125,7 @@ async fn raise_level(core: Arc<Core>) {
 /// Records each level up to that of this version. Refused at the first that a voter does not know.
 async fn record_level(core: &Core) -> Result<(), MetaError> {
     let recorded = query::level(&core.read_any().await?)?;
-    for level in (recorded + 1).max(meta::EVENTS_LEVEL)..=meta::LEVEL {
+    for level in (recorded + 1).max(EVENTS_LEVEL)..=meta::LEVEL {
         core.propose(Command::raise_level_to(level)).await?;
     }
     Ok(())

@@ -18,7 +18,9 @@ use self::rewrite::Rewrite;
 use crate::backup::{BackupInfo, LogPiece};
 pub use crate::condition::Precondition;
 use crate::feed;
-use crate::level::{ENCRYPTION_LEVEL, ENFORCING_LEVEL, FEED_LEVEL, LOWEST_LEVEL, SCALE_LEVEL};
+use crate::level::{
+    ENCRYPTION_LEVEL, ENFORCING_LEVEL, FEED_LEVEL, LOWEST_LEVEL, SCALE_LEVEL, VERSIONS_LEVEL,
+};
 use crate::record::{BodyKind, ChunkRef, ObjectName, RepairCause};
 use crate::stripe::{StripeRef, Unit, rows_of};
 use crate::usage::Limit;
@@ -454,7 +456,7 @@ impl Change {
             | Change::DeleteVersions { .. }
             | Change::BeginUpload { .. }
             | Change::PutPart(_)
-            | Change::AbortUpload { .. } => 2,
+            | Change::AbortUpload { .. } => VERSIONS_LEVEL,
             Change::Guarded { .. } => ENFORCING_LEVEL,
             Change::PutBackupLog { .. } | Change::Rewrite(_) => SCALE_LEVEL,
         }

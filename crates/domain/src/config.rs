@@ -39,9 +39,6 @@ pub const USER_KEYS: &str = "iam//key/";
 /// The beginning of the paths of the targets of notifications. The name of the target follows.
 pub const TARGETS: &str = "iam//target/";
 
-/// The level that coordinators and gateways need for identities.
-pub const IDENTITY_LEVEL: u32 = 6;
-
 /// The most rows, identities included. Gateways also limit their bytes.
 pub const MAX_ALL_ROWS: usize = 1 << 17;
 

@@ -7,6 +7,9 @@
 //!
 //! A gateway states its level at the end of the name of its lease: `edge (level 4)`. Versions
 //! without levels for gateways store such a name like any other.
+//!
+//! This file lists all levels, in order. The modules `compat` of `client` and `s3` contain what a
+//! gateway does while its peers have a lower one.
 
 /// The highest level that this version knows. A new command raises it. So does a change of what an
 /// existing command does, and a feature that older gateways would ignore.
@@ -14,6 +17,15 @@ pub const LEVEL: u32 = 8;
 
 /// The level that every version with this record format knows.
 pub const LOWEST_LEVEL: u32 = 1;
+
+/// From this level on, buckets have settings, [versions](crate::version) and multipart uploads.
+pub const VERSIONS_LEVEL: u32 = 2;
+
+/// From this level on, coordinators keep [events](crate::event).
+pub const EVENTS_LEVEL: u32 = 3;
+
+/// From this level on, commands name the level to record, and gateways have levels.
+pub const NAMED_LEVEL: u32 = 4;
 
 /// From this level on, the state machine enforces locks, default retentions, the size of objects
 /// and the shape of bodies itself, and knows [guarded changes](crate::change::guarded).
@@ -26,6 +38,10 @@ pub const ENCRYPTION_LEVEL: u32 = 5;
 /// From this level on, the state machine counts the [usage](crate::usage) of each bucket and the
 /// buckets of each account. Gateways need it too, as soon as a bucket has a quota.
 pub const USAGE_LEVEL: u32 = 6;
+
+/// From this level on, the [configuration](crate::config) holds identities. Gateways need it too,
+/// as soon as there is one.
+pub const IDENTITY_LEVEL: u32 = 6;
 
 /// From this level on, rows are packed, [backups](crate::backup) include the log, the changed nodes
 /// are recorded, and existing objects can be [rewritten](crate::change::rewrite).

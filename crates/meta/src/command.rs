@@ -2,9 +2,12 @@
 
 use domain::change::{Change, Outcome, Refusal, Renewal, Session};
 use domain::codec::{self, CodecError};
-use domain::config::{IDENTITIES, IDENTITY_LEVEL, SealedValue, TARGETS};
+use domain::config::{IDENTITIES, SealedValue, TARGETS};
 use domain::event::Event;
-use domain::level::{ENCRYPTION_LEVEL, FEED_LEVEL, LOWEST_LEVEL, SCALE_LEVEL, USAGE_LEVEL};
+use domain::level::{
+    ENCRYPTION_LEVEL, EVENTS_LEVEL, FEED_LEVEL, IDENTITY_LEVEL, LOWEST_LEVEL, NAMED_LEVEL,
+    SCALE_LEVEL, USAGE_LEVEL,
+};
 use domain::policy::BucketPolicy;
 use domain::record::{RepairSettings, ScanRow};
 use domain::registry::{LossCause, NodeLabels};
@@ -51,12 +54,6 @@ pub struct Garbage {
     /// The chunk or stripe.
     pub unit: Unit,
 }
-
-/// From this level on, coordinators keep events (see [`crate::events`]).
-pub const EVENTS_LEVEL: u32 = 3;
-
-/// From this level on, commands name the level to record, and gateways have levels.
-pub const NAMED_LEVEL: u32 = 4;
 
 /// A deterministic step of the state machine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

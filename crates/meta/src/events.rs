@@ -10,11 +10,12 @@
 
 use domain::change::Change;
 use domain::event::{Event, EventKind, EventRow, KEPT_CLUSTER_EVENTS, MAX_EVENTS};
+use domain::level::{EVENTS_LEVEL, NAMED_LEVEL};
 use domain::names::SELF_CHECK_BUCKET;
 use domain::record::{Paused, RepairSettings};
 use domain::{BucketName, LogPosition, NodeId};
 
-use crate::command::{Command, EVENTS_LEVEL, NAMED_LEVEL, Reply};
+use crate::command::{Command, Reply};
 use crate::keys;
 use crate::machine::{CommandError, Machine, decode, get};
 use crate::query;

@@ -64,7 +64,7 @@ mod versions;
 mod written;
 
 pub use apply::{MAX_COMMANDS, apply};
-pub use command::{Batch, Command, EVENTS_LEVEL, Garbage, NAMED_LEVEL, Reply};
+pub use command::{Batch, Command, Garbage, Reply};
 pub use domain::level::{LEVEL, LOWEST_LEVEL};
 pub use domain::stripe::ClassUnit;
 pub use levels::check_level;

@@ -4,10 +4,11 @@
 //! node has. Address and labels may change. A node can be removed only if no record names it, and
 //! if enough nodes remain for new chunks.
 
+use domain::level::NAMED_LEVEL;
 use domain::registry::{NodeLabels, NodeRow, NodeState, Witness};
 use domain::{ClassId, Incarnation, NodeId};
 
-use crate::command::{NAMED_LEVEL, Reply};
+use crate::command::Reply;
 use crate::keys;
 use crate::machine::{CommandError, Machine};
 use crate::query;

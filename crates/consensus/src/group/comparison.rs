@@ -17,8 +17,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::disk::{self, Disk};
+use domain::level::NAMED_LEVEL;
 use futures_util::future::join_all;
-use meta::NAMED_LEVEL;
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use api::reads::{Read, ReadResponse};
 use api::{MetaError, Metadata};
 use async_trait::async_trait;
-use domain::config::IDENTITY_LEVEL;
+use domain::level::IDENTITY_LEVEL;
 use domain::view::ClusterView;
 use parking_lot::RwLock;
 use tokio::sync::watch;

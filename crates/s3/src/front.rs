@@ -49,8 +49,9 @@ use bootstrap::audit::{Audit, Unwritable, reserve, to_its_end};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
+use crate::cluster::Cluster;
+use crate::iam::Identities;
 use crate::iam::oidc::Providers;
-use crate::store::Store;
 use crate::wire::address::Address;
 use crate::wire::cors;
 use crate::wire::error::{Code, Result, S3Error};
@@ -87,7 +88,7 @@ const DEFAULT_REGION: &str = "us-east-1";
 #[derive(Clone)]
 pub struct Front {
     /// Buckets and objects.
-    pub store: Arc<dyn Store>,
+    pub store: Arc<Cluster>,
     /// The settings.
     pub settings: Arc<Settings>,
     /// Clock for the validity of signatures.

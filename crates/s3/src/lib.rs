@@ -1,16 +1,14 @@
-//! The S3 protocol over any [`store::Store`].
+//! The S3 protocol over the object service.
 //!
 //! [`wire`] reads requests and writes documents: operations, signatures, framed bodies, checksums
 //! and XML. [`access`] decides who may do what. Both are pure: there is no runtime, socket, file,
-//! clock or random source, so that fuzz tests reach every line. [`front`] connects them with a
-//! store: [`cluster`] for real data, and [`memory`] for tests. [`iam`] has users, roles and
-//! temporary credentials.
+//! clock or random source, so that fuzz tests reach every line. [`front`] connects them with the
+//! store in [`cluster`]. [`iam`] has users, roles and temporary credentials.
 
 pub mod access;
 pub mod cluster;
 pub mod front;
 pub mod iam;
-pub mod memory;
 pub mod store;
 pub mod wire;
 

@@ -1,32 +1,21 @@
-//! The interface between the S3 front and a store.
-//!
-//! [`Store`] is the seam between the protocol and the data. [`crate::memory::Memory`] implements it
-//! without a network or a disk. It is the model for every other implementation, and lets the
-//! conformance tests of S3 run against the front alone.
+//! The values that the S3 front exchanges with its store, [`Cluster`](crate::cluster::Cluster):
+//! buckets, versions, lists and uploads.
 
-mod feeds;
-
-use std::ops::Range;
-use std::sync::Arc;
-
-use async_trait::async_trait;
 use bytes::Bytes;
 use domain::change::Precondition;
-use domain::encryption::{BucketEncryption, ClientKey, Encryption, Envelope};
+use domain::encryption::{BucketEncryption, Encryption, Envelope};
 use domain::record::ObjectName;
 pub use domain::version::{Browse, Deleted, Deletion, Listed, VersionId, Versioning};
-use domain::{BucketName, LogPosition};
+use domain::{BucketName, LogPosition, ObjectKey};
 use futures_util::stream::BoxStream;
 use serde::{Deserialize, Serialize};
 
-pub use self::feeds::{Feeds, Replaced};
 use crate::access::acl::Acl;
 use crate::access::lock::{BucketLock, ObjectLock, Retention};
 use crate::access::policy::Policy;
 use crate::access::{Ownership, PublicAccess};
-pub use crate::iam::{AccessKey, Identities};
 use crate::wire::checksum::Algorithm;
-use crate::wire::error::{Code, Result};
+use crate::wire::error::Result;
 use crate::wire::{cors, lifecycle, notification};
 
 /// The [`Bucket::changed_at`] of the settings with which a change was allowed. If the bucket has
@@ -77,7 +66,7 @@ pub struct Bucket {
     pub notifications: Vec<notification::Rule>,
     /// The position at which the lifecycle rules were stored, if that is not `changed_at`.
     pub lifecycle_at: Option<LogPosition>,
-    /// The position of its last change. `None` if the store does not compare it.
+    /// The position of its last change. `None` if it is not stored yet.
     #[serde(skip)]
     pub changed_at: Option<LogPosition>,
 }
@@ -281,49 +270,6 @@ pub struct Object {
     pub attributes: Attributes,
 }
 
-/// The content of a version. It remains readable for some time after the version was replaced or
-/// deleted, so that a reader never gets the beginning of one version and the end of another.
-#[async_trait]
-pub trait Readable: Send + Sync {
-    /// Returns some of its bytes.
-    async fn read(&self, range: Range<u64>) -> Result<Body>;
-    /// Returns its parts, if it was uploaded in parts.
-    async fn parts(&self) -> Result<Vec<ObjectPart>>;
-    /// Returns the body, if an object in `bucket` with this encryption can have the same one.
-    async fn body_for(
-        &self,
-        bucket: &BucketName,
-        encryption: Option<&Encryption>,
-    ) -> Result<Option<LogPosition>>;
-    /// Returns its envelope, if it is encrypted.
-    fn envelope(&self) -> Option<&Envelope>;
-    /// Returns the same content with the key of SSE-C, without which it cannot be read.
-    fn with_key(&self, key: ClientKey) -> Arc<dyn Readable>;
-}
-
-/// A version that was found.
-pub struct Opened {
-    /// Its description.
-    pub object: Object,
-    /// Its bytes.
-    pub content: Arc<dyn Readable>,
-}
-
-/// The result of a search for an object.
-pub enum ObjectLookup {
-    /// It exists.
-    Object(Box<Opened>),
-    /// It was deleted, and older versions may exist. This is the version of the delete marker.
-    Marker {
-        /// The id of the marker.
-        version: VersionId,
-        /// Wall clock of the delete, in milliseconds.
-        modified_ms: u64,
-    },
-    /// There is no such key or version.
-    Nothing,
-}
-
 /// The bytes of an object. An error ends the body early.
 pub type Body = BoxStream<'static, std::result::Result<Bytes, String>>;
 
@@ -357,19 +303,6 @@ pub struct Incoming {
     pub bytes: Body,
     /// Returns the summary. Call it after the end of `bytes`.
     pub summary: Box<dyn FnOnce() -> Summary + Send>,
-}
-
-/// The content of a new version or part.
-pub enum Content {
-    /// Sent by the client.
-    New(Incoming),
-    /// Bytes of an existing object.
-    Copy {
-        /// The object.
-        source: Box<Opened>,
-        /// The bytes. `None` for all, and then the copy has the same entity tag.
-        range: Option<Range<u64>>,
-    },
 }
 
 /// A new version that was stored.
@@ -541,98 +474,14 @@ pub struct NewMarker {
     pub source: Option<SourceMark>,
 }
 
-/// Buckets, objects and uploads.
-///
-/// All reads contain the changes that were acknowledged before. A change whose precondition does
-/// not hold fails, and changes nothing.
-#[async_trait]
-pub trait Store: Identities {
-    /// Returns the buckets of a user, in the order of their names.
-    async fn buckets_of(&self, owner: &str) -> Result<Vec<ListedBucket>>;
-    /// Returns the usage and the quotas of these buckets, in the same order.
-    async fn usage_of(&self, owner: &str) -> Result<Vec<api::usage::BucketUsage>>;
-    /// Returns a bucket as it was some time ago, without a request. A put that is based on it is
-    /// refused if the settings have changed since then.
-    fn recent_bucket(&self, name: &BucketName) -> Option<Arc<Bucket>>;
-    /// Returns a bucket, or the error `NoSuchBucket`.
-    async fn bucket(&self, name: &BucketName) -> Result<Arc<Bucket>>;
-    /// Creates a bucket. If it exists, returns that instead of changing it.
-    async fn create_bucket(&self, name: &BucketName, bucket: Bucket)
-    -> Result<Option<Arc<Bucket>>>;
-    /// Changes a setting of a bucket, which must still be as `seen`.
-    async fn set_bucket(&self, name: &BucketName, seen: &Bucket, setting: Setting) -> Result<()>;
-    /// Removes a bucket without objects. Its uploads are aborted.
-    async fn delete_bucket(&self, name: &BucketName, decided_at: DecidedAt) -> Result<()>;
-
-    /// Writes a new version of an object. Without a retention of its own, it gets the default of
-    /// its bucket.
-    async fn put(
-        &self,
-        name: &ObjectName,
-        attributes: Attributes,
-        content: Content,
-        when: Precondition,
-    ) -> Result<Stored>;
-    /// Returns the current version of an object, or the given one, and its bucket as of the same
-    /// moment. Returns the error `NoSuchBucket` if that does not exist.
-    async fn find(
-        &self,
-        name: &ObjectName,
-        version: Option<VersionId>,
-    ) -> Result<(Arc<Bucket>, ObjectLookup)>;
-    /// Changes an attribute of a version that was found. Fails if another one has replaced it,
-    /// because the caller may have no rights on that.
-    async fn set_object(
-        &self,
-        name: &ObjectName,
-        object: &Object,
-        attribute: Attribute,
-        decided_at: DecidedAt,
-    ) -> Result<()>;
-    /// Deletes objects or versions. Returns a result for each. It is no error if one does not
-    /// exist.
-    async fn delete(
-        &self,
-        bucket: &BucketName,
-        marker: NewMarker,
-        deletions: Vec<Deletion>,
-        decided_at: DecidedAt,
-    ) -> Result<Vec<Result<Deleted>>>;
-    /// Returns a page of a list.
-    async fn browse(&self, bucket: &BucketName, query: &Browse) -> Result<Page>;
-
-    /// Returns the change feeds of the buckets, if this store has any.
-    fn feeds(&self) -> Result<&dyn Feeds> {
-        Err(Code::NotImplemented.into())
-    }
-
-    /// Begins an upload in parts. Returns its id.
-    async fn begin_upload(
-        &self,
-        name: &ObjectName,
-        initiator: &str,
-        checksum: Option<(Algorithm, bool)>,
-        attributes: Attributes,
-    ) -> Result<String>;
-    /// Returns an upload, or the error `NoSuchUpload`.
-    async fn upload(&self, name: &ObjectName, id: &str) -> Result<Upload>;
-    /// Returns the parts of an upload, in the order of their numbers.
-    async fn parts(&self, name: &ObjectName, id: &str) -> Result<Vec<Part>>;
-    /// Stores a part. It replaces one with the same number.
-    async fn put_part(
-        &self,
-        name: &ObjectName,
-        id: &str,
-        number: u16,
-        content: Content,
-        encryption: Option<&Encryption>,
-        decided_at: DecidedAt,
-    ) -> Result<Part>;
-    /// Writes a new version from parts, and ends the upload.
-    async fn complete(&self, completion: Completion) -> Result<Stored>;
-    /// Returns the result of an upload that was completed recently. Clients repeat the request if
-    /// they did not get the response.
-    async fn completed(&self, name: &ObjectName, id: &str) -> Result<Option<Stored>>;
-    /// Removes an upload and its parts.
-    async fn abort(&self, name: &ObjectName, id: &str, decided_at: DecidedAt) -> Result<()>;
+/// The state of a key before a change.
+pub struct Replaced {
+    /// The key.
+    pub key: ObjectKey,
+    /// Whether the key had an object.
+    pub existed: bool,
+    /// The attributes of that object, if a history keeps it.
+    pub attributes: Option<Attributes>,
+    /// Its envelope, if it is encrypted.
+    pub envelope: Option<Envelope>,
 }

@@ -1,19 +1,26 @@
-//! `kvfs bench s3-front`: the cost of the S3 protocol for small requests, without socket or disk.
+//! `kvfs bench s3-front`: the cost of small S3 requests, without socket or disk.
 
 use std::sync::Arc;
 
 use anyhow::{Result, anyhow, ensure};
-use api::Clock;
+use api::keys::NewAccessKey;
+use api::{ChunkStore, Clock, KeyAdmin};
 use axum::Router;
 use axum::body::{Body, to_bytes};
-use bootstrap::SystemClock;
+use bootstrap::seal::Sealer;
+use bootstrap::{SystemClock, SystemEntropy};
 use bytes::Bytes;
+use consensus::Group;
+use coord::Coordinator;
+use datapath::Connect;
 use domain::sigv4::{AccessKey, Unsigned};
+use domain::view::NodeView;
 use http::{Method, Request, StatusCode};
+use objects::Objects;
+use s3::cluster::Cluster;
 use s3::front::{Front, Settings, router};
-use s3::memory::Memory;
-use s3::store;
 use serde::Serialize;
+use testkit::sim_disk::SimDisk;
 use tokio::runtime::Runtime;
 use tower::ServiceExt;
 
@@ -30,7 +37,7 @@ struct S3FrontResult {
 }
 
 /// Measures requests from their parsed HTTP header to the last byte of the response: signature,
-/// permission, checksums and documents. The objects are in memory.
+/// permission, checksums, metadata and chunks. The store runs on the thread that is measured.
 pub fn run(session: &mut Session<'_>, effort: Effort) -> Result<()> {
     // A runtime cannot start inside of another one.
     let measured = std::thread::spawn(move || measure(effort)).join();
@@ -51,12 +58,10 @@ fn measure(effort: Effort) -> Result<Vec<S3FrontResult>> {
         region: "us-east-1".into(),
     };
     let clock = Arc::new(SystemClock::new());
-    let known = store::AccessKey {
-        secret: key.secret.clone(),
-        user: "bench".into(),
-    };
-    let now = clock.clone();
-    let store = Memory::new([(key.id.clone(), known)], move || now.wall_ms());
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    let store = runtime.block_on(start_store(&key, clock.clone()))?;
     let router = router(Front {
         providers: None,
         store: Arc::new(store),
@@ -69,9 +74,7 @@ fn measure(effort: Effort) -> Result<Vec<S3FrontResult>> {
         clock: clock.clone(),
         audit: None,
     });
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
+
     let client = Client {
         router,
         key,
@@ -101,6 +104,64 @@ fn measure(effort: Effort) -> Result<Vec<S3FrontResult>> {
         microseconds: 1e6 / speed,
     };
     Ok(rows.map(row).collect())
+}
+
+/// Starts a store with one data node and one coordinator, on a disk in memory.
+async fn start_store(key: &AccessKey, clock: Arc<dyn Clock>) -> Result<Cluster> {
+    let disk = Arc::new(SimDisk::new(0));
+    let entropy = Arc::new(SystemEntropy);
+    let options = dn::Options {
+        reserve_bytes: Some(0),
+        ..dn::Options::default()
+    };
+    let node = dn::Node::open(
+        disk.clone(),
+        clock.clone(),
+        entropy.clone(),
+        "/data".into(),
+        options,
+    );
+    let nodes = Arc::new(OnlyNode(Arc::new(node.await?)));
+
+    let group = Group::open(consensus::Settings::simulated("/meta"), disk, clock.clone()).await?;
+    let settings = coord::Settings {
+        nodes: vec!["node".into()],
+        sealer: Sealer::new([&key.secret[..]]),
+        ..coord::Settings::default()
+    };
+    let started = Coordinator::start(
+        group,
+        nodes.clone(),
+        clock.clone(),
+        entropy.clone(),
+        settings,
+    );
+    let coordinator = Arc::new(started.await?);
+    let new_key = NewAccessKey {
+        id: key.id.clone(),
+        secret: String::from_utf8(key.secret.clone())?,
+        user: "bench".into(),
+    };
+    coordinator.put_access_key(&new_key).await?;
+
+    let settings = objects::Settings {
+        copies: 1,
+        write_quorum: 1,
+        ..objects::Settings::default()
+    };
+    let objects = Objects::start(coordinator.clone(), nodes, settings);
+    objects.until_ready(false).await;
+    let store = Cluster::new(objects, coordinator, clock, entropy);
+    store.until_keyed().await;
+    Ok(store)
+}
+
+struct OnlyNode(Arc<dyn ChunkStore>);
+
+impl Connect for OnlyNode {
+    fn connect(&self, _: &NodeView) -> Arc<dyn ChunkStore> {
+        self.0.clone()
+    }
 }
 
 struct Client {

@@ -88,19 +88,8 @@ impl ObjectLock {
         self.retention = self.retention.or_else(|| bucket?.retention(now_ms));
     }
 
-    /// Returns the error if the version cannot be deleted. `bypass` is `true` if the caller can
-    /// remove a retention in the mode `GOVERNANCE`, and wants to.
-    pub fn allow_delete(&self, now_ms: u64, bypass: bool) -> Result<()> {
-        let is_retained = self.retention.is_some_and(|retention| {
-            retention.until_ms > now_ms && !(bypass && retention.mode == Mode::Governance)
-        });
-        if is_retained || self.legal_hold == Some(true) {
-            return Err(S3Error::new(Code::AccessDenied, "The version is locked."));
-        }
-        Ok(())
-    }
-
-    /// Returns the error if the retention cannot be replaced by `new`, or removed.
+    /// Returns the error if the retention cannot be replaced by `new`, or removed. `bypass` is
+    /// `true` if the caller can remove a retention in the mode `GOVERNANCE`, and wants to.
     ///
     /// An earlier date is weaker whatever the clock says, because the clock may be wrong. Only the
     /// mode may change once the date has passed, and the state machine checks that with its ticks.
@@ -234,29 +223,6 @@ mod tests {
         ObjectLock {
             retention: Some(Retention { mode, until_ms }),
             legal_hold: None,
-        }
-    }
-
-    #[test]
-    fn locked_versions_cannot_be_deleted() {
-        let held = ObjectLock {
-            legal_hold: Some(true),
-            ..ObjectLock::default()
-        };
-        for (lock, bypass, expected) in [
-            (ObjectLock::default(), false, true),
-            (lock(GOVERNANCE, 11), false, false),
-            (lock(GOVERNANCE, 11), true, true),
-            (lock(GOVERNANCE, 10), false, true),
-            (lock(COMPLIANCE, 11), true, false),
-            (lock(COMPLIANCE, 10), false, true),
-            (held, true, false),
-        ] {
-            assert_eq!(
-                lock.allow_delete(10, bypass).is_ok(),
-                expected,
-                "{lock:?} {bypass}"
-            );
         }
     }
 

@@ -22,7 +22,7 @@ use tokio::time::Instant;
 
 use super::Cluster;
 use super::attributes::{self, Outline};
-use crate::store::{Bucket, Entry, NewMarker, Store, Tags};
+use crate::store::{Bucket, Entry, NewMarker, Tags};
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::lifecycle::{self, Due, Now, Seen};
 
@@ -80,7 +80,11 @@ impl Cluster {
     }
 
     /// Applies the rules of each bucket. An error in one does not affect the others.
-    async fn apply_rules_once(&self, day: Duration, audit: &Option<Audit>) -> Result<()> {
+    pub(crate) async fn apply_rules_once(
+        &self,
+        day: Duration,
+        audit: &Option<Audit>,
+    ) -> Result<()> {
         let mut page = self.buckets_after(None).await?;
         while !page.is_empty() {
             for found in page

@@ -1,7 +1,6 @@
 //! The change feeds of a cluster.
 
 use api::reads::{Read, ReadResponse};
-use async_trait::async_trait;
 use domain::BucketName;
 use domain::change::{Change, FeedChange, Outcome, Refusal};
 use domain::feed::{Cursor, KeptChange, MirrorStep, Page, PageQuery, Reversal, Step};
@@ -9,36 +8,17 @@ use domain::level::FEED_LEVEL;
 
 use super::attributes::{self, shown_etag};
 use super::{Cluster, refused, unexpected};
-use crate::store::{DecidedAt, Feeds, NewMarker, Replaced};
+use crate::store::{DecidedAt, NewMarker, Replaced};
 use crate::wire::error::{Code, Result, S3Error};
 
 impl Cluster {
-    pub(super) async fn step(
-        &self,
-        bucket: &BucketName,
-        step: Step,
-        settings: DecidedAt,
-    ) -> Result<Outcome> {
-        if !self.has_level(FEED_LEVEL).await? {
-            let message = "Change feeds need newer coordinators: upgrade all.";
-            return Err(S3Error::new(Code::ServiceUnavailable, message));
-        }
-        let change = Change::Feed(FeedChange::Step {
-            bucket: bucket.clone(),
-            settings,
-            step,
-        });
-        self.objects.commit(change).await.map_err(refused)
-    }
-}
-
-#[async_trait]
-impl Feeds for Cluster {
-    async fn open(&self, bucket: &BucketName, decided_at: DecidedAt) -> Result<()> {
+    /// Switches the feed of a bucket on, unless it has one.
+    pub async fn open_feed(&self, bucket: &BucketName, decided_at: DecidedAt) -> Result<()> {
         self.step(bucket, Step::Open, decided_at).await.map(drop)
     }
 
-    async fn changes(&self, bucket: &BucketName, query: &PageQuery) -> Result<Page> {
+    /// Returns some changes. Their entity tags are those that clients see.
+    pub async fn changes(&self, bucket: &BucketName, query: &PageQuery) -> Result<Page> {
         let mut page = match self
             .read(Read::Changes(bucket.clone(), query.clone()))
             .await?
@@ -54,7 +34,8 @@ impl Feeds for Cluster {
         Ok(page)
     }
 
-    async fn replaced(
+    /// Returns what the change before each place has replaced. `None` if that change is gone.
+    pub async fn replaced(
         &self,
         bucket: &BucketName,
         places: Vec<Cursor>,
@@ -77,7 +58,8 @@ impl Feeds for Cluster {
             .collect()
     }
 
-    async fn revert(
+    /// Gives keys an earlier state, in one commit. Returns a result for each.
+    pub async fn revert(
         &self,
         bucket: &BucketName,
         keys: Vec<Reversal>,
@@ -103,7 +85,9 @@ impl Feeds for Cluster {
         }
     }
 
-    async fn mirror(
+    /// Takes a step with the cursor that `owner` has under `name`. Returns its place, and whether
+    /// it must compare first, unless it was removed.
+    pub async fn mirror(
         &self,
         bucket: &BucketName,
         name: &str,
@@ -120,5 +104,23 @@ impl Feeds for Cluster {
             Outcome::Done => Ok(None),
             other => Err(unexpected(&other)),
         }
+    }
+
+    pub(super) async fn step(
+        &self,
+        bucket: &BucketName,
+        step: Step,
+        settings: DecidedAt,
+    ) -> Result<Outcome> {
+        if !self.has_level(FEED_LEVEL).await? {
+            let message = "Change feeds need newer coordinators: upgrade all.";
+            return Err(S3Error::new(Code::ServiceUnavailable, message));
+        }
+        let change = Change::Feed(FeedChange::Step {
+            bucket: bucket.clone(),
+            settings,
+            step,
+        });
+        self.objects.commit(change).await.map_err(refused)
     }
 }

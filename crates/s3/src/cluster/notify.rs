@@ -26,7 +26,6 @@ use tokio::time::{Instant, timeout};
 use super::Cluster;
 use crate::iam::Identities;
 use crate::iam::targets::Webhook;
-use crate::store::{Feeds, Store};
 use crate::wire::error::Result;
 use crate::wire::notification::Source;
 

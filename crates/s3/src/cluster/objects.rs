@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use ::objects::{ObjectError, StoredBody};
+use api::reads::{Read, ReadResponse};
 use domain::BucketName;
 use domain::change::guarded::BucketChange;
 use domain::change::{
@@ -19,15 +20,19 @@ use md5::{Digest, Md5};
 use parking_lot::Mutex;
 
 use super::attributes::{self, StoredAttributes, body_request, divide, lock, stored_etag};
-use super::{Cluster, Reader, refused, refused_condition, unexpected};
+use super::{
+    Cluster, Content, ObjectLookup, Opened, Reader, refused, refused_condition, unexpected,
+};
 use crate::store::{
-    Attribute, Attributes, Bucket, Content, DecidedAt, Deleted, Deletion, Incoming, NewMarker,
-    Object, ObjectLookup, Opened, Store, Stored, Summary, VersionId,
+    Attribute, Attributes, Browse, Bucket, DecidedAt, Deleted, Deletion, Incoming, NewMarker,
+    Object, Page, Stored, Summary, VersionId,
 };
 use crate::wire::error::{Code, Result};
 
 impl Cluster {
-    pub(super) async fn put_object(
+    /// Writes a new version of an object. Without a retention of its own, it gets the default of
+    /// its bucket.
+    pub async fn put(
         &self,
         name: &ObjectName,
         mut attributes: Attributes,
@@ -62,6 +67,15 @@ impl Cluster {
         }
         let outcome = outcome.map_err(|error| refused_condition(error, &when))?;
         stored(outcome, size, summary)
+    }
+
+    /// Returns a page of a list.
+    pub async fn browse(&self, bucket: &BucketName, query: &Browse) -> Result<Page> {
+        let read = Read::Browse(bucket.clone(), query.clone());
+        match self.read(read).await? {
+            ReadResponse::Browse(listing) => attributes::page(listing),
+            other => Err(unexpected(&other)),
+        }
     }
 
     /// Adds the default retention of the bucket, as long as the state machine does not.
@@ -124,7 +138,9 @@ impl Cluster {
         })
     }
 
-    pub(super) async fn find_object(
+    /// Returns the current version of an object, or the given one, and its bucket as of the same
+    /// moment. Returns the error `NoSuchBucket` if that does not exist.
+    pub async fn find(
         &self,
         name: &ObjectName,
         version: Option<VersionId>,
@@ -146,13 +162,15 @@ impl Cluster {
             },
             Some(opened) => ObjectLookup::Object(Box::new(Opened {
                 object: attributes::object(opened.at, &opened.row)?,
-                content: Arc::new(Reader(opened.reader)),
+                content: Reader(opened.reader),
             })),
         };
         Ok((bucket, found))
     }
 
-    pub(super) async fn set_attribute(
+    /// Changes an attribute of a version that was found. Fails if another one has replaced it,
+    /// because the caller may have no rights on that.
+    pub async fn set_object(
         &self,
         name: &ObjectName,
         object: &Object,
@@ -197,7 +215,9 @@ impl Cluster {
         self.objects.commit(change).await.map(drop).map_err(refused)
     }
 
-    pub(super) async fn delete_objects(
+    /// Deletes objects or versions. Returns a result for each. It is no error if one does not
+    /// exist.
+    pub async fn delete(
         &self,
         bucket: &BucketName,
         marker: NewMarker,

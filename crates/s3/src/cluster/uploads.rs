@@ -17,10 +17,10 @@ use subtle::ConstantTimeEq;
 
 use super::attributes::{self, SECRET, StoredAttributes, StoredUpload, encode_checksum, id_of};
 use super::objects::{new_version, stored};
-use super::{Cluster, refused, refused_condition, unexpected};
+use super::{Cluster, Content, refused, refused_condition, unexpected};
 use crate::store::{
-    Attributes, Browse, Completion, Content, DecidedAt, Entry, Listed, Part, Store, Stored,
-    Summary, Upload, upload_place,
+    Attributes, Browse, Completion, DecidedAt, Entry, Listed, Part, Stored, Summary, Upload,
+    upload_place,
 };
 use crate::wire::checksum::Algorithm;
 use crate::wire::error::{Code, Result};
@@ -34,7 +34,8 @@ pub(super) fn position(id: &str) -> Result<LogPosition> {
 }
 
 impl Cluster {
-    pub(super) async fn begin(
+    /// Begins an upload in parts. Returns its id.
+    pub async fn begin_upload(
         &self,
         name: &ObjectName,
         initiator: &str,
@@ -66,7 +67,8 @@ impl Cluster {
         }
     }
 
-    pub(super) async fn find_upload(&self, name: &ObjectName, id: &str) -> Result<Upload> {
+    /// Returns an upload, or the error `NoSuchUpload`.
+    pub async fn upload(&self, name: &ObjectName, id: &str) -> Result<Upload> {
         let at = position(id)?;
         let found = match self.read(Read::Upload(name.clone(), at)).await? {
             ReadResponse::Upload(row) => row.map(|row| attributes::upload(at, &row)),
@@ -77,14 +79,22 @@ impl Cluster {
         found.ok_or_else(|| Code::NoSuchUpload.into())
     }
 
-    pub(super) async fn found_parts(&self, id: &str) -> Result<Vec<(u16, PartRow)>> {
+    /// Returns the parts of an upload, in the order of their numbers.
+    pub async fn parts(&self, name: &ObjectName, id: &str) -> Result<Vec<Part>> {
+        self.upload(name, id).await?;
+        let parts = self.found_parts(id).await?;
+        parts.into_iter().map(attributes::part).collect()
+    }
+
+    async fn found_parts(&self, id: &str) -> Result<Vec<(u16, PartRow)>> {
         match self.read(Read::Parts(position(id)?)).await? {
             ReadResponse::Parts(parts) => Ok(parts),
             other => Err(unexpected(&other)),
         }
     }
 
-    pub(super) async fn store_part(
+    /// Stores a part. It replaces one with the same number.
+    pub async fn put_part(
         &self,
         name: &ObjectName,
         id: &str,
@@ -132,8 +142,8 @@ impl Cluster {
         })
     }
 
-    /// Completes an upload.
-    pub(super) async fn join(&self, completion: Completion) -> Result<Stored> {
+    /// Writes a new version from parts, and ends the upload.
+    pub async fn complete(&self, completion: Completion) -> Result<Stored> {
         let Completion {
             name,
             id,
@@ -143,7 +153,7 @@ impl Cluster {
             when,
             decided_at,
         } = completion;
-        let mut upload = self.find_upload(&name, &id).await?;
+        let mut upload = self.upload(&name, &id).await?;
         // The decision to complete it is new, and based on the present settings.
         upload.attributes.decided_at = decided_at;
         upload.attributes.source = source;
@@ -183,8 +193,9 @@ impl Cluster {
         stored(outcome, size, summary)
     }
 
-    /// Returns the result of a completed upload, if it has written the current version.
-    pub(super) async fn joined(&self, name: &ObjectName, id: &str) -> Result<Option<Stored>> {
+    /// Returns the result of an upload that was completed recently. Clients repeat the request if
+    /// they did not get the response.
+    pub async fn completed(&self, name: &ObjectName, id: &str) -> Result<Option<Stored>> {
         let opened = self.objects.open_version(name, None, None).await;
         let Some(opened) = opened.map_err(refused)?.version else {
             return Ok(None);
@@ -201,6 +212,15 @@ impl Cluster {
             etag: object.etag,
             checksum: object.checksum,
         }))
+    }
+
+    /// Removes an upload and its parts.
+    pub async fn abort(&self, name: &ObjectName, id: &str, decided_at: DecidedAt) -> Result<()> {
+        let change = BucketChange::AbortUpload {
+            name: name.clone(),
+            upload: position(id)?,
+        };
+        self.commit(change, decided_at).await.map(drop)
     }
 
     /// Aborts all uploads in a bucket.

@@ -6,6 +6,7 @@ use super::{encryption, source_marks};
 use crate::access::Ownership;
 use crate::access::acl::{Acl, Permission};
 use crate::access::lock::{ObjectLock, Retention};
+use crate::iam::Identities;
 use crate::store::{Attributes, Bucket};
 use crate::wire::error::{Code, Result, S3Error};
 

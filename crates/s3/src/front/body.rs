@@ -111,7 +111,7 @@ impl CheckedBody {
         }
     }
 
-    /// Converts the body for a [`crate::store::Store`]. The outcome tells why it failed.
+    /// Converts the body for the store. The outcome tells why it failed.
     pub fn into_incoming(self) -> (Incoming, Outcome) {
         let outcome = Outcome::default();
         let (length, ended) = (self.length, outcome.clone());

@@ -16,6 +16,7 @@ use crate::access::caller::OwnRight;
 use crate::access::lock::BucketLock;
 use crate::access::policy::{self, Policy};
 use crate::access::{Caller, MemberKind, Ownership, PublicAccess};
+use crate::iam::Identities;
 use crate::store::{Bucket, ListedBucket, Setting, Versioning};
 use crate::wire::address::{is_region, problem_with_name};
 use crate::wire::error::{Code, REGION, Result, S3Error};

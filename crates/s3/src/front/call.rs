@@ -25,8 +25,9 @@ use super::{Front, Listener};
 use crate::access::Caller;
 use crate::access::acl::Permission;
 use crate::access::arn::is_account;
+use crate::cluster::{Cluster, ObjectLookup};
 use crate::iam::credentials::stray_token;
-use crate::store::{Bucket, ObjectLookup, Store, Tags, VersionId};
+use crate::store::{Bucket, Tags, VersionId};
 use crate::wire::address::{Address, bucket_in};
 use crate::wire::checksum::Algorithm;
 use crate::wire::digests::Digests;
@@ -268,8 +269,8 @@ impl<'a> Call<'a> {
         })
     }
 
-    pub fn store(&self) -> &'a dyn Store {
-        &*self.front.store
+    pub fn store(&self) -> &'a Cluster {
+        &self.front.store
     }
 
     /// Returns the name of the bucket. Only operations on the store have none.

@@ -53,11 +53,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Response> {
         while is_idle(&page) && Instant::now() < deadline {
             tokio::time::sleep(LOOK_EVERY).await;
             query.start = Start::After(page.end);
-            page = call
-                .store()
-                .feeds()?
-                .changes(call.bucket_name()?, &query)
-                .await?;
+            page = call.store().changes(call.bucket_name()?, &query).await?;
         }
         page.start = start;
         // The caller may have lost the right in the meantime.
@@ -75,13 +71,14 @@ pub(super) async fn first_page(
     bucket: &Bucket,
     query: &PageQuery,
 ) -> Result<Page> {
-    let (feeds, name) = (call.store().feeds()?, call.bucket_name()?);
+    let store = call.store();
+    let name = call.bucket_name()?;
     let could_begin = !query.is_for_restore && matches!(query.start, Start::Last(_));
-    match feeds.changes(name, query).await {
+    match store.changes(name, query).await {
         Err(error) if error.code == Code::NoSuchFeed && could_begin => open(call, bucket).await?,
         page => return page,
     }
-    feeds.changes(name, query).await
+    store.changes(name, query).await
 }
 
 async fn open(call: &Call<'_>, bucket: &Bucket) -> Result<()> {
@@ -93,8 +90,7 @@ async fn open(call: &Call<'_>, bucket: &Bucket) -> Result<()> {
         return Err(S3Error::new(Code::NoSuchFeed, message));
     }
     call.store()
-        .feeds()?
-        .open(call.bucket_name()?, bucket.changed_at)
+        .open_feed(call.bucket_name()?, bucket.changed_at)
         .await
 }
 
@@ -185,10 +181,11 @@ pub(super) async fn mirror(call: &Call<'_>) -> Result<Response> {
             ));
         }
     };
-    let (feeds, name) = (call.store().feeds()?, call.bucket_name()?);
+    let store = call.store();
+    let name = call.bucket_name()?;
     let take = || {
         let owner = call.caller.arn_in(account);
-        feeds.mirror(name, text("mirror"), owner, step.clone(), bucket.changed_at)
+        store.mirror(name, text("mirror"), owner, step.clone(), bucket.changed_at)
     };
     let could_begin = matches!(step, MirrorStep::Resume | MirrorStep::Compare);
     let place = match take().await {

@@ -7,7 +7,7 @@ use axum::http::HeaderMap;
 
 use super::body::CheckedBody;
 use super::call::Call;
-use crate::store::{Content, Opened};
+use crate::cluster::{Content, Opened};
 use crate::wire::checksum::Algorithm;
 use crate::wire::digests::Digests;
 use crate::wire::error::{Code, Result, S3Error};

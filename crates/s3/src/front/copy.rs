@@ -14,9 +14,8 @@ use super::objects::{describe_new_version, write_checksum};
 use super::uploads::part_number;
 use super::{checksums, document, encryption, set};
 use crate::access::acl::{Acl, Permission};
-use crate::store::{
-    Bucket, ObjectLookup, Opened, STORAGE_CLASS, StoredChecksum, Tags, VersionId, Versioning,
-};
+use crate::cluster::{ObjectLookup, Opened};
+use crate::store::{Bucket, STORAGE_CLASS, StoredChecksum, Tags, VersionId, Versioning};
 use crate::wire::address::parse_source;
 use crate::wire::encryption::SOURCE;
 use crate::wire::error::{Code, Result, S3Error};

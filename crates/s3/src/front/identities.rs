@@ -23,7 +23,7 @@ use crate::access::{AccessRequest, Caller};
 use crate::iam::actions::Action;
 use crate::iam::parameters::{Parameters, invalid, shown};
 use crate::iam::request::{Explanation, Request};
-use crate::iam::{self, ADMIN};
+use crate::iam::{self, ADMIN, Identities};
 use crate::store::Bucket;
 use crate::wire::address::Address;
 use crate::wire::error::{Code, Result, S3Error};

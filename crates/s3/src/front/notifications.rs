@@ -17,6 +17,7 @@ use super::call::Call;
 use super::changes::{CONFIGURE, LOOK_EVERY, first_page, invalid};
 use super::signer::Signer;
 use super::{Front, document, empty, set};
+use crate::iam::Identities;
 use crate::store::{Bucket, Setting};
 use crate::wire::error::{Code, Result};
 use crate::wire::notification::{self, Rule, Source};
@@ -117,7 +118,6 @@ impl Watcher {
         let store = &self.front.store;
         let lines = loop {
             let page = store
-                .feeds()?
                 .changes(&self.name, &query(Start::After(self.cursor)))
                 .await?;
             self.cursor = page.end;

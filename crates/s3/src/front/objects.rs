@@ -18,10 +18,8 @@ use super::headers::{
 };
 use super::{checksums, document, empty, encryption, set};
 use crate::access::acl::Permission;
-use crate::store::{
-    Attributes, Bucket, Content, Object, ObjectLookup, ObjectPart, Opened, Stored, StoredChecksum,
-    Versioning,
-};
+use crate::cluster::{Content, ObjectLookup, Opened};
+use crate::store::{Attributes, Bucket, Object, ObjectPart, Stored, StoredChecksum, Versioning};
 use crate::wire::encryption::TARGET;
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::lifecycle::Seen;

@@ -41,8 +41,9 @@ pub(super) async fn revert(call: &Call<'_>) -> Result<Response> {
         .map(|it| Ok((cursor(&it.first)?, cursor(&it.last)?)));
     let places: Vec<_> = places.collect::<Result<_>>()?;
 
-    let (feeds, name) = (call.store().feeds()?, call.bucket_name()?);
-    let replaced = feeds
+    let store = call.store();
+    let name = call.bucket_name()?;
+    let replaced = store
         .replaced(name, places.iter().map(|it| it.0).collect())
         .await?;
     let (mut keys, mut results) = (Vec::new(), Vec::new());
@@ -59,7 +60,7 @@ pub(super) async fn revert(call: &Call<'_>) -> Result<Response> {
     });
     *call.seen.keys.lock() = named.collect();
     if !keys.is_empty() {
-        let done = feeds
+        let done = store
             .revert(name, keys, marker(call, &bucket)?, bucket.changed_at)
             .await?;
         let (allowed, mut logged) = (

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use super::Front;
 use crate::access::Caller;
+use crate::cluster::Cluster;
 use crate::iam::credentials::identify;
-use crate::store::Store;
 use crate::wire::error::{Code, Result, S3Error};
 
 /// The access key id of a request, and its caller.
 #[derive(Clone)]
 pub(super) struct Signer {
-    store: Arc<dyn Store>,
+    store: Arc<Cluster>,
     pub id: String,
     token: Option<String>,
     pub caller: Caller,

@@ -1,5 +1,4 @@
-//! Runs scripts with requests and expected responses against both stores: the one in memory, and a
-//! simulated cluster.
+//! Runs scripts with requests and expected responses against a simulated cluster.
 //!
 //! ```text
 //! alice PUT /docs/a x-amz-meta-x:1 | hello -> 200 etag:"5d41402abc4b2a76b9719d911017c592"
@@ -22,7 +21,6 @@ mod model;
 mod quotas;
 mod tokens;
 
-use std::any::Any;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -35,17 +33,18 @@ use axum::body::{Body, Bytes, to_bytes};
 use axum::http::{HeaderName, HeaderValue, Request, Response};
 use bootstrap::audit::Audit;
 use serde_json::json;
+use sim::cluster::on_one_thread;
 use tower::ServiceExt;
 
 use super::{Front, Settings, router};
-use crate::cluster::Cluster;
-use crate::memory::Memory;
-use crate::store::{AccessKey, Store};
+use crate::cluster::{Cluster, ObjectLookup};
+use crate::store::Attribute;
+use crate::wire::error::Code;
 use crate::wire::lifecycle::DAY_MS;
 use crate::wire::sigv4::tests::{NOW, sign};
 
 /// A clock that only moves when a script says so.
-struct ScriptClock(Arc<AtomicU64>);
+struct ScriptClock(AtomicU64);
 
 impl Clock for ScriptClock {
     fn wall_ms(&self) -> u64 {
@@ -102,36 +101,34 @@ async fn store_of(
 /// A store, and the values that a script has stored.
 struct Run {
     router: Router,
+    store: Arc<Cluster>,
     clock: Arc<dyn Clock>,
-    /// The clock of a store in memory.
-    now_ms: Arc<AtomicU64>,
+    /// The same clock, if the script has fixed dates.
+    script_clock: Option<Arc<ScriptClock>>,
     values: BTreeMap<String, String>,
-    /// The simulated cluster, until the script has ended.
-    _cluster: Option<Box<dyn Any>>,
+    /// The simulated cluster, unless the test keeps it.
+    cluster: Option<sim::cluster::Cluster>,
 }
 
-/// The length of a day for the lifecycle rules of the simulated cluster.
+/// The length of a day for the lifecycle rules of scripts without fixed dates.
 const SHORT_DAY: Duration = Duration::from_secs(60);
 
-impl Run {
-    fn in_memory() -> Self {
-        Self::audited(None)
-    }
+/// Time in which a gateway has a lease again after a jump of the time.
+const RECOVERY: Duration = Duration::from_secs(30);
 
-    /// Creates a store in memory with an audit log.
-    fn audited(audit: Option<Audit>) -> Self {
-        let now_ms = Arc::new(AtomicU64::new(NOW as u64 * 1000));
-        let keys = USERS.map(|user| {
-            let key = AccessKey {
-                secret: secret(user).into_bytes(),
-                user: user.into(),
-            };
-            (user.to_string(), key)
-        });
-        let clock = now_ms.clone();
-        let store = Arc::new(Memory::new(keys, move || clock.load(Ordering::Relaxed)));
-        let clock = Arc::new(ScriptClock(now_ms.clone()));
-        Self::new(store, clock, now_ms, audit, None)
+impl Run {
+    /// Creates a cluster whose date is [`NOW`] until the test changes it.
+    async fn dated(audit: Option<Audit>) -> Self {
+        let clock = Arc::new(ScriptClock(AtomicU64::new(NOW as u64 * 1000)));
+        let cluster = sim::cluster::Cluster::new(sim::options::Options::new(7));
+        set_date(&cluster, clock.wall_ms());
+        cluster.restart().await.unwrap();
+        add_users(&cluster).await;
+        let store = store_of(&cluster, 0, clock.clone()).await;
+        Self {
+            script_clock: Some(clock.clone()),
+            ..Self::new(store, clock, audit, Some(cluster))
+        }
     }
 
     async fn simulated() -> Self {
@@ -151,19 +148,18 @@ impl Run {
             SHORT_DAY,
             None,
         ));
-        Self::new(store, clock, Arc::default(), None, Some(Box::new(cluster)))
+        Self::new(store, clock, None, Some(cluster))
     }
 
     fn new(
-        store: Arc<dyn Store>,
+        store: Arc<Cluster>,
         clock: Arc<dyn Clock>,
-        now_ms: Arc<AtomicU64>,
         audit: Option<Audit>,
-        cluster: Option<Box<dyn Any>>,
+        cluster: Option<sim::cluster::Cluster>,
     ) -> Self {
         let front = Front {
             providers: Some(tokens::providers(clock.clone())),
-            store,
+            store: store.clone(),
             settings: Arc::new(Settings {
                 cors: Vec::new(),
                 region: None,
@@ -175,11 +171,42 @@ impl Run {
         };
         Self {
             router: router(front),
+            store,
             clock,
-            now_ms,
+            script_clock: None,
             values: BTreeMap::new(),
-            _cluster: cluster,
+            cluster,
         }
+    }
+
+    /// Moves the date of a run with fixed dates.
+    fn pass_ms(&self, ms: u64) {
+        let clock = self.script_clock.as_ref().unwrap();
+        clock.0.fetch_add(ms, Ordering::Relaxed);
+        self.hold_date();
+    }
+
+    /// Gives the cluster the date of the script, because requests take simulated time.
+    fn hold_date(&self) {
+        if let (Some(cluster), Some(clock)) = (&self.cluster, &self.script_clock) {
+            set_date(cluster, clock.wall_ms());
+        }
+    }
+
+    async fn wait(&self, days: u32) {
+        if self.script_clock.is_none() {
+            // waits: the clock is paused, and jumps to the next event.
+            return tokio::time::sleep(SHORT_DAY * days).await;
+        }
+
+        // Locks and rules only count time that has really passed, so a new date is not enough. One
+        // jump saves the heartbeats of whole days.
+        let day = Duration::from_millis(DAY_MS);
+        tokio::time::advance(day * days).await;
+        // waits: in simulated time.
+        tokio::time::sleep(RECOVERY).await;
+        self.pass_ms(u64::from(days) * DAY_MS);
+        self.store.apply_rules_once(day, &None).await.unwrap();
     }
 
     fn fill_in(&self, text: &str) -> String {
@@ -193,14 +220,9 @@ impl Run {
 
     async fn line(&mut self, line: &str) {
         if let Some(days) = line.strip_prefix("wait ") {
-            let days: u64 = days.trim().parse().unwrap();
-            self.now_ms.fetch_add(days * DAY_MS, Ordering::Relaxed);
-            if self._cluster.is_some() {
-                // waits: the clock is paused, and jumps to the next event.
-                tokio::time::sleep(SHORT_DAY * days as u32).await;
-            }
-            return;
+            return self.wait(days.trim().parse().unwrap()).await;
         }
+        self.hold_date();
         let filled = self.fill_in(line);
         let (request, expected) = filled.split_once("->").expect(line);
         let (head, body) = request.split_once('|').unwrap_or((request, ""));
@@ -293,6 +315,12 @@ impl Run {
     }
 }
 
+/// Sets the wall clock of all machines.
+fn set_date(cluster: &sim::cluster::Cluster, wall_ms: u64) {
+    cluster.set_skew_ms(0);
+    cluster.set_skew_ms(wall_ms.cast_signed() - cluster.clock().wall_ms().cast_signed());
+}
+
 fn element_text(body: &str, name: &str) -> Option<String> {
     let start = body.find(&format!("<{name}>"))? + name.len() + 2;
     let end = body[start..].find("</")?;
@@ -307,141 +335,115 @@ async fn run(mut run: Run, script: &str) {
 }
 
 macro_rules! scripts {
-    ($($name:ident)*) => {
+    ($start:expr => $($name:ident)*) => {
         $(
-            #[tokio::test]
-            async fn $name() {
+            #[test]
+            fn $name() {
                 let script = include_str!(concat!("scripts/", stringify!($name), ".txt"));
-                run(Run::in_memory(), script).await;
+                on_one_thread(async { run($start.await, script).await });
             }
         )*
     };
 }
 
 scripts! {
-    access
-    buckets
-    copies
-    encryption
-    expiry
-    lifecycle
-    lists
-    locks
-    objects
-    other_sites
-    responses
-    rights
-    source_marks
-    spellings
-    temporary
-    uploads
-    users
-    versions
+    Run::simulated() =>
+    access buckets changes copies encryption expiry lists objects other_sites responses rights
+    source_marks spellings temporary uploads users versions
 }
 
-#[tokio::test]
-async fn requests_are_audited() {
-    let (lines, mut written) = tokio::sync::mpsc::channel(1);
-    let is_failing = Arc::new(AtomicBool::new(false));
-    let mut run = Run::audited(Some(Audit {
-        lines,
-        is_failing: is_failing.clone(),
-        is_required: true,
-    }));
-    let mut next = || serde_json::from_str::<serde_json::Value>(&written.try_recv().unwrap());
+scripts! { Run::dated(None) => lifecycle locks }
 
-    run.line("alice PUT /docs -> 200").await;
-    // Without a record, nothing is done.
-    run.line("alice PUT /docs/a | hello -> 503 ServiceUnavailable")
+#[test]
+fn requests_are_audited() {
+    on_one_thread(async {
+        let (lines, mut written) = tokio::sync::mpsc::channel(1);
+        let is_failing = Arc::new(AtomicBool::new(false));
+        let mut run = Run::dated(Some(Audit {
+            lines,
+            is_failing: is_failing.clone(),
+            is_required: true,
+        }))
         .await;
-    assert_eq!(next().unwrap()["operation"], "s3.CreateBucket");
+        let mut next = || serde_json::from_str::<serde_json::Value>(&written.try_recv().unwrap());
 
-    run.line("alice PUT /docs/a | hello -> 200").await;
-    let put = next().unwrap();
-    let found = ["user", "bucket", "key", "status", "bytes_in"].map(|name| put[name].clone());
-    assert_eq!(json!(found), json!(["alice", "docs", "a", 200, 5]));
+        run.line("alice PUT /docs -> 200").await;
+        // Without a record, nothing is done.
+        run.line("alice PUT /docs/a | hello -> 503 ServiceUnavailable")
+            .await;
+        assert_eq!(next().unwrap()["operation"], "s3.CreateBucket");
 
-    run.line("alice GET /docs/a?versionId=null range:bytes=1-2 -> 206 el")
-        .await;
-    let get = next().unwrap();
-    let found = ["signature", "version", "bytes_out"].map(|name| get[name].clone());
-    assert_eq!(json!(found), json!(["header", "null", 2]));
+        run.line("alice PUT /docs/a | hello -> 200").await;
+        let put = next().unwrap();
+        let found = ["user", "bucket", "key", "status", "bytes_in"].map(|name| put[name].clone());
+        assert_eq!(json!(found), json!(["alice", "docs", "a", 200, 5]));
 
-    run.line("- DELETE /docs/a -> 403 AccessDenied").await;
-    let refused = next().unwrap();
-    let found = ["user", "operation", "error"].map(|name| refused[name].clone());
-    assert_eq!(json!(found), json!(["", "s3.DeleteObject", "AccessDenied"]));
+        run.line("alice GET /docs/a?versionId=null range:bytes=1-2 -> 206 el")
+            .await;
+        let get = next().unwrap();
+        let found = ["signature", "version", "bytes_out"].map(|name| get[name].clone());
+        assert_eq!(json!(found), json!(["header", "null", 2]));
 
-    // There is room for the line, but the disk is full.
-    is_failing.store(true, Ordering::Relaxed);
-    run.line("alice GET /docs/a -> 503 ServiceUnavailable")
-        .await;
+        run.line("- DELETE /docs/a -> 403 AccessDenied").await;
+        let refused = next().unwrap();
+        let found = ["user", "operation", "error"].map(|name| refused[name].clone());
+        assert_eq!(json!(found), json!(["", "s3.DeleteObject", "AccessDenied"]));
+
+        // There is room for the line, but the disk is full.
+        is_failing.store(true, Ordering::Relaxed);
+        run.line("alice GET /docs/a -> 503 ServiceUnavailable")
+            .await;
+    });
 }
 
-/// The scripts without fixed dates.
-mod simulated {
-    use super::*;
+/// A gateway decides about a put with the settings that it knows. If another gateway has
+/// changed them, the client must send the body again.
+#[test]
+fn a_put_with_old_settings_is_refused() {
+    on_one_thread(async {
+        let cluster = sim::cluster::Cluster::start(sim::options::Options::new(7))
+            .await
+            .unwrap();
+        let mut first = Run::over(cluster.clone()).await;
+        let mut second = Run::over(cluster).await;
+        first
+            .line("alice PUT /docs x-amz-acl:public-read-write -> 200")
+            .await;
+        for bucket in [&mut first, &mut second] {
+            bucket.line("bob PUT /docs/a | x -> 200").await;
+        }
+        first
+            .line("alice PUT /docs?acl x-amz-acl:private -> 200")
+            .await;
+        second
+            .line("bob PUT /docs/a | y -> 503 ServiceUnavailable")
+            .await;
+        second.line("bob PUT /docs/a | y -> 403 AccessDenied").await;
+        second.line("alice PUT /docs/a | y -> 200").await;
+    });
+}
 
-    macro_rules! scripts {
-        ($($name:ident)*) => {
-            $(
-                #[test]
-                fn $name() {
-                    let script = include_str!(concat!("scripts/", stringify!($name), ".txt"));
-                    sim::cluster::on_one_thread(async {
-                        run(Run::simulated().await, script).await;
-                    });
-                }
-            )*
+#[test]
+fn a_replaced_version_stays_readable_and_cannot_be_changed() {
+    on_one_thread(async {
+        let mut run = Run::simulated().await;
+        run.line("alice PUT /docs -> 200").await;
+        run.line("alice PUT /docs/a | old -> 200").await;
+        let name = domain::record::ObjectName {
+            bucket: domain::BucketName::parse("docs").unwrap(),
+            key: domain::ObjectKey::parse(b"a").unwrap(),
         };
-    }
+        let (_, ObjectLookup::Object(old)) = run.store.find(&name, None).await.unwrap() else {
+            panic!("the object is missing");
+        };
+        run.line("alice PUT /docs/a | new -> 200").await;
 
-    /// A gateway decides about a put with the settings that it knows. If another gateway has
-    /// changed them, the client must send the body again.
-    #[test]
-    fn a_put_with_old_settings_is_refused() {
-        sim::cluster::on_one_thread(async {
-            let cluster = sim::cluster::Cluster::start(sim::options::Options::new(7))
-                .await
-                .unwrap();
-            let mut first = Run::over(cluster.clone()).await;
-            let mut second = Run::over(cluster).await;
-            first
-                .line("alice PUT /docs x-amz-acl:public-read-write -> 200")
-                .await;
-            for bucket in [&mut first, &mut second] {
-                bucket.line("bob PUT /docs/a | x -> 200").await;
-            }
-            first
-                .line("alice PUT /docs?acl x-amz-acl:private -> 200")
-                .await;
-            second
-                .line("bob PUT /docs/a | y -> 503 ServiceUnavailable")
-                .await;
-            second.line("bob PUT /docs/a | y -> 403 AccessDenied").await;
-            second.line("alice PUT /docs/a | y -> 200").await;
-        });
-    }
-
-    scripts! {
-        access
-        buckets
-        changes
-        copies
-        encryption
-        expiry
-        lists
-        objects
-        other_sites
-        responses
-        rights
-        source_marks
-        spellings
-        temporary
-        uploads
-        users
-        versions
-    }
+        let body = Body::from_stream(old.content.read(0..3).await.unwrap());
+        assert_eq!(to_bytes(body, 3).await.unwrap(), "old");
+        let held = Attribute::LegalHold(true);
+        let changed = run.store.set_object(&name, &old.object, held, None).await;
+        assert_eq!(changed, Err(Code::NoSuchKey.into()));
+    });
 }
 
 fn key_settings(seed: u64) -> objects::encryption::KeySettings {

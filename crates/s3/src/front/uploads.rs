@@ -15,9 +15,8 @@ use super::headers::{checksum_type, describe_abortion, describe_checksum};
 use super::objects::{describe_new_version, receive, write_checksum};
 use super::{checksums, document, empty, encryption, set};
 use crate::access::acl::{Permission, write_user};
-use crate::store::{
-    Bucket, Completion, ObjectLookup, Part, Stored, StoredChecksum, Summary, Upload,
-};
+use crate::cluster::ObjectLookup;
+use crate::store::{Bucket, Completion, Part, Stored, StoredChecksum, Summary, Upload};
 use crate::wire::checksum::{Algorithm, Checksum};
 use crate::wire::documents::{self, MAX_PARTS, NamedPart};
 use crate::wire::error::{Code, Result, S3Error};

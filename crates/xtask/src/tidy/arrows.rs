@@ -25,7 +25,7 @@ const TABLE: &[(&str, &[&str])] = &[
     ("recovery", &["consensus", "bootstrap"]),
     ("transfer", &["client", "bootstrap", "s3"]),
     ("servers", &["client", "bootstrap"]),
-    ("cli", &["servers", "transfer", "fsck", "recovery", "dn"]),
+    ("cli", &["servers", "transfer", "fsck", "coord", "dn", "testkit"]),
     ("demos", &["client", "bootstrap"]),
     ("bootstrap", &["api"]),
     // Processes.

@@ -21,7 +21,7 @@ impl Gateway {
     pub async fn start(cluster: &sim::cluster::Cluster, nth: usize) -> Self {
         let clock = cluster.clock().clone();
         let store = store_of(cluster, nth, clock.clone()).await;
-        let front = Run::new(store.clone(), clock, Arc::default(), None, None);
+        let front = Run::new(store.clone(), clock, None, None);
         Self { store, front }
     }
 

@@ -25,143 +25,151 @@ async fn lines(run: &mut Run, script: &str) {
 
 /// Everything that the requests name exists, and their documents are valid, so only the missing
 /// right can be the cause.
-#[tokio::test]
-async fn a_user_without_policies_is_refused_everything() {
-    let mut run = Run::in_memory();
-    lines(&mut run, ADD_ANN).await;
-    let trust = r#"{"Statement":{"Effect":"Allow","Action":"sts:AssumeRole","Principal":"*"}}"#;
-    let setup = format!(
-        "alice PUT /docs x-amz-bucket-object-lock-enabled:true -> 200
-        alice PUT /docs/a | x -> 200
-        alice POST /docs/a?uploads -> 200 upload=<UploadId>
-        alice POST / | Action=CreateRole&RoleName=r&AssumeRolePolicyDocument={trust} -> 200"
-    );
-    lines(&mut run, &setup).await;
-
-    let form = "--b\\nContent-Disposition:~form-data;~name=\"key\"\\n\\na\\n--b\\n\
-                Content-Disposition:~form-data;~name=\"file\"\\n\\nx\\n--b--\\n";
-    for (operation, method, target) in examples("docs", "a") {
-        let target = target
-            .replace("uploadId", "uploadId=$upload")
-            .replace("list-type", "list-type=2");
-        let (rest, expected) = match operation {
-            Operation::UploadPart => ("&partNumber=1 | x".into(), "403"),
-            Operation::PostObject => (
-                format!(" content-type:multipart/form-data;~boundary=b | {form}"),
-                "403",
-            ),
-            Operation::DeleteObjects => (
-                " | <Delete><Object><Key>a</Key></Object></Delete>".into(),
-                "200 AccessDenied !<Deleted>",
-            ),
-            Operation::GetObjectAttributes => (" x-amz-object-attributes:ETag".into(), "403"),
-            Operation::PutObjectTagging => {
-                (" | <Tagging><TagSet></TagSet></Tagging>".into(), "403")
-            }
-            _ => (String::new(), "403"),
-        };
-        run.line(&format!("ann {method} {target}{rest} -> {expected}"))
-            .await;
-        if matches!(operation, Operation::PutObject | Operation::UploadPart) {
-            let copy = format!("{target}{}", rest.trim_end_matches(" | x"));
-            run.line(&format!("ann PUT {copy} x-amz-copy-source:/docs/a -> 403"))
-                .await;
-        }
-    }
-
-    for action in actions::ALL {
-        let (name, role) = (
-            action.name,
-            "RoleArn=arn:aws:iam::alice:role/r&RoleSessionName=s",
+#[test]
+fn a_user_without_policies_is_refused_everything() {
+    on_one_thread(async {
+        let mut run = Run::dated(None).await;
+        lines(&mut run, ADD_ANN).await;
+        let trust = r#"{"Statement":{"Effect":"Allow","Action":"sts:AssumeRole","Principal":"*"}}"#;
+        let setup = format!(
+            "alice PUT /docs x-amz-bucket-object-lock-enabled:true -> 200
+            alice PUT /docs/a | x -> 200
+            alice POST /docs/a?uploads -> 200 upload=<UploadId>
+            alice POST / | Action=CreateRole&RoleName=r&AssumeRolePolicyDocument={trust} -> 200"
         );
-        for user in ["ann", "-"] {
-            let expected = match name {
-                "AssumeRoleWithWebIdentity" => "400 InvalidIdentityToken",
-                _ => "403 AccessDenied",
+        lines(&mut run, &setup).await;
+
+        let form = "--b\\nContent-Disposition:~form-data;~name=\"key\"\\n\\na\\n--b\\n\
+                    Content-Disposition:~form-data;~name=\"file\"\\n\\nx\\n--b--\\n";
+        for (operation, method, target) in examples("docs", "a") {
+            let target = target
+                .replace("uploadId", "uploadId=$upload")
+                .replace("list-type", "list-type=2");
+            let (rest, expected) = match operation {
+                Operation::UploadPart => ("&partNumber=1 | x".into(), "403"),
+                Operation::PostObject => (
+                    format!(" content-type:multipart/form-data;~boundary=b | {form}"),
+                    "403",
+                ),
+                Operation::DeleteObjects => (
+                    " | <Delete><Object><Key>a</Key></Object></Delete>".into(),
+                    "200 AccessDenied !<Deleted>",
+                ),
+                Operation::GetObjectAttributes => (" x-amz-object-attributes:ETag".into(), "403"),
+                Operation::PutObjectTagging => {
+                    (" | <Tagging><TagSet></TagSet></Tagging>".into(), "403")
+                }
+                _ => (String::new(), "403"),
             };
-            let all =
-                format!("Action={name}&UserName=ann&RoleName=r&{role}&WebIdentityToken=a.b.c");
-            run.line(&format!("{user} POST / | {all} -> {expected}"))
+            run.line(&format!("ann {method} {target}{rest} -> {expected}"))
                 .await;
+            if matches!(operation, Operation::PutObject | Operation::UploadPart) {
+                let copy = format!("{target}{}", rest.trim_end_matches(" | x"));
+                run.line(&format!("ann PUT {copy} x-amz-copy-source:/docs/a -> 403"))
+                    .await;
+            }
         }
-    }
-    run.line("ann POST / | Action=AssumeRole -> 403 AccessDenied")
-        .await;
+
+        for action in actions::ALL {
+            let (name, role) = (
+                action.name,
+                "RoleArn=arn:aws:iam::alice:role/r&RoleSessionName=s",
+            );
+            for user in ["ann", "-"] {
+                let expected = match name {
+                    "AssumeRoleWithWebIdentity" => "400 InvalidIdentityToken",
+                    _ => "403 AccessDenied",
+                };
+                let all =
+                    format!("Action={name}&UserName=ann&RoleName=r&{role}&WebIdentityToken=a.b.c");
+                run.line(&format!("{user} POST / | {all} -> {expected}"))
+                    .await;
+            }
+        }
+        run.line("ann POST / | Action=AssumeRole -> 403 AccessDenied")
+            .await;
+    });
 }
 
-#[tokio::test]
-async fn temporary_credentials_expire_and_are_audited() {
-    let (sender, mut written) = tokio::sync::mpsc::channel(16);
-    let mut run = Run::audited(Some(Audit {
-        lines: sender,
-        is_failing: Arc::default(),
-        is_required: true,
-    }));
-    lines(&mut run, ADD_ANN).await;
-    let script = "\
-        alice POST / | Action=AttachUserPolicy&UserName=ann\
-        &PolicyArn=arn:aws:iam::aws:policy/AmazonS3FullAccess -> 200
-        ann POST / | Action=GetSessionToken&DurationSeconds=900 -> 200 \
-        id=<AccessKeyId> secret=<SecretAccessKey> token=<SessionToken>";
-    lines(&mut run, script).await;
-    run.now_ms.fetch_add(899_999, Ordering::Relaxed);
-    run.line("$id/$secret/$token PUT /docs -> 200").await;
-    run.now_ms.fetch_add(1, Ordering::Relaxed);
-    run.line("$id/$secret/$token GET /docs -> 400 ExpiredToken")
+#[test]
+fn temporary_credentials_expire_and_are_audited() {
+    on_one_thread(async {
+        let (sender, mut written) = tokio::sync::mpsc::channel(16);
+        let mut run = Run::dated(Some(Audit {
+            lines: sender,
+            is_failing: Arc::default(),
+            is_required: true,
+        }))
         .await;
+        lines(&mut run, ADD_ANN).await;
+        let script = "\
+            alice POST / | Action=AttachUserPolicy&UserName=ann\
+            &PolicyArn=arn:aws:iam::aws:policy/AmazonS3FullAccess -> 200
+            ann POST / | Action=GetSessionToken&DurationSeconds=900 -> 200 \
+            id=<AccessKeyId> secret=<SecretAccessKey> token=<SessionToken>";
+        lines(&mut run, script).await;
+        run.pass_ms(899_999);
+        run.line("$id/$secret/$token PUT /docs -> 200").await;
+        run.pass_ms(1);
+        run.line("$id/$secret/$token GET /docs -> 400 ExpiredToken")
+            .await;
 
-    let texts: Vec<String> = std::iter::from_fn(|| written.try_recv().ok()).collect();
-    let fields = |nth: usize, names: &[&str]| {
-        let line: serde_json::Value = serde_json::from_str(&texts[nth]).unwrap();
-        json!(names.iter().map(|name| &line[name]).collect::<Vec<_>>())
-    };
-    let ann = format!(
-        "arn:aws:iam::{}:user/ann",
-        crate::access::arn::account_number("alice")
-    );
-    assert_eq!(
-        fields(1, &["operation", "resource"]),
-        json!(["iam.CreateAccessKey", ann])
-    );
-    assert_eq!(
-        fields(4, &["user", "principal", "access_key"]),
-        json!(["alice", "user/ann", run.values["id"]])
-    );
-    assert!(
-        !texts.concat().contains("the secret of") && !texts.concat().contains(&run.values["token"])
-    );
+        let texts: Vec<String> = std::iter::from_fn(|| written.try_recv().ok()).collect();
+        let fields = |nth: usize, names: &[&str]| {
+            let line: serde_json::Value = serde_json::from_str(&texts[nth]).unwrap();
+            json!(names.iter().map(|name| &line[name]).collect::<Vec<_>>())
+        };
+        let ann = format!(
+            "arn:aws:iam::{}:user/ann",
+            crate::access::arn::account_number("alice")
+        );
+        assert_eq!(
+            fields(1, &["operation", "resource"]),
+            json!(["iam.CreateAccessKey", ann])
+        );
+        assert_eq!(
+            fields(4, &["user", "principal", "access_key"]),
+            json!(["alice", "user/ann", run.values["id"]])
+        );
+        assert!(
+            !texts.concat().contains("the secret of")
+                && !texts.concat().contains(&run.values["token"])
+        );
+    });
 }
 
 /// A client can hold its body back until after it has lost its right.
-#[tokio::test]
-async fn a_put_fails_if_its_user_has_lost_the_right() {
-    let mut run = Run::in_memory();
-    lines(&mut run, ADD_ANN).await;
-    let policy = "UserPolicy&UserName=ann&PolicyArn=arn:aws:iam::aws:policy/AmazonS3FullAccess";
-    lines(
-        &mut run,
-        &format!("alice PUT /docs -> 200\nalice POST / | Action=Attach{policy} -> 200"),
-    )
-    .await;
-
-    let ((asked, is_asked), (send, sent)) = (
-        tokio::sync::oneshot::channel(),
-        tokio::sync::oneshot::channel::<Bytes>(),
-    );
-    let body = futures_util::stream::once(async {
-        asked.send(()).unwrap();
-        sent.await
-    });
-    let request = run
-        .request("ann PUT /docs/a", "x")
-        .map(|_| Body::from_stream(body));
-    let response = tokio::spawn(run.router.clone().oneshot(request));
-    is_asked.await.unwrap();
-    run.line(&format!("alice POST / | Action=Detach{policy} -> 200"))
+#[test]
+fn a_put_fails_if_its_user_has_lost_the_right() {
+    on_one_thread(async {
+        let mut run = Run::dated(None).await;
+        lines(&mut run, ADD_ANN).await;
+        let policy = "UserPolicy&UserName=ann&PolicyArn=arn:aws:iam::aws:policy/AmazonS3FullAccess";
+        lines(
+            &mut run,
+            &format!("alice PUT /docs -> 200\nalice POST / | Action=Attach{policy} -> 200"),
+        )
         .await;
-    send.send("x".into()).unwrap();
-    assert_eq!(response.await.unwrap().unwrap().status(), 503);
-    run.line("alice GET /docs/a -> 404").await;
+
+        let ((asked, is_asked), (send, sent)) = (
+            tokio::sync::oneshot::channel(),
+            tokio::sync::oneshot::channel::<Bytes>(),
+        );
+        let body = futures_util::stream::once(async {
+            asked.send(()).unwrap();
+            sent.await
+        });
+        let request = run
+            .request("ann PUT /docs/a", "x")
+            .map(|_| Body::from_stream(body));
+        let response = tokio::spawn(run.router.clone().oneshot(request));
+        is_asked.await.unwrap();
+        run.line(&format!("alice POST / | Action=Detach{policy} -> 200"))
+            .await;
+        send.send("x".into()).unwrap();
+        assert_eq!(response.await.unwrap().unwrap().status(), 503);
+        run.line("alice GET /docs/a -> 404").await;
+    });
 }
 
 #[test]
@@ -221,25 +229,28 @@ fn all_gateways_follow_and_temporary_credentials_write_nothing() {
     });
 }
 
-#[tokio::test]
-async fn an_account_cannot_fill_the_table() {
-    let mut run = Run::in_memory();
-    let resource = "a".repeat(20_000);
-    let policy = format!(
-        r#"{{"Statement":{{"Effect":"Allow","Action":"*","Resource":"arn:aws:s3:::{resource}"}}}}"#
-    );
-    let create = |user: &str, nth: usize| {
-        format!("{user} POST / | Action=CreatePolicy&PolicyName=p{nth}&PolicyDocument={policy}")
-    };
-    for nth in 0..51 {
-        run.line(&format!("{} -> 200", create("alice", nth))).await;
-    }
-    run.line(&format!("{} -> 409 LimitExceeded", create("alice", 51)))
+#[test]
+fn an_account_cannot_fill_the_table() {
+    on_one_thread(async {
+        let mut run = Run::dated(None).await;
+        let resource = format!("arn:aws:s3:::{}", "a".repeat(20_000));
+        let policy =
+            format!(r#"{{"Statement":{{"Effect":"Allow","Action":"*","Resource":"{resource}"}}}}"#);
+        let create = |user: &str, nth: usize| {
+            format!("{user} POST / | Action=CreatePolicy&PolicyName=p{nth}&PolicyDocument={policy}")
+        };
+        for nth in 0..51 {
+            run.line(&format!("{} -> 200", create("alice", nth))).await;
+        }
+        run.line(&format!("{} -> 409 LimitExceeded", create("alice", 51)))
+            .await;
+        run.line(&format!("{} -> 200", create("bob", 51))).await;
+        run.line(
+            "alice POST / | Action=DeletePolicy&PolicyArn=arn:aws:iam::alice:policy/p0 -> 200",
+        )
         .await;
-    run.line(&format!("{} -> 200", create("bob", 51))).await;
-    run.line("alice POST / | Action=DeletePolicy&PolicyArn=arn:aws:iam::alice:policy/p0 -> 200")
-        .await;
-    run.line(&format!("{} -> 200", create("alice", 51))).await;
+        run.line(&format!("{} -> 200", create("alice", 51))).await;
+    });
 }
 
 const ACTIONS: [&str; 4] = [

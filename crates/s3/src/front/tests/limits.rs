@@ -24,19 +24,12 @@ async fn gateway(own: Option<Arc<SimClock>>, audit: Option<Audit>) -> (Run, Arc<
     let store = store_of(&cluster, 0, own).await;
     let rules = Cluster::apply_rules(Arc::downgrade(&store), SHORT_DAY, audit.clone());
     tokio::spawn(rules);
-    let kept = Some(Box::new(cluster) as Box<dyn Any>);
-    (
-        Run::new(store.clone(), clock, Arc::default(), audit, kept),
-        store,
-    )
+
+    (Run::new(store.clone(), clock, audit, Some(cluster)), store)
 }
 
 fn cluster_of(run: &Run) -> sim::cluster::Cluster {
-    let cluster = run._cluster.as_ref().unwrap();
-    cluster
-        .downcast_ref::<sim::cluster::Cluster>()
-        .unwrap()
-        .clone()
+    run.cluster.clone().unwrap()
 }
 
 fn rules(action: &str) -> String {
@@ -94,29 +87,33 @@ fn each_change_has_a_line_with_its_keys() {
     });
 }
 
-#[tokio::test]
-async fn long_documents_without_a_key_do_not_take_the_room_of_users() {
-    let mut run = Run::in_memory();
-    run.line("alice PUT /docs -> 200").await;
-    let endless = || {
-        let request = run.request("- POST /docs?delete", vec![b' '; 2 << 20]);
-        let body = Body::from_stream(stream::pending::<std::io::Result<Bytes>>().boxed());
-        let (mut head, _) = request.into_parts();
-        // Without it, a refusal waits for the rest of the body.
-        head.headers
-            .insert("expect", "100-continue".parse().unwrap());
-        Box::pin(run.router.clone().oneshot(Request::from_parts(head, body)))
-    };
-    let mut waiting: Vec<_> = (0..20).map(|_| endless()).collect();
-    let refused = waiting.iter_mut().filter_map(|it| it.now_or_never());
-    let refused: Vec<_> = refused.map(|it| it.unwrap().status().as_u16()).collect();
-    assert_eq!(refused, [503; 12]);
+#[test]
+fn long_documents_without_a_key_do_not_take_the_room_of_users() {
+    on_one_thread(async {
+        let mut run = Run::dated(None).await;
+        run.line("alice PUT /docs -> 200").await;
+        let endless = || {
+            let request = run.request("- POST /docs?delete", vec![b' '; 2 << 20]);
+            let body = Body::from_stream(stream::pending::<std::io::Result<Bytes>>().boxed());
+            let (mut head, _) = request.into_parts();
+            // Without it, a refusal waits for the rest of the body.
+            head.headers
+                .insert("expect", "100-continue".parse().unwrap());
+            Box::pin(run.router.clone().oneshot(Request::from_parts(head, body)))
+        };
+        let mut waiting: Vec<_> = (0..20).map(|_| endless()).collect();
+        let briefly = |request| tokio::time::timeout(Duration::from_secs(1), request);
+        let responses = futures_util::future::join_all(waiting.iter_mut().map(briefly)).await;
+        let refused = responses.into_iter().flatten();
+        let refused: Vec<_> = refused.map(|it| it.unwrap().status().as_u16()).collect();
+        assert_eq!(refused, [503; 12]);
 
-    let keys = "<Object><Key>a</Key></Object>".repeat(1000);
-    run.line(&format!(
-        "alice POST /docs?delete | <Delete>{keys}</Delete> -> 200"
-    ))
-    .await;
+        let keys = "<Object><Key>a</Key></Object>".repeat(1000);
+        run.line(&format!(
+            "alice POST /docs?delete | <Delete>{keys}</Delete> -> 200"
+        ))
+        .await;
+    });
 }
 
 #[test]
@@ -134,7 +131,7 @@ fn a_long_request_id_is_not_stored() {
                 bucket: domain::BucketName::parse("docs").unwrap(),
                 key: domain::ObjectKey::parse(b"a").unwrap(),
             };
-            let (_, crate::store::ObjectLookup::Object(found)) =
+            let (_, crate::cluster::ObjectLookup::Object(found)) =
                 store.find(&name, None).await.unwrap()
             else {
                 panic!("the object is missing");

@@ -74,20 +74,9 @@ fn signed(id: u8, seed: u8, changes: Value) -> String {
 }
 
 /// Returns a store with a provider and a role for its group `staff`.
-async fn store() -> (Run, Arc<Memory>) {
-    let now_ms = Arc::new(AtomicU64::new(NOW as u64 * 1000));
-    let key = AccessKey {
-        secret: secret("alice").into_bytes(),
-        user: "alice".into(),
-    };
-    let store = Arc::new(Memory::new([("alice".to_string(), key)], || 0));
-    let mut run = Run::new(
-        store.clone(),
-        Arc::new(ScriptClock(now_ms.clone())),
-        now_ms,
-        None,
-        None,
-    );
+async fn store() -> (Run, Arc<Cluster>) {
+    let mut run = Run::dated(None).await;
+    let store = run.store.clone();
     let issuer = Issuer {
         url: URL.into(),
         client_id: None,
@@ -139,79 +128,83 @@ fn assume(token: &str, expected: &str) -> String {
 
 const ISSUED: &str = "200 id=<AccessKeyId> secret=<SecretAccessKey> token=<SessionToken>";
 
-#[tokio::test]
-async fn only_valid_tokens_of_known_issuers_assume_a_role() {
-    let (mut run, store) = store().await;
-    let with = |changes| signed(0, 0, changes);
-    let (good, other) = (with(json!({})), with(json!({"sub": "ben"})));
-    let altered = format!(
-        "{}.{}",
-        other.rsplit_once('.').unwrap().0,
-        good.rsplit_once('.').unwrap().1
-    );
-    let hmac = |text: &[u8]| domain::sigv4::hmac(b"known", text).to_vec();
-    #[rustfmt::skip]
-    let table = [
-        (with(json!({"exp": NOW})),                          "400 ExpiredTokenException"),
-        (with(json!({"exp": null})),                         "400 InvalidIdentityToken"),
-        (with(json!({"nbf": NOW + 61})),                     "400 not~valid~yet"),
-        (with(json!({"aud": "another"})),                    "400 audience"),
-        (with(json!({"sub": ""})),                           "400 subject"),
-        (with(json!({"iss": "https://other.test"})),         "400 is~unknown"),
-        (with(json!({"iss": "http://id.test"})),             "400 is~unknown"),
-        (with(json!({"groups": ["guests"]})),                "403 AccessDenied"),
-        (with(json!({"groups": []})),                        "403 AccessDenied"),
-        (signed(0, 1, json!({})),                            "400 has~signed"),
-        (altered,                                            "400 has~signed"),
-        (jwt(json!({"alg": "none"}), json!({}), |_| vec![]), "400 InvalidIdentityToken"),
-        (jwt(json!({"alg": "HS256", "kid": "hmac"}), json!({}), hmac), "400 has~signed"),
-        (with(json!({"aud": ["x", "kvfs"], "nbf": NOW + 5})), ISSUED),
-    ];
-    for (token, expected) in table {
-        run.line(&assume(&token, expected)).await;
-    }
-    run.line("$id/$secret/$token PUT /docs/ann/a | x -> 200")
-        .await;
-    run.line("$id/$secret/$token PUT /docs/ben/a | x -> 403")
-        .await;
-    issuers::remove(&*store, URL).await.unwrap();
-    run.line("$id/$secret/$token GET /docs/ann/a -> 400 InvalidToken")
-        .await;
+#[test]
+fn only_valid_tokens_of_known_issuers_assume_a_role() {
+    on_one_thread(async {
+        let (mut run, store) = store().await;
+        let with = |changes| signed(0, 0, changes);
+        let (good, other) = (with(json!({})), with(json!({"sub": "ben"})));
+        let altered = format!(
+            "{}.{}",
+            other.rsplit_once('.').unwrap().0,
+            good.rsplit_once('.').unwrap().1
+        );
+        let hmac = |text: &[u8]| domain::sigv4::hmac(b"known", text).to_vec();
+        #[rustfmt::skip]
+        let table = [
+            (with(json!({"exp": NOW})),                          "400 ExpiredTokenException"),
+            (with(json!({"exp": null})),                         "400 InvalidIdentityToken"),
+            (with(json!({"nbf": NOW + 61})),                     "400 not~valid~yet"),
+            (with(json!({"aud": "another"})),                    "400 audience"),
+            (with(json!({"sub": ""})),                           "400 subject"),
+            (with(json!({"iss": "https://other.test"})),         "400 is~unknown"),
+            (with(json!({"iss": "http://id.test"})),             "400 is~unknown"),
+            (with(json!({"groups": ["guests"]})),                "403 AccessDenied"),
+            (with(json!({"groups": []})),                        "403 AccessDenied"),
+            (signed(0, 1, json!({})),                            "400 has~signed"),
+            (altered,                                            "400 has~signed"),
+            (jwt(json!({"alg": "none"}), json!({}), |_| vec![]), "400 InvalidIdentityToken"),
+            (jwt(json!({"alg": "HS256", "kid": "hmac"}), json!({}), hmac), "400 has~signed"),
+            (with(json!({"aud": ["x", "kvfs"], "nbf": NOW + 5})), ISSUED),
+        ];
+        for (token, expected) in table {
+            run.line(&assume(&token, expected)).await;
+        }
+        run.line("$id/$secret/$token PUT /docs/ann/a | x -> 200")
+            .await;
+        run.line("$id/$secret/$token PUT /docs/ben/a | x -> 403")
+            .await;
+        issuers::remove(&*store, URL).await.unwrap();
+        run.line("$id/$secret/$token GET /docs/ann/a -> 400 InvalidToken")
+            .await;
+    });
 }
 
-#[tokio::test]
-async fn keys_are_fetched_rarely_and_kept_while_the_provider_is_down() {
-    let (run, store) = store().await;
-    let provider = Arc::new(Provider::default());
-    let providers = Providers::new(provider.clone(), run.clock.clone());
-    let directory = store.directory();
-    let accepts = async |key, changes| {
-        providers
-            .verify(&directory, "alice", &signed(key, key, changes))
-            .await
-            .is_ok()
-    };
-    let pass = |seconds: u64| run.now_ms.fetch_add(seconds * 1000, Ordering::Relaxed);
+#[test]
+fn keys_are_fetched_rarely_and_kept_while_the_provider_is_down() {
+    on_one_thread(async {
+        let (run, store) = store().await;
+        let provider = Arc::new(Provider::default());
+        let providers = Providers::new(provider.clone(), run.clock.clone());
+        let directory = store.directory();
+        let accepts = async |key, changes| {
+            providers
+                .verify(&directory, "alice", &signed(key, key, changes))
+                .await
+                .is_ok()
+        };
+        let pass = |seconds: u64| run.pass_ms(seconds * 1000);
 
-    assert!(!accepts(0, json!({"iss": "https://other.test"})).await);
-    assert!(
-        provider.asked.lock().is_empty(),
-        "only the operator adds issuers"
-    );
-    assert!(accepts(0, json!({})).await);
-    provider.key.store(1, Ordering::Relaxed);
-    assert!(!accepts(1, json!({})).await);
-    assert_eq!(provider.asked.lock().len(), 2);
-    pass(60);
-    assert!(accepts(1, json!({})).await && !accepts(0, json!({})).await);
+        assert!(!accepts(0, json!({"iss": "https://other.test"})).await);
+        assert!(
+            provider.asked.lock().is_empty(),
+            "only the operator adds issuers"
+        );
+        assert!(accepts(0, json!({})).await);
+        provider.key.store(1, Ordering::Relaxed);
+        assert!(!accepts(1, json!({})).await);
+        assert_eq!(provider.asked.lock().len(), 2);
+        pass(60);
+        assert!(accepts(1, json!({})).await && !accepts(0, json!({})).await);
 
-    provider.key.store(2, Ordering::Relaxed);
-    provider.is_down.store(true, Ordering::Relaxed);
-    pass(3600);
-    assert!(accepts(1, json!({})).await);
-    provider.is_down.store(false, Ordering::Relaxed);
-    pass(60);
-    assert!(!accepts(1, json!({})).await, "the key was withdrawn");
+        provider.key.store(2, Ordering::Relaxed);
+        provider.is_down.store(true, Ordering::Relaxed);
+        pass(3600);
+        assert!(accepts(1, json!({})).await);
+        provider.is_down.store(false, Ordering::Relaxed);
+        pass(60);
+        assert!(!accepts(1, json!({})).await, "the key was withdrawn");
+    });
 }
 
 mod fuzz {
@@ -222,6 +215,7 @@ mod fuzz {
     fn runtime() -> tokio::runtime::Runtime {
         tokio::runtime::Builder::new_current_thread()
             .enable_time()
+            .start_paused(true)
             .build()
             .unwrap()
     }
@@ -229,10 +223,11 @@ mod fuzz {
     #[test]
     fn no_changed_token_is_accepted() {
         let runtime = runtime();
+        let _context = runtime.enter();
         let (mut run, store) = runtime.block_on(store());
         let jwt = signed(0, 0, json!({}));
         runtime.block_on(run.line(&assume(&jwt, ISSUED)));
-        let all = AssertUnwindSafe((runtime, providers(run.clock.clone()), store, run.values));
+        let all = AssertUnwindSafe((&runtime, providers(run.clock.clone()), store, run.values));
         fuzz_target!(|input: &[u8]| {
             let (runtime, providers, store, values) = &*all;
             let changed =
@@ -249,7 +244,8 @@ mod fuzz {
     #[test]
     fn no_form_causes_a_server_error() {
         let runtime = runtime();
-        let all = AssertUnwindSafe((runtime.block_on(store()).0, runtime));
+        let _context = runtime.enter();
+        let all = AssertUnwindSafe((runtime.block_on(store()).0, &runtime));
         #[rustfmt::skip]
         let words = [
             "&UserName=ann", "&GroupName=g", "&RoleName=r", "&PolicyName=p", "&Path=/a/", "&Marker=", "&MaxItems=1",

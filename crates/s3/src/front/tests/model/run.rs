@@ -148,7 +148,7 @@ impl Gateway {
             ahead_ms: AtomicU64::new(0),
         });
         let store = store_of(cluster, nth, clock.clone()).await;
-        let front = Run::new(store.clone(), clock.clone(), Arc::default(), None, None);
+        let front = Run::new(store.clone(), clock.clone(), None, None);
         Self {
             store,
             front,

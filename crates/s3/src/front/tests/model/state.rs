@@ -7,7 +7,8 @@ use domain::usage::Quota;
 use domain::{BucketName, ObjectKey};
 
 use crate::access::lock::{Mode, Retention};
-use crate::store::{self, Browse, Entry, Listed, Store, VersionId, Versioning};
+use crate::cluster::Cluster;
+use crate::store::{self, Browse, Entry, Listed, VersionId, Versioning};
 use crate::wire::error::{Code, Result, S3Error};
 
 pub const BUCKETS: [&str; 2] = ["one", "two"];
@@ -115,7 +116,7 @@ pub fn object_name(bucket: Name, key: Name) -> ObjectName {
 }
 
 /// Reads everything but the bytes.
-pub async fn observe(store: &dyn Store) -> Result<State> {
+pub async fn observe(store: &Cluster) -> Result<State> {
     let mut state = State::new();
     for name in BUCKETS {
         match store.bucket(&BucketName::parse(name).unwrap()).await {
@@ -127,7 +128,7 @@ pub async fn observe(store: &dyn Store) -> Result<State> {
     Ok(state)
 }
 
-async fn observe_bucket(store: &dyn Store, name: Name, found: &store::Bucket) -> Result<Bucket> {
+async fn observe_bucket(store: &Cluster, name: Name, found: &store::Bucket) -> Result<Bucket> {
     let mut bucket = Bucket {
         owner: found.acl.owner.clone(),
         is_shared: found.policy.is_some(),
@@ -168,7 +169,7 @@ async fn observe_bucket(store: &dyn Store, name: Name, found: &store::Bucket) ->
                 let (_, found) = store
                     .find(&object_name(name, key), Some(version.id()))
                     .await?;
-                if let store::ObjectLookup::Object(found) = found {
+                if let crate::cluster::ObjectLookup::Object(found) = found {
                     version.is_encrypted = found.content.envelope().is_some();
                 }
                 bucket.keys.entry(key).or_default().push(version);

@@ -1,0 +1,222 @@
+//! Buckets and their settings in a cluster.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use ::objects::ObjectError;
+use api::reads::{FoundBucket, Read, ReadResponse};
+use api::usage::BucketUsage;
+use domain::BucketName;
+use domain::change::guarded::BucketChange;
+use domain::change::{Change, Refusal};
+use domain::encryption::{BucketEncryption, Encryption};
+use parking_lot::Mutex;
+
+use super::attributes::{self, Outline};
+use super::{Cluster, refused, unexpected};
+use crate::store::{Browse, Bucket, DecidedAt, Listed, ListedBucket, Setting};
+use crate::wire::error::{Code, Result};
+
+/// The most buckets that a gateway remembers. Most have less than 1 KiB of settings.
+const MAX_RECENT: usize = 4096;
+
+impl Cluster {
+    /// Returns the buckets of a user, in the order of their names.
+    pub async fn buckets_of(&self, owner: &str) -> Result<Vec<ListedBucket>> {
+        let mut own = Vec::new();
+        let mut page = self.buckets_after(None).await?;
+        while !page.is_empty() {
+            own.extend(page.iter().filter_map(|found| {
+                let outline = Outline::of(found);
+                (outline.acl.owner == owner).then(|| ListedBucket {
+                    name: found.name.clone(),
+                    created_ms: found.row.created_ms,
+                    location: outline.location,
+                })
+            }));
+            page = self.buckets_after(page.last()).await?;
+        }
+        Ok(own)
+    }
+
+    /// Returns the usage and the quotas of these buckets, in the same order.
+    pub async fn usage_of(&self, owner: &str) -> Result<Vec<BucketUsage>> {
+        let mut own = Vec::new();
+        let mut after = None;
+        loop {
+            let page = match self.read(Read::Usage(after)).await? {
+                ReadResponse::Usage(page) => page,
+                other => return Err(unexpected(&other)),
+            };
+            let last = page.get(api::metadata::MAX_BUCKETS - 1);
+            after = last.map(|(name, _)| name.to_string());
+            let rows = page.into_iter().filter(|(_, row)| row.owner == owner);
+            own.extend(rows.map(|(name, row)| BucketUsage::of(&name, row)));
+            if after.is_none() {
+                return Ok(own);
+            }
+        }
+    }
+
+    /// Returns a bucket as it was some time ago, without a request. A put that is based on it is
+    /// refused if the settings have changed since then.
+    pub fn recent_bucket(&self, name: &BucketName) -> Option<Arc<Bucket>> {
+        // A new default encryption raises the revision. The commit of a put with older settings
+        // would be refused, but its plaintext would have reached the disks by then.
+        let revision = self.objects.view().keys_revision;
+        if self.keys_revision.swap(revision, Ordering::Relaxed) != revision {
+            self.buckets.0.lock().clear();
+        }
+        self.buckets.get(name)
+    }
+
+    /// Returns a bucket, or the error `NoSuchBucket`.
+    pub async fn bucket(&self, name: &BucketName) -> Result<Arc<Bucket>> {
+        self.learn(&self.found_bucket(name).await?)
+    }
+
+    /// Creates a bucket. If it exists, returns that instead of changing it.
+    pub async fn create_bucket(
+        &self,
+        name: &BucketName,
+        mut bucket: Bucket,
+    ) -> Result<Option<Arc<Bucket>>> {
+        if self.objects.encrypts_new(name) {
+            self.new_envelope(Some(&Encryption::Managed)).await?;
+            bucket.encryption = Some(BucketEncryption::default());
+        }
+        let change = Change::SetBucket {
+            bucket: name.clone(),
+            seen: None,
+            versioning: bucket.versioning,
+            attributes: attributes::encode_bucket(&bucket)?,
+        };
+        match self.objects.commit(change).await {
+            Ok(_) => Ok(None),
+            Err(ObjectError::Refused(Refusal::BucketExists { .. })) => {
+                self.bucket(name).await.map(Some)
+            }
+            Err(error) => Err(refused(error)),
+        }
+    }
+
+    /// Changes a setting of a bucket, which must still be as `seen`.
+    pub async fn set_bucket(
+        &self,
+        name: &BucketName,
+        seen: &Bucket,
+        setting: Setting,
+    ) -> Result<()> {
+        if let Setting::Encryption(Some(default)) = &setting {
+            // Once the key exists, all coordinators and gateways obey the default.
+            self.new_envelope(Some(&default.encryption())).await?;
+        }
+        let mut bucket = seen.clone();
+        bucket.set(setting);
+        let change = Change::SetBucket {
+            bucket: name.clone(),
+            seen: Some(seen.changed_at.unwrap_or_default()),
+            versioning: bucket.versioning,
+            attributes: attributes::encode_bucket(&bucket)?,
+        };
+        let result = self.objects.commit(change).await;
+        self.buckets.forget(name);
+        result.map(drop).map_err(refused)
+    }
+
+    /// Removes a bucket without objects. Its uploads are aborted.
+    pub async fn delete_bucket(&self, name: &BucketName, decided_at: DecidedAt) -> Result<()> {
+        let first = |what| Browse {
+            what,
+            prefix: Vec::new(),
+            delimiter: Vec::new(),
+            after: Vec::new(),
+            after_place: None,
+            limit: 1,
+        };
+        if !self
+            .browse(name, &first(Listed::Versions))
+            .await?
+            .entries
+            .is_empty()
+        {
+            return Err(Code::BucketNotEmpty.into());
+        }
+        self.abort_all(name, decided_at).await?;
+        let bucket = name.clone();
+        self.commit(BucketChange::DeleteBucket { bucket }, decided_at)
+            .await?;
+        self.buckets.forget(name);
+        Ok(())
+    }
+
+    /// Returns the buckets that belong to `user`, or name this user in their policy or ACL.
+    pub async fn buckets_naming(&self, user: &str) -> Result<Vec<String>> {
+        let mut names = Vec::new();
+        let mut page = self.buckets_after(None).await?;
+        while !page.is_empty() {
+            for found in &page {
+                let bucket = attributes::bucket(found)?;
+                if bucket.acl.names(user) || bucket.policy.is_some_and(|it| it.names(user)) {
+                    names.push(found.name.to_string());
+                }
+            }
+            page = self.buckets_after(page.last()).await?;
+        }
+        Ok(names)
+    }
+
+    /// Returns the next buckets with their encoded settings. Empty after the last one.
+    pub(super) async fn buckets_after(
+        &self,
+        last: Option<&FoundBucket>,
+    ) -> Result<Vec<FoundBucket>> {
+        let read = Read::Buckets {
+            after: last.map(|found| found.name.as_str().to_string()),
+            limit: api::reads::MAX_BUCKETS,
+        };
+        match self.read(read).await? {
+            ReadResponse::Buckets(page) => Ok(page),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    async fn found_bucket(&self, name: &BucketName) -> Result<FoundBucket> {
+        match self.read(Read::Bucket(name.clone())).await? {
+            ReadResponse::Bucket(Some(found)) => Ok(found),
+            ReadResponse::Bucket(None) => Err(Code::NoSuchBucket.into()),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Converts a bucket that was read, and remembers it.
+    pub(super) fn learn(&self, found: &FoundBucket) -> Result<Arc<Bucket>> {
+        let bucket = Arc::new(attributes::bucket(found)?);
+        self.buckets.keep(&found.name, &bucket);
+        Ok(bucket)
+    }
+}
+
+/// The buckets that were looked up recently.
+#[derive(Default)]
+pub(super) struct RecentBuckets(Mutex<HashMap<BucketName, Arc<Bucket>>>);
+
+impl RecentBuckets {
+    pub fn get(&self, name: &BucketName) -> Option<Arc<Bucket>> {
+        self.0.lock().get(name).cloned()
+    }
+
+    fn keep(&self, name: &BucketName, bucket: &Arc<Bucket>) {
+        let mut buckets = self.0.lock();
+        if buckets.len() >= MAX_RECENT && !buckets.contains_key(name) {
+            // Those in use come back with their next request.
+            buckets.clear();
+        }
+        buckets.insert(name.clone(), bucket.clone());
+    }
+
+    pub fn forget(&self, name: &BucketName) {
+        self.0.lock().remove(name);
+    }
+}

@@ -1,0 +1,87 @@
+//! The bytes of versions: those that were found, and those that are to be written.
+
+use std::ops::Range;
+
+use ::objects::ObjectReader;
+use domain::encryption::{ClientKey, Encryption, Envelope};
+use domain::{BucketName, LogPosition};
+use futures_util::StreamExt;
+
+use super::{attributes, refused};
+use crate::store::{Body, Incoming, Object, ObjectPart, VersionId};
+use crate::wire::error::Result;
+
+/// The result of a search for an object.
+pub enum ObjectLookup {
+    /// It exists.
+    Object(Box<Opened>),
+    /// It was deleted, and older versions may exist. This is the version of the delete marker.
+    Marker {
+        /// The id of the marker.
+        version: VersionId,
+        /// Wall clock of the delete, in milliseconds.
+        modified_ms: u64,
+    },
+    /// There is no such key or version.
+    Nothing,
+}
+
+/// A version that was found.
+pub struct Opened {
+    /// Its description.
+    pub object: Object,
+    /// Its bytes.
+    pub content: Reader,
+}
+
+/// The content of a new version or part.
+pub enum Content {
+    /// Sent by the client.
+    New(Incoming),
+    /// Bytes of an existing object.
+    Copy {
+        /// The object.
+        source: Box<Opened>,
+        /// The bytes. `None` for all, and then the copy has the same entity tag.
+        range: Option<Range<u64>>,
+    },
+}
+
+/// The content of a version. It remains readable for some time after the version was replaced or
+/// deleted, so that a reader never gets the beginning of one version and the end of another.
+pub struct Reader(pub(super) ObjectReader);
+
+impl Reader {
+    /// Returns some of its bytes.
+    pub async fn read(&self, range: Range<u64>) -> Result<Body> {
+        let body = self.0.read(range).await.map_err(refused)?;
+        Ok(body
+            .map(|frame| frame.map_err(|error| error.to_string()))
+            .boxed())
+    }
+
+    /// Returns its parts, if it was uploaded in parts.
+    pub async fn parts(&self) -> Result<Vec<ObjectPart>> {
+        let parts = self.0.parts().await.map_err(refused)?;
+        Ok(parts.into_iter().map(attributes::object_part).collect())
+    }
+
+    /// Returns the body, if an object in `bucket` with this encryption can have the same one.
+    pub async fn body_for(
+        &self,
+        bucket: &BucketName,
+        encryption: Option<&Encryption>,
+    ) -> Result<Option<LogPosition>> {
+        self.0.body_for(bucket, encryption).await.map_err(refused)
+    }
+
+    /// Returns its envelope, if it is encrypted.
+    pub fn envelope(&self) -> Option<&Envelope> {
+        self.0.envelope()
+    }
+
+    /// Returns the same content with the key of SSE-C, without which it cannot be read.
+    pub fn with_key(&self, key: ClientKey) -> Self {
+        Self(self.0.with_key(key))
+    }
+}

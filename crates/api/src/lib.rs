@@ -49,6 +49,6 @@ pub use error::{AdminError, ErrorCode};
 pub use insight::Insight;
 pub use keys::KeyAdmin;
 pub use meta_admin::MetaAdmin;
-pub use metadata::{MetaError, Metadata};
+pub use metadata::{MetaError, Metadata, Query};
 pub use node_directory::NodeDirectory;
 pub use repair::RepairAdmin;

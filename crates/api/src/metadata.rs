@@ -1,5 +1,7 @@
 //! The interface between gateways and coordinators.
 
+mod query;
+
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -13,7 +15,8 @@ use domain::view::ClusterView;
 use domain::{BucketName, ClassId, LogPosition, NodeId};
 use serde::{Deserialize, Serialize};
 
-use crate::reads::{FoundObject, FoundVersion, NO_SETTINGS, Read, ReadResponse};
+pub use self::query::Query;
+use crate::reads::{FoundVersion, NO_SETTINGS, Read, ReadResponse};
 
 /// A new lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,24 +75,6 @@ impl From<FoundVersion> for LookupResult {
             class: found.class,
             first: found.first,
             envelope: found.envelope,
-        }
-    }
-}
-
-impl ReadResponse {
-    /// Returns the answer to [`Read::Version`].
-    pub fn into_object(self) -> Result<FoundObject, MetaError> {
-        match self {
-            Self::Version(found) => Ok(*found),
-            Self::EncryptedVersion(mut found, envelope) => {
-                if let Some(version) = &mut found.version {
-                    version.envelope = Some(envelope);
-                }
-                Ok(*found)
-            }
-            other => Err(MetaError::Failed {
-                reason: format!("a version was answered with {other:?}"),
-            }),
         }
     }
 }
@@ -207,12 +192,8 @@ pub trait Metadata: Send + Sync + 'static {
     async fn change(&self, session: Session, change: Change) -> Result<Changed, MetaError>;
     /// Returns the current version of an object, without the settings of its bucket.
     async fn lookup(&self, name: &ObjectName) -> Result<LookupResult, MetaError> {
-        let read = Read::Version {
-            name: name.clone(),
-            id: None,
-            known: Some(NO_SETTINGS),
-        };
-        let found = self.read(&read).await?.into_object()?.version;
+        let query = Query::version(name.clone(), None, Some(NO_SETTINGS));
+        let found = query.send(self).await?.version;
         let found = found.filter(|found| !found.row.info.is_marker);
         Ok(found.ok_or(MetaError::NotFound)?.into())
     }
@@ -238,7 +219,7 @@ pub trait Metadata: Send + Sync + 'static {
     ) -> Result<(), MetaError>;
     /// Returns all URL keys with their secrets.
     async fn url_keys(&self) -> Result<Vec<UrlKey>, MetaError>;
-    /// Reads versions, settings, lists or uploads.
+    /// Reads versions, settings, lists or uploads. Callers use a [`Query`].
     async fn read(&self, read: &Read) -> Result<ReadResponse, MetaError>;
     /// Writes rows of the configuration. Returns `false` if its revision is no longer `seen`.
     async fn set_config(&self, seen: u64, rows: Vec<(String, Value)>) -> Result<bool, MetaError>;

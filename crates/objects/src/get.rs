@@ -20,8 +20,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use api::metadata::{FoundExtent, LookupResult};
-use api::reads::{FoundBucket, FoundObject, Read, ReadResponse};
-use api::request_id;
+use api::reads::{FoundBucket, FoundObject};
+use api::{Query, request_id};
 use bytes::Bytes;
 use domain::encryption::{ClientKey, Encryption, Envelope};
 use domain::located::LocatedExtent;
@@ -125,12 +125,8 @@ impl Objects {
     ) -> BoxFuture<'a, Result<Opened, ObjectError>> {
         Box::pin(async move {
             let guard = self.begin()?;
-            let read = Read::Version {
-                name: name.clone(),
-                id,
-                known,
-            };
-            let FoundObject { bucket, version } = self.read_metadata(&read).await?.into_object()?;
+            let query = Query::version(name.clone(), id, known);
+            let FoundObject { bucket, version } = self.query(query).await?;
             let Some(found) = version else {
                 return Ok(Opened {
                     bucket,
@@ -164,16 +160,6 @@ impl Objects {
         name: &'a ObjectName,
     ) -> BoxFuture<'a, Result<ObjectHead, ObjectError>> {
         Box::pin(async move { Ok(head_of(&self.look_up(name).await?)) })
-    }
-
-    async fn parts_of_body(&self, body: LogPosition) -> Result<Vec<PartRef>, ObjectError> {
-        match self.read_metadata(&Read::PartsOfBody(body)).await? {
-            ReadResponse::PartsOfBody(parts) => Ok(parts),
-            ReadResponse::EncryptedParts(parts) => Ok(parts.into_iter().map(|it| it.0).collect()),
-            other => Err(ObjectError::NotReady(format!(
-                "parts were answered with {other:?}"
-            ))),
-        }
     }
 
     /// Asks the coordinators, or returns a cached answer if this is permitted.
@@ -249,11 +235,11 @@ impl ObjectReader {
             }
             let (objects, body) = (&self.objects, self.found.row.body);
             let wanted = objects.resolve_policy(bucket, Redundancy::AsConfigured, None)?;
-            match objects.read_metadata(&Read::Redundancy(body)).await? {
-                ReadResponse::Redundancy(found) => Ok(wanted.is_met_by(&found).then_some(body)),
-                // The coordinator is older, so the content is written again.
-                _ => Ok(None),
-            }
+            // An older coordinator does not tell, so the content is written again.
+            let found = objects.query(Query::redundancy(body)).await?;
+            Ok(found
+                .is_some_and(|it| wanted.is_met_by(&it))
+                .then_some(body))
         })
     }
 
@@ -263,7 +249,9 @@ impl ObjectReader {
             if !self.has_parts() {
                 return Ok(Vec::new());
             }
-            self.objects.parts_of_body(self.found.row.body).await
+            self.objects
+                .query(Query::parts_of_body(self.found.row.body))
+                .await
         })
     }
 
@@ -307,13 +295,9 @@ impl ObjectReader {
         // An empty range needs the key, too.
         objects.parent_key(envelope, client).await?;
         let (mut parts, envelopes): (Vec<PartRef>, Vec<Envelope>) = if self.has_parts() {
-            match objects
-                .read_metadata(&Read::PartsOfBody(self.found.row.body))
-                .await?
-            {
-                ReadResponse::EncryptedParts(parts) => parts.into_iter().unzip(),
-                _ => return Err(ObjectError::Forged),
-            }
+            let query = Query::encrypted_parts(self.found.row.body);
+            let parts = objects.query(query).await?.ok_or(ObjectError::Forged)?;
+            parts.into_iter().unzip()
         } else {
             (Vec::new(), vec![envelope.clone()])
         };
@@ -617,7 +601,11 @@ impl Streaming {
 
     /// Continues with the parts of a part. Only versions before level 4 have stored such objects.
     async fn descend(&mut self, span: BodySpan) -> Result<(), ObjectError> {
-        let parts = self.source.objects.parts_of_body(span.body).await?;
+        let parts = self
+            .source
+            .objects
+            .query(Query::parts_of_body(span.body))
+            .await?;
         let mut inner: VecDeque<_> = spans_of(parts, span.start, &self.range).collect();
         if inner.is_empty() {
             return Err(ObjectError::NotFound);

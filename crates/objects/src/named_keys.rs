@@ -7,8 +7,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::Query;
 use api::kms::KeyChange;
-use api::reads::{Read, ReadResponse};
 use domain::BucketName;
 use domain::change::{Change, Refusal};
 use domain::config::{MAX_CHANGED_ROWS, Value};
@@ -193,15 +193,10 @@ impl Objects {
                 return Ok(None);
             }
             loop {
-                match self
-                    .read_metadata(&Read::BucketEncryption(bucket.clone()))
-                    .await?
-                {
-                    ReadResponse::BucketEncryption(Some(found)) => {
-                        return Ok(found.map(|it| it.encryption()));
-                    }
-                    _ if !makes => return Ok(None),
-                    _ => match self.create_encrypted(bucket).await {
+                match self.query(Query::bucket_encryption(bucket.clone())).await? {
+                    Some(found) => return Ok(found.map(|it| it.encryption())),
+                    None if !makes => return Ok(None),
+                    None => match self.create_encrypted(bucket).await {
                         Err(ObjectError::Refused(Refusal::BucketExists { .. })) => {}
                         created => return created.map(|()| Some(Encryption::Managed)),
                     },

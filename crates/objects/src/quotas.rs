@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use api::reads::{Read, ReadResponse};
+use api::Query;
 use domain::usage::Destination;
 use futures_util::future::BoxFuture;
 
@@ -33,13 +33,13 @@ impl Objects {
             }
 
             let bucket = to.name().bucket.clone();
-            let read = Read::Admission(to, length);
-            match tokio::time::timeout(ASK_WITHIN, self.inner.meta.read(&read)).await {
-                Ok(Ok(ReadResponse::Admission(Err(refusal)))) => {
+            let query = Query::admission(to, length);
+            match tokio::time::timeout(ASK_WITHIN, query.send(&*self.inner.meta)).await {
+                Ok(Ok(Err(refusal))) => {
                     full.add(&bucket);
                     return Err(refusal.into());
                 }
-                Ok(Ok(_)) => full.remove(&bucket),
+                Ok(Ok(Ok(()))) => full.remove(&bucket),
                 // The commit checks the quota in any case.
                 Ok(Err(_)) | Err(_) => {}
             }

@@ -5,8 +5,7 @@
 
 use std::time::Duration;
 
-use api::MetaError;
-use api::reads::{Read, ReadResponse};
+use api::{MetaError, Query};
 use domain::change::rewrite::{MAX_SWAPPED, Rewrite, RewriteRow, RewriteStep, RewrittenVersion};
 use domain::change::{Change, Outcome, Refusal};
 use domain::policy::Redundancy;
@@ -58,9 +57,7 @@ impl Objects {
     /// all.
     pub fn rewrite_buckets(&self) -> BoxFuture<'_, Result<bool, ObjectError>> {
         Box::pin(async move {
-            let ReadResponse::Rewrites(all) = self.read_metadata(&Read::Rewrites).await? else {
-                return Ok(false);
-            };
+            let all = self.query(Query::rewrites()).await?;
             for (bucket, row) in &all {
                 // Otherwise the view is older than the rewrite.
                 if self.policy(bucket).keep == row.keep {
@@ -111,10 +108,8 @@ impl Job<'_> {
                 after_place,
                 limit: PAGE,
             };
-            let read = Read::Browse(self.bucket.clone(), browse);
-            let ReadResponse::Browse(page) = self.objects.read_metadata(&read).await? else {
-                return Err(unexpected());
-            };
+            let query = Query::browse(self.bucket.clone(), browse);
+            let page = self.objects.query(query).await?;
             let mut versions = Vec::new();
             for entry in page.entries {
                 if let Entry::Version { key, at, row, .. } = entry {
@@ -199,16 +194,13 @@ impl Job<'_> {
 
         let mut has_changed = false;
         for (index, part) in (0..).zip(&bodies) {
-            let read = Read::Redundancy(part.body);
-            let ReadResponse::Redundancy(found) = self.objects.read_metadata(&read).await? else {
-                return Err(unexpected());
-            };
+            let redundancy = || self.objects.query(Query::redundancy(part.body));
+            let found = redundancy().await?.ok_or_else(unexpected)?;
             if !self.policy.is_met_by(&found) {
                 staged.push((index, self.stage(&version.reader, part).await?));
             } else if found.fewest_copies.is_some_and(|fewest| fewest > copies) {
                 self.lower(&of, (index, part.body), copies).await?;
-                let lowered = self.objects.read_metadata(&read).await?;
-                has_changed |= lowered != ReadResponse::Redundancy(found);
+                has_changed |= redundancy().await? != Some(found);
             }
 
             let is_last = usize::from(index) + 1 == bodies.len();

@@ -7,7 +7,7 @@ use std::time::Duration;
 use api::background::essential;
 use api::metadata::{ListPage, ListQuery};
 use api::reads::{Read, ReadResponse};
-use api::{MetaError, Metadata, pace};
+use api::{MetaError, Metadata, Query, pace};
 use datapath::{Connect, LateAck, Nodes};
 use domain::change::{Change, Outcome, Precondition, Refusal};
 use domain::chunking::ChunkMode;
@@ -386,7 +386,13 @@ impl Objects {
     }
 
     /// Reads versions, settings, lists or uploads.
-    pub fn read_metadata<'a>(
+    pub async fn query<T>(&self, query: Query<T>) -> Result<T, ObjectError> {
+        let response = self.read_metadata(query.request()).await?;
+        Ok(query.result(response)?)
+    }
+
+    /// Sends a read with retries. It is not generic, so that they are compiled once.
+    fn read_metadata<'a>(
         &'a self,
         read: &'a Read,
     ) -> BoxFuture<'a, Result<ReadResponse, ObjectError>> {

@@ -25,8 +25,8 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use ::objects::encryption::KeyError;
 use ::objects::{ObjectError, Objects};
-use api::reads::{ClusterFacts, Credential, Read, ReadResponse};
-use api::{Clock, Entropy, ErrorCode, Metadata};
+use api::reads::Credential;
+use api::{Clock, Entropy, ErrorCode, Metadata, Query};
 use domain::BucketName;
 use domain::change::guarded::BucketChange;
 use domain::change::{Outcome, Precondition, Refusal};
@@ -70,14 +70,7 @@ impl Cluster {
         let directory = identities::Followed::start(meta.clone(), objects.views());
         let keys = ::objects::follow_keys(objects.views(), false, move || {
             let meta = meta.clone();
-            async move {
-                match meta.read(&Read::Credentials).await? {
-                    ReadResponse::Credentials(keys) => Ok(keys),
-                    other => Err(api::MetaError::Failed {
-                        reason: format!("access keys were answered with {other:?}"),
-                    }),
-                }
-            }
+            async move { Query::credentials().send(&*meta).await }
         });
         Self {
             objects,
@@ -107,8 +100,8 @@ impl Cluster {
             .ok();
     }
 
-    async fn read(&self, read: Read) -> Result<ReadResponse> {
-        self.objects.read_metadata(&read).await.map_err(refused)
+    async fn query<T>(&self, query: Query<T>) -> Result<T> {
+        self.objects.query(query).await.map_err(refused)
     }
 
     /// Returns an envelope without a length. Fails if its key cannot be used.
@@ -121,13 +114,6 @@ impl Cluster {
         }
     }
 
-    async fn facts(&self) -> Result<ClusterFacts> {
-        match self.read(Read::Cluster).await? {
-            ReadResponse::Cluster(facts) => Ok(facts),
-            other => Err(unexpected(&other)),
-        }
-    }
-
     /// Returns whether the state machine knows guards and default retentions. It does unless an
     /// upgrade of the coordinators is under way.
     async fn is_enforced(&self) -> Result<bool> {
@@ -137,7 +123,7 @@ impl Cluster {
     async fn has_level(&self, level: u32) -> Result<bool> {
         if self.level.load(Ordering::Relaxed) < level {
             self.level
-                .fetch_max(self.facts().await?.level, Ordering::Relaxed);
+                .fetch_max(self.query(Query::cluster()).await?.level, Ordering::Relaxed);
         }
         Ok(self.level.load(Ordering::Relaxed) >= level)
     }
@@ -145,7 +131,7 @@ impl Cluster {
     /// Returns whether all gateways know upload ids with a secret.
     async fn are_gateways_new(&self) -> Result<bool> {
         if !self.are_gateways_new.load(Ordering::Relaxed) {
-            let are_new = self.facts().await?.gateway_level >= ENFORCING_LEVEL;
+            let are_new = self.query(Query::cluster()).await?.gateway_level >= ENFORCING_LEVEL;
             self.are_gateways_new.fetch_or(are_new, Ordering::Relaxed);
         }
         Ok(self.are_gateways_new.load(Ordering::Relaxed))
@@ -170,9 +156,9 @@ impl Cluster {
     }
 }
 
-/// Returns the error for an answer that does not belong to the request.
-fn unexpected(answer: &impl std::fmt::Debug) -> S3Error {
-    tracing::error!(?answer, "the metadata gave an answer to another question");
+/// Returns the error for an outcome that does not belong to its change.
+fn unexpected(outcome: &Outcome) -> S3Error {
+    tracing::error!(?outcome, "the outcome belongs to another change");
     Code::InternalError.into()
 }
 

@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use api::reads::{Read, ReadResponse};
-use api::{MetaError, Metadata};
+use api::{MetaError, Metadata, Query};
 
 use super::keyring::{KeySettings, Keyring};
 
@@ -22,15 +21,11 @@ impl KnownKeys {
         view: (u64, u64),
         settings: &KeySettings,
     ) -> Result<Self, MetaError> {
-        match meta.read(&Read::Config).await? {
-            ReadResponse::Config(config) => Ok(Self {
-                view,
-                keyring: Arc::new(Keyring::open(config, &settings.master_keys)),
-            }),
-            other => Err(MetaError::Failed {
-                reason: format!("the keys were answered with {other:?}"),
-            }),
-        }
+        let config = Query::config().send(meta).await?;
+        Ok(Self {
+            view,
+            keyring: Arc::new(Keyring::open(config, &settings.master_keys)),
+        })
     }
 
     /// Returns whether they are at least as new as this view. A restore begins a new generation,

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ::objects::ObjectError;
-use api::reads::{FoundBucket, Read, ReadResponse};
+use api::Query;
+use api::reads::FoundBucket;
 use api::usage::BucketUsage;
 use domain::BucketName;
 use domain::change::guarded::BucketChange;
@@ -14,7 +15,7 @@ use domain::encryption::{BucketEncryption, Encryption};
 use parking_lot::Mutex;
 
 use super::attributes::{self, Outline};
-use super::{Cluster, refused, unexpected};
+use super::{Cluster, refused};
 use crate::store::{Browse, Bucket, DecidedAt, Listed, ListedBucket, Setting};
 use crate::wire::error::{Code, Result};
 
@@ -45,10 +46,7 @@ impl Cluster {
         let mut own = Vec::new();
         let mut after = None;
         loop {
-            let page = match self.read(Read::Usage(after)).await? {
-                ReadResponse::Usage(page) => page,
-                other => return Err(unexpected(&other)),
-            };
+            let page = self.query(Query::usage(after)).await?;
             let last = page.get(api::metadata::MAX_BUCKETS - 1);
             after = last.map(|(name, _)| name.to_string());
             let rows = page.into_iter().filter(|(_, row)| row.owner == owner);
@@ -73,7 +71,8 @@ impl Cluster {
 
     /// Returns a bucket, or the error `NoSuchBucket`.
     pub async fn bucket(&self, name: &BucketName) -> Result<Arc<Bucket>> {
-        self.learn(&self.found_bucket(name).await?)
+        let found = self.query(Query::bucket(name.clone())).await?;
+        self.learn(&found.ok_or(Code::NoSuchBucket)?)
     }
 
     /// Creates a bucket. If it exists, returns that instead of changing it.
@@ -172,22 +171,8 @@ impl Cluster {
         &self,
         last: Option<&FoundBucket>,
     ) -> Result<Vec<FoundBucket>> {
-        let read = Read::Buckets {
-            after: last.map(|found| found.name.as_str().to_string()),
-            limit: api::reads::MAX_BUCKETS,
-        };
-        match self.read(read).await? {
-            ReadResponse::Buckets(page) => Ok(page),
-            other => Err(unexpected(&other)),
-        }
-    }
-
-    async fn found_bucket(&self, name: &BucketName) -> Result<FoundBucket> {
-        match self.read(Read::Bucket(name.clone())).await? {
-            ReadResponse::Bucket(Some(found)) => Ok(found),
-            ReadResponse::Bucket(None) => Err(Code::NoSuchBucket.into()),
-            other => Err(unexpected(&other)),
-        }
+        let after = last.map(|found| found.name.to_string());
+        self.query(Query::buckets(after)).await
     }
 
     /// Converts a bucket that was read, and remembers it.

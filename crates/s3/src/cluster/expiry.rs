@@ -11,6 +11,7 @@ use std::collections::VecDeque;
 use std::sync::Weak;
 use std::time::Duration;
 
+use api::Query;
 use api::reads::FoundBucket;
 use axum::http::StatusCode;
 use bootstrap::audit::{Action, Audit, LogSlot, NamedKey, reserve};
@@ -115,7 +116,7 @@ impl Cluster {
     }
 
     async fn clock_history(&self) -> Result<ClockHistory> {
-        let clock = self.facts().await?.clock;
+        let clock = self.query(Query::cluster()).await?.clock;
         if clock.offsets.is_empty() {
             let message = "The coordinators are not upgraded yet.";
             return Err(S3Error::new(Code::ServiceUnavailable, message));

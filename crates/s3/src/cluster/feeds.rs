@@ -1,6 +1,6 @@
 //! The change feeds of a cluster.
 
-use api::reads::{Read, ReadResponse};
+use api::Query;
 use domain::BucketName;
 use domain::change::{Change, FeedChange, Outcome, Refusal};
 use domain::feed::{Cursor, KeptChange, MirrorStep, Page, PageQuery, Reversal, Step};
@@ -19,13 +19,9 @@ impl Cluster {
 
     /// Returns some changes. Their entity tags are those that clients see.
     pub async fn changes(&self, bucket: &BucketName, query: &PageQuery) -> Result<Page> {
-        let mut page = match self
-            .read(Read::Changes(bucket.clone(), query.clone()))
-            .await?
-        {
-            ReadResponse::Changes(page) => page.map_err(|refusal| refused(refusal.into()))?,
-            other => return Err(unexpected(&other)),
-        };
+        let query = Query::changes(bucket.clone(), query.clone());
+        let page = self.query(query).await?;
+        let mut page = page.map_err(|refusal| refused(refusal.into()))?;
         for change in &mut page.changes {
             for object in change.row.before.iter_mut().chain(&mut change.row.after) {
                 object.etag = shown_etag(&object.etag);
@@ -40,10 +36,7 @@ impl Cluster {
         bucket: &BucketName,
         places: Vec<Cursor>,
     ) -> Result<Vec<Option<Replaced>>> {
-        let rows = match self.read(Read::Kept(bucket.clone(), places)).await? {
-            ReadResponse::Kept(rows) => rows,
-            other => return Err(unexpected(&other)),
-        };
+        let rows = self.query(Query::kept(bucket.clone(), places)).await?;
         let replaced = |kept: KeptChange| {
             let object = kept.version.map(|it| attributes::object(kept.row.at, &it));
             Ok(Replaced {

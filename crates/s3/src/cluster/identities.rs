@@ -4,15 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use api::reads::{Read, ReadResponse};
-use api::{MetaError, Metadata};
+use api::{MetaError, Metadata, Query};
 use async_trait::async_trait;
 use domain::level::IDENTITY_LEVEL;
 use domain::view::ClusterView;
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
-use super::{Cluster, unexpected};
+use super::Cluster;
 use crate::iam::rows::Row;
 use crate::iam::{AccessKey, Directory, Identities};
 use crate::wire::error::{Code, Result, S3Error};
@@ -84,18 +83,10 @@ impl Followed {
         if *last <= before {
             let number = self.begun.fetch_add(1, Ordering::SeqCst) + 1;
             let known = self.current();
-            match self
-                .meta
-                .read(&Read::Identities(known.version))
-                .await
-                .map_err(failed)?
-            {
-                ReadResponse::Identities(None) => {}
-                ReadResponse::Identities(Some((generation, rows))) => {
-                    let next = Arc::new(known.updated(generation, rows));
-                    *self.directory.write() = next;
-                }
-                other => return Err(unexpected(&other)),
+            let query = Query::identities(known.version);
+            if let Some((generation, rows)) = query.send(&*self.meta).await.map_err(failed)? {
+                let next = Arc::new(known.updated(generation, rows));
+                *self.directory.write() = next;
             }
             *last = number;
         }
@@ -149,7 +140,7 @@ impl Identities for Cluster {
 
     async fn write_rows(&self, seen: &Directory, rows: Vec<Row>) -> Result<bool> {
         // An older leader would store a removal as an empty document.
-        let is_known = self.facts().await?.level >= IDENTITY_LEVEL;
+        let is_known = self.query(Query::cluster()).await?.level >= IDENTITY_LEVEL;
         let Some((generation, revision)) = seen.version.filter(|_| is_known) else {
             let message = "Users and temporary credentials need newer coordinators: upgrade all.";
             return Err(S3Error::new(Code::ServiceUnavailable, message));

@@ -12,8 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use api::Query;
 use api::outside::Outside;
-use api::reads::{Read, ReadResponse};
 use bytes::Bytes;
 use domain::BucketName;
 use domain::feed::{Cursor, MAX_CHANGES, PageQuery, Reader, Start, Step, Waiting};
@@ -236,10 +236,7 @@ async fn waiting(store: &Cluster) -> Option<BTreeMap<Pair, bool>> {
     if !store.directory().has_targets() {
         return Some(BTreeMap::new());
     }
-    let all = match store.read(Read::Waiting).await.ok()? {
-        ReadResponse::Waiting(all) => all,
-        _ => return None,
-    };
+    let all = store.query(Query::waiting()).await.ok()?;
     let own = store.objects.lease();
     let free = all
         .into_iter()

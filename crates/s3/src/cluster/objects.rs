@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ::objects::{ObjectError, StoredBody};
-use api::reads::{Read, ReadResponse};
+use api::Query;
 use domain::BucketName;
 use domain::change::guarded::BucketChange;
 use domain::change::{
@@ -71,11 +71,8 @@ impl Cluster {
 
     /// Returns a page of a list.
     pub async fn browse(&self, bucket: &BucketName, query: &Browse) -> Result<Page> {
-        let read = Read::Browse(bucket.clone(), query.clone());
-        match self.read(read).await? {
-            ReadResponse::Browse(listing) => attributes::page(listing),
-            other => Err(unexpected(&other)),
-        }
+        let query = Query::browse(bucket.clone(), query.clone());
+        attributes::page(self.query(query).await?)
     }
 
     /// Adds the default retention of the bucket, as long as the state machine does not.

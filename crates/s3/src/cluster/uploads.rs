@@ -5,13 +5,12 @@
 //! need otherwise. Gateways before level 4 only know the position, so uploads get no secret while
 //! one of them runs.
 
-use api::reads::{Read, ReadResponse};
+use api::Query;
 use domain::change::guarded::BucketChange;
 use domain::change::{NewBody, Outcome, PutPart};
 use domain::encryption::{Encryption, Envelope};
 use domain::record::ObjectName;
 use domain::usage::Destination;
-use domain::version::PartRow;
 use domain::{BucketName, LogPosition, codec};
 use subtle::ConstantTimeEq;
 
@@ -70,11 +69,8 @@ impl Cluster {
     /// Returns an upload, or the error `NoSuchUpload`.
     pub async fn upload(&self, name: &ObjectName, id: &str) -> Result<Upload> {
         let at = position(id)?;
-        let found = match self.read(Read::Upload(name.clone(), at)).await? {
-            ReadResponse::Upload(row) => row.map(|row| attributes::upload(at, &row)),
-            other => return Err(unexpected(&other)),
-        };
-        let found = found.transpose()?;
+        let row = self.query(Query::upload(name.clone(), at)).await?;
+        let found = row.map(|row| attributes::upload(at, &row)).transpose()?;
         let found = found.filter(|upload| upload.id.as_bytes().ct_eq(id.as_bytes()).into());
         found.ok_or_else(|| Code::NoSuchUpload.into())
     }
@@ -82,15 +78,8 @@ impl Cluster {
     /// Returns the parts of an upload, in the order of their numbers.
     pub async fn parts(&self, name: &ObjectName, id: &str) -> Result<Vec<Part>> {
         self.upload(name, id).await?;
-        let parts = self.found_parts(id).await?;
+        let parts = self.query(Query::parts(position(id)?)).await?;
         parts.into_iter().map(attributes::part).collect()
-    }
-
-    async fn found_parts(&self, id: &str) -> Result<Vec<(u16, PartRow)>> {
-        match self.read(Read::Parts(position(id)?)).await? {
-            ReadResponse::Parts(parts) => Ok(parts),
-            other => Err(unexpected(&other)),
-        }
     }
 
     /// Stores a part. It replaces one with the same number.
@@ -159,7 +148,7 @@ impl Cluster {
         upload.attributes.source = source;
         self.add_default_retention(&name.bucket, &mut upload.attributes)
             .await?;
-        let found = self.found_parts(&id).await?;
+        let found = self.query(Query::parts(position(&id)?)).await?;
         let mut chosen = Vec::with_capacity(parts.len());
         let mut size = 0;
         for (number, etag) in &parts {

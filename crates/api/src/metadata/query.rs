@@ -1,0 +1,181 @@
+//! Pairs each [`Read`] with the type of its response.
+//!
+//! On the wire, all responses are variants of [`ReadResponse`]. Only this file looks at the
+//! variant, so no caller handles the response to another request.
+
+use domain::change::Refusal;
+use domain::change::rewrite::RewriteRow;
+use domain::config::Config;
+use domain::encryption::{BucketEncryption, Envelope};
+use domain::feed::{Cursor, KeptChange, Page, PageQuery, Waiting};
+use domain::record::ObjectName;
+use domain::usage::{Destination, UsageRow};
+use domain::version::{Browse, Listing, PartRef, PartRow, UploadRow, VersionId};
+use domain::{BucketName, LogPosition};
+
+use super::{MetaError, Metadata};
+use crate::reads::{
+    BodyRedundancy, ClusterFacts, Credential, FoundBucket, FoundObject, MAX_BUCKETS, Read,
+    ReadResponse,
+};
+
+/// A read of the metadata whose result is a `T`.
+pub struct Query<T> {
+    read: Read,
+    unpack: fn(ReadResponse) -> Option<T>,
+}
+
+impl<T> Query<T> {
+    /// Sends the request once, and returns its result.
+    pub async fn send(&self, meta: &(impl Metadata + ?Sized)) -> Result<T, MetaError> {
+        self.result(meta.read(&self.read).await?)
+    }
+
+    /// Returns the request, for a caller that sends it by itself.
+    pub fn request(&self) -> &Read {
+        &self.read
+    }
+
+    /// Returns the result in the response to [`Self::request`].
+    pub fn result(&self, response: ReadResponse) -> Result<T, MetaError> {
+        // The error does not show the response, which can contain secrets.
+        (self.unpack)(response).ok_or_else(|| MetaError::Failed {
+            reason: format!(
+                "the response does not belong to the request {:?}",
+                self.read
+            ),
+        })
+    }
+}
+
+/// An entry reads `constructor -> result: request, variant of the response => result`.
+macro_rules! queries {
+    ($(
+        #[doc = $doc:literal]
+        $name:ident($($argument:ident: $type:ty),*) -> $result:ty:
+        $read:expr, $($variant:ident($($field:pat),+) => $value:expr),+;
+    )*) => {$(
+        impl Query<$result> {
+            #[doc = $doc]
+            pub fn $name($($argument: $type),*) -> Self {
+                Self {
+                    read: $read,
+                    unpack: |response| match response {
+                        $(ReadResponse::$variant($($field),+) => Some($value),)+
+                        _ => None,
+                    },
+                }
+            }
+        }
+    )*};
+}
+
+queries! {
+    /// Reads a bucket with its settings.
+    bucket(name: BucketName) -> Option<FoundBucket>:
+        Read::Bucket(name), Bucket(found) => found;
+
+    /// Reads the next [`MAX_BUCKETS`] buckets with their settings.
+    buckets(after: Option<String>) -> Vec<FoundBucket>:
+        Read::Buckets { after, limit: MAX_BUCKETS }, Buckets(found) => found;
+
+    /// Reads a bucket and a version in it.
+    version(name: ObjectName, id: Option<VersionId>, known: Option<LogPosition>) -> FoundObject:
+        Read::Version { name, id, known },
+        Version(found) => *found,
+        EncryptedVersion(found, envelope) => with_envelope(*found, envelope);
+
+    /// Reads a page of a list.
+    browse(bucket: BucketName, browse: Browse) -> Listing:
+        Read::Browse(bucket, browse), Browse(found) => found;
+
+    /// Reads a multipart upload.
+    upload(name: ObjectName, id: LogPosition) -> Option<UploadRow>:
+        Read::Upload(name, id), Upload(found) => found;
+
+    /// Reads the parts of an upload, with their numbers.
+    parts(upload: LogPosition) -> Vec<(u16, PartRow)>:
+        Read::Parts(upload), Parts(found) => found;
+
+    /// Reads the bodies that a body consists of.
+    parts_of_body(body: LogPosition) -> Vec<PartRef>:
+        Read::PartsOfBody(body),
+        PartsOfBody(parts) => parts,
+        EncryptedParts(parts) => parts.into_iter().map(|(part, _)| part).collect();
+
+    /// Reads these bodies with their envelopes. `None` if the body is not encrypted.
+    encrypted_parts(body: LogPosition) -> Option<Vec<(PartRef, Envelope)>>:
+        Read::PartsOfBody(body),
+        PartsOfBody(_) => None,
+        EncryptedParts(parts) => Some(parts);
+
+    /// Reads the enabled access keys with their secrets.
+    credentials() -> Vec<Credential>:
+        Read::Credentials, Credentials(found) => found;
+
+    /// Reads the level and the time of the metadata.
+    cluster() -> ClusterFacts:
+        Read::Cluster, Cluster(found) => found;
+
+    /// Reads how a body is stored. `None` if the coordinator is older than level 4.
+    redundancy(body: LogPosition) -> Option<BodyRedundancy>:
+        Read::Redundancy(body),
+        Redundancy(found) => Some(found),
+        Cluster(_) => None;
+
+    /// Reads the configuration without identities.
+    config() -> Config:
+        Read::Config, Config(found) => found;
+
+    /// Reads the default encryption of a bucket. The outer `None` means that there is no bucket.
+    bucket_encryption(bucket: BucketName) -> Option<Option<BucketEncryption>>:
+        Read::BucketEncryption(bucket), BucketEncryption(found) => found;
+
+    /// Reads whether the quota would allow a write now.
+    admission(to: Destination, bytes: u64) -> Result<(), Refusal>:
+        Read::Admission(to, bytes), Admission(found) => found;
+
+    /// Reads the usage of the next buckets.
+    usage(after: Option<String>) -> Vec<(BucketName, UsageRow)>:
+        Read::Usage(after), Usage(found) => found;
+
+    /// Reads the generation and the rows of identities. `None` if the caller has them.
+    identities(known: Option<(u64, u64)>) -> Option<(u64, Config)>:
+        Read::Identities(known), Identities(found) => found;
+
+    /// Reads the rewrites that are not done.
+    rewrites() -> Vec<(BucketName, RewriteRow)>:
+        Read::Rewrites, Rewrites(found) => found;
+
+    /// Reads a page of the feed of a bucket.
+    changes(bucket: BucketName, page: PageQuery) -> Result<Page, Refusal>:
+        Read::Changes(bucket, page), Changes(found) => found;
+
+    /// Reads the changes before these places, with the versions that they keep.
+    kept(bucket: BucketName, places: Vec<Cursor>) -> Vec<Option<KeptChange>>:
+        Read::Kept(bucket, places), Kept(found) => found;
+
+    /// Reads the targets that have changes to get.
+    waiting() -> Vec<Waiting>:
+        Read::Waiting, Waiting(found) => found;
+}
+
+fn with_envelope(mut found: FoundObject, envelope: Envelope) -> FoundObject {
+    if let Some(version) = &mut found.version {
+        version.envelope = Some(envelope);
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_response_to_another_request_is_an_error() {
+        let response = ReadResponse::Waiting(Vec::new());
+        assert_eq!(Query::waiting().result(response.clone()), Ok(Vec::new()));
+        let wrong = Query::rewrites().result(response);
+        assert!(matches!(wrong, Err(MetaError::Failed { .. })), "{wrong:?}");
+    }
+}

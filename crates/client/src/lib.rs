@@ -14,6 +14,7 @@ pub mod ask;
 mod bulk;
 pub mod calls;
 mod chunk_store;
+mod compat;
 pub mod connect;
 mod download;
 pub mod error;

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use ::http::{Method, StatusCode};
 use api::metadata::{MetaError, VIEW_POLL};
-use api::reads::{ClusterFacts, Read, ReadResponse};
+use api::reads::Read;
 use api::routes;
 use api::rpc::{Carry, MetaReply, MetaRequest, Remote};
 use async_trait::async_trait;
@@ -26,6 +26,7 @@ use tokio::time::Instant;
 
 use crate::ask::{Ask, HttpError, Reply};
 use crate::calls::Calls;
+use crate::compat;
 use crate::frames::NoAnswer;
 use crate::http::Http;
 
@@ -281,51 +282,9 @@ impl Coordinators {
             StatusCode::UNAUTHORIZED => Err(MetaError::Refused {
                 reason: reply.text(),
             }),
-            StatusCode::BAD_REQUEST
-                if matches!(
-                    request,
-                    MetaRequest::Read(Read::Cluster | Read::Redundancy(_))
-                ) =>
-            {
-                // A coordinator before level 4 cannot decode these requests.
-                let facts = ClusterFacts {
-                    level: domain::level::LOWEST_LEVEL,
-                    gateway_level: domain::level::LOWEST_LEVEL,
-                    clock: Default::default(),
-                };
-                Ok(MetaReply::Answer(ReadResponse::Cluster(facts)))
+            StatusCode::BAD_REQUEST if let Some(result) = compat::fallback(address, request) => {
+                result
             }
-            // A coordinator before level 5 has no configuration, and knows no encrypted bodies.
-            StatusCode::BAD_REQUEST if matches!(request, MetaRequest::Read(Read::Config)) => {
-                Ok(MetaReply::Answer(ReadResponse::Config(Default::default())))
-            }
-            // A coordinator before level 6 has no quotas, and has counted nothing.
-            StatusCode::BAD_REQUEST
-                if matches!(request, MetaRequest::Read(Read::Admission(..))) =>
-            {
-                Ok(MetaReply::Answer(ReadResponse::Admission(Ok(()))))
-            }
-            StatusCode::BAD_REQUEST if matches!(request, MetaRequest::Read(Read::Usage(_))) => {
-                Ok(MetaReply::Answer(ReadResponse::Usage(Vec::new())))
-            }
-            // A coordinator before level 6 has no identities.
-            StatusCode::BAD_REQUEST
-                if matches!(request, MetaRequest::Read(Read::Identities(_))) =>
-            {
-                Ok(MetaReply::Answer(ReadResponse::Identities(None)))
-            }
-            // A coordinator before level 7 has no rewrites.
-            StatusCode::BAD_REQUEST if matches!(request, MetaRequest::Read(Read::Rewrites)) => {
-                Ok(MetaReply::Answer(ReadResponse::Rewrites(Vec::new())))
-            }
-            StatusCode::BAD_REQUEST if matches!(request, MetaRequest::Read(Read::Changes(..))) => {
-                let why = format!("the coordinator {address} has no change feeds: upgrade it");
-                let refusal = domain::feed::Problem::Missing.because(why);
-                Ok(MetaReply::Answer(ReadResponse::Changes(Err(refusal))))
-            }
-            StatusCode::BAD_REQUEST if request.changes() => Err(MetaError::Unavailable {
-                reason: format!("the coordinator {address} does not know this request: upgrade it"),
-            }),
             StatusCode::SERVICE_UNAVAILABLE if let Some(leader) = leader_named(&reply) => {
                 Err(MetaError::NotLeader {
                     leader: Some(leader),

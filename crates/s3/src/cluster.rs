@@ -12,6 +12,7 @@
 
 mod attributes;
 mod buckets;
+mod compat;
 mod content;
 mod expiry;
 mod feeds;
@@ -21,18 +22,16 @@ mod objects;
 mod uploads;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 
 use ::objects::encryption::KeyError;
 use ::objects::{ObjectError, Objects};
 use api::reads::Credential;
 use api::{Clock, Entropy, ErrorCode, Metadata, Query};
-use domain::BucketName;
 use domain::change::guarded::BucketChange;
 use domain::change::{Outcome, Precondition, Refusal};
 use domain::encryption::{Encryption, Envelope};
 use domain::feed::Problem;
-use domain::level::ENFORCING_LEVEL;
 use tokio::sync::watch;
 
 use self::buckets::RecentBuckets;
@@ -53,7 +52,7 @@ pub struct Cluster {
     keys_revision: AtomicU64,
     /// The level that the metadata is known to have.
     level: AtomicU32,
-    /// Whether all gateways were seen to have [`ENFORCING_LEVEL`].
+    /// Whether all gateways were seen to have [`domain::level::ENFORCING_LEVEL`].
     are_gateways_new: AtomicBool,
     clock: Arc<dyn Clock>,
     entropy: Arc<dyn Entropy>,
@@ -112,41 +111,6 @@ impl Cluster {
             )),
             None => Ok(None),
         }
-    }
-
-    /// Returns whether the state machine knows guards and default retentions. It does unless an
-    /// upgrade of the coordinators is under way.
-    async fn is_enforced(&self) -> Result<bool> {
-        self.has_level(ENFORCING_LEVEL).await
-    }
-
-    async fn has_level(&self, level: u32) -> Result<bool> {
-        if self.level.load(Ordering::Relaxed) < level {
-            self.level
-                .fetch_max(self.query(Query::cluster()).await?.level, Ordering::Relaxed);
-        }
-        Ok(self.level.load(Ordering::Relaxed) >= level)
-    }
-
-    /// Returns whether all gateways know upload ids with a secret.
-    async fn are_gateways_new(&self) -> Result<bool> {
-        if !self.are_gateways_new.load(Ordering::Relaxed) {
-            let are_new = self.query(Query::cluster()).await?.gateway_level >= ENFORCING_LEVEL;
-            self.are_gateways_new.fetch_or(are_new, Ordering::Relaxed);
-        }
-        Ok(self.are_gateways_new.load(Ordering::Relaxed))
-    }
-
-    /// Returns the guard for a change. Without guards in the state machine, the gateway compares
-    /// the settings itself, which leaves only a moment in which they can change.
-    async fn guard(&self, bucket: &BucketName, decided_at: DecidedAt) -> Result<DecidedAt> {
-        if decided_at.is_none() || self.is_enforced().await? {
-            return Ok(decided_at);
-        }
-        if self.bucket(bucket).await?.changed_at != decided_at {
-            return Err(Code::OperationAborted.into());
-        }
-        Ok(None)
     }
 
     async fn commit(&self, change: BucketChange, decided_at: DecidedAt) -> Result<Outcome> {

@@ -75,19 +75,6 @@ impl Cluster {
         attributes::page(self.query(query).await?)
     }
 
-    /// Adds the default retention of the bucket, as long as the state machine does not.
-    pub(super) async fn add_default_retention(
-        &self,
-        bucket: &BucketName,
-        attributes: &mut Attributes,
-    ) -> Result<()> {
-        if !self.is_enforced().await? {
-            let lock = self.bucket(bucket).await?.lock;
-            attributes.lock.add_default(lock, self.clock.wall_ms());
-        }
-        Ok(())
-    }
-
     /// Stores content, and makes the change that refers to it. Returns its length and summary, too.
     /// They are meaningless after an error of the change. Fails if the source of a copy cannot be
     /// read, or if the content is known to exceed the quota.

@@ -1,0 +1,48 @@
+//! Results for requests that a coordinator of a lower [level](domain::level) cannot decode.
+//!
+//! Such a coordinator responds with 400. The feature cannot be in use yet, so most reads have an
+//! empty result.
+
+use api::MetaError;
+use api::reads::{ClusterFacts, Read, ReadResponse};
+use api::rpc::{MetaReply, MetaRequest};
+use domain::feed::Problem;
+use domain::level::LOWEST_LEVEL;
+
+/// Returns the result of a request that the coordinator at `address` does not know, if it has one.
+pub(crate) fn fallback(
+    address: &str,
+    request: &MetaRequest,
+) -> Option<Result<MetaReply, MetaError>> {
+    if request.changes() {
+        let reason = format!("the coordinator {address} does not know this request: upgrade it");
+        return Some(Err(MetaError::Unavailable { reason }));
+    }
+    let MetaRequest::Read(read) = request else {
+        return None;
+    };
+
+    let response = match read {
+        // Before level 4. For the redundancy, this response means that it is unknown.
+        Read::Cluster | Read::Redundancy(_) => ReadResponse::Cluster(ClusterFacts {
+            level: LOWEST_LEVEL,
+            gateway_level: LOWEST_LEVEL,
+            clock: Default::default(),
+        }),
+        // Before level 5, there is no configuration, and no body is encrypted.
+        Read::Config => ReadResponse::Config(Default::default()),
+        // Before level 6, there are no quotas and no identities, and nothing is counted.
+        Read::Admission(..) => ReadResponse::Admission(Ok(())),
+        Read::Usage(_) => ReadResponse::Usage(Vec::new()),
+        Read::Identities(_) => ReadResponse::Identities(None),
+        // Before level 7.
+        Read::Rewrites => ReadResponse::Rewrites(Vec::new()),
+        // Before level 8.
+        Read::Changes(..) => {
+            let why = format!("the coordinator {address} has no change feeds: upgrade it");
+            ReadResponse::Changes(Err(Problem::Missing.because(why)))
+        }
+        _ => return None,
+    };
+    Some(Ok(MetaReply::Answer(response)))
+}

@@ -1,0 +1,68 @@
+//! What the store does while coordinators or other gateways have a lower [level](domain::level).
+//!
+//! Levels only grow. So after an upgrade, none of these functions sends a request.
+
+use std::sync::atomic::Ordering;
+
+use api::Query;
+use domain::BucketName;
+use domain::level::ENFORCING_LEVEL;
+
+use super::Cluster;
+use crate::store::{Attributes, DecidedAt};
+use crate::wire::error::{Code, Result};
+
+impl Cluster {
+    /// Returns whether all coordinators know this level.
+    pub(super) async fn has_level(&self, level: u32) -> Result<bool> {
+        if self.level.load(Ordering::Relaxed) < level {
+            self.level
+                .fetch_max(self.query(Query::cluster()).await?.level, Ordering::Relaxed);
+        }
+        Ok(self.level.load(Ordering::Relaxed) >= level)
+    }
+
+    /// Returns whether all gateways know upload ids with a secret.
+    pub(super) async fn are_gateways_new(&self) -> Result<bool> {
+        if !self.are_gateways_new.load(Ordering::Relaxed) {
+            let are_new = self.query(Query::cluster()).await?.gateway_level >= ENFORCING_LEVEL;
+            self.are_gateways_new.fetch_or(are_new, Ordering::Relaxed);
+        }
+        Ok(self.are_gateways_new.load(Ordering::Relaxed))
+    }
+
+    /// Returns the guard for a change. Without guards in the state machine, the gateway compares
+    /// the settings itself, which leaves only a moment in which they can change.
+    pub(super) async fn guard(
+        &self,
+        bucket: &BucketName,
+        decided_at: DecidedAt,
+    ) -> Result<DecidedAt> {
+        if decided_at.is_none() || self.is_enforced().await? {
+            return Ok(decided_at);
+        }
+        if self.bucket(bucket).await?.changed_at != decided_at {
+            return Err(Code::OperationAborted.into());
+        }
+        Ok(None)
+    }
+
+    /// Adds the default retention of the bucket, as long as the state machine does not.
+    pub(super) async fn add_default_retention(
+        &self,
+        bucket: &BucketName,
+        attributes: &mut Attributes,
+    ) -> Result<()> {
+        if !self.is_enforced().await? {
+            let lock = self.bucket(bucket).await?.lock;
+            attributes.lock.add_default(lock, self.clock.wall_ms());
+        }
+        Ok(())
+    }
+
+    /// Returns whether the state machine knows guards and default retentions. It does unless an
+    /// upgrade of the coordinators is under way.
+    async fn is_enforced(&self) -> Result<bool> {
+        self.has_level(ENFORCING_LEVEL).await
+    }
+}

@@ -8,9 +8,9 @@ use domain::BucketName;
 use domain::change::Refusal;
 use domain::level::USAGE_LEVEL;
 use domain::names::SELF_CHECK_BUCKET;
-use domain::usage::{BUCKETS, DEFAULT_BUCKET_LIMIT, NATIVE_OWNER};
-use serde::Deserialize;
+use domain::usage::{BUCKETS, DEFAULT_BUCKET_LIMIT};
 
+use crate::bucket_settings::owner_in;
 use crate::command::Reply;
 use crate::keys;
 use crate::machine::{self, CommandError, Machine};
@@ -20,25 +20,6 @@ use crate::tables::{StorageError, Table, Tables};
 pub fn bucket_limit(tables: &dyn Tables) -> Result<u64, StorageError> {
     let limit = machine::get(tables, Table::Cluster, keys::BUCKET_LIMIT)?;
     Ok(limit.unwrap_or(DEFAULT_BUCKET_LIMIT))
-}
-
-/// The document of a bucket's settings, without the other fields.
-#[derive(Deserialize)]
-struct Settings {
-    acl: Acl,
-}
-
-#[derive(Deserialize)]
-struct Acl {
-    owner: String,
-}
-
-/// Returns the owner of a bucket with these settings.
-pub(crate) fn owner_in(attributes: &[u8]) -> String {
-    match serde_json::from_slice::<Settings>(attributes) {
-        Ok(settings) if !settings.acl.owner.is_empty() => settings.acl.owner,
-        _ => NATIVE_OWNER.into(),
-    }
 }
 
 impl Machine<'_> {

@@ -10,7 +10,7 @@ use domain::usage::{Usage, UsageRow};
 use domain::version::PartRow;
 use domain::{BucketName, LogPosition, StripeId, repair};
 
-use crate::accounts::owner_in;
+use crate::bucket_settings::owner_in;
 use crate::machine::{
     damaged_key, decode, decode_body, decode_units, decode_version, get, scan_prefix,
 };

@@ -10,8 +10,8 @@ use domain::change::{NewBody, Refusal};
 use domain::encryption::{BucketEncryption, Envelope, Parent, key_path};
 use domain::level::ENCRYPTION_LEVEL;
 use domain::{BucketName, LogPosition};
-use serde::Deserialize;
 
+use crate::bucket_settings::encryption_in;
 use crate::command::Reply;
 use crate::keys;
 use crate::machine::{self, CommandError, Machine};
@@ -30,12 +30,6 @@ pub fn bucket_encryption(
     machine::get(tables, Table::Settings, &keys::bucket_encryption(bucket))
 }
 
-/// The document of a bucket's settings, without the other fields.
-#[derive(Deserialize)]
-struct Settings {
-    encryption: Option<BucketEncryption>,
-}
-
 impl Machine<'_> {
     /// Copies the default encryption from the new settings of a bucket. Empty ones have none.
     pub(crate) fn set_encryption(
@@ -46,8 +40,7 @@ impl Machine<'_> {
         if !self.has_level(ENCRYPTION_LEVEL)? {
             return Ok(());
         }
-        let settings = serde_json::from_slice::<Settings>(attributes).ok();
-        let wanted = settings.and_then(|it| it.encryption);
+        let wanted = encryption_in(attributes);
         if wanted == bucket_encryption(&*self.tables, bucket)? {
             return Ok(());
         }

@@ -30,6 +30,7 @@ mod apply;
 pub mod audit;
 pub mod backups;
 pub mod browse;
+pub mod bucket_settings;
 pub mod command;
 mod config;
 mod encryption;

@@ -9,16 +9,15 @@
 //! - No put or delete replaces a locked version.
 //! - A retention that cannot be bypassed is only extended. Its ticks move by as much as its date.
 //!
-//! Gateways store the lock of a bucket in their JSON document of settings. It is the only field
-//! that the state machine reads. It copies the field to a row of its own, so that a put does not
-//! parse the document.
+//! Gateways store the lock of a bucket in their JSON document of settings. The state machine
+//! copies it to a row of its own, so that a put does not parse the document.
 
 use domain::change::Refusal;
 use domain::record::ObjectName;
 use domain::version::{Lock, VersionId, Versioning};
 use domain::{BucketName, codec};
-use serde::{Deserialize, Serialize};
 
+use crate::bucket_settings::{BucketLock, Mode, lock_in};
 use crate::keys;
 use crate::machine::{CommandError, Machine};
 use crate::tables::Table;
@@ -28,35 +27,6 @@ const DAY_MS: u64 = 86_400_000;
 
 /// Rows of settings that are read at once. Each has at most 256 KiB.
 const PAGE: usize = 64;
-
-/// The document of a bucket's settings, without the fields that only gateways read.
-#[derive(Deserialize)]
-struct Settings {
-    lock: Option<BucketLock>,
-}
-
-/// The lock of a bucket.
-#[derive(Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct BucketLock {
-    default: Option<DefaultRetention>,
-}
-
-#[derive(Clone, Copy, Serialize, Deserialize)]
-struct DefaultRetention {
-    mode: Mode,
-    days: u32,
-}
-
-#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
-enum Mode {
-    Governance,
-    Compliance,
-}
-
-/// Returns the lock in a document of settings. Other bytes have none.
-fn lock_in(attributes: &[u8]) -> Option<BucketLock> {
-    serde_json::from_slice::<Settings>(attributes).ok()?.lock
-}
 
 impl Machine<'_> {
     /// Returns the lock of a bucket. Before the enforcing level, no bucket has one here.

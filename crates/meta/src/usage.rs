@@ -20,7 +20,7 @@ use domain::usage::{Destination, Progress, Quota, Usage, UsageRow};
 use domain::version::{PartRow, VersionId, Versioning};
 use domain::{BucketName, LogPosition};
 
-use crate::accounts::owner_in;
+use crate::bucket_settings::owner_in;
 use crate::command::Reply;
 use crate::machine::{self, CommandError, Machine, damaged_key, decode_version};
 use crate::tables::{Row, StorageError, Table, Tables};

@@ -14,25 +14,13 @@ use domain::feed::{
 use domain::level::FEED_LEVEL;
 use domain::secret::is_key_name;
 use domain::{BucketName, LogPosition};
-use serde::Deserialize;
 
 use super::read::{check_cursor, no_cursor, no_feed};
 use super::{cursors, of_bucket};
+use crate::bucket_settings::targets_in;
 use crate::keys;
 use crate::machine::{CommandError, Machine};
 use crate::tables::Table;
-
-/// The document of a bucket's settings, without the other fields.
-#[derive(Default, Deserialize)]
-struct Settings {
-    #[serde(default)]
-    notifications: Vec<Notification>,
-}
-
-#[derive(Deserialize)]
-struct Notification {
-    target: String,
-}
 
 impl Machine<'_> {
     /// Gives a bucket a cursor for each target in its new settings, and no others.
@@ -44,9 +32,7 @@ impl Machine<'_> {
         if !self.has_level(FEED_LEVEL)? {
             return Ok(());
         }
-        let settings: Settings = serde_json::from_slice(attributes).unwrap_or_default();
-        let wanted = settings.notifications.into_iter().map(|it| it.target);
-        let wanted: BTreeSet<String> = wanted.collect();
+        let wanted = targets_in(attributes);
         let known = self.names(bucket, Reader::Target)?;
 
         let new: Vec<_> = wanted.difference(&known).collect();

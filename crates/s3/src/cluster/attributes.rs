@@ -376,3 +376,66 @@ pub(super) fn body_request(bucket: &BucketName, length: Option<u64>) -> objects:
         encryption: None,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use domain::encryption::BucketEncryption;
+    use meta::bucket_settings::{self, encryption_in, lock_in, owner_in, targets_in};
+
+    use super::*;
+    use crate::access::lock::{BucketLock, DefaultRetention};
+    use crate::wire::notification::Rule;
+
+    fn with_all_settings(mode: Mode) -> Bucket {
+        let retention = DefaultRetention {
+            mode,
+            days: 365,
+            in_years: true,
+        };
+        Bucket {
+            acl: Acl::private("alice"),
+            lock: Some(BucketLock {
+                default: Some(retention),
+            }),
+            encryption: Some(BucketEncryption::default()),
+            notifications: vec![Rule {
+                target: "thumbs".into(),
+                ..Rule::default()
+            }],
+            ..Bucket::default()
+        }
+    }
+
+    #[test]
+    fn the_state_machine_reads_the_settings_that_gateways_store() {
+        for (mode, expected) in [
+            (Mode::Governance, bucket_settings::Mode::Governance),
+            (Mode::Compliance, bucket_settings::Mode::Compliance),
+        ] {
+            let bucket = with_all_settings(mode);
+            let stored = encode_bucket(&bucket).unwrap();
+            let retention = lock_in(&stored).unwrap().default.unwrap();
+            assert_eq!((retention.mode, retention.days), (expected, 365));
+            assert_eq!(owner_in(&stored), "alice");
+            assert_eq!(encryption_in(&stored), bucket.encryption);
+            assert_eq!(targets_in(&stored), ["thumbs".to_string()].into());
+        }
+    }
+
+    #[test]
+    fn an_invalid_setting_hides_no_other_from_the_state_machine() {
+        let fields = ["acl", "lock", "encryption", "notifications"];
+        for invalid in fields {
+            let mut document = serde_json::json!(with_all_settings(Mode::Compliance));
+            document[invalid] = 7.into();
+            let stored = document.to_string().into_bytes();
+            let are_found = [
+                owner_in(&stored) != ADMIN,
+                lock_in(&stored).is_some(),
+                encryption_in(&stored).is_some(),
+                !targets_in(&stored).is_empty(),
+            ];
+            assert_eq!(are_found, fields.map(|it| it != invalid), "{invalid}");
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! The settings of a bucket that the state machine reads.
+//!
+//! Gateways store all settings as one JSON document, which is `s3::store::Bucket`. A test of that
+//! type checks that the names here match.
+//!
+//! Each function parses only its own field, and takes an invalid one as absent. With one type for
+//! all, an invalid field would hide the others, and old log entries would replay differently.
+
+use std::collections::BTreeSet;
+
+use domain::encryption::BucketEncryption;
+use domain::usage::NATIVE_OWNER;
+use serde::{Deserialize, Serialize};
+
+/// The object lock of a bucket. It is also stored as a row of its own.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub struct BucketLock {
+    /// The retention of new versions that have none of their own.
+    pub default: Option<DefaultRetention>,
+}
+
+/// The retention of new versions.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub struct DefaultRetention {
+    /// Who can remove it.
+    pub mode: Mode,
+    /// Its length, from the commit of the version.
+    pub days: u32,
+}
+
+/// The mode of a retention.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Mode {
+    /// Users with a special right can bypass it.
+    Governance,
+    /// It can only be extended.
+    Compliance,
+}
+
+/// Returns the owner of a bucket with these settings.
+pub fn owner_in(attributes: &[u8]) -> String {
+    #[derive(Deserialize)]
+    struct Field {
+        acl: Acl,
+    }
+    #[derive(Deserialize)]
+    struct Acl {
+        owner: String,
+    }
+
+    match serde_json::from_slice::<Field>(attributes) {
+        Ok(field) if !field.acl.owner.is_empty() => field.acl.owner,
+        _ => NATIVE_OWNER.into(),
+    }
+}
+
+/// Returns the object lock in these settings.
+pub fn lock_in(attributes: &[u8]) -> Option<BucketLock> {
+    #[derive(Deserialize)]
+    struct Field {
+        lock: Option<BucketLock>,
+    }
+
+    serde_json::from_slice::<Field>(attributes).ok()?.lock
+}
+
+/// Returns the default encryption in these settings.
+pub fn encryption_in(attributes: &[u8]) -> Option<BucketEncryption> {
+    #[derive(Deserialize)]
+    struct Field {
+        encryption: Option<BucketEncryption>,
+    }
+
+    serde_json::from_slice::<Field>(attributes).ok()?.encryption
+}
+
+/// Returns the names of the targets of the notifications in these settings.
+pub fn targets_in(attributes: &[u8]) -> BTreeSet<String> {
+    #[derive(Default, Deserialize)]
+    struct Field {
+        #[serde(default)]
+        notifications: Vec<Notification>,
+    }
+    #[derive(Deserialize)]
+    struct Notification {
+        target: String,
+    }
+
+    let field: Field = serde_json::from_slice(attributes).unwrap_or_default();
+    let notifications = field.notifications.into_iter();
+    notifications.map(|it| it.target).collect()
+}

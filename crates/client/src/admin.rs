@@ -24,7 +24,7 @@ use serde::de::DeserializeOwned;
 use crate::ask::{Ask, HttpError, Reply};
 use crate::download::Download;
 use crate::http::Http;
-use crate::metadata::leader_named;
+use crate::leader::{LeaderSearch, leader_named};
 
 /// Number of searches for the leader during an election, which takes about two seconds.
 const ROUNDS: u32 = 50;
@@ -101,30 +101,24 @@ impl HttpAdmin {
     /// Sends a request to one coordinator after the other until one responds as the leader. Tries
     /// the one that a response names first.
     async fn find_leader(&self, ask: &Ask) -> Result<(String, Reply), NoLeader> {
-        let mut asked = Vec::new();
-        let mut reasons = Vec::new();
+        let mut search = LeaderSearch::default();
         let mut electing = false;
-        let mut next = self.addresses.first().cloned();
-        while let Some(address) = next {
-            let reply = self.http.send(&address, ask).await;
-            asked.push(address.clone());
-            let mut named = None;
-            match reply {
+        while let Some(address) = search.next(&self.addresses) {
+            match self.http.send(&address, ask).await {
                 Ok(reply) if reply.status == StatusCode::SERVICE_UNAVAILABLE => {
                     electing |= reply.headers.contains_key(routes::HEADER_LEADER);
-                    named = leader_named(&reply).filter(|leader| !asked.contains(leader));
-                    reasons.push(said(&reply));
+                    search.failed(address, said(&reply), leader_named(&reply));
                 }
                 Ok(reply) => return Ok((address, reply)),
-                Err(error @ HttpError::Connect { .. }) => reasons.push(error.to_string()),
+                Err(error @ HttpError::Connect { .. }) => {
+                    search.failed(address, error.to_string(), None)
+                }
                 // The request may have been carried out, so do not retry it.
                 Err(error) => return Err(NoLeader::Unreachable(error.to_string())),
             }
-            let mut others = self.addresses.iter().filter(|known| !asked.contains(known));
-            next = named.or_else(|| others.next().cloned());
         }
 
-        let reasons = reasons.join("; ");
+        let reasons = search.reasons();
         Err(if electing {
             NoLeader::Election(reasons)
         } else {

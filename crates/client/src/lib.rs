@@ -21,6 +21,7 @@ pub mod error;
 mod external;
 mod frames;
 pub mod http;
+mod leader;
 mod meta_admin;
 pub mod metadata;
 mod names;

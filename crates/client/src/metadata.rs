@@ -29,6 +29,7 @@ use crate::calls::Calls;
 use crate::compat;
 use crate::frames::NoAnswer;
 use crate::http::Http;
+use crate::leader::{LeaderSearch, leader_named};
 
 /// Timeout for one attempt, if the coordinator does not say that it leads.
 const TRY: Duration = Duration::from_secs(1);
@@ -91,8 +92,7 @@ impl Carry for Coordinators {
         // The HTTP client must not retry a change. If the first attempt was applied, and the retry
         // cannot connect, the error would wrongly say that nothing was changed.
         let ask = if request.changes() { ask.once() } else { ask };
-        let mut asked = Vec::new();
-        let mut reasons = Vec::new();
+        let mut search = LeaderSearch::default();
         let mut next = Some(self.leader.borrow().clone());
         while let Some(address) = next {
             let answer = if request.is_watch() {
@@ -101,20 +101,17 @@ impl Carry for Coordinators {
                 self.ask_while_it_answers(&address, &ask, &request).await
             };
 
-            asked.push(address.clone());
-            next = match answer {
+            match answer {
                 Err(MetaError::NotLeader { leader }) => {
-                    reasons.push(format!("{address} is not the leader"));
-                    leader
-                        .filter(|leader| !asked.contains(leader))
-                        .or_else(|| self.another_than(&asked))
+                    let reason = format!("{address} is not the leader");
+                    search.failed(address, reason, leader);
                 }
-                Err(MetaError::Unavailable { reason }) => {
-                    reasons.push(reason);
-                    self.another_than(&asked)
-                }
+                Err(MetaError::Unavailable { reason }) => search.failed(address, reason, None),
+                // Only the caller may repeat the change. Its next attempt goes elsewhere.
                 Err(error @ MetaError::OutcomeUnknown { .. }) => {
-                    if let Some(another) = self.another_than(&asked) {
+                    search.failed(address, error.to_string(), None);
+                    let another = search.next(&self.known.lock());
+                    if let Some(another) = another {
                         self.leads(&another);
                     }
                     return Err(error);
@@ -123,25 +120,17 @@ impl Carry for Coordinators {
                     self.leads(&address);
                     return answer;
                 }
-            };
+            }
+            next = search.next(&self.known.lock());
         }
 
         Err(MetaError::Unavailable {
-            reason: reasons.join("; "),
+            reason: search.reasons(),
         })
     }
 }
 
 impl Coordinators {
-    /// Returns a known address that is not in `asked`.
-    fn another_than(&self, asked: &[String]) -> Option<String> {
-        self.known
-            .lock()
-            .iter()
-            .find(|known| !asked.contains(known))
-            .cloned()
-    }
-
     /// Sends further requests to `address` first.
     fn leads(&self, address: &str) {
         let changed = self.leader.send_if_modified(|leader| {
@@ -316,16 +305,6 @@ fn decode(address: &str, body: &[u8]) -> Result<MetaReply, MetaError> {
         let reason = format!("{address} is not a kvfs coordinator: invalid response: {error}");
         Err(MetaError::Failed { reason })
     })
-}
-
-/// Returns the leader's address, if the response contains it.
-pub(crate) fn leader_named(reply: &Reply) -> Option<String> {
-    let leader = reply.header(routes::HEADER_LEADER);
-    let leader = leader
-        .split_once("://")
-        .map_or(leader, |(_, address)| address)
-        .trim_end_matches('/');
-    (!leader.is_empty()).then(|| leader.to_string())
 }
 
 fn lost(error: &HttpError, request: &MetaRequest) -> MetaError {

@@ -1,17 +1,11 @@
-//! The seam to administration: what an operator asks of the cluster.
+//! The state of the cluster, its nodes and its coordinators, as the admin API shows it.
 
-use async_trait::async_trait;
 use domain::NodeId;
-use domain::registry::{NodeLabels, NodeState};
+use domain::registry::NodeState;
 use domain::view::Health;
 use serde::{Deserialize, Serialize};
 
-use crate::bucket_policy::BucketAdmin;
-use crate::error::AdminError;
-use crate::insight::{Insight, RoleInfo};
-use crate::keys::KeyAdmin;
-use crate::meta_admin::MetaAdmin;
-use crate::repair::{DataReport, GcReport, RepairAdmin};
+use crate::repair::{DataReport, GcReport};
 use crate::warning::Warning;
 
 /// A node, as an operator sees it.
@@ -257,37 +251,4 @@ pub struct MetaInfo {
     /// Bytes of all copies on nodes.
     #[serde(default)]
     pub stored_bytes: u64,
-}
-
-/// Administration of the data nodes.
-#[async_trait]
-pub trait NodeAdmin: Send + Sync + 'static {
-    /// Registers a data node by its address. Succeeds if it is registered already.
-    async fn add_node(&self, addr: &str) -> Result<NodeInfo, AdminError>;
-    /// Removes a node that no record refers to. Fails if too few nodes would remain.
-    async fn remove_node(&self, addr: &str) -> Result<(), AdminError>;
-    /// Accepts the new directory of a node. All chunks that the node held before count as missing.
-    async fn replace_node(&self, addr: &str) -> Result<NodeInfo, AdminError>;
-    /// Changes a node's class, failure domain or weight.
-    async fn label_node(&self, addr: &str, labels: &NodeLabels) -> Result<NodeInfo, AdminError>;
-    /// Changes the address of a node. Its name stays, and so do its chunks.
-    async fn move_node(&self, addr: &str, to: &str) -> Result<NodeInfo, AdminError>;
-    /// Moves everything away from a node, or stops that.
-    async fn drain_node(&self, addr: &str, drain: bool) -> Result<NodeInfo, AdminError>;
-}
-
-/// Administration of a cluster.
-#[async_trait]
-pub trait Admin: NodeAdmin + RepairAdmin + BucketAdmin + KeyAdmin + Insight + MetaAdmin {
-    /// The cluster on one screen.
-    async fn status(&self) -> Result<ClusterStatus, AdminError>;
-    /// Row counts.
-    async fn meta_info(&self) -> Result<MetaInfo, AdminError>;
-    /// Returns the role of the process that responds.
-    async fn role(&self) -> Result<RoleInfo, AdminError>;
-    /// Lists the coordinators.
-    async fn coordinators(&self) -> Result<Vec<CoordInfo>, AdminError>;
-    /// Changes the group and returns its new members.
-    async fn change_coordinators(&self, change: &CoordChange)
-    -> Result<Vec<CoordInfo>, AdminError>;
 }

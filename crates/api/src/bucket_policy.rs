@@ -1,14 +1,8 @@
 //! The JSON form of a bucket's policy.
 
-use async_trait::async_trait;
+use domain::Scheme;
 use domain::policy::{BucketPolicy, Redundancy};
-use domain::usage::Quota;
-use domain::{BucketName, Scheme};
 use serde::{Deserialize, Serialize};
-
-use crate::error::AdminError;
-use crate::history::{HistoryChange, HistoryReport};
-use crate::usage::{UsageQuery, UsageReport};
 
 /// The JSON of a policy. The gateway's configuration decides about fields that are absent. An empty
 /// object removes the policy.
@@ -114,41 +108,6 @@ pub enum RewriteState {
     Running,
     /// All versions were checked.
     Done,
-}
-
-/// Administration of buckets.
-#[async_trait]
-pub trait BucketAdmin: Send + Sync + 'static {
-    /// Returns the policy of a bucket.
-    async fn bucket_policy(&self, bucket: &BucketName) -> Result<BucketPolicy, AdminError>;
-    /// Sets the policy of a bucket. An empty policy removes it. Gateways use the new policy within
-    /// a second.
-    async fn set_bucket_policy(
-        &self,
-        bucket: &BucketName,
-        policy: &BucketPolicy,
-    ) -> Result<(), AdminError>;
-    /// Returns the progress of the rewrite of a bucket. `Some(true)` first begins a new one, and
-    /// `Some(false)` stops it.
-    async fn rewrite(
-        &self,
-        bucket: &BucketName,
-        switch: Option<bool>,
-    ) -> Result<RewriteReport, AdminError>;
-
-    /// Returns the history of a bucket, after a change if there is one.
-    async fn history(
-        &self,
-        bucket: &BucketName,
-        change: Option<&HistoryChange>,
-    ) -> Result<HistoryReport, AdminError>;
-
-    /// Returns the usage and the quotas of one bucket, or of a page of them.
-    async fn usage(&self, query: &UsageQuery) -> Result<UsageReport, AdminError>;
-    /// Replaces the quota of a bucket. It applies to each write that is committed afterwards.
-    async fn set_quota(&self, bucket: &BucketName, quota: Quota) -> Result<(), AdminError>;
-    /// Sets the most buckets that an account may have.
-    async fn set_bucket_limit(&self, limit: u64) -> Result<(), AdminError>;
 }
 
 #[cfg(test)]

@@ -2,12 +2,8 @@
 //!
 //! They have the fields of the Go version, and some more.
 
-use async_trait::async_trait;
-use domain::record::ObjectName;
 use domain::view::Health;
 use serde::{Deserialize, Serialize};
-
-use crate::error::AdminError;
 
 /// The probes of all nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -208,15 +204,4 @@ pub struct EventInfo {
     pub subject: String,
     /// What has happened, in words.
     pub text: String,
-}
-
-/// Details for operators.
-#[async_trait]
-pub trait Insight: Send + Sync + 'static {
-    /// Returns the results of all probes.
-    async fn heartbeat(&self) -> Result<Heartbeat, AdminError>;
-    /// Returns at most `limit` events after number `after`. Without `after`, the newest ones.
-    async fn events(&self, after: Option<u64>, limit: u64) -> Result<Events, AdminError>;
-    /// Returns the record of an object.
-    async fn inspect(&self, name: &ObjectName) -> Result<ObjectRecord, AdminError>;
 }

@@ -1,12 +1,9 @@
 //! Administration of keys: URL keys, and access keys for S3. Answers never contain a secret.
 
-use async_trait::async_trait;
 use domain::ChunkId;
 use domain::secret::is_key_name;
 use domain::urlkey::MIN_SECRET_BYTES;
 use serde::{Deserialize, Serialize};
-
-use crate::error::AdminError;
 
 /// The shortest secret access key. MinIO has this limit, and its users bring their keys.
 const MIN_ACCESS_SECRET_BYTES: usize = 8;
@@ -135,30 +132,6 @@ impl NewAccessKey {
 pub fn access_key_id(secret: &str) -> String {
     let digest = ChunkId::of(secret.as_bytes()).to_hex();
     format!("KV{}", digest[..18].to_uppercase())
-}
-
-/// Administration of keys.
-#[async_trait]
-pub trait KeyAdmin: Send + Sync + 'static {
-    /// Lists the URL keys by name, without their secrets.
-    async fn list_url_keys(&self) -> Result<Vec<UrlKeyInfo>, AdminError>;
-    /// Adds a URL key, or changes the secret of an existing one. It becomes the primary key unless
-    /// the request says otherwise. Returns all keys.
-    async fn rotate_url_key(&self, rotation: &Rotation) -> Result<Vec<UrlKeyInfo>, AdminError>;
-    /// Removes a URL key that is neither the primary nor the last. Returns the remaining keys.
-    async fn remove_url_key(&self, kid: &str) -> Result<Vec<UrlKeyInfo>, AdminError>;
-    /// Lists the access keys by id, without their secrets.
-    async fn access_keys(&self) -> Result<Vec<AccessKeyInfo>, AdminError>;
-    /// Adds an access key. Returns all keys.
-    async fn put_access_key(&self, key: &NewAccessKey) -> Result<Vec<AccessKeyInfo>, AdminError>;
-    /// Enables or disables an access key. Returns all keys.
-    async fn enable_access_key(
-        &self,
-        id: &str,
-        is_enabled: bool,
-    ) -> Result<Vec<AccessKeyInfo>, AdminError>;
-    /// Removes an access key. Returns the remaining keys.
-    async fn remove_access_key(&self, id: &str) -> Result<Vec<AccessKeyInfo>, AdminError>;
 }
 
 #[cfg(test)]

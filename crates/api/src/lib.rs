@@ -39,16 +39,10 @@ pub mod traffic;
 pub mod usage;
 pub mod warning;
 
-pub use admin::{Admin, NodeAdmin};
-pub use bucket_policy::BucketAdmin;
 pub use chunk_store::{ChunkError, ChunkStore, NodeStatus, Stored};
 pub use clock::Clock;
 pub use disk::{Disk, DiskFile};
 pub use entropy::Entropy;
 pub use error::{AdminError, ErrorCode};
-pub use insight::Insight;
-pub use keys::KeyAdmin;
-pub use meta_admin::MetaAdmin;
 pub use metadata::{MetaError, Metadata, Query};
 pub use node_directory::NodeDirectory;
-pub use repair::RepairAdmin;

@@ -1,18 +1,6 @@
-//! The interface for backups and audits of the metadata.
+//! The reports of backups and audits of the metadata.
 
-use async_trait::async_trait;
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-
-use crate::error::AdminError;
-
-/// A backup as a stream.
-#[async_trait]
-pub trait BackupStream: Send {
-    /// Returns the next piece; `None` after the last one. A stream without its trailer is
-    /// incomplete.
-    async fn next(&mut self) -> Result<Option<Bytes>, AdminError>;
-}
 
 /// A file of a scheduled backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -177,23 +165,4 @@ pub struct HoldAudit {
     pub copies_unknown: u64,
     /// Nodes that did not respond, and their errors.
     pub silent_nodes: Vec<String>,
-}
-
-/// Backups and audits of the metadata.
-#[async_trait]
-pub trait MetaAdmin: Send + Sync + 'static {
-    /// Starts a backup. It contains all changes that were acknowledged before.
-    async fn backup(&self) -> Result<Box<dyn BackupStream>, AdminError>;
-    /// Returns the state of scheduled backups.
-    async fn backup_history(&self) -> Result<BackupHistory, AdminError>;
-    /// Returns the hold on deletes and the results of the audit.
-    async fn hold(&self) -> Result<HoldAudit, AdminError>;
-    /// Begins an audit of all records against all nodes, unless one is running.
-    async fn audit_hold(&self) -> Result<HoldAudit, AdminError>;
-    /// Lifts the hold on deletes. Refused before an audit for this hold is over, and, without
-    /// `force`, if it found objects without their chunks, copies without a record, or nodes that do
-    /// not answer.
-    async fn release_hold(&self, force: bool) -> Result<HoldAudit, AdminError>;
-    /// The state's hash, as of all changes that were answered before. Costs a read of everything.
-    async fn state_hash(&self) -> Result<StateHash, AdminError>;
 }

@@ -1,10 +1,7 @@
-//! The interface for the health of the data, and for repairs.
+//! The messages about the health of the data, and about repairs.
 
-use async_trait::async_trait;
 use domain::record::Paused;
 use serde::{Deserialize, Serialize};
-
-use crate::error::AdminError;
 
 /// Whether all data is complete.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -265,23 +262,4 @@ pub struct GcReport {
     pub spared: u64,
     /// The error of the last pass, or what it waited for.
     pub note: Option<String>,
-}
-
-/// Repairs, as operators control them.
-#[async_trait]
-pub trait RepairAdmin: Send + Sync + 'static {
-    /// Returns what repairs and moves would do, after these changes of the nodes.
-    async fn plan_repairs(&self, what_if: &WhatIf) -> Result<RepairPlan, AdminError>;
-    /// Pauses repairs, or changes their speed. Returns the new report.
-    async fn change_repairs(&self, change: &RepairChange) -> Result<DataReport, AdminError>;
-    /// Repairs and moves at most `max` chunks and stripes now, also if repairs are paused.
-    async fn run_repairs(&self, max: Option<u64>) -> Result<RepairRun, AdminError>;
-    /// Starts a complete check: compares and reads all files, and waits for the repairs. Its
-    /// progress is in the report.
-    async fn check_data(&self) -> Result<DataReport, AdminError>;
-    /// Deletes everything that nothing refers to, whatever its age, and files without a record.
-    async fn collect_garbage(&self) -> Result<GcReport, AdminError>;
-    /// Gives up a node that does not answer: its replicas are created again elsewhere at once. With
-    /// `force`, also one that answers. It then stays lost until it is replaced.
-    async fn lose_node(&self, addr: &str, force: bool) -> Result<(), AdminError>;
 }

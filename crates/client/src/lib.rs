@@ -22,7 +22,6 @@ mod external;
 mod frames;
 pub mod http;
 mod leader;
-mod meta_admin;
 pub mod metadata;
 mod names;
 pub mod native;

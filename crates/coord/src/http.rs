@@ -7,24 +7,15 @@
 //! The admin API answers under `/v1/admin/`. It also answers under `/v1/coord/admin/`, in the
 //! format of the Go version.
 
-mod backup;
-mod buckets;
-mod insight;
-mod keys;
-mod nodes;
-mod repair;
-mod routing;
-
 use std::sync::Arc;
 
-use api::admin::Admin;
 use api::endpoints::{self, ServedBy};
 use api::rpc::{self, MetaReply, MetaRequest};
 use api::{ErrorCode, MetaError, Metadata, routes};
 use axum::body::{Body, Bytes};
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
-use axum::middleware::Next;
+use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
@@ -32,10 +23,12 @@ use bootstrap::checked_body::OtherBody;
 use bootstrap::frames::accept_calls;
 use bootstrap::rebinding;
 use bootstrap::server::OverTls;
+use client::HttpAdmin;
 use consensus::Formation;
 use subtle::ConstantTimeEq;
 
-use self::routing::{Routes, failure};
+use crate::admin::routing::failure;
+use crate::admin::{self, forwarding};
 use crate::{Coordinator, Leader};
 
 /// The paths apart from the admin API. Those below `/v1/coord/` that do not report the health need
@@ -233,45 +226,23 @@ async fn question(
     ([(header::CONTENT_TYPE, "application/octet-stream")], bytes).into_response()
 }
 
-/// Returns the admin API over any [`Admin`]: one behind HTTP, or the only coordinator of a group.
-pub fn admin_router(admin: Arc<dyn Admin>, auth: AdminAuth) -> Router {
-    admin_paths(admin).layer(axum::middleware::from_fn_with_state(auth, admin_only))
-}
-
-/// Returns the admin API of one of several coordinators. It answers while it leads. Otherwise it
+/// Returns the admin API of a coordinator. One of several answers while it leads. Otherwise it
 /// responds with 503 and names the leader in `X-COORD-LEADER`.
 ///
 /// Each coordinator reports its own role and serves backups. With `?here=1`, it also lists the
 /// coordinators, but without what only the leader knows: how much each of them lacks.
-pub fn member_admin_router(coordinator: Coordinator, auth: AdminAuth) -> Router {
-    admin_paths(Arc::new(coordinator.clone()))
-        .layer(axum::middleware::from_fn_with_state(
-            coordinator,
-            at_the_leader,
-        ))
-        .layer(axum::middleware::from_fn_with_state(auth, admin_only))
+pub fn admin_router(coordinator: Coordinator, auth: AdminAuth) -> Router {
+    let mut router = admin::router(coordinator.clone());
+    if !coordinator.group().is_alone() {
+        router = router.layer(from_fn_with_state(coordinator, at_the_leader));
+    }
+    // The last layer runs first, so only an administrator learns who leads.
+    router.layer(from_fn_with_state(auth, admin_only))
 }
 
-fn admin_paths(admin: Arc<dyn Admin>) -> Router {
-    let members = Routes::default()
-        .serve(&endpoints::MEMBERS, |admin, _, _| async move {
-            admin.coordinators().await
-        })
-        .serve(&endpoints::CHANGE_MEMBERS, |admin, _, change| async move {
-            admin.change_coordinators(&change).await
-        });
-    let parts = [
-        backup::add_to,
-        buckets::add_to,
-        insight::add_to,
-        keys::add_to,
-        nodes::add_to,
-        repair::add_to,
-    ];
-    let Routes(router) = parts.into_iter().fold(members, |routes, add| add(routes));
-    router
-        .fallback(|| async { failure(ErrorCode::NoSuchRoute, "there is no such admin path") })
-        .with_state(admin)
+/// Returns the admin API of a gateway, which passes requests on to the coordinators.
+pub fn forwarding_router(admin: HttpAdmin, auth: AdminAuth) -> Router {
+    forwarding::router(admin).layer(from_fn_with_state(auth, admin_only))
 }
 
 async fn admin_only(State(auth): State<AdminAuth>, request: Request, next: Next) -> Response {

@@ -132,22 +132,13 @@ mod tests {
     use std::collections::{BTreeMap, BTreeSet};
     use std::time::Duration;
 
-    use api::admin::{ClusterStatus, CoordChange, CoordInfo, MetaInfo, NodeInfo};
-    use api::insight::{Events, Heartbeat, ObjectRecord, RoleInfo};
-    use api::keys::{AccessKeyInfo, NewAccessKey, Rotation, UrlKeyInfo};
-    use api::meta_admin::{BackupHistory, BackupStream, HoldAudit, StateHash};
-    use api::repair::{
-        DataReport, GcReport, RepairAdmin, RepairChange, RepairPlan, RepairRun, WhatIf,
-    };
-    use api::usage::{UsageQuery, UsageReport};
-    use api::{Admin, AdminError, BucketAdmin, Insight, KeyAdmin, MetaAdmin, NodeAdmin};
+    use api::admin::MetaInfo;
+    use api::endpoints::responses::Counts;
+    use api::endpoints::{META_INFO, STATUS};
     use async_trait::async_trait;
-    use client::{Http, Native, TcpConnector};
-    use domain::policy::BucketPolicy;
-    use domain::record::ObjectName;
-    use domain::registry::NodeLabels;
-    use domain::usage::Quota;
-    use domain::{BucketName, ChunkId};
+    use client::{Connector, Http, HttpAdmin, Native, Stream, TcpConnector};
+    use domain::ChunkId;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
     use super::*;
     use crate::cluster::{
@@ -175,39 +166,32 @@ mod tests {
         log: &'static str,
     }
 
+    /// Connects to an admin API in memory, which reports this number of chunk records.
     struct FakeAdmin(u64);
 
     #[async_trait]
-    impl MetaAdmin for FakeAdmin {
-        async fn backup(&self) -> Result<Box<dyn BackupStream>, AdminError> {
-            Err(AdminError::Unavailable("not supported by the fake".into()))
-        }
-
-        async fn backup_history(&self) -> Result<BackupHistory, AdminError> {
-            Ok(BackupHistory::default())
-        }
-
-        async fn hold(&self) -> Result<HoldAudit, AdminError> {
-            Ok(HoldAudit::default())
-        }
-
-        async fn audit_hold(&self) -> Result<HoldAudit, AdminError> {
-            Ok(HoldAudit::default())
-        }
-
-        async fn release_hold(&self, _: bool) -> Result<HoldAudit, AdminError> {
-            Ok(HoldAudit::default())
-        }
-
-        async fn state_hash(&self) -> Result<StateHash, AdminError> {
-            Err(AdminError::Unavailable("not supported by the fake".into()))
+    impl Connector for FakeAdmin {
+        async fn connect(&self, _: &str) -> std::io::Result<Box<dyn Stream>> {
+            let (client, server) = tokio::io::duplex(4096);
+            tokio::spawn(respond(server, self.0));
+            Ok(Box::new(client))
         }
     }
 
-    #[async_trait]
-    impl Admin for FakeAdmin {
-        async fn status(&self) -> Result<ClusterStatus, AdminError> {
-            let json = serde_json::json!({
+    async fn respond(mut connection: DuplexStream, chunks: u64) -> std::io::Result<()> {
+        let mut request = String::new();
+        while !request.ends_with("\r\n\r\n") {
+            request.push(connection.read_u8().await?.into());
+        }
+        let body = if request.contains(META_INFO.route.path) {
+            let info = MetaInfo {
+                chunks,
+                ..MetaInfo::default()
+            };
+            serde_json::json!(Counts::from(info))
+        } else {
+            assert!(request.contains(STATUS.route.path), "{request}");
+            serde_json::json!({
                 "cluster_id": "", "epoch": 1, "nodes": [], "degraded": 0, "misplaced": 0,
                 "garbage": 0, "trash": 0,
                 "hold_deletes": null,
@@ -215,175 +199,10 @@ mod tests {
                     "passes": 0, "bodies": 0, "records": 0, "copies": 0, "spared": 0, "note": null
                 },
                 "consensus": { "term": 1, "last_log": 1, "applied": 1, "checkpointed": 1 },
-            });
-            serde_json::from_value(json).map_err(|error| AdminError::Invalid(error.to_string()))
-        }
-
-        async fn meta_info(&self) -> Result<MetaInfo, AdminError> {
-            Ok(MetaInfo {
-                chunks: self.0,
-                ..MetaInfo::default()
             })
-        }
-
-        async fn role(&self) -> Result<RoleInfo, AdminError> {
-            Ok(RoleInfo::primary())
-        }
-
-        async fn coordinators(&self) -> Result<Vec<CoordInfo>, AdminError> {
-            Ok(Vec::new())
-        }
-
-        async fn change_coordinators(&self, _: &CoordChange) -> Result<Vec<CoordInfo>, AdminError> {
-            Err(AdminError::Conflict("not supported by the fake".into()))
-        }
-    }
-
-    #[async_trait]
-    impl NodeAdmin for FakeAdmin {
-        async fn add_node(&self, _: &str) -> Result<NodeInfo, AdminError> {
-            Err(AdminError::Invalid("not supported by the fake".into()))
-        }
-
-        async fn remove_node(&self, _: &str) -> Result<(), AdminError> {
-            Err(AdminError::Conflict("not supported by the fake".into()))
-        }
-
-        async fn replace_node(&self, _: &str) -> Result<NodeInfo, AdminError> {
-            Err(AdminError::Invalid("not supported by the fake".into()))
-        }
-
-        async fn label_node(&self, _: &str, _: &NodeLabels) -> Result<NodeInfo, AdminError> {
-            Err(AdminError::Invalid("not supported by the fake".into()))
-        }
-
-        async fn drain_node(&self, _: &str, _: bool) -> Result<NodeInfo, AdminError> {
-            Err(AdminError::Invalid("not supported by the fake".into()))
-        }
-
-        async fn move_node(&self, _: &str, _: &str) -> Result<NodeInfo, AdminError> {
-            Err(AdminError::Invalid("not supported by the fake".into()))
-        }
-    }
-
-    #[async_trait]
-    impl RepairAdmin for FakeAdmin {
-        async fn plan_repairs(&self, _: &WhatIf) -> Result<RepairPlan, AdminError> {
-            Ok(RepairPlan::default())
-        }
-
-        async fn change_repairs(&self, _: &RepairChange) -> Result<DataReport, AdminError> {
-            Ok(DataReport::default())
-        }
-
-        async fn run_repairs(&self, _: Option<u64>) -> Result<RepairRun, AdminError> {
-            Ok(RepairRun::default())
-        }
-
-        async fn check_data(&self) -> Result<DataReport, AdminError> {
-            Ok(DataReport::default())
-        }
-
-        async fn collect_garbage(&self) -> Result<GcReport, AdminError> {
-            Ok(GcReport::default())
-        }
-
-        async fn lose_node(&self, _: &str, _: bool) -> Result<(), AdminError> {
-            Err(AdminError::NotFound("not supported by the fake".into()))
-        }
-    }
-
-    #[async_trait]
-    impl Insight for FakeAdmin {
-        async fn heartbeat(&self) -> Result<Heartbeat, AdminError> {
-            Ok(Heartbeat::default())
-        }
-
-        async fn events(&self, _: Option<u64>, _: u64) -> Result<Events, AdminError> {
-            Ok(Events::default())
-        }
-
-        async fn inspect(&self, _: &ObjectName) -> Result<ObjectRecord, AdminError> {
-            Err(AdminError::NotFound("not supported by the fake".into()))
-        }
-    }
-
-    #[async_trait]
-    impl BucketAdmin for FakeAdmin {
-        async fn bucket_policy(&self, _: &BucketName) -> Result<BucketPolicy, AdminError> {
-            Err(AdminError::NotFound("not supported by the fake".into()))
-        }
-
-        async fn set_bucket_policy(
-            &self,
-            _: &BucketName,
-            _: &BucketPolicy,
-        ) -> Result<(), AdminError> {
-            Err(AdminError::NotFound("not supported by the fake".into()))
-        }
-
-        async fn rewrite(
-            &self,
-            _: &BucketName,
-            _: Option<bool>,
-        ) -> Result<api::bucket_policy::RewriteReport, AdminError> {
-            Err(AdminError::NotFound("not supported by the fake".into()))
-        }
-
-        async fn history(
-            &self,
-            _: &BucketName,
-            _: Option<&api::history::HistoryChange>,
-        ) -> Result<api::history::HistoryReport, AdminError> {
-            Err(AdminError::NotFound("not supported by the fake".into()))
-        }
-
-        async fn usage(&self, _: &UsageQuery) -> Result<UsageReport, AdminError> {
-            Err(AdminError::NotFound("not supported by the fake".into()))
-        }
-
-        async fn set_quota(&self, _: &BucketName, _: Quota) -> Result<(), AdminError> {
-            Err(AdminError::NotFound("not supported by the fake".into()))
-        }
-
-        async fn set_bucket_limit(&self, _: u64) -> Result<(), AdminError> {
-            Err(AdminError::NotFound("not supported by the fake".into()))
-        }
-    }
-
-    #[async_trait]
-    impl KeyAdmin for FakeAdmin {
-        async fn list_url_keys(&self) -> Result<Vec<UrlKeyInfo>, AdminError> {
-            Ok(Vec::new())
-        }
-
-        async fn rotate_url_key(&self, _: &Rotation) -> Result<Vec<UrlKeyInfo>, AdminError> {
-            Err(AdminError::Invalid("not supported by the fake".into()))
-        }
-
-        async fn remove_url_key(&self, _: &str) -> Result<Vec<UrlKeyInfo>, AdminError> {
-            Err(AdminError::Invalid("not supported by the fake".into()))
-        }
-
-        async fn access_keys(&self) -> Result<Vec<AccessKeyInfo>, AdminError> {
-            Ok(Vec::new())
-        }
-
-        async fn put_access_key(&self, _: &NewAccessKey) -> Result<Vec<AccessKeyInfo>, AdminError> {
-            Err(AdminError::Invalid("not supported by the fake".into()))
-        }
-
-        async fn enable_access_key(
-            &self,
-            _: &str,
-            _: bool,
-        ) -> Result<Vec<AccessKeyInfo>, AdminError> {
-            Err(AdminError::Invalid("not supported by the fake".into()))
-        }
-
-        async fn remove_access_key(&self, _: &str) -> Result<Vec<AccessKeyInfo>, AdminError> {
-            Err(AdminError::Invalid("not supported by the fake".into()))
-        }
+        };
+        let response = format!("HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n{body}");
+        connection.write_all(response.as_bytes()).await
     }
 
     #[async_trait]
@@ -428,11 +247,13 @@ mod tests {
             Http::new(Arc::new(TcpConnector), Arc::new(FixedClock), None)
         }
 
-        fn admin(&self) -> Result<Arc<dyn Admin>, DemoError> {
-            Ok(Arc::new(FakeAdmin(self.records)))
+        fn admin(&self) -> Result<HttpAdmin, DemoError> {
+            let connector = Arc::new(FakeAdmin(self.records));
+            let http = Http::new(connector, Arc::new(FixedClock), None);
+            Ok(HttpAdmin::new(http, vec!["fake:1".into()], "token"))
         }
 
-        fn admin_of(&self, _: ProcessId) -> Result<Arc<dyn Admin>, DemoError> {
+        fn admin_of(&self, _: ProcessId) -> Result<HttpAdmin, DemoError> {
             self.admin()
         }
 

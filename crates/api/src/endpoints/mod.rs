@@ -3,6 +3,9 @@
 //! The coordinator's router and the client take an [`Endpoint`], so the compiler checks that both
 //! use its types. `docs/openapi.json` and the test for missing credentials follow from [`ALL`].
 //!
+//! A new endpoint needs a line in `table.rs` and a handler in `coord::admin`. Gateways forward it
+//! and `client::HttpAdmin` calls it without further code.
+//!
 //! Every endpoint needs the admin token. It is checked before the path is looked up, so a new
 //! endpoint cannot be open by mistake.
 

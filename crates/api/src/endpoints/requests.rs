@@ -2,6 +2,7 @@
 //!
 //! Some required fields have defaults, so that their handlers can name what is missing.
 
+use domain::BucketName;
 use serde::{Deserialize, Serialize};
 
 /// No query, or no body.
@@ -18,6 +19,13 @@ pub struct Nothing {}
 pub struct WhichNode {
     /// The address of the node, as `host:port`.
     pub addr: String,
+}
+
+impl WhichNode {
+    /// Names the node at `addr`.
+    pub fn new(addr: &str) -> Self {
+        Self { addr: addr.into() }
+    }
 }
 
 /// Names a node and its storage class.
@@ -56,6 +64,16 @@ pub struct NodeMove {
     pub to: String,
 }
 
+impl NodeMove {
+    /// Gives the node at `addr` the address `to`.
+    pub fn new(addr: &str, to: &str) -> Self {
+        Self {
+            addr: addr.into(),
+            to: to.into(),
+        }
+    }
+}
+
 /// Starts or stops the drain of a node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
@@ -64,6 +82,14 @@ pub struct NodeDrain {
     pub addr: String,
     /// `false` stops the drain.
     pub drain: bool,
+}
+
+impl NodeDrain {
+    /// Starts the drain of the node at `addr`, or stops it.
+    pub fn new(addr: &str, drain: bool) -> Self {
+        let addr = addr.into();
+        Self { addr, drain }
+    }
 }
 
 /// Names a node to give up.
@@ -76,6 +102,14 @@ pub struct NodeLoss {
     pub addr: String,
     /// Whether to give it up although it answers.
     pub force: bool,
+}
+
+impl NodeLoss {
+    /// Gives up the node at `addr`.
+    pub fn new(addr: &str, force: bool) -> Self {
+        let addr = addr.into();
+        Self { addr, force }
+    }
 }
 
 /// Chooses the form of a list.
@@ -103,6 +137,13 @@ pub struct Here {
 pub struct Force {
     /// `1` overrides it, and `0` does not.
     pub force: String,
+}
+
+impl From<bool> for Force {
+    fn from(force: bool) -> Self {
+        let force = u8::from(force).to_string();
+        Self { force }
+    }
 }
 
 /// Limits a run of repairs.
@@ -135,6 +176,15 @@ pub struct WhichBucket {
     pub bucket: String,
 }
 
+impl WhichBucket {
+    /// Names `bucket`.
+    pub fn new(bucket: &BucketName) -> Self {
+        Self {
+            bucket: bucket.to_string(),
+        }
+    }
+}
+
 /// Names an object.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
@@ -163,6 +213,13 @@ pub struct WhichUrlKey {
 pub struct WhichAccessKey {
     /// Its id.
     pub id: String,
+}
+
+impl WhichAccessKey {
+    /// Names the key with this id.
+    pub fn new(id: &str) -> Self {
+        Self { id: id.into() }
+    }
 }
 
 /// Enables or disables an access key.

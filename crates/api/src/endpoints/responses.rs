@@ -98,6 +98,21 @@ pub struct Counts {
     pub bbolt_size_bytes: u64,
 }
 
+impl From<MetaInfo> for Counts {
+    fn from(info: MetaInfo) -> Self {
+        Self {
+            ec_objects: None,
+            chunk_count: info.chunks,
+            stripe_count: info.stripes,
+            shard_count: info.shards,
+            dns: info.nodes,
+            runtime_dns: info.nodes,
+            bbolt_size_bytes: info.file_bytes,
+            info,
+        }
+    }
+}
+
 /// All URL keys.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]

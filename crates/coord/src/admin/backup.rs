@@ -5,36 +5,74 @@
 //! ends, the pages of that moment cannot be reused. So only a few backups run at a time, and one
 //! that is not read is dropped with its connection.
 
-use api::AdminError;
-use api::meta_admin::{BackupHistory, BackupStream, HoldAudit, MetaAdmin, StateHash};
-use async_trait::async_trait;
+use api::endpoints::requests::{Force, Nothing};
+use api::meta_admin::{BackupHistory, HoldAudit, StateHash};
+use api::{AdminError, endpoints};
+use axum::extract::State;
+use axum::response::Response;
 use bytes::Bytes;
 use consensus::snapshot::{self, state_hash};
 use domain::id::hex;
+use futures_util::stream;
 use tokio::sync::OwnedSemaphorePermit;
 
+use super::routing::{Outcome, Routes, render, render_backup};
 use crate::admin::hold;
 use crate::backups::{node_backups, scheduled_backups};
 use crate::core::BACKUPS_AT_A_TIME;
 use crate::service::Coordinator;
 
-struct Running {
-    stream: snapshot::Stream,
-    _room: OwnedSemaphorePermit,
+/// Adds the routes.
+pub(super) fn add_to(routes: Routes) -> Routes {
+    routes
+        .raw(&endpoints::BACKUP.route, backup)
+        .raw(&endpoints::BACKUP_HISTORY.route, history)
+        .serve(&endpoints::STATE_HASH, |coordinator, _, _| async move {
+            coordinator.state_hash().await
+        })
+        .serve(&endpoints::HOLD, |coordinator, _, _| async move {
+            coordinator.hold().await
+        })
+        .serve(&endpoints::AUDIT_HOLD, |coordinator, _, _| async move {
+            coordinator.audit_hold().await
+        })
+        .serve(&endpoints::RELEASE_HOLD, release_hold)
 }
 
-#[async_trait]
-impl BackupStream for Running {
-    async fn next(&mut self) -> Result<Option<Bytes>, AdminError> {
-        let read =
-            |error| AdminError::Unavailable(format!("the tables could not be read: {error}"));
-        self.stream.next_block().await.map_err(read)
+async fn backup(State(coordinator): State<Coordinator>) -> Response {
+    let pieces = |backup| {
+        stream::try_unfold(backup, |mut backup: Backup| async move {
+            Ok(backup.next().await?.map(|piece| (piece, backup)))
+        })
+    };
+    render_backup(coordinator.backup().await.map(pieces))
+}
+
+async fn release_hold(
+    coordinator: Coordinator,
+    Force { force }: Force,
+    _: Nothing,
+) -> Outcome<HoldAudit> {
+    match force.as_str() {
+        "" | "0" => coordinator.release_hold(false).await,
+        "1" => coordinator.release_hold(true).await,
+        _ => Err(AdminError::Invalid("force must be 0 or 1".into())),
     }
 }
 
-#[async_trait]
-impl MetaAdmin for Coordinator {
-    async fn backup(&self) -> Result<Box<dyn BackupStream>, AdminError> {
+/// Without any backups, the response has only one field, as in the Go version.
+async fn history(State(coordinator): State<Coordinator>) -> Response {
+    match coordinator.backup_history().await {
+        Ok(history) if !history.enabled && history.on_nodes.is_none() => {
+            render(Ok(serde_json::json!({ "enabled": false })))
+        }
+        history => render(history),
+    }
+}
+
+impl Coordinator {
+    /// Starts a backup. It contains all changes that were acknowledged before.
+    pub async fn backup(&self) -> Result<Backup, AdminError> {
         let room = self.room()?;
         let stream = self.core.group.backup(self.core.clock.wall_ms()).await;
         let stream = stream.map_err(|error| AdminError::Unavailable(error.to_string()))?;
@@ -42,32 +80,39 @@ impl MetaAdmin for Coordinator {
             index = stream.header().index(),
             "a backup of the metadata begins"
         );
-        Ok(Box::new(Running {
+        Ok(Backup {
             stream,
             _room: room,
-        }))
+        })
     }
 
-    async fn backup_history(&self) -> Result<BackupHistory, AdminError> {
+    /// Returns the state of scheduled backups.
+    pub async fn backup_history(&self) -> Result<BackupHistory, AdminError> {
         Ok(BackupHistory {
             on_nodes: node_backups::history(&self.core)?,
             ..scheduled_backups::history(&self.core).await?
         })
     }
 
-    async fn hold(&self) -> Result<HoldAudit, AdminError> {
+    /// Returns the hold on deletes and the results of the audit.
+    pub async fn hold(&self) -> Result<HoldAudit, AdminError> {
         hold::report(&self.core).await
     }
 
-    async fn audit_hold(&self) -> Result<HoldAudit, AdminError> {
+    /// Begins an audit of all records against all nodes, unless one is running.
+    pub async fn audit_hold(&self) -> Result<HoldAudit, AdminError> {
         hold::begin(&self.core).await
     }
 
-    async fn release_hold(&self, force: bool) -> Result<HoldAudit, AdminError> {
+    /// Lifts the hold on deletes. Refused before an audit for this hold is over, and, without
+    /// `force`, if it found objects without their chunks, copies without a record, or nodes that do
+    /// not answer.
+    pub async fn release_hold(&self, force: bool) -> Result<HoldAudit, AdminError> {
         hold::release(&self.core, force).await
     }
 
-    async fn state_hash(&self) -> Result<StateHash, AdminError> {
+    /// Returns the hash of the state with all acknowledged changes. Costs a read of everything.
+    pub async fn state_hash(&self) -> Result<StateHash, AdminError> {
         let _room = self.room()?;
         let rows = self
             .core
@@ -85,9 +130,7 @@ impl MetaAdmin for Coordinator {
             hash: hex(&hash),
         })
     }
-}
 
-impl Coordinator {
     fn room(&self) -> Result<OwnedSemaphorePermit, AdminError> {
         let room = self.core.backups.room.clone().try_acquire_owned();
         room.map_err(|_| {
@@ -96,5 +139,21 @@ impl Coordinator {
                 end"
             ))
         })
+    }
+}
+
+/// A backup that is being read.
+pub struct Backup {
+    stream: snapshot::Stream,
+    _room: OwnedSemaphorePermit,
+}
+
+impl Backup {
+    /// Returns the next piece; `None` after the last one. A stream without its trailer is
+    /// incomplete.
+    pub async fn next(&mut self) -> Result<Option<Bytes>, AdminError> {
+        let read =
+            |error| AdminError::Unavailable(format!("the tables could not be read: {error}"));
+        self.stream.next_block().await.map_err(read)
     }
 }

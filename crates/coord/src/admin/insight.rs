@@ -1,25 +1,89 @@
 //! Details for operators: the heartbeat, the events, and the record of one object.
 
+use api::endpoints::requests::Nothing;
+use api::endpoints::responses::Counts;
 use api::insight::{
-    ChunkRecord, EventInfo, Events, Heartbeat, Insight, MAX_PAGE_EVENTS, MAX_RECORD_CHUNKS, NEVER,
-    NodeHeartbeat, ObjectRecord, SchemeRecord, StripeRecord,
+    ChunkRecord, EnvelopeRecord, EventInfo, Events, Heartbeat, MAX_PAGE_EVENTS, MAX_RECORD_CHUNKS,
+    NEVER, NodeHeartbeat, ObjectRecord, PAGE_EVENTS, RoleInfo, SchemeRecord, StripeRecord,
 };
 use api::metadata::Seen;
-use api::{AdminError, MetaError};
-use async_trait::async_trait;
-use domain::encryption::Parent;
+use api::{AdminError, MetaError, endpoints};
+use axum::extract::{RawQuery, State};
+use axum::response::Response;
+use domain::encryption::{Envelope, Parent};
 use domain::located::LocatedExtent;
 use domain::record::ObjectName;
 use domain::timestamp::rfc3339;
 use domain::view::Health;
-use domain::{ChunkId, NodeId};
+use domain::{BucketName, ChunkId, NodeId, ObjectKey};
 use meta::{events, query};
+use percent_encoding::percent_decode_str;
 
+use super::routing::{Outcome, Routes, render};
+use crate::core::Leader;
 use crate::service::Coordinator;
 
-#[async_trait]
-impl Insight for Coordinator {
-    async fn heartbeat(&self) -> Result<Heartbeat, AdminError> {
+/// Adds the routes.
+pub(super) fn add_to(routes: Routes) -> Routes {
+    routes
+        .serve(&endpoints::STATUS, |coordinator, _, _| async move {
+            coordinator.status().await
+        })
+        .serve(&endpoints::HEARTBEAT, |coordinator, _, _| async move {
+            coordinator.heartbeat().await
+        })
+        .serve(&endpoints::ROLE, role)
+        .serve(&endpoints::EVENTS, |coordinator, page, _| async move {
+            coordinator
+                .events(page.after, page.limit.unwrap_or(PAGE_EVENTS))
+                .await
+        })
+        .serve(&endpoints::META_INFO, counts)
+        .raw(&endpoints::OBJECT.route, object)
+}
+
+/// Returns the role of the process that responds.
+async fn role(coordinator: Coordinator, _: Nothing, _: Nothing) -> Result<RoleInfo, AdminError> {
+    Ok(match coordinator.leader() {
+        Leader::Local if coordinator.core.group.leads_a_majority() => RoleInfo::primary(),
+        // It leads as far as it knows, but no quorum has confirmed that for a while.
+        Leader::Local | Leader::Unknown => RoleInfo::follower(None),
+        Leader::Remote(leader) => RoleInfo::follower(Some(leader)),
+    })
+}
+
+async fn counts(coordinator: Coordinator, _: Nothing, _: Nothing) -> Outcome<Counts> {
+    Ok(coordinator.meta_info().await?.into())
+}
+
+async fn object(State(coordinator): State<Coordinator>, RawQuery(query): RawQuery) -> Response {
+    let object = async {
+        let name = parse_name(&query.unwrap_or_default()).map_err(AdminError::Invalid)?;
+        coordinator.inspect(&name).await
+    };
+    render(object.await)
+}
+
+/// Parses `bucket=…&key=…`. The values are percent-decoded once.
+fn parse_name(query: &str) -> Result<ObjectName, String> {
+    let find = |name: &str| {
+        let value = query
+            .split('&')
+            .find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='));
+        let value =
+            value.ok_or_else(|| format!("missing {name}; expected ?bucket=BUCKET&key=KEY"))?;
+        Ok::<Vec<u8>, String>(percent_decode_str(value).collect())
+    };
+    let bucket =
+        String::from_utf8(find("bucket")?).map_err(|_| "a bucket's name is text".to_string())?;
+    let bucket = BucketName::parse(&bucket).map_err(|error| error.to_string())?;
+    let key = ObjectKey::parse(&find("key")?).map_err(|error| error.to_string())?;
+    Ok(ObjectName { bucket, key })
+}
+
+impl Coordinator {
+    /// Returns the results of all probes.
+    pub async fn heartbeat(&self) -> Result<Heartbeat, AdminError> {
         let (_, nodes) = self.core.registered().await?;
         let (now, probes) = (self.core.clock.monotonic(), self.core.probes.lock().clone());
         let show = |(id, row): (NodeId, domain::registry::NodeRow)| {
@@ -47,7 +111,8 @@ impl Insight for Coordinator {
         })
     }
 
-    async fn events(&self, after: Option<u64>, limit: u64) -> Result<Events, AdminError> {
+    /// Returns at most `limit` events after number `after`. Without `after`, the newest ones.
+    pub async fn events(&self, after: Option<u64>, limit: u64) -> Result<Events, AdminError> {
         let tables = self.core.read().await?;
         let (newest, limit) = (events::newest(&tables)?, limit.min(MAX_PAGE_EVENTS));
         let after = after.unwrap_or(newest.saturating_sub(limit));
@@ -68,6 +133,7 @@ impl Insight for Coordinator {
         })
     }
 
+    /// Returns the record of an object.
     async fn inspect(&self, name: &ObjectName) -> Result<ObjectRecord, AdminError> {
         let (cluster, nodes) = self.core.registered().await?;
         let tables = self.core.read().await?;
@@ -138,16 +204,8 @@ impl Insight for Coordinator {
             }
         }
 
-        let encryption =
-            query::envelope(&tables, row.body)?.map(|envelope| api::insight::EnvelopeRecord {
-                key: match envelope.parent {
-                    Parent::Named { name, version, .. } => Some(format!("{name}/{version}")),
-                    Parent::Client { .. } => None,
-                },
-                salt: domain::id::hex(&envelope.salt),
-            });
         Ok(ObjectRecord {
-            encryption,
+            encryption: query::envelope(&tables, row.body)?.map(envelope_record),
             bucket: name.bucket.as_str().to_string(),
             key: name.key.to_string(),
             size: row.size,
@@ -165,5 +223,39 @@ impl Insight for Coordinator {
             stripes,
             more,
         })
+    }
+}
+
+fn envelope_record(envelope: Envelope) -> EnvelopeRecord {
+    EnvelopeRecord {
+        key: match envelope.parent {
+            Parent::Named { name, version, .. } => Some(format!("{name}/{version}")),
+            Parent::Client { .. } => None,
+        },
+        salt: domain::id::hex(&envelope.salt),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_decoded_once() {
+        let name = parse_name("bucket=b&key=a%2Fb%2525%00").expect("a name");
+        assert_eq!(
+            (name.bucket.as_str(), name.key.as_bytes()),
+            ("b", &b"a/b%25\0"[..])
+        );
+        for bad in [
+            "",
+            "bucket=b",
+            "key=k",
+            "bucket=%ff&key=k",
+            "bucket=a/b&key=k",
+            "bucket=b&key=",
+        ] {
+            assert!(parse_name(bad).is_err(), "{bad}");
+        }
     }
 }

@@ -1,13 +1,49 @@
 //! Lists and changes the coordinators.
 
-use api::AdminError;
 use api::admin::{CoordChange, CoordInfo};
+use api::{AdminError, endpoints};
 use consensus::{Group, MembersError};
 
+use super::routing::Routes;
+use crate::events;
 use crate::nodes::check_address;
+use crate::service::Coordinator;
+
+/// Adds the routes.
+pub(super) fn add_to(routes: Routes) -> Routes {
+    routes
+        .serve(&endpoints::MEMBERS, |coordinator, _, _| async move {
+            coordinator.coordinators().await
+        })
+        .serve(
+            &endpoints::CHANGE_MEMBERS,
+            |coordinator, _, change| async move { coordinator.change_coordinators(&change).await },
+        )
+}
+
+impl Coordinator {
+    /// Lists the coordinators.
+    pub async fn coordinators(&self) -> Result<Vec<CoordInfo>, AdminError> {
+        Ok(list(&self.core.group))
+    }
+
+    /// Changes the group and returns its new members.
+    pub async fn change_coordinators(
+        &self,
+        change: &CoordChange,
+    ) -> Result<Vec<CoordInfo>, AdminError> {
+        let before = list(&self.core.group);
+        let after = self::change(&self.core.group, change).await?;
+        // The change is complete, whether the list of events has it or not.
+        events::record(&self.core, events::of_members(&before, &after))
+            .await
+            .ok();
+        Ok(after)
+    }
+}
 
 /// Returns the members of the group, by number.
-pub(crate) fn list(group: &Group) -> Vec<CoordInfo> {
+fn list(group: &Group) -> Vec<CoordInfo> {
     let last = group.status().last_log;
     let info = |member: consensus::MemberStatus| CoordInfo {
         node: member.node,
@@ -21,10 +57,7 @@ pub(crate) fn list(group: &Group) -> Vec<CoordInfo> {
 }
 
 /// Carries a change out. Only the leader can.
-pub(crate) async fn change(
-    group: &Group,
-    change: &CoordChange,
-) -> Result<Vec<CoordInfo>, AdminError> {
+async fn change(group: &Group, change: &CoordChange) -> Result<Vec<CoordInfo>, AdminError> {
     if group.is_alone() {
         return Err(AdminError::Conflict(
             "this coordinator was started alone: start it again with COORD_SELF_URL (or \

@@ -1,13 +1,12 @@
 //! The commands of operators about repairs.
 
-use api::AdminError;
-use api::repair::GcReport;
-use api::repair::{DataReport, RepairAdmin, RepairChange, RepairPlan, RepairRun, WhatIf};
-use async_trait::async_trait;
+use api::repair::{DataReport, RepairChange, RepairPlan, RepairRun, WhatIf};
+use api::{AdminError, endpoints};
 use domain::registry::LossCause;
 use domain::view::Health;
 use meta::{Command, Table, Tables, query};
 
+use super::routing::Routes;
 use crate::health;
 use crate::nodes::identity::{self, Known};
 use crate::repair::reconcile::Reconciler;
@@ -18,13 +17,45 @@ use crate::service::Coordinator;
 /// timeout.
 const RUN_UNITS: u64 = 256;
 
-#[async_trait]
-impl RepairAdmin for Coordinator {
-    async fn plan_repairs(&self, what_if: &WhatIf) -> Result<RepairPlan, AdminError> {
+/// Adds the routes.
+pub(super) fn add_to(routes: Routes) -> Routes {
+    routes
+        .serve(&endpoints::REPAIRS, |coordinator, _, _| async move {
+            Ok(coordinator.status().await?.data)
+        })
+        .serve(
+            &endpoints::CHANGE_REPAIRS,
+            |coordinator, _, change| async move { coordinator.change_repairs(&change).await },
+        )
+        .serve(
+            &endpoints::PLAN_REPAIRS,
+            |coordinator, _, what_if| async move {
+                coordinator.plan_repairs(&what_if.unwrap_or_default()).await
+            },
+        )
+        .serve(&endpoints::RUN_REPAIRS, |coordinator, most, _| async move {
+            coordinator.run_repairs(most.max).await
+        })
+        .serve(&endpoints::CHECK_DATA, |coordinator, _, _| async move {
+            coordinator.check_data().await
+        })
+        .serve(
+            &endpoints::COLLECT_GARBAGE,
+            |coordinator, _, _| async move {
+                coordinator.core.term()?;
+                Ok(coordinator.delete_garbage().await)
+            },
+        )
+}
+
+impl Coordinator {
+    /// Returns what repairs and moves would do, after these changes of the nodes.
+    pub async fn plan_repairs(&self, what_if: &WhatIf) -> Result<RepairPlan, AdminError> {
         what_if::plan(&self.core, what_if).await
     }
 
-    async fn change_repairs(&self, change: &RepairChange) -> Result<DataReport, AdminError> {
+    /// Pauses repairs, or changes their speed. Returns the new report.
+    pub async fn change_repairs(&self, change: &RepairChange) -> Result<DataReport, AdminError> {
         let (cluster, _) = self.core.registered().await?;
         let mut settings = cluster.repair;
         settings.paused = change.paused.unwrap_or(settings.paused);
@@ -36,7 +67,8 @@ impl RepairAdmin for Coordinator {
         self.data().await
     }
 
-    async fn run_repairs(&self, max: Option<u64>) -> Result<RepairRun, AdminError> {
+    /// Repairs and moves at most `max` chunks and stripes now, also if repairs are paused.
+    pub async fn run_repairs(&self, max: Option<u64>) -> Result<RepairRun, AdminError> {
         if self.core.settings.repair_rate == 0 {
             let reason = "repairs are switched off: set REPAIR_RATE and restart the coordinators";
             return Err(AdminError::Conflict(reason.into()));
@@ -62,18 +94,17 @@ impl RepairAdmin for Coordinator {
         })
     }
 
-    async fn check_data(&self) -> Result<DataReport, AdminError> {
+    /// Starts a complete check: compares and reads all files, and waits for the repairs. Its
+    /// progress is in the report.
+    pub async fn check_data(&self) -> Result<DataReport, AdminError> {
         self.core.term()?;
         check::begin(&self.core);
         self.data().await
     }
 
-    async fn collect_garbage(&self) -> Result<GcReport, AdminError> {
-        self.core.term()?;
-        Ok(self.delete_garbage().await)
-    }
-
-    async fn lose_node(&self, addr: &str, force: bool) -> Result<(), AdminError> {
+    /// Gives up a node that does not answer: its replicas are created again elsewhere at once. With
+    /// `force`, also one that answers. It then stays lost until it is replaced.
+    pub async fn lose_node(&self, addr: &str, force: bool) -> Result<(), AdminError> {
         let (cluster, nodes) = self.core.registered().await?;
         let found = nodes.iter().find(|(_, row)| row.addr == addr);
         let (id, row) = found
@@ -99,9 +130,7 @@ impl RepairAdmin for Coordinator {
         identity::lose(&self.core, &Known::new(&cluster, *id, row), cause).await;
         Ok(self.core.refresh_view().await?)
     }
-}
 
-impl Coordinator {
     /// Returns whether everything that can be read stays readable without any one node.
     async fn has_copies_to_spare(&self) -> Result<bool, AdminError> {
         let tables = self.core.read().await?;

@@ -1,36 +1,37 @@
 //! Connects declared endpoints with their handlers: parses queries and bodies, and writes JSON.
 
-use std::sync::Arc;
-
-use api::admin::Admin;
 use api::endpoints::responses::Failure;
 use api::endpoints::{Endpoint, Route};
 use api::{AdminError, ErrorCode};
-use axum::body::Bytes;
+use axum::body::{Body, Bytes};
 use axum::extract::{RawQuery, State};
 use axum::handler::Handler;
+use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, on};
 use axum::{Json, Router};
+use futures_util::{Stream, TryStreamExt};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// What handlers administer.
-pub(super) type Shared = Arc<dyn Admin>;
+use crate::service::Coordinator;
 
 /// The result of a handler.
 pub(super) type Outcome<T> = Result<T, AdminError>;
 
-/// A router that takes declared endpoints.
-#[derive(Default)]
-pub(super) struct Routes(pub Router<Shared>);
+/// A router that takes declared endpoints. Their handlers get an `S`.
+pub(super) struct Routes<S = Coordinator>(Router<S>);
 
-impl Routes {
+impl<S: Clone + Send + Sync + 'static> Routes<S> {
+    pub fn new() -> Self {
+        Self(Router::new())
+    }
+
     /// Serves an endpoint with a function of its query and its body.
     pub fn serve<Q, B, R, F>(
         self,
         endpoint: &'static Endpoint<Q, B, R>,
-        handler: fn(Shared, Q, B) -> F,
+        handler: fn(S, Q, B) -> F,
     ) -> Self
     where
         Q: DeserializeOwned + Send + 'static,
@@ -39,10 +40,10 @@ impl Routes {
         F: Future<Output = Outcome<R>> + Send + 'static,
     {
         let route = &endpoint.route;
-        let typed = move |State(admin): State<Shared>, RawQuery(query), body: Bytes| async move {
+        let typed = move |State(state): State<S>, RawQuery(query), body: Bytes| async move {
             let outcome = async {
                 let query = parse_query(query)?;
-                handler(admin, query, parse_body(route, &body)?).await
+                handler(state, query, parse_body(route, &body)?).await
             };
             render(outcome.await)
         };
@@ -50,9 +51,15 @@ impl Routes {
     }
 
     /// Serves an endpoint whose query or response is not what serde makes of it.
-    pub fn raw<T: 'static>(self, route: &Route, handler: impl Handler<T, Shared>) -> Self {
+    pub fn raw<T: 'static>(self, route: &Route, handler: impl Handler<T, S>) -> Self {
         let method = MethodFilter::try_from(route.method.clone()).expect("a standard method");
         Self(self.0.route(route.path, on(method, handler)))
+    }
+
+    /// Returns the router. It responds to other paths with an error in JSON.
+    pub fn into_router(self, state: S) -> Router {
+        let unknown = || async { failure(ErrorCode::NoSuchRoute, "there is no such admin path") };
+        self.0.fallback(unknown).with_state(state)
     }
 }
 
@@ -69,8 +76,26 @@ pub(super) fn render<T: Serialize>(outcome: Outcome<T>) -> Response {
     failure(situation, &error.to_string())
 }
 
+/// Returns the response with the pieces of a backup.
+pub(super) fn render_backup(
+    backup: Outcome<impl Stream<Item = Outcome<Bytes>> + Send + 'static>,
+) -> Response {
+    let pieces = match backup {
+        Ok(pieces) => pieces.inspect_err(|error| tracing::warn!(%error, "a backup broke off")),
+        Err(error) => return render::<()>(Err(error)),
+    };
+    let headers = [
+        (header::CONTENT_TYPE, "application/octet-stream"),
+        (
+            header::CONTENT_DISPOSITION,
+            "attachment; filename=\"kvfs-meta-snapshot.kvfs\"",
+        ),
+    ];
+    (headers, Body::from_stream(pieces)).into_response()
+}
+
 /// Returns the response for an error.
-pub(super) fn failure(situation: ErrorCode, message: &str) -> Response {
+pub(crate) fn failure(situation: ErrorCode, message: &str) -> Response {
     let error = message.to_string();
     (situation.answer().0, Json(Failure { error })).into_response()
 }

@@ -6,14 +6,21 @@ use std::time::Duration;
 
 use api::admin::NodeInfo;
 use api::chunk_store::NodeIdentity;
-use api::{AdminError, NodeAdmin, NodeStatus};
-use async_trait::async_trait;
+use api::endpoints::requests::{
+    Detail, NodeClass, NodeDomain, NodeDrain, NodeLoss, NodeMove, Nothing, WhichNode,
+};
+use api::endpoints::responses::{
+    Added, ListedNode, Lost, NodeAdded, NodeList, NodeRemoved, Removed,
+};
+use api::{AdminError, NodeStatus, endpoints};
 use domain::NodeId;
 use domain::record::ClusterRow;
 use domain::registry::{NodeLabels, NodeRow, Recognition};
 use domain::view::{Health, NodeView};
+use futures_util::future::BoxFuture;
 use meta::{Command, Reply, StorageError, Tables, query};
 
+use super::routing::{Outcome, Routes, required};
 use crate::core::Core;
 use crate::core::probes::PROBE_TIMEOUT;
 use crate::nodes::check_address;
@@ -28,15 +35,150 @@ const STAMPED_WITHIN: Duration = Duration::from_secs(5);
 /// Interval between two probes while a node is being stamped.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-#[async_trait]
-impl NodeAdmin for Coordinator {
-    async fn add_node(&self, addr: &str) -> Result<NodeInfo, AdminError> {
+/// Adds the routes about nodes, in our format and in that of the Go version.
+pub(super) fn add_to(routes: Routes) -> Routes {
+    routes
+        .serve(&endpoints::NODES, list)
+        .serve(&endpoints::ADD_NODE, add)
+        .serve(&endpoints::REMOVE_NODE, remove)
+        .serve(&endpoints::SET_CLASS, set_class)
+        .serve(&endpoints::LABEL_NODE, label)
+        .serve(&endpoints::REPLACE_NODE, replace)
+        .serve(&endpoints::MOVE_NODE, relocate)
+        .serve(&endpoints::DRAIN_NODE, drain)
+        .serve(&endpoints::LOSE_NODE, lose)
+        .serve(&endpoints::GO_NODES, go_list)
+        .serve(&endpoints::GO_ADD_NODE, go_add)
+        .serve(&endpoints::GO_REMOVE_NODE, go_remove)
+        .serve(&endpoints::GO_SET_CLASS, set_class)
+        .serve(&endpoints::GO_SET_DOMAIN, set_domain)
+}
+
+async fn list(coordinator: Coordinator, _: Nothing, _: Nothing) -> Outcome<NodeList> {
+    let nodes = coordinator.status().await?.nodes;
+    let dns = nodes.iter().map(|node| node.addr.clone()).collect();
+    Ok(NodeList { dns, nodes })
+}
+
+async fn add(coordinator: Coordinator, _: Nothing, which: WhichNode) -> Outcome<NodeAdded> {
+    Ok(NodeAdded {
+        node: coordinator.add_node(required("addr", &which.addr)?).await?,
+        action: "add".into(),
+        dns: list(coordinator, Nothing {}, Nothing {}).await?.dns,
+    })
+}
+
+async fn remove(coordinator: Coordinator, which: WhichNode, _: Nothing) -> Outcome<NodeRemoved> {
+    coordinator
+        .remove_node(required("addr", &which.addr)?)
+        .await?;
+    Ok(NodeRemoved {
+        action: "remove".into(),
+        addr: which.addr,
+        dns: list(coordinator, Nothing {}, Nothing {}).await?.dns,
+    })
+}
+
+async fn set_class(coordinator: Coordinator, asked: NodeClass, _: Nothing) -> Outcome<NodeClass> {
+    let labels = NodeLabels {
+        class: Some(asked.class.clone()),
+        ..NodeLabels::default()
+    };
+    coordinator
+        .label_node(required("addr", &asked.addr)?, &labels)
+        .await?;
+    Ok(asked)
+}
+
+async fn set_domain(
+    coordinator: Coordinator,
+    asked: NodeDomain,
+    _: Nothing,
+) -> Outcome<NodeDomain> {
+    let labels = NodeLabels {
+        domain: Some(asked.domain.clone()),
+        ..NodeLabels::default()
+    };
+    coordinator
+        .label_node(required("addr", &asked.addr)?, &labels)
+        .await?;
+    Ok(asked)
+}
+
+async fn label(
+    coordinator: Coordinator,
+    which: WhichNode,
+    labels: NodeLabels,
+) -> Outcome<NodeInfo> {
+    coordinator
+        .label_node(required("addr", &which.addr)?, &labels)
+        .await
+}
+
+async fn replace(coordinator: Coordinator, _: Nothing, which: WhichNode) -> Outcome<NodeInfo> {
+    coordinator
+        .replace_node(required("addr", &which.addr)?)
+        .await
+}
+
+async fn relocate(coordinator: Coordinator, _: Nothing, asked: NodeMove) -> Outcome<NodeInfo> {
+    let to = required("to: where the node is now", &asked.to)?;
+    coordinator
+        .move_node(required("addr", &asked.addr)?, to)
+        .await
+}
+
+async fn drain(coordinator: Coordinator, _: Nothing, asked: NodeDrain) -> Outcome<NodeInfo> {
+    coordinator.drain_node(&asked.addr, asked.drain).await
+}
+
+async fn lose(coordinator: Coordinator, _: Nothing, asked: NodeLoss) -> Outcome<Lost> {
+    coordinator
+        .lose_node(required("addr", &asked.addr)?, asked.force)
+        .await?;
+    Ok(Lost { lost: asked.addr })
+}
+
+async fn go_list(coordinator: Coordinator, form: Detail, _: Nothing) -> Outcome<Vec<ListedNode>> {
+    let mut nodes = coordinator.status().await?.nodes;
+    nodes.sort_by(|a, b| a.addr.cmp(&b.addr));
+    let listed = |NodeInfo { addr, domain, .. }| {
+        if form.detailed == "1" {
+            ListedNode::Detailed(NodeDomain { addr, domain })
+        } else {
+            ListedNode::Address(addr)
+        }
+    };
+    Ok(nodes.into_iter().map(listed).collect())
+}
+
+async fn go_add(coordinator: Coordinator, which: WhichNode, _: Nothing) -> Outcome<Added> {
+    coordinator.add_node(required("addr", &which.addr)?).await?;
+    Ok(Added { added: which.addr })
+}
+
+async fn go_remove(coordinator: Coordinator, which: WhichNode, _: Nothing) -> Outcome<Removed> {
+    match coordinator
+        .remove_node(required("addr", &which.addr)?)
+        .await
+    {
+        Ok(()) | Err(AdminError::NotFound(_)) => Ok(Removed {
+            removed: which.addr,
+        }),
+        Err(error) => Err(error),
+    }
+}
+
+impl Coordinator {
+    /// Registers a data node by its address. Succeeds if it is registered already.
+    pub async fn add_node(&self, addr: &str) -> Result<NodeInfo, AdminError> {
         check_address(addr)?;
         let addr = addr.to_string();
         self.core.change_node(Command::AddNode { addr }).await
     }
 
-    async fn remove_node(&self, addr: &str) -> Result<(), AdminError> {
+    /// Removes a node that no record refers to. Fails if too few nodes would remain.
+    pub async fn remove_node(&self, addr: &str) -> Result<(), AdminError> {
         let (_, nodes) = self.core.registered().await?;
         find(&nodes, addr)?;
         let command = Command::RemoveNode {
@@ -47,7 +189,12 @@ impl NodeAdmin for Coordinator {
         Ok(self.core.refresh_view().await?)
     }
 
-    async fn label_node(&self, addr: &str, labels: &NodeLabels) -> Result<NodeInfo, AdminError> {
+    /// Changes a node's class, failure domain or weight.
+    pub async fn label_node(
+        &self,
+        addr: &str,
+        labels: &NodeLabels,
+    ) -> Result<NodeInfo, AdminError> {
         if *labels == NodeLabels::default() {
             return Err(AdminError::Invalid(
                 "nothing to change: name a class, a domain or a weight".into(),
@@ -71,7 +218,8 @@ impl NodeAdmin for Coordinator {
         self.core.change_node(command).await
     }
 
-    async fn drain_node(&self, addr: &str, drain: bool) -> Result<NodeInfo, AdminError> {
+    /// Moves everything away from a node, or stops that.
+    pub async fn drain_node(&self, addr: &str, drain: bool) -> Result<NodeInfo, AdminError> {
         let command = Command::DrainNode {
             addr: addr.to_string(),
             drain,
@@ -80,7 +228,8 @@ impl NodeAdmin for Coordinator {
         self.core.change_node(command).await
     }
 
-    async fn move_node(&self, addr: &str, to: &str) -> Result<NodeInfo, AdminError> {
+    /// Changes the address of a node. Its name stays, and so do its chunks.
+    pub async fn move_node(&self, addr: &str, to: &str) -> Result<NodeInfo, AdminError> {
         check_address(to)?;
         let command = Command::MoveNode {
             addr: addr.to_string(),
@@ -89,7 +238,8 @@ impl NodeAdmin for Coordinator {
         self.core.change_node(command).await
     }
 
-    async fn replace_node(&self, addr: &str) -> Result<NodeInfo, AdminError> {
+    /// Accepts the new directory of a node. All chunks that the node held before count as missing.
+    pub async fn replace_node(&self, addr: &str) -> Result<NodeInfo, AdminError> {
         let core = &self.core;
         let (cluster, nodes) = core.registered().await?;
         let (node, row) = find(&nodes, addr)?;
@@ -173,13 +323,18 @@ impl Core {
     }
 
     /// Proposes a command about one node, and returns the node after a probe.
-    async fn change_node(self: &Arc<Self>, command: Command) -> Result<NodeInfo, AdminError> {
-        match self.decide(command).await? {
-            Reply::Node(node) => self.look_again(node).await,
-            other => Err(AdminError::Unavailable(format!(
-                "the registry answered {other:?}"
-            ))),
-        }
+    fn change_node(
+        self: &Arc<Self>,
+        command: Command,
+    ) -> BoxFuture<'_, Result<NodeInfo, AdminError>> {
+        Box::pin(async move {
+            match self.decide(command).await? {
+                Reply::Node(node) => self.look_again(node).await,
+                other => Err(AdminError::Unavailable(format!(
+                    "the registry answered {other:?}"
+                ))),
+            }
+        })
     }
 
     /// Probes all nodes and returns the state of one of them. If its directory is being stamped, it

@@ -1,0 +1,55 @@
+//! Passes requests of the admin API on to the coordinators, without decoding them.
+//!
+//! Only declared endpoints are forwarded, and no headers, because the client adds the credentials
+//! of the gateway.
+
+use api::endpoints::{self, BACKUP, MEMBERS, Route, ServedBy};
+use axum::Router;
+use axum::body::Bytes;
+use axum::extract::{RawQuery, State};
+use axum::http::header;
+use axum::response::{IntoResponse, Response};
+use client::admin::{Backup, HttpAdmin};
+use futures_util::stream;
+
+use super::routing::{Routes, render, render_backup};
+
+/// Returns the routes of all endpoints that coordinators serve, without authentication.
+pub(crate) fn router(admin: HttpAdmin) -> Router {
+    // These two do not wait for a leader, and a backup does not fit into memory.
+    let special = [BACKUP.route.name, MEMBERS.route.name];
+    let mut routes = Routes::<HttpAdmin>::new().raw(&BACKUP.route, backup).serve(
+        &MEMBERS,
+        |admin, _, _| async move { admin.coordinators().await },
+    );
+
+    for &route in endpoints::ALL {
+        if route.by != ServedBy::Gateway && !special.contains(&route.name) {
+            routes = routes.raw(route, move |admin, query, body| {
+                forward(route, admin, query, body)
+            });
+        }
+    }
+    routes.into_router(admin)
+}
+
+async fn forward(
+    route: &Route,
+    State(admin): State<HttpAdmin>,
+    RawQuery(query): RawQuery,
+    body: Bytes,
+) -> Response {
+    match admin.forward(route, &query.unwrap_or_default(), body).await {
+        Ok(json) => ([(header::CONTENT_TYPE, "application/json")], json).into_response(),
+        Err(error) => render::<()>(Err(error)),
+    }
+}
+
+async fn backup(State(admin): State<HttpAdmin>) -> Response {
+    let pieces = |backup| {
+        stream::try_unfold(backup, |mut backup: Backup| async move {
+            Ok(backup.next().await?.map(|piece| (piece, backup)))
+        })
+    };
+    render_backup(admin.backup().await.map(pieces))
+}

@@ -1,0 +1,252 @@
+//! URL keys and access keys, for operators. Responses never contain a secret.
+
+use api::endpoints::requests::{Nothing, WhichUrlKey};
+use api::endpoints::responses::{Removed, UrlKeyAdded, UrlKeyList, UrlKeysChanged};
+use api::keys::{AccessKeyInfo, NewAccessKey, Rotation, UrlKeyInfo};
+use api::{AdminError, endpoints};
+use domain::secret::{CredentialRow, CredentialState, is_key_name};
+use domain::timestamp::rfc3339;
+use meta::{Command, query};
+
+use super::routing::{Outcome, Routes, required};
+use crate::seal::Purpose;
+use crate::service::Coordinator;
+
+/// The name that stands for all clients in `kvfs bucket access`.
+const PUBLIC: &str = "public";
+
+/// Adds the routes about keys, in our format and in that of the Go version.
+pub(super) fn add_to(routes: Routes) -> Routes {
+    routes
+        .serve(&endpoints::URL_KEYS, list)
+        .serve(&endpoints::ROTATE_URL_KEY, rotate)
+        .serve(&endpoints::REMOVE_URL_KEY, remove)
+        .serve(&endpoints::ACCESS_KEYS, |coordinator, _, _| async move {
+            coordinator.access_keys().await
+        })
+        .serve(
+            &endpoints::PUT_ACCESS_KEY,
+            |coordinator, _, key| async move { coordinator.put_access_key(&key).await },
+        )
+        .serve(
+            &endpoints::SWITCH_ACCESS_KEY,
+            |coordinator, key, _| async move {
+                coordinator.enable_access_key(&key.id, key.enabled).await
+            },
+        )
+        .serve(
+            &endpoints::REMOVE_ACCESS_KEY,
+            |coordinator, key, _| async move { coordinator.remove_access_key(&key.id).await },
+        )
+        .serve(&endpoints::GO_URL_KEYS, |coordinator, _, _| async move {
+            coordinator.list_url_keys().await
+        })
+        .serve(&endpoints::GO_ROTATE_URL_KEY, go_rotate)
+        .serve(&endpoints::GO_REMOVE_URL_KEY, go_remove)
+}
+
+async fn list(coordinator: Coordinator, _: Nothing, _: Nothing) -> Outcome<UrlKeyList> {
+    let kids = coordinator.list_url_keys().await?;
+    Ok(UrlKeyList {
+        primary: primary(&kids),
+        kids,
+    })
+}
+
+async fn rotate(
+    coordinator: Coordinator,
+    _: Nothing,
+    rotation: Rotation,
+) -> Outcome<UrlKeysChanged> {
+    let keys = coordinator.rotate_url_key(&rotation).await?;
+    Ok(UrlKeysChanged {
+        action: "rotate".into(),
+        primary: Some(primary(&keys)),
+        kid: None,
+        kids: names(&keys),
+        keys,
+    })
+}
+
+async fn remove(
+    coordinator: Coordinator,
+    which: WhichUrlKey,
+    _: Nothing,
+) -> Outcome<UrlKeysChanged> {
+    let keys = coordinator
+        .remove_url_key(required("kid", &which.kid)?)
+        .await?;
+    Ok(UrlKeysChanged {
+        action: "remove".into(),
+        primary: None,
+        kid: Some(which.kid),
+        kids: names(&keys),
+        keys,
+    })
+}
+
+async fn go_rotate(
+    coordinator: Coordinator,
+    _: Nothing,
+    mut rotation: Rotation,
+) -> Outcome<UrlKeyAdded> {
+    rotation.is_primary.get_or_insert(false);
+    let keys = coordinator.rotate_url_key(&rotation).await?;
+    Ok(UrlKeyAdded {
+        is_primary: primary(&keys) == rotation.kid,
+        kid: rotation.kid,
+    })
+}
+
+async fn go_remove(coordinator: Coordinator, which: WhichUrlKey, _: Nothing) -> Outcome<Removed> {
+    coordinator
+        .remove_url_key(required("kid", &which.kid)?)
+        .await?;
+    Ok(Removed { removed: which.kid })
+}
+
+fn primary(keys: &[UrlKeyInfo]) -> String {
+    let primary = keys.iter().find(|key| key.is_primary);
+    primary.map(|key| key.kid.clone()).unwrap_or_default()
+}
+
+fn names(keys: &[UrlKeyInfo]) -> Vec<String> {
+    keys.iter().map(|key| key.kid.clone()).collect()
+}
+
+impl Coordinator {
+    /// Lists the URL keys by name, without their secrets.
+    async fn list_url_keys(&self) -> Result<Vec<UrlKeyInfo>, AdminError> {
+        let tables = self.core.read().await?;
+        let rows = query::url_keys(&tables)?;
+        let info = |(kid, row): (String, domain::secret::UrlKeyRow)| UrlKeyInfo {
+            kid,
+            is_primary: row.primary,
+            created_at: rfc3339(row.created_ms),
+        };
+        Ok(rows.into_iter().map(info).collect())
+    }
+
+    /// Adds a URL key, or changes the secret of an existing one. It becomes the primary key unless
+    /// the request says otherwise. Returns all keys.
+    pub async fn rotate_url_key(&self, rotation: &Rotation) -> Result<Vec<UrlKeyInfo>, AdminError> {
+        let Rotation {
+            kid, is_primary, ..
+        } = rotation;
+        if !is_key_name(kid) {
+            let shown: String = kid.chars().take(80).collect();
+            let expected = "expected 1 to 64 letters, digits, '.', '_' or '-'";
+            return Err(AdminError::Invalid(format!(
+                "{shown:?} cannot name a URL key; {expected}"
+            )));
+        }
+
+        let secret = rotation.secret().map_err(AdminError::Invalid)?;
+        let secret = self
+            .core
+            .seal_url_key(kid, &secret)
+            .map_err(|error| AdminError::Conflict(error.to_string()))?;
+        let primary = is_primary.unwrap_or(true);
+        self.core
+            .decide(Command::PutUrlKey {
+                kid: kid.clone(),
+                secret,
+                primary,
+            })
+            .await?;
+        tracing::info!(kid, primary, "a URL key was registered");
+        self.core.refresh_view().await?;
+        self.list_url_keys().await
+    }
+
+    /// Removes a URL key that is neither the primary nor the last. Returns the remaining keys.
+    pub async fn remove_url_key(&self, kid: &str) -> Result<Vec<UrlKeyInfo>, AdminError> {
+        self.core
+            .decide(Command::RemoveUrlKey {
+                kid: kid.to_string(),
+            })
+            .await?;
+        tracing::info!(kid, "a URL key was removed");
+        self.core.refresh_view().await?;
+        self.list_url_keys().await
+    }
+
+    /// Lists the access keys by id, without their secrets.
+    pub async fn access_keys(&self) -> Result<Vec<AccessKeyInfo>, AdminError> {
+        let tables = self.core.read().await?;
+        let rows = query::credentials(&tables, None, usize::MAX)?;
+        let info = |(id, row): (String, CredentialRow)| AccessKeyInfo {
+            id,
+            user: row.user,
+            is_enabled: row.state == CredentialState::Active,
+            created_at: rfc3339(row.created_ms),
+        };
+        Ok(rows.into_iter().map(info).collect())
+    }
+
+    /// Adds an access key. Returns all keys.
+    pub async fn put_access_key(
+        &self,
+        key: &NewAccessKey,
+    ) -> Result<Vec<AccessKeyInfo>, AdminError> {
+        if let Some(problem) = key.problem() {
+            return Err(AdminError::Invalid(problem));
+        }
+        // A user who has this name already can still rotate keys.
+        if key.user == PUBLIC && !self.access_keys().await?.iter().any(|it| it.user == PUBLIC) {
+            return Err(AdminError::Invalid(format!(
+                "{PUBLIC:?} means everybody in `kvfs bucket access`; choose another user name"
+            )));
+        }
+        let sealer = &self.core.settings.sealer;
+        let secret = key.secret.as_bytes();
+        let secret = sealer.seal(&*self.core.entropy, Purpose::Credential, &key.id, secret);
+        let command = Command::PutCredential {
+            access_key: key.id.clone(),
+            secret: secret.map_err(|error| AdminError::Conflict(error.to_string()))?,
+            user: key.user.clone(),
+            state: CredentialState::Active,
+        };
+        self.core.decide(command).await?;
+        tracing::info!(id = key.id, user = key.user, "an access key was registered");
+        self.core.refresh_view().await?;
+        self.access_keys().await
+    }
+
+    /// Enables or disables an access key. Returns all keys.
+    pub async fn enable_access_key(
+        &self,
+        id: &str,
+        is_enabled: bool,
+    ) -> Result<Vec<AccessKeyInfo>, AdminError> {
+        let rows = query::credentials(&self.core.read().await?, None, usize::MAX)?;
+        let found = rows.into_iter().find(|(found, _)| found == id);
+        let missing = || AdminError::NotFound(format!("there is no access key {id:?}"));
+        let (access_key, row) = found.ok_or_else(missing)?;
+        let command = Command::PutCredential {
+            access_key,
+            secret: row.secret,
+            user: row.user,
+            state: if is_enabled {
+                CredentialState::Active
+            } else {
+                CredentialState::Disabled
+            },
+        };
+        self.core.decide(command).await?;
+        tracing::info!(id, is_enabled, "the state of an access key was changed");
+        self.core.refresh_view().await?;
+        self.access_keys().await
+    }
+
+    /// Removes an access key. Returns the remaining keys.
+    pub async fn remove_access_key(&self, id: &str) -> Result<Vec<AccessKeyInfo>, AdminError> {
+        let access_key = id.to_string();
+        self.core
+            .decide(Command::RemoveCredential { access_key })
+            .await?;
+        tracing::info!(id, "an access key was removed");
+        self.core.refresh_view().await?;
+        self.access_keys().await
+    }
+}

@@ -12,8 +12,9 @@ pub(crate) mod usage;
 mod versions;
 
 use anyhow::Result;
-use api::BucketAdmin;
 use api::bucket_policy::PolicyJson;
+use api::endpoints::requests::WhichBucket;
+use api::endpoints::{BUCKET_POLICY, SET_BUCKET_POLICY};
 use clap::{Args, Subcommand};
 use domain::BucketName;
 use serde_json::json;
@@ -148,10 +149,14 @@ impl Policy {
         };
         if reset || new != PolicyJson::default() {
             let policy = new.policy().map_err(anyhow::Error::msg)?;
-            admin.set_bucket_policy(&name, &policy).await?;
+            admin
+                .call(&SET_BUCKET_POLICY, &WhichBucket::new(&name), &policy.into())
+                .await?;
         }
 
-        let policy = PolicyJson::from(admin.bucket_policy(&name).await?);
+        let policy = admin
+            .query(&BUCKET_POLICY, &WhichBucket::new(&name))
+            .await?;
 
         session.show(&policy, |out, policy| {
             let part =

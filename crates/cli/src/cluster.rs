@@ -17,12 +17,13 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use api::AdminError;
 use api::admin::NodeInfo;
+use api::endpoints::requests::{NodeDrain, NodeLoss, WhichNode};
 use api::endpoints::{
-    self,
+    self, COLLECT_GARBAGE, DRAIN_NODE, LOSE_NODE, REMOVE_NODE, REPLACE_NODE, STATUS,
     responses::{Listing, Server},
 };
-use api::{Admin, AdminError, NodeAdmin, RepairAdmin};
 use clap::Subcommand;
 use client::HttpAdmin;
 use domain::view::Health;
@@ -208,7 +209,7 @@ async fn replace(session: &mut Session<'_>, admin: &HttpAdmin, server: Server) -
     };
     let (missing, present): (Vec<_>, Vec<_>) = server.disks.iter().partition(is_missing);
     for disk in present {
-        match admin.replace_node(&disk.addr).await {
+        match admin.send(&REPLACE_NODE, &WhichNode::new(&disk.addr)).await {
             Ok(_) => replaced.push(&disk.addr),
             // It is the disk that the cluster knows.
             Err(AdminError::Conflict(_)) if disk.directory.is_none() && !disk.lost => {}
@@ -239,8 +240,11 @@ async fn replace(session: &mut Session<'_>, admin: &HttpAdmin, server: Server) -
 
 /// Lets repair create the copies of a disk elsewhere. Its server then removes it from the list.
 async fn give_up(admin: &HttpAdmin, address: &str) -> Result<(), AdminError> {
-    admin.lose_node(address, false).await?;
-    match admin.drain_node(address, true).await {
+    admin
+        .send(&LOSE_NODE, &NodeLoss::new(address, false))
+        .await?;
+    let drain = NodeDrain::new(address, true);
+    match admin.send(&DRAIN_NODE, &drain).await {
         // With too few other disks, it stays in the list as lost.
         Ok(_) | Err(AdminError::Conflict(_)) => Ok(()),
         Err(error) => Err(error),
@@ -249,9 +253,12 @@ async fn give_up(admin: &HttpAdmin, address: &str) -> Result<(), AdminError> {
 
 async fn remove(admin: &HttpAdmin, mut server: Server) -> Result<()> {
     for (done, disk) in server.disks.iter().enumerate() {
-        if let Err(error) = admin.drain_node(&disk.addr, true).await {
+        let drain = NodeDrain::new(&disk.addr, true);
+        if let Err(error) = admin.send(&DRAIN_NODE, &drain).await {
             for earlier in &server.disks[..done] {
-                admin.drain_node(&earlier.addr, false).await?;
+                admin
+                    .send(&DRAIN_NODE, &NodeDrain::new(&earlier.addr, false))
+                    .await?;
             }
             return Err(error.into());
         }
@@ -277,15 +284,21 @@ async fn step(
     server: &Server,
     progress: &Progress,
 ) -> Result<Option<Server>, AdminError> {
-    let status = admin.status().await?;
+    let status = admin.fetch(&STATUS).await?;
     let is_own = |it: &&NodeInfo| servers::names::server(&it.addr) == Some(&server.name);
     let mut files = 0;
     let mut bytes = 0;
     for disk in status.nodes.iter().filter(is_own) {
         let done = if disk.copies == 0 {
-            admin.remove_node(&disk.addr).await
+            admin
+                .query(&REMOVE_NODE, &WhichNode::new(&disk.addr))
+                .await
+                .map(drop)
         } else if disk.health == Health::Down && !disk.lost {
-            admin.lose_node(&disk.addr, false).await
+            admin
+                .send(&LOSE_NODE, &NodeLoss::new(&disk.addr, false))
+                .await
+                .map(drop)
         } else {
             Ok(())
         };
@@ -297,7 +310,7 @@ async fn step(
         bytes += disk.copy_bytes;
     }
     if files > 0 && status.garbage > 0 && status.data.copy_bytes == 0 {
-        admin.collect_garbage().await?;
+        admin.fetch(&COLLECT_GARBAGE).await?;
     }
     let mut notes = status
         .warnings

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use api::endpoints::PUT_ACCESS_KEY;
 use api::keys::{NewAccessKey, access_key_id};
 use client::s3::Target;
 use client::{S3, TcpConnector};
@@ -182,7 +183,7 @@ impl Stage {
             secret: ACCESS_SECRET.into(),
             user: NATIVE_OWNER.into(),
         };
-        self.cluster.admin()?.put_access_key(&key).await?;
+        self.cluster.admin()?.send(&PUT_ACCESS_KEY, &key).await?;
         let deadline = Instant::now() + CONDITION_TIMEOUT;
         loop {
             let ran = self.run_command("user list").await?;

@@ -7,12 +7,11 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
-use std::sync::Arc;
 
-use api::{Admin, AdminError};
+use api::AdminError;
 use async_trait::async_trait;
 use bootstrap::ProcessError;
-use client::{Http, HttpError, Native, NativeError};
+use client::{Http, HttpAdmin, HttpError, Native, NativeError};
 use domain::ChunkId;
 
 use crate::words::Words;
@@ -222,9 +221,9 @@ pub trait Cluster: Send {
     /// Returns a client for unsigned requests.
     fn http(&self) -> Http;
     /// Returns a client for the admin API of the running coordinators.
-    fn admin(&self) -> Result<Arc<dyn Admin>, DemoError>;
+    fn admin(&self) -> Result<HttpAdmin, DemoError>;
     /// Returns a client for the admin API of one process.
-    fn admin_of(&self, who: ProcessId) -> Result<Arc<dyn Admin>, DemoError>;
+    fn admin_of(&self, who: ProcessId) -> Result<HttpAdmin, DemoError>;
     /// Returns the processes that store the metadata.
     fn hosts(&self) -> Vec<ProcessId>;
     /// Runs `kvfs` with these arguments, in the directory that contains the processes' directories.

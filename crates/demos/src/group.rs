@@ -4,6 +4,10 @@ use std::collections::BTreeMap;
 
 use api::AdminError;
 use api::admin::CoordChange;
+use api::endpoints::requests::{WhichNode, WhichUrlKey};
+use api::endpoints::{
+    CHANGE_MEMBERS, HEARTBEAT, LABEL_NODE, REMOVE_URL_KEY, ROLE, ROTATE_URL_KEY, STATE_HASH,
+};
 use api::keys::Rotation;
 use domain::registry::NodeLabels;
 use tokio::time::Instant;
@@ -20,7 +24,7 @@ impl Stage {
         let mut leading = Vec::new();
         for who in self.running_hosts() {
             let role = match self.cluster.admin_of(who) {
-                Ok(admin) => admin.role().await,
+                Ok(admin) => admin.fetch(&ROLE).await,
                 Err(_) => continue,
             };
             if role.is_ok_and(|role| role.role == "primary") {
@@ -93,7 +97,7 @@ impl Stage {
         // Add it without a vote. This fails until the process has started.
         let members = loop {
             match admin
-                .change_coordinators(&CoordChange::Add { addr: addr.clone() })
+                .send(&CHANGE_MEMBERS, &CoordChange::Add { addr: addr.clone() })
                 .await
             {
                 Ok(members) => break members,
@@ -117,7 +121,7 @@ impl Stage {
         };
 
         let members = loop {
-            match admin.change_coordinators(&change).await {
+            match admin.send(&CHANGE_MEMBERS, &change).await {
                 Ok(members) => break members,
                 Err(error) if Instant::now() > deadline => return Err(error.into()),
                 // waits: until it has caught up, within a deadline
@@ -140,7 +144,7 @@ impl Stage {
             let mut states = BTreeMap::new();
             let hosts = self.running_hosts();
             for who in &hosts {
-                let state = self.cluster.admin_of(*who)?.state_hash().await;
+                let state = self.cluster.admin_of(*who)?.fetch(&STATE_HASH).await;
                 states.extend(state.ok().map(|state| (*who, state)));
             }
 
@@ -178,18 +182,21 @@ impl Stage {
         let changed = match words.verb() {
             "rotate-key" => {
                 let secret_hex = hex(url_secret(kid).as_bytes());
+                let rotation = Rotation {
+                    kid: kid.into(),
+                    secret_hex,
+                    is_primary: None,
+                };
+                admin.send(&ROTATE_URL_KEY, &rotation).await
+            }
+            _ => {
                 admin
-                    .rotate_url_key(&Rotation {
-                        kid: kid.into(),
-                        secret_hex,
-                        is_primary: None,
-                    })
+                    .query(&REMOVE_URL_KEY, &WhichUrlKey { kid: kid.into() })
                     .await
             }
-            _ => admin.remove_url_key(kid).await,
         };
 
-        match changed {
+        match changed.map(|it| it.keys) {
             Ok(keys) => {
                 let primaries: Vec<_> = keys
                     .iter()
@@ -217,7 +224,9 @@ impl Stage {
                 .map_err(|_| DemoError::usage("invalid `weight=`: expected a whole number"))?,
         };
 
-        match self.cluster.admin()?.label_node(&address, &labels).await {
+        let admin = self.cluster.admin()?;
+        let node = WhichNode::new(&address);
+        match admin.call(&LABEL_NODE, &node, &labels).await {
             Ok(node) => {
                 self.learn_registry().await?;
                 Ok(format!(
@@ -232,7 +241,7 @@ impl Stage {
     /// `failures NODE`: returns the number of failed probes since the last successful one.
     pub(crate) async fn failures(&mut self, words: &Words) -> Result<u64, DemoError> {
         let address = self.cluster.address(words.word(1)?.parse()?)?;
-        let heartbeat = self.cluster.admin()?.heartbeat().await?;
+        let heartbeat = self.cluster.admin()?.fetch(&HEARTBEAT).await?;
         let row = heartbeat
             .statuses
             .into_iter()

@@ -3,6 +3,7 @@
 //! They run `kvfs meta …`, as an operator would, and show its output.
 
 use api::AdminError;
+use api::endpoints::{BACKUP_HISTORY, STATE_HASH};
 use serde_json::Value;
 use tokio::time::Instant;
 
@@ -137,7 +138,7 @@ impl Stage {
         let log = audit_log_of(who);
         let deadline = Instant::now() + CONDITION_TIMEOUT;
         loop {
-            let live = self.cluster.admin_of(who)?.state_hash().await;
+            let live = self.cluster.admin_of(who)?.fetch(&STATE_HASH).await;
             let ran = self
                 .cluster
                 .kvfs(&["meta", "replay", &log, "--output", "json"])
@@ -176,7 +177,7 @@ impl Stage {
         let history = self
             .cluster
             .admin_of(words.word(1)?.parse()?)?
-            .backup_history()
+            .fetch(&BACKUP_HISTORY)
             .await?;
         Ok(history.total_runs.saturating_sub(history.total_errors))
     }

@@ -15,6 +15,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use api::endpoints::{META_INFO, STATUS};
 use domain::ChunkId;
 use tokio::time::Instant;
 
@@ -177,7 +178,7 @@ impl Stage {
 
         // If a node was slow, the gateway wrote an additional copy to another node. The metadata
         // must list each of these.
-        let status = self.cluster.admin()?.status().await?;
+        let status = self.cluster.admin()?.fetch(&STATUS).await?;
 
         let here = surplus.len() as u64;
         let there = status.misplaced;
@@ -238,7 +239,7 @@ impl Stage {
         }
 
         let live = self.recorded()?.len();
-        let records = self.cluster.admin()?.meta_info().await?.chunks as usize;
+        let records = self.cluster.admin()?.fetch(&META_INFO).await?.info.chunks as usize;
         if (live..=live + self.leftovers.len()).contains(&records) {
             Ok(format!(
                 "{files} files match their SHA-256 names, none is unfinished; \
@@ -282,7 +283,7 @@ impl Stage {
     async fn fsck(&mut self) -> Result<String, DemoError> {
         let deadline = Instant::now() + CONDITION_TIMEOUT;
         loop {
-            let status = self.cluster.admin()?.status().await?;
+            let status = self.cluster.admin()?.fetch(&STATUS).await?;
             if is_settled(&status) {
                 break;
             }

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::Arc;
 
-use api::{Admin, Clock};
+use api::Clock;
 use async_trait::async_trait;
 use bootstrap::Launch;
 use bootstrap::ports::free_port;
@@ -324,20 +324,20 @@ impl Cluster for Processes {
         self.http.clone()
     }
 
-    fn admin(&self) -> Result<Arc<dyn Admin>, DemoError> {
-        Ok(Arc::new(HttpAdmin::new(
+    fn admin(&self) -> Result<HttpAdmin, DemoError> {
+        Ok(HttpAdmin::new(
             self.http.clone(),
             self.running_coordinators(),
             environment::ADMIN_TOKEN,
-        )))
+        ))
     }
 
-    fn admin_of(&self, who: ProcessId) -> Result<Arc<dyn Admin>, DemoError> {
-        Ok(Arc::new(HttpAdmin::new(
+    fn admin_of(&self, who: ProcessId) -> Result<HttpAdmin, DemoError> {
+        Ok(HttpAdmin::new(
             self.http.clone(),
             vec![self.address(who)?],
             environment::ADMIN_TOKEN,
-        )))
+        ))
     }
 
     fn hosts(&self) -> Vec<ProcessId> {

@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use api::admin::ClusterStatus;
+use api::endpoints::requests::Most;
+use api::endpoints::{CHANGE_REPAIRS, CHECK_DATA, PLAN_REPAIRS, RUN_REPAIRS, STATUS};
 use api::repair::{CheckState, DataState, RepairChange, WhatIf};
 use client::Ask;
 use domain::ChunkId;
@@ -31,7 +33,7 @@ impl Stage {
     /// `status FIELD`: returns a value from `kvfs status --output json`, such as `data.state`.
     pub(crate) async fn status(&mut self, words: &Words) -> Result<String, DemoError> {
         let field = words.word(1)?;
-        let status = serde_json::to_value(self.cluster.admin()?.status().await?);
+        let status = serde_json::to_value(self.cluster.admin()?.fetch(&STATUS).await?);
         let status = status.map_err(|error| DemoError::usage(error.to_string()))?;
         match status.pointer(&format!("/{}", field.replace('.', "/"))) {
             Some(Value::String(text)) => Ok(text.clone()),
@@ -69,7 +71,7 @@ impl Stage {
 
     /// `safe`: returns 1 if the store says that all data is safe, and nothing is left to move.
     pub(crate) async fn safe(&mut self) -> Result<u64, DemoError> {
-        let status = self.cluster.admin()?.status().await?;
+        let status = self.cluster.admin()?.fetch(&STATUS).await?;
         let is_settled = is_settled(&status);
         // While a script waits for it, only the last reasons are of interest.
         self.notes = status.data.reasons;
@@ -90,7 +92,7 @@ impl Stage {
                     .get("max")
                     .map(|_| words.number("max", 0))
                     .transpose()?;
-                return match admin.run_repairs(max).await {
+                return match admin.query(&RUN_REPAIRS, &Most { max }).await {
                     Ok(run) => Ok(format!("{} repaired, {} left", run.units, run.left)),
                     Err(error) => self.refusal(error),
                 };
@@ -107,7 +109,7 @@ impl Stage {
             paused: Some(paused),
             rate: None,
         };
-        admin.change_repairs(&change).await?;
+        admin.send(&CHANGE_REPAIRS, &change).await?;
         Ok(if paused == Paused::Nothing {
             "continues".into()
         } else {
@@ -119,9 +121,9 @@ impl Stage {
     async fn check(&mut self) -> Result<String, DemoError> {
         let admin = self.cluster.admin()?;
         let deadline = Instant::now() + CONDITION_TIMEOUT;
-        admin.check_data().await?;
+        admin.fetch(&CHECK_DATA).await?;
         loop {
-            let report = admin.status().await?.data;
+            let report = admin.fetch(&STATUS).await?.data;
             match report.check.state {
                 CheckState::Done => {
                     self.notes.extend(report.reasons);
@@ -166,7 +168,11 @@ impl Stage {
             }
         }
 
-        let plan = self.cluster.admin()?.plan_repairs(&what_if).await?;
+        let plan = self
+            .cluster
+            .admin()?
+            .send(&PLAN_REPAIRS, &Some(what_if))
+            .await?;
         let mut planned = BTreeSet::new();
         for step in plan.steps.iter().filter(|step| step.action == "copy") {
             // `chunk ID` or `stripe ID`

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use api::Clock;
+use api::endpoints::STATUS;
 use client::Download;
 use client::native::{PutAnswer, PutChunk, PutStripe};
 use domain::ChunkId;
@@ -174,7 +175,7 @@ impl Stage {
 
     /// Updates the list of registered nodes from the coordinators.
     pub async fn learn_registry(&mut self) -> Result<(), DemoError> {
-        let status = self.cluster.admin()?.status().await?;
+        let status = self.cluster.admin()?.fetch(&STATUS).await?;
         let mut registry = Vec::new();
         for node in status
             .nodes

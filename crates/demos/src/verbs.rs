@@ -1,5 +1,9 @@
 //! Runs one line of a script: maps each verb to its implementation.
 
+use api::endpoints::requests::{NodeDrain, WhichNode};
+use api::endpoints::{
+    ADD_NODE, DRAIN_NODE, META_INFO, REMOVE_NODE, REPLACE_NODE, STATUS, URL_KEYS,
+};
 use tokio::time::Instant;
 
 use crate::cluster::{DemoError, Link, ProcessId, Shape, Signal};
@@ -114,19 +118,19 @@ impl Stage {
             "domains" => self.domains(words),
             "distinct-chunks" => self.distinct_chunks(),
             "nodes" => {
-                let nodes = self.cluster.admin()?.status().await?.nodes;
+                let nodes = self.cluster.admin()?.fetch(&STATUS).await?.nodes;
                 Ok(nodes
                     .iter()
                     .filter(|node| node.health == domain::view::Health::Up)
                     .count() as u64)
             }
-            "degraded" => Ok(self.cluster.admin()?.status().await?.degraded),
-            "chunks" => Ok(self.cluster.admin()?.meta_info().await?.chunks),
-            "misplaced" => Ok(self.cluster.admin()?.status().await?.misplaced),
-            "objects" => Ok(self.cluster.admin()?.meta_info().await?.objects),
+            "degraded" => Ok(self.cluster.admin()?.fetch(&STATUS).await?.degraded),
+            "chunks" => Ok(self.cluster.admin()?.fetch(&META_INFO).await?.info.chunks),
+            "misplaced" => Ok(self.cluster.admin()?.fetch(&STATUS).await?.misplaced),
+            "objects" => Ok(self.cluster.admin()?.fetch(&META_INFO).await?.info.objects),
             "events" => Ok(self.received()?.len() as u64),
             "waiting" => {
-                let readers = self.cluster.admin()?.status().await?.readers;
+                let readers = self.cluster.admin()?.fetch(&STATUS).await?.readers;
                 Ok(readers.iter().map(|it| it.waiting).sum())
             }
             "failures" => self.failures(words).await,
@@ -139,8 +143,8 @@ impl Stage {
                 let members = self.cluster.admin()?.coordinators().await?;
                 Ok(members.iter().filter(|member| member.voter).count() as u64)
             }
-            "term" => Ok(self.cluster.admin()?.status().await?.consensus.term),
-            "keys" => Ok(self.cluster.admin()?.list_url_keys().await?.len() as u64),
+            "term" => Ok(self.cluster.admin()?.fetch(&STATUS).await?.consensus.term),
+            "keys" => Ok(self.cluster.admin()?.fetch(&URL_KEYS).await?.kids.len() as u64),
             "accepted" => self.accepted(words).await,
             "backups" => self.backups(words),
             "runs" => self.runs(words).await,
@@ -225,11 +229,13 @@ impl Stage {
         let admin = self.cluster.admin()?;
         let deadline = Instant::now() + CONDITION_TIMEOUT;
         let changed = loop {
+            let node = WhichNode::new(&address);
+            let drain = NodeDrain::new(&address, true);
             let changed = match words.verb() {
-                "add-node" => admin.add_node(&address).await.map(drop),
-                "drain-node" => admin.drain_node(&address, true).await.map(drop),
-                "replace-node" => admin.replace_node(&address).await.map(drop),
-                _ => admin.remove_node(&address).await,
+                "add-node" => admin.send(&ADD_NODE, &node).await.map(drop),
+                "drain-node" => admin.send(&DRAIN_NODE, &drain).await.map(drop),
+                "replace-node" => admin.send(&REPLACE_NODE, &node).await.map(drop),
+                _ => admin.query(&REMOVE_NODE, &node).await.map(drop),
             };
             // The coordinator may not have noticed the new directory yet.
             if changed.is_ok() || words.verb() != "replace-node" || Instant::now() > deadline {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use api::KeyAdmin;
+use api::endpoints::PUT_ACCESS_KEY;
 use api::keys::{NewAccessKey, access_key_id};
 use bootstrap::SystemClock;
 use client::{Http, HttpAdmin, Native, S3, TcpConnector};
@@ -74,7 +74,7 @@ impl Cluster {
                 secret: secret.into(),
                 user: ADMIN.into(),
             };
-            self.admin().put_access_key(&key).await?;
+            self.admin().send(&PUT_ACCESS_KEY, &key).await?;
             key.secret
         };
         Ok(AccessKey {

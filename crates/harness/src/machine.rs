@@ -6,8 +6,8 @@ use std::process::Output;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
-use api::Admin;
 use api::admin::ClusterStatus;
+use api::endpoints::STATUS;
 use bootstrap::ports::free_port;
 use bootstrap::{Launch, Process, SystemClock};
 use client::{Ask, Http, HttpAdmin, S3, TcpConnector};
@@ -266,7 +266,7 @@ impl Machine {
         holds: impl Fn(&ClusterStatus) -> bool,
     ) -> Result<ClusterStatus> {
         self.eventually(what, || async {
-            let status = self.admin()?.status().await?;
+            let status = self.admin()?.fetch(&STATUS).await?;
             ensure!(holds(&status), "{status:?}");
             Ok(status)
         })

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use api::Admin;
 use api::admin::{ClusterStatus, NodeInfo};
+use api::endpoints::STATUS;
 use client::Ask;
 use domain::view::Health;
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -84,7 +84,7 @@ impl Cluster {
 
     /// Returns the Raft term.
     pub async fn term(&self) -> Result<u64> {
-        Ok(self.admin().status().await?.consensus.term)
+        Ok(self.admin().fetch(&STATUS).await?.consensus.term)
     }
 
     /// Waits until all data nodes are stamped and up, and all coordinators vote.

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
-use api::Admin;
 use api::admin::{ClusterStatus, NodeInfo};
+use api::endpoints::STATUS;
 use bootstrap::SystemClock;
 use client::{Http, HttpAdmin, TcpConnector};
 
@@ -32,7 +32,7 @@ impl Operator {
         holds: impl Fn(&ClusterStatus) -> bool,
     ) -> Result<ClusterStatus> {
         eventually(what, || async {
-            let status = self.admin.status().await?;
+            let status = self.admin.fetch(&STATUS).await?;
             ensure!(holds(&status), "the status is {status:?}");
             Ok(status)
         })
@@ -57,7 +57,7 @@ impl Operator {
     /// Waits until the garbage collector has made `passes` more passes. Each contains a sweep if
     /// the settings say so.
     pub async fn until_collected(&self, passes: u64) -> Result<()> {
-        let before = self.admin.status().await?.gc.passes;
+        let before = self.admin.fetch(&STATUS).await?.gc.passes;
         self.until("garbage is collected", |status| {
             status.gc.passes >= before + passes
         })

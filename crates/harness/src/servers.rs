@@ -4,7 +4,6 @@ use std::ops::{Deref, DerefMut};
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use api::Admin;
 use api::repair::DataState;
 use client::S3;
 use futures_util::future::try_join_all;

@@ -7,7 +7,7 @@ use api::admin::ClusterStatus;
 use api::repair::{DataReport, DataState};
 use api::usage::BucketUsage;
 use api::warning::WarningCode;
-use api::{Admin, ChunkStore, Clock};
+use api::{ChunkStore, Clock};
 use bootstrap::metrics::{Gauge, Gauges, Metrics};
 use consensus::Group;
 use domain::view::Health;

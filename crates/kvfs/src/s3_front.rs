@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use api::endpoints::{ACCESS_KEYS, PUT_ACCESS_KEY};
 use api::keys::{NewAccessKey, access_key_id};
-use api::{Admin, Metadata, routes};
+use api::{Metadata, routes};
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::{HeaderName, HeaderValue, Method, StatusCode, header};
@@ -13,7 +14,7 @@ use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use bootstrap::Secret;
 use bootstrap::audit::{self, Audit};
-use client::ExternalClient;
+use client::{ExternalClient, HttpAdmin};
 use objects::Objects;
 use s3::cluster::{ADMIN, Cluster, Notifier};
 use s3::front::Front;
@@ -141,14 +142,14 @@ async fn refuse_writes(
 /// Registers the access key of the data directory if it is new and there is no other key. So a key
 /// that an operator has removed does not come back. Returns its secret, if the store has the key.
 pub async fn add_first_key(
-    admin: &dyn Admin,
+    admin: &HttpAdmin,
     home: &DataDir,
     secret: &Secret,
 ) -> Result<Option<String>> {
     let secret = String::from_utf8(secret.expose().to_vec()).context("the access key")?;
     let id = access_key_id(&secret);
     let mut keys = admin
-        .access_keys()
+        .fetch(&ACCESS_KEYS)
         .await
         .context("reading the access keys")?;
     if home.is_access_key_new() {
@@ -158,7 +159,7 @@ pub async fn add_first_key(
                 secret: secret.clone(),
                 user: ADMIN.into(),
             };
-            let registered = admin.put_access_key(&key).await;
+            let registered = admin.send(&PUT_ACCESS_KEY, &key).await;
             keys = registered.context("registering the first access key")?;
         }
         home.mark_access_key_used()?;

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use api::{Admin, NodeDirectory};
+use api::NodeDirectory;
 use async_trait::async_trait;
 use bootstrap::metrics::Metrics;
 use client::{Http, HttpAdmin, Native};
-use coord::http::{AdminAuth, admin_router, member_admin_router};
+use coord::http::{AdminAuth, admin_router};
 use demos::words::Words;
 use demos::{CommandOutput, Condition, DemoError, GatewaySettings, Link, Shape, Signal};
 use domain::ChunkId;
@@ -122,11 +122,7 @@ impl Simulated {
                         continue;
                     };
                     let auth = AdminAuth::Insecure;
-                    let admin = if coordinator.group().is_alone() {
-                        admin_router(Arc::new(coordinator), auth)
-                    } else {
-                        member_admin_router(coordinator, auth)
-                    };
+                    let admin = admin_router(coordinator, auth);
                     let address = Directory::name_of_coordinator(nth);
                     self.front.listen(address, &cluster, machine, admin);
                 }
@@ -147,17 +143,13 @@ impl Simulated {
         }
     }
 
-    fn admin_at(&self, hosts: &[demos::ProcessId]) -> Arc<dyn Admin> {
+    fn admin_at(&self, hosts: &[demos::ProcessId]) -> HttpAdmin {
         let machines = hosts.iter().flat_map(|host| self.machines(*host));
         let addresses = machines.filter_map(|machine| match machine {
             ProcessId::Coordinator(nth) => Some(Directory::name_of_coordinator(nth)),
             _ => None,
         });
-        Arc::new(HttpAdmin::new(
-            demos::Cluster::http(self),
-            addresses.collect(),
-            "",
-        ))
+        HttpAdmin::new(demos::Cluster::http(self), addresses.collect(), "")
     }
 
     /// Compares a backup with the files of these nodes.
@@ -361,13 +353,13 @@ impl demos::Cluster for Simulated {
         Http::new(Arc::new(self.front.clone()), clock, None)
     }
 
-    fn admin(&self) -> Result<Arc<dyn Admin>, DemoError> {
+    fn admin(&self) -> Result<HttpAdmin, DemoError> {
         let hosts = self.shape.hosts().into_iter();
         let running: Vec<_> = hosts.filter(|host| self.is_running(*host)).collect();
         Ok(self.admin_at(&running))
     }
 
-    fn admin_of(&self, who: demos::ProcessId) -> Result<Arc<dyn Admin>, DemoError> {
+    fn admin_of(&self, who: demos::ProcessId) -> Result<HttpAdmin, DemoError> {
         Ok(self.admin_at(&[who]))
     }
 

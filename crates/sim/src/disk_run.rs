@@ -13,8 +13,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::Disk;
 use api::repair::CheckState;
-use api::{Disk, RepairAdmin};
 use testkit::sim_disk::{Device, SimDisk};
 use tokio::time::Instant;
 

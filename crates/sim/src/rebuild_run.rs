@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use api::{Admin, RepairAdmin};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::time::Instant;
 

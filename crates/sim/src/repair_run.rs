@@ -6,9 +6,9 @@
 
 use std::time::Duration;
 
+use api::NodeDirectory;
 use api::admin::ClusterStatus;
 use api::repair::DataState;
-use api::{Admin, MetaAdmin, NodeAdmin, NodeDirectory};
 use domain::ChunkId;
 use fsck::{FsckError, Nodes, Records, RecordsReader, Report, Verdict};
 

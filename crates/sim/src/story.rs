@@ -13,7 +13,6 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use api::admin::Admin;
 use api::metadata::ListQuery;
 use futures_util::future::join_all;
 use parking_lot::Mutex;

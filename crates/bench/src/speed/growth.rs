@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use api::admin::CoordChange;
-use api::{Admin, MetaAdmin};
+use api::endpoints::{BACKUP_HISTORY, CHANGE_MEMBERS, STATUS};
 use client::S3;
 use client::s3::Target;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -210,7 +210,7 @@ impl Store {
     async fn delete(&mut self, count: u64) -> Result<f64> {
         let admin = self.cluster.admin();
         let busy = self.processor_us()?;
-        let (s3, records) = (&self.s3, admin.status().await?.gc.records);
+        let (s3, records) = (&self.s3, admin.fetch(&STATUS).await?.gc.records);
         let delete = |nth| async move { send(s3, Method::DELETE, &key(nth), Vec::new()).await };
         let deletes = stream::iter(self.stored.start..self.stored.start + count).map(delete);
         deletes
@@ -220,7 +220,7 @@ impl Store {
         self.stored.start += count;
 
         let begun = Instant::now();
-        while admin.status().await?.gc.records < records + count {
+        while admin.fetch(&STATUS).await?.gc.records < records + count {
             ensure!(begun.elapsed() < WITHIN, "the garbage is not collected");
             // waits: between two looks, which cost processor time, too.
             tokio::time::sleep(Duration::from_secs(1)).await;
@@ -245,7 +245,7 @@ impl Store {
 
     /// Returns the bytes of all backups so far.
     async fn backup_bytes(&mut self) -> Result<u64> {
-        let history = self.cluster.admin().backup_history().await?.on_nodes;
+        let history = self.cluster.admin().fetch(&BACKUP_HISTORY).await?.on_nodes;
         let history = history.context("backups to the nodes are switched on")?;
         let full = history.history.iter().map(|it| (it.index, it.size_bytes));
         self.full_backups.extend(full);
@@ -295,7 +295,7 @@ impl Store {
         let add = CoordChange::Add {
             addr: address.clone(),
         };
-        while let Err(error) = admin.change_coordinators(&add).await {
+        while let Err(error) = admin.send(&CHANGE_MEMBERS, &add).await {
             ensure!(begun.elapsed() < Duration::from_secs(30), "{error}");
             self.put(100).await?;
         }

@@ -1,7 +1,8 @@
 //! The buckets of `kvfs apply`, and their settings.
 
 use anyhow::{Context, Result};
-use api::BucketAdmin;
+use api::endpoints::SET_QUOTA;
+use api::endpoints::requests::WhichBucket;
 use api::usage::QuotaJson;
 use client::s3::Target;
 use client::{NativeError, S3};
@@ -81,7 +82,7 @@ async fn set_quota(
     if new != old {
         if !iam.is_dry_run {
             admin
-                .set_quota(&bucket, new.into())
+                .call(&SET_QUOTA, &WhichBucket::new(&bucket), &new)
                 .await
                 .context(what.clone())?;
         }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use anyhow::{Result, anyhow, ensure};
 use api::keys::NewAccessKey;
-use api::{ChunkStore, Clock, KeyAdmin};
+use api::{ChunkStore, Clock};
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use bootstrap::seal::Sealer;

@@ -3,7 +3,8 @@
 use std::io::{self, Write};
 
 use anyhow::Result;
-use api::BucketAdmin;
+use api::endpoints::requests::WhichBucket;
+use api::endpoints::{CHANGE_HISTORY, HISTORY};
 use api::history::{HistoryChange, HistoryReport};
 use bootstrap::durations;
 use clap::Args;
@@ -69,7 +70,12 @@ impl History {
                 .map(|name| HistoryChange::RemoveMirror { name }),
         ];
         let change = changes.into_iter().flatten().next();
-        let report = session.admin()?.history(&name, change.as_ref()).await?;
+        let admin = session.admin()?;
+        let bucket = WhichBucket::new(&name);
+        let report = match &change {
+            Some(change) => admin.call(&CHANGE_HISTORY, &bucket, change).await?,
+            None => admin.query(&HISTORY, &bucket).await?,
+        };
         session.show(&report, |out, report| show(out, &self.bucket, report))
     }
 }

@@ -1,7 +1,7 @@
 //! `kvfs bucket limit`: the most buckets of an account.
 
 use anyhow::Result;
-use api::BucketAdmin;
+use api::endpoints::{SET_BUCKET_LIMIT, USAGE};
 use api::usage::{BucketLimit, UsageQuery};
 use clap::Args;
 
@@ -24,9 +24,15 @@ impl Limit {
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let admin = session.admin()?;
         if let Some(limit) = self.buckets {
-            admin.set_bucket_limit(limit).await?;
+            let limit = BucketLimit {
+                bucket_limit: limit,
+            };
+            admin.send(&SET_BUCKET_LIMIT, &limit).await?;
         }
-        let bucket_limit = admin.usage(&UsageQuery::default()).await?.bucket_limit;
+        let bucket_limit = admin
+            .query(&USAGE, &UsageQuery::default())
+            .await?
+            .bucket_limit;
         session.show(&BucketLimit { bucket_limit }, |out, _| {
             writeln!(
                 out,

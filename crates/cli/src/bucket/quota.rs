@@ -1,10 +1,12 @@
 //! `kvfs bucket quota`: the limits on the contents of a bucket.
 
 use anyhow::{Context, Result};
-use api::BucketAdmin;
+use api::endpoints::requests::WhichBucket;
+use api::endpoints::{SET_QUOTA, USAGE};
 use api::usage::{BucketUsage, QuotaJson, UsageQuery};
 use bootstrap::sizes;
 use clap::Args;
+use client::HttpAdmin;
 use domain::BucketName;
 
 use crate::bucket::usage::table;
@@ -61,18 +63,20 @@ impl Quota {
                 bytes: self.size.map_or(kept.bytes, |new| new.0),
                 objects: self.objects.map_or(kept.objects, |new| new.0),
             };
-            admin.set_quota(&name, quota.into()).await?;
+            admin
+                .call(&SET_QUOTA, &WhichBucket::new(&name), &quota)
+                .await?;
             usage = usage_of(&admin, &name).await?;
         }
         session.show(&usage, |out, usage| table(out, std::slice::from_ref(usage)))
     }
 }
 
-pub(crate) async fn usage_of(admin: &impl BucketAdmin, bucket: &BucketName) -> Result<BucketUsage> {
+pub(crate) async fn usage_of(admin: &HttpAdmin, bucket: &BucketName) -> Result<BucketUsage> {
     let query = UsageQuery {
         bucket: Some(bucket.to_string()),
         after: None,
     };
-    let found = admin.usage(&query).await?.buckets.pop();
+    let found = admin.query(&USAGE, &query).await?.buckets.pop();
     found.context("the response does not contain the bucket")
 }

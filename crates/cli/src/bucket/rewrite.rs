@@ -4,8 +4,9 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use api::BucketAdmin;
 use api::bucket_policy::{RewriteReport, RewriteState};
+use api::endpoints::requests::WhichBucket;
+use api::endpoints::{REWRITE, START_REWRITE, STOP_REWRITE};
 use clap::Args;
 use domain::BucketName;
 
@@ -53,16 +54,18 @@ impl Rewrite {
         let admin = session.admin()?;
         let runs =
             |it: &RewriteReport| matches!(it.state, RewriteState::Waiting | RewriteState::Running);
-        let mut report = admin.rewrite(&name, self.stop.then_some(false)).await?;
+        let bucket = WhichBucket::new(&name);
+        let first = if self.stop { &STOP_REWRITE } else { &REWRITE };
+        let mut report = admin.query(first, &bucket).await?;
         if !self.status && !self.stop && !runs(&report) {
-            report = admin.rewrite(&name, Some(true)).await?;
+            report = admin.query(&START_REWRITE, &bucket).await?;
         }
 
         let progress = Progress::of_text().only_on_terminal();
         while self.wait && runs(&report) {
             progress.show(format!("{} of {} objects", report.checked, report.objects));
             tokio::time::sleep(LOOK_EVERY).await;
-            report = admin.rewrite(&name, None).await?;
+            report = admin.query(&REWRITE, &bucket).await?;
         }
         progress.end();
 

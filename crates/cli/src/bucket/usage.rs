@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 
 use anyhow::Result;
-use api::BucketAdmin;
+use api::endpoints::USAGE;
 use api::usage::{BucketUsage, UsageQuery};
 use clap::Args;
 use serde_json::json;
@@ -35,7 +35,7 @@ impl Usage {
         };
         let mut buckets = Vec::new();
         loop {
-            let page = admin.usage(&query).await?;
+            let page = admin.query(&USAGE, &query).await?;
             buckets.extend(page.buckets);
             query.after = page.next;
             if query.after.is_none() {

@@ -2,7 +2,7 @@
 //! list them.
 
 use anyhow::{Result, bail};
-use api::{Admin, RepairAdmin};
+use api::endpoints::{COLLECT_GARBAGE, STATUS};
 use clap::{Args, Subcommand};
 
 use crate::cluster::repair::{Plan, Repair};
@@ -55,7 +55,7 @@ impl Gc {
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let admin = session.admin()?;
         if self.apply {
-            let report = admin.collect_garbage().await?;
+            let report = admin.fetch(&COLLECT_GARBAGE).await?;
             return session.show(&report, |out, report| {
                 writeln!(
                     out,
@@ -64,7 +64,7 @@ impl Gc {
                 )
             });
         }
-        let status = admin.status().await?;
+        let status = admin.fetch(&STATUS).await?;
         session.show(&status, |out, status| {
             writeln!(
                 out,
@@ -115,6 +115,6 @@ impl AntiEntropy {
 
 /// Shows what repairs do by themselves.
 pub async fn auto(session: &mut Session<'_>) -> Result<()> {
-    let report = session.admin()?.status().await?.data;
+    let report = session.admin()?.fetch(&STATUS).await?.data;
     session.show(&report, |out, report| status::data(out, report))
 }

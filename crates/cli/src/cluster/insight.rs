@@ -1,8 +1,9 @@
 //! `kvfs heartbeat`, `kvfs role`, `kvfs events` and `kvfs inspect`.
 
 use anyhow::Result;
+use api::endpoints::requests::EventPage;
+use api::endpoints::{EVENTS, HEARTBEAT, ROLE};
 use api::insight::{Heartbeat, MAX_PAGE_EVENTS, ObjectRecord, RoleInfo};
-use api::{Admin, Insight};
 use clap::Args;
 use domain::record::ObjectName;
 use domain::{BucketName, ObjectKey};
@@ -16,7 +17,7 @@ use crate::session::Session;
 /// Shows the results of the leader's probes of each node.
 pub async fn heartbeat(session: &mut Session<'_>) -> Result<()> {
     let admin = session.admin()?;
-    let beat = admin.heartbeat().await?;
+    let beat = admin.fetch(&HEARTBEAT).await?;
     session.show(&beat, |out, beat: &Heartbeat| {
         let mut table = Table::new(&[
             Left("NODE"),
@@ -56,7 +57,7 @@ pub async fn heartbeat(session: &mut Session<'_>) -> Result<()> {
 /// Shows the role of the coordinator that responds, and the address of the leader.
 pub async fn role(session: &mut Session<'_>) -> Result<()> {
     let admin = session.admin()?;
-    let role = admin.role().await?;
+    let role = admin.fetch(&ROLE).await?;
     session.show(&role, |out, role: &RoleInfo| match &role.primary_url {
         None => writeln!(out, "{}", role.role),
         Some(primary) => writeln!(out, "{} of {primary}", role.role),
@@ -86,7 +87,11 @@ fn page_size() -> clap::builder::RangedU64ValueParser {
 impl Events {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
-        let events = session.admin()?.events(self.after, self.limit).await?;
+        let page = EventPage {
+            after: self.after,
+            limit: Some(self.limit),
+        };
+        let events = session.admin()?.query(&EVENTS, &page).await?;
         session.show(&events, |out, found| {
             if found.events.is_empty() {
                 writeln!(out, "Nothing has happened.")?;

@@ -5,9 +5,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
+use api::AdminError;
 use api::admin::{CoordChange, CoordInfo};
-use api::{Admin, AdminError};
+use api::endpoints::CHANGE_MEMBERS;
 use clap::Subcommand;
+use client::HttpAdmin;
 
 use crate::output::Column::{Left, Right};
 use crate::output::Table;
@@ -97,7 +99,7 @@ impl Members {
     }
 
     /// Changes the members, if the command says so, and returns them.
-    async fn change(self, admin: &dyn Admin) -> Result<Vec<CoordInfo>> {
+    async fn change(self, admin: &HttpAdmin) -> Result<Vec<CoordInfo>> {
         let change = match self {
             Members::List | Members::Recover { .. } => return Ok(admin.coordinators().await?),
             Members::Add { addr, promote } => {
@@ -129,12 +131,12 @@ impl Members {
                 CoordChange::Replace { old, new }
             }
         };
-        Ok(admin.change_coordinators(&change).await?)
+        Ok(admin.send(&CHANGE_MEMBERS, &change).await?)
     }
 }
 
 /// Adds a learner and returns its number.
-async fn take_in(admin: &dyn Admin, addr: &str) -> Result<u64> {
+async fn take_in(admin: &HttpAdmin, addr: &str) -> Result<u64> {
     let before: Vec<u64> = admin
         .coordinators()
         .await?
@@ -143,7 +145,7 @@ async fn take_in(admin: &dyn Admin, addr: &str) -> Result<u64> {
         .collect();
 
     let change = CoordChange::Add { addr: addr.into() };
-    let after = admin.change_coordinators(&change).await?;
+    let after = admin.send(&CHANGE_MEMBERS, &change).await?;
     let new = after
         .iter()
         .find(|member| member.addr == addr && !before.contains(&member.node));
@@ -156,7 +158,7 @@ async fn take_in(admin: &dyn Admin, addr: &str) -> Result<u64> {
 }
 
 /// Waits until a learner has almost the whole log, and prints its progress to stderr.
-async fn until_close(admin: &dyn Admin, node: u64) -> Result<()> {
+async fn until_close(admin: &HttpAdmin, node: u64) -> Result<()> {
     let progress = Progress::of_text();
     loop {
         let members = match admin.coordinators().await {

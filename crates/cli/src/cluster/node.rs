@@ -4,8 +4,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use api::admin::{ClusterStatus, NodeInfo};
+use api::endpoints::requests::{NodeDrain, NodeLoss, NodeMove, WhichNode};
+use api::endpoints::{
+    ADD_NODE, DRAIN_NODE, LABEL_NODE, LOSE_NODE, MOVE_NODE, REMOVE_NODE, REPLACE_NODE, STATUS,
+};
 use api::warning::{Warning, WarningCode};
-use api::{Admin, NodeAdmin, RepairAdmin};
 use clap::Subcommand;
 use domain::registry::{NodeLabels, NodeState};
 use serde_json::json;
@@ -181,7 +184,7 @@ impl Dns {
 /// Registers a data node.
 async fn node_add(session: &mut Session<'_>, addr: &str) -> Result<()> {
     let admin = session.admin()?;
-    let node = admin.add_node(addr).await?;
+    let node = admin.send(&ADD_NODE, &WhichNode::new(addr)).await?.node;
     session.show(&node, |out, node| {
         writeln!(
             out,
@@ -197,7 +200,7 @@ async fn node_add(session: &mut Session<'_>, addr: &str) -> Result<()> {
 /// Removes a data node that stores no chunks.
 async fn node_remove(session: &mut Session<'_>, addr: &str) -> Result<()> {
     let admin = session.admin()?;
-    admin.remove_node(addr).await?;
+    admin.query(&REMOVE_NODE, &WhichNode::new(addr)).await?;
     session.show(&json!({ "removed": addr }), |out, _| {
         writeln!(out, "removed {addr}")
     })
@@ -206,7 +209,7 @@ async fn node_remove(session: &mut Session<'_>, addr: &str) -> Result<()> {
 /// Registers a node again whose data directory was replaced by a new one.
 async fn node_replace(session: &mut Session<'_>, addr: &str) -> Result<()> {
     let admin = session.admin()?;
-    let node = admin.replace_node(addr).await?;
+    let node = admin.send(&REPLACE_NODE, &WhichNode::new(addr)).await?;
     session.show(&node, |out, node| {
         writeln!(
             out,
@@ -219,7 +222,9 @@ async fn node_replace(session: &mut Session<'_>, addr: &str) -> Result<()> {
 /// Changes a data node's class, failure domain or weight.
 async fn node_label(session: &mut Session<'_>, addr: &str, labels: &NodeLabels) -> Result<()> {
     let admin = session.admin()?;
-    let node = admin.label_node(addr, labels).await?;
+    let node = admin
+        .call(&LABEL_NODE, &WhichNode::new(addr), labels)
+        .await?;
     session.show(&node, |out, node| {
         let class = or_dash(&node.class);
         let domain = or_dash(&node.domain);
@@ -234,7 +239,7 @@ async fn node_label(session: &mut Session<'_>, addr: &str, labels: &NodeLabels) 
 /// Changes the address of a data node.
 async fn node_move(session: &mut Session<'_>, addr: &str, to: &str) -> Result<()> {
     let admin = session.admin()?;
-    let node = admin.move_node(addr, to).await?;
+    let node = admin.send(&MOVE_NODE, &NodeMove::new(addr, to)).await?;
     session.show(&node, |out, node| {
         writeln!(
             out,
@@ -250,11 +255,13 @@ async fn node_move(session: &mut Session<'_>, addr: &str, to: &str) -> Result<()
 /// Moves everything away from a node, or stops that.
 async fn node_drain(session: &mut Session<'_>, addr: &str, wait: bool, drain: bool) -> Result<()> {
     let admin = session.admin()?;
-    let mut node = admin.drain_node(addr, drain).await?;
+    let mut node = admin
+        .send(&DRAIN_NODE, &NodeDrain::new(addr, drain))
+        .await?;
     let all = node.copies;
     let progress = Progress::of_text();
     while wait && node.copies > 0 {
-        let status = admin.status().await?;
+        let status = admin.fetch(&STATUS).await?;
         let found = status
             .nodes
             .iter()
@@ -318,7 +325,10 @@ fn drain_state(status: &ClusterStatus, node: &NodeInfo, all: u64) -> String {
 
 /// Gives up a node that does not answer.
 async fn node_lose(session: &mut Session<'_>, addr: &str, force: bool) -> Result<()> {
-    session.admin()?.lose_node(addr, force).await?;
+    session
+        .admin()?
+        .send(&LOSE_NODE, &NodeLoss::new(addr, force))
+        .await?;
     session.show(&json!({ "lost": addr }), |out, _| {
         writeln!(
             out,
@@ -330,14 +340,14 @@ async fn node_lose(session: &mut Session<'_>, addr: &str, force: bool) -> Result
 /// Lists the data nodes.
 async fn node_list(session: &mut Session<'_>) -> Result<()> {
     let admin = session.admin()?;
-    let status = admin.status().await?;
+    let status = admin.fetch(&STATUS).await?;
     session.show(&status.nodes, |out, nodes| node_table(out, nodes))
 }
 
 /// Lists the addresses of the data nodes, one per line, in the format of the Go version.
 async fn dns_list(session: &mut Session<'_>) -> Result<()> {
     let admin = session.admin()?;
-    let status = admin.status().await?;
+    let status = admin.fetch(&STATUS).await?;
     let dns: Vec<_> = status.nodes.iter().map(|node| node.addr.as_str()).collect();
     session.show(&json!({ "dns": dns }), |out, _| {
         writeln!(out, "{} data nodes", dns.len())?;

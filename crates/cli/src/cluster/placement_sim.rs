@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use anyhow::{Result, ensure};
-use api::Admin;
+use api::endpoints::STATUS;
 use clap::Args;
 use domain::placement::topology::{PlacementRequest, Site, place};
 use serde::Serialize;
@@ -76,7 +76,7 @@ impl PlacementSim {
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let made_up = |count| layout::made_up(count, self.racks, &self.weights);
         let (before, after) = if self.cluster {
-            let nodes = layout::of_cluster(&session.admin()?.status().await?.nodes);
+            let nodes = layout::of_cluster(&session.admin()?.fetch(&STATUS).await?.nodes);
             (nodes.clone(), nodes)
         } else {
             let more = self.nodes.saturating_add(self.add);

@@ -5,13 +5,13 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use api::endpoints::RECOVER;
-use api::endpoints::requests::Nothing;
+use api::AdminError;
+use api::endpoints::requests::{Force, NodeLoss, Nothing, WhichNode};
+use api::endpoints::{AUDIT_HOLD, HOLD, LOSE_NODE, RECOVER, RELEASE_HOLD, REPLACE_NODE, STATUS};
 use api::meta_admin::AuditState;
 use api::recovery::{
     RecoveryJob, RecoveryOptions, RecoveryPlan, RecoveryRequest, RecoverySource, RecoveryState,
 };
-use api::{Admin, AdminError, MetaAdmin, NodeAdmin, RepairAdmin};
 use clap::Args;
 use domain::view::Health;
 use serde_json::json;
@@ -134,7 +134,7 @@ async fn complete(session: &Session<'_>, plan: &RecoveryPlan, force: bool) -> Re
     retry(async || accept_disks(session, plan).await).await?;
 
     // The audit records the copies that have moved since. It starts again after an election.
-    let mut audit = retry(async || Ok(session.admin()?.audit_hold().await?)).await?;
+    let mut audit = retry(async || Ok(session.admin()?.fetch(&AUDIT_HOLD).await?)).await?;
     let mut attempts = 0;
     loop {
         let is_silent = |disk: &String| audit.silent_nodes.iter().any(|it| it.starts_with(disk));
@@ -149,7 +149,7 @@ async fn complete(session: &Session<'_>, plan: &RecoveryPlan, force: bool) -> Re
                     attempts < 5,
                     "the audit disagrees with the plan; `kvfs meta release-hold` shows how"
                 );
-                retry(async || Ok(session.admin()?.audit_hold().await?)).await?;
+                retry(async || Ok(session.admin()?.fetch(&AUDIT_HOLD).await?)).await?;
             }
         }
         progress.show(format!(
@@ -157,13 +157,13 @@ async fn complete(session: &Session<'_>, plan: &RecoveryPlan, force: bool) -> Re
             audit.chunks_done, audit.chunks
         ));
         tokio::time::sleep(LOOK_EVERY).await;
-        audit = retry(async || Ok(session.admin()?.hold().await?)).await?;
+        audit = retry(async || Ok(session.admin()?.fetch(&HOLD).await?)).await?;
     }
     // The plan has dealt with all that the leader could object to.
     let admin = session.admin()?;
-    let released = admin.release_hold(true).await;
+    let released = admin.query(&RELEASE_HOLD, &Force::from(true)).await;
     // Another operator may have completed the same recovery.
-    if released.is_err() && admin.hold().await?.hold.is_some() {
+    if released.is_err() && admin.fetch(&HOLD).await?.hold.is_some() {
         released?;
     }
     Ok(())
@@ -173,7 +173,7 @@ async fn complete(session: &Session<'_>, plan: &RecoveryPlan, force: bool) -> Re
 async fn accept_disks(session: &Session<'_>, plan: &RecoveryPlan) -> Result<()> {
     // The restart can change the port in the client file.
     let admin = session.admin()?;
-    let status = admin.status().await?;
+    let status = admin.fetch(&STATUS).await?;
     ensure!(
         status.consensus.applied >= plan.first_index,
         "the servers have not started again"
@@ -183,7 +183,7 @@ async fn accept_disks(session: &Session<'_>, plan: &RecoveryPlan) -> Result<()> 
         let node = find(address).with_context(|| format!("{address} is not registered"))?;
         if node.lost && node.directory.is_some() {
             // It was rolled back. Its files are verified and used again.
-            admin.replace_node(address).await?;
+            admin.send(&REPLACE_NODE, &WhichNode::new(address)).await?;
         }
         ensure!(
             node.health == Health::Up,
@@ -197,7 +197,9 @@ async fn accept_disks(session: &Session<'_>, plan: &RecoveryPlan) -> Result<()> 
         .filter_map(find)
         .filter(|it| it.health != Health::Up)
     {
-        admin.replace_node(&node.addr).await?;
+        admin
+            .send(&REPLACE_NODE, &WhichNode::new(&node.addr))
+            .await?;
     }
     for node in plan
         .missing_disks
@@ -205,7 +207,9 @@ async fn accept_disks(session: &Session<'_>, plan: &RecoveryPlan) -> Result<()> 
         .filter_map(find)
         .filter(|it| it.health != Health::Up)
     {
-        admin.lose_node(&node.addr, false).await?;
+        admin
+            .send(&LOSE_NODE, &NodeLoss::new(&node.addr, false))
+            .await?;
     }
     Ok(())
 }

@@ -4,8 +4,9 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use anyhow::{Result, bail};
+use api::endpoints::requests::Most;
+use api::endpoints::{CHANGE_REPAIRS, CHECK_DATA, PLAN_REPAIRS, RUN_REPAIRS, STATUS};
 use api::repair::{CheckState, DataReport, DataState, RepairChange, RepairPlan, RepairRun, WhatIf};
-use api::{Admin, RepairAdmin};
 use bootstrap::sizes;
 use clap::{Args, Subcommand};
 use domain::record::Paused;
@@ -108,8 +109,8 @@ impl Plan {
             add: self.add,
         };
         let admin = session.admin()?;
-        let plan = admin.plan_repairs(&what_if).await?;
-        let rate = admin.status().await?.data.rate;
+        let plan = admin.send(&PLAN_REPAIRS, &Some(what_if)).await?;
+        let rate = admin.fetch(&STATUS).await?.data.rate;
         session.show(&plan, |out, plan| show_plan(out, plan, rate, self.verbose))
     }
 }
@@ -171,7 +172,7 @@ async fn change(
     rate: Option<u64>,
 ) -> Result<()> {
     let change = RepairChange { paused, rate };
-    let report = session.admin()?.change_repairs(&change).await?;
+    let report = session.admin()?.send(&CHANGE_REPAIRS, &change).await?;
     session.show(&report, |out, report| {
         let state = match report.paused {
             Paused::Nothing => "repairs run",
@@ -187,7 +188,7 @@ async fn run(session: &mut Session<'_>, max: Option<u64>) -> Result<()> {
     let mut total = RepairRun::default();
     loop {
         // Without a limit, one request after the other, so that none takes too long.
-        let done = admin.run_repairs(max).await?;
+        let done = admin.query(&RUN_REPAIRS, &Most { max }).await?;
         total.units += done.units;
         total.copies += done.copies;
         total.left = done.left;
@@ -206,7 +207,7 @@ async fn run(session: &mut Session<'_>, max: Option<u64>) -> Result<()> {
 
 async fn check(session: &mut Session<'_>) -> Result<()> {
     let admin = session.admin()?;
-    let mut report = admin.check_data().await?;
+    let mut report = admin.fetch(&CHECK_DATA).await?;
     let progress = Progress::of_text();
     loop {
         match report.check.state {
@@ -223,7 +224,7 @@ async fn check(session: &mut Session<'_>) -> Result<()> {
         }
         progress.show(check_state(&report));
         tokio::time::sleep(LOOK_EVERY).await;
-        report = admin.status().await?.data;
+        report = admin.fetch(&STATUS).await?.data;
     }
     progress.end();
     session.show(&report, |out, report| status::data(out, report))?;

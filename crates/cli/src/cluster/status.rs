@@ -3,8 +3,8 @@
 use std::io::{self, Write};
 
 use anyhow::Result;
-use api::Admin;
 use api::admin::{ClusterStatus, NodeInfo};
+use api::endpoints::STATUS;
 use api::repair::{DataReport, DataState, Reason};
 use clap::Args;
 use domain::record::Paused;
@@ -40,7 +40,7 @@ pub struct Status {
 impl Status {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
-        let mut status = session.admin()?.status().await?;
+        let mut status = session.admin()?.fetch(&STATUS).await?;
         let keys = crate::identities::kms::if_any(session).await;
         // Coordinators have no master key, so only a gateway knows this.
         for reason in keys.iter().flat_map(crate::identities::kms::locked) {

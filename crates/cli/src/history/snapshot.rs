@@ -1,7 +1,8 @@
 //! `kvfs snapshot`: named places in the history of a bucket.
 
 use anyhow::Result;
-use api::BucketAdmin;
+use api::endpoints::requests::WhichBucket;
+use api::endpoints::{CHANGE_HISTORY, HISTORY};
 use api::history::HistoryChange;
 use clap::Subcommand;
 use domain::BucketName;
@@ -49,16 +50,18 @@ impl Snapshot {
             Self::Remove { bucket, name } => (bucket, Some(HistoryChange::RemoveSnapshot { name })),
         };
         let name = BucketName::parse(&bucket)?;
-        let mut snapshots = session
-            .admin()?
-            .history(&name, change.as_ref())
-            .await?
-            .cursors;
+        let admin = session.admin()?;
+        let bucket = WhichBucket::new(&name);
+        let report = match &change {
+            Some(change) => admin.call(&CHANGE_HISTORY, &bucket, change).await?,
+            None => admin.query(&HISTORY, &bucket).await?,
+        };
+        let mut snapshots = report.cursors;
         snapshots.retain(|it| it.kind == "snapshot");
         snapshots.sort_by(|a, b| a.created_at.cmp(&b.created_at));
         session.show(&json!({ "snapshots": snapshots }), |out, _| {
             if snapshots.is_empty() {
-                writeln!(out, "{bucket} has no snapshots")?;
+                writeln!(out, "{name} has no snapshots")?;
             }
             snapshots
                 .iter()

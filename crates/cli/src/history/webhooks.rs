@@ -4,9 +4,8 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 
 use anyhow::Result;
-use api::BucketAdmin;
-use api::endpoints::requests::Nothing;
-use api::endpoints::{PUT_TARGET, REMOVE_TARGET, TARGETS};
+use api::endpoints::requests::{Nothing, WhichBucket};
+use api::endpoints::{CHANGE_HISTORY, PUT_TARGET, REMOVE_TARGET, TARGETS};
 use api::history::{HistoryChange, NewTarget, Target, WhichTarget};
 use clap::Subcommand;
 use domain::BucketName;
@@ -96,13 +95,14 @@ impl Webhooks {
 }
 
 async fn skip(session: &mut Session<'_>, name: String, bucket: &str, all: bool) -> Result<()> {
+    let which = WhichBucket::new(&BucketName::parse(bucket)?);
     let skip = HistoryChange::Skip {
         target: name.clone(),
         all,
     };
     let report = session
         .admin()?
-        .history(&BucketName::parse(bucket)?, Some(&skip))
+        .call(&CHANGE_HISTORY, &which, &skip)
         .await?;
     let cursor = report
         .cursors

@@ -5,8 +5,10 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
+use api::AdminError;
+use api::endpoints::requests::{AccessKeySwitch, WhichAccessKey};
+use api::endpoints::{ACCESS_KEYS, PUT_ACCESS_KEY, REMOVE_ACCESS_KEY, SWITCH_ACCESS_KEY};
 use api::keys::{AccessKeyInfo, NewAccessKey, access_key_id};
-use api::{AdminError, KeyAdmin};
 use bootstrap::{Secret, SystemEntropy, text};
 use clap::{Args, Subcommand};
 use serde_json::json;
@@ -133,13 +135,13 @@ impl Keys {
         match self {
             Self::Create { user, existing } => create(session, user, existing).await,
             Self::Rotate { id } => {
-                let keys = session.admin()?.access_keys().await?;
+                let keys = session.admin()?.fetch(&ACCESS_KEYS).await?;
                 let old = keys.into_iter().find(|key| key.id == id);
                 let missing = || AdminError::NotFound(format!("there is no access key {id:?}"));
                 create(session, old.ok_or_else(missing)?.user, Existing::default()).await
             }
             Self::List => {
-                let keys = session.admin()?.access_keys().await?;
+                let keys = session.admin()?.fetch(&ACCESS_KEYS).await?;
                 session.show(&keys, |out, keys| table(out, keys))
             }
             Self::Disable { id } => set_enabled(session, &id, false).await,
@@ -163,7 +165,7 @@ async fn create(session: &mut Session<'_>, user: String, existing: Existing) -> 
     if is_given
         && session
             .admin()?
-            .access_keys()
+            .fetch(&ACCESS_KEYS)
             .await?
             .iter()
             .any(|it| it.id == key.id)
@@ -174,7 +176,7 @@ async fn create(session: &mut Session<'_>, user: String, existing: Existing) -> 
         );
         return Err(AdminError::Conflict(message).into());
     }
-    let keys = session.admin()?.put_access_key(&key).await?;
+    let keys = session.admin()?.send(&PUT_ACCESS_KEY, &key).await?;
     let is_new_user = keys.iter().filter(|it| it.user == key.user).count() == 1;
     if is_new_user {
         users::warn_about_earlier_rights(session, &key.user).await;
@@ -194,8 +196,10 @@ async fn create(session: &mut Session<'_>, user: String, existing: Existing) -> 
 
 async fn remove(session: &mut Session<'_>, id: &str) -> Result<()> {
     let admin = session.admin()?;
-    let before = admin.access_keys().await?;
-    let keys = admin.remove_access_key(id).await?;
+    let before = admin.fetch(&ACCESS_KEYS).await?;
+    let keys = admin
+        .query(&REMOVE_ACCESS_KEY, &WhichAccessKey::new(id))
+        .await?;
     if let Some(AccessKeyInfo { user, .. }) = before.iter().find(|key| key.id == id)
         && keys.iter().all(|key| key.user != *user)
     {
@@ -210,7 +214,11 @@ async fn remove(session: &mut Session<'_>, id: &str) -> Result<()> {
 }
 
 async fn set_enabled(session: &mut Session<'_>, id: &str, is_enabled: bool) -> Result<()> {
-    let keys = session.admin()?.enable_access_key(id, is_enabled).await?;
+    let switch = AccessKeySwitch {
+        id: id.into(),
+        enabled: is_enabled,
+    };
+    let keys = session.admin()?.query(&SWITCH_ACCESS_KEY, &switch).await?;
     session.show(&keys, |out, keys| table(out, keys))
 }
 

@@ -4,8 +4,10 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow};
+use api::Clock;
+use api::endpoints::requests::WhichUrlKey;
+use api::endpoints::{REMOVE_URL_KEY, ROTATE_URL_KEY, URL_KEYS};
 use api::keys::{Rotation, UrlKeyInfo};
-use api::{Clock, KeyAdmin};
 use bootstrap::{Secret, SystemClock, SystemEntropy, secrets};
 use clap::Subcommand;
 use domain::id::hex;
@@ -63,12 +65,13 @@ impl Urlkey {
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         match self {
             Urlkey::List => {
-                let keys = session.admin()?.list_url_keys().await?;
+                let keys = session.admin()?.fetch(&URL_KEYS).await?.kids;
                 session.show(&keys, |out, keys| table(out, keys))
             }
             Urlkey::Remove { kid, kid_flag } => {
                 let kid = kid.or(kid_flag).unwrap_or_default();
-                let keys = session.admin()?.remove_url_key(&kid).await?;
+                let which = WhichUrlKey { kid };
+                let keys = session.admin()?.query(&REMOVE_URL_KEY, &which).await?.keys;
                 let json = json!({ "removed": kid, "keys": keys });
                 session.show(&json, |out, _| {
                     writeln!(out, "removed {kid}")?;
@@ -125,7 +128,7 @@ async fn rotate(
     rotation: &Rotation,
     kept_in: Option<&Path>,
 ) -> Result<()> {
-    let keys = session.admin()?.rotate_url_key(rotation).await?;
+    let keys = session.admin()?.send(&ROTATE_URL_KEY, rotation).await?.keys;
     session.show(&keys, |out, keys| table(out, keys))?;
     let Some(path) = kept_in else { return Ok(()) };
     let file = path.display();

@@ -7,9 +7,8 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use api::KeyAdmin;
 use api::endpoints::{
-    self,
+    self, ACCESS_KEYS,
     requests::{Nothing, WhichUser},
 };
 
@@ -25,7 +24,7 @@ const MAX_SHOWN: usize = 10;
 pub(crate) async fn all(session: &Session<'_>) -> Option<Vec<String>> {
     session.admin_token().ok()??;
     let admin = session.admin().ok()?;
-    let keys = tokio::time::timeout(WITHIN, admin.access_keys()).await;
+    let keys = tokio::time::timeout(WITHIN, admin.fetch(&ACCESS_KEYS)).await;
     Some(keys.ok()?.ok()?.into_iter().map(|key| key.user).collect())
 }
 

@@ -3,8 +3,8 @@
 use std::io::{self, Write};
 
 use anyhow::Result;
-use api::Admin;
 use api::admin::MetaInfo;
+use api::endpoints::META_INFO;
 use clap::Args;
 use serde::Serialize;
 
@@ -83,7 +83,7 @@ async fn one(session: &mut Session<'_>, target: &Target) -> Result<()> {
 }
 
 async fn totals(session: &mut Session<'_>) -> Result<()> {
-    let info = session.admin()?.meta_info().await?;
+    let info = session.admin()?.fetch(&META_INFO).await?.info;
     let json = serde_json::json!({
         "objects": info.objects,
         "logical_bytes": info.logical_bytes,

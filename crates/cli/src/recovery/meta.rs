@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use anyhow::Result;
 use api::admin::MetaInfo;
+use api::endpoints::requests::Force;
+use api::endpoints::{AUDIT_HOLD, BACKUP_HISTORY, HOLD, META_INFO, RELEASE_HOLD, STATE_HASH};
 use api::meta_admin::{AuditState, BackupHistory, HoldAudit, NodeBackups};
-use api::{Admin, MetaAdmin};
 use clap::Subcommand;
 
 use crate::objects::stat::bytes;
@@ -108,7 +109,7 @@ impl Meta {
 /// Shows the number of rows in each metadata table.
 async fn info(session: &mut Session<'_>) -> Result<()> {
     let admin = session.admin()?;
-    let info = admin.meta_info().await?;
+    let info = admin.fetch(&META_INFO).await?.info;
     session.show(&info, |out, info: &MetaInfo| {
         let rows = [
             ("buckets", info.buckets),
@@ -129,7 +130,7 @@ async fn info(session: &mut Session<'_>) -> Result<()> {
 /// Shows the scheduled backups of the coordinator that responds.
 async fn history(session: &mut Session<'_>) -> Result<()> {
     let admin = session.admin()?;
-    let history = admin.backup_history().await?;
+    let history = admin.fetch(&BACKUP_HISTORY).await?;
     session.show(&history, |out, history| {
         if history.enabled {
             show_directory(out, history)?;
@@ -211,7 +212,7 @@ fn show_on_nodes(out: &mut dyn Write, on_nodes: &NodeBackups) -> io::Result<()> 
 /// Shows the hash of the metadata state.
 async fn hash(session: &mut Session<'_>) -> Result<()> {
     let admin = session.admin()?;
-    let hash = admin.state_hash().await?;
+    let hash = admin.fetch(&STATE_HASH).await?;
     session.show(&hash, |out, hash| {
         writeln!(out, "{}  entry {}", hash.hash, hash.index)
     })
@@ -224,7 +225,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// chunk is missing or `force` is set.
 async fn release_hold(session: &mut Session<'_>, force: bool) -> Result<()> {
     let admin = session.admin()?;
-    let mut audit = admin.hold().await?;
+    let mut audit = admin.fetch(&HOLD).await?;
     if audit.hold.is_none() {
         session.show(&audit, |out, _| {
             writeln!(out, "deletes are not on hold; nothing to do")
@@ -232,11 +233,11 @@ async fn release_hold(session: &mut Session<'_>, force: bool) -> Result<()> {
         return Ok(());
     }
 
-    audit = admin.audit_hold().await?;
+    audit = admin.fetch(&AUDIT_HOLD).await?;
     let progress = Progress::of_text().delayed();
     while audit.state == AuditState::Running {
         tokio::time::sleep(LOOK_EVERY).await;
-        audit = admin.hold().await?;
+        audit = admin.fetch(&HOLD).await?;
         progress.show(format!(
             "compared {} of {} chunk records, {} chunks lost",
             audit.chunks_done, audit.chunks, audit.chunks_lost
@@ -244,7 +245,7 @@ async fn release_hold(session: &mut Session<'_>, force: bool) -> Result<()> {
     }
     progress.end();
 
-    let released = admin.release_hold(force).await;
+    let released = admin.query(&RELEASE_HOLD, &Force::from(force)).await;
     if let Ok(after) = &released {
         audit = after.clone();
     }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use api::{AdminError, Clock, Disk, MetaAdmin};
+use api::{AdminError, Clock, Disk};
 use bootstrap::{RealDisk, SystemClock, SystemEntropy};
 use consensus::Settings;
 use consensus::snapshot::{Block, Reader, SnapshotError, StateHash, Summary};

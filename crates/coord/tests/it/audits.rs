@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use api::admin::{ClusterStatus, WrongDirectory};
 use api::repair::CheckState;
-use api::{Admin, Disk, Metadata, NodeAdmin, RepairAdmin};
+use api::{Disk, Metadata};
 use bytes::Bytes;
 use coord::Settings;
 use datapath::Connect;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::metadata::Seen;
-use api::{Admin, ChunkError, ChunkStore, Insight, Metadata, NodeAdmin};
+use api::{ChunkError, ChunkStore, Metadata};
 use coord::{Coordinator, Settings};
 use datapath::Connect;
 use domain::view::{Health, NodeView};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use api::keys::Rotation;
-use api::{AdminError, KeyAdmin, Metadata};
+use api::{AdminError, Metadata};
 use coord::Settings;
 use coord::seal::Sealer;
 use domain::urlkey::UrlKey;

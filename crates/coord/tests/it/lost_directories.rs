@@ -2,8 +2,8 @@
 //! its replicas count as missing. If another directory answers, the node is down until the right
 //! one is back.
 
+use api::AdminError;
 use api::admin::{NodeInfo, WrongDirectory};
-use api::{Admin, AdminError, NodeAdmin};
 use domain::view::Health;
 
 use crate::support::{Cluster, addr};

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::{Admin, Disk, MetaAdmin, Metadata};
+use api::{Disk, Metadata};
 use bootstrap::backup_key::PieceId;
 use bootstrap::{BackupKey, Secret};
 use bytes::Bytes;
@@ -299,9 +299,7 @@ async fn log_that_was_written_without_two_disks_is_replaced() {
     }
     for nth in [2, 3] {
         until("the node is lost", || async {
-            api::RepairAdmin::lose_node(&cluster.coordinator, &addr(nth), false)
-                .await
-                .ok()
+            cluster.coordinator.lose_node(&addr(nth), false).await.ok()
         })
         .await;
     }
@@ -311,9 +309,7 @@ async fn log_that_was_written_without_two_disks_is_replaced() {
 
     for nth in [2, 3] {
         cluster.run(&addr(nth), &format!("new{nth}")).await;
-        api::NodeAdmin::replace_node(&cluster.coordinator, &addr(nth))
-            .await
-            .unwrap();
+        cluster.coordinator.replace_node(&addr(nth)).await.unwrap();
     }
     until("no backup needs that piece", || async {
         let listed = backups::list(&tables()).unwrap();

@@ -1,6 +1,6 @@
 //! Adding, labelling, moving and removing nodes through the admin seam.
 
-use api::{AdminError, Metadata, NodeAdmin};
+use api::{AdminError, Metadata};
 use domain::NodeId;
 use domain::registry::NodeLabels;
 use domain::view::Health;

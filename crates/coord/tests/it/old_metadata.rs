@@ -1,7 +1,7 @@
 //! Metadata that are older than the data nodes, or that run twice: nothing is deleted and no change
 //! is accepted.
 
-use api::{Admin, Metadata, NodeAdmin};
+use api::Metadata;
 use coord::Coordinator;
 use domain::view::Health;
 

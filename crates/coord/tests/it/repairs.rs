@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use api::Metadata;
 use api::admin::ClusterStatus;
 use api::repair::{CheckState, RepairChange};
-use api::{Metadata, NodeAdmin, RepairAdmin};
 use coord::Settings;
 use domain::change::{Change, Precondition};
 use domain::record::{ObjectName, Paused};

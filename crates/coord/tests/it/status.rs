@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use api::Metadata;
 use api::admin::ClusterStatus;
 use api::repair::{CheckState, DataState, Reason};
 use api::warning::WarningCode;
-use api::{Admin, Metadata, NodeAdmin, RepairAdmin};
 use coord::Settings;
 use domain::NodeId;
 use testkit::sim_disk::SimDisk;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use api::admin::{ClusterStatus, NodeInfo};
 use api::metadata::{Changed, MetaError};
-use api::{Admin, ChunkError, ChunkStore, Clock, Disk, Metadata};
+use api::{ChunkError, ChunkStore, Clock, Disk, Metadata};
 use bytes::Bytes;
 use consensus::Group;
 use coord::seal::Sealer;

@@ -4,9 +4,8 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
-use api::Admin;
 use api::endpoints::responses::{Confirmed, Listing};
-use api::endpoints::{CONFIRM_SECRET, RECOVER, SERVERS};
+use api::endpoints::{CONFIRM_SECRET, RECOVER, SERVERS, STATUS};
 use axum::body::Bytes;
 use axum::extract::Request;
 use axum::http::StatusCode;
@@ -71,7 +70,7 @@ async fn pass_on(state: Shared<State>, request: Request) -> Response {
 
 async fn list(state: &State) -> Result<Listing> {
     let admin = state.leader.admin();
-    let (status, members) = tokio::try_join!(admin.status(), admin.coordinators())?;
+    let (status, members) = tokio::try_join!(admin.fetch(&STATUS), admin.coordinators())?;
     let mut seen = state.book.all();
     seen[0].address.clone_from(&state.join_address);
     let mut servers = listing::group(status.nodes, members, &seen);

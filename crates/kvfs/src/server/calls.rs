@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use api::Admin;
 use api::recovery::RecoveryRequest;
 use client::Ask;
 use domain::NodeId;

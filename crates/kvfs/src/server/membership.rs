@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use api::admin::CoordChange;
-use api::{Admin, AdminError, Disk as _, NodeAdmin};
+use api::endpoints::requests::{NodeMove, WhichNode};
+use api::endpoints::{ADD_NODE, LABEL_NODE, MOVE_NODE, REMOVE_NODE, STATUS};
+use api::{AdminError, Disk as _};
 use bootstrap::RealDisk;
 use client::HttpAdmin;
 use coord::Coordinator;
@@ -29,7 +31,7 @@ impl State {
     /// Adds the new disks to the cluster, and gives the nodes of `kvfs up` their addresses.
     pub async fn register(&self) -> Result<()> {
         let (admin, layout) = (self.leader.admin(), self.layout.lock().clone());
-        let nodes = admin.status().await?.nodes;
+        let nodes = admin.fetch(&STATUS).await?.nodes;
         let is_alone = nodes
             .iter()
             .all(|it| names::server(&it.addr).is_none_or(|it| it == layout.name));
@@ -51,9 +53,11 @@ impl State {
             if disk.path.is_none() && disk.is_registered && nodes.iter().any(|it| it.addr == former)
             {
                 label(&admin, &former, &labels).await?;
-                admin.move_node(&former, &address).await?;
+                admin
+                    .send(&MOVE_NODE, &NodeMove::new(&former, &address))
+                    .await?;
             } else if !disk.is_registered {
-                admin.add_node(&address).await?;
+                admin.send(&ADD_NODE, &WhichNode::new(&address)).await?;
                 label(&admin, &address, &labels).await?;
                 self.change_layout(|all| {
                     all.disks
@@ -171,7 +175,7 @@ impl State {
                     address,
                     "registering a disk that is newer than the restored metadata"
                 );
-                admin.add_node(&address).await?;
+                admin.send(&ADD_NODE, &WhichNode::new(&address)).await?;
                 let labels = NodeLabels {
                     weight: self.weight(&layout, disk),
                     ..NodeLabels::default()
@@ -192,9 +196,11 @@ impl State {
                 .used()
                 .any(|it| Some(it.slot) == names::slot(&node.addr));
             if !is_used && node.incarnation.is_none() && node.state == NodeState::Draining {
-                let nodes = admin.status().await?.nodes;
+                let nodes = admin.fetch(&STATUS).await?.nodes;
                 if nodes.iter().any(|it| it.id == node.id && it.copies == 0) {
-                    admin.remove_node(&node.addr).await?;
+                    admin
+                        .query(&REMOVE_NODE, &WhichNode::new(&node.addr))
+                        .await?;
                 }
             }
         }
@@ -273,7 +279,9 @@ impl State {
 
 async fn label(admin: &HttpAdmin, address: &str, labels: &NodeLabels) -> Result<(), AdminError> {
     if *labels != NodeLabels::default() {
-        admin.label_node(address, labels).await?;
+        admin
+            .call(&LABEL_NODE, &WhichNode::new(address), labels)
+            .await?;
     }
     Ok(())
 }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use api::Admin;
+use api::endpoints::STATUS;
 use api::repair::Reason;
 use domain::view::{ClusterView, Health, NodeView};
 use parking_lot::Mutex;
@@ -147,7 +147,7 @@ fn accepted_disks(state: &State, view: &ClusterView, is_alone: bool) -> Result<V
 /// An older leader only knows the repairs of the whole cluster. Those that wait for another server
 /// must not count.
 async fn backlog_of_cluster(state: &State) -> Result<Option<String>> {
-    let status = state.leader.admin().status().await?;
+    let status = state.leader.admin().fetch(&STATUS).await?;
     let data = &status.data;
     let is_checking = data
         .reason_codes

@@ -4,9 +4,11 @@
 //! record what the cluster has seen. They come back with a restore.
 
 use anyhow::{Context, Result, bail, ensure};
+use api::AdminError;
+use api::endpoints::requests::WhichAccessKey;
+use api::endpoints::{ACCESS_KEYS, PUT_ACCESS_KEY, REMOVE_ACCESS_KEY};
 use api::keys::{NewAccessKey, access_key_id};
 use api::reads::{Credential, Read, ReadResponse};
-use api::{AdminError, KeyAdmin};
 use bootstrap::{BackupKey, Secret};
 use cli::client_file::secret_text;
 use domain::ChunkId;
@@ -111,7 +113,7 @@ fn backup_key_id(state: &State) -> String {
 async fn command_key(state: &State) -> Result<Option<String>> {
     let admin = state.leader.admin();
     // The row is written before its key is registered, so it is read afterwards.
-    let registered = admin.access_keys().await?;
+    let registered = admin.fetch(&ACCESS_KEYS).await?;
     let mut row = Row::read(state, COMMAND_KEY).await?;
     let id = |key: &Secret| access_key_id(&keys::text(key));
     let is_enabled = |id: &str| registered.iter().any(|it| it.id == id && it.is_enabled);
@@ -161,8 +163,10 @@ async fn command_key(state: &State) -> Result<Option<String>> {
             secret: keys::text(&key),
             user: ADMIN.into(),
         };
-        admin.put_access_key(&new).await?;
-        admin.remove_access_key(&replaced).await?;
+        admin.send(&PUT_ACCESS_KEY, &new).await?;
+        admin
+            .query(&REMOVE_ACCESS_KEY, &WhichAccessKey::new(&replaced))
+            .await?;
         tracing::warn!(
             replaced,
             "replaced the access key that was derived from the old secret"
@@ -191,9 +195,12 @@ async fn root_key(state: &State, key: &NewAccessKey) -> Result<()> {
 
     if has_changed_here || !known.chunks(hash.len()).any(|it| it == hash) {
         let admin = state.leader.admin();
-        admin.put_access_key(key).await?;
+        admin.send(&PUT_ACCESS_KEY, key).await?;
         if let Some(earlier) = layout.root_key.filter(|it| *it != key.id) {
-            match admin.remove_access_key(&earlier).await {
+            match admin
+                .query(&REMOVE_ACCESS_KEY, &WhichAccessKey::new(&earlier))
+                .await
+            {
                 Ok(_) | Err(AdminError::NotFound(_)) => {}
                 Err(error) => return Err(error).context("removing the earlier one"),
             }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use api::Admin;
 use api::background::essential;
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};

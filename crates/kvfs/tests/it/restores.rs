@@ -1,6 +1,6 @@
 //! A restore never destroys the only copy of what is newer than its backup.
 
-use api::Admin;
+use api::endpoints::STATUS;
 use harness::{Cluster, Role};
 use serde_json::Value;
 
@@ -109,6 +109,6 @@ fn nodes_that_are_newer_than_the_backup_keep_their_numbers() {
     let again = (add(&cluster, second), add(&cluster, first));
 
     assert_eq!((again.1, again.0), numbers);
-    let status = wait(async { Ok(cluster.admin().status().await?) });
+    let status = wait(async { Ok(cluster.admin().fetch(&STATUS).await?) });
     assert_eq!(status.nodes.len(), 5, "{status:?}");
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use anyhow::{Context, Result, bail, ensure};
-use api::Admin;
+use api::endpoints::STATUS;
 use bootstrap::RealDisk;
 use client::Native;
 use domain::ChunkId;
@@ -169,14 +169,14 @@ async fn restored(group: &mut Cluster, objects: u64, before: u64, after: u64) ->
         "an object that lacks its chunk is not named: {told}"
     );
     ensure!(
-        group.admin().status().await?.hold_deletes.is_some(),
+        group.admin().fetch(&STATUS).await?.hold_deletes.is_some(),
         "the hold was lifted in spite of a loss"
     );
     group
         .kvfs(&["meta", "release-hold", "--force", "--coord", &own])
         .await?;
     ensure!(
-        group.admin().status().await?.hold_deletes.is_none(),
+        group.admin().fetch(&STATUS).await?.hold_deletes.is_none(),
         "the hold was not lifted by force"
     );
     number(

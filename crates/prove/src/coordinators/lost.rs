@@ -4,8 +4,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use api::Admin;
 use api::admin::CoordChange;
+use api::endpoints::{CHANGE_MEMBERS, STATUS};
 use bytes::Bytes;
 use harness::{Cluster, Role, Stopwatch, USUAL, eventually, eventually_within};
 use http::HeaderMap;
@@ -38,9 +38,12 @@ pub async fn one(group: &mut Cluster, begin: u64) -> Result<()> {
     let leader_before = bytes_in(&leader_dir)?;
     let admin = group.admin();
     let members = admin
-        .change_coordinators(&CoordChange::Add {
-            addr: address.clone(),
-        })
+        .send(
+            &CHANGE_MEMBERS,
+            &CoordChange::Add {
+                addr: address.clone(),
+            },
+        )
         .await?;
     let new = members
         .iter()
@@ -90,7 +93,7 @@ pub async fn one(group: &mut Cluster, begin: u64) -> Result<()> {
         format!("{}, {}", mib(leader_before), mib(leader_after)),
     );
     let members = admin
-        .change_coordinators(&CoordChange::Replace { old, new })
+        .send(&CHANGE_MEMBERS, &CoordChange::Replace { old, new })
         .await?;
     ensure!(
         members.iter().filter(|member| member.voter).count() == 3,
@@ -153,7 +156,7 @@ pub async fn two(group: &mut Cluster) -> Result<()> {
     }
 
     ensure!(
-        group.admin().status().await.is_err(),
+        group.admin().fetch(&STATUS).await.is_err(),
         "one of three answers as if it were a majority"
     );
     number(
@@ -235,13 +238,13 @@ async fn recover(group: &mut Cluster) -> Result<()> {
         .filter(|member| member.voter)
         .count();
     ensure!(voters == 3, "{voters} voters after the recovery");
-    let held = group.admin().status().await?.hold_deletes;
+    let held = group.admin().fetch(&STATUS).await?.hold_deletes;
     ensure!(held.is_some(), "deletes are not on hold after a recovery");
     group
         .kvfs(&["meta", "release-hold", "--coord", &address])
         .await
         .context("releasing the hold")?;
-    let held = group.admin().status().await?.hold_deletes;
+    let held = group.admin().fetch(&STATUS).await?.hold_deletes;
     ensure!(held.is_none(), "the hold was released, and yet: {held:?}");
     group.kill_coord(survivor).await?;
     put(group, 1_000_002)
@@ -308,7 +311,7 @@ async fn fill(group: &Cluster, quick: bool) -> Result<()> {
             put(group, 0).await?;
         }
         ensure!(
-            group.admin().status().await?.consensus.purged > 0,
+            group.admin().fetch(&STATUS).await?.consensus.purged > 0,
             "not yet"
         );
         Ok(())

@@ -2,8 +2,8 @@
 //! they were.
 
 use anyhow::{Context, Result, ensure};
-use api::Admin;
 use api::admin::{ClusterStatus, NodeInfo};
+use api::endpoints::STATUS;
 use harness::{Cluster, Shape};
 
 use crate::files::copy_dir;
@@ -22,15 +22,15 @@ pub async fn run(quick: bool) -> Result<()> {
     .start(home.path())
     .await?;
     put_all(&group, 0..objects).await?;
-    let before = group.admin().status().await?;
+    let before = group.admin().fetch(&STATUS).await?;
     rolling(&mut group, objects)
         .await
         .context("a rolling restart")?;
-    same(&before, &group.admin().status().await?)?;
+    same(&before, &group.admin().fetch(&STATUS).await?)?;
     all_at_once(&mut group, objects)
         .await
         .context("a full stop and start")?;
-    same(&before, &group.admin().status().await?)?;
+    same(&before, &group.admin().fetch(&STATUS).await?)?;
     number(
         "objects after a rolling restart and a full one",
         format!("{objects}, all there"),
@@ -188,9 +188,11 @@ async fn refused(group: &mut Cluster, why: &str) -> Result<()> {
 
 /// Chunks that node 0 said it holds when it was last probed.
 async fn chunks(group: &Cluster) -> Result<u64> {
-    Ok(find(&group.admin().status().await?, &group.node_addrs[0])?
-        .chunks
-        .unwrap_or(0))
+    Ok(
+        find(&group.admin().fetch(&STATUS).await?, &group.node_addrs[0])?
+            .chunks
+            .unwrap_or(0),
+    )
 }
 
 fn find<'a>(status: &'a ClusterStatus, addr: &str) -> Result<&'a NodeInfo> {

@@ -11,7 +11,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
-use api::{Admin, Clock, KeyAdmin, routes};
+use api::endpoints::{META_INFO, STATUS, URL_KEYS};
+use api::{Clock, routes};
 use bootstrap::{Process, Secret, SystemClock, peer_layer};
 use bytes::Bytes;
 use client::{Ask, Http, HttpAdmin, TcpConnector};
@@ -309,13 +310,14 @@ fn ask(method: &str, path: &str, with: Credentials) -> Result<Vec<u8>> {
 
 /// Returns everything that must not change: rows, keys, members, leader and term.
 async fn picture(admin: &HttpAdmin) -> Result<String> {
-    let (info, status) = (admin.meta_info().await?, admin.status().await?);
+    let info = admin.fetch(&META_INFO).await?.info;
+    let status = admin.fetch(&STATUS).await?;
     let members = admin.coordinators().await?;
     let members: Vec<_> = members
         .iter()
         .map(|one| (one.node, &one.addr, one.voter, one.leader))
         .collect();
-    let keys = admin.list_url_keys().await?;
+    let keys = admin.fetch(&URL_KEYS).await?.kids;
     let rows = (
         info.buckets,
         info.objects,
@@ -374,7 +376,7 @@ async fn messages(group: &Cluster) -> Result<()> {
         Arc::new(SystemClock::new()),
         Some(secret),
     );
-    let cluster = u128::from_str_radix(&group.admin().status().await?.cluster_id, 16)?;
+    let cluster = u128::from_str_radix(&group.admin().fetch(&STATUS).await?.cluster_id, 16)?;
     let members = group.admin().coordinators().await?;
     let leader = members
         .iter()

@@ -4,8 +4,8 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
+use api::endpoints::STATUS;
 use api::insight::StripeRecord;
-use api::{Admin, Insight};
 use client::Ask;
 use client::Download;
 use client::native::PutAnswer;
@@ -123,7 +123,7 @@ pub async fn stripes(cluster: &Cluster, key: &str) -> Result<Vec<StripeRecord>> 
 
 /// Stripes and chunks that metadata call degraded.
 pub async fn degraded(cluster: &Cluster) -> Result<u64> {
-    let status = cluster.admin().status().await?;
+    let status = cluster.admin().fetch(&STATUS).await?;
     Ok(status.degraded - status.unreachable)
 }
 

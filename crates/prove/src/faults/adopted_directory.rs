@@ -4,7 +4,8 @@
 //! the node has lost its own stamp, `kvfs node replace` makes its files count again.
 
 use anyhow::{Result, ensure};
-use api::NodeAdmin;
+use api::endpoints::requests::WhichNode;
+use api::endpoints::{ADD_NODE, REPLACE_NODE};
 use domain::ChunkId;
 use domain::view::Health;
 use harness::{Cluster, Role};
@@ -39,7 +40,11 @@ pub async fn run(quick: bool) -> Result<()> {
 
     let files = chunks(&foreign)?.len();
     let added = fleet.start_another().await?;
-    let node = operator.admin.add_node(&fleet.node_addrs[added]).await?;
+    let node = operator
+        .admin
+        .send(&ADD_NODE, &WhichNode::new(&fleet.node_addrs[added]))
+        .await?
+        .node;
     operator.until_collected(5).await?;
     let left = chunks(&foreign)?.len();
     ensure!(
@@ -67,7 +72,10 @@ pub async fn run(quick: bool) -> Result<()> {
             node.health == Health::Down
         })
         .await?;
-    operator.admin.replace_node(&addr).await?;
+    operator
+        .admin
+        .send(&REPLACE_NODE, &WhichNode::new(&addr))
+        .await?;
     operator
         .until("its chunks count again", |status| status.degraded == 0)
         .await?;

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use api::NodeAdmin;
+use api::endpoints::ADD_NODE;
+use api::endpoints::requests::WhichNode;
 use domain::view::Health;
 use harness::{Cluster, DEADLINE, Stopwatch};
 
@@ -29,10 +30,14 @@ pub async fn run(_quick: bool) -> Result<()> {
     disk.freeze().await?;
     fleet.kill_node(0).await?;
     let begun = Stopwatch::start();
-    let adding = tokio::time::timeout(DEADLINE, operator.admin.add_node(&new)).await;
+    let adding = tokio::time::timeout(
+        DEADLINE,
+        operator.admin.send(&ADD_NODE, &WhichNode::new(&new)),
+    )
+    .await;
     let node = adding.context("`node add` waits for a disk that hangs")??;
     ensure!(
-        node.incarnation.is_none(),
+        node.node.incarnation.is_none(),
         "a node was stamped on a disk that hangs"
     );
     operator

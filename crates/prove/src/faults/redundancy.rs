@@ -1,7 +1,7 @@
 //! While a node is down, the status counts the chunks that have a replica on it.
 
 use anyhow::{Result, ensure};
-use api::Admin;
+use api::endpoints::STATUS;
 use domain::view::Health;
 use harness::Cluster;
 
@@ -35,7 +35,7 @@ pub async fn run(quick: bool) -> Result<()> {
             node.health != Health::Up
         })
         .await?;
-    let status = operator.admin.status().await?;
+    let status = operator.admin.fetch(&STATUS).await?;
     let reported = status.degraded;
     ensure!(
         reported >= held,

@@ -8,7 +8,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
-use api::{Admin, ChunkStore};
+use api::ChunkStore;
+use api::endpoints::STATUS;
 use bootstrap::SystemClock;
 use client::{Http, HttpChunkStore, TcpConnector};
 use harness::{ADMIN_TOKEN, CLUSTER_SECRET, Cluster, Operator, Role, Shape, binary, eventually};
@@ -74,7 +75,7 @@ pub async fn run(quick: bool) -> Result<()> {
         "copies deleted by a coordinator of an old image",
         format!("{} of {before}", before - left),
     );
-    let status = fleet.admin().status().await?;
+    let status = fleet.admin().fetch(&STATUS).await?;
     let reason = status
         .outdated
         .context("the status does not say that the metadata are outdated")?;

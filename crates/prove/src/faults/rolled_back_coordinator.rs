@@ -2,7 +2,6 @@
 //! replaced.
 
 use anyhow::{Context, Result, ensure};
-use api::Admin;
 use harness::{Cluster, Shape, Stopwatch, eventually};
 
 use crate::files::copy_dir;

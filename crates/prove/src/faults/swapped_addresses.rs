@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use api::admin::ClusterStatus;
+use api::endpoints::requests::{NodeMove, WhichNode};
+use api::endpoints::{ADD_NODE, LABEL_NODE, MOVE_NODE};
 use api::warning::WarningCode;
-use api::{Admin, NodeAdmin};
 use domain::registry::NodeLabels;
 use domain::view::Health;
 use harness::{Cluster, Role, Shape, eventually};
@@ -110,7 +111,7 @@ async fn shared_hosts() -> Result<()> {
     };
     let labelled = operator
         .admin
-        .label_node(&fleet.node_addrs[2], &other)
+        .call(&LABEL_NODE, &WhichNode::new(&fleet.node_addrs[2]), &other)
         .await;
     ensure!(labelled.is_err(), "a label has replaced DN_DOMAIN");
 
@@ -124,7 +125,7 @@ async fn shared_hosts() -> Result<()> {
     fleet.restart_node(2).await?;
     operator
         .admin
-        .move_node(&before, &fleet.node_addrs[2])
+        .send(&MOVE_NODE, &NodeMove::new(&before, &fleet.node_addrs[2]))
         .await?;
     let warns = |status: &ClusterStatus| {
         status
@@ -136,7 +137,7 @@ async fn shared_hosts() -> Result<()> {
 
     let new = fleet.start_another().await?;
     let new = &fleet.node_addrs[new];
-    operator.admin.add_node(new).await?;
+    operator.admin.send(&ADD_NODE, &WhichNode::new(new)).await?;
     let has_its_host = |node: &api::admin::NodeInfo| new.starts_with(&format!("{}:", node.domain));
     operator
         .until_node("an empty node gets its host", new, has_its_host)

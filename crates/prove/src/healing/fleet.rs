@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use api::admin::ClusterStatus;
+use api::endpoints::{CHECK_DATA, STATUS};
 use api::repair::{CheckState, DataReport, DataState};
-use api::{Admin, RepairAdmin};
 use bootstrap::RealDisk;
 use client::{HttpAdmin, Native};
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -81,7 +81,7 @@ pub async fn until(
     holds: impl Fn(&ClusterStatus) -> bool,
 ) -> Result<ClusterStatus> {
     eventually_within(within, what, || async {
-        let status = admin.status().await?;
+        let status = admin.fetch(&STATUS).await?;
         ensure!(holds(&status), "{status:?}");
         Ok(status)
     })
@@ -92,7 +92,7 @@ pub async fn until(
 /// interrupted, for example by an election, begins again.
 pub async fn check(admin: &HttpAdmin, within: Duration) -> Result<DataReport> {
     eventually_within(within, "a check is complete", || async {
-        admin.check_data().await?;
+        admin.fetch(&CHECK_DATA).await?;
         let report = until_checked(admin, within).await?;
         ensure!(report.check.state == CheckState::Done, "{report:?}");
         Ok(report)

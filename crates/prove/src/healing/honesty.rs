@@ -10,8 +10,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use api::admin::ClusterStatus;
+use api::endpoints::requests::WhichNode;
+use api::endpoints::{REPLACE_NODE, STATUS};
 use api::repair::DataState;
-use api::{Admin, NodeAdmin};
 use bootstrap::RealDisk;
 use client::Native;
 use fsck::{Nodes, Records, Verdict};
@@ -193,7 +194,7 @@ async fn beyond_tolerance(seed: u64) -> Result<usize> {
     };
     let status = eventually("the status names the loss", || async {
         follow_instructions(&group).await;
-        let status = group.admin().status().await?;
+        let status = group.admin().fetch(&STATUS).await?;
         ensure!(is_final(&status), "{status:?}");
         Ok(status)
     })
@@ -351,13 +352,16 @@ async fn cause(group: &mut Cluster, load: &Load, fault: Fault, node: usize) -> R
 /// Does what the status asks an operator to do.
 async fn follow_instructions(group: &Cluster) {
     let admin = group.admin();
-    let Ok(status) = admin.status().await else {
+    let Ok(status) = admin.fetch(&STATUS).await else {
         return;
     };
     for node in status.nodes {
         if node.directory.is_some() {
             // An election may refuse it; the next call repeats it.
-            admin.replace_node(&node.addr).await.ok();
+            admin
+                .send(&REPLACE_NODE, &WhichNode::new(&node.addr))
+                .await
+                .ok();
         }
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use anyhow::{Context, Result, bail, ensure};
-use api::MetaAdmin;
+use api::endpoints::{BACKUP_HISTORY, STATE_HASH};
 use api::meta_admin::NodeBackup;
 use client::Native;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -88,9 +88,9 @@ async fn delete_some(group: &Cluster, objects: u64) -> Result<()> {
 
 /// Waits until nodes know a backup that contains everything up to now.
 async fn until_backed_up(group: &Cluster) -> Result<NodeBackup> {
-    let now = group.admin().state_hash().await?.index;
+    let now = group.admin().fetch(&STATE_HASH).await?.index;
     eventually(&format!("a backup has entry {now}"), || async {
-        let history = group.admin().backup_history().await?.on_nodes;
+        let history = group.admin().fetch(&BACKUP_HISTORY).await?.on_nodes;
         let history = history.context("backups to the nodes are switched on")?;
         let newest = history
             .history

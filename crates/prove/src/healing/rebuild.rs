@@ -5,8 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use api::ChunkStore;
+use api::endpoints::requests::NodeLoss;
+use api::endpoints::{CHANGE_REPAIRS, LOSE_NODE, STATUS};
 use api::repair::RepairChange;
-use api::{Admin, ChunkStore, RepairAdmin};
 use bootstrap::SystemClock;
 use bytes::Bytes;
 use client::{Http, HttpAdmin, HttpChunkStore, TcpConnector};
@@ -75,7 +77,7 @@ pub async fn run(_quick: bool) -> Result<()> {
         rate: Some(LIMIT),
         paused: None,
     };
-    admin.change_repairs(&change).await?;
+    admin.send(&CHANGE_REPAIRS, &change).await?;
     let speed = lose(&mut store, &admin, 1).await?;
     let share = speed / LIMIT as f64;
     at_most("the speed with a limit", share, 1.05, "times the limit")?;
@@ -96,9 +98,12 @@ async fn lose(store: &mut Cluster, admin: &HttpAdmin, node: usize) -> Result<f64
         nodes.any(|node| node.addr == address && node.health != domain::view::Health::Up)
     };
     fleet::until(admin, "the node is down", REPAIRED_WITHIN, is_down).await?;
-    let before = admin.status().await?.repair.bytes;
+    let before = admin.fetch(&STATUS).await?.repair.bytes;
     let begun = Stopwatch::start();
-    admin.lose_node(&address, false).await.ok(); // It may count as lost already.
+    admin
+        .send(&LOSE_NODE, &NodeLoss::new(&address, false))
+        .await
+        .ok(); // It may count as lost already.
     let is_complete =
         |status: &api::admin::ClusterStatus| status.degraded == 0 && status.repair.bytes > before;
     let status = fleet::until(admin, "it is repaired", REPAIRED_WITHIN, is_complete).await?;

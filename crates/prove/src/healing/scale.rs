@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use api::admin::ClusterStatus;
 use api::repair::DataState;
-use api::{Admin, ChunkStore, Clock, Metadata, NodeAdmin};
+use api::{ChunkStore, Clock, Metadata};
 use bootstrap::{RealDisk, SystemClock, SystemEntropy};
 use bytes::Bytes;
 use consensus::Group;

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::{Output, Stdio};
 
 use anyhow::{Context, Result, ensure};
-use api::KeyAdmin;
+use api::endpoints::PUT_ACCESS_KEY;
 use api::keys::NewAccessKey;
 use harness::{Cluster, Role};
 use tokio::process::Command;
@@ -118,7 +118,7 @@ pub async fn run(tests: &Path) -> Result<()> {
             secret: secret(user),
             user: user.into(),
         };
-        admin.put_access_key(&key).await?;
+        admin.send(&PUT_ACCESS_KEY, &key).await?;
     }
     for name in ["testkey-1", "testkey-2"] {
         let create = api::kms::KeyChange::Create { name: name.into() };

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use api::Admin;
+use api::endpoints::STATUS;
 use axum::{Json, Router};
 use client::NativeError;
 use client::s3::Target;
@@ -112,7 +112,7 @@ pub async fn run(quick: bool) -> Result<()> {
 
     let begun = Stopwatch::start();
     eventually_within(WITHIN, "no event waits", || async {
-        let readers = cluster.admin().status().await?.readers;
+        let readers = cluster.admin().fetch(&STATUS).await?.readers;
         ensure!(readers.iter().any(|it| it.waiting == 0), "{readers:?}");
         Ok(())
     })

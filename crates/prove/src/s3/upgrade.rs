@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use api::MetaAdmin;
 use bytes::Bytes;
 use client::HttpAdmin;
 use client::s3::Target;

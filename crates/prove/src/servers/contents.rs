@@ -3,9 +3,10 @@
 use std::ops::Range;
 
 use anyhow::{Context, Result, ensure};
+use api::Clock;
 use api::admin::ClusterStatus;
+use api::endpoints::BACKUP_HISTORY;
 use api::warning::WarningCode;
-use api::{Clock, MetaAdmin};
 use bootstrap::SystemClock;
 use client::S3;
 use client::s3::Target;
@@ -77,7 +78,7 @@ pub async fn put_and_back_up(machine: &Machine, nth: usize) -> Result<()> {
             // An idle store sends no log.
             s3.ask(Method::PUT, target("pulse"), HeaderMap::new(), "")
                 .await?;
-            let history = machine.admin()?.backup_history().await?.on_nodes;
+            let history = machine.admin()?.fetch(&BACKUP_HISTORY).await?.on_nodes;
             ensure!(
                 history.as_ref().and_then(|it| it.log_time.as_ref()) > Some(&written),
                 "{history:?}"

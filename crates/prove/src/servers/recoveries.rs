@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
-use api::Admin;
+use api::endpoints::{BACKUP_HISTORY, STATUS};
 use api::warning::WarningCode;
 use bootstrap::RealDisk;
 use domain::backup::decode_list;
@@ -45,7 +45,9 @@ pub async fn moved_disks() -> Result<()> {
 
     // Going back to a backup loses the later objects, so that needs `--force`.
     contents::put_and_back_up(&new, 10).await?;
-    let backups = api::MetaAdmin::backup_history(&new.admin()?)
+    let backups = new
+        .admin()?
+        .fetch(&BACKUP_HISTORY)
         .await?
         .on_nodes
         .context("no backups")?;
@@ -171,7 +173,7 @@ pub async fn rehearsal() -> Result<()> {
     let last_age = std::cell::Cell::new(Some(u64::MAX));
     machine
         .eventually("the rehearsal fails", || async {
-            let status = machine.admin()?.status().await?;
+            let status = machine.admin()?.fetch(&STATUS).await?;
             if warning(&status, WarningCode::RestoreFails).is_some() {
                 return Ok(());
             }
@@ -191,7 +193,7 @@ pub async fn rehearsal() -> Result<()> {
     ensure!(
         machine
             .admin()?
-            .status()
+            .fetch(&STATUS)
             .await?
             .rehearsal_age_seconds
             .is_some()

@@ -3,8 +3,8 @@
 use std::ops::Range;
 
 use anyhow::{Context, Result, ensure};
+use api::endpoints::{BACKUP_HISTORY, STATUS};
 use api::warning::WarningCode;
-use api::{Admin, MetaAdmin};
 use futures_util::future::join_all;
 use harness::{Machine, RANDOM_SECRET, Servers, Stopwatch};
 
@@ -101,7 +101,7 @@ pub async fn cell(shape: Shape, procedure: Procedure) -> Result<()> {
     let lag = begun.elapsed();
     let admin = servers[0].admin()?;
     let backups = admin
-        .backup_history()
+        .fetch(&BACKUP_HISTORY)
         .await?
         .on_nodes
         .context("no backups")?
@@ -161,7 +161,7 @@ async fn without_the_secret(servers: &mut Servers, lost: &str) -> Result<()> {
     let first = &servers[0];
     check(first, 0..LATE + 2).await?;
     ensure!(contents::get(&first.s3(), ENCRYPTED.start).await.is_err());
-    ensure!(warning(&first.admin()?.status().await?, WarningCode::KeyLost).is_some());
+    ensure!(warning(&first.admin()?.fetch(&STATUS).await?, WarningCode::KeyLost).is_some());
     put_encrypted(first, ENCRYPTED.end..ENCRYPTED.end + 1).await?;
 
     // The secret is found again.
@@ -185,7 +185,7 @@ async fn follow(procedure: Procedure, servers: &mut Servers, secret: &mut String
             servers.set("KVFS_OLD_CLUSTER_SECRET", "");
         }
         Procedure::MasterKey => {
-            let status = servers[last].admin()?.status().await?;
+            let status = servers[last].admin()?.fetch(&STATUS).await?;
             let advice = warning(&status, WarningCode::SecretUnconfirmed).context("no warning")?;
             servers[last].kvfs(&printed_command(advice)?).await?;
 
@@ -202,7 +202,7 @@ async fn follow(procedure: Procedure, servers: &mut Servers, secret: &mut String
             // Earlier backups would open without the master key.
             let history = servers[0]
                 .admin()?
-                .backup_history()
+                .fetch(&BACKUP_HISTORY)
                 .await?
                 .on_nodes
                 .context("no backups")?;
@@ -237,7 +237,7 @@ async fn follow(procedure: Procedure, servers: &mut Servers, secret: &mut String
             machine
                 .eventually("the disk is removed", || async {
                     // The chunks of replaced backups would stay on it for an hour.
-                    if machine.admin()?.status().await?.data.misplaced == 0 {
+                    if machine.admin()?.fetch(&STATUS).await?.data.misplaced == 0 {
                         machine.kvfs(&["gc", "--apply"]).await?;
                     }
                     machine.kvfs(&remove).await

@@ -26,8 +26,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use api::Clock;
 use api::keys::NewAccessKey;
-use api::{Clock, KeyAdmin};
 use axum::Router;
 use axum::body::{Body, Bytes, to_bytes};
 use axum::http::{HeaderName, HeaderValue, Request, Response};
@@ -64,7 +64,7 @@ fn secret(user: &str) -> String {
 }
 
 /// Returns the coordinator that leads.
-fn leader_of(cluster: &sim::cluster::Cluster) -> impl api::Admin + use<> {
+fn leader_of(cluster: &sim::cluster::Cluster) -> coord::Coordinator {
     let all = 0..cluster.options().coordinators;
     let mut coordinators = all.flat_map(|nth| cluster.coordinator_at(nth));
     coordinators

@@ -5,7 +5,6 @@ use std::time::Duration;
 use api::admin::ClusterStatus;
 use api::repair::DataState;
 use api::warning::WarningCode;
-use api::{Admin, NodeAdmin};
 use coord::{Coordinator, Leader};
 use sim::cluster::{Cluster, on_one_thread};
 use sim::directory::Directory;
@@ -107,9 +106,7 @@ fn late_third_copy_is_reduced_only_after_some_seconds() {
             rate: None,
         };
         let coordinator = cluster.coordinator().unwrap();
-        api::RepairAdmin::change_repairs(&coordinator, &pause)
-            .await
-            .unwrap();
+        coordinator.change_repairs(&pause).await.unwrap();
         put_bytes(&cluster.objects().unwrap(), b"key", b"bytes")
             .await
             .unwrap();

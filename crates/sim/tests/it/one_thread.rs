@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use api::repair::CheckState;
-use api::{Admin, RepairAdmin};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt};
 use meta::Tables;

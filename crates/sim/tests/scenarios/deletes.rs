@@ -4,7 +4,6 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use api::NodeAdmin;
 use futures_util::future::join_all;
 use objects::{ObjectError, Objects, ReadError};
 use sim::cluster::{Cluster, on_one_thread};

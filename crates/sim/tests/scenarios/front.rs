@@ -1,6 +1,5 @@
 //! The native API of a gateway behind the production HTTP server, with connections in memory.
 
-use api::KeyAdmin;
 use api::keys::Rotation;
 use axum::Router;
 use bootstrap::paced::Slowest;

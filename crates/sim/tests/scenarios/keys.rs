@@ -1,6 +1,5 @@
 //! URL keys are rotated while clients use them.
 
-use api::KeyAdmin;
 use futures_util::future::join_all;
 use sim::cluster::on_one_thread;
 use sim::options::Options;

@@ -5,7 +5,6 @@
 use std::sync::Arc;
 
 use api::admin::CoordChange;
-use api::{Admin, MetaAdmin};
 use sim::cluster::{Cluster, META, on_one_thread};
 use sim::directory::Directory;
 use sim::options::Options;

@@ -1,6 +1,5 @@
 //! Chunks move when a node joins and when one is drained, while a client reads.
 
-use api::{NodeAdmin, RepairAdmin};
 use domain::registry::NodeLabels;
 use sim::cluster::{Cluster, on_one_thread};
 use sim::directory::Directory;

@@ -3,7 +3,6 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use api::Admin;
 use api::admin::ClusterStatus;
 use api::repair::DataState;
 use bytes::Bytes;

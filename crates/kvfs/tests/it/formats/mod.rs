@@ -16,7 +16,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Output;
 
-use api::BucketAdmin;
+use api::endpoints::USAGE;
 use harness::Cluster;
 use tempfile::TempDir;
 
@@ -115,7 +115,8 @@ fn opens(dir: TempDir) {
 fn is_counted(store: &Cluster) {
     let mut deadline = harness::Deadline::default();
     let buckets = loop {
-        let report = support::wait(async { Ok(store.admin().usage(&Default::default()).await?) });
+        let report =
+            support::wait(async { Ok(store.admin().query(&USAGE, &Default::default()).await?) });
         if report.buckets.iter().all(|it| it.is_counted) {
             break report.buckets;
         }

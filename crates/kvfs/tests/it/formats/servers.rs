@@ -7,8 +7,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
+use api::Clock;
+use api::endpoints::BACKUP_HISTORY;
 use api::repair::DataState;
-use api::{Clock, MetaAdmin};
 use bootstrap::SystemClock;
 use bytes::Bytes;
 use client::S3;
@@ -138,7 +139,7 @@ async fn until_backed_up(machine: &Machine) -> Result<()> {
     let has_all = || async {
         // An idle store sends no log.
         put(machine, "pulse", 0, false).await?;
-        let backups = machine.admin()?.backup_history().await?.on_nodes;
+        let backups = machine.admin()?.fetch(&BACKUP_HISTORY).await?.on_nodes;
         let time = backups.and_then(|it| it.log_time);
         ensure!(time.as_ref() > Some(&now), "the log ends at {time:?}");
         Ok(())

@@ -8,7 +8,6 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::Admin;
 use api::history::{NewTarget, Target};
 use api::outside::Outside;
 use async_trait::async_trait;

@@ -4,7 +4,7 @@
 //! deleted. So if the lists then add up to the quota, it was never exceeded, and the last byte that
 //! fitted was accepted.
 
-use api::{BucketAdmin, ErrorCode};
+use api::ErrorCode;
 use domain::usage::Quota;
 use futures_util::future::join_all;
 use objects::Objects;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use api::{BucketAdmin, Clock};
+use api::Clock;
 use axum::body::{Body, Bytes, to_bytes};
 use axum::http::Request;
 use domain::change::Precondition;
@@ -280,7 +280,7 @@ impl World {
             }
         }
 
-        if state::observe(&*self.gateways[0].store).await.ok().as_ref() != Some(&self.state) {
+        if state::observe(&self.gateways[0].store).await.ok().as_ref() != Some(&self.state) {
             return Err("the rewrite has changed the store".into());
         }
         for (key, version) in bucket.versions().filter(|(_, it)| it.size.is_some()) {
@@ -400,7 +400,7 @@ impl World {
     async fn judge(&mut self, step: &Step, response: Response, is_disturbed: bool) -> Checked {
         self.steps.push(format!("{step:?} -> {response:?}"));
         let effect = step.effect(&self.state, &self.contents);
-        let observed = state::observe(&*self.gateways[0].store).await;
+        let observed = state::observe(&self.gateways[0].store).await;
         let observed = observed.map_err(|error| format!("the store cannot be listed: {error}"))?;
         // The commit was at most a minute ago.
         let end = self.cluster.clock().wall_ms() + DAY_MS;

@@ -21,16 +21,16 @@ use axum::extract::ConnectInfo;
 use axum::response::IntoResponse;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use futures_util::stream::{self, BoxStream, StreamExt};
 use http::{Extensions, HeaderValue, Request, Response, StatusCode, Version, header};
 use hyper::service::service_fn;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tower::ServiceExt;
@@ -111,14 +111,36 @@ impl Default for ServerOptions {
 
 /// A listening socket that accepts no requests yet. So its address is known before the process is
 /// ready.
-#[derive(Debug)]
 pub struct Server {
-    listener: TcpListener,
+    connections: Connections,
     address: SocketAddr,
     tls: Option<Arc<ServerTls>>,
 }
 
+/// A connection: a socket, or a pipe in a simulation.
+pub trait Socket: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Socket for T {}
+
+/// New connections, each with the address of its client.
+pub type Connections = BoxStream<'static, (Box<dyn Socket>, SocketAddr)>;
+
+impl std::fmt::Debug for Server {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Server({})", self.address)
+    }
+}
+
 impl Server {
+    /// Creates a server for the connections that arrive at `address`.
+    pub fn new(address: SocketAddr, connections: Connections) -> Self {
+        Self {
+            connections,
+            address,
+            tls: None,
+        }
+    }
+
     /// Listens on `address`: `host:port`, or `:port` for all interfaces. With port 0, the system
     /// chooses one.
     pub async fn bind(address: &str) -> io::Result<Self> {
@@ -126,11 +148,13 @@ impl Server {
         for candidate in candidates(address).await? {
             match listen(candidate) {
                 Ok(listener) => {
-                    return Ok(Self {
-                        address: listener.local_addr()?,
-                        listener,
-                        tls: None,
-                    });
+                    let address = listener.local_addr()?;
+                    let next = |listener| async move {
+                        let (stream, client) = accept(&listener).await;
+                        let socket: Box<dyn Socket> = Box::new(stream);
+                        Some(((socket, client), listener))
+                    };
+                    return Ok(Self::new(address, stream::unfold(listener, next).boxed()));
                 }
                 Err(error) => last = error,
             }
@@ -147,6 +171,11 @@ impl Server {
         self.address
     }
 
+    /// Waits for a connection, closes it, and returns the address of its client.
+    pub async fn first_client(mut self) -> Option<SocketAddr> {
+        self.connections.next().await.map(|(_, client)| client)
+    }
+
     /// Enables TLS, if given.
     pub fn with_tls(mut self, tls: Option<Arc<ServerTls>>) -> Self {
         self.tls = tls;
@@ -155,8 +184,10 @@ impl Server {
 
     /// Serves `router` until `shutdown` is cancelled and all requests have finished, or the drain
     /// timeout has passed.
+    ///
+    /// Dropping the future closes all connections.
     pub fn run(
-        self,
+        mut self,
         router: Router,
         options: ServerOptions,
         shutdown: CancellationToken,
@@ -164,9 +195,12 @@ impl Server {
         Box::pin(async move {
             let connections = TaskTracker::new();
             let cut = CancellationToken::new();
+            let _cut_on_drop = cut.clone().drop_guard();
             let places = Arc::new(Semaphore::new(options.max_connections));
 
-            while let Some(stream) = accept(&self.listener, &shutdown).await {
+            while let Some(Some((stream, client))) =
+                shutdown.run_until_cancelled(self.connections.next()).await
+            {
                 let Ok(place) = places.clone().try_acquire_owned() else {
                     tracing::warn!(
                         max = options.max_connections,
@@ -177,7 +211,8 @@ impl Server {
                 let router = router.clone();
                 let options = options.clone();
                 let shutdown = shutdown.clone();
-                let serving = serve_socket(stream, self.tls.clone(), router, options, shutdown);
+                let serving =
+                    serve_socket(stream, client, self.tls.clone(), router, options, shutdown);
                 let cut = cut.clone();
                 connections.spawn(async move {
                     let _place = place;
@@ -188,7 +223,7 @@ impl Server {
                 });
             }
 
-            drop(self.listener);
+            drop(self.connections);
             connections.close();
             if tokio::time::timeout(options.drain, connections.wait())
                 .await
@@ -212,7 +247,8 @@ pub struct OverTls;
 /// Serves a connection, after the TLS handshake if TLS is enabled. The timeout for the handshake is
 /// the one for headers.
 async fn serve_socket(
-    stream: TcpStream,
+    stream: Box<dyn Socket>,
+    client: SocketAddr,
     tls: Option<Arc<ServerTls>>,
     router: Router,
     options: ServerOptions,
@@ -221,9 +257,7 @@ async fn serve_socket(
     let router = options.proxies.in_front_of(router);
     // The policies of S3 can depend on the client's address.
     let mut facts = Extensions::new();
-    if let Ok(peer) = stream.peer_addr() {
-        facts.insert(ConnectInfo(peer));
-    }
+    facts.insert(ConnectInfo(client));
     let Some(tls) = tls else {
         return serve_with(stream, router, facts, options, shutdown).await;
     };
@@ -237,9 +271,10 @@ async fn serve_socket(
     }
 }
 
-async fn handshake(mut stream: TcpStream, tls: &ServerTls) -> io::Result<TlsStream<TcpStream>> {
-    let mut first = [0];
-    if stream.peek(&mut first).await? == 1 && first[0] != TLS_HANDSHAKE {
+async fn handshake(stream: Box<dyn Socket>, tls: &ServerTls) -> io::Result<Box<dyn Socket>> {
+    // The buffer only lets us peek at the first byte. Longer reads bypass it.
+    let mut stream = BufReader::with_capacity(1, stream);
+    if matches!(stream.fill_buf().await?, [first] if *first != TLS_HANDSHAKE) {
         stream.write_all(SPEAKS_TLS).await?;
         stream.shutdown().await?;
         return Err(io::Error::new(
@@ -247,7 +282,9 @@ async fn handshake(mut stream: TcpStream, tls: &ServerTls) -> io::Result<TlsStre
             "received plain HTTP on a TLS listener",
         ));
     }
-    TlsAcceptor::from(tls.current()).accept(stream).await
+    Ok(Box::new(
+        TlsAcceptor::from(tls.current()).accept(stream).await?,
+    ))
 }
 
 /// Lets a handler use the connection for something else than HTTP. It is in the extensions of a
@@ -277,20 +314,34 @@ impl Takeover {
 
 /// Serves the requests of one connection until it is closed. If `shutdown` is cancelled, finishes
 /// the current request first.
-pub async fn serve_stream<S>(
-    stream: S,
+pub async fn serve_stream(
+    stream: impl Socket + 'static,
     router: Router,
     options: ServerOptions,
     shutdown: CancellationToken,
-) where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
-    serve_with(stream, router, Extensions::new(), options, shutdown).await;
+) {
+    serve_boxed(Box::new(stream), router, options, shutdown).await;
+}
+
+/// Is not `async`, so that hyper's server is compiled only in this crate.
+fn serve_boxed(
+    stream: Box<dyn Socket>,
+    router: Router,
+    options: ServerOptions,
+    shutdown: CancellationToken,
+) -> BoxFuture<'static, ()> {
+    Box::pin(serve_with(
+        stream,
+        router,
+        Extensions::new(),
+        options,
+        shutdown,
+    ))
 }
 
 /// Does the same as [`serve_stream`], and adds `facts` about the connection to each request.
 async fn serve_with(
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    stream: Box<dyn Socket>,
     router: Router,
     facts: Extensions,
     options: ServerOptions,
@@ -423,18 +474,14 @@ async fn answer(
     }
 }
 
-/// Returns the next connection, or `None` after the start of a shutdown.
-async fn accept(listener: &TcpListener, shutdown: &CancellationToken) -> Option<TcpStream> {
+/// Waits for the next connection.
+async fn accept(listener: &TcpListener) -> (TcpStream, SocketAddr) {
     loop {
-        let accepted = tokio::select! {
-            accepted = listener.accept() => accepted,
-            () = shutdown.cancelled() => return None,
-        };
-        match accepted {
-            Ok((stream, _)) => {
+        match listener.accept().await {
+            Ok((stream, client)) => {
                 let _ = stream.set_nodelay(true); // A failure only increases latency.
                 limit_unsent(&stream);
-                return Some(stream);
+                return (stream, client);
             }
             Err(error) => {
                 // Usually, the process has too many open files. Wait until some are closed.
@@ -564,7 +611,7 @@ mod tests {
         let listener = listen("127.0.0.1:0".parse().unwrap()).unwrap();
         let client = TcpStream::connect(listener.local_addr().unwrap());
         let mut client = client.await.unwrap();
-        let server = accept(&listener, &CancellationToken::new()).await.unwrap();
+        let (server, _) = accept(&listener).await;
         let piece = vec![7; 64 << 10];
         let is_full = async || {
             let writable = server.writable();

@@ -45,6 +45,28 @@ pub trait Disk: Send + Sync + 'static {
     }
     /// Returns the free and the total space of the file system that contains `path`.
     fn space(&self, path: &Path) -> io::Result<Space>;
+    /// Returns a number that is equal for two paths on the same file system.
+    fn file_system(&self, path: &Path) -> io::Result<u64> {
+        self.len(path)?;
+        Ok(self.space(path)?.device)
+    }
+
+    /// Returns whether a file or directory can be found.
+    fn exists(&self, path: &Path) -> bool {
+        self.len(path).is_ok()
+    }
+
+    /// Removes all files below a directory. Empty directories may stay.
+    fn remove_all(&self, path: &Path) -> io::Result<()> {
+        for entry in self.list(path)?.iter().map(|name| path.join(name)) {
+            self.remove(&entry).or_else(|_| self.remove_all(&entry))?;
+        }
+        Ok(())
+    }
+
+    /// Keeps other users from a file, if the file system can.
+    fn make_private(&self, _path: &Path) {}
+
     /// Drops the cached pages of `path`, so that the next read uses the disk.
     fn drop_cache(&self, path: &Path) -> io::Result<()>;
     /// Locks a directory for this process until the guard is dropped.

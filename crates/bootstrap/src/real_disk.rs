@@ -16,7 +16,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
 use std::path::Path;
 
 use api::disk::{Disk, DiskDir, DiskFile, Space};
@@ -121,6 +121,19 @@ impl Disk for RealDisk {
             total_inodes: found.f_files,
             device: devices::id(path, found.f_fsid),
         })
+    }
+
+    fn file_system(&self, path: &Path) -> io::Result<u64> {
+        Ok(fs::metadata(path)?.dev())
+    }
+
+    fn remove_all(&self, path: &Path) -> io::Result<()> {
+        fs::remove_dir_all(path)
+    }
+
+    fn make_private(&self, path: &Path) {
+        // Some mounts have fixed modes. A server warns about those.
+        fs::set_permissions(path, fs::Permissions::from_mode(0o600)).ok();
     }
 
     fn drop_cache(&self, path: &Path) -> io::Result<()> {

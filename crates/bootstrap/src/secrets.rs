@@ -40,6 +40,11 @@ impl Secret {
         &self.0
     }
 
+    /// Returns the text, for a header or a file.
+    pub fn expose_text(&self) -> String {
+        String::from_utf8_lossy(&self.0).into()
+    }
+
     /// Returns the bytes as a shared slice.
     pub fn share(&self) -> Arc<[u8]> {
         self.0.clone()

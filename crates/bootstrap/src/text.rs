@@ -22,6 +22,11 @@ pub fn read(path: &Path) -> io::Result<String> {
     decode(fs::read(path)?)
 }
 
+/// Does the same as [`read`], for a regular file on any disk.
+pub fn read_from(disk: &dyn api::Disk, path: &Path) -> io::Result<String> {
+    decode(api::disk::read(disk, path)?)
+}
+
 /// Decodes UTF-8, or the UTF-16 with a byte order mark that Windows PowerShell writes.
 fn decode(bytes: Vec<u8>) -> io::Result<String> {
     let invalid = |what: String| {

@@ -11,6 +11,7 @@ pub mod access_log;
 pub mod audit;
 pub mod backup_key;
 pub mod checked_body;
+pub mod client_file;
 mod closing;
 mod devices;
 pub mod durations;

@@ -7,7 +7,6 @@
 mod apply;
 pub mod bench;
 mod bucket;
-pub mod client_file;
 mod cluster;
 pub mod container;
 mod errors;
@@ -26,13 +25,12 @@ use anyhow::Result;
 use clap::Subcommand;
 use futures_util::future::LocalBoxFuture;
 
-pub use client_file::ClientFile;
 pub use errors::{exit_code, hint};
 pub use identities::kms::read_master_keys;
 pub use objects::target::Target;
 pub use output::{Output, progress, terminal};
 pub use recovery::migrate;
-pub use session::{ClientOptions, FIRST_KID, Session};
+pub use session::{ClientOptions, Session};
 
 /// The commands for a running store.
 #[derive(Subcommand)]

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow};
 use api::keys::access_key_id;
+use bootstrap::client_file::{ClientFile, DEFAULT_REGION, FIRST_KID};
 use bootstrap::settings::{Problem, Reader, SettingsError, Sources};
 use bootstrap::text::variable;
 use bootstrap::{Secret, SystemClock};
@@ -17,13 +18,9 @@ use client::{
 use domain::sigv4::AccessKey;
 use serde::Serialize;
 
-use crate::client_file::{ClientFile, DEFAULT_REGION};
 use crate::errors::{NoAccessKey, NoKey, NoStore};
 use crate::link::{self, Link};
 use crate::output::Output;
-
-/// Name of a new cluster's first URL key.
-pub const FIRST_KID: &str = "v1";
 
 /// The address of the store and the output format.
 #[derive(Args, Clone, Debug, Default)]
@@ -84,7 +81,7 @@ impl ClientOptions {
 
     fn client_file(&self) -> Result<Option<ClientFile>> {
         let path = self.client_path();
-        path.map(|path| ClientFile::read(&path)).transpose()
+        Ok(path.map(|path| ClientFile::read(&path)).transpose()?)
     }
 }
 

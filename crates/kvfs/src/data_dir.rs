@@ -4,9 +4,9 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
 use api::{Disk, Entropy};
+use bootstrap::client_file::secret_text;
+use bootstrap::client_file::{ClientFile, FIRST_KID};
 use bootstrap::{RealDisk, Secret, secrets};
-use cli::client_file::secret_text;
-use cli::{ClientFile, FIRST_KID};
 
 /// The file in `secrets` with the first access key.
 pub const ACCESS_KEY: &str = "access-key";

@@ -16,10 +16,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use api::poison::EXIT_POISONED;
+use bootstrap::client_file::ClientFile;
 use bootstrap::ports::free_port;
 use bootstrap::settings::{Resolved, Sources};
 use bootstrap::{Launch, Process, ProcessError, RealDisk, Secret, shutdown};
-use cli::ClientFile;
 use client::{Http, HttpAdmin, TcpConnector};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};

@@ -9,11 +9,11 @@ use api::AdminError;
 use api::endpoints::requests::{AccessKeySwitch, WhichAccessKey};
 use api::endpoints::{ACCESS_KEYS, PUT_ACCESS_KEY, REMOVE_ACCESS_KEY, SWITCH_ACCESS_KEY};
 use api::keys::{AccessKeyInfo, NewAccessKey, access_key_id};
+use bootstrap::client_file::{ClientFile, DEFAULT_REGION};
 use bootstrap::{Secret, SystemEntropy, text};
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use crate::client_file::{ClientFile, DEFAULT_REGION};
 use crate::identities::users;
 use crate::output::Column::Left;
 use crate::output::Table;

@@ -8,12 +8,12 @@ use api::Clock;
 use api::endpoints::requests::WhichUrlKey;
 use api::endpoints::{REMOVE_URL_KEY, ROTATE_URL_KEY, URL_KEYS};
 use api::keys::{Rotation, UrlKeyInfo};
+use bootstrap::client_file::{ClientFile, secret_text};
 use bootstrap::{Secret, SystemClock, SystemEntropy, secrets};
 use clap::Subcommand;
 use domain::id::hex;
 use serde_json::json;
 
-use crate::client_file::{ClientFile, secret_text};
 use crate::errors::NowhereToKeep;
 use crate::output::Column::Left;
 use crate::output::{Output, Table};
@@ -70,7 +70,7 @@ impl Urlkey {
             }
             Urlkey::Remove { kid, kid_flag } => {
                 let kid = kid.or(kid_flag).unwrap_or_default();
-                let which = WhichUrlKey { kid };
+                let which = WhichUrlKey { kid: kid.clone() };
                 let keys = session.admin()?.query(&REMOVE_URL_KEY, &which).await?.keys;
                 let json = json!({ "removed": kid, "keys": keys });
                 session.show(&json, |out, _| {
@@ -151,7 +151,8 @@ fn keep(path: &Path, rotation: &Rotation) -> Result<()> {
         secret: secret_text(&secret),
         ..file
     }
-    .write(path)
+    .write(path)?;
+    Ok(())
 }
 
 fn table(out: &mut dyn Write, keys: &[UrlKeyInfo]) -> io::Result<()> {

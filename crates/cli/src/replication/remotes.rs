@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use bootstrap::client_file::DEFAULT_REGION;
 use bootstrap::text::variable;
 use clap::Args;
 use client::ask::GATEWAY_TIMEOUT;
 use client::{Connector, Endpoint, ExternalConnector};
 use transfer::remote::{Credentials, Remote, Settings};
 
-use crate::client_file::DEFAULT_REGION;
 use crate::session::Session;
 
 /// The options for the other store.

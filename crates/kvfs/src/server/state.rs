@@ -5,8 +5,8 @@ use std::sync::{Arc, OnceLock};
 use anyhow::Result;
 use api::Metadata;
 use api::rpc::Remote;
-use cli::client_file::secret_text;
-use cli::{ClientFile, FIRST_KID};
+use bootstrap::client_file::secret_text;
+use bootstrap::client_file::{ClientFile, FIRST_KID};
 use objects::Objects;
 use parking_lot::Mutex;
 use servers::greeting::{Answers, Greeter};
@@ -99,7 +99,7 @@ impl State {
             access_secret,
         };
         change(&mut file);
-        file.write(&path)
+        Ok(file.write(&path)?)
     }
 
     /// Returns the reports of this server and of those in the last round, by their names.

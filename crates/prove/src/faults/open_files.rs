@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use api::ChunkStore;
-use cli::ClientFile;
+use bootstrap::client_file::ClientFile;
 use client::Native;
 use domain::NodeId;
 use futures_util::future::join_all;

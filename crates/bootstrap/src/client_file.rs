@@ -2,15 +2,17 @@
 //! writes it. Its mode is 0600, because it contains secrets.
 
 use std::fs::{self, OpenOptions};
-use std::io::Write;
+use std::io::{Error, ErrorKind, Result, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 
 /// The region of the S3 API, unless the file names another one.
 pub const DEFAULT_REGION: &str = "us-east-1";
+
+/// Name of a new cluster's first URL key.
+pub const FIRST_KID: &str = "v1";
 
 /// Content of the file.
 #[derive(Clone, Serialize, Deserialize)]
@@ -52,21 +54,31 @@ impl ClientFile {
 
     /// Reads the file at `path`.
     pub fn read(path: &Path) -> Result<Self> {
-        let text =
-            bootstrap::text::read(path).with_context(|| format!("reading {}", path.display()))?;
-        toml::from_str(&text).with_context(|| format!("{} is not a client file", path.display()))
+        let read = crate::text::read(path).and_then(|text| Self::parse(&text));
+        read.map_err(|error| with_path("reading", path, &error))
+    }
+
+    /// Parses the text of a file.
+    pub fn parse(text: &str) -> Result<Self> {
+        toml::from_str(text)
+            .map_err(|error| Error::other(format!("it is not a client file: {error}")))
+    }
+
+    /// Returns the text of the file.
+    pub fn to_text(&self) -> Result<String> {
+        let fields = toml::to_string(self).map_err(Error::other)?;
+        Ok(format!(
+            "# Address of this cluster and keys for it. Keep this file secret.\n{fields}"
+        ))
     }
 
     /// Writes the file atomically, with mode 0600.
     pub fn write(&self, path: &Path) -> Result<()> {
-        let text = format!(
-            "# Address of this cluster and keys for it. Keep this file secret.\n{}",
-            toml::to_string(self).context("encoding the client file")?
-        );
+        let text = self.to_text()?;
 
         let temporary = path.with_extension("toml.new");
         fs::remove_file(&temporary).or_else(|error| match error.kind() {
-            std::io::ErrorKind::NotFound => Ok(()),
+            ErrorKind::NotFound => Ok(()),
             _ => Err(error),
         })?;
 
@@ -77,7 +89,7 @@ impl ClientFile {
             .open(&temporary)?;
         file.write_all(text.as_bytes())?;
         file.sync_all()?;
-        fs::rename(&temporary, path).with_context(|| format!("writing {}", path.display()))
+        fs::rename(&temporary, path).map_err(|error| with_path("writing", path, &error))
     }
 }
 
@@ -108,13 +120,16 @@ pub fn secret_bytes(text: &str) -> Result<Vec<u8>> {
             };
             rotation
                 .secret()
-                .map_err(anyhow::Error::msg)
-                .context("the client file's secret")
+                .map_err(|error| Error::other(format!("the client file's secret: {error}")))
         }
     }
 }
 
 const HEX: &str = "hex:";
+
+fn with_path(doing: &str, path: &Path, error: &Error) -> Error {
+    Error::new(error.kind(), format!("{doing} {}: {error}", path.display()))
+}
 
 #[cfg(test)]
 mod tests {

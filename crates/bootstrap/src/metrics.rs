@@ -2,11 +2,14 @@
 //!
 //! Each process has one registry. This module measures requests, by operation and class of status.
 //! Each role registers further metrics. Gauges are updated only when the metrics are requested:
-//! [`Metrics::before_each_scrape`] takes a function that does it.
+//! [`Metrics::table`] takes a function that does it.
 //!
 //! The format is OpenMetrics text 1.0, which Prometheus supports since version 2.5. Names of
 //! counters end in `_total`. Labels have only few possible values. Paths and keys are never labels,
 //! because clients could then create any number of time series.
+
+mod requests;
+mod table;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,28 +21,27 @@ use axum::routing::get;
 use futures_util::future::BoxFuture;
 use http::{Method, StatusCode, header};
 use parking_lot::Mutex;
-use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge as Inner;
-use prometheus_client::metrics::histogram::Histogram;
+use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-/// Upper bounds of the latency buckets in seconds. They are the same as in the Go version.
-const SECONDS: [f64; 14] = [
-    0.001, 0.002, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0,
+use self::requests::Requests;
+pub use self::requests::{BUCKET_SECONDS, Histogram, Outcome};
+pub use self::table::{ByLabel, Row, Value};
+use crate::system;
+
+#[rustfmt::skip]
+const PROCESS: &[Row<()>] = &[
+    ("process_resident_memory_bytes", "Resident memory of the process",
+        Value::Gauge(|()| system::resident_bytes())),
+    ("process_open_fds", "Open files and sockets",
+        Value::Gauge(|()| system::open_files())),
 ];
 
 type Labels = Vec<(&'static str, String)>;
 type Sampler = Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>;
-
-/// The labels of a request. They are compared for each request, so they own no memory.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Outcome {
-    operation: &'static str,
-    status: &'static str,
-}
 
 /// The metrics of a process. Clones share them.
 #[derive(Clone)]
@@ -48,8 +50,8 @@ pub struct Metrics(Arc<Shared>);
 struct Shared {
     registry: Mutex<Registry>,
     samplers: Mutex<Vec<Arc<Sampler>>>,
-    requests: Family<Outcome, Histogram, fn() -> Histogram>,
-    in_flight: Inner,
+    requests: Requests,
+    in_flight: Gauge,
 }
 
 /// A group of counters, one for each combination of label values.
@@ -77,57 +79,6 @@ impl Counters {
     }
 }
 
-/// A group of gauges, one for each value of a label.
-#[derive(Clone, Debug)]
-pub struct Gauges {
-    label: &'static str,
-    family: Family<Labels, Inner>,
-    /// The argument of the last [`Gauges::replace`].
-    replaced: Arc<Mutex<BTreeMap<String, u64>>>,
-}
-
-impl Gauges {
-    /// Sets the gauge with this value of the label.
-    pub fn set(&self, value: &'static str, number: u64) {
-        self.set_any(value, number);
-    }
-
-    /// Sets the gauges with these values of the label, and removes the others of the last call.
-    /// The caller must limit their number.
-    pub fn replace(&self, numbers: BTreeMap<String, u64>) {
-        let mut last = self.replaced.lock();
-        for gone in last.keys().filter(|value| !numbers.contains_key(*value)) {
-            self.family.remove(&vec![(self.label, gone.clone())]);
-        }
-        for (value, number) in &numbers {
-            self.set_any(value, *number);
-        }
-        *last = numbers;
-    }
-
-    fn set_any(&self, value: &str, number: u64) {
-        let labels = vec![(self.label, value.to_string())];
-        let number = i64::try_from(number).unwrap_or(i64::MAX);
-        self.family.get_or_create(&labels).set(number);
-    }
-}
-
-/// A metric that can go up and down.
-#[derive(Clone, Debug, Default)]
-pub struct Gauge(Inner);
-
-impl Gauge {
-    /// Sets the value. Values above the range of `i64` are shown as its maximum.
-    pub fn set(&self, value: u64) {
-        self.0.set(i64::try_from(value).unwrap_or(i64::MAX));
-    }
-
-    /// Marks the value as unknown, which is shown as -1, as in the Go version.
-    pub fn unknown(&self) {
-        self.0.set(-1);
-    }
-}
-
 impl Default for Metrics {
     fn default() -> Self {
         Self::new()
@@ -137,8 +88,8 @@ impl Default for Metrics {
 impl Metrics {
     /// Creates the metrics that every process has: requests, memory and open files.
     pub fn new() -> Self {
-        let requests = Family::new_with_constructor(latencies as fn() -> Histogram);
-        let in_flight = Inner::default();
+        let requests = Requests::default();
+        let in_flight = Gauge::default();
         let mut registry = Registry::default();
         registry.register(
             "kvfs_request_duration_seconds",
@@ -158,7 +109,7 @@ impl Metrics {
         };
 
         let metrics = Self(Arc::new(shared));
-        metrics.watch_process();
+        metrics.table(PROCESS, async || ());
         metrics
     }
 
@@ -178,28 +129,8 @@ impl Metrics {
         counters
     }
 
-    /// Registers a gauge.
-    pub fn gauge(&self, name: &str, help: &str) -> Gauge {
-        let gauge = Gauge::default();
-        self.0.registry.lock().register(name, help, gauge.0.clone());
-        gauge
-    }
-
-    /// Registers gauges with a label.
-    pub fn gauges(&self, name: &str, help: &str, label: &'static str) -> Gauges {
-        let family = Family::default();
-        let gauges = Gauges {
-            label,
-            family,
-            replaced: Arc::default(),
-        };
-        let registered = gauges.family.clone();
-        self.0.registry.lock().register(name, help, registered);
-        gauges
-    }
-
     /// Calls `sample` before each response to `/metrics`, to update gauges.
-    pub fn before_each_scrape<F: Future<Output = ()> + Send + 'static>(
+    fn before_each_scrape<F: Future<Output = ()> + Send + 'static>(
         &self,
         sample: impl Fn() -> F + Send + Sync + 'static,
     ) {
@@ -239,37 +170,17 @@ impl Metrics {
     /// Records the duration of a request.
     pub fn took(&self, operation: &'static str, status: u16, time: Duration) {
         let status = ["1xx", "2xx", "3xx", "4xx", "5xx"][usize::from(status / 100).clamp(1, 5) - 1];
-        let outcome = Outcome { operation, status };
-        let durations = self.0.requests.get_or_create(&outcome);
-        durations.observe(time.as_secs_f64());
+        self.0.requests.observe(Outcome { operation, status }, time);
     }
 
-    fn watch_process(&self) {
-        let memory = self.gauge(
-            "process_resident_memory_bytes",
-            "Resident memory of the process",
-        );
-        let files = self.gauge("process_open_fds", "Open files and sockets");
-        self.before_each_scrape(move || {
-            match crate::system::resident_bytes() {
-                Some(bytes) => memory.set(bytes),
-                None => memory.unknown(),
-            }
-            match crate::system::open_files() {
-                Some(count) => files.set(count),
-                None => files.unknown(),
-            }
-            std::future::ready(())
-        });
+    /// Returns the times of all requests so far.
+    pub fn requests(&self) -> BTreeMap<Outcome, Histogram> {
+        self.0.requests.snapshot()
     }
-}
-
-fn latencies() -> Histogram {
-    Histogram::new(SECONDS)
 }
 
 /// A running request.
-pub struct InFlight(Inner);
+pub struct InFlight(Gauge);
 
 impl Drop for InFlight {
     fn drop(&mut self) {
@@ -307,7 +218,10 @@ pub fn operation(method: &Method, path: &str) -> &'static str {
         ("/node", "node"),
         (
             "/",
-            if path.ends_with("z") {
+            if path.ends_with("z")
+                || path == api::routes::SERVING
+                || path.starts_with("/minio/health/")
+            {
                 "health"
             } else {
                 "other"
@@ -330,11 +244,12 @@ mod tests {
         let puts = metrics.counters("kvfs_put", "Puts", &["mode"]);
         puts.count(&["replication"]);
         puts.add(&["replication"], 2);
-        let gauge = metrics.gauge("kvfs_dns_runtime", "Nodes");
-        metrics.before_each_scrape(move || {
-            gauge.set(3);
-            std::future::ready(())
-        });
+        const ROWS: &[Row<u64>] = &[
+            ("kvfs_dns_runtime", "Nodes", Value::Gauge(|it| Some(*it))),
+            ("unknown", "", Value::Gauge(|_| None)),
+            ("reads", "", Value::Counter(|it| *it)),
+        ];
+        metrics.table(ROWS, async || 3);
 
         metrics.took("object.put", 201, Duration::from_millis(3));
         let busy = metrics.begin();
@@ -342,6 +257,8 @@ mod tests {
         for line in [
             "kvfs_put_total{mode=\"replication\"} 3",
             "kvfs_dns_runtime 3",
+            "unknown -1",
+            "reads_total 3",
             "kvfs_request_duration_seconds_bucket\
              {le=\"0.005\",operation=\"object.put\",status=\"2xx\"} 1",
             "kvfs_request_duration_seconds_count{operation=\"object.put\",status=\"2xx\"} 1",

@@ -150,7 +150,7 @@ impl<'a> Gateway<'a> {
             .router();
         // Without an admin token, no client could read the samples.
         if let Some(token) = admin_token {
-            let sampling = traffic.sample(metrics.clone(), front.clone(), token.clone());
+            let sampling = traffic.sample(metrics.clone(), bytes, front.clone(), token.clone());
             tokio::spawn(api::background::essential("traffic", sampling));
         }
         let router = s3_front::with_console(

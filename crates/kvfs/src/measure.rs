@@ -1,493 +1,320 @@
-//! Metrics of each role at `/metrics`, in addition to those of requests.
+//! The metrics of each part of a process. A new metric is one more row.
 
+use std::future::ready;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
-use api::admin::ClusterStatus;
+use api::admin::{ClusterStatus, MetaInfo};
+use api::history::CursorInfo;
 use api::repair::{DataReport, DataState};
 use api::usage::BucketUsage;
 use api::warning::WarningCode;
-use api::{ChunkStore, Clock};
-use bootstrap::metrics::{Gauge, Gauges, Metrics};
+use api::{ChunkStore, Clock, NodeStatus};
+use bootstrap::metrics::Value::{Counter, Gauge, Gauges};
+use bootstrap::metrics::{ByLabel, Metrics, Row};
 use consensus::Group;
+use coord::Coordinator;
 use domain::view::Health;
+use futures_util::future::join_all;
 use objects::Objects;
 
-/// Adds the metrics of a gateway: its body budget and its nodes.
-pub fn gateway(metrics: &Metrics, objects: &Objects) {
-    let taken = metrics.gauge(
-        "kvfs_chunker_pool_bytes",
-        "Bytes of the body budget that requests hold",
-    );
-    let waiting = metrics.gauge(
-        "kvfs_body_budget_waiting",
-        "Requests that wait for room in the body budget",
-    );
-    let nodes = metrics.gauge("kvfs_dns_runtime", "Registered data nodes");
-    let healthy = metrics.gauge("kvfs_dns_healthy", "Data nodes whose probes go well");
-    let silent = metrics.gauge(
-        "kvfs_dns_silent",
+#[rustfmt::skip]
+const GATEWAY: &[Row<Objects>] = &[
+    ("kvfs_chunker_pool_bytes", "Bytes of the body budget that requests hold",
+        Gauge(|it| Some(it.budget_use().0 as u64))),
+    ("kvfs_body_budget_waiting", "Requests that wait for room in the body budget",
+        Gauge(|it| Some(it.budget_use().1 as u64))),
+    ("kvfs_dns_runtime", "Registered data nodes",
+        Gauge(|it| Some(it.view().nodes.len() as u64))),
+    ("kvfs_dns_healthy", "Data nodes whose probes go well",
+        Gauge(|it| count(&it.view().nodes, |node| node.health == Health::Up))),
+    ("kvfs_dns_silent",
         "Data nodes that were silent here for too long, and have not answered since",
-    );
-    let ready = metrics.gauge("kvfs_ready", "1 if the gateway takes writes");
-    let degraded = metrics.counters(
-        "kvfs_ec_degraded_read",
-        "Reads of stripes that had to compute missing shards",
-        &[],
-    );
-    let forged = metrics.counters(
-        "kvfs_decryption_failures",
-        "Reads that found changed bytes in an encrypted object",
-        &[],
-    );
-    let (objects, counted) = (objects.clone(), AtomicU64::new(0));
-    let counted_forged = AtomicU64::new(0);
-    metrics.before_each_scrape(move || {
-        let reads = objects.forged_reads();
-        forged.add(
-            &[],
-            reads.saturating_sub(counted_forged.fetch_max(reads, Ordering::Relaxed)),
-        );
-        let reads = objects.degraded_reads();
-        degraded.add(
-            &[],
-            reads - counted.fetch_max(reads, Ordering::Relaxed).min(reads),
-        );
-        let (bytes, requests) = objects.budget_use();
-        let view = objects.view();
-        taken.set(bytes as u64);
-        waiting.set(requests as u64);
-        nodes.set(view.nodes.len() as u64);
-        healthy.set(
-            view.nodes
-                .iter()
-                .filter(|node| node.health == Health::Up)
-                .count() as u64,
-        );
-        silent.set(objects.silent_nodes() as u64);
-        ready.set(u64::from(objects.not_ready().is_none()));
-        std::future::ready(())
-    });
-}
+        Gauge(|it| Some(it.silent_nodes() as u64))),
+    ("kvfs_ready", "1 if the gateway takes writes",
+        Gauge(|it| Some(it.not_ready().is_none().into()))),
+    ("kvfs_ec_degraded_read", "Reads of stripes that had to compute missing shards",
+        Counter(Objects::degraded_reads)),
+    ("kvfs_decryption_failures", "Reads that found changed bytes in an encrypted object",
+        Counter(Objects::forged_reads)),
+];
 
-/// Adds the metrics of a coordinator: its tables and queues.
-fn coordinator(metrics: &Metrics, admin: Arc<dyn Admin>, group: Group) {
-    let gauge = |name: &str, help: &str| metrics.gauge(name, help);
-    let rows = [
-        gauge("kvfs_objects", "Objects"),
-        gauge("kvfs_coord_objects", "Objects"),
-        gauge("kvfs_coord_buckets", "Buckets"),
-        gauge("kvfs_coord_chunks", "Chunk records"),
-        gauge("kvfs_coord_leases", "Leases of gateways"),
-        gauge("kvfs_coord_log_bytes", "Size of the log's files"),
-    ];
-    let bytes = [
-        gauge("kvfs_logical_bytes", "Bytes of all objects"),
-        gauge(
-            "kvfs_unique_bytes",
-            "Bytes of all chunks, each once however many objects share it",
-        ),
-        gauge("kvfs_stored_bytes", "Bytes of all copies on nodes"),
-    ];
-    let state = [
-        gauge(
-            "kvfs_degraded_chunks",
-            "Chunks with fewer good copies than wanted",
-        ),
-        gauge(
-            "kvfs_misplaced_chunks",
-            "Chunks with copies where placement does not want them",
-        ),
-        gauge(
-            "kvfs_garbage_chunks",
-            "Chunks that nothing refers to, waiting to be deleted",
-        ),
-        gauge(
-            "kvfs_trash_bodies",
-            "Bodies without an object, waiting to be emptied",
-        ),
-        gauge(
-            "kvfs_gc_deleted_copies",
-            "Copies that garbage collection deleted since the start",
-        ),
-        gauge(
-            "kvfs_gc_spared_copies",
-            "Copies that were kept because they were used again",
-        ),
-        gauge("kvfs_coord_term", "Raft term"),
-        gauge(
-            "kvfs_coord_applied_index",
-            "Last log entry that was applied",
-        ),
-        gauge(
-            "kvfs_coord_checkpointed_index",
-            "Last log entry that the tables hold durably",
-        ),
-    ];
-    let health = HealthMetrics::new(metrics);
-    let readers = ReaderMetrics::new(metrics);
-    metrics.before_each_scrape(move || {
-        let (admin, rows, bytes, state) =
-            (admin.clone(), rows.clone(), bytes.clone(), state.clone());
-        let (health, readers, group) = (health.clone(), readers.clone(), group.clone());
-        async move {
-            let info = admin.meta_info().await.ok();
-            set(
-                &bytes,
-                info.as_ref()
-                    .map(|info| [info.logical_bytes, info.unique_bytes, info.stored_bytes]),
-            );
-            set(
-                &rows,
-                info.map(|info| {
-                    [
-                        info.objects,
-                        info.objects,
-                        info.buckets,
-                        info.chunks,
-                        info.leases,
-                        info.file_bytes,
-                    ]
-                }),
-            );
-            let status = admin.status().await.ok();
-            let report = status.as_ref().map(|status| &status.data);
-            health.set_warnings(status.as_ref());
-            match status.as_ref().and_then(|it| it.rehearsal_age_seconds) {
-                Some(seconds) => health.rehearsal_age.set(seconds),
-                None => health.rehearsal_age.unknown(),
-            }
-            readers.set(status.as_ref().filter(|_| group.leads_a_majority()));
-            health.set(report, group.leads_a_majority());
-            let numbers = status.map(|status| {
-                let (gc, log) = (status.gc, status.consensus);
-                let queues = [
-                    status.degraded,
-                    status.misplaced,
-                    status.garbage,
-                    status.trash,
-                ];
-                let [degraded, misplaced, garbage, trash] = queues;
-                [
-                    degraded,
-                    misplaced,
-                    garbage,
-                    trash,
-                    gc.copies,
-                    gc.spared,
-                    log.term,
-                    log.applied,
-                    log.checkpointed,
-                ]
-            });
-            set(&state, numbers);
-        }
-    });
-}
+#[rustfmt::skip]
+const TABLES: &[Row<Option<MetaInfo>>] = &[
+    ("kvfs_objects", "Objects",
+        Gauge(|it| Some(it.as_ref()?.objects))),
+    ("kvfs_coord_objects", "Objects",
+        Gauge(|it| Some(it.as_ref()?.objects))),
+    ("kvfs_coord_buckets", "Buckets",
+        Gauge(|it| Some(it.as_ref()?.buckets))),
+    ("kvfs_coord_chunks", "Chunk records",
+        Gauge(|it| Some(it.as_ref()?.chunks))),
+    ("kvfs_coord_leases", "Leases of gateways",
+        Gauge(|it| Some(it.as_ref()?.leases))),
+    ("kvfs_coord_table_bytes", "Size of the file with the tables",
+        Gauge(|it| Some(it.as_ref()?.file_bytes))),
+    ("kvfs_logical_bytes", "Bytes of all objects",
+        Gauge(|it| Some(it.as_ref()?.logical_bytes))),
+    ("kvfs_unique_bytes", "Bytes of all chunks, each once however many objects share it",
+        Gauge(|it| Some(it.as_ref()?.unique_bytes))),
+    ("kvfs_stored_bytes", "Bytes of all copies on nodes",
+        Gauge(|it| Some(it.as_ref()?.stored_bytes))),
+];
 
-/// The health report as metrics.
-#[derive(Clone)]
-struct HealthMetrics {
-    safe: Gauge,
-    disks_may_fail: Gauge,
-    audit_age: Gauge,
-    rehearsal_age: Gauge,
-    unreadable_objects: Gauge,
-    copy_bytes: Gauge,
-    speed: Gauge,
-    units: Gauges,
-    warnings: Gauges,
-}
-
-impl HealthMetrics {
-    fn new(metrics: &Metrics) -> Self {
-        let gauge = |name: &str, help: &str| metrics.gauge(name, help);
-        Self {
-            safe: gauge(
-                "kvfs_data_safe",
-                "1 if all data is complete and was compared with the metadata",
-            ),
-            disks_may_fail: gauge(
-                "kvfs_data_disks_may_fail",
-                "Disks that may fail at the same time without loss",
-            ),
-            audit_age: gauge(
-                "kvfs_audit_age_seconds",
-                "Time since the node with the oldest audit was compared with the metadata",
-            ),
-            rehearsal_age: gauge(
-                "kvfs_restore_rehearsal_age_seconds",
-                "Time since the rehearsal of a restore has last worked; only the leader knows it",
-            ),
-            unreadable_objects: gauge(
-                "kvfs_unreadable_objects",
-                "Objects that cannot be read at present",
-            ),
-            copy_bytes: gauge(
-                "kvfs_repair_bytes",
-                "Bytes that must be copied to complete and to move everything",
-            ),
-            speed: gauge(
-                "kvfs_repair_bytes_per_second",
-                "Bytes that repairs copy in a second",
-            ),
-            units: metrics.gauges(
-                "kvfs_repair_units",
-                "Chunks and stripes that need work, by urgency",
-                "rank",
-            ),
-            warnings: metrics.gauges(
-                "kvfs_warnings",
-                "Warnings of the status, by their code; only the leader has any",
-                "code",
-            ),
-        }
-    }
-
-    fn set_warnings(&self, status: Option<&ClusterStatus>) {
-        for (code, name) in WarningCode::ALL {
-            let all = status.iter().flat_map(|status| &status.warnings);
-            let count = all.filter(|warning| warning.code == code).count();
-            self.warnings.set(name, count as u64);
-        }
-    }
-
-    /// Updates the metrics. Only the leader probes and audits the nodes. For others, most metrics
-    /// are unknown.
-    fn set(&self, report: Option<&DataReport>, is_leader: bool) {
-        if let Some(report) = report {
-            self.units.set("unreadable", report.unreadable);
-            self.units.set("critical", report.critical);
-            self.units.set("reduced", report.reduced);
-            self.units.set("misplaced", report.misplaced);
-            self.units.set("waiting", report.waiting);
-        }
-        let report = report.filter(|_| is_leader);
-        let set = |gauge: &Gauge, value: Option<u64>| match value {
-            Some(value) => gauge.set(value),
-            None => gauge.unknown(),
-        };
-        let is_safe = |report: &DataReport| u64::from(report.state == DataState::Safe);
-        set(&self.safe, report.map(is_safe));
-        let disks = report.and_then(|report| report.disks_may_fail);
-        set(&self.disks_may_fail, disks.map(u64::from));
-        set(&self.audit_age, report.and_then(|it| it.audit_age_seconds));
-        set(&self.copy_bytes, report.map(|it| it.copy_bytes));
-        set(&self.speed, report.map(|it| it.bytes_per_second));
-        let objects = report.and_then(|it| match it.state {
-            DataState::Unreadable => it.unreadable_objects,
-            _ => Some(0),
-        });
-        set(&self.unreadable_objects, objects);
-    }
-}
-
-/// The lag of the targets and mirrors in the status. Their label is `KIND/BUCKET/NAME`.
-#[derive(Clone)]
-struct ReaderMetrics([Gauges; 2]);
-
-impl ReaderMetrics {
-    fn new(metrics: &Metrics) -> Self {
-        let all = [
-            (
-                "kvfs_feed_lag_seconds",
-                "Age of the oldest change that waits for a target or mirror",
-            ),
-            (
-                "kvfs_feed_waiting_changes",
-                "Changes that wait for a target or mirror",
-            ),
-        ];
-        Self(all.map(|(name, help)| metrics.gauges(name, help, "reader")))
-    }
-
-    fn set(&self, status: Option<&ClusterStatus>) {
-        for (nth, gauges) in self.0.iter().enumerate() {
-            let readers = status.iter().flat_map(|status| &status.readers);
-            let numbers = readers.map(|it| {
-                (
-                    format!("{}/{}/{}", it.kind, it.bucket, it.name),
-                    [it.lag_seconds, it.waiting][nth],
-                )
-            });
-            gauges.replace(numbers.collect());
-        }
-    }
-}
-
-/// Adds the metrics of a coordinator's log.
-fn log(metrics: &Metrics, group: Group) {
-    let last = metrics.gauge("kvfs_wal_last_seq", "Last entry of the metadata's log");
-    let batch = metrics.gauge(
-        "kvfs_wal_batch_size",
-        "Writes to the log that its last sync covered",
-    );
-    let lag = metrics.gauge(
-        "kvfs_wal_durable_lag_seconds",
-        "Age of the oldest write that is not synced yet",
-    );
-    let audited = metrics.gauge(
-        "kvfs_audit_log_last_seq",
-        "Last entry of the audit log, where one is written",
-    );
-    let hangs = metrics.gauge(
-        "kvfs_coord_disk_hangs",
-        "1 while the coordinator's disk does not respond",
-    );
-    let rolled_back = metrics.gauge(
-        "kvfs_coord_rolled_back",
-        "Coordinators that have less than they acknowledged, and must be replaced",
-    );
-    metrics.before_each_scrape(move || {
-        hangs.set(u64::from(group.hangs()));
-        rolled_back.set(
-            group
-                .members()
-                .iter()
-                .filter(|member| member.rolled_back.is_some())
-                .count() as u64,
-        );
-        let commits = group.commits();
-        last.set(group.status().last_log);
-        batch.set(commits.last_batch);
-        lag.set(commits.oldest_waiting.as_secs());
-        match group.audited() {
-            Some(seq) => audited.set(seq),
-            None => audited.unknown(),
-        }
-        std::future::ready(())
-    });
-}
-
-/// Adds the age of the newest backup on the data nodes. It is unknown if these backups are switched
-/// off, if there is none yet, or if its time is ahead of the clock.
-fn backups(metrics: &Metrics, group: Group, settings: &coord::Settings, clock: Arc<dyn Clock>) {
-    let age = [metrics.gauge(
-        "kvfs_node_backup_age_seconds",
+#[rustfmt::skip]
+const CLUSTER: &[Row<ClusterSample>] = &[
+    ("kvfs_degraded_chunks", "Chunks with fewer good copies than wanted",
+        Gauge(|it| Some(it.status()?.degraded))),
+    ("kvfs_misplaced_chunks", "Chunks with copies where placement does not want them",
+        Gauge(|it| Some(it.status()?.misplaced))),
+    ("kvfs_garbage_chunks", "Chunks that nothing refers to, waiting to be deleted",
+        Gauge(|it| Some(it.status()?.garbage))),
+    ("kvfs_trash_bodies", "Bodies without an object, waiting to be emptied",
+        Gauge(|it| Some(it.status()?.trash))),
+    ("kvfs_gc_deleted_copies", "Copies that garbage collection deleted since the start",
+        Gauge(|it| Some(it.status()?.gc.copies))),
+    ("kvfs_gc_spared_copies", "Copies that were kept because they were used again",
+        Gauge(|it| Some(it.status()?.gc.spared))),
+    ("kvfs_coord_term", "Raft term",
+        Gauge(|it| Some(it.status()?.consensus.term))),
+    ("kvfs_coord_applied_index", "Last log entry that was applied",
+        Gauge(|it| Some(it.status()?.consensus.applied))),
+    ("kvfs_coord_checkpointed_index", "Last log entry that the tables hold durably",
+        Gauge(|it| Some(it.status()?.consensus.checkpointed))),
+    ("kvfs_data_safe", "1 if all data is complete and was compared with the metadata",
+        Gauge(|it| Some((it.data()?.state == DataState::Safe).into()))),
+    ("kvfs_data_disks_may_fail", "Disks that may fail at the same time without loss",
+        Gauge(|it| it.data()?.disks_may_fail.map(u64::from))),
+    ("kvfs_audit_age_seconds",
+        "Time since the node with the oldest audit was compared with the metadata",
+        Gauge(|it| it.data()?.audit_age_seconds)),
+    ("kvfs_restore_rehearsal_age_seconds",
+        "Time since the rehearsal of a restore has last worked; only the leader knows it",
+        Gauge(|it| it.status()?.rehearsal_age_seconds)),
+    ("kvfs_node_backup_age_seconds",
         "Time since the newest backup of the metadata on the data nodes",
-    )];
-    let is_on = !settings.node_backups.is_zero();
-    metrics.before_each_scrape(move || {
-        let tables = is_on.then(|| group.stale_read().ok()).flatten();
-        let newest = tables.and_then(|tables| meta::backups::newest_state(&tables).ok()?);
-        let age_ms = newest.and_then(|it| clock.wall_ms().checked_sub(it.written_ms));
-        set(&age, age_ms.map(|age_ms| [age_ms / 1000]));
-        std::future::ready(())
-    });
-}
+        Gauge(|it| it.backup_age_seconds)),
+    ("kvfs_unreadable_objects", "Objects that cannot be read at present",
+        Gauge(ClusterSample::unreadable_objects)),
+    ("kvfs_repair_bytes", "Bytes that must be copied to complete and to move everything",
+        Gauge(|it| Some(it.data()?.copy_bytes))),
+    ("kvfs_repair_bytes_per_second", "Bytes that repairs copy in a second",
+        Gauge(|it| Some(it.data()?.bytes_per_second))),
+    ("kvfs_repair_units", "Chunks and stripes that need work, by urgency",
+        Gauges("rank", ClusterSample::repair_units)),
+    ("kvfs_warnings", "Warnings of the status, by their code; only the leader has any",
+        Gauges("code", ClusterSample::warnings)),
+    ("kvfs_feed_lag_seconds", "Age of the oldest change that waits for a target or mirror",
+        Gauges("reader", |it| it.by_reader(|reader| reader.lag_seconds))),
+    ("kvfs_feed_waiting_changes", "Changes that wait for a target or mirror",
+        Gauges("reader", |it| it.by_reader(|reader| reader.waiting))),
+];
+
+#[rustfmt::skip]
+const LOG: &[Row<Group>] = &[
+    ("kvfs_coord_log_bytes", "Size of the log's files",
+        Gauge(|it| Some(it.status().file_bytes))),
+    ("kvfs_wal_last_seq", "Last entry of the metadata's log",
+        Gauge(|it| Some(it.status().last_log))),
+    ("kvfs_wal_batch_size", "Writes to the log that its last sync covered",
+        Gauge(|it| Some(it.commits().last_batch))),
+    ("kvfs_wal_durable_lag_seconds", "Age of the oldest write that is not synced yet",
+        Gauge(|it| Some(it.commits().oldest_waiting.as_secs()))),
+    ("kvfs_audit_log_last_seq", "Last entry of the audit log, where one is written",
+        Gauge(Group::audited)),
+    ("kvfs_coord_disk_hangs", "1 while the coordinator's disk does not respond",
+        Gauge(|it| Some(it.hangs().into()))),
+    ("kvfs_coord_rolled_back",
+        "Coordinators that have less than they acknowledged, and must be replaced",
+        Gauge(|it| count(&it.members(), |member| member.rolled_back.is_some()))),
+];
+
+#[rustfmt::skip]
+const BUCKETS: &[Row<Vec<BucketUsage>>] = &[
+    ("kvfs_bucket_bytes", "Bytes of all versions and unfinished uploads",
+        Gauges("bucket", |all| by_bucket(all, |it| Some(it.bytes)))),
+    ("kvfs_bucket_upload_bytes", "Bytes of unfinished uploads",
+        Gauges("bucket", |all| by_bucket(all, |it| Some(it.upload_bytes)))),
+    ("kvfs_bucket_objects", "Versions, without delete markers",
+        Gauges("bucket", |all| by_bucket(all, |it| Some(it.objects)))),
+    ("kvfs_bucket_quota_bytes", "Limit for the bytes",
+        Gauges("bucket", |all| by_bucket(all, |it| it.quota.bytes))),
+    ("kvfs_bucket_quota_objects", "Limit for the versions",
+        Gauges("bucket", |all| by_bucket(all, |it| it.quota.objects))),
+    ("kvfs_bucket_history_bytes", "Bytes that its history keeps",
+        Gauges("bucket", |all| by_bucket(all, |it| it.history_bytes))),
+];
+
+#[rustfmt::skip]
+const NODES: &[Row<NodeSample>] = &[
+    ("kvfs_dn_disk_failed", "1 while its disk fails the check of reads and writes",
+        Gauge(|it| Some(it.has_failed_disk.into()))),
+    ("kvfs_dn_chunks", "Chunks on the node",
+        Gauge(|it| Some(it.worst.as_ref()?.chunks))),
+    ("kvfs_dn_free_bytes", "Free bytes of its disk",
+        Gauge(|it| Some(it.worst.as_ref()?.free_bytes))),
+    ("kvfs_dn_total_bytes", "All bytes of its disk",
+        Gauge(|it| Some(it.worst.as_ref()?.total_bytes))),
+    ("kvfs_dn_reserve_bytes", "Free bytes below which it takes no more puts",
+        Gauge(|it| Some(it.worst.as_ref()?.reserve_bytes))),
+    ("kvfs_dn_free_inodes", "Files that its file system can still hold",
+        Gauge(|it| Some(it.worst.as_ref()?.free_inodes))),
+    ("kvfs_dn_reserve_inodes", "Free inodes below which it takes no more puts",
+        Gauge(|it| Some(it.worst.as_ref()?.reserve_inodes))),
+    ("kvfs_dn_poisoned", "1 after a failed sync: it serves verified reads only",
+        Gauge(|it| Some(it.worst.as_ref()?.poisoned.is_some().into()))),
+];
 
 /// The most buckets in the metrics. Each has up to six time series.
 const MAX_MEASURED_BUCKETS: usize = 10_000;
 
-/// Adds the usage and the quota of each bucket that is counted, from this coordinator's tables.
-fn buckets(metrics: &Metrics, group: Group) {
-    type Number = fn(&BucketUsage) -> Option<u64>;
-    #[rustfmt::skip]
-    let declared: [(&str, &str, Number); 6] = [
-        ("kvfs_bucket_bytes", "Bytes of all versions and unfinished uploads", |it| Some(it.bytes)),
-        ("kvfs_bucket_upload_bytes", "Bytes of unfinished uploads", |it| Some(it.upload_bytes)),
-        ("kvfs_bucket_objects", "Versions, without delete markers", |it| Some(it.objects)),
-        ("kvfs_bucket_quota_bytes", "Limit for the bytes", |it| it.quota.bytes),
-        ("kvfs_bucket_quota_objects", "Limit for the versions", |it| it.quota.objects),
-        ("kvfs_bucket_history_bytes", "Bytes that its history keeps", |it| it.history_bytes),
-    ];
-    let all = declared.map(|(name, help, number)| (metrics.gauges(name, help, "bucket"), number));
-    metrics.before_each_scrape(move || {
-        // If the tables cannot be read, no bucket is shown.
-        let tables = group.stale_read().ok();
-        let rows = tables
-            .as_ref()
-            .and_then(|it| meta::usage::page(it, None, MAX_MEASURED_BUCKETS).ok());
-        let buckets = rows.into_iter().flatten().map(|(name, row)| {
-            let feed = tables
-                .as_ref()
-                .and_then(|it| meta::feed::of_bucket(it, &name).ok()?);
-            BucketUsage::of(&name, row).with_feed(feed)
-        });
-        let buckets: Vec<_> = buckets.filter(|it| it.is_counted).collect();
-        for (gauges, number) in &all {
-            let numbers = buckets
-                .iter()
-                .filter_map(|it| Some((it.bucket.clone(), number(it)?)));
-            gauges.replace(numbers.collect());
-        }
-        std::future::ready(())
-    });
+/// Adds the metrics of a gateway.
+pub fn gateway(metrics: &Metrics, objects: &Objects) {
+    let objects = objects.clone();
+    metrics.table(GATEWAY, move || ready(objects.clone()));
 }
 
-/// Adds the metrics of the data nodes in this process: chunks and free space. Of several nodes,
-/// these are the numbers of the one in the worst state.
-pub fn nodes(metrics: &Metrics, nodes: impl Fn() -> Vec<dn::Node> + Send + Sync + 'static) {
-    let failed = metrics.gauge(
-        "kvfs_dn_disk_failed",
-        "1 while its disk fails the check of reads and writes",
-    );
-    let gauges = [
-        metrics.gauge("kvfs_dn_chunks", "Chunks on the node"),
-        metrics.gauge("kvfs_dn_free_bytes", "Free bytes of its disk"),
-        metrics.gauge("kvfs_dn_total_bytes", "All bytes of its disk"),
-        metrics.gauge(
-            "kvfs_dn_reserve_bytes",
-            "Free bytes below which it takes no more puts",
-        ),
-        metrics.gauge(
-            "kvfs_dn_free_inodes",
-            "Files that its file system can still hold",
-        ),
-        metrics.gauge(
-            "kvfs_dn_reserve_inodes",
-            "Free inodes below which it takes no more puts",
-        ),
-        metrics.gauge(
-            "kvfs_dn_poisoned",
-            "1 after a failed sync: it serves verified reads only",
-        ),
-    ];
-    metrics.before_each_scrape(move || {
-        let (nodes, gauges, failed) = (nodes(), gauges.clone(), failed.clone());
-        async move {
-            let all = futures_util::future::join_all(nodes.iter().map(|it| it.status())).await;
-            let all = all.into_iter().flatten();
-            let status = all.min_by_key(|it| (it.poisoned.is_none(), it.free_bytes));
-            failed.set(nodes.iter().any(|it| it.disk_failure().is_some()).into());
-            let numbers = status.map(|status| {
-                let poisoned = u64::from(status.poisoned.is_some());
-                [
-                    status.chunks,
-                    status.free_bytes,
-                    status.total_bytes,
-                    status.reserve_bytes,
-                    status.free_inodes,
-                    status.reserve_inodes,
-                    poisoned,
-                ]
-            });
-            set(&gauges, numbers);
-        }
-    });
-}
-
-/// Adds all metrics of a coordinator in this process.
+/// Adds the metrics of a coordinator in this process.
 pub fn all_of_coordinator(
     metrics: &Metrics,
-    own: &coord::Coordinator,
+    coordinator: &Coordinator,
     settings: &coord::Settings,
     clock: Arc<dyn Clock>,
 ) {
-    coordinator(metrics, Arc::new(own.clone()), own.group().clone());
-    log(metrics, own.group().clone());
-    backups(metrics, own.group().clone(), settings, clock);
+    let own = coordinator.clone();
+    metrics.table(TABLES, move || {
+        let own = own.clone();
+        async move { own.meta_info().await.ok() }
+    });
+
+    let own = coordinator.clone();
+    let has_backups = !settings.node_backups.is_zero();
+    metrics.table(CLUSTER, move || {
+        let own = own.clone();
+        let age = backup_age_seconds(own.group(), &*clock).filter(|_| has_backups);
+        async move {
+            ClusterSample {
+                status: own.status().await.ok(),
+                is_leader: own.group().leads_a_majority(),
+                backup_age_seconds: age,
+            }
+        }
+    });
+
+    let group = coordinator.group().clone();
+    metrics.table(LOG, move || ready(group.clone()));
+
     if settings.has_bucket_metrics {
-        buckets(metrics, own.group().clone());
+        let group = coordinator.group().clone();
+        // If the tables cannot be read, no bucket is shown.
+        metrics.table(BUCKETS, move || {
+            ready(counted_buckets(&group).unwrap_or_default())
+        });
     }
 }
 
-fn set<const N: usize>(gauges: &[Gauge; N], values: Option<[u64; N]>) {
-    match values {
-        Some(values) => gauges
-            .iter()
-            .zip(values)
-            .for_each(|(gauge, value)| gauge.set(value)),
-        None => gauges.iter().for_each(Gauge::unknown),
+/// Adds the metrics of the data nodes in this process.
+pub fn nodes(metrics: &Metrics, nodes: impl Fn() -> Vec<dn::Node> + Send + Sync + 'static) {
+    metrics.table(NODES, move || {
+        let nodes = nodes();
+        async move {
+            let all = join_all(nodes.iter().map(|it| it.status())).await;
+            NodeSample {
+                worst: all
+                    .into_iter()
+                    .flatten()
+                    .min_by_key(|it| (it.poisoned.is_none(), it.free_bytes)),
+                has_failed_disk: nodes.iter().any(|it| it.disk_failure().is_some()),
+            }
+        }
+    });
+}
+
+struct NodeSample {
+    /// Of several nodes, the metrics show the one in the worst state.
+    worst: Option<NodeStatus>,
+    has_failed_disk: bool,
+}
+
+struct ClusterSample {
+    status: Option<ClusterStatus>,
+    is_leader: bool,
+    backup_age_seconds: Option<u64>,
+}
+
+impl ClusterSample {
+    fn status(&self) -> Option<&ClusterStatus> {
+        self.status.as_ref()
     }
+
+    /// Returns the health report. Only the leader probes and audits the nodes.
+    fn data(&self) -> Option<&DataReport> {
+        self.is_leader.then_some(&self.status()?.data)
+    }
+
+    fn unreadable_objects(&self) -> Option<u64> {
+        let data = self.data()?;
+        match data.state {
+            DataState::Unreadable => data.unreadable_objects,
+            _ => Some(0),
+        }
+    }
+
+    fn repair_units(&self) -> ByLabel {
+        let Some(ClusterStatus { data, .. }) = self.status() else {
+            return ByLabel::new();
+        };
+        ByLabel::from([
+            ("unreadable".into(), data.unreadable),
+            ("critical".into(), data.critical),
+            ("reduced".into(), data.reduced),
+            ("misplaced".into(), data.misplaced),
+            ("waiting".into(), data.waiting),
+        ])
+    }
+
+    fn warnings(&self) -> ByLabel {
+        let all = self.status().map_or(&[][..], |it| &it.warnings);
+        WarningCode::ALL
+            .into_iter()
+            .filter_map(|(code, name)| Some((name.into(), count(all, |it| it.code == code)?)))
+            .collect()
+    }
+
+    /// Returns a number for each target and mirror. Their label is `KIND/BUCKET/NAME`.
+    fn by_reader(&self, number: fn(&CursorInfo) -> u64) -> ByLabel {
+        let readers = self
+            .status
+            .iter()
+            .filter(|_| self.is_leader)
+            .flat_map(|it| &it.readers);
+        readers
+            .map(|it| (format!("{}/{}/{}", it.kind, it.bucket, it.name), number(it)))
+            .collect()
+    }
+}
+
+/// Returns `None` if there is no backup yet, or if its time is ahead of the clock.
+fn backup_age_seconds(group: &Group, clock: &dyn Clock) -> Option<u64> {
+    let newest = meta::backups::newest_state(&group.stale_read().ok()?).ok()??;
+    Some(clock.wall_ms().checked_sub(newest.written_ms)? / 1000)
+}
+
+fn counted_buckets(group: &Group) -> Option<Vec<BucketUsage>> {
+    let tables = group.stale_read().ok()?;
+    let rows = meta::usage::page(&tables, None, MAX_MEASURED_BUCKETS).ok()?;
+    let buckets = rows.into_iter().map(|(name, row)| {
+        let feed = meta::feed::of_bucket(&tables, &name).ok().flatten();
+        BucketUsage::of(&name, row).with_feed(feed)
+    });
+    Some(buckets.filter(|it| it.is_counted).collect())
+}
+
+fn by_bucket(all: &[BucketUsage], number: fn(&BucketUsage) -> Option<u64>) -> ByLabel {
+    all.iter()
+        .filter_map(|it| Some((it.bucket.clone(), number(it)?)))
+        .collect()
+}
+
+fn count<T>(all: &[T], counts: impl Fn(&T) -> bool) -> Option<u64> {
+    Some(all.iter().filter(|it| counts(it)).count() as u64)
 }

@@ -1,6 +1,6 @@
 //! The traffic of a gateway in the last hour, for the charts of the console.
 //!
-//! Every 10 s the gateway reads its own metrics, as Prometheus would, and keeps the difference from
+//! Every 10 s the gateway reads the counters behind its metrics, and keeps the difference from
 //! the previous reading. So requests do no work for the history, and the console and Grafana show
 //! the same numbers. The history is in memory, and a restart empties it.
 
@@ -33,10 +33,6 @@ use crate::path_router::forward;
 /// The time for the list of nodes. Traffic must be sampled also while no coordinator responds.
 const CAPACITY_WITHIN: Duration = Duration::from_secs(3);
 
-/// The time for the metrics, which wait for the disks and the coordinator of this process. After
-/// it, a sample is skipped, and the next one covers its time too.
-const METRICS_WITHIN: Duration = Duration::from_secs(30);
-
 /// The history of a gateway. Clones share it.
 #[derive(Clone)]
 pub struct Traffic {
@@ -63,7 +59,7 @@ impl Traffic {
     }
 
     /// Adds a sample every [`PERIOD`], and never returns. `admin` has the admin API.
-    pub async fn sample(self, metrics: Metrics, admin: Router, token: Secret) {
+    pub async fn sample(self, metrics: Metrics, bytes: ByteCounters, admin: Router, token: Secret) {
         let mut ticks = tokio::time::interval_at(Instant::now() + PERIOD, PERIOD);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -73,10 +69,8 @@ impl Traffic {
                 Ok(Some(nodes)) => capacity_of(nodes.iter().map(disk)),
                 Ok(None) | Err(_) => Capacity::default(),
             };
-            if let Ok(text) = timeout(METRICS_WITHIN, metrics.render()).await {
-                let totals = Totals::parse(&text);
-                self.history.lock().add(Instant::now(), totals, capacity);
-            }
+            let totals = Totals::read(&metrics, &bytes);
+            self.history.lock().add(Instant::now(), totals, capacity);
         }
     }
 }
@@ -101,7 +95,6 @@ fn disk(node: &NodeInfo) -> Option<history::Disk> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicBool, Ordering};
 
     use bootstrap::SystemClock;
 
@@ -112,7 +105,12 @@ mod tests {
         let traffic = Traffic::new(Arc::new(SystemClock::new()));
         let admin = Router::new().fallback(std::future::pending::<()>);
         let token = Secret::new("a token of more than 16 bytes").unwrap();
-        tokio::spawn(traffic.clone().sample(metrics.clone(), admin, token));
+        tokio::spawn(traffic.clone().sample(
+            metrics.clone(),
+            ByteCounters::default(),
+            admin,
+            token,
+        ));
         traffic
     }
 
@@ -138,22 +136,5 @@ mod tests {
         assert_eq!(requests(&traffic, 1).await, [26.0]);
         (0..5).for_each(|_| metrics.took("s3.GetObject", 200, Duration::ZERO));
         assert_eq!(requests(&traffic, 3).await, [26.0, 5.0, 0.0]);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn sampling_continues_after_the_metrics_hang() {
-        let metrics = Metrics::new();
-        let is_first = AtomicBool::new(true);
-        metrics.before_each_scrape(move || {
-            let hangs = is_first.swap(false, Ordering::Relaxed);
-            async move {
-                if hangs {
-                    std::future::pending().await
-                }
-            }
-        });
-        let traffic = start(&metrics);
-        (0..92).for_each(|_| metrics.took("s3.GetObject", 200, Duration::ZERO));
-        assert_eq!(requests(&traffic, 1).await, [92.0]);
     }
 }

@@ -13,7 +13,8 @@ use api::routes::OperationName;
 use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::Request;
 use axum::response::Response;
-use bootstrap::metrics::{Counters, Metrics};
+use bootstrap::metrics::Value::Counters;
+use bootstrap::metrics::{ByLabel, Metrics, Row};
 use futures_util::future::BoxFuture;
 use http_body::{Frame, SizeHint};
 
@@ -31,46 +32,55 @@ pub enum Api {
 }
 
 /// The metrics of received and sent bytes.
+#[derive(Clone, Default)]
 pub struct ByteCounters {
-    metrics: Metrics,
-    received: Counters,
-    sent: Counters,
+    pub received: ByApi,
+    pub sent: ByApi,
+}
+
+/// A counter for each [`Api`].
+#[derive(Clone, Default)]
+pub struct ByApi([Arc<AtomicU64>; 2]);
+
+#[rustfmt::skip]
+const METRICS: &[Row<ByteCounters>] = &[
+    ("kvfs_received_bytes", "Bytes in the bodies of requests",
+        Counters("api", |it| it.received.by_label())),
+    ("kvfs_sent_bytes", "Bytes in the bodies of responses",
+        Counters("api", |it| it.sent.by_label())),
+];
+
+impl ByApi {
+    pub fn total(&self) -> u64 {
+        self.0.iter().map(|it| it.load(Ordering::Relaxed)).sum()
+    }
+
+    fn by_label(&self) -> ByLabel {
+        let of = |api: Api| self.0[api as usize].load(Ordering::Relaxed);
+        [
+            ("s3".into(), of(Api::S3)),
+            ("native".into(), of(Api::Native)),
+        ]
+        .into()
+    }
 }
 
 impl ByteCounters {
     pub fn register(metrics: &Metrics) -> Self {
-        let counters = |name, help| metrics.counters(name, help, &["api"]);
-        Self {
-            metrics: metrics.clone(),
-            received: counters("kvfs_received_bytes", "Bytes in the bodies of requests"),
-            sent: counters("kvfs_sent_bytes", "Bytes in the bodies of responses"),
-        }
+        let counters = Self::default();
+        let shared = counters.clone();
+        metrics.table(METRICS, move || std::future::ready(shared.clone()));
+        counters
     }
 
     /// Returns a service that passes requests to `inner` and counts their bytes.
-    pub fn counting(&self, api: Api, inner: DeferredRouter) -> impl Respond {
+    pub fn counting(&self, api: Api, inner: DeferredRouter) -> impl Respond + use<> {
         Counting {
             api,
             inner,
-            received: self.tally(&self.received, api),
-            sent: self.tally(&self.sent, api),
+            received: self.received.0[api as usize].clone(),
+            sent: self.sent.0[api as usize].clone(),
         }
-    }
-
-    /// Returns a number that each scrape moves to `counters`, whose look-up is too slow for
-    /// requests.
-    fn tally(&self, counters: &Counters, api: Api) -> Arc<AtomicU64> {
-        let label = match api {
-            Api::S3 => "s3",
-            Api::Native => "native",
-        };
-        let tally = Arc::new(AtomicU64::new(0));
-        let (counters, bytes) = (counters.clone(), tally.clone());
-        self.metrics.before_each_scrape(move || {
-            counters.add(&[label], bytes.swap(0, Ordering::Relaxed));
-            std::future::ready(())
-        });
-        tally
     }
 }
 
@@ -145,7 +155,7 @@ impl HttpBody for Counted {
 
 #[cfg(test)]
 mod tests {
-    use super::super::totals::Totals;
+
     use super::*;
     use crate::path_router::forward;
     use axum::Router;
@@ -155,23 +165,21 @@ mod tests {
         let metrics = Metrics::new();
         let inner = DeferredRouter::new(String::new);
         inner.set(Router::new().fallback(|body: Bytes| async move { body.repeat(2) }));
-        let router = ByteCounters::register(&metrics)
-            .counting(Api::S3, inner)
-            .into_router();
+        let counters = ByteCounters::register(&metrics);
+        let router = counters.counting(Api::S3, inner).into_router();
         let send = |bytes| forward(&router, Request::new(Body::from(vec![0; bytes])));
-        let counted = async || {
-            let totals = Totals::parse(&metrics.render().await);
-            (totals.received_bytes, totals.sent_bytes)
-        };
+        let counted = || (counters.received.total(), counters.sent.total());
 
         send(5).await;
-        assert_eq!(counted().await, (5, 10));
+        assert_eq!(counted(), (5, 10));
 
         let body = send(100_000).await.into_body();
         assert_eq!(body.size_hint().exact(), Some(200_000));
-        assert_eq!(counted().await, (100_005, 10));
+        assert_eq!(counted(), (100_005, 10));
         axum::body::to_bytes(body, usize::MAX).await.unwrap();
-        assert_eq!(counted().await, (100_005, 200_010));
+        assert_eq!(counted(), (100_005, 200_010));
+        let text = metrics.render().await;
+        assert!(text.contains("kvfs_sent_bytes_total{api=\"s3\"} 200010"));
     }
 
     #[tokio::test]

@@ -1,6 +1,10 @@
-//! Reads the counters of clients' requests from the text of the metrics.
+//! Reads the counters of clients' requests from the metrics.
 
 use std::collections::BTreeMap;
+
+use bootstrap::metrics::{BUCKET_SECONDS, Histogram, Metrics, Outcome};
+
+use super::bodies::ByteCounters;
 
 /// The counts of a gateway for S3 and the native API. Administration, health checks and the
 /// requests between processes are left out.
@@ -24,16 +28,15 @@ pub struct Totals {
 const UNBOUNDED: u64 = u64::MAX;
 
 impl Totals {
-    /// Adds up the lines of [`Metrics::render`](bootstrap::metrics::Metrics::render).
-    pub fn parse(text: &str) -> Self {
-        let mut totals = Self::default();
-        for line in text.lines().filter_map(Line::parse) {
-            match line.name {
-                "kvfs_received_bytes_total" => totals.received_bytes += line.value,
-                "kvfs_sent_bytes_total" => totals.sent_bytes += line.value,
-                "kvfs_request_duration_seconds_bucket" => totals.add_bucket(&line),
-                _ => {}
-            }
+    /// Returns the counts since the start of the process.
+    pub fn read(metrics: &Metrics, bytes: &ByteCounters) -> Self {
+        let mut totals = Self {
+            received_bytes: bytes.received.total(),
+            sent_bytes: bytes.sent.total(),
+            ..Self::default()
+        };
+        for (outcome, histogram) in metrics.requests() {
+            totals.add(outcome, &histogram);
         }
         totals
     }
@@ -77,54 +80,29 @@ impl Totals {
         Some(lower_s)
     }
 
-    fn add_bucket(&mut self, line: &Line<'_>) {
-        let requests = match line.label("operation").split_once('.') {
+    fn add(&mut self, outcome: Outcome, histogram: &Histogram) {
+        let requests = match outcome.operation.split_once('.') {
             Some(("s3" | "iam" | "sts", _)) => &mut self.s3_requests,
             Some(("object" | "bucket", _)) => &mut self.native_requests,
             _ => return,
         };
-        let bound = match line.label("le").parse::<f64>() {
-            Ok(f64::INFINITY) => UNBOUNDED,
-            Ok(seconds) => (seconds * 1e6).round() as u64,
-            Err(_) => return,
-        };
-        *self.latencies.entry(bound).or_default() += line.value;
 
-        if bound == UNBOUNDED {
-            *requests += line.value;
-            match line.label("status") {
-                "4xx" => self.client_errors += line.value,
-                "5xx" => self.server_errors += line.value,
-                _ => {}
-            }
+        let mut count = 0;
+        for (seconds, more) in BUCKET_SECONDS.into_iter().zip(histogram.counts) {
+            count += more;
+            // The cast turns infinity into `UNBOUNDED`.
+            *self
+                .latencies
+                .entry((seconds * 1e6).round() as u64)
+                .or_default() += count;
         }
-    }
-}
 
-/// A line such as `name{label="text"} 12`.
-struct Line<'a> {
-    name: &'a str,
-    labels: &'a str,
-    value: u64,
-}
-
-impl<'a> Line<'a> {
-    /// Returns `None` for comments, metrics without labels, and values that are not counts.
-    fn parse(line: &'a str) -> Option<Self> {
-        let (name, rest) = line.split_once('{')?;
-        let (labels, value) = rest.rsplit_once("} ")?;
-        Some(Self {
-            name,
-            labels,
-            value: value.parse().ok()?,
-        })
-    }
-
-    /// Returns the text of a label, which is empty if the line does not have it.
-    fn label(&self, name: &str) -> &'a str {
-        let mut pairs = self.labels.split(',').filter_map(|it| it.split_once('='));
-        let found = pairs.find(|(found, _)| *found == name);
-        found.map_or("", |(_, text)| text.trim_matches('"'))
+        *requests += count;
+        match outcome.status {
+            "4xx" => self.client_errors += count,
+            "5xx" => self.server_errors += count,
+            _ => {}
+        }
     }
 }
 
@@ -132,20 +110,18 @@ impl<'a> Line<'a> {
 mod tests {
     use std::time::Duration;
 
-    use bootstrap::metrics::Metrics;
-
     use super::*;
 
     /// Records `count` requests of `ms` milliseconds each, and returns the new totals.
-    async fn record(metrics: &Metrics, requests: &[(u64, u64)]) -> Totals {
+    fn record(metrics: &Metrics, requests: &[(u64, u64)]) -> Totals {
         for &(count, ms) in requests {
             (0..count).for_each(|_| metrics.took("s3.GetObject", 200, Duration::from_millis(ms)));
         }
-        Totals::parse(&metrics.render().await)
+        Totals::read(metrics, &ByteCounters::default())
     }
 
-    #[tokio::test]
-    async fn only_requests_of_clients_are_counted() {
+    #[test]
+    fn only_requests_of_clients_are_counted() {
         let metrics = Metrics::new();
         for (operation, status) in [
             ("s3.GetObject", 200),
@@ -161,14 +137,14 @@ mod tests {
         ] {
             metrics.took(operation, status, Duration::ZERO);
         }
-        let totals = record(&metrics, &[]).await;
+        let totals = record(&metrics, &[]);
         assert_eq!((totals.s3_requests, totals.native_requests), (4, 2));
         assert_eq!((totals.client_errors, totals.server_errors), (2, 1));
         assert_eq!(totals.latencies[&1000], 6);
     }
 
-    #[tokio::test]
-    async fn percentiles_are_interpolated_within_buckets() {
+    #[test]
+    fn percentiles_are_interpolated_within_buckets() {
         #[rustfmt::skip]
         let cases = [
             // case                  requests and their ms       median and 99 % in µs
@@ -181,17 +157,17 @@ mod tests {
         for (case, requests, expected) in cases {
             let metrics = Metrics::new();
             // Slow requests of an earlier period must not count.
-            let earlier = record(&metrics, &[(1000, 3000)]).await;
-            let period = record(&metrics, &requests).await.since(&earlier);
+            let earlier = record(&metrics, &[(1000, 3000)]);
+            let period = record(&metrics, &requests).since(&earlier);
             let micros = |share| period.latency(share).map(|it| (it * 1e6).round() as u64);
             assert_eq!(micros(0.5).zip(micros(0.99)), expected, "{case}");
         }
     }
 
-    #[tokio::test]
-    async fn lower_counters_give_no_traffic() {
-        let earlier = record(&Metrics::new(), &[(5, 1)]).await;
-        let period = record(&Metrics::new(), &[(2, 1)]).await.since(&earlier);
+    #[test]
+    fn lower_counters_give_no_traffic() {
+        let earlier = record(&Metrics::new(), &[(5, 1)]);
+        let period = record(&Metrics::new(), &[(2, 1)]).since(&earlier);
         assert_eq!((period.s3_requests, period.latency(0.5)), (0, None));
     }
 }

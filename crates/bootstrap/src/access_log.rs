@@ -49,9 +49,19 @@ impl Ids {
     }
 }
 
+/// The requests that a listener logs at the level `info`. All others get `debug`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verbosity {
+    /// All but the messages of Raft.
+    All,
+    /// Health checks are left out too.
+    NoHealthChecks,
+    /// Only those that continue the request of a client. So an idle cluster logs nothing.
+    ForClients,
+}
+
 /// Adds the access log to `inner`: one line per request with its method, path without query,
-/// status, bytes, milliseconds and id. The level is `info`, or `debug` for messages between
-/// coordinators.
+/// status, bytes, milliseconds and id.
 ///
 /// Bytes are the announced length of the response, or 0 if it is unknown. The time ends when the
 /// body of the response starts.
@@ -60,8 +70,13 @@ pub fn log(
     metrics: Metrics,
     clock: Arc<dyn Clock>,
     entropy: Arc<dyn Entropy>,
+    verbosity: Verbosity,
 ) -> Router {
-    let log = AccessLog { metrics, clock };
+    let log = AccessLog {
+        metrics,
+        clock,
+        verbosity,
+    };
     let ids = Arc::new(Ids(entropy.u64().into()));
     inner.layer(from_fn_with_state((log, ids), line))
 }
@@ -70,6 +85,7 @@ pub fn log(
 /// `Upgrade`, for what follows on the same connection.
 #[derive(Clone)]
 pub struct AccessLog {
+    verbosity: Verbosity,
     metrics: Metrics,
     clock: Arc<dyn Clock>,
 }
@@ -113,6 +129,12 @@ impl AccessLog {
             path,
             is_routine,
         } = request;
+        let is_routine = is_routine
+            || match self.verbosity {
+                Verbosity::All => false,
+                Verbosity::NoHealthChecks => operation == "health",
+                Verbosity::ForClients => id.is_empty(),
+            };
         let begun = self.clock.monotonic();
         let busy = self.metrics.begin();
         let span = span(&id, operation);
@@ -146,12 +168,14 @@ async fn line(
 ) -> Response {
     let id = ids.take_or_create(request.headers());
     let (method, uri) = (request.method().clone(), request.uri().clone());
+    let is_background = log.verbosity == Verbosity::ForClients
+        && !request.headers().contains_key(HEADER_REQUEST_ID);
     let logged = Logged {
         id: id.clone(),
         operation: operation(&method, uri.path()),
         method: method.as_str(),
         path: &uri.path(),
-        is_routine: uri.path() == COORD_RAFT,
+        is_routine: is_background || uri.path() == COORD_RAFT,
     };
     if request.headers().contains_key(header::UPGRADE) {
         request.extensions_mut().insert(log.clone());
@@ -204,6 +228,7 @@ mod tests {
                 Metrics::new(),
                 Arc::new(SystemClock::new()),
                 Arc::new(SystemEntropy),
+                Verbosity::All,
             );
             let mut request = Request::new(Body::empty());
             if let Ok(value) = HeaderValue::from_bytes(given.as_bytes()) {

@@ -20,6 +20,19 @@ pub const LOG_VARIABLE: &str = "KVFS_LOG";
 /// Default levels of verbose libraries. The user's filter can override them.
 const QUIET: &str = "openraft=error,raft_log=warn,chunked_wal=warn";
 
+/// Former and present paths of modules. The filters of operators have the former ones.
+const MOVED: &[(&str, &str)] = &[
+    ("kvfs::server", "server::"),
+    ("kvfs::server", "kvfs::commands"),
+    ("kvfs::up", "kvfs::commands::up"),
+    ("kvfs::processes", "kvfs::commands::processes"),
+    ("kvfs::gateway_admin", "server::gateway"),
+    ("kvfs::tls", "kvfs::settings::tls"),
+    ("kvfs::dn_role", "server::fixed"),
+    ("kvfs::coord_role", "server::fixed"),
+    ("kvfs::edge_role", "server::fixed"),
+];
+
 /// Starts logging for this process, as text or as JSON. `role` is the name of the service in
 /// traces. Further calls have no effect, so tests may call it too.
 ///
@@ -35,7 +48,7 @@ pub fn start(
     let text = filter
         .filter(|text| !text.trim().is_empty())
         .unwrap_or("info");
-    let parsed = EnvFilter::try_new(format!("{QUIET},{text}")).map_err(|error| {
+    let parsed = EnvFilter::try_new(directives(text)).map_err(|error| {
         format!(
             "invalid log filter {LOG_VARIABLE}={text:?}: \
              expected one such as \"info\" or \"info,dn=debug\": {error}"
@@ -90,6 +103,45 @@ impl Logging {
             tokio::task::spawn_blocking(move || traces.close())
                 .await
                 .ok();
+        }
+    }
+}
+
+/// Adds the defaults to a filter, and repeats its directives for the modules that have moved.
+fn directives(filter: &str) -> String {
+    let mut all = QUIET.to_string();
+    for directive in filter.split(',').map(str::trim).filter(|it| !it.is_empty()) {
+        let (target, level) = directive.split_once('=').unwrap_or((directive, "trace"));
+        for (former, present) in MOVED {
+            if former.starts_with(target) || target.starts_with(former) {
+                all += &format!(",{present}={level}");
+            }
+        }
+    }
+
+    // Of two directives for one target, the later one counts.
+    format!("{all},{filter}")
+}
+
+#[cfg(test)]
+mod tests {
+    use tracing::{Level, enabled, subscriber};
+
+    use super::*;
+
+    #[test]
+    fn filters_with_former_names_keep_their_effect() {
+        for (filter, expected) in [
+            ("info", false),
+            ("info,coord=debug", false),
+            ("info,kvfs=debug", true),
+            ("kvfs::server::seed=debug", true),
+            ("debug,kvfs=warn", false),
+        ] {
+            let logger = tracing_subscriber::registry().with(EnvFilter::new(directives(filter)));
+            let _guard = subscriber::set_default(logger);
+            let is_logged = enabled!(target: "server::cluster::seed", Level::DEBUG);
+            assert_eq!(is_logged, expected, "{filter}");
         }
     }
 }

@@ -48,7 +48,7 @@ pub enum Auth {
 
 impl Auth {
     /// Returns why no request can be accepted yet.
-    pub(crate) fn not_ready(&self) -> Option<&'static str> {
+    pub fn not_ready(&self) -> Option<&'static str> {
         match self {
             Auth::UrlKey(keys) if !keys.ready() => Some("no URL key is known yet"),
             Auth::UrlKey(_) | Auth::Skip => None,

@@ -1,11 +1,14 @@
 //! The command line. The commands for a running store are in the crate `cli`.
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 use clap::{Parser, Subcommand, ValueEnum};
 use cli::ClientOptions;
 
-use crate::declared::{CoordCommand, DnCommand, EdgeCommand, Flags, ServerCommand, UpCommand};
+use crate::settings::declared::{
+    CoordCommand, DnCommand, EdgeCommand, Flags, ServerCommand, UpCommand,
+};
 
 /// An S3-compatible object store in one binary: from one container to a cluster that heals itself.
 #[derive(Parser)]
@@ -209,7 +212,7 @@ pub enum CertsVerb {
         directory: PathBuf,
         /// A name or IP address of a server, in addition to localhost, 127.0.0.1 and ::1. Can be
         /// repeated.
-        #[arg(long = "host", value_name = "NAME_OR_IP", value_parser = crate::certs::host)]
+        #[arg(long = "host", value_name = "NAME_OR_IP", value_parser = host)]
         hosts: Vec<String>,
     },
 }
@@ -239,4 +242,17 @@ pub enum Role {
     Coord,
     /// Gateway.
     Edge,
+}
+
+/// Accepts names that can be in a certificate: an IP address, or letters, digits, dots and hyphens.
+fn host(text: &str) -> Result<String, String> {
+    let name = !text.is_empty()
+        && text
+            .chars()
+            .all(|letter| letter.is_ascii_alphanumeric() || ".-*".contains(letter));
+    if name || text.parse::<IpAddr>().is_ok() {
+        Ok(text.to_owned())
+    } else {
+        Err("expected a host name or an IP address, without a port".into())
+    }
 }

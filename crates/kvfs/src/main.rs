@@ -1,43 +1,14 @@
-//! The binary: servers and client commands. It only connects the other crates.
+//! The binary: servers and client commands. It reads arguments and settings, and calls the
+//! crates `server` and `cli`.
 
 mod args;
-mod bearer;
-mod certs;
-mod config_show;
-mod coord_role;
-mod coordinator_mode;
-mod data_dir;
-mod declared;
-mod deferred_router;
-mod demo;
-mod dn_role;
-mod edge_role;
-mod election;
-mod gateway;
-mod gateway_admin;
-mod go_settings;
+mod commands;
 mod help;
-mod ignored;
 #[cfg(test)]
 mod interface;
-mod lab;
-mod manual;
-mod measure;
-mod metrics_route;
-mod minio_health;
-mod path_router;
-mod processes;
-mod role_reader;
 mod runtime;
-mod s3_front;
-mod s3_settings;
-mod server;
 mod settings;
-mod tls;
-mod traffic;
-mod up;
 mod variables;
-mod wiring;
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -46,8 +17,9 @@ use clap::FromArgMatches;
 use cli::terminal::Filter;
 
 use crate::args::{CertsVerb, Cli, ConfigVerb, LogFormat, Verb};
-use crate::server::settings::Settings;
-use crate::settings::Read;
+use crate::commands::{certs, config_show, demo, lab, manual, owner, processes, serve, server, up};
+use crate::settings::{Read, roles};
+use crate::variables::ignored;
 
 /// Many threads allocate and free chunk buffers. This allocator returns their memory to the system;
 /// the system's allocator fragments it.
@@ -62,14 +34,14 @@ fn main() -> ExitCode {
         // Files of a server contain secrets and user data, so other users must not read them.
         rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
     } else if cli.client.client.is_none() {
-        server::owner::follow_server();
+        owner::follow_server();
     }
     let server = prepare_server(&cli);
     runtime::block_on(run(cli, server)).unwrap_or_else(|error| report(&error))
 }
 
 /// Does the part of `kvfs server` that comes before all threads. `None` for other commands.
-fn prepare_server(cli: &Cli) -> Option<Read<Settings>> {
+fn prepare_server(cli: &Cli) -> Option<Read> {
     let Verb::Server {
         disks,
         flags,
@@ -89,7 +61,7 @@ fn prepare_server(cli: &Cli) -> Option<Read<Settings>> {
     }))
 }
 
-async fn run(cli: Cli, server: Option<Read<Settings>>) -> anyhow::Result<ExitCode> {
+async fn run(cli: Cli, server: Option<Read>) -> anyhow::Result<ExitCode> {
     let config = cli.config.as_deref();
     let Some(role) = role(&cli.verb) else {
         return command(cli).await;
@@ -122,7 +94,7 @@ async fn run(cli: Cli, server: Option<Read<Settings>>) -> anyhow::Result<ExitCod
                 );
             }
             let prepared = server.expect("each server is prepared");
-            server::run(ignored::report(prepared)?).await
+            server::run(ignored::report(prepared))
         }
         Verb::Up {
             flags,
@@ -132,9 +104,11 @@ async fn run(cli: Cli, server: Option<Read<Settings>>) -> anyhow::Result<ExitCod
             flags,
             processes: true,
         } => processes::run(flags.sources(config)?).await,
-        Verb::Dn(flags) => dn_role::run(flags.sources(config)?).await,
-        Verb::Coord { flags, verb: None } => coord_role::run(flags.sources(config)?).await,
-        Verb::Edge(flags) => edge_role::run(flags.sources(config)?).await,
+        Verb::Dn(flags) => serve::role(roles::dn(flags.sources(config)?)).await,
+        Verb::Coord { flags, verb: None } => {
+            serve::role(roles::coord(flags.sources(config)?)).await
+        }
+        Verb::Edge(flags) => serve::role(roles::edge(flags.sources(config)?)).await,
         _ => Ok(ExitCode::SUCCESS),
     };
 

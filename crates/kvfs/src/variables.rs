@@ -4,6 +4,8 @@
 //! none of them reads it. Values are never logged, because a misspelled name can hold a secret.
 //! `kvfs server` runs without other roles, and has a stricter check of its own.
 
+pub mod ignored;
+
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::sync::mpsc;
@@ -12,7 +14,10 @@ use bootstrap::settings::Sources;
 use clap::{Command, CommandFactory};
 
 use crate::args::Cli;
-use crate::{demo, server, settings};
+use crate::settings::{roles, server};
+
+/// Set if this command runs inside a network namespace that was created for it.
+pub const INSIDE: &str = "KVFS_DEMO_INSIDE";
 
 /// Variables with other prefixes belong to other programs.
 const PREFIXES: [&str; 5] = ["KVFS_", "UP_", "DN_", "COORD_", "EDGE_"];
@@ -23,7 +28,7 @@ const OTHERS: [&str; 5] = [
     "KVFS_SECRET_ACCESS_KEY",
     "KVFS_BIN",
     bootstrap::shutdown::SUPERVISED,
-    demo::INSIDE,
+    INSIDE,
 ];
 
 /// Logs a warning with the nearest known name for each unknown variable that has one of our
@@ -60,17 +65,17 @@ pub fn has_our_prefix(name: &str) -> bool {
 /// Returns the names of all variables that a role or a command reads.
 pub fn known() -> BTreeSet<String> {
     read_by(|sources| {
-        server::settings::read(sources()).ok();
-        settings::up(sources()).ok();
-        settings::dn(sources()).ok();
-        settings::coord(sources()).ok();
-        settings::edge(sources()).ok();
+        server::read(sources()).ok();
+        roles::up(sources()).ok();
+        roles::dn(sources()).ok();
+        roles::coord(sources()).ok();
+        roles::edge(sources()).ok();
     })
 }
 
 /// Returns the names of the variables of `kvfs server`, and of the commands for it.
 pub fn of_server() -> BTreeSet<String> {
-    let mut names = read_by(|sources| drop(server::settings::read(sources())));
+    let mut names = read_by(|sources| drop(server::read(sources())));
     names.insert("KVFS_TLS_CA".into());
     names
 }

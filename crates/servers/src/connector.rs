@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use client::{Connector, Stream, TcpConnector, TlsConnector};
+use client::{Connector, Stream, TlsConnector};
 
 use crate::{AddressBook, names};
 
@@ -14,6 +14,8 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Connects to the addresses of [`names`], and only to the server with that name. At any other
 /// address, it accepts each server of the cluster.
 pub struct ByName {
+    /// Opens the connections.
+    pub network: Arc<dyn Connector>,
     /// The addresses of the names.
     pub book: Arc<AddressBook>,
     /// Has the certificates. Without TLS, the receiver refuses what is meant for another server:
@@ -34,7 +36,7 @@ impl Connector for ByName {
                 )
             }
         };
-        let stream = TcpConnector.connect(&place).await?;
+        let stream = self.network.connect(&place).await?;
         let Some(tls) = &self.tls else {
             return Ok(stream);
         };

@@ -108,19 +108,6 @@ impl Migrate {
     }
 }
 
-/// Fails if a data node in the directory of `kvfs up` has format 1. The error names the command for
-/// the whole directory. Data nodes are converted last, so this finds an interrupted migration, too.
-pub fn refuse_first_format(store: &Path) -> Result<()> {
-    if nodes_of(store)?.iter().any(|dir| node::is_old(dir)) {
-        let path = store.display();
-        bail!(
-            "{path} was written by an earlier version of kvfs (format 1): convert it with `kvfs \
-            migrate {path}`"
-        );
-    }
-    Ok(())
-}
-
 /// Returns the parts at `path`, in the order of their conversion.
 fn parts(path: &Path) -> Result<Vec<(Kind, PathBuf)>> {
     let found = std::fs::metadata(path).with_context(|| format!("opening {}", path.display()))?;

@@ -34,9 +34,10 @@ const TABLE: &[(&str, &[&str])] = &[
     ("edge", &["objects", "client", "bootstrap"]),
     ("s3", &["objects", "bootstrap"]),
     ("web", &["api"]),
+    ("server", &["dn", "coord", "edge", "s3", "web", "servers"]),
     // Simulation.
     ("testkit", &["api", "meta"]),
-    ("sim", &["dn", "coord", "objects", "fsck", "testkit"]),
+    ("sim", &["server", "fsck", "testkit"]),
     ("lab", &["sim", "demos", "edge", "web"]),
     // Composition.
     ("kvfs", &["dn", "coord", "edge", "s3", "web", "cli", "demos", "lab"]),
@@ -96,7 +97,7 @@ fn process_that_knows_another(tree: &Tree, name: &str) -> Option<Finding> {
         .find(|other| **other != name && known.contains(**other))?;
     let manifest = &tree.packages.get(name)?.manifest;
     let what = format!("the process `{name}` depends on the process `{other}`");
-    let remedy = "Only `kvfs` may combine processes, with traits of `api`.";
+    let remedy = "Only `server` may combine processes, with traits of `api`.";
     Some(Finding::error(
         manifest,
         tree.line_of(manifest, other),

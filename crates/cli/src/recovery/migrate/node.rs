@@ -26,12 +26,6 @@ pub(super) fn is_in(dir: &Path) -> bool {
     dir.join(stamp::NAME).exists()
 }
 
-/// Returns whether `dir` has a stamp of format 1.
-pub(super) fn is_old(dir: &Path) -> bool {
-    let bytes = fs::read(dir.join(stamp::NAME));
-    bytes.is_ok_and(|bytes| stamp::convert_first_format(&bytes).is_some())
-}
-
 /// Locks `dir`, and converts its stamp in memory.
 pub(super) fn prepare(dir: &Path) -> Result<Node> {
     let lock = RealDisk.lock(dir)?;

@@ -1,0 +1,247 @@
+//! Gives up root in a container, for any owner of its volume, unless that would stop the start.
+//!
+//! On Linux each thread has its own user. So a short-lived thread first tries the change, and
+//! checks what the new user can open. Only then does the main thread follow, and all later threads
+//! inherit its user. The settings are in memory by then, so files with secrets can belong to root.
+
+use std::fs;
+use std::os::unix::fs::{MetadataExt, chown};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use rustix::fs::{Access, AtFlags, CWD, accessat};
+use rustix::io::Errno;
+use rustix::process::{DumpableBehavior, Gid, Uid, getegid, geteuid, set_dumpable_behavior};
+use rustix::thread::{set_thread_groups, set_thread_res_gid, set_thread_res_uid};
+use server::data_dir::DataDir;
+
+use crate::settings::Settings;
+use crate::settings::places::{has_label, nearest_existing};
+
+/// Becomes the owner of the data directory, or adds a notice that says why it stays root. The
+/// process must have only one thread.
+pub fn drop_root(settings: &mut Settings) -> Result<()> {
+    if !geteuid().is_root() {
+        return Ok(());
+    }
+    let mut given = Vec::new();
+    match hand_over(settings, &mut given) {
+        Ok(user) => user.assume()?,
+        Err(reason) => {
+            for (path, group) in given {
+                // If root can no longer use the directory, `check_access` says so.
+                chown(path, Some(0), Some(group)).ok();
+            }
+            let notice = format!("the server stays root, because {reason:#}");
+            settings.config.notices.push(notice);
+        }
+    }
+    // A change of user closes parts of `/proc/self`. If they stay closed, only metrics are missing.
+    set_dumpable_behavior(DumpableBehavior::Dumpable).ok();
+    Ok(())
+}
+
+/// Makes a command the user of its container's server, if root cannot read the client file. That
+/// is so without `CAP_DAC_OVERRIDE`, and with `root_squash`. The process must have only one thread.
+pub fn follow_server() {
+    let file = cli::container::client_file().filter(|it| is_denied(it, Access::READ_OK));
+    if let Some(file) = file
+        && geteuid().is_root()
+    {
+        // If this fails, the command reports the file.
+        User::of(nearest_existing(&file))
+            .and_then(User::assume)
+            .ok();
+    }
+}
+
+/// Fails with advice if this user cannot write the data directory, or a disk of a new store.
+pub fn check_access(settings: &Settings) -> Result<()> {
+    let home = DataDir::real(settings.config.data_dir.clone());
+    // Later, a disk that fails takes only its own node down.
+    let is_new =
+        !home.server_file().exists() && !settings.config.disks.iter().any(|it| has_label(it));
+    let mut paths = vec![home.secrets(), home.meta()];
+    paths.extend(settings.config.disks.iter().filter(|_| is_new).cloned());
+    // A missing disk has an error of its own.
+    if !is_on_missing_disk(settings) {
+        paths.insert(0, nearest_existing(&home.path).into());
+    }
+    let Some(path) = paths.iter().find(|it| is_denied(it, Access::WRITE_OK)) else {
+        return Ok(());
+    };
+
+    let path = nearest_existing(path);
+    let owner = User::of(path)?;
+    let user = User {
+        id: geteuid().as_raw(),
+        group: getegid().as_raw(),
+    };
+    bail!(
+        "user {user} cannot write {}, which belongs to {owner}. Run the server as the owner \
+         (`--user {owner}` for a container), or give the server a directory of its own \
+         (`chown -R {user} DIRECTORY`, or `fsGroup` in Kubernetes)",
+        path.display()
+    )
+}
+
+/// Returns a warning if the file system cannot keep other users from the secrets.
+pub fn check_modes(data_dir: &Path) -> Option<String> {
+    let secrets = DataDir::real(data_dir).secrets();
+    bootstrap::secrets::has_fixed_modes(nearest_existing(&secrets)).then(|| {
+        format!(
+            "the file system of {} has fixed modes, so other users can read the keys; mount it \
+             for one user, for example with file_mode=0600,dir_mode=0700",
+            data_dir.display()
+        )
+    })
+}
+
+/// The user and the group that get an empty volume of root.
+const NOBODY: User = User {
+    id: 10001,
+    group: 10001,
+};
+
+#[derive(Clone, Copy)]
+struct User {
+    id: u32,
+    group: u32,
+}
+
+impl std::fmt::Display for User {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}:{}", self.id, self.group)
+    }
+}
+
+impl User {
+    fn of(path: &Path) -> Result<Self> {
+        let found = fs::metadata(path);
+        let found = found.with_context(|| format!("{} cannot be read", path.display()))?;
+        Ok(match (found.uid(), found.gid()) {
+            // The image's volume has the group of root only for a root without capabilities.
+            (id, 0) if id == NOBODY.id => NOBODY,
+            (id, group) => Self { id, group },
+        })
+    }
+
+    /// Makes this the user of the calling thread, for good.
+    fn assume(self) -> Result<()> {
+        let id = Uid::from_raw(self.id);
+        let group = Gid::from_raw(self.group);
+        // A user namespace can forbid this, and still allow the other two.
+        set_thread_groups(&[]).ok();
+        set_thread_res_gid(group, group, group)
+            .and_then(|()| set_thread_res_uid(id, id, id))
+            .with_context(|| format!("it may not become user {self}"))
+    }
+
+    /// Runs `check` in another thread, as this user.
+    fn try_out(self, check: impl FnOnce() -> Result<()> + Send) -> Result<()> {
+        let work = || self.assume().and_then(|()| check());
+        std::thread::scope(|scope| scope.spawn(work).join())
+            .map_err(|_| anyhow!("the check of user {self} has panicked"))?
+    }
+}
+
+/// Returns the user to become, who then has root's empty directories. Adds those to `given`, with
+/// their former groups.
+fn hand_over<'a>(settings: &'a Settings, given: &mut Vec<(&'a Path, u32)>) -> Result<User> {
+    let home = &settings.config.data_dir;
+    // On a disk, the new user creates it, once the start has accepted the disks.
+    if !settings
+        .config
+        .disks
+        .iter()
+        .any(|it| home.parent() == Some(it))
+    {
+        fs::create_dir_all(home).with_context(|| format!("it cannot make {}", home.display()))?;
+    }
+    let secrets = DataDir::real(home.clone()).secrets();
+    let place = nearest_existing(&secrets);
+    let user = match User::of(place)? {
+        User { id: 0, .. } if is_empty_of_root(place) => NOBODY,
+        User { id: 0, .. } => bail!("root has files in {}", place.display()),
+        user => user,
+    };
+    user.try_out(|| Ok(()))?;
+
+    // It is no reason to stay root if root cannot open a path either.
+    let mut needs = needs(settings);
+    needs.retain(|(path, access)| !is_denied(path, *access));
+    for path in settings.config.disks.iter().chain([home]) {
+        if is_empty_of_root(path) {
+            let former = User::of(path)?;
+            chown(path, Some(user.id), Some(user.group))
+                .with_context(|| format!("it cannot give {} to user {user}", path.display()))?;
+            given.push((path, former.group));
+        }
+    }
+    user.try_out(|| {
+        for (path, access) in &needs {
+            let shown = path.display();
+            ensure!(!is_denied(path, *access), "user {user} cannot use {shown}");
+        }
+        Ok(())
+    })?;
+    Ok(user)
+}
+
+/// Returns the paths that a start opens after the change of user.
+fn needs(settings: &Settings) -> Vec<(PathBuf, Access)> {
+    let home = DataDir::real(settings.config.data_dir.clone());
+    let s3 = settings.config.gateway.clone().unwrap_or_default();
+    let changes = settings
+        .config
+        .coordinator
+        .as_ref()
+        .and_then(|it| it.group.audit_log.clone());
+    let mut written = vec![home.secrets(), home.meta(), home.path.join("nodes")];
+    written.extend(settings.config.disks.iter().map(|it| it.join("kvfs")));
+
+    // A start as root leaves files here that only root can read.
+    let entries = written.iter().flat_map(fs::read_dir).flatten().flatten();
+    let mut read: Vec<_> = entries.map(|it| it.path()).collect();
+    read.retain(|it| !it.ends_with("lost+found"));
+    read.push(home.server_file());
+    read.extend([&s3.oidc_ca, &s3.webhook_ca].into_iter().flatten().cloned());
+    // Certificates are read again when they change.
+    if let Some(tls) = &settings.tls.server {
+        read.extend([tls.pair.cert.clone(), tls.pair.key.clone()]);
+    }
+
+    written.extend(
+        settings
+            .config
+            .disks
+            .iter()
+            .filter(|it| !has_label(it))
+            .cloned(),
+    );
+    written.push(home.path);
+    let files = [&s3.audit_log, &changes, &settings.ready_file];
+    let files = files.into_iter().flatten().flat_map(std::path::absolute);
+    written.extend(files.map(|it| nearest_existing(&it).into()));
+
+    let written = written.into_iter().map(|it| (it, Access::WRITE_OK));
+    let read = read.into_iter().map(|it| (it, Access::READ_OK));
+    written.chain(read).collect()
+}
+
+fn is_on_missing_disk(settings: &Settings) -> bool {
+    let mut disks = settings.config.disks.iter();
+    disks.any(|it| settings.config.data_dir.parent() == Some(it) && !it.exists())
+}
+
+/// Other errors do not depend on the user, and are reported when the path is opened.
+fn is_denied(path: &Path, access: Access) -> bool {
+    accessat(CWD, path, access, AtFlags::EACCESS) == Err(Errno::ACCESS)
+}
+
+fn is_empty_of_root(path: &Path) -> bool {
+    let is_empty = |mut entries: fs::ReadDir| {
+        entries.all(|it| it.is_ok_and(|it| it.file_name() == "lost+found"))
+    };
+    fs::metadata(path).is_ok_and(|it| it.uid() == 0) && fs::read_dir(path).is_ok_and(is_empty)
+}

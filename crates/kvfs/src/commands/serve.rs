@@ -1,0 +1,76 @@
+//! Runs a process of any role on this machine, until a signal or a failure.
+
+use std::path::Path;
+use std::process::ExitCode;
+
+use anyhow::{Context, Result};
+use bootstrap::settings::Resolved;
+use bootstrap::{RealDisk, shutdown};
+use server::{Exit, Handle};
+use tokio_util::sync::CancellationToken;
+
+use crate::settings::tls::Tls;
+use crate::settings::{Read, Settings};
+
+/// Runs `dn`, `coord` or `edge`.
+pub async fn role(read: Read) -> Result<ExitCode> {
+    let (settings, resolved) = read?;
+    for Resolved {
+        name,
+        value,
+        origin,
+        ..
+    } in &resolved
+    {
+        tracing::info!(name, value, %origin, "setting");
+    }
+    settings.announce();
+
+    let exit = run(&settings, &shutdown::on_signals()?, async |handle| {
+        handle.until_ready().await;
+        write_ready_file(&settings, handle.until_listening().await)
+    })
+    .await?;
+    Ok(exit.code().into())
+}
+
+/// Runs the process until `stop`, and `watch` beside it. If that fails, the process stops too.
+pub async fn run(
+    settings: &Settings,
+    stop: &CancellationToken,
+    watch: impl AsyncFnOnce(&Handle) -> Result<()>,
+) -> Result<Exit> {
+    let platform = Tls::open(&settings.tls)?.platform();
+    let (handle, mut running) = server::start(settings.config.clone(), platform);
+
+    let watched = tokio::select! {
+        exit = &mut running => return exit,
+        () = stop.cancelled() => Ok(()),
+        Err(error) = watch(&handle) => Err(error),
+    };
+    handle.stop();
+    let exit = running.await;
+    watched.and(exit)
+}
+
+/// Logs the settings of a command that people watch in a terminal.
+pub fn log_quietly(resolved: &[Resolved]) {
+    for Resolved {
+        name,
+        value,
+        origin,
+        ..
+    } in resolved
+    {
+        tracing::debug!(name, value, %origin, "setting");
+    }
+}
+
+/// Writes the address to the ready file in one step.
+pub fn write_ready_file(settings: &Settings, address: &str) -> Result<()> {
+    let write = |path: &Path| {
+        api::disk::replace(&RealDisk, path, format!("{address}\n").as_bytes())
+            .with_context(|| format!("writing {}", path.display()))
+    };
+    settings.ready_file.as_deref().map_or(Ok(()), write)
+}

@@ -1,0 +1,88 @@
+//! `kvfs server`.
+
+use std::process::ExitCode;
+use std::time::Instant;
+
+use anyhow::{Context, Result};
+use bootstrap::settings::Sources;
+use bootstrap::shutdown;
+use server::{Exit, Handle};
+
+use super::{owner, serve};
+use crate::runtime;
+use crate::settings::{self, Read, Settings};
+
+/// Reads the settings with their secrets, and then gives up root. Call it before any thread starts,
+/// because that thread would stay root.
+pub fn prepare(sources: Sources) -> Read {
+    let (mut settings, resolved) = settings::server::read(sources)?;
+    if settings.drops_root {
+        owner::drop_root(&mut settings)?;
+    }
+    owner::check_access(&settings)?;
+
+    let config = &mut settings.config;
+    config.warnings.extend(owner::check_modes(&config.data_dir));
+    Ok((settings, resolved))
+}
+
+/// Runs with the result of [`prepare`] until a signal, or until the metadata fail.
+pub fn run(prepared: Read) -> Result<ExitCode> {
+    let (settings, resolved) = prepared?;
+    settings.announce();
+    serve::log_quietly(&resolved);
+
+    let stop = shutdown::on_signals()?;
+    loop {
+        // A recovery ends with a new start in this process, which may no longer be able to read its
+        // secrets. Each start has its own runtime, so that no task of the last one holds a disk.
+        let once = serve::run(&settings, &stop, async |handle| {
+            say_ready(&settings, handle).await
+        });
+        match tokio::task::block_in_place(|| runtime::block_on(once))? {
+            Exit::Restart => {}
+            exit => return Ok(exit.code().into()),
+        }
+    }
+}
+
+async fn say_ready(settings: &Settings, handle: &Handle) -> Result<()> {
+    let begun = Instant::now();
+    let ready = handle.until_ready().await;
+    let address = handle.until_listening().await;
+    serve::write_ready_file(settings, address)?;
+
+    let gateway = settings
+        .config
+        .gateway
+        .as_ref()
+        .context("a server has a gateway")?;
+    let scheme = if gateway.front.is_tls {
+        "https"
+    } else {
+        "http"
+    };
+    let url = format!("{scheme}://{address}");
+    let took = begun.elapsed().as_millis();
+    println!(
+        "kvfs is ready on {url} after {took} ms, as the server {}",
+        ready.name
+    );
+    match &gateway.root_key {
+        Some(id) => println!("S3:       the access key is {id}"),
+        None => println!("S3:       `kvfs keys env` prints an access key"),
+    }
+    if gateway.has_console {
+        println!("console:  {url}/ui/");
+    }
+    if handle
+        .objects()
+        .is_some_and(|it| it.view().nodes.len() == 1)
+    {
+        println!("data:     unprotected: one disk. Add a disk or a server for more copies");
+    }
+    if let Some(advice) = ready.secret_advice {
+        println!("secret:   {advice}");
+    }
+    Ok(())
+}

@@ -1,0 +1,94 @@
+//! Reads the heartbeat interval and the election timeouts of a group of coordinators.
+//!
+//! Each timer must be longer than the one before it. An unset timer grows with that one, so that a
+//! slow network only needs `ELECTION_HB_INTERVAL`.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use bootstrap::durations;
+use consensus::Timers;
+
+use crate::settings::declared;
+use crate::settings::role_reader::RoleReader;
+
+/// Heartbeat intervals. An append cannot finish in less, and no usable network needs more.
+const HEARTBEAT: RangeInclusive<Duration> = Duration::from_millis(10)..=Duration::from_secs(10);
+
+/// Longest value of `ELECTION_TIMEOUT_MIN`. `ELECTION_TIMEOUT_MAX` can be twice as long.
+const LONGEST_MIN: Duration = Duration::from_secs(60);
+
+/// Openraft counts in whole milliseconds.
+const STEP: Duration = Duration::from_millis(1);
+
+/// Reads the timers. Without a group, warns about those that are set.
+pub fn timers(reader: &mut RoleReader, has_group: bool) -> Timers {
+    let heartbeat = timer(
+        reader,
+        "ELECTION_HB_INTERVAL",
+        Duration::ZERO,
+        HEARTBEAT,
+        "",
+    );
+    let election_min = timer(
+        reader,
+        "ELECTION_TIMEOUT_MIN",
+        3 * heartbeat,
+        heartbeat + STEP..=LONGEST_MIN,
+        ", longer than the heartbeat interval",
+    );
+    let election_max = timer(
+        reader,
+        "ELECTION_TIMEOUT_MAX",
+        2 * election_min,
+        election_min + STEP..=2 * LONGEST_MIN,
+        ", longer than the shortest election timeout",
+    );
+
+    if !has_group {
+        for setting in declared::ELECTION {
+            reader.warn_if_given(setting.name, "this process is in no group of coordinators");
+        }
+    }
+
+    Timers {
+        heartbeat,
+        election_min,
+        election_max,
+    }
+}
+
+/// Reads one timer. Its default is the declared one or `at_least`, whichever is longer. `reason`
+/// explains `valid` in messages.
+fn timer(
+    reader: &mut RoleReader,
+    name: &str,
+    at_least: Duration,
+    valid: RangeInclusive<Duration>,
+    reason: &str,
+) -> Duration {
+    let declared = durations::parse(reader.role.default(name)).unwrap_or_default();
+    let default = declared.max(at_least);
+
+    let is_valid = |text: &str| durations::parse(text.trim()).is_ok_and(|at| valid.contains(&at));
+    if let Some(text) = reader.given(name).filter(|text| !is_valid(text)) {
+        let from = durations::show(*valid.start());
+        let to = durations::show(*valid.end());
+        let expected = format!("a duration from {from} to {to}{reason}");
+        let variable = reader.role.variable(name);
+
+        // The names of a gateway are those of the Go version, and releases started with any value.
+        if reader.role.prefix == declared::EDGE.prefix {
+            let default = durations::show(default);
+            tracing::warn!(
+                name = variable,
+                "using {default} instead: expected {expected}"
+            );
+        } else {
+            reader.problem(name, &text, &expected);
+        }
+        reader.reader.ignore(&variable);
+    }
+
+    reader.duration_or(name, default)
+}

@@ -1,0 +1,90 @@
+//! The settings of a gateway's listener: the S3 API, the console, and proxies in front of it.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use bootstrap::proxies::TrustedProxies;
+use s3::wire::address::is_region;
+use s3::wire::cors;
+use server::config::GatewayConfig;
+
+use crate::settings::role_reader::RoleReader;
+
+/// Reads the settings. `is_tls` tells whether the listener has a certificate.
+pub fn gateway(reader: &mut RoleReader, is_tls: bool) -> GatewayConfig {
+    let day = reader.duration("S3_DAY");
+    if day < Duration::from_secs(1) {
+        let value = reader.text("S3_DAY");
+        reader.problem("S3_DAY", &value, "at least 1s");
+    }
+    let audit_log = Some(reader.text("S3_AUDIT_LOG")).filter(|path| !path.is_empty());
+    let is_audit_required = reader.switch("S3_AUDIT_REQUIRED");
+    if is_audit_required && audit_log.is_none() {
+        reader.problem("S3_AUDIT_REQUIRED", "true", "S3_AUDIT_LOG as well");
+    }
+    let idle_timeout = reader.duration("IDLE_TIMEOUT");
+    if !(1..=24 * 3600).contains(&idle_timeout.as_secs()) {
+        let value = bootstrap::durations::show(idle_timeout);
+        reader.problem("IDLE_TIMEOUT", &value, "1s to 24h");
+    }
+    let region = reader.optional("S3_REGION", "a name such as eu-west-1", |text| {
+        is_region(text).then(|| text.to_string())
+    });
+    let domain = reader.optional("S3_DOMAIN", "one name such as s3.example.org", domain_of);
+    let networks = "addresses or networks such as 10.0.0.7,10.1.0.0/16";
+    let proxies = reader.optional("TRUSTED_PROXIES", networks, TrustedProxies::parse);
+    let sites = "* or origins such as https://app.example.org, separated by commas";
+    let cors = reader.optional("CORS_ORIGINS", sites, |text| {
+        let origins = text.split(',').map(|it| it.trim().trim_end_matches('/'));
+        cors::Rule::for_sites(&origins.filter(|it| !it.is_empty()).collect::<Vec<_>>())
+    });
+    GatewayConfig {
+        front: s3::front::Settings {
+            region,
+            domain,
+            is_tls,
+            cors: cors.into_iter().collect(),
+        },
+        day,
+        audit_log: audit_log.map(PathBuf::from),
+        is_audit_required,
+        oidc_ca: reader.path("OIDC_CA_FILE"),
+        webhook_ca: reader.path("WEBHOOK_CA_FILE"),
+
+        has_console: reader.switch("UI"),
+        proxies: proxies.unwrap_or_default(),
+        idle_timeout,
+        ..GatewayConfig::default()
+    }
+}
+
+/// Returns the domain in `s3.example.org`, and in spellings such as
+/// `https://*.s3.example.org:9000/`.
+fn domain_of(text: &str) -> Option<String> {
+    let host = text.split_once("://").map_or(text, |(_, rest)| rest);
+    let host = host.trim_end_matches('/');
+    let host = match host.rsplit_once(':') {
+        Some((name, port)) if port.parse::<u16>().is_ok() => name,
+        _ => host,
+    };
+    let name = host.trim_start_matches("*.").trim_matches('.');
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
+    let is_label = |label: &str| !label.is_empty() && label.bytes().all(is_allowed);
+    let is_name = name.split('.').all(is_label) && name.parse::<std::net::IpAddr>().is_err();
+    is_name.then(|| name.to_ascii_lowercase())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn domains_are_understood_or_refused() {
+        for text in ["s3.test", "S3.test:8000", "https://*.s3.test/", ".s3.test."] {
+            assert_eq!(domain_of(text).as_deref(), Some("s3.test"), "{text}");
+        }
+        for text in ["a.test,b.test", "s3.test/path", "s3 .test", "10.0.0.1", "*"] {
+            assert_eq!(domain_of(text), None, "{text}");
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! Settings of the Go version that kvfs does not have under the same name.
+//!
+//! Those with a counterpart pass their value on to it. The others get a warning: their purpose is
+//! always fulfilled, or they ask for features that do not exist here. Releases started with any
+//! value in these variables, so an unusable value is a warning too, not an error.
+
+use std::time::Duration;
+
+use bootstrap::durations;
+
+use crate::settings::declared::{self, MAX_CONCURRENCY};
+use crate::settings::role_reader::RoleReader;
+
+/// Each variable, a setting of the same role that takes its value, and the kind of value.
+#[rustfmt::skip]
+const COUNTERPARTS: &[(&str, &str, Kind)] = &[
+    ("COORD_ANTI_ENTROPY_INTERVAL",   "SWEEP_INTERVAL",        Kind::Interval),
+    ("COORD_AUTO_REPAIR_CONCURRENCY", "REPAIR_CONCURRENCY",    Kind::Workers { below_one: 1 }),
+    ("EDGE_AUTO_CONCURRENCY",         "REBALANCE_CONCURRENCY", Kind::Workers { below_one: 4 }),
+    ("EDGE_AUTO_GC_INTERVAL",         "GC_INTERVAL",           Kind::Interval),
+    ("EDGE_AUTO_GC_MIN_AGE",          "GC_DELAY",              Kind::MinimumAge),
+    ("EDGE_AUTO_GC_MIN_AGE",          "SWEEP_DELAY",           Kind::MinimumAge),
+    ("EDGE_AUTO_REBALANCE_INTERVAL",  "REBALANCE_AFTER",       Kind::Interval),
+];
+
+/// Each variable, with an explanation.
+const IGNORED: &[(&str, &str)] = &[
+    (
+        "COORD_TRANSACTIONAL_RAFT",
+        "every commit waits for the log of a majority",
+    ),
+    (
+        "EDGE_TRANSACTIONAL_RAFT",
+        "every commit waits for the log of a majority",
+    ),
+    (
+        "EDGE_STRICT_REPL",
+        "every commit waits for the log of a majority",
+    ),
+    (
+        "COORD_WAL_BATCH_INTERVAL",
+        "commits that wait at the same time share a sync without waiting for a timer",
+    ),
+    (
+        "EDGE_WAL_BATCH_INTERVAL",
+        "commits that wait at the same time share a sync without waiting for a timer",
+    ),
+    (
+        "EDGE_DNS_RESET",
+        "nodes are added and removed with `kvfs node`",
+    ),
+    (
+        "EDGE_AUTO",
+        "garbage collection, repairs and moves always run; see `kvfs repair pause`",
+    ),
+    ("EDGE_HEARTBEAT_INTERVAL", "nodes are probed every second"),
+    (
+        "EDGE_HEARTBEAT_FAIL_THRESHOLD",
+        "two missed probes make a node suspect, five seconds of them down",
+    ),
+    (
+        "EDGE_CHUNKER_POOL_CAP_BYTES",
+        "EDGE_BODY_BUDGET bounds the bytes of all bodies",
+    ),
+    (
+        "EDGE_COORD_URLKEY_POLL_INTERVAL",
+        "gateways follow the registry's keys by themselves",
+    ),
+    (
+        "EDGE_FOLLOWER_PULL_INTERVAL",
+        "gateways keep no metadata to pull",
+    ),
+    (
+        "EDGE_S3_ACCESS_KEY",
+        "access keys are managed with `kvfs keys`",
+    ),
+    (
+        "EDGE_S3_SECRET_KEY",
+        "access keys are managed with `kvfs keys`",
+    ),
+    (
+        "EDGE_URLKEY_PRIMARY_KID",
+        "only commands read it; `kvfs urlkey rotate` changes the primary key",
+    ),
+    ("EDGE_WAL_DIR", "EDGE_WAL_PATH names the audit log"),
+    (
+        "COORD_DN_IO",
+        "coordinators always read from and write to data nodes",
+    ),
+    (
+        "COORD_AUTO_REPAIR_INTERVAL",
+        "repairs run whenever there is work; see `kvfs repair pause`",
+    ),
+    (
+        "COORD_AUTO_REPAIR_MAX",
+        "COORD_REPAIR_RATE limits repairs, in bytes per second",
+    ),
+];
+
+const NO_COORDINATOR: &str = "with EDGE_COORD_URL, the gateway runs no coordinator of its own";
+
+/// Passes the values of the role's Go settings on to their counterparts, which must not have been
+/// read yet. Logs a warning for each setting that has no effect.
+pub fn apply(reader: &mut RoleReader, runs_coordinator: bool) {
+    let prefix = reader.role.variable("");
+    for (variable, instead) in IGNORED {
+        if let Some(name) = variable.strip_prefix(&prefix) {
+            reader.warn_if_given(name, instead);
+        }
+    }
+
+    if !runs_coordinator {
+        for name in declared::of_own_coordinator() {
+            reader.warn_if_given(name, NO_COORDINATOR);
+        }
+    }
+
+    for (variable, counterpart, kind) in COUNTERPARTS {
+        match variable.strip_prefix(&prefix) {
+            Some(name) if runs_coordinator => pass_on(reader, name, counterpart, *kind),
+            Some(name) => reader.warn_if_given(name, NO_COORDINATOR),
+            None => {}
+        }
+    }
+}
+
+/// Gives `counterpart` the value of `name`, unless it has one of its own.
+fn pass_on(reader: &mut RoleReader, name: &str, counterpart: &str, kind: Kind) {
+    let Some(text) = reader.given(name) else {
+        return;
+    };
+
+    let value = if reader.given(counterpart).is_some() {
+        Err("it is set as well".into())
+    } else {
+        kind.convert(text.trim(), reader.role.default(counterpart))
+    };
+
+    let name = reader.role.variable(name);
+    let counterpart = reader.role.variable(counterpart);
+    match value {
+        Ok(value) => reader.reader.inherit(&counterpart, value, &name),
+        Err(reason) => tracing::warn!(name, "this setting does not change {counterpart}: {reason}"),
+    }
+}
+
+/// The meaning of a value in the Go version.
+#[derive(Clone, Copy)]
+enum Kind {
+    /// Time between two runs. 0 or less meant "never" or "the default". Here it would mean
+    /// "always".
+    Interval,
+    /// Time before which no unused chunk is deleted. It only lengthens a delay: restored backups
+    /// need the chunks that the delay keeps, and the Go version's default was only 60 s.
+    MinimumAge,
+    /// Number of workers. A value of 0 or less meant `below_one`.
+    Workers { below_one: usize },
+}
+
+impl Kind {
+    /// Returns the value for a counterpart with this `default`, or the reason why there is none.
+    fn convert(self, text: &str, default: &str) -> Result<String, String> {
+        let duration = durations::parse(text).unwrap_or(Duration::ZERO);
+        match self {
+            Self::Interval if !duration.is_zero() => Ok(text.into()),
+            Self::Interval => Err("expected a duration above 0; this task always runs".into()),
+            Self::MinimumAge if durations::parse(default).is_ok_and(|min| duration >= min) => {
+                Ok(text.into())
+            }
+            Self::MinimumAge => Err(format!(
+                "expected a duration of at least {default}, because backups need deleted chunks"
+            )),
+            Self::Workers { below_one } => match text.parse::<i64>() {
+                Ok(..1) => Ok(below_one.to_string()),
+                Ok(count) if count <= MAX_CONCURRENCY as i64 => Ok(count.to_string()),
+                _ => Err(format!("expected a number up to {MAX_CONCURRENCY}")),
+            },
+        }
+    }
+}

@@ -1,0 +1,353 @@
+//! Chooses the data directory and the disks, so that the directories which the user names are
+//! enough to start again. It writes nothing.
+//!
+//! With `server /export` and a volume at `/export`, the image's `/data` is an anonymous volume,
+//! which the next container does not get. So a new store keeps its metadata and secrets in
+//! `/export/.kvfs`. An existing store stays where it is.
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use bootstrap::mounts::{Lifetime, Mounts};
+use bootstrap::settings::Problem;
+use bootstrap::{RealDisk, text};
+use cli::container::{BITNAMI, MINIO_DISKS, ON_DISK};
+use consensus::Identity;
+use server::data_dir::DataDir;
+
+use crate::settings::parts;
+use crate::settings::role_reader::RoleReader;
+
+/// The directories of a server.
+#[derive(Default)]
+pub struct Places {
+    pub data_dir: PathBuf,
+    pub disks: Vec<PathBuf>,
+    /// Facts about them for the status.
+    pub notices: Vec<String>,
+}
+
+/// Reads the settings for the directories. `is_file_only` tells that neither a flag nor a variable
+/// names the data directory.
+pub fn read(reader: &mut RoleReader, is_file_only: bool) -> Places {
+    let volume = reader.path("IMAGE_VOLUME").map(absolute);
+    let named = reader.given("DATA_DIR");
+    let named = named.map(|it| absolute(text::trimmed(&it)));
+    // Earlier images set the variable, so their stores are not where a settings file says.
+    let is_overridden = |named: &PathBuf| {
+        let has_store = |it: &PathBuf| Contents::of(it) == Contents::Metadata;
+        is_file_only && volume.as_ref().is_some_and(has_store) && !has_store(named)
+    };
+    let disks = parts::list(text::trimmed(&reader.given("DISKS").unwrap_or_default()));
+    let given = Given {
+        data_dir: named.filter(|it| !is_overridden(it)),
+        disks: disks.iter().map(absolute).collect(),
+        of_minio: disks_of_minio(reader, volume.is_some()),
+        mounts: volume.is_some().then(Mounts::of_process),
+        usual: volume.unwrap_or_else(|| absolute(reader.role.default("DATA_DIR"))),
+    };
+    let places = given.choose().unwrap_or_else(|it| {
+        reader.reader.problem(&it.name, &it.value, &it.expected);
+        Places::default()
+    });
+
+    // List the results as the settings in force.
+    if given.mounts.is_some() || given.data_dir.is_none() && places.data_dir != given.usual {
+        let path = places.data_dir.display().to_string();
+        reader.reader.inherit(DATA_DIR, path, DATA_DIR);
+    }
+    if places.disks != given.disks {
+        reader.reader.inherit(DISKS, show(&places.disks), DISKS);
+    }
+    parts::directory(reader);
+    reader.text("DISKS");
+    places
+}
+
+/// Returns `path` if it exists, or else the directory in which it would be created.
+pub fn nearest_existing(path: &Path) -> &Path {
+    path.ancestors().find(|it| it.exists()).unwrap_or(path)
+}
+
+/// Returns whether a server has used this disk.
+pub fn has_label(disk: &Path) -> bool {
+    disk.join("kvfs.label").exists()
+}
+
+const DATA_DIR: &str = "KVFS_DATA_DIR";
+const DISKS: &str = "KVFS_DISKS";
+
+/// The settings and the mounts that decide.
+struct Given {
+    data_dir: Option<PathBuf>,
+    disks: Vec<PathBuf>,
+    /// The disks that MinIO would use without arguments.
+    of_minio: Result<Vec<PathBuf>, Problem>,
+    /// The image's volume, or `./kvfs-data`.
+    usual: PathBuf,
+    /// `None` outside of the image.
+    mounts: Option<Mounts>,
+}
+
+/// The state of a data directory.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Contents {
+    Nothing,
+    /// A server has started here, for example while the disk with its metadata was not mounted.
+    Begun,
+    Metadata,
+}
+
+impl Contents {
+    fn of(path: &Path) -> Self {
+        let home = DataDir::real(path);
+        let own = [
+            home.server_file(),
+            home.meta(),
+            home.secrets().join("cluster"),
+        ];
+        // Root without capabilities cannot look into the directory of the user that it becomes.
+        let may_exist = |it: &PathBuf| match it.metadata() {
+            Ok(_) => true,
+            Err(error) => error.kind() == ErrorKind::PermissionDenied && path.exists(),
+        };
+        if !own.iter().any(may_exist) {
+            Self::Nothing
+        } else if matches!(Identity::read(&RealDisk, &home.meta()), Ok(None)) {
+            Self::Begun
+        } else {
+            Self::Metadata
+        }
+    }
+}
+
+impl Given {
+    fn choose(&self) -> Result<Places, Problem> {
+        let mut disks = self.disks.clone();
+        if disks.is_empty() {
+            // Only a new store fails for a wrong list, see below.
+            disks = self.of_minio.clone().unwrap_or_default();
+        }
+        if disks.is_empty() && self.mounts.is_some() && has_label(&self.usual) {
+            disks.push(self.usual.clone());
+        }
+        let data_dir = match &self.data_dir {
+            Some(named) => named.clone(),
+            None => self
+                .existing(&disks)?
+                .unwrap_or_else(|| self.new_home(&disks)),
+        };
+
+        // MinIO's settings add no disk to a store that was made without them.
+        if self.disks.is_empty() {
+            if Contents::of(&data_dir) == Contents::Nothing {
+                self.of_minio.clone()?;
+            } else if !disks.iter().any(|it| belongs_to(it, &data_dir)) {
+                disks.clear();
+            }
+        }
+        Ok(Places {
+            notices: self.notices(&data_dir, &disks),
+            data_dir,
+            disks,
+        })
+    }
+
+    /// Returns the data directory that has the most of a store, whatever the order of the disks.
+    fn existing(&self, disks: &[PathBuf]) -> Result<Option<PathBuf>, Problem> {
+        let mut homes: Vec<_> = disks.iter().map(|it| it.join(ON_DISK)).collect();
+        if self.mounts.is_some() {
+            // A volume that was at `/data` can be mounted elsewhere now.
+            let is_home = |it: &&PathBuf| DataDir::real(it).server_file().exists();
+            homes.extend(
+                disks
+                    .iter()
+                    .filter(|it| is_home(it) && !has_label(it))
+                    .cloned(),
+            );
+        }
+        homes.retain(|it| *it != self.usual);
+        homes.sort();
+        homes.dedup();
+        homes.insert(0, self.usual.clone());
+
+        let most = homes.iter().map(|it| Contents::of(it)).max();
+        let most = most.filter(|it| *it != Contents::Nothing);
+        homes.retain(|it| Some(Contents::of(it)) == most);
+        if homes.len() > 1 && most == Some(Contents::Metadata) {
+            return Err(Problem {
+                name: DATA_DIR.into(),
+                value: String::new(),
+                expected: format!(
+                    "the data directory that was used last, because several have metadata: {}",
+                    show(&homes)
+                ),
+            });
+        }
+        Ok(homes.into_iter().next())
+    }
+
+    /// Returns the data directory of a new server, or of one that has lost it.
+    fn new_home(&self, disks: &[PathBuf]) -> PathBuf {
+        let Some(mounts) = &self.mounts else {
+            return self.usual.clone();
+        };
+        // If other disks have labels, one without a label may be an empty mount point.
+        let rank = |it: &&PathBuf| (mounts.lifetime(it) == Lifetime::Temporary, !has_label(it));
+        let place = match disks.iter().min_by_key(rank) {
+            Some(disk) if mounts.lifetime(&self.usual) != Lifetime::Lasting => disk,
+            _ => &self.usual,
+        };
+        if *place == self.usual && !has_label(place) {
+            place.clone()
+        } else {
+            place.join(ON_DISK)
+        }
+    }
+
+    fn notices(&self, data_dir: &Path, disks: &[PathBuf]) -> Vec<String> {
+        let mut notices = Vec::new();
+        let home = data_dir.display();
+        for disk in disks {
+            let own = disk.join(ON_DISK);
+            if own == data_dir || (disk == data_dir && disks.len() > 1) {
+                notices.push(format!(
+                    "the disk {} holds the keys and the metadata, in {home}",
+                    disk.display()
+                ));
+            } else if Contents::of(&own) == Contents::Metadata {
+                notices.push(format!(
+                    "the metadata in {} is not used, because {DATA_DIR} is {home}",
+                    own.display()
+                ));
+            }
+        }
+
+        if self.mounts.as_ref().map(|it| it.lifetime(data_dir)) == Some(Lifetime::Temporary) {
+            notices.push(format!(
+                "the data directory {home} is in an anonymous volume or another temporary place, \
+                 so a new container starts without the keys and the metadata; move it to a named \
+                 volume (docs/operations/containers.md)"
+            ));
+        }
+
+        let is_used = |it: &PathBuf| disks.contains(it) || it == data_dir;
+        let unused = match &self.of_minio {
+            Ok(paths) if paths.iter().all(is_used) => return notices,
+            Ok(paths) => show(paths),
+            Err(problem) => problem.name.clone(),
+        };
+        notices.push(format!(
+            "the volumes for MinIO ({unused}) are not used, because they only count for a new \
+             store without other disks; to add a disk, name it as an argument"
+        ));
+        notices
+    }
+}
+
+fn disks_of_minio(reader: &mut RoleReader, is_in_image: bool) -> Result<Vec<PathBuf>, Problem> {
+    let values = MINIO_DISKS.map(|name| Some((name, reader.reader.optional_unlisted(name)?)));
+    let Some((name, value)) = values.into_iter().flatten().next() else {
+        let exists = is_in_image && Path::new(BITNAMI).is_dir();
+        return Ok(Vec::from_iter(exists.then(|| BITNAMI.into())));
+    };
+    if value.contains("://") || value.contains('{') {
+        let expected = "the directories of this server, each written out and separated by spaces; \
+                        KVFS_JOIN names other servers";
+        return Err(Problem {
+            name: name.into(),
+            value,
+            expected: expected.into(),
+        });
+    }
+    // `docker run --env-file` keeps the quotes that MinIO's files have.
+    let list = text::trimmed(&value).trim_matches('"');
+    Ok(list.split_whitespace().map(absolute).collect())
+}
+
+/// Returns whether the store in `data_dir` was made with this disk, which may be empty again.
+fn belongs_to(disk: &Path, data_dir: &Path) -> bool {
+    let is_listed = || {
+        let file = text::read(&DataDir::real(data_dir).server_file()).ok()?;
+        let layout: toml::Table = toml::from_str(&file).ok()?;
+        let disks = layout.get("disks")?.as_array()?.iter();
+        let mut paths = disks.filter_map(|it| it.get("path")?.as_str());
+        Some(paths.any(|it| Path::new(it) == disk))
+    };
+    has_label(disk) || disk.join(ON_DISK) == data_dir || is_listed() == Some(true)
+}
+
+fn absolute(path: impl AsRef<Path>) -> PathBuf {
+    std::path::absolute(&path).unwrap_or_else(|_| path.as_ref().into())
+}
+
+fn show(paths: &[PathBuf]) -> String {
+    let paths: Vec<_> = paths.iter().map(|it| it.to_string_lossy()).collect();
+    paths.join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns `DATA_DIR: DISKS`. `volumes` are named volumes, and all else is temporary.
+    fn choose(volumes: &str, files: &str, disks: &str, of_minio: &str) -> String {
+        let root = tempfile::tempdir().unwrap();
+        let root = root.path().canonicalize().unwrap();
+        let paths = |list: &str| Vec::from_iter(list.split_whitespace().map(|it| root.join(it)));
+        let files = files
+            .replace("+meta", "/meta/identity")
+            .replace("+begun", "/server.toml")
+            .replace("+label", "/kvfs.label");
+        for file in paths(&files) {
+            std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+            std::fs::write(file, "").unwrap();
+        }
+        let mut table = String::from("1 0 0:1 / / rw - overlay overlay rw\n");
+        for path in paths(volumes) {
+            table += &format!("2 1 8:1 /named {} rw - ext4 none rw\n", path.display());
+        }
+        let given = Given {
+            data_dir: None,
+            disks: paths(disks),
+            of_minio: Ok(paths(of_minio)),
+            usual: root.join("data"),
+            mounts: (volumes != "host").then(|| Mounts::parse(&table)),
+        };
+        let Ok(places) = given.choose() else {
+            return "refused".into();
+        };
+        let text = format!("{}: {}", places.data_dir.display(), show(&places.disks));
+        text.replace(&format!("{}/", root.display()), "")
+    }
+
+    #[test]
+    fn named_directories_are_enough_to_start_again() {
+        #[rustfmt::skip]
+        let cases = [
+            // volumes  files                          disks   MinIO's result
+            ("",        "",                            "",     "",     "data: "),
+            ("",        "",                            "data", "",     "data: data"),
+            ("a b",     "",                            "b a",  "",     "b/.kvfs: b,a"),
+            ("b",       "",                            "a b",  "",     "b/.kvfs: a,b"),
+            ("a data",  "",                            "a",    "",     "data: a"),
+            ("a",       "",                            "",     "a",    "a/.kvfs: a"),
+            ("a b",     "",                            "b",    "a",    "b/.kvfs: b"),
+            ("a",       "data+meta a+label",           "a",    "",     "data: a"),
+            ("a",       "data+meta",                   "",     "a",    "data: "),
+            ("a b",     "data+meta b+label",           "",     "a b",  "data: a,b"),
+            ("a data",  "a/.kvfs+meta",                "a",    "",     "a/.kvfs: a"),
+            ("a b",     "b+label",                     "a b",  "",     "b/.kvfs: a,b"),
+            ("a b",     "a/.kvfs+begun b/.kvfs+meta",  "a b",  "",     "b/.kvfs: a,b"),
+            ("a b",     "a/.kvfs+meta b/.kvfs+meta",   "a b",  "",     "refused"),
+            ("a",       "a+begun a+meta",              "a",    "",     "a: a"),
+            ("data",    "data/.kvfs+meta data+label",  "",     "",     "data/.kvfs: data"),
+            ("data",    "data+label",                  "",     "",     "data/.kvfs: data"),
+            ("host",    "",                            "a",    "",     "data: a"),
+            ("host",    "a/.kvfs+meta",                "a",    "",     "a/.kvfs: a"),
+        ];
+        for case @ (volumes, files, disks, of_minio, result) in cases {
+            assert_eq!(choose(volumes, files, disks, of_minio), result, "{case:?}");
+        }
+    }
+}

@@ -1,0 +1,322 @@
+//! The settings of `kvfs server`, also under the names that MinIO gives them.
+
+use std::path::Path;
+
+use api::Disk;
+use api::keys::NewAccessKey;
+use bootstrap::settings::Sources;
+use bootstrap::tls::{Pair, ServerFiles};
+use bootstrap::{RealDisk, system, text};
+use domain::policy::Redundancy;
+use domain::registry::NodeLabels;
+use s3::cluster::ADMIN;
+use s3::wire::address::problem_with_name;
+use server::config::{ClusterConfig, GatewayConfig, Secrets};
+use server::data_dir::DataDir;
+use server::{Config, Peers};
+
+use super::gateway::gateway;
+use super::parts::{self, OLD_SECRET, list};
+use super::places::{self, Places};
+use super::role_reader::RoleReader;
+use super::tls::TlsFiles;
+use super::{Read, Settings, declared, election};
+
+/// Other names of settings. The first one that is set counts.
+#[rustfmt::skip]
+const ALIASES: [(&str, &[&str]); 6] = [
+    ("KVFS_ROOT_USER", &["MINIO_ROOT_USER", "MINIO_ACCESS_KEY"]),
+    (ROOT_PASSWORD, &["MINIO_ROOT_PASSWORD", "MINIO_SECRET_KEY"]),
+    ("KVFS_BUCKETS", &["MINIO_DEFAULT_BUCKETS"]),
+    ("KVFS_CORS_ORIGINS", &["MINIO_API_CORS_ALLOW_ORIGIN"]),
+    ("KVFS_S3_REGION", &["MINIO_SITE_REGION", "MINIO_REGION", "MINIO_REGION_NAME"]),
+    ("KVFS_S3_DOMAIN", &["MINIO_DOMAIN"]),
+];
+
+const ROOT_PASSWORD: &str = "KVFS_ROOT_PASSWORD";
+
+/// Settings whose value can be in the file that `…_FILE` names.
+#[rustfmt::skip]
+const IN_FILES: [&str; 10] = [
+    "KVFS_ROOT_USER", ROOT_PASSWORD, "KVFS_CLUSTER_SECRET", OLD_SECRET, "KVFS_ADMIN_TOKEN",
+    "KVFS_METRICS_TOKEN", "MINIO_ROOT_USER", "MINIO_ROOT_PASSWORD", "MINIO_ACCESS_KEY",
+    "MINIO_SECRET_KEY",
+];
+
+/// Reads the settings, and finds the directories. Writes nothing.
+pub fn read(sources: Sources) -> Read {
+    let is_file_only =
+        !sources.flags.contains_key("KVFS_DATA_DIR") && (sources.env)("KVFS_DATA_DIR").is_none();
+    let mut reader = RoleReader::new(declared::SERVER, sources);
+    read_files(&mut reader);
+    let mut notices = Vec::new();
+    let names = read_aliases(&mut reader, &mut notices);
+    fit_memory(&mut reader);
+    notices.extend(move_cluster_port(&mut reader));
+    let places = places::read(&mut reader, is_file_only);
+    let mut settings = read_all(&mut reader, names, places);
+
+    settings.config.notices.extend(notices);
+    settings.config.warnings.extend(public_secrets(&mut reader));
+    parts::finish(reader, settings)
+}
+
+fn read_all(reader: &mut RoleReader, root_names: [&str; 2], places: Places) -> Settings {
+    let tls = reader.optional(
+        "TLS_DIR",
+        "a directory with public.crt and private.key, or tls.crt and tls.key",
+        tls_files,
+    );
+    let root = root_key(reader, root_names);
+    let scheme = reader.optional("REDUNDANCY", "data and parity shards, such as 4+2", |it| {
+        it.parse().ok()
+    });
+    let objects = objects::Settings {
+        begins_small: true,
+        keep: scheme.map_or(Redundancy::AsConfigured, Redundancy::Stripes),
+        ..parts::objects(reader)
+    };
+    let mut coordinator = parts::coordinator(reader, &DataDir::real(&places.data_dir).meta());
+    coordinator.loops.copies = objects.copies;
+    coordinator.group.timers = election::timers(reader, true);
+    fit_reserve(&mut coordinator.loops, &places.data_dir);
+
+    let config = Config {
+        addr: parts::listener(reader, "ADDR"),
+        data_dir: places.data_dir,
+        disks: places.disks,
+        nodes: dn::Options {
+            write_budget_bytes: objects.budget_bytes as u64,
+            read_budget_bytes: objects.budget_bytes as u64,
+            ..parts::nodes(reader)
+        },
+        gateway: Some(GatewayConfig {
+            root_key: root.as_ref().map(|it| it.id.clone()),
+            ..gateway(reader, tls.is_some())
+        }),
+        peers: Peers::Gossip(Box::new(cluster(reader, root))),
+        secrets: Secrets {
+            cluster: reader.reader.secret("KVFS_CLUSTER_SECRET"),
+            old: reader.reader.secret(OLD_SECRET),
+            admin_token: reader.reader.secret("KVFS_ADMIN_TOKEN"),
+            ..Secrets::default()
+        },
+        metrics: parts::metrics_access(reader),
+        notices: places.notices,
+        warnings: Vec::from_iter(
+            objects
+                .keys
+                .as_ref()
+                .and_then(|it| it.master_keys.warning()),
+        ),
+        coordinator: Some(coordinator),
+        objects: Some(objects),
+    };
+    Settings {
+        config,
+        tls: TlsFiles {
+            server: tls,
+            ..TlsFiles::default()
+        },
+        ready_file: reader.path("READY_FILE"),
+        drops_root: reader.switch("DROP_ROOT"),
+    }
+}
+
+fn cluster(reader: &mut RoleReader, root: Option<NewAccessKey>) -> ClusterConfig {
+    let is_label = |text: &str| {
+        NodeLabels {
+            domain: Some(text.into()),
+            ..NodeLabels::default()
+        }
+        .problem()
+        .is_none()
+    };
+    let voters = reader.number("VOTERS", "1, 3, 5 or 7");
+    if ![1, 3, 5, 7].contains(&voters) {
+        reader.problem("VOTERS", &voters.to_string(), "1, 3, 5 or 7");
+    }
+    ClusterConfig {
+        cluster_addr: parts::listener(reader, "CLUSTER_ADDR"),
+        has_cluster_tls: reader.switch("CLUSTER_TLS"),
+        advertise: reader.optional("ADVERTISE", "host:port", cluster_port),
+        join: reader
+            .optional(
+                "JOIN",
+                "host:port of cluster ports, separated by commas",
+                |text| list(text).iter().map(|it| cluster_port(it)).collect(),
+            )
+            .unwrap_or_default(),
+        name: reader.optional("NAME", "up to 63 letters, digits and dashes", |text| {
+            Some(text.to_ascii_lowercase()).filter(|it| servers::names::is_name(it))
+        }),
+        domain: reader.optional("DOMAIN", "a label such as rack-1", |it| {
+            is_label(it).then(|| it.into())
+        }),
+        voters,
+
+        allows_shared_disk: reader.switch("ALLOW_SHARED_DISK"),
+        buckets: buckets(reader),
+        root,
+    }
+}
+
+fn read_files(RoleReader { reader, .. }: &mut RoleReader) {
+    for name in IN_FILES {
+        let of_file = format!("{name}_FILE");
+        let Some(path) = reader.optional_unlisted(&of_file) else {
+            continue;
+        };
+        match text::read(Path::new(&path)) {
+            _ if reader.optional_unlisted(name).is_some() => {
+                reader.problem(&of_file, &path, &format!("either this or {name}"))
+            }
+            Ok(value) if !text::trimmed(&value).is_empty() => {
+                reader.inherit(name, text::trimmed(&value).into(), &of_file)
+            }
+            Ok(_) => reader.problem(&of_file, &path, "a file that is not empty"),
+            Err(error) => reader.problem(
+                &of_file,
+                &path,
+                &format!("a file that can be read: {error}"),
+            ),
+        }
+    }
+}
+
+/// Returns the names under which the root user and the password were found.
+fn read_aliases(
+    RoleReader { reader, .. }: &mut RoleReader,
+    notices: &mut Vec<String>,
+) -> [&'static str; 2] {
+    let used = ALIASES.map(|(name, others)| {
+        let names = std::iter::once(&name).chain(others);
+        let found: Vec<_> = names
+            .filter_map(|it| Some((*it, reader.optional_unlisted(it)?)))
+            .collect();
+        let Some((used, value)) = found.first().cloned() else {
+            return name;
+        };
+        for (other, _) in found.iter().filter(|(_, other)| *other != value) {
+            notices.push(format!("{other} is ignored, because {used} is set"));
+        }
+        reader.inherit(name, value, used);
+        used
+    });
+    [used[0], used[1]]
+}
+
+/// Returns a warning for each secret that is public. A store may need it to open.
+fn public_secrets(RoleReader { reader, .. }: &mut RoleReader) -> Vec<String> {
+    let public = IN_FILES.into_iter().filter(|name| {
+        let value = reader.optional_unlisted(name).unwrap_or_default();
+        *name != OLD_SECRET && bootstrap::secrets::is_public(value.as_bytes())
+    });
+    let warning = |name| format!("{name} is a public key or a certificate; change it to a secret");
+    public.map(warning).collect()
+}
+
+/// Lowers the default budget for bodies to a quarter of a container's memory.
+fn fit_memory(reader: &mut RoleReader) {
+    let usual: u64 = reader
+        .role
+        .default("BODY_BUDGET")
+        .parse()
+        .unwrap_or_default();
+    let fitting = system::memory_limit().map(|limit| (limit / 4).clamp(32 << 20, usual));
+    if let (Some(bytes), None) = (fitting, reader.given("BODY_BUDGET")) {
+        let name = reader.role.variable("BODY_BUDGET");
+        reader.reader.inherit(&name, bytes.to_string(), &name);
+    }
+}
+
+/// Lowers the space that the metadata keeps free to a tenth of a small volume.
+fn fit_reserve(loops: &mut coord::Settings, data_dir: &Path) {
+    if let Ok(space) = RealDisk.space(places::nearest_existing(data_dir)) {
+        loops.reserve_bytes = loops.reserve_bytes.min(space.total / 10);
+    }
+}
+
+/// Moves the default cluster port if S3 has taken it. Returns a notice if it does.
+fn move_cluster_port(reader: &mut RoleReader) -> Option<String> {
+    let usual = reader.role.default("CLUSTER_ADDR");
+    let is_taken = text::trimmed(&reader.given("ADDR")?).ends_with(usual);
+    (is_taken && reader.given("CLUSTER_ADDR").is_none()).then(|| {
+        let name = reader.role.variable("CLUSTER_ADDR");
+        reader.reader.inherit(&name, ":9003".into(), &name);
+        "the cluster port is 9003, because S3 has port 9002".into()
+    })
+}
+
+fn root_key(
+    reader: &mut RoleReader,
+    [user_name, password_name]: [&str; 2],
+) -> Option<NewAccessKey> {
+    let (id, reader) = (reader.text("ROOT_USER"), &mut reader.reader);
+    let secret = reader.optional_unlisted(ROOT_PASSWORD).unwrap_or_default();
+    if id.is_empty() && secret.is_empty() {
+        return None;
+    }
+    let key = NewAccessKey {
+        id,
+        secret: text::trimmed(&secret).into(),
+        user: ADMIN.into(),
+    };
+    if !domain::secret::is_key_name(&key.id) {
+        reader.problem(
+            user_name,
+            &key.id,
+            "1 to 64 letters, digits, '.', '_' or '-'",
+        );
+    } else if let Some(problem) = key.problem() {
+        reader.problem(password_name, "(secret)", &format!("a password: {problem}"));
+    }
+    Some(key)
+}
+
+fn buckets(reader: &mut RoleReader) -> Vec<(String, bool)> {
+    let mut buckets = Vec::new();
+    for entry in reader
+        .text("BUCKETS")
+        .split([',', ';', ' '])
+        .filter(|it| !it.is_empty())
+    {
+        let (name, access) = entry.split_once(':').unwrap_or((entry, "private"));
+        if let Some(problem) = problem_with_name(name) {
+            reader.problem(
+                "BUCKETS",
+                entry,
+                &format!("the name of a bucket. {problem}"),
+            );
+        } else if !["private", "none", "public", "download"].contains(&access) {
+            reader.problem("BUCKETS", entry, "NAME, or NAME:public for anonymous reads");
+        }
+        buckets.push((name.into(), ["public", "download"].contains(&access)));
+    }
+    buckets
+}
+
+fn tls_files(directory: &str) -> Option<ServerFiles> {
+    let pair = |(cert, key)| Pair {
+        cert: Path::new(directory).join(cert),
+        key: Path::new(directory).join(key),
+    };
+    let pairs = [("public.crt", "private.key"), ("tls.crt", "tls.key")].map(pair);
+    let pair = pairs.into_iter().find(|it| it.cert.exists())?;
+    Some(ServerFiles {
+        pair,
+        client_ca: None,
+    })
+}
+
+/// Returns `host:port`. The port can be left out.
+fn cluster_port(text: &str) -> Option<String> {
+    let authority: http::uri::Authority = text.parse().ok()?;
+    let has_port = authority.host().len() < text.len();
+    let port = if has_port {
+        authority.port_u16()?
+    } else {
+        9002
+    };
+    (!authority.host().is_empty()).then(|| format!("{}:{port}", authority.host()))
+}

@@ -1,0 +1,128 @@
+//! The TLS settings of a process.
+//!
+//! Each kind of connection has its own settings. With a CA, all of these connections use TLS;
+//! without one, none does. If the scheme of an address does not match, the process does not start
+//! ([`cli::link`]).
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use anyhow::{Context, Result};
+use bootstrap::settings::Reader;
+use bootstrap::tls::{ClientFiles, ServerFiles, ServerTls};
+use cli::link::{Link, pair};
+use server::Platform;
+use tokio::signal::unix::{SignalKind, signal};
+
+/// The TLS files of a process.
+#[derive(Clone, Debug, Default)]
+pub struct TlsFiles {
+    /// For the listener; `None` means plain HTTP.
+    pub server: Option<ServerFiles>,
+    /// For connections to data nodes.
+    pub nodes: Option<ClientFiles>,
+    /// For connections to coordinators.
+    pub coords: Option<ClientFiles>,
+}
+
+/// The loaded files.
+#[derive(Clone, Default)]
+pub struct Tls {
+    /// For the listener.
+    pub server: Option<Arc<ServerTls>>,
+    /// For connections to other processes.
+    pub links: Links,
+}
+
+/// Connections to other processes.
+#[derive(Clone, Default)]
+pub struct Links {
+    /// To data nodes.
+    pub nodes: Link,
+    /// To coordinators.
+    pub coords: Link,
+}
+
+impl Tls {
+    /// Loads the files, and loads them again at each SIGHUP. New connections then use the new
+    /// files. Invalid files are ignored with an error.
+    pub fn open(files: &TlsFiles) -> Result<Self> {
+        let server = files.server.clone().map(ServerTls::open).transpose();
+        let server = server
+            .context("the TLS files of the listener")?
+            .map(Arc::new);
+        let (nodes, coords) = (
+            Link::open(files.nodes.clone())?,
+            Link::open(files.coords.clone())?,
+        );
+        let tls = Self {
+            server,
+            links: Links { nodes, coords },
+        };
+        tls.clone().reload_on_hangup()?;
+        Ok(tls)
+    }
+
+    /// Returns this machine, with these certificates.
+    pub fn platform(self) -> Platform {
+        Platform {
+            tls: self.server,
+            to_nodes: self.links.nodes.connector(),
+            to_coords: self.links.coords.connector(),
+            ..Platform::real()
+        }
+    }
+
+    fn reload_on_hangup(self) -> Result<()> {
+        // Also without files: a supervisor sends the signal without knowing the settings.
+        let mut hangup = signal(SignalKind::hangup())?;
+        tokio::spawn(async move {
+            while hangup.recv().await.is_some() {
+                self.reload();
+            }
+        });
+        Ok(())
+    }
+
+    fn reload(&self) {
+        let links = [&self.links.nodes, &self.links.coords]
+            .into_iter()
+            .flat_map(|link| &link.0);
+        let read = self
+            .server
+            .iter()
+            .map(|tls| tls.reload())
+            .chain(links.map(|tls| tls.reload()));
+        let wrong: Vec<_> = read.filter_map(Result::err).collect();
+        for error in &wrong {
+            tracing::error!(%error, "a TLS file cannot be used; the old one stays in use");
+        }
+        if wrong.is_empty() {
+            tracing::info!("the TLS files were read again; new connections use them");
+        }
+    }
+}
+
+/// Reads the settings of a listener. For the role `DN`, these are `DN_TLS_CERT`, `DN_TLS_KEY` and
+/// `DN_TLS_CLIENT_CA`.
+pub fn server_files(reader: &mut Reader, role: &str) -> Option<ServerFiles> {
+    let pair = pair(
+        reader,
+        &format!("{role}_TLS_CERT"),
+        &format!("{role}_TLS_KEY"),
+    );
+    let ca_name = format!("{role}_TLS_CLIENT_CA");
+    let client_ca = reader.optional(&ca_name).map(PathBuf::from);
+    match (pair, client_ca) {
+        (Some(pair), client_ca) => Some(ServerFiles { pair, client_ca }),
+        (None, None) => None,
+        (None, Some(ca)) => {
+            let remedy = format!(
+                "{role}_TLS_CERT and {role}_TLS_KEY as well: clients can only send a certificate \
+                over TLS"
+            );
+            reader.problem(&ca_name, &ca.display().to_string(), &remedy);
+            None
+        }
+    }
+}

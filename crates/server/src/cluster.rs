@@ -1,0 +1,36 @@
+//! `kvfs server`: a gateway, a coordinator and a node for each disk. All machines run the same.
+//!
+//! A start has these steps, and `/readyz` names the one that it waits in:
+//!
+//! 1. It compares its settings with its directory, its disks and its cluster, and writes nothing if
+//!    they disagree ([`preflight`]).
+//! 2. It listens, and gossips with the other servers until it knows whether to create or join a
+//!    cluster. If the metadata are lost, it waits for a [`recovery`].
+//! 3. It registers its new disks. Its coordinator starts when the leader has added it.
+//! 4. It creates the root key and the buckets of the settings, and serves objects ([`serving`]).
+//! 5. It catches up, until it does its [`part`].
+//!
+//! The crate `servers` explains how servers find each other.
+
+mod admin;
+mod buckets;
+mod calls;
+mod keys;
+mod layout;
+mod leader;
+mod links;
+mod marks;
+mod next_metadata;
+mod part;
+mod ports;
+mod preflight;
+mod recovery;
+mod registration;
+mod report;
+mod seed;
+mod serving;
+mod start;
+mod state;
+
+pub use calls::flush_backups;
+pub use start::run;

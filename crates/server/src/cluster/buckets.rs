@@ -1,0 +1,101 @@
+//! Creates the buckets that the settings name.
+
+use std::io;
+use std::sync::Arc;
+
+use anyhow::{Context, Result};
+use async_trait::async_trait;
+use axum::Router;
+use bootstrap::server::{ServerOptions, serve_stream};
+use client::s3::Target;
+use client::{Connector, NativeError, S3, Stream};
+use domain::sigv4::AccessKey;
+use http::{HeaderMap, Method, StatusCode};
+use serde_json::json;
+use tokio_util::sync::CancellationToken;
+
+use crate::platform::Platform;
+
+/// Creates the missing buckets through `router`, which is that of S3. A public bucket gets its
+/// policy while it has none.
+pub async fn create(
+    platform: &Platform,
+    router: Router,
+    key: AccessKey,
+    buckets: &[(String, bool)],
+) -> Result<()> {
+    let s3 = S3::new(
+        Arc::new(InMemory(router)),
+        platform.clock.clone(),
+        "127.0.0.1:9000",
+        key.clone(),
+    );
+    // An unknown key would be taken for one that may not see the bucket.
+    s3.ask(Method::GET, Target::default(), HeaderMap::new(), "")
+        .await
+        .context("listing the buckets")?;
+    for (bucket, is_public) in buckets {
+        let ask = |method, query, document: String| {
+            let target = Target {
+                bucket,
+                key: b"",
+                query,
+            };
+            s3.ask(method, target, HeaderMap::new(), document)
+        };
+        let created = async {
+            if is_missing(ask(Method::HEAD, &[], String::new()).await)? {
+                ask(Method::PUT, &[], String::new()).await?;
+            }
+            if *is_public && is_missing(ask(Method::GET, &[("policy", "")], String::new()).await)? {
+                ask(Method::PUT, &[("policy", "")], public_policy(bucket)).await?;
+            }
+            Ok::<_, NativeError>(())
+        };
+        created
+            .await
+            .with_context(|| format!("creating the bucket {bucket}"))?;
+    }
+    Ok(())
+}
+
+/// A bucket of another user exists, and stays as it is.
+fn is_missing<T>(response: Result<T, NativeError>) -> Result<bool, NativeError> {
+    match response {
+        Err(NativeError::Refused {
+            status: StatusCode::NOT_FOUND,
+            ..
+        }) => Ok(true),
+        Ok(_)
+        | Err(NativeError::Refused {
+            status: StatusCode::FORBIDDEN,
+            ..
+        }) => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+fn public_policy(bucket: &str) -> String {
+    let objects = format!("arn:aws:s3:::{bucket}/*");
+    let statement = json!({
+        "Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": objects,
+    });
+    json!({ "Version": "2012-10-17", "Statement": [statement] }).to_string()
+}
+
+/// Connects to a router in this process.
+struct InMemory(Router);
+
+#[async_trait]
+impl Connector for InMemory {
+    async fn connect(&self, _: &str) -> io::Result<Box<dyn Stream>> {
+        let (near, far) = tokio::io::duplex(1 << 16);
+        tokio::spawn(serve_stream(
+            far,
+            self.0.clone(),
+            ServerOptions::default(),
+            CancellationToken::new(),
+        ));
+        Ok(Box::new(near))
+    }
+}

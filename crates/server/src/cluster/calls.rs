@@ -1,0 +1,181 @@
+//! Requests from one server to another, on the cluster port.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use api::recovery::RecoveryRequest;
+use client::Ask;
+use domain::NodeId;
+use http::Method;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use servers::names;
+
+use super::state::State;
+
+/// The path of all calls.
+pub const PATH: &str = "/v1/servers/call";
+
+/// A backlog can need a pass over all queued repairs.
+const TIMEOUT: Duration = Duration::from_secs(300);
+
+/// Time for the last changes to reach the disks. Docker kills a container after ten seconds.
+const FLUSH_WITHIN: Duration = Duration::from_secs(7);
+
+/// Pause between two attempts of a flush.
+const RETRY: Duration = Duration::from_millis(100);
+
+/// A request. Its response is a `Result` with a text as the error, in JSON.
+#[derive(Serialize, Deserialize)]
+pub struct Call {
+    /// The process that is meant. Two clusters can have the same secret and the same names.
+    pub run: u64,
+    pub request: Request,
+}
+
+/// The kinds of request.
+#[derive(Serialize, Deserialize)]
+pub enum Request {
+    /// The leader writes all changes to the backup on the disks.
+    Flush,
+    /// The leader says what these disks wait for, as an `Option<String>`.
+    Backlog(Vec<NodeId>),
+    /// The server takes a step of a recovery, and returns a `RecoveryState`.
+    Recover(RecoveryRequest),
+}
+
+/// Sends a request to a server, which can be this one.
+pub async fn send<T: DeserializeOwned>(state: &State, server: &str, request: Request) -> Result<T> {
+    let known = state
+        .book
+        .all()
+        .into_iter()
+        .find(|it| it.profile.name == server);
+    let run = known
+        .with_context(|| format!("there is no server {server:?}"))?
+        .profile
+        .run;
+    let ask = Ask::new(Method::POST, PATH)
+        .header("content-type", "application/json")
+        .body(serde_json::to_vec(&Call { run, request })?)
+        .timeout(TIMEOUT);
+    let reply = state
+        .greeter
+        .http
+        .send(&names::of_server(server), &ask)
+        .await?;
+    ensure!(reply.status.is_success(), "{server}: {}", reply.text());
+    serde_json::from_slice::<Result<T, String>>(&reply.body)?.map_err(|it| anyhow!(it))
+}
+
+/// Lets the leader write the last changes to the disks, so that they are enough after this stop.
+///
+/// Each server asks, because the leader needs a majority, and may be the last one to stop.
+pub async fn flush_backups(state: &State) -> Result<()> {
+    let flush = async {
+        // Another attempt follows a change of the leader.
+        while flush_once(state).await.is_err() {
+            tokio::time::sleep(RETRY).await;
+        }
+    };
+    tokio::select! {
+        () = flush => Ok(()),
+        () = until_writes_end(state) => Ok(()),
+        () = tokio::time::sleep(FLUSH_WITHIN) => bail!("that took more than {FLUSH_WITHIN:?}"),
+    }
+}
+
+async fn flush_once(state: &State) -> Result<()> {
+    let members = state.leader.admin().coordinators().await?;
+    let leader = members
+        .iter()
+        .find(|it| it.leader)
+        .and_then(|it| names::server(&it.addr));
+    let leader = leader.context("no server leads")?;
+    if is_older(state, leader) {
+        return Ok(());
+    }
+    send(state, leader, Request::Flush).await
+}
+
+/// Returns whether a server has a version that knows no calls.
+pub fn is_older(state: &State, server: &str) -> bool {
+    state
+        .answers
+        .borrow()
+        .values()
+        .flatten()
+        .any(|it| it.profile.name == server && it.report.is_none())
+}
+
+/// Waits until too few voters or disks are left. The servers that have stopped before have flushed.
+async fn until_writes_end(state: &State) {
+    let voters = state
+        .leader
+        .own()
+        .map(|it| it.group().members().iter().filter(|it| it.voter).count());
+    let majority = voters.unwrap_or(state.settings.voters.min(3)) / 2 + 1;
+    loop {
+        tokio::time::sleep(RETRY).await;
+        let answers = state.greeter.round().await;
+        let own = state.book.own();
+        let up: Vec<_> = answers
+            .values()
+            .flatten()
+            .map(|it| &it.profile)
+            .chain([&own])
+            .collect();
+        let mut members: std::collections::BTreeSet<_> =
+            up.iter().filter_map(|it| it.member).collect();
+        if let Some(own) = state.leader.own() {
+            members.retain(|id| {
+                own.group()
+                    .members()
+                    .iter()
+                    .any(|it| it.node == *id && it.voter)
+            });
+        }
+        let Some(view) = state.process.objects.get().map(|it| it.view()) else {
+            return;
+        };
+        let disks = view.nodes.iter().filter(|it| it.incarnation.is_some());
+        let usable = disks.clone().filter(|node| {
+            node.health != domain::view::Health::Down
+                && up
+                    .iter()
+                    .any(|it| names::server(&node.addr) == Some(&it.name))
+        });
+        if members.len() < majority || usable.count() < disks.count().clamp(1, 2) {
+            return;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use api::recovery::RecoveryOptions;
+    use serde_json::json;
+
+    use super::*;
+
+    /// Servers of two versions call each other during an upgrade.
+    #[test]
+    fn calls_keep_their_json() {
+        let plan = RecoveryRequest::Plan(RecoveryOptions::default());
+        for request in [
+            Request::Flush,
+            Request::Backlog(vec![NodeId(3)]),
+            Request::Recover(plan),
+        ] {
+            let expected = match request {
+                Request::Flush => json!("Flush"),
+                Request::Backlog(_) => json!({"Backlog": [3]}),
+                Request::Recover(_) => json!({"Recover": {
+                    "action": "plan", "dry_run": false, "force": false, "entry": null, "lost": []
+                }}),
+            };
+            let call = serde_json::to_value(Call { run: 7, request }).unwrap();
+            assert_eq!(call, json!({"run": 7, "request": expected}));
+        }
+    }
+}

@@ -1,0 +1,316 @@
+//! The name of a server and the slots of its disks, which `server.toml` keeps.
+//!
+//! A *slot* is the number of a disk in its server. The disk has a label with it too. So disks can
+//! change their paths, and a server that has lost its data directory still finds out who it was. A
+//! known path without a label keeps its slot: its disk is new, or not mounted.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, bail, ensure};
+
+use serde::{Deserialize, Serialize};
+use servers::names;
+
+use crate::config::ClusterConfig;
+use crate::data_dir::{DataDir, node_name};
+use crate::disks::Location;
+
+/// The file on a disk that contains `SERVER/SLOT`.
+pub const LABEL: &str = "kvfs.label";
+
+/// The contents of `server.toml`.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Layout {
+    pub name: String,
+    /// The id of its cluster.
+    pub cluster: Option<String>,
+    /// The id of the access key that the last start took from the settings.
+    pub root_key: Option<String>,
+    /// A keyed hash of that key. It shows whether the setting has changed.
+    pub root_key_hash: Option<String>,
+    /// The fingerprint of the cluster secret, in the form that the store uses.
+    pub secret_fingerprint: Option<String>,
+    /// Whether all servers of the cluster were seen to know stretched secrets.
+    pub can_stretch: bool,
+    /// The address of another cluster that expects a server with this name.
+    pub other_cluster: Option<String>,
+    /// The last addresses of the other servers.
+    pub servers: BTreeMap<String, String>,
+    pub disks: Vec<Disk>,
+}
+
+/// A disk that the server has, or had.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Disk {
+    pub slot: u32,
+    /// Its mount point. `None` for the node of this number in the data directory.
+    pub path: Option<PathBuf>,
+    /// Whether the disk was added to the cluster. After an operator removes it, it stays out.
+    pub is_registered: bool,
+    /// Whether this start uses it.
+    #[serde(skip)]
+    pub is_used: bool,
+}
+
+impl Disk {
+    /// Returns the content of its label.
+    pub fn label(&self, server: &str) -> String {
+        format!("{server}/{}\n", self.slot)
+    }
+
+    /// Returns the directory of its node.
+    pub fn directory(&self, home: &DataDir) -> PathBuf {
+        let own = || home.node(&node_name(self.slot));
+        self.path
+            .as_ref()
+            .map_or_else(own, |path| path.join("kvfs"))
+    }
+}
+
+impl Layout {
+    /// Reads the file, and adds the disks of the settings. Changes nothing.
+    pub fn find(
+        home: &DataDir,
+        disks: &[PathBuf],
+        settings: &ClusterConfig,
+        host_name: &str,
+    ) -> Result<Self> {
+        let path = home.server_file();
+        let mut layout: Self = match home.read(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Self::default(),
+            read => {
+                toml::from_str(&read?).with_context(|| format!("reading {}", path.display()))?
+            }
+        };
+        for path in disks.iter().chain([&home.path]) {
+            ensure!(
+                !home.disk.exists(&path.join(".minio.sys")),
+                "{} has the data of MinIO, which kvfs cannot read. Use an empty directory, and \
+                 copy the buckets from the running MinIO: kvfs import --from http://minio:9000 s3://",
+                path.display()
+            );
+        }
+
+        // The nodes of `kvfs up` are registered already.
+        for slot in 1..=home.nodes() {
+            layout.slot(slot, None, true);
+        }
+        // A disk that is left out of the arguments may have the only copies.
+        let given = disks.iter().filter(|path| **path != home.path);
+        let known = layout.disks.iter().filter_map(|it| it.path.clone());
+        let mut paths: Vec<PathBuf> = given.cloned().collect();
+        let labels: Vec<_> = paths.iter().filter_map(|it| label_on(home, it)).collect();
+        paths.extend(known.filter(|it| label_on(home, it).is_some_and(|it| !labels.contains(&it))));
+        let mut seen = BTreeSet::new();
+        paths.retain(|it| seen.insert(it.clone()));
+        layout.add(home, paths, settings)?;
+
+        let is_in_home = |it: &Disk| it.path.is_none();
+        if (layout.disks.is_empty() || disks.contains(&home.path))
+            && !layout.disks.iter().any(is_in_home)
+        {
+            layout.slot(layout.next_slot(), None, false);
+        }
+        layout
+            .disks
+            .iter_mut()
+            .for_each(|it| it.is_used |= is_in_home(it));
+        layout.name_itself(settings, host_name)?;
+        Ok(layout)
+    }
+
+    /// Returns the disks of this start.
+    pub fn used(&self) -> impl Iterator<Item = &Disk> {
+        self.disks.iter().filter(|it| it.is_used)
+    }
+
+    /// Returns the places of their nodes.
+    pub fn locations(&self, home: &DataDir) -> Vec<Location> {
+        let locate = |disk: &Disk| Location {
+            address: names::of_disk(&self.name, disk.slot),
+            directory: disk.directory(home),
+            mount_point: disk.path.clone(),
+        };
+        self.used().map(locate).collect()
+    }
+
+    /// Writes the file, and then the missing labels.
+    pub fn save_with_labels(&self, home: &DataDir) -> Result<()> {
+        self.save(home)?;
+        for disk in self.used() {
+            let Some(path) = disk
+                .path
+                .as_ref()
+                .map(|it| it.join(LABEL))
+                .filter(|it| !home.disk.exists(it))
+            else {
+                continue;
+            };
+            // An empty directory can be the mount point of a disk that is not mounted.
+            if disk.is_registered
+                && !home
+                    .disk
+                    .exists(&disk.directory(home).join(dn::stamp::NAME))
+            {
+                continue;
+            }
+            let label = disk.label(&self.name);
+            let written = home.write(&path, label.as_bytes());
+            // A known disk that fails takes only its own node down.
+            if !disk.is_registered {
+                written?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes the file.
+    pub fn save(&self, home: &DataDir) -> Result<()> {
+        home.write(&home.server_file(), toml::to_string(self)?.as_bytes())
+    }
+
+    fn add(&mut self, home: &DataDir, paths: Vec<PathBuf>, settings: &ClusterConfig) -> Result<()> {
+        let mut unlabelled = Vec::new();
+        for path in paths {
+            let Some((name, slot)) = label_on(home, &path) else {
+                unlabelled.push(path);
+                continue;
+            };
+            if self.name.is_empty() {
+                self.name.clone_from(&name);
+            }
+            ensure!(
+                name == self.name,
+                "{} belongs to the server {name}, and this is {}",
+                path.display(),
+                self.name
+            );
+            let is_taken = self
+                .disks
+                .iter()
+                .any(|it| it.slot == slot && (it.is_used || it.path.is_none()));
+            ensure!(
+                !is_taken,
+                "{} is disk {slot} once more; name each disk once",
+                path.display()
+            );
+            self.slot(slot, Some(path), true);
+        }
+        for path in unlabelled {
+            let known = self
+                .disks
+                .iter()
+                .find(|it| !it.is_used && it.path.as_ref() == Some(&path));
+            let slot = match known {
+                Some(disk) => disk.slot,
+                None => self.new_slot(home, &path, settings.allows_shared_disk)?,
+            };
+            self.slot(slot, Some(path), false);
+        }
+        Ok(())
+    }
+
+    /// Returns the slot for a new disk, unless it cannot be used.
+    fn new_slot(&self, home: &DataDir, path: &Path, allows_shared: bool) -> Result<u32> {
+        let found = home.disk.file_system(path);
+        let device = found.with_context(|| {
+            format!("the disk {} must be an existing directory", path.display())
+        })?;
+        let mut used = self
+            .disks
+            .iter()
+            .filter(|it| it.is_used)
+            .filter_map(|it| it.path.as_ref());
+        match used.find(|it| home.disk.file_system(it).is_ok_and(|it| it == device)) {
+            Some(other) if !allows_shared => bail!(
+                "{} and {} are on the same file system, so their copies would be lost together: \
+                 mount both disks, or set KVFS_ALLOW_SHARED_DISK=true",
+                other.display(),
+                path.display()
+            ),
+            _ => Ok(self.next_slot()),
+        }
+    }
+
+    fn next_slot(&self) -> u32 {
+        self.disks.iter().map(|it| it.slot).max().unwrap_or(0) + 1
+    }
+
+    /// Uses a slot. `is_registered` counts only if the slot is not known.
+    fn slot(&mut self, slot: u32, path: Option<PathBuf>, is_registered: bool) {
+        match self.disks.iter_mut().find(|it| it.slot == slot) {
+            Some(known) if known.path.is_some() && path.is_none() => {}
+            Some(known) => (known.path, known.is_used) = (path, true),
+            None => self.disks.push(Disk {
+                slot,
+                path,
+                is_registered,
+                is_used: true,
+            }),
+        }
+    }
+
+    fn name_itself(&mut self, settings: &ClusterConfig, host_name: &str) -> Result<()> {
+        if self.name.is_empty() {
+            let host = host_name.to_ascii_lowercase().replace('_', "-");
+            let first = || host.split('.').next().unwrap_or_default().to_string();
+            self.name = settings.name.clone().unwrap_or_else(first);
+        }
+        let name = &self.name;
+        ensure!(
+            names::is_name(name),
+            "{name:?} cannot be the name of a server; set KVFS_NAME"
+        );
+        ensure!(
+            settings.name.as_ref().is_none_or(|it| it == name),
+            "this server has the name {name}, and KVFS_NAME cannot change it"
+        );
+        Ok(())
+    }
+}
+
+fn label_on(home: &DataDir, path: &Path) -> Option<(String, u32)> {
+    let text = home.read(&path.join(LABEL)).ok()?;
+    let (name, slot) = text.trim().split_once('/')?;
+    Some((name.into(), slot.parse().ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// These texts never change, because later versions must read them.
+    #[test]
+    fn the_first_format_of_the_file_and_the_label_is_read() {
+        let file = r#"
+            name = "a"
+            cluster = "0123"
+            root_key = "app"
+            servers = { b = "10.0.0.2:9002" }
+            disks = [
+                { slot = 1, is_registered = true },
+                { slot = 4, path = "/mnt/d", is_registered = false },
+            ]
+        "#;
+        let layout: Layout = toml::from_str(file).unwrap();
+        let ids = [layout.cluster.as_deref(), layout.root_key.as_deref()];
+        assert_eq!((&*layout.name, ids), ("a", [Some("0123"), Some("app")]));
+        assert_eq!(layout.servers["b"], "10.0.0.2:9002");
+        let disks = layout
+            .disks
+            .iter()
+            .map(|it| (it.slot, it.path.as_deref(), it.is_registered));
+        assert!(disks.eq([(1, None, true), (4, Some(Path::new("/mnt/d")), false)]));
+
+        let disk = tempfile::tempdir().unwrap();
+        std::fs::write(disk.path().join("kvfs.label"), "a/4\n").unwrap();
+        assert_eq!(
+            label_on(&DataDir::real(""), disk.path()),
+            Some(("a".into(), 4))
+        );
+    }
+}

@@ -1,0 +1,160 @@
+//! The way from a server to the leader of the coordinators, whichever servers have one.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use api::MetaError;
+use api::rpc::{self, Carry, MetaReply, MetaRequest};
+use async_trait::async_trait;
+use axum::Router;
+use bootstrap::Secret;
+use client::{HttpAdmin, HttpMetadata, framed_metadata};
+use coord::http::{AdminAuth, forwarding_router};
+use coord::{Coordinator, Leader};
+use parking_lot::Mutex;
+use servers::{AddressBook, names};
+use tokio::time::{Instant, timeout};
+
+use super::keys::{self, Keys};
+use crate::platform::Platform;
+
+/// Time in which the tables of a follower must be up to date for a read.
+const READ_HERE_WITHIN: Duration = Duration::from_millis(100);
+
+/// After that has failed, reads go to the leader for this long.
+const AVOID_FOR: Duration = Duration::from_secs(1);
+
+/// Finds the leader. Clones share their state.
+#[derive(Clone)]
+pub struct ToLeader(Arc<Shared>);
+
+struct Shared {
+    book: Arc<AddressBook>,
+    platform: Platform,
+    admin_token: Secret,
+    cluster_secret: Secret,
+    own: OnceLock<Coordinator>,
+    /// When a read from its tables has last failed.
+    failed_at: Mutex<Option<Instant>>,
+    clients: Mutex<Option<Arc<Clients>>>,
+}
+
+/// Clients for one list of coordinators.
+struct Clients {
+    addresses: Vec<String>,
+    meta: HttpMetadata,
+    admin: HttpAdmin,
+    router: Router,
+}
+
+impl ToLeader {
+    pub fn new(book: Arc<AddressBook>, platform: Platform, keys: &Keys) -> Self {
+        Self(Arc::new(Shared {
+            book,
+            platform,
+            admin_token: keys.admin.clone(),
+            cluster_secret: keys.cluster.clone(),
+            own: OnceLock::new(),
+            failed_at: Mutex::default(),
+            clients: Mutex::default(),
+        }))
+    }
+
+    /// Sets the coordinator of this server.
+    pub fn set_own(&self, coordinator: Coordinator) {
+        self.0.own.get_or_init(|| coordinator);
+    }
+
+    /// Returns the coordinator of this server, if it belongs to the group.
+    pub fn own(&self) -> Option<&Coordinator> {
+        self.0.own.get()
+    }
+
+    /// Returns the coordinator of this server, while it leads.
+    pub fn own_leader(&self) -> Option<&Coordinator> {
+        self.0
+            .own
+            .get()
+            .filter(|it| matches!(it.leader(), Leader::Local))
+    }
+
+    /// Returns a client for administration.
+    pub fn admin(&self) -> HttpAdmin {
+        self.clients().admin.clone()
+    }
+
+    /// Returns the administration for the S3 port, which passes requests on to the leader.
+    pub fn admin_router(&self) -> Router {
+        self.clients().router.clone()
+    }
+
+    /// Reads from the tables of this server, which follows. That is as linearizable as a read at
+    /// the leader, and all reads that wait share one message to it. `None` if the leader should
+    /// answer, because these tables are behind or have failed.
+    async fn read_here(&self, request: &MetaRequest) -> Option<Result<MetaReply, MetaError>> {
+        let own = self.0.own.get()?;
+        if self
+            .0
+            .failed_at
+            .lock()
+            .is_some_and(|at| at.elapsed() < AVOID_FOR)
+        {
+            return None;
+        }
+        match timeout(READ_HERE_WITHIN, rpc::answer(own, request.clone())).await {
+            Ok(answer @ (Ok(_) | Err(MetaError::NotFound))) => Some(answer),
+            _ => {
+                *self.0.failed_at.lock() = Some(Instant::now());
+                None
+            }
+        }
+    }
+
+    /// Returns clients for the coordinators that answer. This server must know its cluster.
+    fn clients(&self) -> Arc<Clients> {
+        let Shared { book, platform, .. } = &*self.0;
+        let members = book
+            .all()
+            .into_iter()
+            .filter(|it| it.is_up && it.profile.member.is_some());
+        let mut addresses: Vec<_> = members
+            .map(|it| names::of_server(&it.profile.name))
+            .collect();
+        if addresses.is_empty() {
+            addresses.push(names::of_server(&book.own().name));
+        }
+        let mut cached = self.0.clients.lock();
+        if let Some(clients) = cached.as_ref().filter(|it| it.addresses == addresses) {
+            return clients.clone();
+        }
+        let secret = keys::for_coordinators(
+            &self.0.cluster_secret,
+            &book.own().cluster.unwrap_or_default(),
+        );
+        let http = platform.http_to_coords(Some(&secret));
+        let admin = HttpAdmin::new(http.clone(), addresses.clone(), secret.expose_text());
+        let auth = AdminAuth::Token(self.0.admin_token.expose_text().into());
+        let clients = Clients {
+            meta: framed_metadata(http.clone(), addresses.clone()),
+            router: forwarding_router(admin.clone(), auth),
+            admin,
+            addresses,
+        };
+        cached.insert(Arc::new(clients)).clone()
+    }
+}
+
+#[async_trait]
+impl Carry for ToLeader {
+    async fn carry(&self, request: MetaRequest) -> Result<MetaReply, MetaError> {
+        if let Some(own) = self.own_leader() {
+            return rpc::answer(own, request).await;
+        }
+        if request.is_read()
+            && let Some(answer) = self.read_here(&request).await
+        {
+            return answer;
+        }
+        self.clients().meta.0.carry(request).await
+    }
+}

@@ -1,0 +1,91 @@
+//! The connections to other servers, for one form of the cluster secret.
+
+use std::sync::Arc;
+
+use anyhow::Result;
+use bootstrap::Secret;
+use bootstrap::tls::{self, ServerTls};
+use client::TlsConnector;
+use servers::greeting::{Answers, Greeter};
+use servers::trust::certificates;
+use servers::{AddressBook, ByName, Profile};
+
+use super::layout::Layout;
+use crate::config::ClusterConfig;
+use crate::platform::Platform;
+
+/// Both directions of the cluster port.
+pub struct Links {
+    /// Connects by the names of servers.
+    pub platform: Platform,
+    pub greeter: Greeter,
+    pub listener_tls: Option<Arc<ServerTls>>,
+}
+
+impl Links {
+    /// Derives the certificates. The server reaches its own cluster port at `address`.
+    pub fn new(
+        platform: &Platform,
+        settings: &ClusterConfig,
+        layout: &Layout,
+        profile: &Profile,
+        secret: &Secret,
+        address: &str,
+    ) -> Result<Self> {
+        let made = certificates(secret, &layout.name)?;
+        let (listener, client) = tls::mutual(&made.authority, &made.certificate, &made.key)?;
+        let client = Arc::new(client);
+        let book = Arc::new(AddressBook::new(
+            profile.clone(),
+            address.into(),
+            layout.servers.clone(),
+        ));
+        let connector = Arc::new(ByName {
+            network: platform.to_coords.clone(),
+            book: book.clone(),
+            tls: settings
+                .has_cluster_tls
+                .then(|| TlsConnector::new(move || client.clone())),
+        });
+        let platform = Platform {
+            to_nodes: connector.clone(),
+            to_coords: connector,
+            ..platform.clone()
+        };
+        let greeter = Greeter {
+            book,
+            http: platform.http_to_coords(Some(secret)),
+            join: settings.join.clone(),
+            port: port_of(address),
+            advertised: settings.advertise.clone(),
+            report: Arc::default(),
+            strangers: Arc::default(),
+        };
+        greeter.report.lock().expects = layout.servers.keys().cloned().collect();
+        let listener_tls = settings
+            .has_cluster_tls
+            .then(|| Arc::new(ServerTls::fixed(listener)));
+        Ok(Self {
+            platform,
+            greeter,
+            listener_tls,
+        })
+    }
+}
+
+/// Returns whether a server has answered whose secret opens the keys of the store.
+pub fn has_proof(answers: &Answers) -> bool {
+    answers.values().flatten().any(|it| match &it.report {
+        Some(report) => report.has_proven_secret,
+        None => it.profile.member.is_some(),
+    })
+}
+
+/// Returns the port of `host:port`.
+pub fn port_of(address: &str) -> u16 {
+    address
+        .rsplit(':')
+        .next()
+        .and_then(|it| it.parse().ok())
+        .unwrap_or_default()
+}

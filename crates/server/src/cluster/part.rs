@@ -1,0 +1,174 @@
+//! Decides whether a server *does its part*, so that a rolling update may stop the next one.
+//!
+//! It does when the cluster accepts its disks, when they hold the copies that are assigned to them,
+//! and when it has caught up as a voter or learner. From then on, only its own faults revoke this.
+//! Otherwise the failure of one server would take all others out of a load balancer.
+//!
+//! Nothing waits for this: joining, repair and administration work on a server that is not ready.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use api::endpoints::STATUS;
+use api::repair::Reason;
+use domain::view::{ClusterView, Health, NodeView};
+use parking_lot::Mutex;
+use servers::{names, votes};
+
+use super::calls::{self, Request};
+use super::state::State;
+
+/// Time between two looks.
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+
+/// The verdict about this server.
+pub struct Part {
+    state: Arc<State>,
+    /// The disks with which it has caught up, or what it waits for.
+    caught_up: Mutex<Result<Vec<NodeView>, String>>,
+}
+
+impl Part {
+    pub fn new(state: Arc<State>) -> Self {
+        Self {
+            state,
+            caught_up: Mutex::new(Err("the server starts".into())),
+        }
+    }
+
+    /// Returns why the server does not do its part.
+    pub fn problem(&self) -> Option<String> {
+        let view = self
+            .state
+            .process
+            .objects
+            .get()
+            .map(|it| it.view())
+            .unwrap_or_default();
+        let is_alone = self.state.greeter.report.lock().expects.is_empty();
+        let disks = match &*self.caught_up.lock() {
+            Ok(disks) => disks.clone(),
+            Err(reason) => return Some(reason.clone()),
+        };
+        // A disk that an operator has removed is no fault.
+        let pairs = disks
+            .iter()
+            .filter_map(|then| Some((then, view.node(then.id)?)));
+        let (good, bad): (Vec<_>, Vec<_>) = pairs.partition(|(then, now)| {
+            now.incarnation == then.incarnation && now.health != Health::Down
+        });
+        if good.is_empty() || (!bad.is_empty() && !is_alone) {
+            return Some("it has lost a disk".into());
+        }
+        self.state.leader.own()?.group().problem()
+    }
+
+    /// Lets the verdict follow the state of the server, until it is dropped.
+    pub async fn follow(self: Arc<Self>) {
+        loop {
+            if self.problem().is_some() {
+                let caught_up = catch_up(&self.state).await;
+                *self.caught_up.lock() = caught_up.map_err(|error| format!("{error:#}"));
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    }
+}
+
+/// Returns the accepted disks of a server that has caught up.
+async fn catch_up(state: &State) -> Result<Vec<NodeView>> {
+    let view = state
+        .process
+        .objects
+        .get()
+        .context("the server starts")?
+        .view();
+    let registered: BTreeSet<_> = view
+        .nodes
+        .iter()
+        .filter_map(|it| names::server(&it.addr))
+        .collect();
+    // The only server has no next one to protect, and nothing could take its clients.
+    let is_alone = registered.len() == 1;
+    let disks = accepted_disks(state, &view, is_alone)?;
+    if is_alone {
+        return Ok(disks);
+    }
+
+    let members = state.leader.admin().coordinators().await?;
+    let leader = members
+        .iter()
+        .find(|it| it.leader)
+        .and_then(|it| names::server(&it.addr));
+    let leader = leader.context("no server leads")?;
+    // The setting of the leader decides, also while it is being changed.
+    let voters = state
+        .reports()
+        .get(leader)
+        .map_or(state.settings.voters, |it| it.voters);
+    if let Some(reason) = votes::pending(&members, &state.book.all(), &registered, voters) {
+        bail!(reason);
+    }
+
+    let backlog = if calls::is_older(state, leader) {
+        backlog_of_cluster(state).await?
+    } else {
+        let own = own_nodes(state, &view).map(|it| it.id).collect();
+        calls::send(state, leader, Request::Backlog(own)).await?
+    };
+    backlog.map_or(Ok(disks), |reason| Err(anyhow::anyhow!(reason)))
+}
+
+/// Fails without an accepted disk, and while the cluster counts on one that does not work.
+fn accepted_disks(state: &State, view: &ClusterView, is_alone: bool) -> Result<Vec<NodeView>> {
+    let advice = format!(
+        "mount it, or accept new disks with `kvfs cluster replace {}`",
+        state.name
+    );
+    let mut accepted = Vec::new();
+    for node in own_nodes(state, view).filter(|it| it.incarnation.is_some()) {
+        // After a quick restart, the view can still describe the former process.
+        let stamp = state
+            .disks
+            .stamp(&node.addr)
+            .filter(|it| Some(it.incarnation) == node.incarnation);
+        match stamp {
+            Some(stamp) if node.health == Health::Up && node.boot >= stamp.boot => {
+                accepted.push(node.clone())
+            }
+            _ if is_alone => {}
+            Some(_) => bail!("the disk {} is not up; `kvfs status` shows why", node.addr),
+            None => bail!("the disk {} is empty or missing: {advice}", node.addr),
+        }
+    }
+    ensure!(
+        !accepted.is_empty(),
+        "the cluster uses no disk of this server: {advice}"
+    );
+    Ok(accepted)
+}
+
+/// An older leader only knows the repairs of the whole cluster. Those that wait for another server
+/// must not count.
+async fn backlog_of_cluster(state: &State) -> Result<Option<String>> {
+    let status = state.leader.admin().fetch(&STATUS).await?;
+    let data = &status.data;
+    let is_checking = data
+        .reason_codes
+        .iter()
+        .any(|it| matches!(it, Reason::Unplanned | Reason::Unaudited));
+    let can_repair = status
+        .warnings
+        .iter()
+        .all(|it| it.code != api::warning::WarningCode::RepairWaits);
+    let is_repairing = can_repair && data.critical + data.reduced > 0;
+    Ok((is_checking || is_repairing).then(|| data.reasons.join("; ")))
+}
+
+fn own_nodes<'a>(state: &'a State, view: &'a ClusterView) -> impl Iterator<Item = &'a NodeView> {
+    view.nodes
+        .iter()
+        .filter(|it| names::server(&it.addr) == Some(&state.name))
+}

@@ -1,0 +1,117 @@
+//! The two listeners of a server. Both answer from its first moment, and say what it waits for.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+
+use axum::extract::{Request, State};
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use axum::{Json, Router};
+use parking_lot::Mutex;
+use serde_json::json;
+use servers::names;
+
+use crate::disks::Disks;
+use crate::routing::deferred::DeferredRouter;
+use crate::routing::paths::{PathRouter, forward};
+
+/// The reason why a server is not ready yet. Clones share it.
+#[derive(Clone, Default)]
+pub struct Waiting(Arc<Mutex<String>>);
+
+impl Waiting {
+    /// Sets the reason, and logs it if it is new.
+    pub fn set(&self, reason: impl Into<String>) {
+        let reason = reason.into();
+        if std::mem::replace(&mut *self.0.lock(), reason.clone()) != reason {
+            tracing::warn!(reason, "not ready yet");
+        }
+    }
+
+    /// Forgets the reason.
+    pub fn clear(&self) {
+        self.0.lock().clear();
+    }
+
+    /// Returns a router that answers with the reason until it is set.
+    pub fn router(&self) -> DeferredRouter {
+        let waiting = self.clone();
+        DeferredRouter::new(move || {
+            Some(waiting.0.lock().clone())
+                .filter(|it| !it.is_empty())
+                .unwrap_or("the server starts".into())
+        })
+    }
+}
+
+/// The path of MinIO's check for reads.
+pub const CAN_READ: &str = "/minio/health/cluster/read";
+
+/// The routers that are set during the start.
+pub struct Routers {
+    /// Everything on the S3 port that has no router of its own.
+    pub gateway: DeferredRouter,
+    /// The health checks that need reads.
+    pub readable: DeferredRouter,
+    /// The health checks that need writes.
+    pub writable: DeferredRouter,
+    pub coordinator: DeferredRouter,
+}
+
+impl Routers {
+    pub fn new(waiting: &Waiting) -> Self {
+        Self {
+            gateway: waiting.router(),
+            readable: waiting.router(),
+            writable: waiting.router(),
+            coordinator: waiting.router(),
+        }
+    }
+
+    /// Returns the router of the S3 port.
+    pub fn public(&self, recovery: Router, domain: Option<&str>) -> Router {
+        let alive = get(|| async { Json(json!({ "status": "ok" })) });
+        let health = Router::new()
+            .route("/healthz", alive)
+            .fallback_service(self.writable.router());
+        PathRouter::gateway(self.gateway.clone(), domain)
+            .with(api::routes::SERVING, self.readable.router())
+            .with(CAN_READ, self.readable.router())
+            .with(api::endpoints::RECOVER.route.path, recovery)
+            .with_gateway_health(&health)
+            .router()
+    }
+}
+
+/// Returns the router of the cluster port. The host of a request chooses a disk, or else `rest`.
+pub fn cluster(disks: Arc<Disks>, rest: Router) -> Router {
+    Router::new().fallback(by_host).with_state((disks, rest))
+}
+
+async fn by_host(State((disks, rest)): State<(Arc<Disks>, Router)>, request: Request) -> Response {
+    let host = request
+        .headers()
+        .get(header::HOST)
+        .and_then(|it| it.to_str().ok());
+    match host
+        .filter(|it| names::slot(it).is_some())
+        .map(|it| disks.router(it))
+    {
+        None => forward(&rest, request).await,
+        Some(Some(disk)) => forward(&disk, request).await,
+        Some(None) => (
+            StatusCode::SERVICE_UNAVAILABLE,
+            "its server was started without this disk",
+        )
+            .into_response(),
+    }
+}
+
+/// Returns the address at which this machine reaches a listener.
+pub fn local(mut address: SocketAddr) -> String {
+    if address.ip().is_unspecified() {
+        address.set_ip(Ipv4Addr::LOCALHOST.into());
+    }
+    address.to_string()
+}

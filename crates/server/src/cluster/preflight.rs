@@ -1,0 +1,335 @@
+//! Compares the settings of a start with the data directory, the disks and the cluster.
+//!
+//! Nothing here writes. Only a proven conflict of secret, name or cluster refuses a start. A
+//! missing disk or a silent server proves nothing, and a secret that opens the stored keys is
+//! right.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use anyhow::{Result, bail, ensure};
+
+use bootstrap::Secret;
+use bootstrap::seal::Sealer;
+use consensus::Identity;
+use domain::secret::Sealed;
+use servers::greeting::{Answers, Greeter};
+use servers::secret::fingerprint;
+use servers::{Profile, conflicts};
+
+use tokio::time::Instant;
+
+use super::keys::{Given, Keys, Origin};
+use super::layout::Layout;
+use super::links::{self, Links};
+use super::marks::Marks;
+use crate::config::{ClusterConfig, Config};
+use crate::data_dir::DataDir;
+use crate::platform::Platform;
+
+/// Time in which a cluster greets the machine that has replaced one of its servers.
+const GREETED_WITHIN: Duration = Duration::from_secs(4);
+
+/// A start that has passed the checks.
+pub struct Checked {
+    pub layout: Layout,
+    pub marks: Vec<Marks>,
+    pub profile: Profile,
+    pub keys: Keys,
+    /// Whether this server's own files show that the secret is that of the store.
+    pub is_proven: bool,
+    /// An empty server creates no cluster before this moment.
+    pub creates_from: Instant,
+}
+
+/// Fails if the start disagrees with what it finds.
+pub async fn check(
+    platform: &Platform,
+    config: &Config,
+    home: &DataDir,
+    settings: &ClusterConfig,
+) -> Result<Checked> {
+    let layout = Layout::find(home, &config.disks, settings, &platform.host_name)?;
+    home.refuse_first_format()?;
+    ensure!(
+        !home.disk.exists(&home.ports_file()),
+        "{} was made by `kvfs up --processes`; move its buckets with `kvfs import`",
+        home.path.display()
+    );
+    let marks: Vec<_> = layout
+        .used()
+        .filter_map(|it| Marks::read(home, it))
+        .collect();
+    let profile = profile(platform, home, &layout, &marks)?;
+    let given = Given::read(home, settings, &config.secrets, &*platform.entropy)?;
+
+    // With a supplied secret, this may be the new machine for a first server, which has no --join.
+    let wait = if given.origin == Origin::Settings {
+        GREETED_WITHIN
+    } else {
+        Duration::ZERO
+    };
+    let mut creates_from = Instant::now() + wait;
+    let mut more = BTreeSet::from_iter(layout.other_cluster.clone());
+    if !profile.has_cluster && settings.join.is_empty() && given.forms.len() > 1 {
+        more.extend(first_caller(platform, &settings.cluster_addr).await);
+    }
+
+    let start = Start {
+        platform,
+        home,
+        settings,
+        layout: &layout,
+        marks: &marks,
+        profile: &profile,
+        given: &given,
+        more,
+    };
+    let (form, is_proven) = start.choose_form().await?;
+    if profile.cluster.is_some() {
+        let (greeter, answers) = start.greet(&form).await?;
+        if let Some((_, problem)) = second_store(&greeter, settings, &answers) {
+            bail!("{problem}. Nothing was changed");
+        }
+    }
+    if !start.more.is_empty() {
+        creates_from = Instant::now() + wait;
+    }
+    Ok(Checked {
+        keys: Keys::new(given, form, &config.secrets),
+        layout,
+        marks,
+        profile,
+        is_proven,
+        creates_from,
+    })
+}
+
+/// Returns the address of a cluster to which this server must give way, and the reason.
+pub fn second_store(
+    greeter: &Greeter,
+    settings: &ClusterConfig,
+    answers: &Answers,
+) -> Option<(String, String)> {
+    let own = greeter.greeting();
+    greeter
+        .strangers()
+        .into_iter()
+        .find_map(|(address, other)| {
+            let problem =
+                conflicts::second_store(&own, &other, settings.join.contains(&address), answers)?;
+            Some((address, problem))
+        })
+}
+
+/// Describes the server. Fails if its data directory and its disks belong to different clusters.
+fn profile(
+    platform: &Platform,
+    home: &DataDir,
+    layout: &Layout,
+    marks: &[Marks],
+) -> Result<Profile> {
+    let identity = Identity::read(&*home.disk, &home.meta())?;
+    let of_metadata = identity
+        .as_ref()
+        .map(|it| format!("{:032x}", it.key.cluster));
+    let of_home = of_metadata
+        .or(layout.cluster.clone())
+        .map(|it| (it, home.path.clone()));
+    let of_disks = marks
+        .iter()
+        .map(|it| (it.cluster(), it.disk.directory(home)));
+    let mut all = of_home.into_iter().chain(of_disks);
+    let first = all.next();
+    if let Some((cluster, path)) = &first
+        && let Some((other, other_path)) = all.find(|(it, _)| it != cluster)
+    {
+        bail!(
+            "{} belongs to the cluster {cluster}, and {} to {other}: mount the disks and the data \
+            directory of one store. Nothing was changed",
+            path.display(),
+            other_path.display()
+        );
+    }
+    Ok(Profile {
+        name: layout.name.clone(),
+        run: platform.entropy.u64(),
+        member: identity.map(|it| it.node),
+        cluster: first.map(|(cluster, _)| cluster),
+        has_cluster: !marks.is_empty() || layout.disks.iter().any(|it| it.is_registered),
+    })
+}
+
+/// Returns the likely cluster port of a machine that connects to this one. Its cluster may use the
+/// plain form of the secret, whose certificate a listener must not show to an unknown caller.
+async fn first_caller(platform: &Platform, address: &str) -> Option<String> {
+    // The real listener reports why the address cannot be used.
+    let listener = platform.listeners.bind(address).await.ok()?;
+    let caller = tokio::time::timeout(GREETED_WITHIN, listener.first_client())
+        .await
+        .ok()??;
+    Some(SocketAddr::new(caller.ip().to_canonical(), links::port_of(address)).to_string())
+}
+
+struct Start<'a> {
+    platform: &'a Platform,
+    home: &'a DataDir,
+    settings: &'a ClusterConfig,
+    layout: &'a Layout,
+    marks: &'a [Marks],
+    profile: &'a Profile,
+    given: &'a Given,
+    /// Further addresses to greet.
+    more: BTreeSet<String>,
+}
+
+impl Start<'_> {
+    /// Returns the form of the secret that the store uses, and whether local files prove that.
+    async fn choose_form(&self) -> Result<(Secret, bool)> {
+        let Given {
+            forms,
+            old,
+            text: plain,
+            ..
+        } = self.given;
+        // This spares a usual start the look into the tables.
+        let recorded = &self.layout.secret_fingerprint;
+        if let Some(form) = forms.iter().find(|it| Some(fingerprint(it)) == *recorded) {
+            return Ok((form.clone(), true));
+        }
+        let evidence = self.evidence();
+        if let Some(form) = forms.iter().find(|it| evidence.accepts(it)) {
+            return Ok((form.clone(), true));
+        }
+
+        // This server may be new, or may have been off while the secret was changed.
+        let mut has_plain_peer = false;
+        for form in forms {
+            let (_, answers) = self.greet(form).await?;
+            if links::has_proof(&answers) {
+                return Ok((form.clone(), false));
+            }
+            has_plain_peer = form == plain && answers.values().any(Result::is_ok);
+        }
+
+        let is_change = old
+            .iter()
+            .any(|it| evidence.accepts(it) || Some(fingerprint(it)) == *recorded);
+        let newest = self
+            .marks
+            .iter()
+            .filter_map(|it| it.backup.as_ref())
+            .max_by_key(|it| it.age());
+        let is_encrypted = newest.is_some_and(|it| it.encrypted);
+        let can_stretch = match evidence {
+            _ if is_change => self.layout.can_stretch || self.layout.servers.is_empty(),
+            Evidence::Keys(_) | Evidence::Directory(_) => bail!(self.other_secret()),
+            _ if is_encrypted && self.given.origin == Origin::New => bail!(
+                "the disks belong to a store whose data directory is not {}. Mount that, or set \
+                KVFS_CLUSTER_SECRET to the secret of the store, start again, and run `kvfs cluster \
+                recover`. Nothing was changed",
+                self.home.path.display()
+            ),
+            Evidence::Disks(_) if is_encrypted => bail!(self.other_secret()),
+            // The secret was never confirmed, and a recovery can do without it.
+            Evidence::Disks(_) => true,
+            // Only versions without stretching leave no fingerprint.
+            Evidence::None => !self.profile.has_cluster,
+        };
+        let form = if can_stretch && !has_plain_peer {
+            &forms[0]
+        } else {
+            plain
+        };
+        Ok((form.clone(), false))
+    }
+
+    /// Returns the best evidence that this server has.
+    fn evidence(&self) -> Evidence {
+        // Tables that cannot be read prove nothing. The coordinator reports them.
+        let keys = consensus::peek(&self.home.meta(), &*self.home.disk, meta::query::url_keys);
+        let generated = self.given.stored.as_ref().filter(|_| keys.is_ok());
+        let recorded = self
+            .layout
+            .secret_fingerprint
+            .clone()
+            .or(generated.map(fingerprint));
+        let keys: Vec<_> = keys
+            .into_iter()
+            .flatten()
+            .map(|(_, row)| row.secret)
+            .collect();
+        let on_disks: Vec<_> = self
+            .marks
+            .iter()
+            .filter_map(|it| it.fingerprint.clone())
+            .collect();
+        match recorded {
+            _ if !keys.is_empty() => Evidence::Keys(keys),
+            Some(recorded) => Evidence::Directory(recorded),
+            None if on_disks.is_empty() => Evidence::None,
+            None => Evidence::Disks(on_disks),
+        }
+    }
+
+    /// Greets the known servers once. TLS shows the certificate of `form` only to one that has it.
+    async fn greet(&self, form: &Secret) -> Result<(Greeter, Answers)> {
+        let address = &self.settings.cluster_addr;
+        let mut greeter = Links::new(
+            self.platform,
+            self.settings,
+            self.layout,
+            self.profile,
+            form,
+            address,
+        )?
+        .greeter;
+        greeter.join.extend(self.more.iter().cloned());
+        let answers = greeter.round().await;
+        Ok((greeter, answers))
+    }
+
+    fn other_secret(&self) -> String {
+        let file = self.home.secrets().join("cluster");
+        let problem = match (self.given.origin, &self.given.stored) {
+            (Origin::Settings, None) => {
+                "KVFS_CLUSTER_SECRET is not the secret of this store".into()
+            }
+            (Origin::Settings, Some(_)) => format!(
+                "KVFS_CLUSTER_SECRET is not the secret of this store, which is in {}",
+                file.display()
+            ),
+            _ => "this store has another secret than its data directory: set KVFS_CLUSTER_SECRET"
+                .into(),
+        };
+        format!(
+            "{problem}. To change the secret, put the present one into KVFS_OLD_CLUSTER_SECRET. To \
+            join another cluster, use an empty data directory and empty disks. Nothing was changed"
+        )
+    }
+}
+
+/// Shows which secret the store has.
+enum Evidence {
+    /// The sealed URL keys in the metadata.
+    Keys(Vec<Sealed>),
+    /// The fingerprint in the data directory.
+    Directory(String),
+    /// The fingerprints on the disks.
+    Disks(Vec<String>),
+    None,
+}
+
+impl Evidence {
+    fn accepts(&self, form: &Secret) -> bool {
+        match self {
+            Self::Keys(keys) => keys
+                .iter()
+                .any(|it| Sealer::new([form.expose()]).is_current(it)),
+            Self::Directory(recorded) => *recorded == fingerprint(form),
+            Self::Disks(recorded) => recorded.contains(&fingerprint(form)),
+            Self::None => false,
+        }
+    }
+}

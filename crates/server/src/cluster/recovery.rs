@@ -1,0 +1,279 @@
+//! The server's side of `kvfs cluster recover` (ADR 151).
+//!
+//! 1. The request goes to the server with the newest log, so that two operators cannot begin two
+//!    generations.
+//! 2. That server asks all disks ([`survey`]), reads the newest metadata ([`source`]), and finds
+//!    what they lack ([`plan`]). It restores them into a second directory.
+//! 3. When the operator applies the plan, it starts again with them, as the only voter of a new
+//!    generation. The others see that generation, put their metadata aside, and join it.
+
+mod lost_keys;
+mod plan;
+mod source;
+mod survey;
+
+use std::cmp::Reverse;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ::recovery::{Candidate, Progress, Workspace};
+use anyhow::{Context, Result, ensure};
+use api::recovery::{RecoveryJob, RecoveryOptions, RecoveryPlan, RecoveryRequest, RecoveryState};
+use async_trait::async_trait;
+use parking_lot::Mutex;
+use servers::names;
+use tokio::time::Instant;
+
+use self::source::Source;
+use self::survey::Survey;
+use super::calls::{self, Request};
+use super::next_metadata;
+use super::state::State;
+
+/// Time in which a plan can be applied. Later, servers and disks may have returned.
+const VALID_FOR: Duration = Duration::from_secs(60);
+
+/// The recoveries of this server, one at a time.
+pub struct Recovery {
+    pub state: Arc<State>,
+    job: Mutex<Job>,
+}
+
+#[derive(Default)]
+struct Job {
+    shown: RecoveryState,
+    options: RecoveryOptions,
+    is_running: bool,
+    /// When the restored directory became complete.
+    staged_at: Option<Instant>,
+}
+
+impl Recovery {
+    pub fn new(state: Arc<State>) -> Self {
+        Self {
+            state,
+            job: Mutex::default(),
+        }
+    }
+
+    /// Sends the request of an operator to the server that carries it out.
+    pub async fn route(&self, request: RecoveryRequest) -> Result<RecoveryState> {
+        let server = match &request {
+            RecoveryRequest::Show(job) | RecoveryRequest::Apply(job) => job.server.clone(),
+            RecoveryRequest::Plan(_) => {
+                survey::until_all_are_known(&self.state).await;
+                let best = self.state.reports().into_iter().max_by_key(|(name, it)| {
+                    (
+                        it.log.map(|it| it.generation),
+                        it.leads,
+                        it.log,
+                        !it.stamped.is_empty(),
+                        Reverse(name.clone()),
+                    )
+                });
+                best.context("no server has answered")?.0
+            }
+        };
+        calls::send(&self.state, &server, Request::Recover(request)).await
+    }
+
+    /// Carries a request out.
+    pub async fn step(self: &Arc<Self>, request: RecoveryRequest) -> Result<RecoveryState> {
+        match request {
+            RecoveryRequest::Plan(options) => self.begin(options)?,
+            RecoveryRequest::Show(id) => self.job.lock().check(&id)?,
+            RecoveryRequest::Apply(id) => self.apply(&id).await?,
+        }
+        Ok(self.job.lock().shown.clone())
+    }
+
+    fn begin(self: &Arc<Self>, options: RecoveryOptions) -> Result<()> {
+        let mut job = self.job.lock();
+        if job.is_running {
+            // A command that was interrupted and repeated gets its job back.
+            ensure!(
+                job.options == options,
+                "another recovery is being planned; try again"
+            );
+            return Ok(());
+        }
+        let id = RecoveryJob {
+            server: self.state.name.clone(),
+            id: format!("{:016x}", self.state.platform.entropy.u64()),
+        };
+        *job = Job {
+            shown: RecoveryState {
+                job: id,
+                step: "asking the disks".into(),
+                ..RecoveryState::default()
+            },
+            options: options.clone(),
+            is_running: true,
+            staged_at: None,
+        };
+
+        let recovery = self.clone();
+        self.state.process.loops.spawn("recovery", async move {
+            let planned = recovery.plan(&options).await;
+            let is_staged = planned.as_ref().is_ok_and(|it| it.first_index > 0);
+            if !is_staged {
+                recovery.clear();
+            }
+            let mut job = recovery.job.lock();
+            job.is_running = false;
+            job.staged_at = is_staged.then(Instant::now);
+            match planned {
+                Ok(plan) => job.shown.plan = Some(plan),
+                Err(error) => job.shown.failure = Some(format!("{error:#}")),
+            }
+        });
+        Ok(())
+    }
+
+    async fn plan(&self, options: &RecoveryOptions) -> Result<RecoveryPlan> {
+        let state = &self.state;
+        let working = source::working_tables(state).await;
+        let is_on_hold = |tables| {
+            meta::query::cluster(tables).map(|it| it.is_some_and(|it| it.hold_deletes.is_some()))
+        };
+        if let Some(tables) = &working
+            && options.entry.is_none()
+            && !is_on_hold(tables)?
+        {
+            return Ok(RecoveryPlan::default());
+        }
+        let survey = Survey::take(state).await;
+
+        self.say("reading the metadata");
+        self.clear();
+        let newest = self.read(&survey, working, None).await;
+        let (source, replaced) = match options.entry {
+            // An operator may choose a backup because the newest one cannot be read.
+            Some(_) => (self.read(&survey, None, options.entry).await?, newest.ok()),
+            None => (newest?, None),
+        };
+
+        self.say("looking for the chunks of all objects");
+        let mut plan = plan::make(state, &survey, &source, replaced, options).await?;
+        let may_apply = !options.dry_run && (options.force || plan.obstacles.is_empty());
+        if let Some(candidate) = source.into_candidate().filter(|_| may_apply) {
+            self.say("writing the metadata");
+            plan.first_index = self.stage(candidate).await?;
+        }
+        Ok(plan)
+    }
+
+    /// Reads the metadata of [`Source::choose`] into a directory of their own.
+    async fn read(
+        &self,
+        survey: &Survey,
+        working: Option<consensus::Snapshot>,
+        entry: Option<u64>,
+    ) -> Result<Source> {
+        let dir = self.scratch().join(entry.map_or("newest", |_| "chosen"));
+        self.state
+            .home
+            .disk
+            .create_dir_all(&dir)
+            .with_context(|| format!("making {}", dir.display()))?;
+        let workspace = Workspace {
+            disk: self.state.platform.disk.clone(),
+            dir: &dir,
+            progress: self,
+        };
+        Source::choose(&self.state, survey, &workspace, working, entry).await
+    }
+
+    /// Restores into the scratch directory. Returns the first log index of the new generation.
+    async fn stage(&self, candidate: Candidate) -> Result<u64> {
+        let state = self.state.clone();
+        let now_ms = state.platform.clock.wall_ms();
+        let how = consensus::Restore {
+            from: self.scratch().join("backup"),
+            force: false,
+            now_ms,
+            own: Some(names::of_server(&state.name)),
+        };
+        candidate.save(how.from.clone(), now_ms).await?;
+
+        let settings = consensus::Settings {
+            dir: self.scratch().join("meta"),
+            audit_log: None,
+            ..state.process.coordinator_config()?.group.clone()
+        };
+        let restore = move || {
+            consensus::restore_with(&settings, &state.platform.disk, &how, |_, tables| {
+                lost_keys::give_up(tables, &state.keys.sealer(), &*state.platform.entropy)
+                    .map_err(std::io::Error::other)?;
+                let time = domain::timestamp::rfc3339(now_ms);
+                Ok(format!(
+                    "recovered {time}: `kvfs cluster recover` looks for every copy, and then \
+                    allows deletes again"
+                ))
+            })
+        };
+        Ok(
+            api::disk::run(&*self.state.home.disk, move || Ok(restore()))
+                .await??
+                .index,
+        )
+    }
+
+    async fn apply(&self, id: &RecoveryJob) -> Result<()> {
+        let state = &self.state;
+        let works = source::working_tables(state).await.is_some();
+        let mut job = self.job.lock();
+        job.check(id)?;
+        let is_fresh = job
+            .staged_at
+            .take()
+            .is_some_and(|at| at.elapsed() < VALID_FOR);
+        ensure!(
+            is_fresh,
+            "this plan cannot be applied, or no longer; make a new one"
+        );
+        ensure!(
+            !works || job.options.entry.is_some(),
+            "the store works again, so nothing was changed"
+        );
+
+        tracing::warn!(options = ?job.options, "recovering the metadata; starting again");
+        // The next start needs a generated secret, which has sealed keys in these metadata.
+        state.settle()?;
+        next_metadata::prepare(&state.home, Some(&self.scratch().join("meta")))?;
+        self.clear();
+        state.restart.cancel();
+        Ok(())
+    }
+
+    fn say(&self, step: &str) {
+        self.job.lock().shown.step = step.into();
+    }
+
+    fn scratch(&self) -> PathBuf {
+        self.state.home.path.join("meta.planned")
+    }
+
+    fn clear(&self) {
+        // It usually does not exist. What is left makes the next plan fail with its path.
+        self.state.home.disk.remove_all(&self.scratch()).ok();
+    }
+}
+
+impl Job {
+    fn check(&self, id: &RecoveryJob) -> Result<()> {
+        ensure!(
+            self.shown.job == *id,
+            "another recovery or a restart has ended this one"
+        );
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl Progress for Recovery {
+    async fn advance(&self, bytes: u64) {
+        self.job.lock().shown.bytes += bytes;
+    }
+}

@@ -1,0 +1,265 @@
+//! Finds what a recovery would lose.
+//!
+//! An *obstacle* is a loss that the operator may be able to avoid, and only obstacles need
+//! `--force`. The last seconds before a crash are none: nothing could bring them back.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Result, ensure};
+use api::recovery::{RecoveryOptions, RecoveryPlan, RecoverySource};
+use domain::registry::{NodeRow, Witness};
+use meta::{Table, Tables, query};
+use recovery::losses;
+use servers::names;
+
+use super::source::Source;
+use super::survey::Survey;
+use crate::cluster::seed;
+use crate::cluster::state::State;
+
+/// Returns the plan for these metadata. `replaced` are the newest, if the operator has chosen
+/// others.
+pub async fn make(
+    state: &State,
+    survey: &Survey,
+    source: &Source,
+    replaced: Option<Source>,
+    options: &RecoveryOptions,
+) -> Result<RecoveryPlan> {
+    let tables = &source.tables;
+    let nodes: Vec<_> = query::nodes(tables)?
+        .into_iter()
+        .map(|(_, row)| row)
+        .collect();
+    for name in &options.lost {
+        ensure!(
+            nodes.iter().any(|it| names::server(&it.addr) == Some(name)),
+            "--lost: the store has no server {name:?}"
+        );
+    }
+    let stores: Vec<_> = survey
+        .disks
+        .values()
+        .map(|(store, _)| store.clone())
+        .collect();
+    let backups = survey.backups().await?;
+    let (unreadable_objects, unreadable_names) =
+        losses::unreadable_objects(tables, &stores).await?;
+    let unknown_chunks =
+        losses::unknown_chunks(tables, &stores, &backups.files(&survey.keys).await).await?;
+    let mut lost_keys = losses::locked_secrets(tables, &state.keys.sealer())?;
+    lost_keys.retain(|it| !it.starts_with(seed::ROWS) && source.kind != RecoverySource::Restored);
+
+    let absent = nodes
+        .iter()
+        .map(|it| it.addr.clone())
+        .filter(|it| !survey.disks.contains_key(it));
+    let (new_disks, missing_disks) = absent.partition(|it| is_empty(survey, it));
+    let mut plan = RecoveryPlan {
+        source: source.kind,
+        time: source.written_ms.map(domain::timestamp::rfc3339),
+        entry: tables.index(),
+        first_index: 0,
+        objects: tables.count(Table::Objects)?,
+        disks: survey.disks.keys().cloned().collect(),
+        lost_keys: lost_keys.into_iter().collect(),
+        obstacles: of_servers(state, survey, source, &nodes, options),
+        new_disks,
+        missing_disks,
+        unreadable_objects,
+        unreadable_names,
+        unknown_chunks,
+    };
+
+    let obstacles = &mut plan.obstacles;
+    if unreadable_objects > 0 {
+        obstacles.push(format!(
+            "{unreadable_objects} objects lack chunks: mount all disks, and start all servers"
+        ));
+    }
+    if !plan.lost_keys.is_empty() {
+        obstacles.push(
+            "the secret does not open all keys, so their clients and encrypted objects would be \
+            locked out. If you have it, start the servers with it in KVFS_CLUSTER_SECRET, or in \
+            KVFS_OLD_CLUSTER_SECRET after a change"
+                .into(),
+        );
+    }
+    obstacles.extend(
+        source
+            .dropped
+            .iter()
+            .map(|why| format!("the newest changes cannot be read: {why}")),
+    );
+    for other in backups
+        .left_out(tables)?
+        .iter()
+        .filter(|_| options.entry.is_none())
+    {
+        obstacles.push(format!(
+            "an earlier restore has left out changes up to {}: `kvfs cluster recover --entry {}` \
+            restores them",
+            recovery::describe(other),
+            other.newest().index
+        ));
+    }
+    let is_unchecked = options.entry.is_some()
+        || (source.kind == RecoverySource::Restored && !is_own_hold(tables)?);
+    if let Some(replaced) = replaced {
+        // During a hold, the operator is still choosing among the backups.
+        let is_in_use =
+            query::cluster(&replaced.tables)?.is_some_and(|it| it.hold_deletes.is_none());
+        if is_in_use && replaced.tables.index() > tables.index() {
+            obstacles.push(
+                "--entry undoes all later changes, including locks and the removal of keys".into(),
+            );
+        }
+        let (count, names) = losses::later_objects(tables, &replaced.tables).await?;
+        obstacles.extend(names.first().map(|first| {
+            format!(
+                "this backup lacks {count} objects of the newest metadata, such as {first}: \
+                copy them first"
+            )
+        }));
+    } else if unknown_chunks > 0
+        && (is_unchecked
+            || is_far_behind(&state.process.coordinator_config()?.loops, survey, &nodes))
+    {
+        obstacles.push(format!(
+            "the store went on after these metadata, and {unknown_chunks} chunks of later objects \
+            would be deleted: look for a newer data directory or backup"
+        ));
+    }
+    Ok(plan)
+}
+
+/// Returns the obstacles that come from servers which may have newer metadata.
+fn of_servers(
+    state: &State,
+    survey: &Survey,
+    source: &Source,
+    nodes: &[NodeRow],
+    options: &RecoveryOptions,
+) -> Vec<String> {
+    let mut obstacles = Vec::from_iter(of_absent_disks(state, survey, source, nodes, options));
+    obstacles.extend(
+        survey
+            .silent_disks
+            .iter()
+            .map(|it| format!("the disk {it} does not answer; see the log of its server")),
+    );
+
+    let own_log = survey.servers[&state.name].1.as_ref().and_then(|it| it.log);
+    let is_newest_wanted = options.entry.is_none() && source.kind != RecoverySource::Restored;
+    for (name, (profile, report)) in &survey.servers {
+        match report {
+            None => obstacles.push(format!(
+                "{name} runs an older version, and cannot take part: upgrade it"
+            )),
+            Some(it)
+                if is_newest_wanted
+                    && profile.member.is_some()
+                    && (it.log.is_none() || it.log > own_log) =>
+            {
+                obstacles.push(format!(
+                    "{name} is starting, and may have newer metadata: try again"
+                ));
+            }
+            Some(_) => {}
+        }
+    }
+    if let Some(own) = state
+        .leader
+        .own()
+        .filter(|it| is_newest_wanted && it.outdated().is_none())
+    {
+        let voters: Vec<_> = own
+            .group()
+            .members()
+            .into_iter()
+            .filter(|it| it.voter)
+            .collect();
+        let up = voters.iter().filter(|voter| {
+            survey
+                .servers
+                .values()
+                .any(|(it, _)| it.member == Some(voter.node))
+        });
+        if up.count() > voters.len() / 2 {
+            obstacles.push(
+                "most voters answer, so they should elect a leader: wait, or read their logs"
+                    .into(),
+            );
+        }
+    }
+    obstacles
+}
+
+/// Asks for `--lost` if the store may have gone on without the disks that answer. Nothing on these
+/// would show that, and a disk that is not mounted looks the same as a new one.
+fn of_absent_disks(
+    state: &State,
+    survey: &Survey,
+    source: &Source,
+    nodes: &[NodeRow],
+    options: &RecoveryOptions,
+) -> Option<String> {
+    let absent = nodes
+        .iter()
+        .filter(|it| it.incarnation.is_some() && !survey.disks.contains_key(&it.addr));
+    // A backup needs two disks, and a put can be set to need one.
+    let quorum = state
+        .process
+        .config
+        .objects
+        .as_ref()
+        .map_or(2, |it| usize::from(it.write_quorum.min(2)));
+    let may_have_writes =
+        source.kind != RecoverySource::Restored && absent.clone().count() >= quorum;
+    let mut servers: BTreeSet<_> = absent.filter_map(|it| names::server(&it.addr)).collect();
+    servers.retain(|name| may_have_writes || !survey.servers.contains_key(*name));
+    if servers
+        .iter()
+        .all(|name| options.lost.iter().any(|it| it == name))
+    {
+        return None;
+    }
+
+    let list = Vec::from_iter(servers).join(",");
+    let entry = options
+        .entry
+        .map_or(String::new(), |it| format!(" --entry {it}"));
+    Some(format!(
+        "disks of {list} are absent, and may have newer data: mount them, and start their servers \
+        with the same KVFS_CLUSTER_SECRET and --join. If they are gone for good, run `kvfs cluster \
+        recover --lost {list}{entry}`"
+    ))
+}
+
+/// Returns whether a server runs with an empty directory in the place of this disk.
+fn is_empty(survey: &Survey, address: &str) -> bool {
+    let report = names::server(address).and_then(|it| survey.servers.get(it)?.1.as_ref());
+    report
+        .zip(names::slot(address))
+        .is_some_and(|(it, slot)| it.slots.contains(&slot) && !it.stamped.contains(&slot))
+}
+
+/// Returns whether an interrupted recovery has put deletes on hold. Its plan was accepted already.
+fn is_own_hold(tables: &dyn Tables) -> Result<bool> {
+    let hold = query::cluster(tables)?.and_then(|it| it.hold_deletes);
+    Ok(hold.is_some_and(|it| it.contains("kvfs cluster recover")))
+}
+
+/// Returns whether the disks were in use for longer after these metadata than working backups
+/// explain. The leader gives each disk a new witness in a fixed interval.
+fn is_far_behind(settings: &coord::Settings, survey: &Survey, nodes: &[NodeRow]) -> bool {
+    // An idle store sends its log only as often as a full backup may be written.
+    let usual = settings.node_backups.as_secs() + 60;
+    nodes.iter().any(|row| {
+        survey.disks.get(&row.addr).is_some_and(|(_, stamp)| {
+            Witness::rounds_between(row.witness.last, stamp.witness)
+                * settings.witness_every.as_secs()
+                > usual
+        })
+    })
+}

@@ -1,0 +1,289 @@
+//! The loops that keep a server in its cluster: its disks in the registry, and the votes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use anyhow::Result;
+use api::AdminError;
+use api::admin::CoordChange;
+use api::endpoints::requests::{NodeMove, WhichNode};
+use api::endpoints::{ADD_NODE, LABEL_NODE, MOVE_NODE, REMOVE_NODE, STATUS};
+use client::HttpAdmin;
+use coord::Coordinator;
+use domain::registry::{MAX_WEIGHT, NodeLabels, NodeState};
+use domain::view::{ClusterView, Health};
+use servers::greeting::{self, Answers};
+use servers::secret::fingerprint;
+use servers::{names, votes};
+use tokio::sync::watch;
+
+use super::layout::{Disk, Layout};
+use super::marks;
+use super::state::State;
+use crate::data_dir::node_name;
+
+/// The failure domain of the nodes in the data directory of a single server. No server has this
+/// name.
+const DATA_DIRECTORY: &str = "data_directory";
+
+impl State {
+    /// Adds the new disks to the cluster, and gives the nodes of `kvfs up` their addresses.
+    pub async fn register(&self) -> Result<()> {
+        let (admin, layout) = (self.leader.admin(), self.layout.lock().clone());
+        let nodes = admin.fetch(&STATUS).await?.nodes;
+        let is_alone = nodes
+            .iter()
+            .all(|it| names::server(&it.addr).is_none_or(|it| it == layout.name));
+        let domain = self
+            .settings
+            .domain
+            .clone()
+            .or((!is_alone).then(|| layout.name.clone()));
+        for disk in layout.used() {
+            let (address, former) = (
+                names::of_disk(&layout.name, disk.slot),
+                node_name(disk.slot),
+            );
+            let labels = NodeLabels {
+                domain: domain.clone(),
+                weight: self.weight(&layout, disk),
+                class: None,
+            };
+            if disk.path.is_none() && disk.is_registered && nodes.iter().any(|it| it.addr == former)
+            {
+                label(&admin, &former, &labels).await?;
+                admin
+                    .send(&MOVE_NODE, &NodeMove::new(&former, &address))
+                    .await?;
+            } else if !disk.is_registered {
+                admin.send(&ADD_NODE, &WhichNode::new(&address)).await?;
+                label(&admin, &address, &labels).await?;
+                self.change_layout(|all| {
+                    all.disks
+                        .iter_mut()
+                        .for_each(|it| it.is_registered |= it.slot == disk.slot)
+                })?;
+            }
+        }
+        self.book.change_own(|it| it.has_cluster = true);
+        Ok(())
+    }
+
+    /// Returns the size of a disk in GiB. The nodes in the data directory share theirs.
+    fn weight(&self, layout: &Layout, disk: &Disk) -> Option<u32> {
+        let sharing = layout
+            .disks
+            .iter()
+            .filter(|it| it.path == disk.path)
+            .count() as u64;
+        let space = self
+            .platform
+            .disk
+            .space(disk.path.as_ref().unwrap_or(&self.home.path))
+            .ok()?;
+        Some(((space.total >> 30) / sharing).clamp(1, MAX_WEIGHT.into()) as u32)
+    }
+
+    /// Makes this server the failure domain of its disks, as soon as there is another one. Until
+    /// then, the nodes of a former `kvfs up` share one, because they are lost with the data
+    /// directory.
+    pub async fn label_disks(self: Arc<Self>, views: watch::Receiver<Arc<ClusterView>>) {
+        let name = self.name.clone();
+        let layout = self.layout.lock().clone();
+        let (in_home, on_disks): (Vec<_>, Vec<_>) = layout.used().partition(|it| it.path.is_none());
+        let shares_home = |address: &str| {
+            !on_disks.is_empty()
+                && in_home
+                    .iter()
+                    .any(|it| Some(it.slot) == names::slot(address))
+        };
+        loop {
+            let view = views.borrow().clone();
+            let (own, others): (Vec<_>, Vec<_>) = view
+                .nodes
+                .iter()
+                .partition(|it| names::server(&it.addr) == Some(&name));
+            for node in own {
+                let usual = if others.is_empty() {
+                    shares_home(&node.addr).then(|| DATA_DIRECTORY.into())
+                } else {
+                    Some(name.clone())
+                };
+                // A label of an operator stays.
+                let usual = usual.filter(|_| ["", DATA_DIRECTORY].contains(&&*node.domain));
+                let domain = self
+                    .settings
+                    .domain
+                    .clone()
+                    .or(usual)
+                    .filter(|it| *it != node.domain);
+                let labels = NodeLabels {
+                    domain,
+                    ..NodeLabels::default()
+                };
+                if let Err(error) = label(&self.leader.admin(), &node.addr, &labels).await {
+                    tracing::debug!(%error, "a failure domain was not set, will retry");
+                }
+            }
+            tokio::time::sleep(greeting::EVERY / 4).await;
+        }
+    }
+
+    /// Keeps the registry and the marks on the disks in step with the disks of this start.
+    pub async fn follow_registry(self: Arc<Self>, mut views: watch::Receiver<Arc<ClusterView>>) {
+        let mut marked = BTreeMap::new();
+        loop {
+            let view = views.borrow_and_update().clone();
+            if let Err(error) = self.compare_registry(&view, &mut marked).await {
+                tracing::debug!(%error, "the registry was not changed, will retry");
+            }
+            // A disk can also open late, without a new view.
+            tokio::time::timeout(greeting::EVERY, views.changed())
+                .await
+                .ok();
+        }
+    }
+
+    /// `marked` has the slots whose marks are written, and whether they say that it was removed.
+    async fn compare_registry(
+        self: &Arc<Self>,
+        view: &ClusterView,
+        marked: &mut BTreeMap<u32, bool>,
+    ) -> Result<(), AdminError> {
+        // An old copy of the data directory can have an old secret, which must not mark the disks.
+        if view.cluster_id == 0 || view.outdated.is_some() {
+            return Ok(());
+        }
+        let admin = self.leader.admin();
+        let layout = self.layout.lock().clone();
+        for disk in layout.used() {
+            let address = names::of_disk(&self.name, disk.slot);
+            let Some(stamp) = self.disks.stamp(&address) else {
+                continue;
+            };
+            let node = view.nodes.iter().find(|it| it.addr == address);
+            if node.is_some_and(|it| it.health != Health::Up) {
+                continue;
+            }
+            let is_absent = node.is_none();
+            let was_removed = marked.get(&disk.slot).copied().unwrap_or_else(|| {
+                self.marks
+                    .iter()
+                    .any(|it| it.disk.slot == disk.slot && it.is_removed)
+            });
+            if is_absent && !was_removed && stamp.generation < view.generation {
+                tracing::warn!(
+                    address,
+                    "registering a disk that is newer than the restored metadata"
+                );
+                admin.send(&ADD_NODE, &WhichNode::new(&address)).await?;
+                let labels = NodeLabels {
+                    weight: self.weight(&layout, disk),
+                    ..NodeLabels::default()
+                };
+                label(&admin, &address, &labels).await?;
+            } else if marked.insert(disk.slot, is_absent) != Some(is_absent) {
+                self.mark(disk.clone(), is_absent).await;
+            }
+        }
+
+        // `kvfs cluster replace` has given these up. The leader refuses while records name them.
+        for node in view
+            .nodes
+            .iter()
+            .filter(|it| names::server(&it.addr) == Some(&self.name))
+        {
+            let is_used = layout
+                .used()
+                .any(|it| Some(it.slot) == names::slot(&node.addr));
+            if !is_used && node.incarnation.is_none() && node.state == NodeState::Draining {
+                let nodes = admin.fetch(&STATUS).await?.nodes;
+                if nodes.iter().any(|it| it.id == node.id && it.copies == 0) {
+                    admin
+                        .query(&REMOVE_NODE, &WhichNode::new(&node.addr))
+                        .await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn mark(self: &Arc<Self>, disk: Disk, is_removed: bool) {
+        let slot = disk.slot;
+        let state = self.clone();
+        let written = api::disk::run(&*self.platform.disk, move || {
+            let secret = fingerprint(&state.keys.cluster);
+            marks::write(&state.home, &disk, &state.name, &secret, is_removed)
+        });
+        // A disk that hangs must not hold up the others.
+        if let Ok(Err(error)) = tokio::time::timeout(greeting::EVERY, written).await {
+            tracing::warn!(slot, %error, "a disk could not be labelled");
+        }
+    }
+
+    /// Changes the group of coordinators while this server leads it.
+    pub async fn move_votes(self: Arc<Self>, mut answers: watch::Receiver<Answers>) {
+        while answers.changed().await.is_ok() {
+            let Some(coordinator) = self.leader.own_leader() else {
+                continue;
+            };
+            let latest = answers.borrow_and_update().clone();
+            match self.change_votes(coordinator, &latest).await {
+                Ok(false) => continue,
+                Ok(true) => {}
+                Err(error) => {
+                    tracing::warn!(%error, "the coordinators were not changed, will retry")
+                }
+            }
+            // The round that is under way has begun before the change.
+            answers.mark_unchanged();
+            answers.changed().await.ok();
+        }
+    }
+
+    /// Makes the next change. Returns whether there was one.
+    async fn change_votes(
+        &self,
+        coordinator: &Coordinator,
+        answers: &Answers,
+    ) -> Result<bool, AdminError> {
+        let mut servers = self.book.all();
+        for other in servers.iter_mut().skip(1) {
+            other.is_up = answers
+                .get(&other.address)
+                .is_some_and(|it| it.as_ref().is_ok_and(|it| it.profile == other.profile));
+        }
+        let members = coordinator.coordinators().await?;
+        if servers.len() == 1 && members.len() == 1 {
+            return Ok(false);
+        }
+        let nodes = coordinator.node_addresses().await?;
+        let registered: BTreeSet<_> = nodes.iter().filter_map(|it| names::server(it)).collect();
+        let Some(change) =
+            votes::next_change(&members, &servers, &registered, self.settings.voters)
+        else {
+            return Ok(false);
+        };
+        tracing::info!(?change, "changing the coordinators");
+        let own = coordinator.group().node();
+        let leaves = match change {
+            CoordChange::Remove { node } | CoordChange::Replace { old: node, .. } => node == own,
+            CoordChange::Add { .. } | CoordChange::Promote { .. } => false,
+        };
+        if leaves && members.iter().any(|it| it.voter && it.node != own) {
+            coordinator.group().hand_over().await;
+        } else {
+            coordinator.change_coordinators(&change).await?;
+        }
+        Ok(true)
+    }
+}
+
+async fn label(admin: &HttpAdmin, address: &str, labels: &NodeLabels) -> Result<(), AdminError> {
+    if *labels != NodeLabels::default() {
+        admin
+            .call(&LABEL_NODE, &WhichNode::new(address), labels)
+            .await?;
+    }
+    Ok(())
+}

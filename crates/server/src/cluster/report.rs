@@ -1,0 +1,243 @@
+//! The rounds of greetings: what this server reports in them, and what follows from the answers.
+
+use std::sync::Arc;
+
+use anyhow::{Result, bail};
+use api::warning::{Notices, Warning, WarningCode};
+use servers::greeting::{self, Answers};
+use servers::{LogEnd, conflicts, names, secret};
+use tokio::time::MissedTickBehavior;
+
+use super::links::{self, Links};
+use super::state::State;
+use super::{next_metadata, preflight};
+
+/// Greets the other servers every second. Returns when the server must start again, and fails if it
+/// must not serve.
+pub async fn greet(state: Arc<State>) -> Result<()> {
+    let mut ticks = tokio::time::interval(greeting::EVERY);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        refresh(&state);
+        let answers = state.greeter.round().await;
+
+        if let Some((address, problem)) =
+            preflight::second_store(&state.greeter, &state.settings, &answers)
+        {
+            // The next start must ask there before it serves a request.
+            if state.home.disk.exists(&state.home.server_file()) {
+                state.change_layout(|it| it.other_cluster = Some(address))?;
+            }
+            bail!(problem);
+        }
+        if is_superseded(&state, &answers) {
+            tracing::warn!("the store was recovered on another server; joining it again");
+            return next_metadata::prepare(&state.home, None);
+        }
+        if has_other_form(&state, &answers).await? {
+            tracing::info!("the other servers use another form of the secret; starting again");
+            return Ok(());
+        }
+
+        let has_started = state.greeter.report.lock().has_started;
+        if !has_started && conflicts::is_clone(&state.greeter.greeting(), &answers) {
+            state.greeter.report.lock().is_clone = true;
+        }
+        state.answers.send_replace(answers);
+        if has_started && let Err(error) = save_peers(&state) {
+            tracing::warn!("the addresses of the other servers were not saved: {error:#}");
+        }
+        if let Some(coordinator) = state.leader.own() {
+            coordinator.set_notices(all_notices(&state));
+        }
+    }
+}
+
+/// Brings the report of this server up to date.
+pub fn refresh(state: &State) {
+    let slots: Vec<_> = state.layout.lock().used().map(|it| it.slot).collect();
+    let stamp = |slot: &u32| {
+        let marks = state.marks.iter().find(|it| it.disk.slot == *slot);
+        let stamp = state
+            .disks
+            .stamp(&names::of_disk(&state.name, *slot))
+            .or(marks.map(|it| it.stamp));
+        stamp.filter(|_| marks.is_none_or(|it| !it.is_removed))
+    };
+    let group = state.leader.own().map(|it| it.group());
+
+    let mut report = state.greeter.report.lock();
+    report.log = group.map(|group| {
+        let (term, index) = group.end_of_log();
+        LogEnd {
+            generation: group.key().generation,
+            term,
+            index,
+        }
+    });
+    report.leads = group.is_some_and(|it| it.leads_a_majority());
+    report.voters = state.settings.voters;
+    report.stamped = slots
+        .iter()
+        .copied()
+        .filter(|it| stamp(it).is_some())
+        .collect();
+    report.witness = slots
+        .iter()
+        .filter_map(stamp)
+        .map(|it| it.witness)
+        .max()
+        .unwrap_or(0);
+    report.slots = slots;
+    // The book also keeps the servers that were removed.
+    if let Some(view) = state
+        .process
+        .objects
+        .get()
+        .map(|it| it.view())
+        .filter(|it| it.cluster_id != 0)
+    {
+        let servers = view.nodes.iter().filter_map(|it| names::server(&it.addr));
+        report.expects = servers
+            .filter(|it| *it != state.name)
+            .map(String::from)
+            .collect();
+    }
+    report.notices = own_notices(state, !report.expects.is_empty());
+}
+
+/// Returns the problem of a secret that a person may have chosen.
+pub fn weak_secret(state: &State) -> Option<&'static str> {
+    secret::is_guessable(&state.keys.given.text).then_some(
+        "the cluster secret is easy to guess, and gives all rights: change it to the output of \
+        `openssl rand -hex 32`, with the present one in KVFS_OLD_CLUSTER_SECRET",
+    )
+}
+
+/// Returns whether this server has metadata of an earlier generation than another one.
+fn is_superseded(state: &State, answers: &Answers) -> bool {
+    // The file is there before the coordinator runs, so old objects are never served.
+    let generation = match state.leader.own() {
+        Some(own) => Some(own.group().key().generation),
+        None => consensus::Identity::read(&*state.platform.disk, &state.home.meta())
+            .ok()
+            .flatten()
+            .map(|it| it.key.generation),
+    };
+    let others = answers
+        .values()
+        .flatten()
+        .filter(|it| it.profile.name != state.name);
+    let mut logs = others.filter_map(|it| it.report.as_ref()?.log);
+    generation.is_some_and(|own| logs.any(|it| it.generation > own))
+}
+
+/// Returns whether the start would now choose the other form of the secret. Servers that were
+/// silent then can be of an older version, or of a store that has never stretched its secret.
+async fn has_other_form(state: &State, answers: &Answers) -> Result<bool> {
+    let given = &state.keys.given;
+    let is_settled = state.greeter.report.lock().has_proven_secret
+        || links::has_proof(answers)
+        || answers.values().all(Result::is_ok);
+    let Some(other) = given
+        .forms
+        .iter()
+        .find(|it| **it != state.keys.cluster && !is_settled)
+    else {
+        return Ok(false);
+    };
+    let layout = state.layout.lock().clone();
+    let links = Links::new(
+        &state.machine,
+        &state.settings,
+        &layout,
+        &state.book.own(),
+        other,
+        &state.settings.cluster_addr,
+    )?;
+    let answers = links.greeter.round().await;
+    Ok(links::has_proof(&answers) || (*other == given.text && answers.values().any(Result::is_ok)))
+}
+
+/// Saves the addresses and the versions of the other servers for the next start.
+fn save_peers(state: &State) -> Result<()> {
+    let known = state.layout.lock().clone();
+    let addresses = state.book.addresses();
+    let reports = state.reports();
+    let all_report = reports[&state.name]
+        .expects
+        .iter()
+        .all(|it| reports.contains_key(it));
+    let has_older = state
+        .answers
+        .borrow()
+        .values()
+        .flatten()
+        .any(|it| it.report.is_none());
+    let can_stretch = (known.can_stretch || all_report) && !has_older;
+    if addresses == known.servers && can_stretch == known.can_stretch {
+        return Ok(());
+    }
+    state.change_layout(|it| {
+        it.servers = addresses;
+        it.can_stretch = can_stretch;
+    })
+}
+
+fn own_notices(state: &State, has_peers: bool) -> Notices {
+    let name = &state.name;
+    let mut problems = state.warnings.lock().clone();
+    if has_peers && state.settings.join.is_empty() {
+        problems.push(
+            "it has no --join, so it would create a second store if it lost its \
+            directories: give all servers the same list"
+                .into(),
+        );
+    }
+    let warning = |problem| Warning {
+        code: WarningCode::ServerSettings,
+        subject: name.clone(),
+        text: format!("server {name}: {problem}"),
+    };
+    Notices {
+        warnings: problems.into_iter().map(warning).collect(),
+        notes: state
+            .notices
+            .iter()
+            .map(|it| format!("server {name}: {it}"))
+            .collect(),
+    }
+}
+
+/// Returns the notices of all servers, and those about the cluster.
+fn all_notices(state: &State) -> Notices {
+    let mut all = Notices::default();
+    for report in state.reports().into_values() {
+        all.warnings.extend(report.notices.warnings);
+        all.notes.extend(report.notices.notes);
+    }
+    all.warnings.extend(weak_secret(state).map(|text| Warning {
+        code: WarningCode::ServerSettings,
+        subject: String::new(),
+        text: text.into(),
+    }));
+    for (address, other) in state.greeter.strangers() {
+        let name = &other.profile.name;
+        let text = if other.profile.is_foreign_to(&state.book.own()) {
+            format!(
+                "the server {name} at {address} has this secret, but belongs to another cluster"
+            )
+        } else {
+            format!(
+                "the machine at {address} is a clone of the server {name}, or has its name: stop it"
+            )
+        };
+        all.warnings.push(Warning {
+            code: WarningCode::ServerConflict,
+            subject: address,
+            text,
+        });
+    }
+    all
+}

@@ -1,0 +1,280 @@
+//! Registers the keys of a start in the metadata.
+//!
+//! All servers do this, in any order, and some with outdated settings. So rows of the configuration
+//! record what the cluster has seen. They come back with a restore.
+
+use anyhow::{Context, Result, ensure};
+use api::endpoints::requests::WhichAccessKey;
+use api::endpoints::{ACCESS_KEYS, PUT_ACCESS_KEY, REMOVE_ACCESS_KEY};
+use api::keys::{NewAccessKey, access_key_id};
+use api::reads::Credential;
+use api::{AdminError, Query};
+use bootstrap::client_file::secret_text;
+use bootstrap::{BackupKey, Secret};
+use domain::ChunkId;
+use domain::config::{UNCONFIRMED_SECRET, Value};
+use domain::sigv4::AccessKey;
+use s3::cluster::ADMIN;
+use servers::secret::fingerprint;
+use servers::trust::derive;
+
+use super::keys::{self, Origin};
+use super::state::State;
+use crate::data_dir::{ACCESS_KEY, add_first_key};
+
+/// The beginning of the paths of all these rows.
+pub const ROWS: &str = "servers/";
+
+/// Its secret is the access key of `kvfs keys env`. Its document can name a key that this replaces.
+const COMMAND_KEY: &str = "servers/access-key";
+
+/// Its secret has the hashes of the root keys that were set, newest first.
+const ROOT_KEYS: &str = "servers/root-keys";
+
+/// The most hashes there.
+const KEPT_ROOT_KEYS: usize = 32;
+
+/// Registers the keys, and completes the file for commands. Can be repeated.
+pub async fn register(state: &State) -> Result<()> {
+    // This comes first, so that nothing is ever sealed with a wrong secret.
+    let url_key = state
+        .meta()
+        .url_keys()
+        .await?
+        .into_iter()
+        .find(|key| key.primary);
+    let url_key = url_key
+        .context("the keys are sealed with another cluster secret; set KVFS_OLD_CLUSTER_SECRET")?;
+    state.change_layout(|it| it.secret_fingerprint = Some(fingerprint(&state.keys.cluster)))?;
+    state.keys.retire(&state.home)?;
+    state.greeter.report.lock().has_proven_secret = true;
+
+    mark_generated_secret(state).await?;
+    let command_key = command_key(state).await?;
+    if let Some(root) = &state.settings.root {
+        root_key(state, root)
+            .await
+            .context("registering the root key")?;
+    }
+    state.write_client_file(|file| {
+        file.secret = secret_text(&url_key.secret);
+        file.kid = url_key.kid;
+        file.access_secret = command_key;
+    })
+}
+
+/// Returns an enabled key of the account `admin`.
+pub async fn admin_key(state: &State) -> Result<Option<AccessKey>> {
+    let found = credentials(state)
+        .await?
+        .into_iter()
+        .find(|it| it.user == ADMIN);
+    let region = state.gateway.front.own_region().into();
+    Ok(found.map(|it| AccessKey {
+        id: it.id,
+        secret: it.secret,
+        region,
+    }))
+}
+
+/// Returns whether the store still waits for [`confirm_secret`].
+pub async fn is_secret_unconfirmed(state: &State) -> Result<bool> {
+    Ok(Row::read(state, UNCONFIRMED_SECRET).await?.name == Some(backup_key_id(state)))
+}
+
+/// Records that the operator has a copy of the secret. Returns whether that is new.
+pub async fn confirm_secret(state: &State) -> Result<bool> {
+    let mut row = Row::read(state, UNCONFIRMED_SECRET).await?;
+    let is_new = row.name.take() == Some(backup_key_id(state));
+    if is_new {
+        row.write(state).await?;
+        tracing::info!("a copy of the cluster secret was confirmed");
+    }
+    Ok(is_new)
+}
+
+async fn mark_generated_secret(state: &State) -> Result<()> {
+    let mut row = Row::read(state, UNCONFIRMED_SECRET).await?;
+    let is_confirmed = row.exists && row.name.is_none();
+    let id = Some(backup_key_id(state));
+    if state.keys.given.origin == Origin::Settings || is_confirmed || row.name == id {
+        return Ok(());
+    }
+    row.name = id;
+    row.write(state).await
+}
+
+fn backup_key_id(state: &State) -> String {
+    BackupKey::derive(&state.keys.cluster).id()
+}
+
+/// Returns the access key for commands, unless an operator has removed it.
+async fn command_key(state: &State) -> Result<Option<String>> {
+    let admin = state.leader.admin();
+    // The row is written before its key is registered, so it is read afterwards.
+    let registered = admin.fetch(&ACCESS_KEYS).await?;
+    let mut row = Row::read(state, COMMAND_KEY).await?;
+    let id = |key: &Secret| access_key_id(&key.expose_text());
+    let is_enabled = |id: &str| registered.iter().any(|it| it.id == id && it.is_enabled);
+    let derived = |secret: &Secret| derive(secret, "access key");
+    let has_root = state.settings.root.is_some();
+    // With a root key, no secret that a person has chosen becomes a second password.
+    let new = if has_root {
+        Secret::draw(&*state.platform.entropy)
+    } else {
+        derived(&state.keys.cluster)
+    };
+
+    let shared = row
+        .secret
+        .as_ref()
+        .and_then(|it| Secret::new(&String::from_utf8_lossy(it)).ok());
+    let stored = keys::read(&state.home, ACCESS_KEY)?;
+    let mut earlier = stored
+        .clone()
+        .into_iter()
+        .chain(state.keys.all().map(derived));
+    let earlier = earlier.find(|key| registered.iter().any(|it| it.id == id(key)));
+    let Some(mut key) = shared
+        .clone()
+        .or(earlier)
+        .or(registered.is_empty().then(|| new.clone()))
+    else {
+        return Ok(None);
+    };
+    if let [_, plain] = &state.keys.given.old[..]
+        && has_root
+        && *plain != state.keys.cluster
+        && key == derived(plain)
+        && is_enabled(&id(&key))
+    {
+        row.name = Some(id(&key));
+        key = new;
+    }
+    if shared.as_ref() != Some(&key) {
+        row.secret = Some(key.expose().into());
+        row.write(state).await?;
+    }
+
+    if let Some(replaced) = row.name.filter(|it| is_enabled(it)) {
+        let new = NewAccessKey {
+            id: id(&key),
+            secret: key.expose_text(),
+            user: ADMIN.into(),
+        };
+        admin.send(&PUT_ACCESS_KEY, &new).await?;
+        admin
+            .query(&REMOVE_ACCESS_KEY, &WhichAccessKey::new(&replaced))
+            .await?;
+        tracing::warn!(
+            replaced,
+            "replaced the access key that was derived from the old secret"
+        );
+    }
+    if stored.as_ref() != Some(&key) {
+        keys::write(&state.home, ACCESS_KEY, &key)?;
+    }
+    add_first_key(&admin, &state.home, &key).await
+}
+
+/// Registers the root key if the setting is new, and removes the one of an earlier start.
+async fn root_key(state: &State, key: &NewAccessKey) -> Result<()> {
+    let setting = format!("root key {}\n{}", key.id, key.secret);
+    let keyed_hash = |secret: &Secret| derive(secret, &setting).expose_text();
+    let layout = state.layout.lock().clone();
+    let has_changed_here = match &layout.root_key_hash {
+        Some(last) => state.keys.all().all(|it| keyed_hash(it) != *last),
+        None => state.book.others().is_empty(),
+    };
+    let hash = *ChunkId::of(setting.as_bytes()).as_bytes();
+    let known = Row::read(state, ROOT_KEYS)
+        .await?
+        .secret
+        .unwrap_or_default();
+
+    if has_changed_here || !known.chunks(hash.len()).any(|it| it == hash) {
+        let admin = state.leader.admin();
+        admin.send(&PUT_ACCESS_KEY, key).await?;
+        if let Some(earlier) = layout.root_key.filter(|it| *it != key.id) {
+            match admin
+                .query(&REMOVE_ACCESS_KEY, &WhichAccessKey::new(&earlier))
+                .await
+            {
+                Ok(_) | Err(AdminError::NotFound(_)) => {}
+                Err(error) => return Err(error).context("removing the earlier one"),
+            }
+        }
+        // This comes last, so that a start that is interrupted registers the key again.
+        let mut row = Row::read(state, ROOT_KEYS).await?;
+        let known = row.secret.take().unwrap_or_default();
+        let others = known
+            .chunks(hash.len())
+            .filter(|it| *it != hash)
+            .take(KEPT_ROOT_KEYS - 1);
+        row.secret = Some(hash.iter().chain(others.flatten()).copied().collect());
+        row.write(state).await?;
+    } else if !credentials(state)
+        .await?
+        .iter()
+        .any(|it| it.id == key.id && it.secret == key.secret.as_bytes())
+    {
+        let problem = "its root key is ignored, because that was changed, disabled or removed \
+            since: give it the present KVFS_ROOT_USER and KVFS_ROOT_PASSWORD, or a new password";
+        tracing::warn!("{problem}");
+        state.warnings.lock().push(problem.into());
+    }
+    state.change_layout(|it| {
+        it.root_key = Some(key.id.clone());
+        it.root_key_hash = Some(keyed_hash(&state.keys.cluster));
+    })
+}
+
+async fn credentials(state: &State) -> Result<Vec<Credential>> {
+    Ok(Query::credentials().send(&*state.meta()).await?)
+}
+
+/// A row of the configuration whose document is a JSON string, or `null`.
+struct Row {
+    path: &'static str,
+    revision: u64,
+    exists: bool,
+    name: Option<String>,
+    /// `None` also if it was sealed with a secret that is lost.
+    secret: Option<Vec<u8>>,
+}
+
+impl Row {
+    async fn read(state: &State, path: &'static str) -> Result<Self> {
+        let config = Query::config().send(&*state.meta()).await?;
+        let value = config
+            .rows
+            .into_iter()
+            .find(|(it, _, _)| it == path)
+            .map(|(_, _, value)| value);
+        let name = value
+            .as_ref()
+            .map(|it| serde_json::from_slice(&it.document))
+            .transpose()?;
+        Ok(Self {
+            path,
+            revision: config.revision,
+            exists: value.is_some(),
+            name: name.flatten(),
+            secret: value.and_then(|it| it.secret),
+        })
+    }
+
+    /// Fails if a key has changed since the row was read.
+    async fn write(&self, state: &State) -> Result<()> {
+        let value = Value {
+            document: serde_json::to_vec(&self.name)?,
+            secret: self.secret.clone(),
+        };
+        let is_written = state
+            .meta()
+            .set_config(self.revision, vec![(self.path.into(), value)])
+            .await?;
+        ensure!(is_written, "a key was changed at the same time; try again");
+        Ok(())
+    }
+}

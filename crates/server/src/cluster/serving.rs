@@ -1,0 +1,229 @@
+//! The steps from a server that knows its cluster to one that serves objects.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use axum::http::{StatusCode, Uri};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use axum::{Json, Router};
+
+use futures_util::future::join_all;
+use objects::Objects;
+
+use servers::names;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::keys::Origin;
+use super::layout::Disk;
+use super::part::Part;
+use super::ports::{CAN_READ, Routers, Waiting};
+use super::state::State;
+use super::{admin, buckets, report, seed};
+use crate::gateway::Gateway;
+use crate::gateway::admin::refusal;
+use crate::process::{Ready, STEP_TIMEOUT};
+use crate::routing::minio_health;
+
+/// Pause before a step of the start is repeated.
+const RETRY: Duration = Duration::from_millis(50);
+
+/// The parts that a start fills in.
+pub struct Serving {
+    pub state: Arc<State>,
+
+    pub waiting: Waiting,
+    pub routers: Routers,
+}
+
+impl Serving {
+    /// Opens some of the disks. Those that take long are opened in the background.
+    pub async fn open_disks(&self, is_wanted: impl Fn(&Disk) -> bool) {
+        let state = &self.state;
+        let mut opening = Vec::new();
+        for disk in state.layout.lock().used().filter(|it| is_wanted(it)) {
+            let address = names::of_disk(&state.name, disk.slot);
+            let disks = state.disks.clone();
+            let (unfinished, finished) = oneshot::channel::<()>();
+            state.process.loops.spawn("opening a disk", async move {
+                disks.open_with_retries(&address).await;
+                drop(unfinished);
+            });
+            opening.push(finished);
+        }
+        tokio::time::timeout(STEP_TIMEOUT, join_all(opening))
+            .await
+            .ok();
+    }
+
+    /// Returns when the server accepts writes. A new cluster waits for its `founders`.
+    pub async fn become_ready(&self, founders: BTreeSet<String>) -> Result<()> {
+        let state = &self.state;
+        let settings = &state.settings;
+        let loops = &state.process.loops;
+        let is_new = !state.layout.lock().disks.iter().any(|it| it.is_registered);
+        let joining = "waiting for a leader (if most servers have lost their data directories, run \
+            `kvfs cluster recover`)";
+        self.repeat(joining, || state.register()).await;
+        // An open disk gets chunks, so it must have its failure domain first.
+        self.open_disks(|_| true).await;
+
+        let objects = state
+            .process
+            .start_objects(state.meta(), state.disks.clone())?;
+        loops.spawn(
+            "failure domains",
+            state.clone().label_disks(objects.views()),
+        );
+        // The administration opens before the keys, so that the status can explain a wait.
+        let gateway = self.open_gateway(objects);
+        self.repeat("registering the keys", || seed::register(state))
+            .await;
+        // The disks get the fingerprint of the secret only after that has opened the keys.
+        loops.spawn("registry", state.clone().follow_registry(objects.views()));
+        // A write before that would be acknowledged by the disks of a single server.
+        self.repeat("waiting for the other servers of --join", || {
+            self.has_formed(objects, &founders)
+        })
+        .await;
+        if !founders.is_empty() || is_new {
+            tokio::time::timeout(2 * STEP_TIMEOUT, objects.until_ready(true))
+                .await
+                .ok();
+        }
+
+        // With too few disks for writes, reads still work.
+        gateway.serve();
+        let part = Arc::new(Part::new(state.clone()));
+        loops.spawn("part", part.clone().follow());
+        let readable = read_checks(objects, part);
+        let since = Instant::now();
+        let is_writable = || async {
+            let Some(reason) = objects.not_ready() else {
+                return Ok(());
+            };
+            // Usually the buckets exist before a health check passes, but they need writes.
+            if since.elapsed() > STEP_TIMEOUT {
+                self.routers.readable.set(readable.clone());
+            }
+            if objects.view().outdated.is_some() {
+                anyhow::bail!(
+                    "the disks have seen newer metadata: mount the newest data directory, or run \
+                    `kvfs cluster recover`"
+                );
+            }
+            Err(anyhow::anyhow!(reason))
+        };
+        self.repeat("waiting to serve", is_writable).await;
+        if !settings.buckets.is_empty() {
+            let key = self.repeat("KVFS_BUCKETS", || seed::admin_key(state)).await;
+            let key = key.context(
+                "KVFS_BUCKETS needs an access key: set KVFS_ROOT_USER and a new KVFS_ROOT_PASSWORD",
+            )?;
+            self.repeat("KVFS_BUCKETS", || {
+                buckets::create(
+                    &state.platform,
+                    gateway.s3.clone(),
+                    key.clone(),
+                    &settings.buckets,
+                )
+            })
+            .await;
+        }
+
+        let is_unconfirmed = self
+            .repeat("reading the keys", || seed::is_secret_unconfirmed(state))
+            .await;
+        self.routers.readable.set(readable);
+        self.routers.writable.set(gateway.native.clone());
+        let unconfirmed = is_unconfirmed.then_some(api::warning::KEEP_THE_SECRET);
+        state.process.ready.set(Ready {
+            name: state.name.clone(),
+            secret_advice: unconfirmed.or(report::weak_secret(state)),
+        })?;
+        Ok(())
+    }
+
+    /// Opens the administration and the console. Objects are not served yet.
+    fn open_gateway<'a>(&'a self, objects: &'a Objects) -> Gateway<'a> {
+        let state = &self.state;
+        let gateway = Gateway::new(
+            &state.process,
+            &state.platform,
+            &state.gateway,
+            objects,
+            state.meta(),
+        );
+
+        let given = &state.keys.given;
+        let is_secret_with_data =
+            given.origin == Origin::New || given.stored.as_ref() == Some(&given.text);
+        let router = gateway.router(Some(&state.keys.admin), is_secret_with_data, |front| {
+            front.with_admin(admin::router(state))
+        });
+        self.routers.gateway.set(router);
+        gateway
+    }
+
+    /// Repeats a step of the start until it succeeds.
+    async fn repeat<T, F: Future<Output = Result<T>>>(
+        &self,
+        name: &str,
+        step: impl Fn() -> F,
+    ) -> T {
+        let begun = Instant::now();
+        loop {
+            match step().await {
+                Ok(done) => return done,
+                Err(_) if begun.elapsed() < STEP_TIMEOUT => tokio::time::sleep(RETRY).await,
+                Err(error) => {
+                    self.waiting.set(format!("{name}: {error:#}"));
+                    tokio::time::sleep(10 * RETRY).await;
+                }
+            }
+        }
+    }
+
+    /// Fails until all `founders` have a disk in the cluster, and as many votes as they can get.
+    async fn has_formed(&self, objects: &Objects, founders: &BTreeSet<String>) -> Result<()> {
+        let view = objects.view();
+        let is_there = |name: &&String| {
+            view.nodes
+                .iter()
+                .any(|it| names::server(&it.addr) == Some(name) && it.incarnation.is_some())
+        };
+        if let Some(name) = founders.iter().find(|it| !is_there(it)) {
+            anyhow::bail!("{name} has no disk yet");
+        }
+        if founders.len().min(self.state.settings.voters) >= 3 {
+            let members = self.state.leader.admin().coordinators().await?;
+            anyhow::ensure!(
+                members.iter().filter(|it| it.voter).count() >= 3,
+                "they do not vote yet"
+            );
+        }
+        Ok(())
+    }
+}
+
+/// Returns the health checks that need no writes.
+fn read_checks(objects: &Objects, part: Arc<Part>) -> Router {
+    let objects = objects.clone();
+    let check = get(async move |uri: Uri| -> Response {
+        let of_part = || part.problem().filter(|_| uri.path() != CAN_READ);
+        let verdict = match objects.not_readable().or_else(of_part) {
+            None => Json(serde_json::json!({ "status": "ready" })).into_response(),
+            Some(reason) => refusal(
+                StatusCode::SERVICE_UNAVAILABLE,
+                &format!("not ready: {reason}"),
+            ),
+        };
+        minio_health::refuse_maintenance(&uri).unwrap_or(verdict)
+    });
+    Router::new()
+        .route(api::routes::SERVING, check.clone())
+        .route(CAN_READ, check)
+}

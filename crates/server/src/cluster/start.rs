@@ -1,0 +1,348 @@
+//! The start of a server: it listens, finds its cluster, and opens its metadata.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::{Arc, OnceLock};
+
+use anyhow::{Context, Result};
+use bootstrap::peer_layer;
+use bootstrap::server::Server;
+use consensus::{ClusterKey, Identity};
+use coord::http::AdminAuth;
+use parking_lot::Mutex;
+use servers::start::{self, Start};
+use servers::{greeting, names};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::leader::ToLeader;
+use super::links::Links;
+use super::ports::{self, Routers, Waiting};
+use super::recovery::Recovery;
+use super::serving::Serving;
+use super::state::State;
+use super::{admin, calls, keys, next_metadata, preflight, report};
+use crate::config::{ClusterConfig, Member};
+use crate::coordinator_mode::{self, CoordinatorMode};
+use crate::data_dir::DataDir;
+use crate::platform::Platform;
+use crate::process::{CoordinatorKeys, Exit, Port, Process, coordinator_routes, with_group_routes};
+use crate::routing::deferred::DeferredRouter;
+use crate::routing::paths::PathRouter;
+
+/// Starts all parts, and runs until the server must end. `state` is set for the stop.
+pub async fn run(
+    process: &Arc<Process>,
+    machine: &Platform,
+    settings: &ClusterConfig,
+    state: &OnceLock<Arc<State>>,
+) -> Result<Exit> {
+    let server = Listening::open(process, machine, settings).await?;
+    let state = state.get_or_init(|| server.state.clone());
+
+    tokio::select! {
+        // The start subscribes to the gossip before its first round.
+        biased;
+        failed = server.start() => failed,
+        ended = report::greet(state.clone()) => ended.map(|()| Exit::Restart),
+        () = state.restart.cancelled() => Ok(Exit::Restart),
+    }
+}
+
+/// A server that listens.
+struct Listening {
+    state: Arc<State>,
+    serving: Serving,
+    creates_from: Instant,
+}
+
+impl Listening {
+    /// Checks the start, and begins to listen.
+    async fn open(
+        process: &Arc<Process>,
+        machine: &Platform,
+        settings: &ClusterConfig,
+    ) -> Result<Self> {
+        let config = &process.config;
+        let home = DataDir {
+            disk: machine.disk.clone(),
+            path: config.data_dir.clone(),
+        };
+        // The checks must see the metadata that a recovery has prepared.
+        next_metadata::install(&home, &*machine.clock)?;
+
+        // This calls the addresses of --join, so it would wait for a port of its own that is bound.
+        let mut checked = preflight::check(machine, config, &home, settings).await?;
+        let mut sockets = Sockets::bind(machine, &config.addr, settings).await?;
+
+        // The metadata of `kvfs up` and of `kvfs meta restore` belong to no group yet.
+        let name = checked.layout.name.clone();
+        let group = &process.coordinator_config()?.group;
+        coordinator_mode::grow(machine, group, &names::of_server(&name)).await?;
+        if let Some(identity) = Identity::read(&*home.disk, &home.meta())? {
+            checked.profile.member = Some(identity.node);
+            checked.profile.cluster = Some(id_of(identity.key));
+        }
+
+        let secret = &checked.keys.cluster;
+        let cluster_address = sockets.cluster.address();
+        let links = Links::new(
+            machine,
+            settings,
+            &checked.layout,
+            &checked.profile,
+            secret,
+            &ports::local(cluster_address),
+        )?;
+        links.greeter.report.lock().has_proven_secret = checked.is_proven;
+        sockets.cluster = sockets.cluster.with_tls(links.listener_tls);
+
+        let book = links.greeter.book.clone();
+        let state = Arc::new(State {
+            name,
+            disks: process.add_disks(
+                &links.platform,
+                checked.layout.locations(&home),
+                Some(secret),
+            ),
+            leader: ToLeader::new(book.clone(), links.platform.clone(), &checked.keys),
+            book,
+            join_address: join_address(settings, &machine.host_name, cluster_address),
+            command_address: ports::local(
+                sockets.plain.as_ref().unwrap_or(&sockets.public).address(),
+            ),
+            layout: Mutex::new(checked.layout),
+            answers: Default::default(),
+            notices: config
+                .notices
+                .iter()
+                .cloned()
+                .chain(next_metadata::notes(&home))
+                .collect(),
+            warnings: Mutex::new(config.warnings.clone()),
+            restart: CancellationToken::new(),
+            settings: settings.clone(),
+            gateway: config.gateway.clone().context("a server needs a gateway")?,
+            process: process.clone(),
+            machine: machine.clone(),
+            platform: links.platform,
+            keys: checked.keys,
+            home,
+            marks: checked.marks,
+            greeter: links.greeter,
+        });
+        // The first response to another server already has the report.
+        report::refresh(&state);
+
+        let waiting = Waiting::default();
+        let routers = Routers::new(&waiting);
+        sockets.listen(&state, &routers)?;
+        Ok(Self {
+            state: state.clone(),
+            serving: Serving {
+                state,
+                routers,
+                waiting,
+            },
+            creates_from: checked.creates_from,
+        })
+    }
+
+    /// Starts all other parts. Returns when the metadata fail.
+    async fn start(&self) -> Result<Exit> {
+        let state = &self.state;
+        let (start, founders) = self.find_cluster().await?;
+        self.serving.waiting.clear();
+        // The secret must be durable before the metadata seal a key with it.
+        state.settle()?;
+        state.greeter.report.lock().has_started = true;
+
+        // A new disk in a cluster takes no chunk before it has its failure domain.
+        self.serving
+            .open_disks(|it| it.is_registered || start == Start::Create)
+            .await;
+
+        let own = names::of_server(&state.name);
+        let peers = Vec::from_iter((start == Start::Create).then(|| own.clone()));
+        let member = Member { own, peers };
+        let mode = state
+            .process
+            .open_metadata(&state.platform, Some(&member), Some(&state.keys.cluster))
+            .await?;
+        // The metadata are locked now, so this is not the file of another process.
+        state.write_client_file(|_| {})?;
+
+        let cluster = match start {
+            Start::Join(cluster) => cluster,
+            _ => id_of(mode.group().await?.key()),
+        };
+        state
+            .book
+            .change_own(|it| it.cluster = Some(cluster.clone()));
+        state.change_layout(|it| it.cluster = Some(cluster))?;
+
+        // Both run at once: the leader adds a coordinator only when its server has registered.
+        tokio::select! {
+            failed = self.coordinate(mode) => failed,
+            Err(error) = self.serving.become_ready(founders) => Err(error),
+        }
+    }
+
+    /// Returns how this server gets its cluster, and the servers that a new one begins with.
+    async fn find_cluster(&self) -> Result<(Start, BTreeSet<String>)> {
+        let state = &self.state;
+        let join = &state.settings.join;
+        let mut rounds = state.answers.subscribe();
+        let mut offers_disks = false;
+        loop {
+            rounds.changed().await?;
+            let answers = rounds.borrow_and_update().clone();
+            let own = state.book.own();
+            let is_clone = state.greeter.report.lock().is_clone;
+            match start::decide(&own, join, &answers) {
+                // The other one may only be restarting, so this lasts until an operator acts.
+                _ if is_clone => self.serving.waiting.set(format!(
+                    "another server has the name {}, and has had it first. Set KVFS_NAME on an \
+                    empty machine, or start this one again when the other is gone for good",
+                    own.name
+                )),
+                Start::Wait(reason) => self.serving.waiting.set(reason),
+                Start::Recover(reason) => {
+                    if !std::mem::replace(&mut offers_disks, true) {
+                        state.home.create()?;
+                        state.write_client_file(|_| {})?;
+                        self.serving
+                            .open_disks(|disk| {
+                                state.marks.iter().any(|it| it.disk.slot == disk.slot)
+                            })
+                            .await;
+                    }
+                    self.serving.waiting.set(reason);
+                }
+                Start::Create if Instant::now() < self.creates_from => {}
+                start if own.has_cluster => return Ok((start, BTreeSet::new())),
+                start => return Ok((start, start::founders(&own, join, &answers))),
+            }
+        }
+    }
+
+    /// Runs the coordinator, once it belongs to the group.
+    async fn coordinate(&self, mode: &CoordinatorMode) -> Result<Exit> {
+        let state = &self.state;
+        let State {
+            process,
+            platform,
+            keys,
+            ..
+        } = &**state;
+
+        // The leader adds this coordinator through these routes.
+        let name = state.name.clone();
+        let of_member =
+            DeferredRouter::new(move || format!("{name} is new, or has lost its metadata"));
+        let front = with_group_routes(
+            PathRouter::new(of_member.clone()),
+            platform,
+            mode,
+            Some(&keys.cluster),
+        );
+        self.serving.routers.coordinator.set(front.router());
+        let group = mode.group().await?;
+        state.book.change_own(|it| it.member = Some(group.node()));
+
+        let token = keys::for_coordinators(&keys.cluster, &id_of(group.key()));
+        let keys = CoordinatorKeys {
+            sealer: keys.sealer(),
+            cluster: Some(&keys.cluster),
+            first_url_key: Some(&keys.url),
+        };
+        let coordinator = process
+            .start_coordinator(platform, group, state.disks.clone(), keys)
+            .await?;
+        let auth = AdminAuth::Token(token.expose_text().into());
+        of_member.set(coordinator_routes(
+            platform,
+            coordinator,
+            auth,
+            Some(&token),
+        ));
+        state.leader.set_own(coordinator.clone());
+        report::refresh(state);
+
+        process
+            .loops
+            .spawn("votes", state.clone().move_votes(state.answers.subscribe()));
+        Ok(process.until_failed().await)
+    }
+}
+
+/// The bound ports of a server.
+struct Sockets {
+    public: Server,
+    /// A certificate is rarely valid for 127.0.0.1, so commands get a port without TLS.
+    plain: Option<Server>,
+    cluster: Server,
+}
+
+impl Sockets {
+    async fn bind(machine: &Platform, address: &str, settings: &ClusterConfig) -> Result<Self> {
+        let listeners = &machine.listeners;
+        let public = listeners.bind(address).await.context("KVFS_ADDR")?;
+        let cluster = listeners
+            .bind(&settings.cluster_addr)
+            .await
+            .context("KVFS_CLUSTER_ADDR")?;
+        let plain = match machine.tls {
+            Some(_) => Some(listeners.bind("127.0.0.1:0").await?),
+            None => None,
+        };
+        Ok(Self {
+            public: public.with_tls(machine.tls.clone()),
+            plain,
+            cluster,
+        })
+    }
+
+    fn listen(self, state: &Arc<State>, routers: &Routers) -> Result<()> {
+        let State {
+            process,
+            platform,
+            keys,
+            ..
+        } = &**state;
+        let recovery = Arc::new(Recovery::new(state.clone()));
+        process.address.set(ports::local(self.public.address()))?;
+
+        let router = routers.public(
+            admin::recovery_router(&recovery),
+            state.gateway.front.domain.as_deref(),
+        );
+        let mut access = process.config.metrics.clone();
+        access.token.get_or_insert_with(|| keys.admin.clone());
+        for server in [self.public].into_iter().chain(self.plain) {
+            process.listen(platform, Port::Main(access.clone()), server, router.clone());
+        }
+
+        let guard =
+            |router| peer_layer::guard(router, Some(keys.cluster.clone()), platform.clock.clone());
+        let rest = PathRouter::new(routers.coordinator.clone())
+            .with(greeting::PATH, guard(state.greeter.router()))
+            .with(calls::PATH, guard(admin::calls_router(&recovery)));
+        let router = ports::cluster(state.disks.clone(), rest.router());
+        process.listen(platform, Port::Cluster, self.cluster, router);
+        Ok(())
+    }
+}
+
+/// Returns the address for the `--join` of other servers.
+fn join_address(settings: &ClusterConfig, host_name: &str, bound: SocketAddr) -> String {
+    match &settings.advertise {
+        Some(address) => address.clone(),
+        None if bound.ip().is_unspecified() => format!("{}:{}", host_name, bound.port()),
+        None => bound.to_string(),
+    }
+}
+
+fn id_of(key: ClusterKey) -> String {
+    format!("{:032x}", key.cluster)
+}

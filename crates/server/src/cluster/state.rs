@@ -1,0 +1,128 @@
+//! The state that the loops and the requests of a server share.
+
+use std::sync::Arc;
+
+use anyhow::Result;
+use api::Metadata;
+use api::rpc::Remote;
+use bootstrap::client_file::secret_text;
+use bootstrap::client_file::{ClientFile, FIRST_KID};
+
+use parking_lot::Mutex;
+use servers::greeting::{Answers, Greeter};
+use servers::secret::fingerprint;
+use servers::{AddressBook, Report};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use super::keys::Keys;
+use super::layout::Layout;
+use super::leader::ToLeader;
+use super::marks::Marks;
+use crate::config::{ClusterConfig, GatewayConfig};
+use crate::data_dir::DataDir;
+use crate::disks::Disks;
+use crate::platform::Platform;
+use crate::process::Process;
+
+/// The state.
+pub struct State {
+    pub name: String,
+    pub settings: ClusterConfig,
+    pub gateway: GatewayConfig,
+    pub process: Arc<Process>,
+    /// Connects to addresses, without TLS.
+    pub machine: Platform,
+    /// Connects to servers by their names.
+    pub platform: Platform,
+    pub keys: Keys,
+    pub home: DataDir,
+    pub layout: Mutex<Layout>,
+    /// The marks of the disks, as the start has found them.
+    pub marks: Vec<Marks>,
+    pub disks: Arc<Disks>,
+    pub book: Arc<AddressBook>,
+    pub greeter: Greeter,
+    /// The last round of greetings.
+    pub answers: watch::Sender<Answers>,
+    pub leader: ToLeader,
+
+    /// The address that `kvfs cluster token` prints.
+    pub join_address: String,
+    /// Where commands on this machine reach the S3 port without TLS.
+    pub command_address: String,
+    /// Facts for the status.
+    pub notices: Vec<String>,
+    /// Problems that the start has found, for the status.
+    pub warnings: Mutex<Vec<String>>,
+    /// Cancelled when the server must start again.
+    pub restart: CancellationToken,
+}
+
+impl State {
+    /// Returns the metadata of the cluster.
+    pub fn meta(&self) -> Arc<dyn Metadata> {
+        Arc::new(Remote(self.leader.clone()))
+    }
+
+    /// Changes `server.toml`.
+    pub fn change_layout(&self, change: impl FnOnce(&mut Layout)) -> Result<()> {
+        let mut layout = self.layout.lock();
+        change(&mut layout);
+        layout.save(&self.home)
+    }
+
+    /// Fixes the name, the slots and the secret of a server that has found its cluster. Until then,
+    /// the operator can still correct them.
+    pub fn settle(&self) -> Result<()> {
+        self.home.create()?;
+        self.keys.save(&self.home)?;
+        let mut layout = self.layout.lock();
+        // With metadata of its own, only their keys prove a secret.
+        if self.book.own().member.is_none() {
+            layout
+                .secret_fingerprint
+                .get_or_insert(fingerprint(&self.keys.cluster));
+        }
+        layout.save_with_labels(&self.home)
+    }
+
+    /// Writes the file for commands. It has the admin token before the keys of the store are known,
+    /// because a recovery needs that.
+    pub fn write_client_file(&self, change: impl FnOnce(&mut ClientFile)) -> Result<()> {
+        let path = self.home.client_file();
+        // A file that cannot be read is replaced.
+        let known = self
+            .home
+            .read(&path)
+            .and_then(|text| ClientFile::parse(&text))
+            .ok();
+        let (kid, secret, access_secret) = match known {
+            Some(file) => (file.kid, file.secret, file.access_secret),
+            None => (FIRST_KID.into(), secret_text(self.keys.url.expose()), None),
+        };
+        let mut file = ClientFile {
+            endpoint: self.command_address.clone(),
+            admin: None,
+            admin_token: Some(self.keys.admin.expose_text()),
+            region: self.gateway.front.region.clone(),
+            kid,
+            secret,
+            access_secret,
+        };
+        change(&mut file);
+        self.home.write(&path, file.to_text()?.as_bytes())
+    }
+
+    /// Returns the reports of this server and of those in the last round, by their names.
+    pub fn reports(&self) -> std::collections::BTreeMap<String, Report> {
+        let answers = self.answers.borrow();
+        let others = answers
+            .values()
+            .flatten()
+            .filter_map(|it| Some((it.profile.name.clone(), it.report.clone()?)));
+        others
+            .chain([(self.name.clone(), self.greeter.report.lock().clone())])
+            .collect()
+    }
+}

@@ -1,0 +1,190 @@
+//! Says which parts a process runs, and how it finds the others.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use api::keys::NewAccessKey;
+use bootstrap::Secret;
+use bootstrap::proxies::TrustedProxies;
+use http::HeaderValue;
+
+/// The parts of a process.
+#[derive(Clone, Default)]
+pub struct Config {
+    /// The address of the main listener: `host:port`, or `:port` for all interfaces.
+    pub addr: String,
+    /// The directory that the operator has named. A server keeps its name and secrets there.
+    pub data_dir: PathBuf,
+    /// The directories of the data nodes. With [`Peers::Gossip`], the mount points that have them.
+    pub disks: Vec<PathBuf>,
+    /// The limits of each data node.
+    pub nodes: dn::Options,
+    /// The coordinator, if one runs here.
+    pub coordinator: Option<CoordinatorConfig>,
+    /// The object service, if one runs here.
+    pub objects: Option<objects::Settings>,
+    /// The APIs in front of the object service. Without them, only the handle can use that.
+    pub gateway: Option<GatewayConfig>,
+    /// How the other processes are found.
+    pub peers: Peers,
+    /// The secrets that the operator has given.
+    pub secrets: Secrets,
+    /// Who may read `/metrics`.
+    pub metrics: MetricsAccess,
+    /// Facts for the log and the status, as sentences.
+    pub notices: Vec<String>,
+    /// Problems that need an operator, for the same places.
+    pub warnings: Vec<String>,
+}
+
+/// The settings of a coordinator.
+#[derive(Clone)]
+pub struct CoordinatorConfig {
+    /// Repairs, garbage collection and backups. The start adds the keys.
+    pub loops: coord::Settings,
+    /// The directory, the log and the timers of its group.
+    pub group: consensus::Settings,
+}
+
+/// The APIs of a gateway: S3, the native API and the console.
+#[derive(Clone, Debug)]
+pub struct GatewayConfig {
+    /// Settings of the listener.
+    pub front: s3::front::Settings,
+    /// Length of a day in lifecycle rules.
+    pub day: Duration,
+    /// Path of the audit log, if there is one.
+    pub audit_log: Option<PathBuf>,
+    /// Whether requests are refused while the audit log cannot be written.
+    pub is_audit_required: bool,
+    /// The authorities of OIDC providers, in place of those of the system.
+    pub oidc_ca: Option<PathBuf>,
+    /// Those of webhooks.
+    pub webhook_ca: Option<PathBuf>,
+    /// Whether the console is served.
+    pub has_console: bool,
+    /// The id of an access key that signs in to the console as the administrator.
+    pub root_key: Option<String>,
+    /// The proxies whose headers about the client count.
+    pub proxies: TrustedProxies,
+    /// Time after which an idle connection is closed.
+    pub idle_timeout: Duration,
+    /// Whether native requests need no signature.
+    pub skips_auth: bool,
+    /// The URL of the gateway that accepts writes, if this one refuses them.
+    pub writes_go_to: Option<HeaderValue>,
+}
+
+/// The ways to find the other processes of a cluster.
+#[derive(Clone)]
+pub enum Peers {
+    /// The settings have their addresses.
+    Fixed(FixedPeers),
+    /// The servers tell each other. Such a process needs all parts.
+    Gossip(Box<ClusterConfig>),
+}
+
+/// The addresses of the coordinators. The registry has those of the data nodes.
+#[derive(Clone, Default)]
+pub struct FixedPeers {
+    /// For a gateway without a coordinator of its own.
+    pub coordinators: Vec<String>,
+    /// For a coordinator that is not alone.
+    pub member: Option<Member>,
+}
+
+/// Addresses in a group of coordinators.
+#[derive(Clone, Debug)]
+pub struct Member {
+    /// Address at which the others reach this one: `host:port`.
+    pub own: String,
+    /// Coordinators that found the group, including this one. If the list is empty, this
+    /// coordinator waits until it is added.
+    pub peers: Vec<String>,
+}
+
+/// The settings with which a server finds or creates its cluster.
+#[derive(Clone)]
+pub struct ClusterConfig {
+    /// The address of the listener for other servers.
+    pub cluster_addr: String,
+    /// Whether servers use mutual TLS.
+    pub has_cluster_tls: bool,
+    /// The address at which others reach that listener, if they cannot see it themselves.
+    pub advertise: Option<String>,
+    /// The cluster ports of other servers. The list may include this one.
+    pub join: Vec<String>,
+    /// The name of this server. `None` means the host name at the first start.
+    pub name: Option<String>,
+    /// Its failure domain. `None` means the server itself.
+    pub domain: Option<String>,
+    /// The number of servers that vote on the metadata.
+    pub voters: usize,
+    /// Whether two new disks can be on the same file system.
+    pub allows_shared_disk: bool,
+    /// The access key of the administrator.
+    pub root: Option<NewAccessKey>,
+    /// The buckets to create, and whether everybody can read each.
+    pub buckets: Vec<(String, bool)>,
+}
+
+/// The secrets of a process. A server generates or derives those that are missing.
+#[derive(Clone, Default)]
+pub struct Secrets {
+    /// The secret that the processes of a cluster share.
+    pub cluster: Option<Secret>,
+    /// The cluster secret before the last change.
+    pub old: Option<Secret>,
+    /// The token for administration.
+    pub admin_token: Option<Secret>,
+    /// Whether administration is open to everybody if there is no token.
+    pub is_admin_open: bool,
+    /// The first URL key of a new cluster.
+    pub url_key: Option<Secret>,
+}
+
+/// Who may read `/metrics`.
+#[derive(Clone, Debug, Default)]
+pub struct MetricsAccess {
+    /// `false` if nobody may.
+    pub is_served: bool,
+    /// The token that readers must send; `None` if everybody may.
+    pub token: Option<Secret>,
+}
+
+impl Config {
+    /// Returns whether the data nodes serve only this process, as in `kvfs up`.
+    pub(crate) fn is_self_contained(&self) -> bool {
+        matches!(self.peers, Peers::Fixed(_)) && self.objects.is_some() && !self.disks.is_empty()
+    }
+}
+
+impl Default for Peers {
+    fn default() -> Self {
+        Self::Fixed(FixedPeers::default())
+    }
+}
+
+impl Default for GatewayConfig {
+    fn default() -> Self {
+        Self {
+            front: s3::front::Settings {
+                region: None,
+                domain: None,
+                is_tls: false,
+                cors: Vec::new(),
+            },
+            day: Duration::from_secs(24 * 3600),
+            audit_log: None,
+            is_audit_required: false,
+            oidc_ca: None,
+            webhook_ca: None,
+            has_console: true,
+            root_key: None,
+            proxies: TrustedProxies::default(),
+            idle_timeout: Duration::from_secs(75),
+            skips_auth: false,
+            writes_go_to: None,
+        }
+    }
+}

@@ -1,0 +1,185 @@
+//! The data nodes of a process. A disk that is missing or hangs takes only its own node down.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use api::ChunkStore;
+use api::chunk_store::NodeIdentity;
+use axum::Router;
+use bootstrap::Secret;
+use client::HttpChunkStore;
+use datapath::Connect;
+use domain::view::NodeView;
+use parking_lot::Mutex;
+
+use crate::config::Config;
+use crate::platform::Platform;
+use crate::routing::deferred::DeferredRouter;
+
+/// Time between two attempts to open a disk.
+const RETRY: Duration = Duration::from_secs(5);
+
+/// The disks of this process, and connections to all others.
+pub struct Disks {
+    /// By address.
+    own: BTreeMap<String, Slot>,
+    others: Arc<dyn Connect>,
+    /// Whether the nodes have addresses, at which they can fetch files from each other.
+    has_peers: bool,
+    platform: Platform,
+    secret: Option<Secret>,
+    options: dn::Options,
+}
+
+/// The place of a data node.
+pub struct Location {
+    pub address: String,
+    pub directory: PathBuf,
+    /// A directory that must exist already, so that a node never fills the disk below it.
+    pub mount_point: Option<PathBuf>,
+}
+
+struct Slot {
+    location: Location,
+    node: OnceLock<dn::Node>,
+    is_opening: AtomicBool,
+    router: DeferredRouter,
+    /// Why it is not open.
+    problem: Arc<Mutex<String>>,
+}
+
+impl Disks {
+    /// Returns the disks that this start uses. None is open yet.
+    pub fn new(
+        config: &Config,
+        platform: &Platform,
+        locations: Vec<Location>,
+        secret: Option<&Secret>,
+    ) -> Self {
+        let own = locations.into_iter().map(|location| {
+            let problem = Arc::new(Mutex::new("its disk is being opened".to_string()));
+            let why = problem.clone();
+            let slot = Slot {
+                location,
+                node: OnceLock::new(),
+                is_opening: AtomicBool::new(false),
+                router: DeferredRouter::new(move || why.lock().clone()),
+                problem,
+            };
+            (slot.location.address.clone(), slot)
+        });
+        Self {
+            own: own.collect(),
+            others: platform.nodes(secret),
+            has_peers: !config.is_self_contained(),
+            platform: platform.clone(),
+            secret: secret.cloned(),
+            options: config.nodes.clone(),
+        }
+    }
+
+    /// Opens the disk with this address, and returns its routes.
+    pub async fn open(&self, address: &str) -> Result<Router> {
+        let slot = &self.own[address];
+        let Location {
+            directory,
+            mount_point,
+            ..
+        } = &slot.location;
+        let Platform {
+            disk,
+            clock,
+            entropy,
+            ..
+        } = self.platform.clone();
+        if let Some(path) = mount_point {
+            ensure!(disk.exists(path), "{} does not exist", path.display());
+        }
+
+        let opened = dn::Node::open(
+            disk,
+            clock.clone(),
+            entropy,
+            directory.clone(),
+            self.options.clone(),
+        );
+        let mut node = opened
+            .await
+            .with_context(|| format!("opening {}", directory.display()))?;
+        if self.has_peers {
+            node = node.with_peers(self.others.clone());
+        }
+
+        let router = dn::http::router(node.clone(), self.secret.clone(), clock);
+        slot.router.set(router.clone());
+        slot.node.get_or_init(|| node);
+        Ok(router)
+    }
+
+    /// Tries to open a disk until that succeeds. Further calls do nothing.
+    pub async fn open_with_retries(&self, address: &str) {
+        let slot = &self.own[address];
+        if slot.is_opening.swap(true, Ordering::Relaxed) {
+            return;
+        }
+
+        while let Err(error) = self.open(address).await {
+            let problem = format!("{error:#}");
+            if std::mem::replace(&mut *slot.problem.lock(), problem.clone()) != problem {
+                tracing::error!(address, problem, "a disk cannot be opened, will retry");
+            }
+            tokio::time::sleep(RETRY).await;
+        }
+    }
+
+    /// Returns the routes of the disk with this address.
+    pub fn router(&self, address: &str) -> Option<Router> {
+        Some(self.own.get(address)?.router.router())
+    }
+
+    /// Returns the nodes that are open.
+    pub fn nodes(&self) -> Vec<dn::Node> {
+        self.own
+            .values()
+            .filter_map(|it| it.node.get().cloned())
+            .collect()
+    }
+
+    /// Returns the stamp of the open disk with this address.
+    pub fn stamp(&self, address: &str) -> Option<NodeIdentity> {
+        self.own.get(address)?.node.get()?.identity()
+    }
+
+    /// Returns a disk of any server for reads, without the metadata.
+    pub fn unregistered(&self, address: &str) -> Arc<dyn ChunkStore> {
+        Arc::new(HttpChunkStore::new(
+            self.platform.http_to_nodes(self.secret.as_ref()),
+            address.to_string(),
+        ))
+    }
+
+    fn local(&self, node: &NodeView) -> Option<dn::Node> {
+        let own = self.own.get(&node.addr)?.node.get()?;
+        Some(own.for_caller(Some(node.generation), node.directory()))
+    }
+}
+
+impl Connect for Disks {
+    fn connect(&self, node: &NodeView) -> Arc<dyn ChunkStore> {
+        match self.local(node) {
+            Some(local) => Arc::new(local),
+            None => self.others.connect(node),
+        }
+    }
+
+    fn connect_in_background(&self, node: &NodeView) -> Arc<dyn ChunkStore> {
+        match self.local(node) {
+            Some(local) => Arc::new(local.in_background()),
+            None => self.others.connect_in_background(node),
+        }
+    }
+}

@@ -1,0 +1,276 @@
+//! The start of a process whose settings name its peers: `dn`, `coord`, `edge` and `up`.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use anyhow::{Context, Result};
+use api::Metadata;
+use axum::Router;
+use bootstrap::seal::Sealer;
+use bootstrap::{Secret, secrets};
+use client::HttpAdmin;
+use coord::Coordinator;
+use coord::http::{AdminAuth, AskHealth, forwarding_router, health_router};
+use futures_util::future::try_join_all;
+
+use crate::config::FixedPeers;
+use crate::coordinator_mode::CoordinatorMode;
+use crate::disks::{Disks, Location};
+use crate::gateway::Gateway;
+use crate::platform::Platform;
+use crate::process::{
+    CoordinatorKeys, Exit, Port, Process, Ready, coordinator_routes, with_group_routes,
+};
+use crate::routing::deferred::DeferredRouter;
+use crate::routing::paths::PathRouter;
+
+/// Starts all parts, and runs until the metadata fail.
+pub async fn run(process: &Arc<Process>, platform: &Platform, peers: &FixedPeers) -> Result<Exit> {
+    let config = &process.config;
+    // A used port is reported at once, and not after a long replay of the log.
+    let server = platform.listeners.bind(&config.addr).await?;
+    let address = server.address();
+
+    let start = Start::open(process, platform, peers).await?;
+    let gateway = start.gateway().await?;
+
+    // Coordinators form their group through this listener, so it cannot wait for them.
+    let router = start.router(gateway.as_ref());
+    process.listen(
+        platform,
+        Port::Main(config.metrics.clone()),
+        server.with_tls(platform.tls.clone()),
+        router,
+    );
+    process.address.set(address.to_string())?;
+    tracing::info!(%address, "listening");
+    if let Some(mode) = process.mode.get() {
+        start.coordinator(mode).await?;
+    }
+
+    let become_ready = async {
+        // The first objects would lack copies while some nodes are still being formatted.
+        if let Some(objects) = process.objects.get() {
+            objects.until_ready(true).await;
+        }
+        if let Some(gateway) = &gateway {
+            gateway.until_keyed().await;
+            gateway.serve();
+        }
+        tracing::info!(%address, "serving");
+        process.ready.set(Ready::default())
+    };
+    tokio::select! {
+        exit = process.until_failed() => Ok(exit),
+        Err(error) = become_ready => Err(error.into()),
+    }
+}
+
+/// A process whose files are open.
+struct Start<'a> {
+    process: &'a Arc<Process>,
+    platform: &'a Platform,
+    peers: &'a FixedPeers,
+    secret: Option<&'a Secret>,
+    disks: Arc<Disks>,
+    node_routers: Vec<Router>,
+    coordinator_router: DeferredRouter,
+}
+
+impl<'a> Start<'a> {
+    async fn open(
+        process: &'a Arc<Process>,
+        platform: &'a Platform,
+        peers: &'a FixedPeers,
+    ) -> Result<Self> {
+        let config = &process.config;
+        let secret = config.secrets.cluster.as_ref();
+
+        // The registry of `kvfs up` knows each node by the name of its directory.
+        let locations: Vec<_> = config
+            .disks
+            .iter()
+            .map(|path| Location {
+                address: path
+                    .file_name()
+                    .unwrap_or_default()
+                    .to_string_lossy()
+                    .into(),
+                directory: path.clone(),
+                mount_point: None,
+            })
+            .collect();
+        let names: Vec<_> = locations.iter().map(|it| it.address.clone()).collect();
+        let disks = process.add_disks(platform, locations, secret);
+
+        let nodes = try_join_all(names.iter().map(|name| disks.open(name)));
+        let metadata = async {
+            if config.coordinator.is_some() {
+                process
+                    .open_metadata(platform, peers.member.as_ref(), secret)
+                    .await?;
+            }
+            Ok(())
+        };
+        let (node_routers, ()) = tokio::try_join!(nodes, metadata)?;
+
+        let health = process.mode.get().map(CoordinatorMode::health);
+        let coordinator_router = DeferredRouter::new(move || {
+            let problem = health.as_ref().and_then(|health| health().not_ready);
+            problem.unwrap_or_else(|| "the coordinator starts".into())
+        });
+        Ok(Self {
+            process,
+            platform,
+            peers,
+            secret,
+            disks,
+            node_routers,
+            coordinator_router,
+        })
+    }
+
+    /// Starts the object service and its APIs, as far as this process has them.
+    async fn gateway(&self) -> Result<Option<Gateway<'a>>> {
+        let config = &self.process.config;
+        if config.objects.is_none() {
+            return Ok(None);
+        }
+
+        let metadata: Arc<dyn Metadata> = match (self.process.mode.get(), &self.peers.member) {
+            (None, _) => self
+                .platform
+                .metadata(self.peers.coordinators.clone(), self.secret),
+            (Some(mode), None) => Arc::new(self.coordinator(mode).await?.clone()),
+            (Some(_), Some(member)) => {
+                let all: BTreeSet<_> = member.peers.iter().chain([&member.own]).cloned().collect();
+                self.platform.metadata(Vec::from_iter(all), self.secret)
+            }
+        };
+        let objects = self
+            .process
+            .start_objects(metadata.clone(), self.disks.clone())?;
+        Ok(config
+            .gateway
+            .as_ref()
+            .map(|settings| Gateway::new(self.process, self.platform, settings, objects, metadata)))
+    }
+
+    /// Returns the coordinator. The first call waits until it is a member, and starts it.
+    async fn coordinator(&self, mode: &CoordinatorMode) -> Result<&'a Coordinator> {
+        if let Some(running) = self.process.coordinator.get() {
+            return Ok(running);
+        }
+
+        let group = mode.group().await?;
+        let keys = CoordinatorKeys {
+            sealer: self.sealer(&group)?,
+            cluster: self.secret,
+            first_url_key: self.process.config.secrets.url_key.as_ref(),
+        };
+        let coordinator = self
+            .process
+            .start_coordinator(self.platform, group, self.disks.clone(), keys)
+            .await?;
+        self.coordinator_router.set(coordinator_routes(
+            self.platform,
+            coordinator,
+            self.admin_auth(),
+            self.secret,
+        ));
+        Ok(coordinator)
+    }
+
+    /// Returns the paths of the highest part that this process has.
+    fn router(&self, gateway: Option<&Gateway<'_>>) -> Router {
+        let config = &self.process.config;
+        match (gateway, self.process.mode.get()) {
+            (Some(gateway), _) => {
+                let is_secret_with_data = self.secret.is_none() || config.is_self_contained();
+                gateway.router(
+                    config.secrets.admin_token.as_ref(),
+                    is_secret_with_data,
+                    |front| self.with_coordinator(front),
+                )
+            }
+            (None, Some(mode)) => {
+                let health = health_router(self.health(mode));
+                let front = PathRouter::new(self.coordinator_router.clone())
+                    .with("/healthz", health.clone())
+                    .with("/readyz", health);
+                with_group_routes(front, self.platform, mode, self.secret).router()
+            }
+            (None, None) => self.node_routers.first().cloned().unwrap_or_default(),
+        }
+    }
+
+    /// Adds the paths of the coordinator to those of a gateway.
+    fn with_coordinator(&self, front: PathRouter) -> PathRouter {
+        let Some(mode) = self.process.mode.get() else {
+            let token = self
+                .process
+                .config
+                .secrets
+                .admin_token
+                .as_ref()
+                .map(Secret::expose_text);
+            let http = self.platform.http_to_coords(self.secret);
+            let admin = HttpAdmin::new(
+                http,
+                self.peers.coordinators.clone(),
+                token.unwrap_or_default(),
+            );
+            return front.with_admin(forwarding_router(admin, self.admin_auth()));
+        };
+
+        let own = self.coordinator_router.router();
+        let front =
+            with_group_routes(front, self.platform, mode, self.secret).with_admin(own.clone());
+        match self.secret {
+            Some(_) => front.with("/v1/coord/", own),
+            // Every client of this gateway could change the metadata.
+            None => front,
+        }
+    }
+
+    /// Adds to the health of the group that the metadata are outdated, or not those of the nodes.
+    fn health(&self, mode: &CoordinatorMode) -> AskHealth {
+        let of_group = mode.health();
+        let process = self.process.clone();
+        Arc::new(move || {
+            let mut health = of_group();
+            let problem = |it: &Coordinator| it.refusal().or_else(|| it.outdated());
+            health.not_ready = health
+                .not_ready
+                .or_else(|| problem(process.coordinator.get()?));
+            health
+        })
+    }
+
+    fn admin_auth(&self) -> AdminAuth {
+        let secrets = &self.process.config.secrets;
+        match &secrets.admin_token {
+            Some(token) => AdminAuth::Token(token.expose_text().into()),
+            None if secrets.is_admin_open => AdminAuth::Insecure,
+            None => AdminAuth::Closed,
+        }
+    }
+
+    /// Returns the sealer that encrypts secrets in the metadata. It uses the cluster secret, or the
+    /// file `cluster.key` if there is none. The file of an earlier start still decrypts.
+    fn sealer(&self, group: &consensus::Group) -> Result<Sealer> {
+        let path = group.dir().join("cluster.key");
+        let has_file = self.secret.is_none() || self.platform.disk.exists(&path);
+        let file = has_file.then(|| secrets::read_or_draw(&path, &*self.platform.entropy));
+        let file = file
+            .transpose()
+            .with_context(|| format!("the key in {}", path.display()))?;
+
+        let all = self
+            .secret
+            .into_iter()
+            .chain(&file)
+            .chain(&self.process.config.secrets.old);
+        Ok(Sealer::new(all.map(Secret::expose)))
+    }
+}

@@ -1,0 +1,212 @@
+//! The routes of a gateway: S3, the native API and the console.
+
+pub mod admin;
+mod read_only;
+mod traffic;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::Metadata;
+use axum::Router;
+use bootstrap::{Secret, audit};
+use client::ExternalClient;
+use edge::{Auth, Counts, Edge, UrlKeys};
+use objects::Objects;
+use s3::cluster::{ADMIN, Cluster, Notifier};
+use s3::front::Front;
+use s3::iam::oidc::Providers;
+use s3::iam::sign_on::ConsoleSignOn;
+use web::Console;
+
+use self::read_only::read_only;
+use self::traffic::{Api, ByteCounters, Traffic};
+use crate::config::GatewayConfig;
+use crate::platform::Platform;
+use crate::process::Process;
+use crate::routing::deferred::DeferredRouter;
+use crate::routing::paths::{PathRouter, Respond};
+
+/// The time for a request to an OIDC provider. A client waits meanwhile.
+const PROVIDER_WITHIN: Duration = Duration::from_secs(5);
+
+/// The time in which a webhook must respond.
+const WEBHOOK_WITHIN: Duration = Duration::from_secs(10);
+
+/// A gateway. It answers requests about objects with 503 until [`Self::serve`] is called.
+pub struct Gateway<'a> {
+    process: &'a Process,
+    platform: &'a Platform,
+    settings: &'a GatewayConfig,
+    objects: &'a Objects,
+    auth: Auth,
+    buckets: Arc<Cluster>,
+    providers: Arc<Providers>,
+    /// The native API, which also has the health checks.
+    pub native: Router,
+    pub s3: Router,
+    deferred_native: DeferredRouter,
+    deferred_s3: DeferredRouter,
+}
+
+impl<'a> Gateway<'a> {
+    /// Creates the APIs, and starts their loops.
+    pub fn new(
+        process: &'a Process,
+        platform: &'a Platform,
+        settings: &'a GatewayConfig,
+        objects: &'a Objects,
+        metadata: Arc<dyn Metadata>,
+    ) -> Self {
+        let clock = &platform.clock;
+        let audit = settings
+            .audit_log
+            .clone()
+            .map(|path| audit::open(path, settings.is_audit_required));
+        let auth = if settings.skips_auth {
+            Auth::Skip
+        } else {
+            Auth::UrlKey(UrlKeys::follow(metadata.clone(), objects.views()))
+        };
+        let native = edge::router(Edge {
+            objects: objects.clone(),
+            auth: auth.clone(),
+            clock: clock.clone(),
+            counts: Counts::register(&process.metrics),
+            audit: audit.clone(),
+            writes_go_to: settings.writes_go_to.clone(),
+        });
+
+        let buckets = Arc::new(Cluster::new(
+            objects.clone(),
+            metadata,
+            clock.clone(),
+            platform.entropy.clone(),
+        ));
+        let to_providers = ExternalClient::new(settings.oidc_ca.clone(), PROVIDER_WITHIN);
+        let providers = Arc::new(Providers::new(Arc::new(to_providers), clock.clone()));
+        let mut s3 = s3::front::router(Front {
+            store: buckets.clone(),
+            settings: Arc::new(settings.front.clone()),
+            clock: clock.clone(),
+            audit: audit.clone(),
+            providers: Some(providers.clone()),
+        });
+
+        let loops = &process.loops;
+        loops.spawn("named keys", objects.follow_named_keys());
+        loops.spawn(
+            "lifecycle rules",
+            Cluster::apply_rules(Arc::downgrade(&buckets), settings.day, audit),
+        );
+        if let Some(primary) = &settings.writes_go_to {
+            s3 = read_only(s3, primary.clone());
+        } else {
+            let notifier = Notifier {
+                store: Arc::downgrade(&buckets),
+                outside: Arc::new(ExternalClient::new(
+                    settings.webhook_ca.clone(),
+                    WEBHOOK_WITHIN,
+                )),
+                region: settings.front.own_region().into(),
+            };
+            loops.spawn("notifications", notifier.run());
+            loops.spawn("rewrites", objects.follow_rewrites());
+        }
+
+        let deferred_native = until_serving(objects.clone(), auth.clone());
+        Self {
+            process,
+            platform,
+            settings,
+            objects,
+            auth,
+            buckets,
+            providers,
+            native,
+            s3,
+            deferred_s3: deferred_native.twin(),
+            deferred_native,
+        }
+    }
+
+    /// Returns the router of the listener. `add` adds the paths of the role. Call it only once,
+    /// because it registers metrics and starts to sample them.
+    pub fn router(
+        &self,
+        admin_token: Option<&Secret>,
+        is_secret_with_data: bool,
+        add: impl FnOnce(PathRouter) -> PathRouter,
+    ) -> Router {
+        let metrics = &self.process.metrics;
+        let traffic = Traffic::new(self.platform.clock.clone());
+        let service = admin::Service {
+            traffic: traffic.clone(),
+            store: self.buckets.clone(),
+            providers: self.providers.clone(),
+            objects: self.objects.clone(),
+            is_secret_with_data,
+        };
+
+        let bytes = ByteCounters::register(metrics);
+        let s3 = bytes.counting(Api::S3, self.deferred_s3.clone());
+        let native = bytes.counting(Api::Native, self.deferred_native.clone());
+
+        // The first match wins, so the longer paths come first.
+        let front = PathRouter::gateway(s3, self.settings.front.domain.as_deref());
+        let front = add(admin::add(front, service, admin_token))
+            .with_gateway_health(&self.native)
+            .with("/v1/", native.into_router())
+            .router();
+
+        // Without an admin token, no client could read the samples.
+        if let Some(token) = admin_token {
+            let sampling = traffic.sample(metrics.clone(), bytes, front.clone(), token.clone());
+            self.process.loops.spawn("traffic", sampling);
+        }
+
+        if self.settings.has_console {
+            web::in_front_of(front, self.console(admin_token))
+        } else {
+            front
+        }
+    }
+
+    /// Waits until the native API can check signatures.
+    pub async fn until_keyed(&self) {
+        if let Auth::UrlKey(keys) = &self.auth {
+            keys.until_ready().await;
+        }
+    }
+
+    /// Begins to serve objects.
+    pub fn serve(&self) {
+        self.deferred_native.set(self.native.clone());
+        self.deferred_s3.set(self.s3.clone());
+    }
+
+    fn console(&self, admin_token: Option<&Secret>) -> Console {
+        Console {
+            admin_token: admin_token.map(|token| token.expose_text().into()),
+            admin_user: ADMIN,
+            root_key: self.settings.root_key.clone(),
+            access_keys: self.buckets.access_keys(),
+            sign_on: Some(Arc::new(ConsoleSignOn {
+                store: self.buckets.clone(),
+                providers: self.providers.clone(),
+            })),
+            region: self.settings.front.own_region().into(),
+            domain: self.settings.front.domain.clone(),
+            clock: self.platform.clock.clone(),
+        }
+    }
+}
+
+/// Returns a router that says what the gateway waits for.
+fn until_serving(objects: Objects, auth: Auth) -> DeferredRouter {
+    DeferredRouter::new(move || {
+        objects
+            .not_ready()
+            .unwrap_or_else(|| auth.not_ready().unwrap_or("the store starts").into())
+    })
+}

@@ -1,0 +1,29 @@
+//! The S3 API of a gateway that refuses writes.
+
+use api::routes;
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::http::{HeaderName, HeaderValue, Method, StatusCode, header};
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::{IntoResponse, Response};
+
+/// Refuses writes with the address of the gateway that accepts them.
+pub fn read_only(router: Router, writes_go_to: HeaderValue) -> Router {
+    router.layer(from_fn_with_state(writes_go_to, refuse_writes))
+}
+
+async fn refuse_writes(
+    State(primary): State<HeaderValue>,
+    request: Request,
+    next: Next,
+) -> Response {
+    if [Method::GET, Method::HEAD, Method::OPTIONS].contains(request.method()) {
+        return next.run(request).await;
+    }
+    let primary = [(HeaderName::from_static(routes::HEADER_PRIMARY), primary)];
+    let xml = [(header::CONTENT_TYPE, "application/xml")];
+    let text = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<Error><Code>ServiceUnavailable</Code>\
+                <Message>This gateway is read-only. X-KVFS-Primary names the one that accepts \
+                writes.</Message></Error>";
+    (StatusCode::SERVICE_UNAVAILABLE, primary, xml, text).into_response()
+}

@@ -1,0 +1,65 @@
+//! A running process, as its caller sees it.
+
+use std::sync::Arc;
+
+use api::Metadata;
+use consensus::{Formation, Group};
+use coord::Coordinator;
+use objects::Objects;
+
+use crate::coordinator_mode::CoordinatorMode;
+use crate::process::{Process, Ready};
+
+/// Watches and stops a process. Each part is `None` until the start has reached it.
+#[derive(Clone)]
+pub struct Handle(pub(crate) Arc<Process>);
+
+impl Handle {
+    /// Waits until the process accepts connections, and returns its address.
+    pub async fn until_listening(&self) -> &str {
+        self.0.address.wait().await
+    }
+
+    /// Waits until the process serves. Never returns if the start fails.
+    pub async fn until_ready(&self) -> &Ready {
+        self.0.ready.wait().await
+    }
+
+    /// Begins a stop in order.
+    pub fn stop(&self) {
+        self.0.stop.cancel();
+    }
+
+    /// Returns the data nodes that are open.
+    pub fn nodes(&self) -> Vec<dn::Node> {
+        self.0.nodes()
+    }
+
+    /// Returns what forms a group of several coordinators, also before this one has joined.
+    pub fn formation(&self) -> Option<Formation> {
+        match self.0.mode.get()? {
+            CoordinatorMode::Alone(_) => None,
+            CoordinatorMode::Member(formation) => Some(formation.clone()),
+        }
+    }
+
+    /// Returns the consensus group.
+    pub fn group(&self) -> Option<Group> {
+        self.0.group()
+    }
+
+    /// Returns the coordinator.
+    pub fn coordinator(&self) -> Option<Coordinator> {
+        self.0.coordinator.get().cloned()
+    }
+
+    /// Returns the object service.
+    pub fn objects(&self) -> Option<Objects> {
+        self.0.objects.get().cloned()
+    }
+
+    /// Returns the metadata, as the object service reaches them.
+    pub fn metadata(&self) -> Option<Arc<dyn Metadata>> {
+        self.0.metadata.get().cloned()
+    }
+}

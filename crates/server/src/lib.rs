@@ -1,0 +1,71 @@
+//! Assembles a process from its parts: data nodes, a coordinator and a gateway.
+//!
+//! Every command, the simulator and the lab call [`start`]. A [`Config`] says which parts to run,
+//! and a [`Platform`] supplies the disk, the network, the clock and the entropy.
+//!
+//! | Command | Disks | Coordinator | Gateway | [`Peers`] |
+//! |---|---|---|---|---|
+//! | `server` | any | yes | yes | found by gossip (`cluster`) |
+//! | `up` | several | yes | yes | none (`fixed`) |
+//! | `dn` | one | | | fixed |
+//! | `coord` | | yes | | fixed |
+//! | `edge` | | optional | yes | fixed |
+//!
+//! The way to find peers determines the order of a start. The steps themselves, all listeners and
+//! the stop are in `process`.
+
+mod cluster;
+pub mod config;
+mod coordinator_mode;
+pub mod data_dir;
+mod disks;
+mod fixed;
+mod gateway;
+mod handle;
+mod measure;
+mod platform;
+mod process;
+mod routing;
+mod tasks;
+
+use std::sync::{Arc, OnceLock};
+
+use anyhow::Result;
+use futures_util::future::BoxFuture;
+
+pub use crate::config::{Config, Peers};
+pub use crate::handle::Handle;
+pub use crate::platform::{DirectCalls, Listen, Platform};
+pub use crate::process::{Exit, Ready};
+use crate::process::{KillOnDrop, Process};
+
+/// Returns a handle, and the future that runs the process until it has stopped.
+///
+/// [`Handle::stop`] stops it in order. Dropping the future ends it at once, like `kill -9`.
+pub fn start(config: Config, platform: Platform) -> (Handle, BoxFuture<'static, Result<Exit>>) {
+    let process = Arc::new(Process::new(config));
+    (Handle(process.clone()), Box::pin(run(process, platform)))
+}
+
+async fn run(process: Arc<Process>, platform: Platform) -> Result<Exit> {
+    let _kill = KillOnDrop(process.clone());
+    let member = OnceLock::new();
+
+    let serving = async {
+        match &process.config.peers {
+            Peers::Fixed(peers) => fixed::run(&process, &platform, peers).await,
+            Peers::Gossip(settings) => cluster::run(&process, &platform, settings, &member).await,
+        }
+    };
+    let end = process
+        .stop
+        .run_until_cancelled(serving)
+        .await
+        .unwrap_or(Ok(Exit::Stopped));
+
+    // After a failure or a recovery, these metadata must not become the newest backup.
+    let member = member.get().filter(|_| matches!(end, Ok(Exit::Stopped)));
+    process
+        .close(end, member.map(|state| cluster::flush_backups(state)))
+        .await
+}

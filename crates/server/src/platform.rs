@@ -1,0 +1,143 @@
+//! All that a process needs from its machine. The simulator supplies its own of each.
+
+use std::io;
+use std::sync::Arc;
+
+use api::{ChunkStore, Clock, Disk, Entropy, Metadata};
+use async_trait::async_trait;
+use bootstrap::server::Server;
+use bootstrap::tls::ServerTls;
+use bootstrap::{RealDisk, Secret, SystemClock, SystemEntropy, system};
+use client::{Connector, Http, HttpChunkStore, TcpConnector, framed_metadata};
+use consensus::Transport;
+use coord::HttpTransport;
+use datapath::Connect;
+use domain::view::NodeView;
+
+/// The machine of a process.
+#[derive(Clone)]
+#[expect(missing_docs)]
+pub struct Platform {
+    pub disk: Arc<dyn Disk>,
+    pub clock: Arc<dyn Clock>,
+    pub entropy: Arc<dyn Entropy>,
+    pub host_name: String,
+    pub listeners: Arc<dyn Listen>,
+    /// The certificate of the main listener.
+    pub tls: Option<Arc<ServerTls>>,
+    /// Connects to data nodes.
+    pub to_nodes: Arc<dyn Connector>,
+    /// Connects to coordinators, and to other servers.
+    pub to_coords: Arc<dyn Connector>,
+    /// Replaces the clients that would use these connectors.
+    pub direct: Option<DirectCalls>,
+}
+
+/// Opens listeners.
+#[async_trait]
+pub trait Listen: Send + Sync {
+    /// Listens on `host:port` or `:port`.
+    async fn bind(&self, address: &str) -> io::Result<Server>;
+}
+
+/// Reaches other processes without streams, so that a simulation can lose, repeat and show each
+/// single call.
+#[derive(Clone)]
+#[expect(missing_docs)]
+pub struct DirectCalls {
+    pub nodes: Arc<dyn Connect>,
+    pub metadata: Arc<dyn Metadata>,
+    pub raft: Arc<dyn Transport>,
+}
+
+impl Platform {
+    /// Returns this machine, without TLS.
+    pub fn real() -> Self {
+        Self {
+            disk: Arc::new(RealDisk),
+            clock: Arc::new(SystemClock::new()),
+            entropy: Arc::new(SystemEntropy),
+            host_name: system::host_name(),
+            listeners: Arc::new(Tcp),
+            tls: None,
+            to_nodes: Arc::new(TcpConnector),
+            to_coords: Arc::new(TcpConnector),
+            direct: None,
+        }
+    }
+
+    /// Returns the data nodes of other processes.
+    pub(crate) fn nodes(&self, secret: Option<&Secret>) -> Arc<dyn Connect> {
+        match &self.direct {
+            Some(direct) => direct.nodes.clone(),
+            None => Arc::new(HttpNodes(self.http_to_nodes(secret))),
+        }
+    }
+
+    /// Returns the metadata of the coordinators at `addresses`.
+    pub(crate) fn metadata(
+        &self,
+        addresses: Vec<String>,
+        secret: Option<&Secret>,
+    ) -> Arc<dyn Metadata> {
+        match &self.direct {
+            Some(direct) => direct.metadata.clone(),
+            None => Arc::new(framed_metadata(self.http_to_coords(secret), addresses)),
+        }
+    }
+
+    /// Returns the transport between coordinators.
+    pub(crate) fn raft(&self, secret: Option<&Secret>) -> Arc<dyn Transport> {
+        match &self.direct {
+            Some(direct) => direct.raft.clone(),
+            None => Arc::new(HttpTransport::new(self.http_to_coords(secret))),
+        }
+    }
+
+    /// Returns a client for data nodes that signs with the cluster secret.
+    pub(crate) fn http_to_nodes(&self, secret: Option<&Secret>) -> Http {
+        Http::new(
+            self.to_nodes.clone(),
+            self.clock.clone(),
+            secret.map(Secret::share),
+        )
+    }
+
+    /// Returns a client for coordinators that signs with the cluster secret.
+    pub(crate) fn http_to_coords(&self, secret: Option<&Secret>) -> Http {
+        Http::new(
+            self.to_coords.clone(),
+            self.clock.clone(),
+            secret.map(Secret::share),
+        )
+    }
+}
+
+struct Tcp;
+
+#[async_trait]
+impl Listen for Tcp {
+    async fn bind(&self, address: &str) -> io::Result<Server> {
+        Server::bind(address).await
+    }
+}
+
+/// Nodes behind HTTP, by address.
+struct HttpNodes(Http);
+
+impl HttpNodes {
+    fn store(&self, node: &NodeView) -> HttpChunkStore {
+        HttpChunkStore::new(self.0.clone(), node.addr.clone())
+            .for_caller(node.generation, node.directory())
+    }
+}
+
+impl Connect for HttpNodes {
+    fn connect(&self, node: &NodeView) -> Arc<dyn ChunkStore> {
+        Arc::new(self.store(node).with_frames())
+    }
+
+    fn connect_in_background(&self, node: &NodeView) -> Arc<dyn ChunkStore> {
+        Arc::new(self.store(node).in_background())
+    }
+}

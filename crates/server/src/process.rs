@@ -1,0 +1,433 @@
+//! The parts of a process: how each of them starts, and the order in which they stop.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use api::poison::{EXIT_POISONED, EXIT_TRY_AGAIN};
+use api::{Metadata, routes};
+use axum::Router;
+use bootstrap::access_log::{self, Verbosity};
+use bootstrap::client_file::FIRST_KID;
+use bootstrap::metrics::Metrics;
+use bootstrap::paced::Slowest;
+use bootstrap::seal::Sealer;
+use bootstrap::server::{Server, ServerOptions, max_connections};
+use bootstrap::{BackupKey, Secret, peer_layer};
+use consensus::Group;
+use coord::Coordinator;
+use coord::http::{AdminAuth, admin_router, health_router, rpc_router};
+use domain::urlkey::UrlKey;
+use futures_util::future::join_all;
+use objects::Objects;
+use tokio::sync::SetOnce;
+use tokio_util::sync::CancellationToken;
+
+use crate::config::{Config, CoordinatorConfig, Member, MetricsAccess, Peers};
+use crate::coordinator_mode::CoordinatorMode;
+use crate::disks::{Disks, Location};
+use crate::measure;
+use crate::platform::Platform;
+use crate::routing::metrics_route;
+use crate::routing::paths::PathRouter;
+use crate::tasks::Tasks;
+
+/// A step of a start that takes longer is logged, and one of a stop is not waited for.
+pub const STEP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Why a process has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Exit {
+    /// It was told to stop.
+    Stopped,
+    /// It must be started again at once, with recovered metadata or another form of the secret.
+    Restart,
+    /// Its metadata have failed, and a restart may help.
+    Failed,
+    /// A sync has failed. An operator must check the disk before a restart.
+    Poisoned,
+}
+
+impl Exit {
+    /// Returns the exit code for a supervisor.
+    pub fn code(self) -> u8 {
+        match self {
+            Self::Stopped => 0,
+            Self::Restart | Self::Failed => EXIT_TRY_AGAIN,
+            Self::Poisoned => EXIT_POISONED,
+        }
+    }
+}
+
+/// What a start has found out for the operator.
+#[derive(Clone, Debug, Default)]
+pub struct Ready {
+    /// The name of a server. Empty for the other roles.
+    pub name: String,
+    /// What to do about the cluster secret.
+    pub secret_advice: Option<&'static str>,
+}
+
+/// A listener of a process.
+pub enum Port {
+    /// For clients. With fixed peers, for these too.
+    Main(MetricsAccess),
+    /// For other servers.
+    Cluster,
+}
+
+/// The secrets of a coordinator.
+pub struct CoordinatorKeys<'a> {
+    pub sealer: Sealer,
+    /// The key of backups is derived from it.
+    pub cluster: Option<&'a Secret>,
+    pub first_url_key: Option<&'a Secret>,
+}
+
+/// The parts. The start sets one after the other, and the stop closes those that exist.
+#[derive(Default)]
+pub struct Process {
+    pub config: Config,
+    pub metrics: Metrics,
+    pub loops: Tasks,
+    pub mode: OnceLock<CoordinatorMode>,
+    pub coordinator: OnceLock<Coordinator>,
+    pub metadata: OnceLock<Arc<dyn Metadata>>,
+    pub objects: OnceLock<Objects>,
+    pub address: SetOnce<String>,
+    pub ready: SetOnce<Ready>,
+    pub stop: CancellationToken,
+    disks: OnceLock<Arc<Disks>>,
+    main_port: Listeners,
+    cluster_port: Listeners,
+    is_closed: AtomicBool,
+}
+
+impl Process {
+    pub fn new(config: Config) -> Self {
+        Self {
+            config,
+            ..Self::default()
+        }
+    }
+
+    /// Serves `router` with request ids, the access log, metrics and traces.
+    pub fn listen(
+        self: &Arc<Self>,
+        platform: &Platform,
+        port: Port,
+        server: Server,
+        router: Router,
+    ) {
+        let verbosity = match (&port, &self.config.peers) {
+            (Port::Cluster, _) => Verbosity::ForClients,
+            (Port::Main(_), Peers::Gossip(_)) => Verbosity::NoHealthChecks,
+            (Port::Main(_), Peers::Fixed(_)) => Verbosity::All,
+        };
+        let router = access_log::log(
+            router,
+            self.metrics.clone(),
+            platform.clock.clone(),
+            platform.entropy.clone(),
+            verbosity,
+        );
+
+        match port {
+            Port::Main(access) => {
+                let domain = self
+                    .config
+                    .gateway
+                    .as_ref()
+                    .and_then(|it| it.front.domain.as_deref());
+                let router = metrics_route::serve(&self.metrics, router, &access, domain);
+                self.main_port.run(server, router, self.main_limits());
+            }
+            Port::Cluster => {
+                let limits = ServerOptions {
+                    drain: STEP_TIMEOUT,
+                    ..ServerOptions::default()
+                };
+                self.cluster_port.run(server, router, limits);
+            }
+        }
+    }
+
+    /// Sets the disks, without opening them.
+    pub fn add_disks(
+        &self,
+        platform: &Platform,
+        locations: Vec<Location>,
+        secret: Option<&Secret>,
+    ) -> Arc<Disks> {
+        let has_nodes = !locations.is_empty();
+        let disks = Arc::new(Disks::new(&self.config, platform, locations, secret));
+        if has_nodes {
+            let measured = disks.clone();
+            measure::nodes(&self.metrics, move || measured.nodes());
+        }
+        self.disks.get_or_init(|| disks).clone()
+    }
+
+    /// Opens and locks the log and the tables.
+    pub async fn open_metadata(
+        &self,
+        platform: &Platform,
+        member: Option<&Member>,
+        secret: Option<&Secret>,
+    ) -> Result<&CoordinatorMode> {
+        let settings = &self.coordinator_config()?.group;
+        let mode = CoordinatorMode::open(platform, settings, member, secret).await?;
+        Ok(self.mode.get_or_init(|| mode))
+    }
+
+    /// Starts the loops of the coordinator.
+    pub async fn start_coordinator(
+        &self,
+        platform: &Platform,
+        group: Group,
+        disks: Arc<Disks>,
+        keys: CoordinatorKeys<'_>,
+    ) -> Result<&Coordinator> {
+        let url_key = keys.first_url_key.map(|secret| UrlKey {
+            kid: FIRST_KID.into(),
+            secret: secret.expose().to_vec(),
+            primary: true,
+            created_ms: platform.clock.wall_ms(),
+        });
+        let loops = &self.coordinator_config()?.loops;
+        let settings = coord::Settings {
+            url_key,
+            sealer: keys.sealer,
+            backup_key: keys.cluster.map(BackupKey::derive),
+            ..loops.clone()
+        };
+
+        let started = Coordinator::start(
+            group,
+            disks,
+            platform.clock.clone(),
+            platform.entropy.clone(),
+            settings,
+        );
+        let coordinator = started.await.context("starting the coordinator")?;
+        measure::all_of_coordinator(&self.metrics, &coordinator, loops, platform.clock.clone());
+        Ok(self.coordinator.get_or_init(|| coordinator))
+    }
+
+    /// Starts the object service, which then gets its lease in the background.
+    pub fn start_objects(
+        &self,
+        metadata: Arc<dyn Metadata>,
+        disks: Arc<Disks>,
+    ) -> Result<&Objects> {
+        let settings = self
+            .config
+            .objects
+            .clone()
+            .context("this process has no object service")?;
+        let objects = Objects::start(
+            self.metadata.get_or_init(|| metadata).clone(),
+            disks,
+            settings,
+        );
+        measure::gateway(&self.metrics, &objects);
+        Ok(self.objects.get_or_init(|| objects))
+    }
+
+    /// Waits until the metadata of this process fail. Without any, it never returns.
+    pub async fn until_failed(&self) -> Exit {
+        let Some(mode) = self.mode.get() else {
+            return std::future::pending().await;
+        };
+        let reason = mode.failed().await;
+        tracing::error!(reason, "the metadata failed; stopping");
+        Exit::Failed
+    }
+
+    /// Stops each part before those that it needs. `flush` backs up the last changes.
+    pub async fn close(
+        &self,
+        end: Result<Exit>,
+        flush: Option<impl Future<Output = Result<()>>>,
+    ) -> Result<Exit> {
+        // A leader hands over before the port closes at which the others reach it.
+        if matches!(self.config.peers, Peers::Fixed(_)) {
+            self.hand_over().await;
+        }
+
+        // The gateways should turn to another coordinator at once.
+        if self.config.gateway.is_none() && matches!(end, Ok(Exit::Failed)) {
+            self.main_port.tasks.abort();
+        }
+
+        // Running requests still need all other parts.
+        self.main_port.close().await;
+        self.loops.abort();
+
+        if let Some(objects) = self.objects.get() {
+            // This process acknowledges nothing more, and its vote and its disks are still there.
+            if let Some(flush) = flush
+                && let Err(error) = flush.await
+            {
+                tracing::warn!(%error, "the last changes were not backed up to the disks");
+            }
+            // A lease that is not returned delays deletes until it expires.
+            tokio::time::timeout(STEP_TIMEOUT, objects.close())
+                .await
+                .ok();
+        }
+
+        if matches!(self.config.peers, Peers::Gossip(_)) {
+            self.hand_over().await;
+        }
+        self.cluster_port.close().await;
+
+        // The coordinator writes to the nodes as long as its group runs.
+        if let Some(mode) = self.mode.get() {
+            mode.close().await;
+        }
+        join_all(self.nodes().iter().map(dn::Node::close)).await;
+        self.is_closed.store(true, Ordering::Relaxed);
+
+        // This comes last, because the last syncs can fail too.
+        self.exit(end)
+    }
+
+    pub fn coordinator_config(&self) -> Result<&CoordinatorConfig> {
+        self.config
+            .coordinator
+            .as_ref()
+            .context("this process has no coordinator")
+    }
+
+    pub fn group(&self) -> Option<Group> {
+        self.mode.get()?.present()
+    }
+
+    pub fn nodes(&self) -> Vec<dn::Node> {
+        self.disks.get().map(|it| it.nodes()).unwrap_or_default()
+    }
+
+    async fn hand_over(&self) {
+        if let Some(group) = self.group() {
+            group.hand_over().await;
+        }
+    }
+
+    fn exit(&self, end: Result<Exit>) -> Result<Exit> {
+        if self.mode.get().is_some_and(CoordinatorMode::is_poisoned) {
+            return Ok(Exit::Poisoned);
+        }
+
+        match (end?, self.nodes().iter().find_map(|node| node.pulse().1)) {
+            // One bad disk must not end a recovery. Its marker keeps it read-only.
+            (end @ Exit::Restart, _) | (end, None) => Ok(end),
+            (_, Some(reason)) => {
+                tracing::error!(reason, "a sync of a data node has failed");
+                Ok(Exit::Poisoned)
+            }
+        }
+    }
+
+    fn main_limits(self: &Arc<Self>) -> ServerOptions {
+        let Some(gateway) = &self.config.gateway else {
+            return ServerOptions::default();
+        };
+
+        // Clients that hold memory of the body budget must be faster while others wait for it.
+        let process = self.clone();
+        let slowest = Slowest::new(move || {
+            process
+                .objects
+                .get()
+                .map_or(api::pace::SLOWEST, Objects::slowest)
+        });
+        // A request may need connections to R data nodes, to one more that replaces a slow one, and
+        // to the coordinator.
+        let files_per_client = if self.config.is_self_contained() {
+            2
+        } else {
+            8
+        };
+
+        ServerOptions {
+            slowest,
+            max_connections: max_connections(files_per_client),
+            idle_timeout: gateway.idle_timeout,
+            proxies: gateway.proxies.clone(),
+            is_public: true,
+            ..ServerOptions::default()
+        }
+    }
+}
+
+/// Adds the paths that a coordinator serves before it has joined its group.
+pub fn with_group_routes(
+    front: PathRouter,
+    platform: &Platform,
+    mode: &CoordinatorMode,
+    secret: Option<&Secret>,
+) -> PathRouter {
+    let front = front.with("/v1/coord/healthz", health_router(mode.health()));
+    match mode.raft() {
+        None => front,
+        Some(raft) => front.with(
+            routes::COORD_RAFT,
+            peer_layer::guard(raft, secret.cloned(), platform.clock.clone()),
+        ),
+    }
+}
+
+/// Returns the paths of a running coordinator: the metadata for gateways, and the administration.
+pub fn coordinator_routes(
+    platform: &Platform,
+    coordinator: &Coordinator,
+    auth: AdminAuth,
+    secret: Option<&Secret>,
+) -> Router {
+    let metadata = rpc_router(Arc::new(coordinator.clone()));
+    let metadata = peer_layer::guard(metadata, secret.cloned(), platform.clock.clone());
+    let admin = admin_router(coordinator.clone(), auth);
+    PathRouter::new(metadata).with_admin(admin).router()
+}
+
+/// Ends the tasks of a process that was not closed, as the system would after `kill -9`.
+pub struct KillOnDrop(pub Arc<Process>);
+
+impl Drop for KillOnDrop {
+    fn drop(&mut self) {
+        let process = &self.0;
+        process.loops.abort();
+        process.main_port.tasks.abort();
+        process.cluster_port.tasks.abort();
+
+        if !process.is_closed.load(Ordering::Relaxed)
+            && let Some(mode) = process.mode.get().cloned()
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            runtime.spawn(async move { mode.close().await });
+        }
+    }
+}
+
+#[derive(Default)]
+struct Listeners {
+    tasks: Tasks,
+    shutdown: CancellationToken,
+}
+
+impl Listeners {
+    fn run(&self, server: Server, router: Router, limits: ServerOptions) {
+        self.tasks.spawn(
+            "listener",
+            server.run(router, limits, self.shutdown.clone()),
+        );
+    }
+
+    /// Accepts no more connections, and waits for the running requests.
+    async fn close(&self) {
+        self.shutdown.cancel();
+        self.tasks.join().await;
+    }
+}

@@ -1,0 +1,7 @@
+//! Sends each request of a listener to the service that its path names.
+
+pub mod bearer;
+pub mod deferred;
+pub mod metrics_route;
+pub mod minio_health;
+pub mod paths;

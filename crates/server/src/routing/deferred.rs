@@ -1,0 +1,58 @@
+//! A router that is set after the process has started to listen.
+
+use std::sync::{Arc, OnceLock};
+
+use axum::Router;
+use axum::extract::Request;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use futures_util::future::BoxFuture;
+
+use crate::routing::paths::Respond;
+
+/// A router that is set later.
+#[derive(Clone)]
+pub struct DeferredRouter {
+    router: Arc<OnceLock<Router>>,
+    why: Arc<dyn Fn() -> String + Send + Sync>,
+}
+
+impl DeferredRouter {
+    /// Creates the router. Until it is set, all requests get 503 with the text of `why`.
+    pub fn new(why: impl Fn() -> String + Send + Sync + 'static) -> Self {
+        Self {
+            router: Arc::default(),
+            why: Arc::new(why),
+        }
+    }
+
+    /// Creates another router that is not set yet, for the same reason.
+    pub fn twin(&self) -> Self {
+        Self {
+            router: Arc::default(),
+            why: self.why.clone(),
+        }
+    }
+
+    /// Sets the router.
+    pub fn set(&self, router: Router) {
+        // Only the first call has an effect.
+        self.router.set(router).ok();
+    }
+
+    /// Returns the router for the listener.
+    pub fn router(&self) -> Router {
+        self.clone().into_router()
+    }
+}
+
+impl Respond for DeferredRouter {
+    fn respond(&self, request: Request) -> BoxFuture<'_, Response> {
+        if let Some(router) = self.router.get() {
+            return router.respond(request);
+        }
+        let error = serde_json::json!({ "error": format!("not ready: {}", (self.why)()) });
+        let response = (StatusCode::SERVICE_UNAVAILABLE, axum::Json(error)).into_response();
+        Box::pin(std::future::ready(response))
+    }
+}

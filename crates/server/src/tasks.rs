@@ -1,0 +1,37 @@
+//! The background tasks of a process.
+
+use api::background::essential;
+use futures_util::future::BoxFuture;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+/// Tasks that end together.
+#[derive(Default)]
+pub struct Tasks {
+    tracker: TaskTracker,
+    abort: CancellationToken,
+}
+
+impl Tasks {
+    /// Runs `work` until it ends, or until [`Self::abort`]. Its panic ends the process.
+    pub fn spawn(&self, name: &'static str, work: impl Future<Output = ()> + Send + 'static) {
+        // With one type of task, tokio's code for tasks is compiled once.
+        let work: BoxFuture<'static, ()> = Box::pin(work);
+        self.tracker.spawn(
+            self.abort
+                .clone()
+                .run_until_cancelled_owned(essential(name, work)),
+        );
+    }
+
+    /// Waits until all have ended.
+    pub async fn join(&self) {
+        self.tracker.close();
+        self.tracker.wait().await;
+    }
+
+    /// Drops all of them, and those that are spawned later.
+    pub fn abort(&self) {
+        self.abort.cancel();
+    }
+}

@@ -5,14 +5,13 @@ use std::sync::Arc;
 
 use api::NodeDirectory;
 use async_trait::async_trait;
-use bootstrap::metrics::Metrics;
+use bootstrap::Secret;
+use bootstrap::client_file::FIRST_KID;
 use client::{Http, HttpAdmin, Native};
-use coord::http::{AdminAuth, admin_router};
 use demos::words::Words;
 use demos::{CommandOutput, Condition, DemoError, GatewaySettings, Link, Shape, Signal};
 use domain::ChunkId;
-use domain::urlkey::UrlKey;
-use edge::{Auth, Counts, Edge, UrlKeys};
+
 use fsck::{Records, RecordsReader, Verdict};
 use parking_lot::Mutex;
 use sim::cluster::{BootError, Cluster, home};
@@ -30,9 +29,6 @@ use crate::settings;
 /// Data nodes that a script can start after the others.
 const SPARE_NODES: usize = 4;
 
-/// The URL key of a new cluster.
-const FIRST_KEY: &str = "v1";
-
 /// A running cluster, for faults that do not come from the script.
 pub type Shared = Arc<Mutex<Option<Cluster>>>;
 
@@ -41,8 +37,7 @@ pub struct Simulated {
     options: Options,
     plant: Option<InjectedBug>,
     front: Front,
-    /// Whether the gateways accept requests without a signature.
-    skips_auth: bool,
+
     cluster: Shared,
     shape: Shape,
     /// Processes that were started, also those that have ended.
@@ -58,8 +53,7 @@ impl Simulated {
         Self {
             options,
             plant,
-            front: Front::new(),
-            skips_auth: false,
+            front: Front(cluster.clone()),
             cluster,
             shape: Shape {
                 nodes: 0,
@@ -90,46 +84,6 @@ impl Simulated {
             }
             demos::ProcessId::Gateway(number) => vec![ProcessId::Gateway(nth(number))],
         }
-    }
-
-    /// Lets clients reach the gateways and coordinators that have just started.
-    async fn listen(&self, who: demos::ProcessId) -> Result<(), DemoError> {
-        let cluster = self.cluster()?;
-        for machine in self.machines(who) {
-            match machine {
-                ProcessId::Gateway(nth) => {
-                    let Some(objects) = cluster.gateway(nth) else {
-                        continue;
-                    };
-                    let keys = UrlKeys::follow(cluster.metadata(nth), objects.views());
-                    keys.until_ready().await;
-                    let edge = edge::router(Edge {
-                        objects,
-                        auth: if self.skips_auth {
-                            Auth::Skip
-                        } else {
-                            Auth::UrlKey(keys)
-                        },
-                        clock: cluster.clock().clone(),
-                        counts: Counts::register(&Metrics::new()),
-                        audit: None,
-                        writes_go_to: None,
-                    });
-                    self.front.listen(gateway(nth), &cluster, machine, edge);
-                }
-                ProcessId::Coordinator(nth) => {
-                    let Some(coordinator) = cluster.coordinator_at(nth) else {
-                        continue;
-                    };
-                    let auth = AdminAuth::Insecure;
-                    let admin = admin_router(coordinator, auth);
-                    let address = Directory::name_of_coordinator(nth);
-                    self.front.listen(address, &cluster, machine, admin);
-                }
-                ProcessId::Node(_) => {}
-            }
-        }
-        Ok(())
     }
 
     fn directory(&self, node: demos::ProcessId) -> Result<Box<dyn NodeDirectory>, DemoError> {
@@ -181,11 +135,6 @@ impl Simulated {
     }
 }
 
-/// Returns the address of a gateway.
-fn gateway(nth: usize) -> String {
-    format!("{}:8000", ProcessId::Gateway(nth))
-}
-
 fn output(code: i32, stdout: String) -> CommandOutput {
     CommandOutput {
         code: Some(code),
@@ -212,16 +161,9 @@ impl demos::Cluster for Simulated {
         options.gateways = shape.gateways.into();
         options.coordinators = shape.hosts().len();
         options.coord.nodes = (0..nodes).map(Directory::name).collect();
-        options.coord.url_key = Some(UrlKey {
-            kid: FIRST_KEY.into(),
-            secret: demos::url_secret(FIRST_KEY).into_bytes(),
-            primary: true,
-            created_ms: sim::cluster::BEGIN_MS,
-        });
+        options.url_key = Some(Secret::new(&demos::url_secret(FIRST_KID)).map_err(broken)?);
+        options.apis = Some(Default::default());
         settings::apply(settings, &mut options)?;
-        self.skips_auth = settings
-            .iter()
-            .any(|(name, value)| name == "skip-auth" && value == "1");
 
         let cluster = Cluster::new(options);
         cluster.plant(self.plant);
@@ -233,11 +175,7 @@ impl demos::Cluster for Simulated {
         self.known.extend(all);
         let machines = self.known.iter().flat_map(|who| self.machines(*who));
         let machines: Vec<_> = machines.collect();
-        cluster.boot_all(&machines).await.map_err(broken)?;
-        for who in &self.known {
-            self.listen(*who).await?;
-        }
-        Ok(())
+        cluster.boot_all(&machines).await.map_err(broken)
     }
 
     fn spawn(&mut self, who: demos::ProcessId) -> Result<(), DemoError> {
@@ -261,7 +199,7 @@ impl demos::Cluster for Simulated {
         if let Some(boot) = self.starting.remove(&who) {
             boot.await.map_err(broken)?.map_err(broken)?;
         }
-        self.listen(who).await
+        Ok(())
     }
 
     fn wipe(&mut self, who: demos::ProcessId) -> Result<(), DemoError> {
@@ -334,7 +272,9 @@ impl demos::Cluster for Simulated {
             demos::ProcessId::Coord(number) => {
                 Directory::name_of_coordinator(usize::from(number) - 1)
             }
-            demos::ProcessId::Gateway(number) => gateway(usize::from(number) - 1),
+            demos::ProcessId::Gateway(number) => {
+                ProcessId::Gateway(usize::from(number) - 1).address()
+            }
         })
     }
 

@@ -1,22 +1,16 @@
-//! HTTP from clients to the simulated gateways and coordinators, over connections in memory.
+//! Connections from clients to the simulated processes. Those to a gateway are recorded.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use axum::Router;
-use axum::extract::{Request, State};
-use axum::middleware::{self, Next};
-use axum::response::Response;
-use bootstrap::server::{ServerOptions, serve_stream};
 use client::{Connector, Stream};
 use parking_lot::Mutex;
 use percent_encoding::percent_decode_str;
 use sim::cluster::Cluster;
 use sim::process_id::ProcessId;
-use tokio_util::sync::CancellationToken;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, duplex, split};
 
 /// Buffer of a connection in bytes.
 const PIPE_BYTES: usize = 64 << 10;
@@ -24,91 +18,88 @@ const PIPE_BYTES: usize = 64 << 10;
 /// Time of a message between a client and a gateway.
 const MESSAGE_TIME: Duration = Duration::from_millis(1);
 
-/// Connections of clients to the processes that listen for them.
+/// Connects to the cluster, once a script has created it.
 #[derive(Clone)]
-pub struct Front(Arc<Mutex<BTreeMap<String, Listener>>>);
-
-#[derive(Clone)]
-struct Listener {
-    cluster: Cluster,
-    who: ProcessId,
-    router: Router,
-}
-
-impl Front {
-    /// Returns a front without listeners.
-    pub fn new() -> Self {
-        Self(Arc::default())
-    }
-
-    /// Lets clients reach a process at `address`.
-    pub fn listen(&self, address: String, cluster: &Cluster, who: ProcessId, router: Router) {
-        let seen = Seen {
-            cluster: cluster.clone(),
-            who,
-        };
-        let router = match who {
-            ProcessId::Gateway(_) => router.layer(middleware::from_fn_with_state(seen, record)),
-            _ => router,
-        };
-        let listener = Listener {
-            cluster: cluster.clone(),
-            who,
-            router,
-        };
-        self.0.lock().insert(address, listener);
-    }
-}
+pub struct Front(pub Arc<Mutex<Option<Cluster>>>);
 
 #[async_trait]
 impl Connector for Front {
     async fn connect(&self, address: &str) -> io::Result<Box<dyn Stream>> {
-        let listener = self.0.lock().get(address).cloned();
-        let listener = listener.ok_or(io::ErrorKind::ConnectionRefused)?;
-        let process = listener.cluster.power().process(listener.who);
-        if process.is_over() {
-            return Err(io::ErrorKind::ConnectionRefused.into());
-        }
+        let cluster = self
+            .0
+            .lock()
+            .clone()
+            .ok_or(io::ErrorKind::ConnectionRefused)?;
+        let server = cluster.connector().connect(address).await?;
+        let mut gateways = (0..cluster.options().gateways).map(ProcessId::Gateway);
+        let Some(gateway) = gateways.find(|it| it.address() == address) else {
+            return Ok(server);
+        };
 
-        let (here, there) = tokio::io::duplex(PIPE_BYTES);
-        tokio::spawn(async move {
-            let (options, stop) = (ServerOptions::default(), CancellationToken::new());
-            tokio::select! {
-                biased;
-                () = process.ended() => {}
-                () = serve_stream(there, listener.router, options, stop) => {}
-            }
-        });
-        Ok(Box::new(here))
+        let (client_end, near) = duplex(PIPE_BYTES);
+        let (from_client, to_client) = split(near);
+        let (from_server, to_server) = split(server);
+        let tap = Tap { cluster, gateway };
+        tokio::spawn(tap.clone().forward(from_client, to_server));
+        tokio::spawn(tap.forward(from_server, to_client));
+        Ok(Box::new(client_end))
     }
 }
 
-/// The gateway whose requests are recorded.
+/// Watches a connection to a gateway.
 #[derive(Clone)]
-struct Seen {
+struct Tap {
     cluster: Cluster,
-    who: ProcessId,
+    gateway: ProcessId,
 }
 
-/// Records a request and its response, and gives both the time of a message.
-async fn record(State(seen): State<Seen>, request: Request, next: Next) -> Response {
-    let gateway = seen.who.to_string();
-    let recorder = &seen.cluster.options().recorder;
-    let what = format!("{} {}", request.method(), key_of(request.uri().path()));
-    recorder.sent(("client", &gateway), (&what, None), MESSAGE_TIME, false);
-    tokio::time::sleep(MESSAGE_TIME).await;
-    while !seen.cluster.network().until_runs(seen.who).await {}
+impl Tap {
+    async fn forward(
+        self,
+        mut reader: impl AsyncRead + Unpin,
+        mut writer: impl AsyncWrite + Unpin,
+    ) -> io::Result<()> {
+        let mut bytes = Vec::with_capacity(PIPE_BYTES);
+        while reader.read_buf(&mut bytes).await? > 0 {
+            self.record(&bytes).await;
+            writer.write_all(&bytes).await?;
+            bytes.clear();
+        }
+        writer.shutdown().await
+    }
 
-    let response = next.run(request).await;
+    /// Records the request or response that begins with these bytes, and gives it its time.
+    async fn record(&self, bytes: &[u8]) {
+        let line = bytes
+            .split(|byte| *byte == b'\r')
+            .next()
+            .unwrap_or_default();
+        let words: Vec<_> = str::from_utf8(line)
+            .unwrap_or_default()
+            .splitn(3, ' ')
+            .collect();
+        let gateway = self.gateway.to_string();
+        let (ends, what) = match words[..] {
+            [method, target, "HTTP/1.1"] => (
+                ("client", &*gateway),
+                format!("{method} {}", key_of(target)),
+            ),
+            ["HTTP/1.1", status, _] if status != "100" => ((&*gateway, "client"), status.into()),
+            _ => return,
+        };
 
-    let status = response.status().as_u16().to_string();
-    recorder.sent((&gateway, "client"), (&status, None), MESSAGE_TIME, false);
-    tokio::time::sleep(MESSAGE_TIME).await;
-    response
+        self.cluster
+            .options()
+            .recorder
+            .sent(ends, (&what, None), MESSAGE_TIME, false);
+        tokio::time::sleep(MESSAGE_TIME).await;
+        while !self.cluster.network().until_runs(self.gateway).await {}
+    }
 }
 
 /// Returns the key of the object at `path`.
 fn key_of(path: &str) -> String {
+    let path = path.split('?').next().unwrap_or_default();
     let key = path.rsplit('/').next().unwrap_or_default();
     percent_decode_str(key).decode_utf8_lossy().into_owned()
 }

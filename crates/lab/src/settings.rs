@@ -37,8 +37,7 @@ pub fn apply(settings: &GatewaySettings, options: &mut Options) -> Result<(), De
             "repair-after" => coord.repair_after = time(name, value)?,
             "repair-rate" => coord.repair_rate = number(name, value)?,
             "rebalance-after" => coord.rebalance_after = time(name, value)?,
-            // It is a setting of the routes, and not of the simulated cluster.
-            "skip-auth" => {}
+            "skip-auth" => options.apis.get_or_insert_default().skips_auth = value == "1",
             other => {
                 let problem = format!("the lab does not have the setting `{other}`");
                 return Err(DemoError::usage(problem));

@@ -1,13 +1,10 @@
 //! A cluster of production components, on simulated machines that can lose power at any time.
 //!
-//! The real components are the chunk store of `dn::Node`, `consensus::Group` with redb tables,
-//! `coord::Coordinator` with all its loops, `objects::Objects` with its lease, and optionally the
-//! HTTP between them. The disk, network, clock and entropy are simulated. Everything runs on the
-//! caller's runtime, which must have one thread and paused time (see [`on_one_thread`]). Then time
-//! advances only when all tasks wait.
+//! Each process is started by [`server::start`], like a real one. The disk, network, clock and
+//! entropy are simulated. Everything runs on the caller's runtime, which must have one thread and
+//! paused time (see [`on_one_thread`]). Then time advances only when all tasks wait.
 
-use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,44 +12,35 @@ use api::poison::Marker;
 use api::rpc::Remote;
 use api::{Clock, Disk, Entropy, Metadata, NodeDirectory};
 use bootstrap::Secret;
-use client::{Http, framed_metadata};
-use consensus::{ConsensusError, Formation, FormationConfig, Group, Transport};
+use client::Connector;
 use coord::Coordinator;
-use coord::HttpTransport;
-use coord::seal::Sealer;
-use datapath::Connect;
 use domain::ChunkId;
-use futures_util::future::BoxFuture;
-use futures_util::future::try_join_all;
+use futures_util::future::{BoxFuture, try_join_all};
 use objects::Objects;
+use parking_lot::Mutex;
+use server::{Config, DirectCalls, Exit, Handle, Platform};
 use testkit::clock::SimClock;
 use testkit::entropy::SeededEntropy;
 use testkit::sim_disk::SimDisk;
 
+use crate::configs;
+pub use crate::configs::{META, NODE_RESERVE_BYTES, home};
 use crate::coordinator_lines::RaftLines;
 use crate::directory::Directory;
 use crate::injected_bug::InjectedBug;
-use crate::network::{Lines, Network};
+use crate::network::Network;
+use crate::node_lines::Lines;
 use crate::options::Options;
 use crate::power::{Power, Process};
 use crate::process_id::ProcessId;
 use crate::random::Random;
-use crate::streams::{RemoteNodes, Streams};
+use crate::streams::{Ports, Streams};
 
 /// Start time of the simulation.
 pub const BEGIN_MS: u64 = 1_750_000_000_000;
 
-/// Bytes that nodes keep free, so that a stamp can be written when the disk is full for chunks.
-pub const NODE_RESERVE_BYTES: u64 = 16 << 10;
-
 /// Timeout for starting a process. Recovery alone may wait for ten minutes.
 const UP_WITHIN: Duration = Duration::from_secs(900);
-
-/// Small segments, because the disks are in memory.
-const SMALL_SEGMENTS: dn::SegmentSizes = dn::SegmentSizes {
-    first: 16 << 10,
-    largest: 256 << 10,
-};
 
 /// Why a process did not start.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -79,7 +67,11 @@ struct Parts {
     /// The same clock, to set it wrong.
     settable_clock: Arc<SimClock>,
     entropy: Arc<dyn Entropy>,
-    secret: Secret,
+    ports: Arc<Ports>,
+    /// The settings for the next start of each machine.
+    configs: Mutex<BTreeMap<ProcessId, Config>>,
+    /// How processes have ended on their own, until their next start.
+    exits: Mutex<BTreeMap<ProcessId, Result<Exit, String>>>,
 }
 
 impl Cluster {
@@ -95,21 +87,29 @@ impl Cluster {
         let mut random = Random::new(options.seed);
         consensus::seed_elections(random.number());
         let recorder = &options.recorder;
-        let machines = (0..options.gateways)
-            .map(ProcessId::Gateway)
-            .chain((0..options.coordinators).map(ProcessId::Coordinator))
-            .chain((0..options.nodes).map(ProcessId::Node));
-        let power = Power::new(machines, options.seed, options.disk_time, recorder.clone());
+        let ports = Arc::new(Ports::default());
+        let configs = options
+            .machines()
+            .map(|who| (who, configs::config(who, &options, &secret, &entropy)))
+            .collect();
+        let power = Power::new(
+            options.machines(),
+            options.seed,
+            options.disk_time,
+            recorder.clone(),
+        );
         let network = Network::new(random.number(), options.message_time, recorder.clone());
         Self(Arc::new(Parts {
             power,
             network,
-            directory: Directory::new(&options, clock.clone(), &secret),
+            directory: Directory::new(&options, ports.clone(), clock.clone(), &secret),
             options,
             clock,
             settable_clock,
             entropy,
-            secret,
+            ports,
+            configs: Mutex::new(configs),
+            exits: Mutex::default(),
         }))
     }
 
@@ -135,6 +135,26 @@ impl Cluster {
         &self.0.network
     }
 
+    /// Returns connections for a client outside of the cluster. No fault of the network hits them.
+    pub fn connector(&self) -> Arc<dyn Connector> {
+        self.0.ports.clone()
+    }
+
+    /// Changes the settings for the next start of a machine.
+    pub fn configure(&self, who: ProcessId, change: impl FnOnce(&mut Config)) {
+        self.0.configs.lock().entry(who).and_modify(change);
+    }
+
+    /// Returns the process of a machine, if it runs.
+    pub fn handle(&self, who: ProcessId) -> Option<Handle> {
+        self.0.directory.handle(who)
+    }
+
+    /// Returns how the last process of a machine has ended, unless it runs or was killed.
+    pub fn exit(&self, who: ProcessId) -> Option<Result<Exit, String>> {
+        self.0.exits.lock().get(&who).cloned()
+    }
+
     /// Returns the object service of the first gateway, if it runs.
     pub fn objects(&self) -> Option<Objects> {
         self.gateway(0)
@@ -142,7 +162,7 @@ impl Cluster {
 
     /// Returns the object service of a gateway, if it runs.
     pub fn gateway(&self, nth: usize) -> Option<Objects> {
-        self.0.directory.gateway(nth)
+        self.handle(ProcessId::Gateway(nth))?.objects()
     }
 
     /// Returns the first coordinator, if it runs.
@@ -174,19 +194,19 @@ impl Cluster {
     }
 
     /// Returns the metadata as gateway `nth` reaches them.
+    ///
+    /// # Panics
+    /// If it does not run.
     pub fn metadata(&self, nth: usize) -> Arc<dyn Metadata> {
-        let who = ProcessId::Gateway(nth);
-        if self.0.options.streams {
-            let names = (0..self.0.options.coordinators).map(Directory::name_of_coordinator);
-            Arc::new(framed_metadata(self.http(who), names.collect()))
-        } else {
-            Arc::new(Remote(self.lines(who)))
-        }
+        let handle = self.handle(ProcessId::Gateway(nth));
+        handle
+            .and_then(|it| it.metadata())
+            .expect("the gateway runs")
     }
 
     /// Returns node `nth`, if it runs.
     pub fn node(&self, nth: usize) -> Option<dn::Node> {
-        self.0.directory.node_itself(nth)
+        self.handle(ProcessId::Node(nth))?.nodes().pop()
     }
 
     /// Returns the disk of node `nth`.
@@ -260,7 +280,8 @@ impl Cluster {
             self.boot(who).await?;
         }
         // Coordinators need each other to form a group.
-        let coordinators = those(|who| matches!(who, ProcessId::Coordinator(_)));
+        let coordinators =
+            those(|who| matches!(who, ProcessId::Coordinator(_) | ProcessId::Server(_)));
         try_join_all(coordinators.map(|who| self.boot(who))).await?;
         for who in those(|who| matches!(who, ProcessId::Gateway(_))) {
             self.boot(who).await?;
@@ -268,91 +289,128 @@ impl Cluster {
         Ok(())
     }
 
-    /// Starts the process of a machine, which must not run.
+    /// Starts the process of a machine, which must not run, and waits until it is ready.
     pub fn boot(&self, who: ProcessId) -> BoxFuture<'_, Result<(), BootError>> {
         Box::pin(async move {
-            self.reap();
-            if let ProcessId::Coordinator(_) = who {
-                self.repair_disk(who)?;
-            }
-            let (process, disk) = self.0.power.boot(who);
-            let started = async {
-                match who {
-                    ProcessId::Node(nth) => self.boot_node(nth, disk, &process).await,
-                    ProcessId::Coordinator(nth) => self.boot_coordinator(nth, disk, &process).await,
-                    ProcessId::Gateway(nth) => self.boot_gateway(nth).await,
-                }
-            };
-
-            let outcome = tokio::time::timeout(UP_WITHIN, started).await;
-            if process.is_over() {
-                self.reap();
-                return Err(BootError::Cut);
-            }
-
-            if outcome.is_ok() {
-                self.record_start(who);
-            }
-            let outcome = outcome.unwrap_or_else(|_| Err(format!("not ready after {UP_WITHIN:?}")));
-            outcome.map_err(|why| BootError::Broken(format!("{who:?} did not start: {why}")))
-        })
-    }
-
-    /// Shuts all processes down cleanly: releases the lease and saves the tables.
-    pub fn shut_down(&self) -> BoxFuture<'_, Result<(), BootError>> {
-        Box::pin(async move {
-            for nth in 0..self.0.options.gateways {
-                if let Some(objects) = self.0.directory.remove_gateway(nth) {
-                    objects.close().await;
-                }
-            }
-            for nth in 0..self.0.options.coordinators {
-                if let Some(coordinator) = self.0.directory.remove_coordinator(nth) {
-                    let saved = coordinator.group().shutdown().await;
-                    saved.map_err(|error| {
-                        BootError::Broken(format!("the coordinator failed to stop: {error}"))
-                    })?;
-                }
-            }
-            for who in self.0.power.all() {
-                self.kill(who);
-            }
+            self.spawn(who)?;
+            let ready = tokio::time::timeout(UP_WITHIN, self.until_ready(who)).await;
+            ready.map_err(|_| {
+                BootError::Broken(format!("{who} is not ready after {UP_WITHIN:?}"))
+            })??;
+            self.record_start(who);
             Ok(())
         })
     }
 
-    async fn boot_node(
-        &self,
-        nth: usize,
-        disk: Arc<dyn api::Disk>,
-        process: &Arc<Process>,
-    ) -> Result<(), String> {
+    /// Starts the process of a machine, without waiting for it.
+    pub fn spawn(&self, who: ProcessId) -> Result<(), BootError> {
+        self.reap();
+        let config = self.0.configs.lock()[&who].clone();
+        if config.coordinator.is_some() {
+            self.prepare_disk(who, &config)
+                .map_err(|error| BootError::Broken(format!("{who}: {error}")))?;
+        }
+
+        let (process, disk) = self.0.power.boot(who);
+        let (handle, running) = server::start(config, self.platform(who, &process, disk));
+        self.0.directory.enter(who, handle, process.clone());
+        self.0.exits.lock().remove(&who);
+
+        let parts = Arc::downgrade(&self.0);
+        process.spawn(async move {
+            let exit = running.await.map_err(|error| format!("{error:#}"));
+            if let Some(parts) = parts.upgrade() {
+                Self(parts).supervise(who, exit);
+            }
+        });
+        Ok(())
+    }
+
+    /// Stops a process like SIGTERM. Returns how it has ended.
+    pub async fn stop(&self, who: ProcessId) -> Option<Result<Exit, String>> {
+        self.handle(who)?.stop();
+        self.0.power.process(who).ended().await;
+        self.exit(who)
+    }
+
+    /// Stops all processes, the gateways first.
+    pub async fn shut_down(&self) -> Result<(), BootError> {
+        for who in self.0.power.all() {
+            match self.stop(who).await {
+                None | Some(Ok(Exit::Stopped)) => {}
+                Some(exit) => return Err(BootError::Broken(format!("{who} ended with {exit:?}"))),
+            }
+        }
+        Ok(())
+    }
+
+    async fn until_ready(&self, who: ProcessId) -> Result<(), BootError> {
+        // A server can start again on its own.
+        while let Some(handle) = self.handle(who) {
+            let process = self.0.power.process(who);
+            tokio::select! {
+                biased;
+                () = process.ended() => self.reap(),
+                _ = handle.until_ready() => return Ok(()),
+            }
+        }
+        Err(match self.exit(who) {
+            Some(Err(why)) => BootError::Broken(format!("{who} did not start: {why}")),
+            _ => BootError::Cut,
+        })
+    }
+
+    fn platform(&self, who: ProcessId, process: &Arc<Process>, disk: Arc<dyn Disk>) -> Platform {
         let parts = &*self.0;
-        let options = dn::Options {
-            reserve_bytes: Some(NODE_RESERVE_BYTES),
-            segments: parts.options.segments.then_some(SMALL_SEGMENTS),
-            ..dn::Options::default()
+        let streams = Arc::new(Streams {
+            from: who,
+            process: process.clone(),
+            network: parts.network.clone(),
+            ports: parts.ports.clone(),
+        });
+        let lines = Lines::new(who, parts.network.clone(), parts.directory.clone());
+        let direct = DirectCalls {
+            nodes: Arc::new(lines.clone()),
+            metadata: Arc::new(Remote(lines.clone())),
+            raft: Arc::new(RaftLines {
+                lines,
+                process: process.clone(),
+            }),
         };
 
-        let node = dn::Node::open(
+        Platform {
             disk,
-            parts.clock.clone(),
-            parts.entropy.clone(),
-            home(nth),
-            options,
-        )
-        .await;
-        let node = node.map_err(|error| error.to_string())?;
-        let node = node.with_peers(self.nodes_for(ProcessId::Node(nth)));
-        let router = dn::http::router(
-            node.clone(),
-            Some(parts.secret.clone()),
-            parts.clock.clone(),
-        );
-        parts
-            .directory
-            .enter_node(nth, node, process.clone(), router);
-        Ok(())
+            clock: parts.clock.clone(),
+            entropy: parts.entropy.clone(),
+            host_name: who.to_string(),
+            listeners: streams.clone(),
+            tls: None,
+            to_nodes: streams.clone(),
+            to_coords: streams,
+            direct: (!parts.options.streams).then_some(direct),
+        }
+    }
+
+    /// Does what the command does when its process has ended.
+    fn supervise(&self, who: ProcessId, mut exit: Result<Exit, String>) {
+        // The errors of a process that has just lost its power mean nothing.
+        if self.0.power.process(who).is_over() {
+            return;
+        }
+
+        self.kill(who);
+        if exit == Ok(Exit::Restart) {
+            let Err(error) = self.spawn(who) else { return };
+            exit = Err(error.to_string());
+        }
+        self.0.exits.lock().insert(who, exit);
+    }
+
+    /// Forgets the processes that have ended.
+    fn reap(&self) {
+        for who in self.down() {
+            self.0.directory.remove(who);
+        }
     }
 
     /// Records that a process runs, and which chunks a node has.
@@ -377,106 +435,12 @@ impl Cluster {
         buckets.flat_map(Result::unwrap_or_default).collect()
     }
 
-    /// Opens the metadata of a coordinator: alone, or as a member of a group.
-    async fn open_group(
-        &self,
-        nth: usize,
-        disk: Arc<dyn api::Disk>,
-        settings: consensus::Settings,
-        process: &Arc<Process>,
-    ) -> Result<Group, ConsensusError> {
-        let parts = &*self.0;
-        if parts.options.coordinators == 1 {
-            return Group::open(settings, disk, parts.clock.clone()).await;
-        }
-
-        let names = (0..parts.options.coordinators).map(Directory::name_of_coordinator);
-        let who = ProcessId::Coordinator(nth);
-        let transport: Arc<dyn Transport> = if parts.options.streams {
-            Arc::new(HttpTransport::new(self.http(who)))
-        } else {
-            Arc::new(RaftLines {
-                lines: self.lines(who),
-                process: process.clone(),
-            })
-        };
-        let formation = Formation::start(FormationConfig {
-            settings,
-            own: Directory::name_of_coordinator(nth),
-            peers: names.collect(),
-            transport,
-            disk,
-            clock: parts.clock.clone(),
-            entropy: parts.entropy.clone(),
-        })
-        .await?;
-        let directory = &parts.directory;
-        directory.enter_formation(nth, formation.clone(), process.clone());
-        formation.joined().await
-    }
-
-    async fn boot_coordinator(
-        &self,
-        nth: usize,
-        disk: Arc<dyn api::Disk>,
-        process: &Arc<Process>,
-    ) -> Result<(), String> {
-        let parts = &*self.0;
-        let settings = consensus::Settings {
-            log_keep_entries: parts.options.log_keep_entries,
-            log_file_bytes: parts.options.log_file_bytes,
-            table_cache_bytes: 8 << 20,
-            ..consensus::Settings::simulated(META)
-        };
-
-        let group = self.open_group(nth, disk, settings, process).await;
-        let group = group.map_err(|error| error.to_string())?;
-
-        let who = ProcessId::Coordinator(nth);
-        let lines = self.nodes_for(who);
-        let mut settings = parts.options.coord.clone();
-        settings.sealer = Sealer::new([parts.secret.expose()]);
-        if settings.nodes.is_empty() {
-            settings.nodes = (0..parts.options.nodes).map(Directory::name).collect();
-        }
-
-        let started = Coordinator::start(
-            group.clone(),
-            lines,
-            parts.clock.clone(),
-            parts.entropy.clone(),
-            settings,
-        )
-        .await;
-        let coordinator = match started {
-            Ok(coordinator) => coordinator,
-            Err(error) => {
-                tokio::spawn(async move { drop(group.shutdown().await) });
-                return Err(error.to_string());
-            }
-        };
-
-        self.supervise(who, group.clone(), process.clone());
-        let meta = Arc::new(coordinator.clone());
-        let router = coord::http::rpc_router(meta);
-        // A client waits for a slow commit only while the coordinator says that it leads.
-        let health = coord::http::health_router(Arc::new(move || coord::http::Health {
-            leads: group.leads_a_majority(),
-            ..Default::default()
-        }));
-        let router = health.merge(parts.directory.guard(router));
-        parts
-            .directory
-            .enter_coordinator(nth, coordinator, process.clone(), router);
-        Ok(())
-    }
-
-    /// Does what an operator does after a failed sync of the coordinator's disk: reboots the
-    /// machine and removes the marker.
+    /// Does what an operator does before a start: mounts the disks of a server. After a failed
+    /// sync, reboots the machine and removes the markers.
     ///
     /// Also reboots if the coordinator was killed before it could write the marker. An operator
     /// would see the error in the kernel's log.
-    fn repair_disk(&self, who: ProcessId) -> Result<(), BootError> {
+    fn prepare_disk(&self, who: ProcessId, config: &Config) -> std::io::Result<()> {
         let disk = self.0.power.disk(who);
         if disk.sync_failed() {
             self.cut(&[who]);
@@ -484,110 +448,25 @@ impl Cluster {
         if disk.is_down() {
             disk.restart();
         }
-        let marker = Marker::of(Path::new(META));
-        let removed = match marker.read(disk) {
-            Some(_) => disk
-                .remove(marker.path())
-                .and_then(|()| disk.sync_dir(Path::new(META))),
-            None => Ok(()),
-        };
-
-        removed.map_err(|error| BootError::Broken(format!("failed to remove the marker: {error}")))
-    }
-
-    /// Ends a coordinator's process when its storage fails, as in production.
-    fn supervise(&self, who: ProcessId, group: Group, process: Arc<Process>) {
-        let power = self.0.power.clone();
-        tokio::spawn(async move {
-            tokio::select! {
-                biased;
-                () = process.ended() => {}
-                _ = group.failed() => if !process.is_over() { power.kill(who) },
-            }
-        });
-    }
-
-    async fn boot_gateway(&self, nth: usize) -> Result<(), String> {
-        let lines = self.nodes_for(ProcessId::Gateway(nth));
-        let settings = self.0.options.objects.clone();
-        let objects = Objects::start(self.metadata(nth), lines, settings);
-        self.0.directory.enter_gateway(nth, objects.clone());
-        objects.until_ready(false).await;
-        Ok(())
-    }
-
-    fn nodes_for(&self, who: ProcessId) -> Arc<dyn Connect> {
-        if self.0.options.streams {
-            Arc::new(RemoteNodes(self.http(who)))
-        } else {
-            Arc::new(self.lines(who))
-        }
-    }
-
-    /// Returns a client for the present process of a machine.
-    fn http(&self, who: ProcessId) -> Http {
-        let parts = &*self.0;
-        let streams = Streams {
-            from: who,
-            process: parts.power.process(who),
-            network: parts.network.clone(),
-            directory: Arc::downgrade(&parts.directory),
-        };
-        Http::new(
-            Arc::new(streams),
-            parts.clock.clone(),
-            Some(parts.secret.share()),
-        )
-    }
-
-    fn lines(&self, who: ProcessId) -> Lines {
-        Lines::new(who, self.0.network.clone(), self.0.directory.clone())
-    }
-
-    /// Shuts down the components of processes that have ended.
-    fn reap(&self) {
-        let directory = &self.0.directory;
-        for who in self.down() {
-            match who {
-                ProcessId::Gateway(nth) => drop(directory.remove_gateway(nth)),
-                ProcessId::Node(nth) => directory.remove_node(nth),
-                ProcessId::Coordinator(nth) => {
-                    if let Some(formation) = directory.remove_formation(nth) {
-                        tokio::spawn(async move { drop(formation.shutdown().await) });
-                    }
-                    if let Some(coordinator) = directory.remove_coordinator(nth) {
-                        let group = coordinator.group().clone();
-                        // This ends the loops. The group ends as well, because its disk rejects all
-                        // access.
-                        drop(coordinator);
-                        tokio::spawn(async move { drop(group.shutdown().await) });
-                    }
-                }
+        for file in disk.files() {
+            if let Some(dir) = file.parent().filter(|dir| Marker::of(dir).path() == file) {
+                disk.remove(&file)?;
+                disk.sync_dir(dir)?;
             }
         }
+        let mut missing = config.disks.iter().filter(|it| !disk.exists(it));
+        missing.try_for_each(|path| api::disk::make_dir(disk, path))
     }
 }
 
 impl Drop for Parts {
     /// Breaks the cycle of references between components, connections and directory.
     fn drop(&mut self) {
-        for nth in 0..self.options.gateways {
-            self.directory.remove_gateway(nth);
+        for who in self.power.all() {
+            self.power.process(who).end();
+            self.directory.remove(who);
         }
-        for nth in 0..self.options.coordinators {
-            self.directory.remove_coordinator(nth);
-            self.directory.remove_formation(nth);
-        }
-        (0..self.options.nodes).for_each(|nth| self.directory.remove_node(nth));
     }
-}
-
-/// Directory of the coordinator.
-pub const META: &str = "/meta";
-
-/// Returns the directory of node `nth`.
-pub fn home(nth: usize) -> PathBuf {
-    Path::new("/data").join(format!("dn{}", nth + 1))
 }
 
 /// Runs `story` on one thread with paused time. All of its tasks have ended when this returns.

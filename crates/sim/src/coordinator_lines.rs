@@ -12,7 +12,8 @@ use bytes::Bytes;
 use consensus::{Transport, Unreachable};
 use tokio::time::timeout;
 
-use crate::network::{Letter, Lines, SILENCE};
+use crate::network::{Letter, SILENCE};
+use crate::node_lines::Lines;
 use crate::power::Process;
 use crate::process_id::ProcessId;
 use crate::recorder::What;

@@ -30,6 +30,7 @@
 
 pub mod checks;
 pub mod cluster;
+pub mod configs;
 pub mod contents;
 mod coordinator_lines;
 pub mod directory;
@@ -38,6 +39,7 @@ pub mod faults;
 pub mod injected_bug;
 pub mod model;
 pub mod network;
+mod node_lines;
 pub mod notes;
 pub mod options;
 mod panics;

@@ -2,6 +2,10 @@
 
 use std::time::Duration;
 
+use bootstrap::Secret;
+use server::config::GatewayConfig;
+
+use crate::process_id::ProcessId;
 use crate::recorder::Recorder;
 
 /// Connections between the components of the cluster.
@@ -24,6 +28,12 @@ pub struct Options {
     pub coordinators: usize,
     /// Number of gateways.
     pub gateways: usize,
+    /// Number of servers. A cluster has either these, or the three separate roles.
+    pub servers: usize,
+    /// The APIs of the gateways. Without them, a test calls the object service itself.
+    pub apis: Option<GatewayConfig>,
+    /// The first URL key, without which these APIs do not serve.
+    pub url_key: Option<Secret>,
     /// Connections between the components: direct calls or HTTP.
     pub wiring: Wiring,
     /// Whether all processes use the production clients, with their frames, bulk connections and
@@ -77,6 +87,9 @@ impl Options {
             nodes: 3,
             coordinators: 1,
             gateways: 1,
+            servers: 0,
+            apis: None,
+            url_key: None,
             wiring: Wiring::default(),
             streams: false,
             objects,
@@ -88,6 +101,39 @@ impl Options {
             log_file_bytes: 64 << 10,
             segments: seed % 2 == 1,
         }
+    }
+
+    /// Returns settings for `kvfs server` with its defaults, on `count` machines.
+    pub fn servers(seed: u64, count: usize) -> Self {
+        Self {
+            nodes: 0,
+            coordinators: 0,
+            gateways: 0,
+            servers: count,
+            apis: Some(GatewayConfig::default()),
+            streams: true,
+            segments: true,
+            objects: objects::Settings {
+                begins_small: true,
+                ..objects::Settings::default()
+            },
+            coord: coord::Settings {
+                copies: 3,
+                node_backups: Duration::from_secs(300),
+                ..coord::Settings::default()
+            },
+            message_time: Duration::from_millis(1),
+            ..Self::new(seed)
+        }
+    }
+
+    /// Returns all machines.
+    pub fn machines(&self) -> impl Iterator<Item = ProcessId> + use<> {
+        (0..self.gateways)
+            .map(ProcessId::Gateway)
+            .chain((0..self.coordinators).map(ProcessId::Coordinator))
+            .chain((0..self.nodes).map(ProcessId::Node))
+            .chain((0..self.servers).map(ProcessId::Server))
     }
 
     /// Switches off that the coordinator repairs, moves and verifies chunks. Then the loss of a

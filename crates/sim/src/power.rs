@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use api::disk::{Disk, DiskDir, DiskFile, Space};
@@ -27,8 +27,10 @@ pub struct Process {
     over: watch::Sender<bool>,
     /// Guards of directory locks. They are released when the process ends, even if some of its
     /// tasks still exist.
-    locks: Mutex<Vec<Box<dyn Send + Sync>>>,
+    locks: Mutex<Vec<Weak<Lock>>>,
 }
+
+type Lock = Mutex<Option<Box<dyn Send + Sync>>>;
 
 impl Process {
     /// Returns a process that runs, or has already ended if `over` is set.
@@ -50,9 +52,23 @@ impl Process {
         self.over.subscribe().wait_for(|over| *over).await.ok();
     }
 
-    fn end(&self) {
+    /// Runs a task that ends with this process.
+    pub(crate) fn spawn(self: &Arc<Self>, task: impl Future<Output = ()> + Send + 'static) {
+        let process = self.clone();
+        tokio::spawn(async move {
+            tokio::select! {
+                biased;
+                () = process.ended() => {}
+                () = task => {}
+            }
+        });
+    }
+
+    pub(crate) fn end(&self) {
         self.over.send_replace(true);
-        self.locks.lock().clear();
+        for guard in self.locks.lock().drain(..).filter_map(|it| it.upgrade()) {
+            guard.lock().take();
+        }
     }
 }
 
@@ -268,9 +284,9 @@ impl Disk for Fenced {
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Send + Sync>> {
-        let guard = self.look()?.lock(path)?;
-        self.process.locks.lock().push(guard);
-        Ok(Box::new(()))
+        let guard = Arc::new(Mutex::new(Some(self.look()?.lock(path)?)));
+        self.process.locks.lock().push(Arc::downgrade(&guard));
+        Ok(Box::new(guard))
     }
 
     fn spawn(&self, job: Box<dyn FnOnce() + Send>) {

@@ -4,97 +4,125 @@
 //! after their sender has given up the request. They wait while the network is cut, a process is
 //! paused, or a test holds them. A connection breaks when one of its processes ends.
 //!
-//! Limits: these connections have no random delays or losses, and are not recorded.
+//! Limits: these connections are not recorded.
 
-use std::io;
-use std::sync::{Arc, Weak};
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
 
-use api::ChunkStore;
 use async_trait::async_trait;
-use bootstrap::server::{ServerOptions, serve_stream};
-use client::{Connector, Http, HttpChunkStore, Stream};
-use datapath::Connect;
-use domain::view::NodeView;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, duplex, split};
-use tokio_util::sync::CancellationToken;
+use bootstrap::server::{Server, Socket};
+use client::{Connector, Stream};
+use futures_util::{StreamExt, stream};
+use parking_lot::Mutex;
+use server::Listen;
+use tokio::io::{
+    AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, ReadBuf, duplex, split,
+};
+use tokio::sync::mpsc;
 
-use crate::directory::{Directory, PIPE_BYTES};
 use crate::network::{Channel, Message, Network};
 use crate::power::Process;
 use crate::process_id::ProcessId;
 
-/// Opens the connections of one process.
+/// Buffer size of a connection in bytes.
+const PIPE_BYTES: usize = 64 << 10;
+
+/// Connections that wait for a listener, as many as for a real one.
+const BACKLOG: usize = 4096;
+
+/// The address of clients outside of the cluster.
+const OUTSIDE: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1));
+
+/// The listeners of all machines, each under the name and under the IP address of its machine.
+#[derive(Default)]
+pub(crate) struct Ports(Mutex<BTreeMap<String, Port>>);
+
+#[derive(Clone)]
+struct Port {
+    machine: ProcessId,
+    process: Arc<Process>,
+    backlog: mpsc::Sender<(Box<dyn Socket>, SocketAddr)>,
+}
+
+impl Ports {
+    /// Returns the client's end of a new connection, and the machine at its other end.
+    fn open(&self, address: &str, client: IpAddr) -> io::Result<(DuplexStream, ProcessId)> {
+        let refused = ErrorKind::ConnectionRefused;
+        let ports = self.0.lock();
+        let port = ports
+            .get(address)
+            .filter(|it| !it.process.is_over())
+            .ok_or(refused)?;
+
+        let (client_end, socket) = duplex(PIPE_BYTES);
+        let socket = FencedSocket {
+            socket,
+            process: port.process.clone(),
+        };
+        port.backlog
+            .try_send((Box::new(socket), (client, 0).into()))
+            .map_err(|_| refused)?;
+        Ok((client_end, port.machine))
+    }
+}
+
+/// Connects past the simulated network.
+#[async_trait]
+impl Connector for Ports {
+    async fn connect(&self, address: &str) -> io::Result<Box<dyn Stream>> {
+        Ok(Box::new(self.open(address, OUTSIDE)?.0))
+    }
+}
+
+/// Opens the listeners and the connections of one process.
 pub(crate) struct Streams {
     pub from: ProcessId,
     pub process: Arc<Process>,
     pub network: Arc<Network>,
-    pub directory: Weak<Directory>,
+    pub ports: Arc<Ports>,
+}
+
+#[async_trait]
+impl Listen for Streams {
+    async fn bind(&self, address: &str) -> io::Result<Server> {
+        let number = address.rsplit(':').next().and_then(|it| it.parse().ok());
+        let address = SocketAddr::new(self.from.ip(), number.ok_or(ErrorKind::InvalidInput)?);
+        let (backlog, mut connections) = mpsc::channel(BACKLOG);
+        let port = Port {
+            machine: self.from,
+            process: self.process.clone(),
+            backlog,
+        };
+
+        let mut ports = self.ports.0.lock();
+        ports.insert(format!("{}:{}", self.from, address.port()), port.clone());
+        ports.insert(address.to_string(), port);
+        let connections = stream::poll_fn(move |context| connections.poll_recv(context));
+        Ok(Server::new(address, connections.boxed()))
+    }
 }
 
 #[async_trait]
 impl Connector for Streams {
     async fn connect(&self, address: &str) -> io::Result<Box<dyn Stream>> {
-        let refused = io::ErrorKind::ConnectionRefused;
-        let directory = self.directory.upgrade().ok_or(refused)?;
-        let to = directory.process_at(address).ok_or(refused)?;
-        let listener = match (self.from, to) {
-            (ProcessId::Coordinator(_), ProcessId::Coordinator(nth)) => directory
-                .formation(nth)
-                .map(|(formation, process)| (coord::http::raft_router(formation), process))
-                .map(|(router, process)| (directory.guard(router), process)),
-            _ => directory.listener(address),
-        };
-        let (router, server) = listener.ok_or(refused)?;
-        if server.is_over() || self.process.is_over() {
-            return Err(refused.into());
+        if self.process.is_over() {
+            return Err(ErrorKind::ConnectionRefused.into());
         }
 
+        let (far, to) = self.ports.open(address, self.from.ip())?;
         let (client_end, near) = duplex(PIPE_BYTES);
-        let (far, server_end) = duplex(PIPE_BYTES);
-        let options = ServerOptions::default();
-        spawn_in(
-            server,
-            serve_stream(server_end, router, options, CancellationToken::new()),
-        );
         let link = Link {
             network: self.network.clone(),
             from: self.from,
             to,
         };
-        spawn_in(self.process.clone(), link.relay(near, far));
+        self.process.spawn(link.relay(near, far));
         Ok(Box::new(client_end))
     }
-}
-
-/// The production clients for data nodes.
-pub(crate) struct RemoteNodes(pub Http);
-
-impl Connect for RemoteNodes {
-    fn connect(&self, node: &NodeView) -> Arc<dyn ChunkStore> {
-        Arc::new(self.store(node).with_frames())
-    }
-
-    fn connect_in_background(&self, node: &NodeView) -> Arc<dyn ChunkStore> {
-        Arc::new(self.store(node).in_background())
-    }
-}
-
-impl RemoteNodes {
-    fn store(&self, node: &NodeView) -> HttpChunkStore {
-        HttpChunkStore::new(self.0.clone(), node.addr.clone())
-            .for_caller(node.generation, node.directory())
-    }
-}
-
-/// Runs a task that ends with its process.
-fn spawn_in(process: Arc<Process>, task: impl Future<Output = ()> + Send + 'static) {
-    tokio::spawn(async move {
-        tokio::select! {
-            biased;
-            () = process.ended() => {}
-            () = task => {}
-        }
-    });
 }
 
 /// The way from a client to a server.
@@ -124,10 +152,12 @@ impl Link {
 
         let (from_client, to_client) = split(client);
         let (from_server, to_server) = split(server);
-        tokio::join!(
+        // After an error, dropping both ends breaks the connection.
+        tokio::try_join!(
             self.forward(request, first.as_slice().chain(from_client), to_server),
-            self.forward(response, from_server, to_client),
-        );
+            self.forward(response, from_server, to_client)
+        )
+        .ok();
     }
 
     async fn forward(
@@ -135,17 +165,20 @@ impl Link {
         message: Message,
         mut reader: impl AsyncRead + Unpin,
         mut writer: impl AsyncWrite + Unpin,
-    ) {
+    ) -> io::Result<()> {
         let mut bytes = Vec::with_capacity(PIPE_BYTES);
         while let Ok(1..) = reader.read_buf(&mut bytes).await {
-            self.network.flow(message).await;
+            if !self.network.flow(message).await {
+                return Err(ErrorKind::ConnectionReset.into());
+            }
             if writer.write_all(&bytes).await.is_err() {
-                return;
+                return Ok(());
             }
             bytes.clear();
         }
         // The receiver may have closed its end already.
         writer.shutdown().await.ok();
+        Ok(())
     }
 }
 
@@ -157,5 +190,43 @@ fn channel_of(request: &[u8]) -> Channel {
         Some(api::frames::PROTOCOL) => Channel::Frames,
         Some(api::bulk::PROTOCOL) => Channel::Bulk,
         _ => Channel::Http,
+    }
+}
+
+/// The server's end of a connection. The tasks of a process outlive it for a moment, and must not
+/// respond any more.
+struct FencedSocket {
+    socket: DuplexStream,
+    process: Arc<Process>,
+}
+
+impl AsyncRead for FencedSocket {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        out: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_read(context, out)
+    }
+}
+
+impl AsyncWrite for FencedSocket {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        if self.process.is_over() {
+            return Poll::Ready(Err(ErrorKind::BrokenPipe.into()));
+        }
+        Pin::new(&mut self.socket).poll_write(context, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_shutdown(context)
     }
 }

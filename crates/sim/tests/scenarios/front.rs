@@ -1,60 +1,50 @@
 //! The native API of a gateway behind the production HTTP server, with connections in memory.
 
 use api::keys::Rotation;
-use axum::Router;
-use bootstrap::paced::Slowest;
-use bootstrap::server::{ServerOptions, serve_stream};
-use edge::{Auth, Edge, UrlKeys};
+use bootstrap::Secret;
+use client::Stream;
 use sim::cluster::{BEGIN_MS, Cluster};
+use sim::options::Options;
+use sim::process_id::ProcessId;
 use sim::requests::BUCKET;
-use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::support::{gateways, leader};
+use crate::support::{SECOND, leader, pass, with_calls};
 
 /// The id of the first URL key.
 pub const FIRST_KEY: u8 = 0;
 
 /// The listener of a gateway.
 pub struct Front {
-    router: Router,
-    options: ServerOptions,
+    cluster: Cluster,
+    gateway: ProcessId,
+}
+
+/// Returns settings for gateways that have their APIs.
+pub fn with_apis() -> Options {
+    Options {
+        apis: Some(Default::default()),
+        url_key: Secret::new("the key that no test uses").ok(),
+        ..with_calls()
+    }
 }
 
 impl Front {
-    /// Starts a listener for each gateway.
+    /// Returns the listeners of all gateways, once they know the first key.
     pub async fn start_all(cluster: &Cluster) -> Vec<Self> {
         add_key(cluster, FIRST_KEY).await;
-        let mut all = Vec::new();
-        for (nth, objects) in gateways(cluster).into_iter().enumerate() {
-            let keys = UrlKeys::follow(cluster.metadata(nth), objects.views());
-            keys.until_ready().await;
-            let router = edge::router(Edge {
-                objects: objects.clone(),
-                auth: Auth::UrlKey(keys),
-                clock: cluster.clock().clone(),
-                counts: Default::default(),
-                audit: None,
-                writes_go_to: None,
-            });
-            let options = ServerOptions {
-                slowest: Slowest::new(move || objects.slowest()),
-                is_public: true,
-                ..ServerOptions::default()
-            };
-            all.push(Self { router, options });
-        }
-        all
+        pass(SECOND).await;
+        let front = |nth| Self {
+            cluster: cluster.clone(),
+            gateway: ProcessId::Gateway(nth),
+        };
+        (0..cluster.options().gateways).map(front).collect()
     }
 
     /// Opens a connection, and sends `text`.
-    pub async fn send(&self, text: &str) -> DuplexStream {
-        let (mut client, server) = tokio::io::duplex(64 << 10);
-        tokio::spawn(serve_stream(
-            server,
-            self.router.clone(),
-            self.options.clone(),
-            Default::default(),
-        ));
+    pub async fn send(&self, text: &str) -> Box<dyn Stream> {
+        let address = self.gateway.address();
+        let mut client = self.cluster.connector().connect(&address).await.unwrap();
         client.write_all(text.as_bytes()).await.unwrap();
         client
     }
@@ -83,7 +73,7 @@ pub fn head(kid: u8, method: &str, key: &str, headers: &str) -> String {
 }
 
 /// Reads the status of a response. `None` if the connection ends without one.
-pub async fn read_status(connection: &mut DuplexStream) -> Option<u16> {
+pub async fn read_status(connection: &mut Box<dyn Stream>) -> Option<u16> {
     let mut line = *b"HTTP/1.1 000";
     connection.read_exact(&mut line).await.ok()?;
     Some(String::from_utf8_lossy(&line[9..]).parse().unwrap())

@@ -4,8 +4,8 @@ use futures_util::future::join_all;
 use sim::cluster::on_one_thread;
 use sim::options::Options;
 
-use crate::front::{FIRST_KEY, Front, add_key, head, read_status};
-use crate::support::{MS, leader, pass, put_all, start, with_calls};
+use crate::front::{FIRST_KEY, Front, add_key, head, read_status, with_apis};
+use crate::support::{MS, leader, pass, put_all, start};
 
 #[test]
 fn rotation_refuses_no_live_key() {
@@ -16,7 +16,7 @@ fn rotation_refuses_no_live_key() {
             coordinators: 3,
             gateways: 2,
             message_time,
-            ..with_calls()
+            ..with_apis()
         })
         .await;
         let fronts = Front::start_all(&cluster).await;

@@ -8,8 +8,8 @@ use sim::requests::put_bytes;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinSet;
 
-use crate::front::{FIRST_KEY, Front, head, read_status};
-use crate::support::{SECOND, assert_stored, content, pass, start, timed, with_calls};
+use crate::front::{FIRST_KEY, Front, head, read_status, with_apis};
+use crate::support::{SECOND, assert_stored, content, pass, start, timed};
 
 const CLIENTS: usize = 100;
 
@@ -81,7 +81,7 @@ async fn start_gateway(budget_mib: usize) -> (Cluster, Front) {
     };
     let cluster = start(Options {
         objects,
-        ..with_calls()
+        ..with_apis()
     })
     .await;
     let front = Front::start_all(&cluster).await.remove(0);

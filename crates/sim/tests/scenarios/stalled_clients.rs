@@ -11,15 +11,15 @@ use sim::requests::get_bytes;
 use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, timeout};
 
-use crate::front::{FIRST_KEY, Front, head, read_status};
-use crate::support::{SECOND, get_all, pass, put_all, start, timed, with_calls};
+use crate::front::{FIRST_KEY, Front, head, read_status, with_apis};
+use crate::support::{SECOND, get_all, pass, put_all, start, timed};
 
 #[test]
 fn stalled_requests_end_in_time_and_store_nothing() {
     on_one_thread(async {
         let cluster = start(Options {
             objects: Default::default(),
-            ..with_calls()
+            ..with_apis()
         })
         .await;
         let front = Front::start_all(&cluster).await.remove(0);

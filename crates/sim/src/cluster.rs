@@ -230,8 +230,11 @@ impl Cluster {
             let disk = self.0.power.disk(ProcessId::Coordinator(nth));
             disk.lie_about_sync(plant == Some(InjectedBug::CoordinatorForgetsSyncs));
         }
-        for nth in 0..self.0.options.nodes {
-            self.node_disk(nth)
+        let nodes = (0..self.0.options.nodes).map(ProcessId::Node);
+        for who in nodes.chain((0..self.0.options.servers).map(ProcessId::Server)) {
+            self.0
+                .power
+                .disk(who)
                 .lie_about_sync(plant == Some(InjectedBug::NodesForgetSyncs));
         }
     }

@@ -38,9 +38,9 @@ pub enum Fault {
     /// Two machines cannot reach each other for a number of milliseconds.
     Partition(ProcessId, ProcessId, u64),
     /// The disk of a node is full for a number of milliseconds after the requests.
-    Full(usize, u64),
-    /// The n-th sync of the coordinator's disk fails.
-    SyncFails(u64),
+    Full(ProcessId, u64),
+    /// The n-th sync of a machine's disk fails.
+    SyncFails(ProcessId, u64),
 }
 
 impl Fault {
@@ -71,9 +71,29 @@ impl Fault {
                 ]);
                 Self::Partition(one, other, *random.pick(&[100, 3000, 20_000]))
             }
-            90..96 => Self::Full(random.below(nodes as u64) as usize, random.below(5000)),
-            _ => Self::SyncFails(1 + random.below(40)),
+            90..96 => Self::Full(
+                ProcessId::Node(random.below(nodes as u64) as usize),
+                random.below(5000),
+            ),
+            _ => Self::SyncFails(ProcessId::COORDINATOR, 1 + random.below(40)),
         }
+    }
+
+    /// Returns a fault of the same kinds for a cluster of `count` servers.
+    pub fn draw_for_servers(random: &mut Random, count: usize) -> Self {
+        let nth = random.below(count as u64) as usize;
+        let mut fault = Self::draw(random, count);
+        match &mut fault {
+            Self::PowerCut(_) | Self::Loss(_) => {}
+            Self::Down { who, .. } | Self::Full(who, _) | Self::SyncFails(who, _) => {
+                *who = ProcessId::Server(nth)
+            }
+            Self::Partition(one, other, _) => {
+                *one = ProcessId::Server(nth);
+                *other = ProcessId::Server((nth + 1) % count);
+            }
+        }
+        fault
     }
 
     /// Causes the fault, waits until its end, and restarts failed machines. `over` is cancelled
@@ -105,8 +125,8 @@ impl Fault {
                 tokio::time::sleep(Duration::from_millis(for_ms)).await;
                 cluster.network().set_cut(one, other, false);
             }
-            Self::Full(nth, for_ms) => {
-                let disk = cluster.node_disk(nth).clone();
+            Self::Full(who, for_ms) => {
+                let disk = cluster.power().disk(who).clone();
                 let Ok(space) = disk.space("/".as_ref()) else {
                     return Ok(());
                 };
@@ -115,8 +135,8 @@ impl Fault {
                 tokio::time::sleep(Duration::from_millis(for_ms)).await;
                 disk.set_capacity(space.total);
             }
-            Self::SyncFails(nth) => {
-                let disk = cluster.power().disk(ProcessId::COORDINATOR);
+            Self::SyncFails(who, nth) => {
+                let disk = cluster.power().disk(who);
                 disk.fail_sync(nth);
                 over.cancelled().await;
                 disk.fail_sync(u64::MAX >> 1);

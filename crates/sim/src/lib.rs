@@ -51,6 +51,8 @@ pub mod recorder;
 pub mod repair_run;
 pub mod requests;
 pub mod run_seed;
+pub mod server_client;
+mod server_story;
 mod story;
 mod streams;
 mod watching;

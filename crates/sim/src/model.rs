@@ -66,6 +66,10 @@ pub enum Answered {
     Put(u64),
     /// The delete succeeded.
     Deleted,
+    /// The put or delete succeeded. S3 tells neither a version number, nor whether the key existed.
+    Done,
+    /// The object has this content.
+    Read(Bytes),
     /// The object does not exist.
     Absent,
     /// The precondition failed. Contains the current entity tag.
@@ -190,6 +194,9 @@ fn steps(state: &KeyVersion, event: &Event) -> Vec<KeyVersion> {
     let etag = state.as_ref().map(|version| version.etag.clone());
     let right = match (&event.answered, &event.asked) {
         (Answered::Unknown, _) => return done.into_iter().chain([state.clone()]).collect(),
+        (Answered::Done, Asked::Delete { .. }) => return vec![None],
+        (Answered::Done, _) => return done.into_iter().collect(),
+        (Answered::Read(bytes), _) => state.as_ref().is_some_and(|it| it.bytes == *bytes),
         (Answered::Nothing, _) => return vec![state.clone()],
         (Answered::Put(revision), Asked::Put { .. }) => {
             let version = done.clone().flatten();
@@ -319,6 +326,11 @@ pub fn show_answer(answered: &Answered) -> String {
             });
             format!("{size} bytes {} r{revision}{part}", short(etag))
         }
+        Answered::Read(bytes) => format!(
+            "{} bytes {}",
+            bytes.len(),
+            short(&ChunkId::of(bytes).to_hex())
+        ),
         other => format!("{other:?}"),
     }
 }

@@ -4,6 +4,7 @@ use crate::cluster::on_one_thread;
 use crate::injected_bug::InjectedBug;
 use crate::notes::{Counts, Notes};
 use crate::panics;
+use crate::server_story::ServerStory;
 use crate::story::Story;
 
 /// An error that a simulation found.
@@ -37,15 +38,35 @@ pub fn run_seed(
     operations: u64,
     plant: Option<InjectedBug>,
 ) -> Result<RunSummary, Box<Finding>> {
-    let mut notes = Notes::default();
     // Repair hides the effects of injected bugs.
     let repairs = plant.is_none();
-    let ended = panics::caught(|| {
-        on_one_thread(async {
-            let mut story = Story::new(seed, repairs, &mut notes);
-            story.run(operations, plant).await
-        })
-    });
+    report(seed, async |notes| {
+        Story::new(seed, repairs, notes)
+            .run(operations, plant)
+            .await
+    })
+}
+
+/// Runs `servers` of `kvfs server` with S3 clients, through this number of faults.
+pub fn run_servers(
+    seed: u64,
+    servers: usize,
+    faults: u64,
+    plant: Option<InjectedBug>,
+) -> Result<RunSummary, Box<Finding>> {
+    report(seed, async |notes| {
+        ServerStory::new(seed, servers, notes)
+            .run(faults, plant)
+            .await
+    })
+}
+
+fn report(
+    seed: u64,
+    story: impl AsyncFnOnce(&mut Notes) -> Result<(), String>,
+) -> Result<RunSummary, Box<Finding>> {
+    let mut notes = Notes::default();
+    let ended = panics::caught(|| on_one_thread(story(&mut notes)));
 
     let what = match ended {
         Ok(Ok(())) => {

@@ -4,5 +4,6 @@
 mod leaders;
 mod one_thread;
 mod planted;
+mod servers;
 mod several;
 mod stories;

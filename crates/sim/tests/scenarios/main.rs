@@ -14,6 +14,7 @@ mod moves;
 mod overheads;
 mod overwrites;
 mod races;
+mod servers;
 mod slow_clients;
 mod slow_syncs;
 mod stalled_clients;

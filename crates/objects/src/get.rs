@@ -102,6 +102,8 @@ impl Objects {
     /// Looks an object up. Its bytes can be read until the reader is dropped.
     pub fn open(&self, request: GetRequest) -> BoxFuture<'_, Result<ObjectReader, ObjectError>> {
         Box::pin(async move {
+            // The floor comes before the lookup. Otherwise, the chunks of an object that is deleted
+            // in between could be collected while they are read.
             let guard = self.begin()?;
             let found = self.look_up(&request.name).await?;
             guard.reads(found.row.body);
@@ -124,6 +126,7 @@ impl Objects {
         known: Option<LogPosition>,
     ) -> BoxFuture<'a, Result<Opened, ObjectError>> {
         Box::pin(async move {
+            // The floor comes before the lookup, as in `open`.
             let guard = self.begin()?;
             let query = Query::version(name.clone(), id, known);
             let FoundObject { bucket, version } = self.query(query).await?;
@@ -167,6 +170,7 @@ impl Objects {
         if let Some(found) = self.inner.lookups.get(name) {
             return Ok(found);
         }
+        // A change between this moment and the response keeps that out of the cache.
         let begun = self.inner.lookups.begin();
         let found = self.retrying(|| self.inner.meta.lookup(name)).await?;
         self.inner.keeper.learn(found.index);
@@ -382,6 +386,7 @@ impl ObjectReader {
             state.enter(&first, NextExtent::first_of(span));
         }
 
+        // Once the status is sent, an unreadable object can only break the download.
         state.ahead = match state.next_part().await? {
             Some(part) => Some(Prefetch::Ready(state.fetch(part).await?)),
             None => None,

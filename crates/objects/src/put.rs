@@ -145,6 +145,7 @@ impl Objects {
         S: Stream<Item = Result<Bytes, E>> + Send + Unpin,
         E: Into<BodyError>,
     {
+        // This only spares the upload of a body that cannot fit. The commit decides.
         let to = Destination::Version(request.name.clone(), request.when.clone());
         self.check_quota(to, request.length).await?;
 
@@ -225,6 +226,7 @@ impl Objects {
                 request.chunk_mode = Some(ChunkMode::Fixed);
             }
 
+            // All that can refuse the put comes before the first byte is read.
             let policy =
                 self.resolve_policy(&request.bucket, request.keep, request.write_quorum)?;
             if let Some(scheme) = policy.scheme {
@@ -243,6 +245,8 @@ impl Objects {
                         .await?;
                 }
             }
+            // Every chunk is durable now. A crash before the commit leaves files without a record,
+            // which an audit deletes. The other order would leave an object without its bytes.
             upload.commit(change).await
         })
     }
@@ -325,6 +329,7 @@ impl<'a> Upload<'a> {
             Some(scheme) => self.receive_stripes(scheme, &mut body).await?,
         }
 
+        // A wrong checksum or signature only shows at the end of the stream.
         body.must_be_over().await?;
         while self.next_written().await? {}
         match self.announced {
@@ -343,6 +348,7 @@ impl<'a> Upload<'a> {
         };
 
         while self.announced != Some(self.received) {
+            // The memory comes before the bytes, so that a full budget slows the client down.
             let mut room = self.room(self.left().min(longest.into()) as usize).await?;
             let next = body.next_chunk(&mut room);
             let Some((chunk, bytes)) = self.until_received(next).await? else {
@@ -600,6 +606,7 @@ impl<'a> Upload<'a> {
         };
 
         let outcome = self.objects.change(&self.guard, change(&stored)).await?;
+        // Until this point, a dropped upload aborts its unpublished body.
         if let Some(long) = self.body.take() {
             long.building.finish();
         }

@@ -60,6 +60,8 @@ pub(crate) async fn release(
         return Ok(Vec::new());
     }
 
+    // The tokens come before the barrier. An upload that has touched a file earlier commits before
+    // its floor passes the barrier. One that touches it later changes the token.
     let tokens = ask_tokens(core, &holders).await;
     let barrier = pass_barrier(core).await?;
     let passed = Passed {
@@ -109,6 +111,8 @@ async fn release_now(core: &Core, passed: &Passed, units: &[ClassUnit]) -> Resul
                 });
             }
         };
+        // The records are gone first. So a crash leaves a file without a record, which an audit
+        // finds, and never a record without its file.
         let doomed = files.into_iter().filter_map(|file| {
             let token = passed.tokens.get(&file)?;
             Some((file.0, file.1, *token))

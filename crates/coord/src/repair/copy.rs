@@ -127,6 +127,8 @@ pub(crate) async fn copy(
     } else {
         core.settings.repair_concurrency
     };
+    // The lease comes before the first write. Until the confirmation, only its floor keeps an audit
+    // from deleting the new files, which have no record yet.
     let lease = open_lease(core).await?;
     let permits = |node: &domain::layout::LayoutNode| (node.id, Semaphore::new(at_a_time));
     let view = core.view.borrow().clone();
@@ -250,6 +252,7 @@ impl Batch<'_> {
                 continue;
             };
             let _permit = permits.acquire().await;
+            // The wait for the permit counts too, because the lease is not renewed.
             if self.core.clock.monotonic().saturating_sub(self.begun) >= BATCH_WITHIN {
                 break;
             }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result, bail, ensure};
 use api::admin::ClusterStatus;
 use api::endpoints::STATUS;
+use bootstrap::client_file::ClientFile;
 use bootstrap::ports::free_port;
 use bootstrap::{Launch, Process, SystemClock};
 use client::{Ask, Http, HttpAdmin, S3, TcpConnector};
@@ -228,14 +229,19 @@ impl Machine {
 
     /// Returns a client for the admin API, with the token of the client file.
     pub fn admin(&self) -> Result<HttpAdmin> {
-        let file: toml::Table =
-            std::fs::read_to_string(self.data_dir().join("client.toml"))?.parse()?;
-        let token = file.get("admin_token").and_then(toml::Value::as_str);
         Ok(HttpAdmin::new(
             http(),
             vec![self.address.clone()],
-            token.context("no admin token")?,
+            self.admin_token()?,
         ))
+    }
+
+    /// Returns the text of `/metrics`.
+    pub async fn metrics(&self) -> Result<String> {
+        let ask = Ask::new(Method::GET, "/metrics")
+            .header("authorization", format!("Bearer {}", self.admin_token()?));
+        let reply = http().send(&self.address, &ask).await?;
+        Ok(String::from_utf8_lossy(&reply.body).into())
     }
 
     /// Sends a GET without credentials to the S3 port.
@@ -286,6 +292,12 @@ impl Machine {
     /// Returns the output of all its starts.
     pub fn log(&self) -> String {
         std::fs::read_to_string(self.dir.with_extension("log")).unwrap_or_default()
+    }
+
+    fn admin_token(&self) -> Result<String> {
+        ClientFile::read(&self.data_dir().join("client.toml"))?
+            .admin_token
+            .context("no admin token")
     }
 
     fn end_of_log(&self) -> String {

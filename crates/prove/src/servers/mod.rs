@@ -5,6 +5,7 @@
 
 mod contents;
 mod recoveries;
+mod reporting;
 mod rolls;
 mod starts;
 mod table;
@@ -115,6 +116,16 @@ pub fn sections() -> Vec<Section> {
             "reads_only",
             "the server with the last disk stays in service",
             |_| run(rolls::reads_only()),
+        ),
+        Section::test(
+            "logs_and_metrics",
+            "each server logs and measures its part of a put",
+            |_| run(reporting::logs_and_metrics()),
+        ),
+        Section::test(
+            "poisoned_disk",
+            "a server whose disk has failed a sync ends with 74",
+            |_| run(reporting::poisoned_disk()),
         ),
         Section::long(
             "upgrade",

@@ -43,6 +43,11 @@ pub fn sections() -> Vec<Section> {
             "random operations and crashes against the model",
             simulated::run,
         ),
+        Section::long(
+            "servers",
+            "simulated servers with S3 clients, under random faults",
+            simulated::servers,
+        ),
         Section::test("full", "a full disk, deletes, and on", |quick| {
             run(full_disk::run(quick))
         })

@@ -10,7 +10,7 @@ use anyhow::{Context, Result, anyhow, bail};
 use harness::Stopwatch;
 use sim::injected_bug::InjectedBug;
 use sim::notes::Counts;
-use sim::run_seed::{Finding, run_seed};
+use sim::run_seed::{Finding, run_seed, run_servers};
 use testkit::entropy::first_seed;
 
 use crate::report::number;
@@ -47,6 +47,25 @@ pub fn run(_quick: bool) -> Result<()> {
         bail!("only {} operations were told", counts.operations);
     }
     InjectedBug::STORAGE.into_iter().try_for_each(find)
+}
+
+/// Runs one, three and five servers with S3 clients.
+pub fn servers(quick: bool) -> Result<()> {
+    let seeds = if quick { 4 } else { 40 };
+    let mut counts = Counts::default();
+    for seed in (first_seed()..).take(seeds) {
+        for servers in [1, 3, 5] {
+            let again = || format!("{servers} servers; KVFS_SEED={seed} repeats this");
+            counts += run_servers(seed, servers, 20, None)
+                .with_context(again)?
+                .counts;
+        }
+    }
+
+    number("operations", counts.operations);
+    number("faults", counts.faults);
+    number("requests with an unknown outcome", counts.unknown);
+    Ok(())
 }
 
 fn tell_one(seed: u64) -> Result<()> {

@@ -112,7 +112,7 @@ const CLUSTER: &[Row<ClusterSample>] = &[
 #[rustfmt::skip]
 const LOG: &[Row<Group>] = &[
     ("kvfs_coord_log_bytes", "Size of the log's files",
-        Gauge(|it| Some(it.status().file_bytes))),
+        Gauge(|it| Some(it.log_bytes()))),
     ("kvfs_wal_last_seq", "Last entry of the metadata's log",
         Gauge(|it| Some(it.status().last_log))),
     ("kvfs_wal_batch_size", "Writes to the log that its last sync covered",

@@ -51,6 +51,18 @@ impl Group {
         &self.inner.settings.dir
     }
 
+    /// Returns the length of all files of the log, with the space that is prepared for new entries.
+    pub fn log_bytes(&self) -> u64 {
+        let disk = &self.inner.disk;
+        let dir = self.inner.settings.dir.join(crate::log::DIRECTORY);
+        // A purge can remove a file meanwhile.
+        let names = disk.list(&dir).unwrap_or_default();
+        names
+            .iter()
+            .filter_map(|name| disk.len(&dir.join(name)).ok())
+            .sum()
+    }
+
     /// Returns the length of the file of the tables; 0 if it cannot be found.
     pub fn table_bytes(&self) -> u64 {
         let path = self.inner.settings.dir.join(crate::tables::FILE);

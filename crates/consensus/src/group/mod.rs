@@ -13,16 +13,14 @@ mod read_rounds;
 mod reads;
 mod serve;
 mod sole_voter;
+mod start;
 mod status;
 #[cfg(test)]
 mod tests;
 
-use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use api::background::essential;
 use api::clock::Clock;
 use api::disk::{self, Disk};
 use domain::codec;
@@ -31,32 +29,26 @@ use meta::Command;
 use openraft::async_runtime::{Instant as _, WatchReceiver};
 use parking_lot::Mutex;
 use tokio::sync::mpsc::error::TrySendError;
-use tokio::sync::{Notify, mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 
 use crate::MAX_ENTRY_BYTES;
 use crate::ballast::Ballast;
 use crate::error::{ConsensusError, ProposeError};
 use crate::failure::Failure;
-use crate::failure_tracking_disk::FailureTrackingDisk;
-use crate::group::checkpoints::{Checkpoints, checkpoint};
+use crate::group::checkpoints::checkpoint;
 use crate::group::comparison::Comparison;
-use crate::group::entries::Entries;
-use crate::group::opening::open_files;
 use crate::group::proposals::Proposal;
 use crate::group::read_rounds::ReadRounds;
 use crate::group::sole_voter::SoleVoter;
 use crate::identity::Identity;
-use crate::log::store::LogStore;
 use crate::log::{Commits, Log};
-use crate::raft::leadership::{Leadership, Ticks, follow, quorum_timeout};
-use crate::raft::machine::{Applying, Machine, Raft};
-use crate::raft::network::Network;
-use crate::raft::peer::Peer;
+use crate::raft::leadership::{Leadership, quorum_timeout};
+use crate::raft::machine::Raft;
 use crate::raft::rollback::{Followers, RolledBack};
-use crate::raft::running::{stop, stop_on_failure};
-use crate::raft::stall::{HANGS, StallCheck, successor};
-use crate::raft::transfer::{Receiver, Sender};
+use crate::raft::running::stop;
+use crate::raft::stall::{HANGS, successor};
+use crate::raft::transfer::Receiver;
 use crate::raft::transport::{Alone, Transport};
 use crate::settings::Settings;
 use crate::tables::Store;
@@ -175,180 +167,6 @@ impl Group {
             .store(initialized, Ordering::Release);
         group.ballast_tick().await?;
         Ok(group)
-    }
-
-    async fn start(
-        settings: Settings,
-        member: Member,
-        disk: Arc<dyn Disk>,
-        clock: Arc<dyn Clock>,
-    ) -> Result<Group, ConsensusError> {
-        let failure = Failure::new(&settings.dir, disk.clone());
-        failure.check_marker()?;
-        failure.check_damage_marker()?;
-        let syncs = Arc::new(AtomicU64::new(0));
-        let tracked = FailureTrackingDisk::over(disk.clone(), failure.clone(), syncs.clone());
-        let files = open_files(&settings, &tracked, &failure).await;
-        let files = files.and_then(|files| match member.identity.key.cluster {
-            0 => opening::refuse_member(&files.2, ALONE).map(|()| files),
-            _ => Ok(files),
-        });
-        let (lock, home, store) = match files {
-            Ok(files) => files,
-            Err(error) => {
-                // If a sync failed, that error explains more than the present one.
-                failure.check_poisoned()?;
-                return Err(ConsensusError::storage(format!(
-                    "opening {}",
-                    settings.dir.display()
-                ))(error));
-            }
-        };
-
-        store.marks.begin(settings.compare_every);
-        let applied = Arc::new(Notify::new());
-        let (applying, hangs) = (Applying::default(), Arc::new(watch::Sender::new(false)));
-        let machine = Machine::new(
-            store.clone(),
-            disk.clone(),
-            settings.clone(),
-            failure.clone(),
-            applied.clone(),
-            applying.clone(),
-        );
-        let log = LogStore::new(home.clone(), failure.clone());
-        let Identity { key, node, .. } = member.identity;
-        let sender = Arc::new(Sender::new(store.clone(), home.clone(), disk.clone()));
-        let followers = Arc::new(Followers::default());
-        let network = Network {
-            transport: member.transport.clone(),
-            sender: sender.clone(),
-            home: home.clone(),
-            followers: followers.clone(),
-            key,
-            me: node,
-        };
-
-        let rolled_back = RolledBack::read(disk.as_ref(), &settings.dir);
-        let config = opening::config(&settings, rolled_back.why().is_none())?;
-        let raft = Raft::new(node, Arc::new(config), network, log.clone(), machine).await;
-        let raft = raft.map_err(ConsensusError::raft("starting"))?;
-        let (proposals, queue) = mpsc::channel(proposals::QUEUE);
-        let (seen, leadership) = watch::channel(Leadership::default());
-        let ticks = Arc::new(Ticks::default());
-        let began = {
-            let (ticks, store, clock) = (ticks.clone(), store.clone(), clock.clone());
-            move |term| drop(ticks.now(term, &store, clock.as_ref()))
-        };
-
-        let checkpoints = Checkpoints {
-            store: store.clone(),
-            home: home.clone(),
-            disk: disk.clone(),
-            raft: raft.clone(),
-            sender,
-            settings: settings.clone(),
-            applied,
-            past: VecDeque::new(),
-            took: Duration::ZERO,
-        };
-
-        let compaction = compaction::Compaction {
-            store: store.clone(),
-            log: home.clone(),
-            disk: disk.clone(),
-            tracked,
-            settings: settings.clone(),
-        };
-        let entries = Entries {
-            raft: raft.clone(),
-            store: store.clone(),
-            clock: clock.clone(),
-            ticks,
-            failure: failure.clone(),
-            leadership: leadership.clone(),
-        };
-
-        let stalls = StallCheck {
-            raft: raft.clone(),
-            home: home.clone(),
-            applying,
-            syncs,
-            hangs: hangs.clone(),
-        };
-
-        let comparison = Arc::new(Comparison {
-            store: store.clone(),
-            disk: disk.clone(),
-            dir: settings.dir.clone(),
-            failure: failure.clone(),
-            own: Mutex::default(),
-            reports: Mutex::default(),
-        });
-        let (transport, known) = (member.transport.clone(), followers.clone());
-        let peer = move |id, address| Peer {
-            transport: transport.clone(),
-            followers: known.clone(),
-            key,
-            me: node,
-            id,
-            address,
-        };
-
-        let tasks = vec![
-            tokio::spawn(essential("hashes", comparison.clone().hash_at_marks())),
-            tokio::spawn(essential(
-                "reports",
-                comparison.clone().collect(raft.clone(), peer),
-            )),
-            tokio::spawn(essential("stall check", stalls.run())),
-            tokio::spawn(essential(
-                "proposals",
-                proposals::run(queue, Arc::new(entries)),
-            )),
-            tokio::spawn(essential("checkpoints", checkpoints.run())),
-            tokio::spawn(essential("compaction", compaction.run())),
-            tokio::spawn(essential(
-                "failures",
-                stop_on_failure(raft.clone(), failure.clone()),
-            )),
-            tokio::spawn(essential(
-                "leadership",
-                follow(raft.clone(), seen, hangs.subscribe(), began),
-            )),
-        ];
-        let inner = Inner {
-            receiver: Receiver::new(&settings.dir, disk.clone(), failure.clone(), key, log),
-            ballast: Ballast::new(
-                &settings.dir,
-                settings.ballast_bytes,
-                settings.reserve_bytes,
-            ),
-            tasks: Mutex::new(tasks),
-            lock: Mutex::new(Some(lock)),
-            initialized: AtomicBool::new(true),
-            hangs,
-            rolled_back,
-            followers,
-            proposals,
-            taking_in: tokio::sync::Mutex::default(),
-            sole_voter: SoleVoter::default(),
-            confirmed: parking_lot::Mutex::default(),
-            comparison,
-            read_rounds: Arc::default(),
-            raft,
-            store,
-            home,
-            disk,
-            failure,
-            settings,
-            member,
-            leadership,
-        };
-
-        Ok(Group {
-            inner: Arc::new(inner),
-        })
     }
 
     /// Proposes commands as one log entry. Returns their replies after the entry is durable,

@@ -1,0 +1,239 @@
+//! Starts a group: opens its files, gives them to Raft, and spawns its loops.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::Duration;
+
+use api::background::essential;
+use api::clock::Clock;
+use api::disk::Disk;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, mpsc, watch};
+
+use super::checkpoints::Checkpoints;
+use super::compaction::Compaction;
+use super::comparison::Comparison;
+use super::entries::Entries;
+use super::opening::{self, open_files};
+use super::proposals::{self, Proposal};
+use super::sole_voter::SoleVoter;
+use super::{ALONE, Group, Inner, Member};
+use crate::ballast::Ballast;
+use crate::error::ConsensusError;
+use crate::failure::Failure;
+use crate::failure_tracking_disk::FailureTrackingDisk;
+use crate::identity::Identity;
+use crate::log::Log;
+use crate::log::store::LogStore;
+use crate::raft::leadership::{Leadership, Ticks, follow};
+use crate::raft::machine::{Applying, Machine, Raft};
+use crate::raft::network::Network;
+use crate::raft::peer::Peer;
+use crate::raft::rollback::{Followers, RolledBack};
+use crate::raft::running::stop_on_failure;
+use crate::raft::stall::StallCheck;
+use crate::raft::transfer::{Receiver, Sender};
+use crate::settings::Settings;
+use crate::tables::Store;
+
+impl Group {
+    pub(super) async fn start(
+        settings: Settings,
+        member: Member,
+        disk: Arc<dyn Disk>,
+        clock: Arc<dyn Clock>,
+    ) -> Result<Group, ConsensusError> {
+        let failure = Failure::new(&settings.dir, disk.clone());
+        let syncs = Arc::new(AtomicU64::new(0));
+        let tracked = FailureTrackingDisk::over(disk.clone(), failure.clone(), syncs.clone());
+        let (lock, home, store) = open(&settings, &member, &tracked, &failure).await?;
+        store.marks.begin(settings.compare_every);
+        let applied = Arc::new(Notify::new());
+        let applying = Applying::default();
+        let machine = Machine::new(
+            store.clone(),
+            disk.clone(),
+            settings.clone(),
+            failure.clone(),
+            applied.clone(),
+            applying.clone(),
+        );
+        let log_store = LogStore::new(home.clone(), failure.clone());
+        let Identity { key, node, .. } = member.identity;
+        let sender = Arc::new(Sender::new(store.clone(), home.clone(), disk.clone()));
+        let followers = Arc::new(Followers::default());
+        let network = Network {
+            transport: member.transport.clone(),
+            sender: sender.clone(),
+            home: home.clone(),
+            followers: followers.clone(),
+            key,
+            me: node,
+        };
+
+        let rolled_back = RolledBack::read(disk.as_ref(), &settings.dir);
+        let config = opening::config(&settings, rolled_back.why().is_none())?;
+        let raft = Raft::new(node, Arc::new(config), network, log_store.clone(), machine).await;
+        let raft = raft.map_err(ConsensusError::raft("starting"))?;
+        let (proposals, queue) = mpsc::channel(proposals::QUEUE);
+        let (seen, leadership) = watch::channel(Leadership::default());
+        let comparison = Arc::new(Comparison {
+            store: store.clone(),
+            disk: disk.clone(),
+            dir: settings.dir.clone(),
+            failure: failure.clone(),
+            own: Mutex::default(),
+            reports: Mutex::default(),
+        });
+        let inner = Inner {
+            receiver: Receiver::new(&settings.dir, disk.clone(), failure.clone(), key, log_store),
+            ballast: Ballast::new(
+                &settings.dir,
+                settings.ballast_bytes,
+                settings.reserve_bytes,
+            ),
+            tasks: Mutex::default(),
+            lock: Mutex::new(Some(lock)),
+            initialized: AtomicBool::new(true),
+            hangs: Arc::new(watch::Sender::new(false)),
+            rolled_back,
+            followers,
+            proposals,
+            taking_in: tokio::sync::Mutex::default(),
+            sole_voter: SoleVoter::default(),
+            confirmed: Mutex::default(),
+            comparison,
+            read_rounds: Arc::default(),
+            raft,
+            store,
+            home,
+            disk,
+            failure,
+            settings,
+            member,
+            leadership,
+        };
+
+        inner.spawn_checks(applying, syncs);
+        inner.spawn_upkeep(sender, applied, tracked);
+        inner.spawn_proposals(queue, seen, clock);
+        Ok(Group {
+            inner: Arc::new(inner),
+        })
+    }
+}
+
+/// Returns the lock of the directory, the log and the tables.
+async fn open(
+    settings: &Settings,
+    member: &Member,
+    disk: &Arc<dyn Disk>,
+    failure: &Failure,
+) -> Result<(Box<dyn Send + Sync>, Arc<Log>, Arc<Store>), ConsensusError> {
+    // After a failed sync, the files would be read from a cache that the disk does not match.
+    failure.check_marker()?;
+    failure.check_damage_marker()?;
+
+    let files = open_files(settings, disk, failure).await;
+    let files = files.and_then(|files| match member.identity.key.cluster {
+        0 => opening::refuse_member(&files.2, ALONE).map(|()| files),
+        _ => Ok(files),
+    });
+    files.or_else(|error| {
+        // If a sync failed, that error explains more than the present one.
+        failure.check_poisoned()?;
+        let doing = format!("opening {}", settings.dir.display());
+        Err(ConsensusError::storage(doing)(error))
+    })
+}
+
+impl Inner {
+    /// Spawns the loops that notice different tables, a hanging disk and a failed one.
+    fn spawn_checks(&self, applying: Applying, syncs: Arc<AtomicU64>) {
+        let Identity { key, node, .. } = self.member.identity;
+        let transport = self.member.transport.clone();
+        let followers = self.followers.clone();
+        let peer = move |id, address| Peer {
+            transport: transport.clone(),
+            followers: followers.clone(),
+            key,
+            me: node,
+            id,
+            address,
+        };
+        self.spawn("hashes", self.comparison.clone().hash_at_marks());
+        self.spawn(
+            "reports",
+            self.comparison.clone().collect(self.raft.clone(), peer),
+        );
+
+        let stalls = StallCheck {
+            raft: self.raft.clone(),
+            home: self.home.clone(),
+            applying,
+            syncs,
+            hangs: self.hangs.clone(),
+        };
+        self.spawn("stall check", stalls.run());
+        self.spawn(
+            "failures",
+            stop_on_failure(self.raft.clone(), self.failure.clone()),
+        );
+    }
+
+    /// Spawns the loops that keep the log and the tables short.
+    fn spawn_upkeep(&self, sender: Arc<Sender>, applied: Arc<Notify>, tracked: Arc<dyn Disk>) {
+        let checkpoints = Checkpoints {
+            store: self.store.clone(),
+            home: self.home.clone(),
+            disk: self.disk.clone(),
+            raft: self.raft.clone(),
+            sender,
+            settings: self.settings.clone(),
+            applied,
+            past: VecDeque::new(),
+            took: Duration::ZERO,
+        };
+
+        let compaction = Compaction {
+            store: self.store.clone(),
+            log: self.home.clone(),
+            disk: self.disk.clone(),
+            tracked,
+            settings: self.settings.clone(),
+        };
+        self.spawn("checkpoints", checkpoints.run());
+        self.spawn("compaction", compaction.run());
+    }
+
+    /// Spawns the loops that follow the leadership, and turn proposals into entries.
+    fn spawn_proposals(
+        &self,
+        queue: mpsc::Receiver<Proposal>,
+        seen: watch::Sender<Leadership>,
+        clock: Arc<dyn Clock>,
+    ) {
+        let ticks = Arc::new(Ticks::default());
+        let entries = Entries {
+            raft: self.raft.clone(),
+            store: self.store.clone(),
+            clock: clock.clone(),
+            ticks: ticks.clone(),
+            failure: self.failure.clone(),
+            leadership: self.leadership.clone(),
+        };
+        self.spawn("proposals", proposals::run(queue, Arc::new(entries)));
+
+        let store = self.store.clone();
+        let began = move |term| drop(ticks.now(term, &store, clock.as_ref()));
+        self.spawn(
+            "leadership",
+            follow(self.raft.clone(), seen, self.hangs.subscribe(), began),
+        );
+    }
+
+    fn spawn(&self, name: &'static str, work: impl Future<Output = ()> + Send + 'static) {
+        self.tasks.lock().push(tokio::spawn(essential(name, work)));
+    }
+}

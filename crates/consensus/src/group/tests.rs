@@ -15,6 +15,8 @@ use testkit::sim_disk::SimDisk;
 
 use super::*;
 use crate::log::durably;
+use crate::raft::network::Network;
+use crate::raft::transfer::Sender;
 use crate::raft::transport::Unreachable;
 use crate::record::{Members, StoredVote};
 use crate::types::{Entry, Node, TypeConfig};

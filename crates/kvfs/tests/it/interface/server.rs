@@ -73,6 +73,7 @@ impl Server {
         };
         let book = AddressBook::new(profile, self.cluster_address.clone(), Default::default());
         let connector = Arc::new(ByName {
+            network: Arc::new(client::TcpConnector),
             book: Arc::new(book),
             tls: None,
         });

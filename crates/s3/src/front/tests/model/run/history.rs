@@ -173,7 +173,7 @@ impl World {
             "{name}/{key} is restored as {then:?} -> {response:?}"
         ));
 
-        let observed = state::observe(&*self.gateways[0].store)
+        let observed = state::observe(&self.gateways[0].store)
             .await
             .map_err(|it| it.to_string())?;
         let end = self.cluster.clock().wall_ms() + DAY_MS;

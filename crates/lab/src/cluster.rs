@@ -289,7 +289,7 @@ impl demos::Cluster for Simulated {
     }
 
     fn http(&self) -> Http {
-        let clock = Arc::new(testkit::clock::SimClock::new(sim::cluster::BEGIN_MS));
+        let clock = Arc::new(simio::clock::SimClock::new(sim::cluster::BEGIN_MS));
         Http::new(Arc::new(self.front.clone()), clock, None)
     }
 

@@ -13,7 +13,7 @@ use sim::injected_bug::InjectedBug;
 use sim::options::Options;
 use sim::process_id::ProcessId;
 use sim::recorder::{CopyState, Event, Recorder, What};
-use testkit::clock::SimClock;
+use simio::clock::SimClock;
 use tokio::time::Instant;
 
 use crate::cluster::{Shared, Simulated};

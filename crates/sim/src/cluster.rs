@@ -19,9 +19,9 @@ use futures_util::future::{BoxFuture, try_join_all};
 use objects::Objects;
 use parking_lot::Mutex;
 use server::{Config, DirectCalls, Exit, Handle, Platform};
-use testkit::clock::SimClock;
-use testkit::entropy::SeededEntropy;
-use testkit::sim_disk::SimDisk;
+use simio::clock::SimClock;
+use simio::entropy::SeededEntropy;
+use simio::sim_disk::SimDisk;
 
 use crate::configs;
 pub use crate::configs::{META, NODE_RESERVE_BYTES, home};

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use api::Disk;
 use api::repair::CheckState;
-use testkit::sim_disk::{Device, SimDisk};
+use simio::sim_disk::{Device, SimDisk};
 use tokio::time::Instant;
 
 use crate::cluster::{Cluster, home, on_one_thread};

@@ -3,7 +3,7 @@
 //! A process accesses the disk of its machine through [`Fenced`]. When the process ends (killed or
 //! by a power failure), all further access through it fails. So remaining tasks of an old process
 //! cannot change the disk of the next one. A kill leaves the disk as it is. A power failure
-//! discards what was not synced (see `testkit::sim_disk`).
+//! discards what was not synced (see `simio::sim_disk`).
 //!
 //! [`Power::cut_at_change`] cuts the power of some machines at the n-th change of any of their
 //! disks. So a crash can happen between any two steps.
@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use api::disk::{Disk, DiskDir, DiskFile, Space};
 use parking_lot::Mutex;
-use testkit::sim_disk::SimDisk;
+use simio::sim_disk::SimDisk;
 use tokio::sync::watch;
 
 use crate::process_id::ProcessId;

@@ -1,6 +1,6 @@
 //! Random choices, determined by a seed.
 
-use testkit::entropy::split_mix;
+use simio::entropy::split_mix;
 
 /// A pseudorandom generator.
 #[derive(Clone, Debug)]

@@ -13,7 +13,7 @@ use domain::ChunkId;
 use domain::change::Precondition;
 use futures_util::future::{join_all, try_join_all};
 use http::{Method, StatusCode};
-use testkit::entropy::random_bytes;
+use simio::entropy::random_bytes;
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::{BootError, Cluster};

@@ -20,7 +20,7 @@ use objects::Objects;
 use s3::cluster::Cluster;
 use s3::front::{Front, Settings, router};
 use serde::Serialize;
-use testkit::sim_disk::SimDisk;
+use simio::sim_disk::SimDisk;
 use tokio::runtime::Runtime;
 use tower::ServiceExt;
 

@@ -2,7 +2,7 @@
 
 use sim::injected_bug::InjectedBug;
 use sim::run_seed::{RunSummary, run_servers};
-use testkit::entropy::first_seed;
+use simio::entropy::first_seed;
 
 fn run(servers: usize, faults: u64) -> RunSummary {
     let seed = first_seed() + servers as u64;

@@ -25,7 +25,7 @@ const TABLE: &[(&str, &[&str])] = &[
     ("recovery", &["consensus", "bootstrap"]),
     ("transfer", &["client", "bootstrap", "s3"]),
     ("servers", &["client", "bootstrap"]),
-    ("cli", &["servers", "transfer", "fsck", "coord", "dn", "testkit"]),
+    ("cli", &["servers", "transfer", "fsck", "coord", "dn", "simio"]),
     ("demos", &["client", "bootstrap"]),
     ("bootstrap", &["api"]),
     // Processes.
@@ -36,15 +36,17 @@ const TABLE: &[(&str, &[&str])] = &[
     ("web", &["api"]),
     ("server", &["dn", "coord", "edge", "s3", "web", "servers"]),
     // Simulation.
-    ("testkit", &["api", "meta"]),
-    ("sim", &["server", "fsck", "testkit"]),
+    ("simio", &["api"]),
+    ("sim", &["server", "fsck", "simio"]),
     ("lab", &["sim", "demos", "edge", "web"]),
     // Composition.
     ("kvfs", &["dn", "coord", "edge", "s3", "web", "cli", "demos", "lab"]),
     // Proof.
     ("needs", &[]),
+    ("testkit", &["simio", "meta"]),
+    ("simtest", &["sim"]),
     ("harness", &["demos", "s3", "servers"]),
-    ("prove", &["kvfs", "harness", "needs", "testkit", "sim"]),
+    ("prove", &["kvfs", "harness", "needs", "testkit", "simtest"]),
     ("bench", &["prove"]),
     ("xtask", &["needs"]),
 ];
@@ -232,7 +234,10 @@ mod tests {
         }
         let kvfs = allowed("kvfs").unwrap();
         assert!(TABLE.iter().all(|(row, _)| {
-            let proof = ["kvfs", "needs", "harness", "prove", "bench", "xtask"].contains(row);
+            let proof = [
+                "testkit", "simtest", "kvfs", "needs", "harness", "prove", "bench", "xtask",
+            ]
+            .contains(row);
             proof != kvfs.contains(row)
         }));
     }

@@ -12,7 +12,7 @@ use demos::words::Words;
 use demos::{CommandOutput, Condition, DemoError, GatewaySettings, Link, Shape, Signal};
 use domain::ChunkId;
 
-use fsck::{Records, RecordsReader, Verdict};
+use fsck::{FsckError, Nodes, Records, RecordsReader, Report, Verdict};
 use parking_lot::Mutex;
 use sim::cluster::{BootError, Cluster, home};
 use sim::directory::Directory;
@@ -20,7 +20,7 @@ use sim::injected_bug::InjectedBug;
 use sim::options::Options;
 use sim::process_id::ProcessId;
 use sim::recorder::CopyState;
-use sim::repair_run::compare;
+
 use tokio::task::JoinHandle;
 
 use crate::front::Front;
@@ -393,4 +393,21 @@ impl demos::Cluster for Simulated {
     fn shell(&self, _: &Words) -> Option<String> {
         None
     }
+}
+
+/// Compares a backup of the metadata with the files of these nodes.
+fn compare(
+    cluster: &Cluster,
+    records: &Records,
+    numbers: impl IntoIterator<Item = usize>,
+) -> Result<Report, FsckError> {
+    let mut nodes = Nodes::new();
+    for nth in numbers {
+        let directory = cluster.node_directory(nth);
+        nodes.insert(
+            records.owner(&*directory, &Directory::name(nth))?,
+            directory,
+        );
+    }
+    fsck::check(records, &nodes)
 }

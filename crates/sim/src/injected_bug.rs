@@ -27,7 +27,7 @@ pub enum InjectedBug {
 }
 
 impl InjectedBug {
-    /// Bugs that lose acknowledged changes. [`run_seed`](crate::run_seed::run_seed) finds them.
+    /// Bugs that lose acknowledged changes. `run_seed` finds them.
     pub const STORAGE: [Self; 5] = [
         Self::NodesForgetSyncs,
         Self::CoordinatorForgetsSyncs,
@@ -37,7 +37,7 @@ impl InjectedBug {
     ];
 
     /// Bugs in repairs, and the damage that shows each of them.
-    /// [`run_repairs`](crate::repair_run::run_repairs) finds them.
+    /// `run_repairs` finds them.
     pub const REPAIRS: [(Self, Damage); 5] = [
         (Self::CopiesAreNotStored, Damage::Lost),
         (Self::AuditsSkipFiles, Damage::MissingFiles),

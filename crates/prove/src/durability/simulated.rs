@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use anyhow::{Context, Result, anyhow, bail};
 use harness::Stopwatch;
 use sim::injected_bug::InjectedBug;
-use sim::notes::Counts;
-use sim::run_seed::{Finding, run_seed, run_servers};
+use simtest::notes::Counts;
+use simtest::run_seed::{Finding, run_seed, run_servers};
 use testkit::entropy::first_seed;
 
 use crate::report::number;

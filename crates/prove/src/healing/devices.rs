@@ -1,9 +1,9 @@
-//! Devices that fail behind the page cache, in the simulator (see [`sim::disk_run`]).
+//! Devices that fail behind the page cache, in the simulator (see [`simtest::disk_run`]).
 
 use std::collections::BTreeMap;
 
 use anyhow::{Result, anyhow};
-use sim::disk_run::run_disks;
+use simtest::disk_run::run_disks;
 use testkit::entropy::first_seed;
 
 use crate::report::number;

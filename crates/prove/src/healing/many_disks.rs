@@ -2,7 +2,7 @@
 //! leader. All of it is simulated, so the times do not depend on the machine.
 
 use anyhow::{Error, Result, ensure};
-use sim::rebuild_run::Rebuild;
+use simtest::rebuild_run::Rebuild;
 
 use crate::report::{at_most, number};
 

@@ -3,8 +3,8 @@
 
 use anyhow::{Result, anyhow, ensure};
 use sim::injected_bug::{Damage, InjectedBug};
-use sim::repair_run::run_repairs;
-use sim::run_seed::run_seed;
+use simtest::repair_run::run_repairs;
+use simtest::run_seed::run_seed;
 
 use crate::report::number;
 

@@ -190,7 +190,7 @@ fn all_gateways_follow_and_temporary_credentials_write_nothing() {
         first.line(issue).await;
 
         let revision = async || {
-            let tables = sim::checks::tables(&cluster).await.unwrap();
+            let tables = simtest::checks::tables(&cluster).await.unwrap();
             meta::query::cluster(&tables)
                 .unwrap()
                 .unwrap()

@@ -8,7 +8,7 @@ use api::ErrorCode;
 use domain::usage::Quota;
 use futures_util::future::join_all;
 use objects::Objects;
-use sim::requests::{BUCKET, bucket, put_bytes};
+use simtest::requests::{BUCKET, bucket, put_bytes};
 use tokio::sync::watch;
 
 use super::failover::{Gateway, restart_leader, start_cluster};

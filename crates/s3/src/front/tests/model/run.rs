@@ -14,10 +14,10 @@ use domain::change::Precondition;
 use domain::encryption::{Envelope, Salt};
 use futures_util::{StreamExt, stream};
 use objects::{ObjectError, PutRequest};
-use sim::checks;
 use sim::options::Options;
 use sim::process_id::ProcessId;
 use sim::random::Random;
+use simtest::checks;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -511,7 +511,7 @@ impl World {
         }
         space?;
         if self.pasts.is_some() {
-            sim::repair_run::fsck_agrees(&self.cluster).await?;
+            simtest::repair_run::fsck_agrees(&self.cluster).await?;
         }
         // Garbage collection must not have taken the chunks of the locked versions.
         for (name, bucket) in self.state.clone() {

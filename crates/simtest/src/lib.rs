@@ -1,0 +1,30 @@
+//! Runs random requests and faults in the simulator, and compares the responses with a model.
+//!
+//! Example: with three nodes, the power fails at the 29th disk write, during a put of 1,535 bytes.
+//! After the restart, all keys are listed and read. If the put was acknowledged, its bytes must be
+//! there. If not, either all of them or none may be there.
+//!
+//! | Module | Contents |
+//! |---|---|
+//! | [`run_seed`] | Runs one simulation: of servers with S3 clients, or of the separate roles |
+//! | [`model`] | The correct responses |
+//! | [`contents`], [`requests`], [`faults`] | Random objects, requests and faults |
+//! | [`checks`] | Checks of the disks and tables |
+//! | [`repair_run`] | Simulations of damage that needs repairs |
+//! | [`rebuild_run`] | Simulations of a lost disk among many |
+//! | [`disk_run`] | Simulations of devices that fail behind the page cache |
+
+pub mod checks;
+pub mod contents;
+pub mod disk_run;
+pub mod faults;
+pub mod model;
+pub mod notes;
+mod panics;
+pub mod rebuild_run;
+pub mod repair_run;
+pub mod requests;
+pub mod run_seed;
+pub mod server_client;
+mod server_story;
+mod story;

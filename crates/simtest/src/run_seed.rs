@@ -1,0 +1,94 @@
+//! Runs simulations, and reports errors with the events that preceded them.
+
+use sim::cluster::on_one_thread;
+use sim::injected_bug::InjectedBug;
+
+use crate::notes::{Counts, Notes};
+use crate::panics;
+use crate::server_story::ServerStory;
+use crate::story::Story;
+
+/// An error that a simulation found.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("seed {seed}, after {operations} operations: {what}\n{trace}")]
+pub struct Finding {
+    /// Seed of the simulation.
+    pub seed: u64,
+    /// Number of requests before the error.
+    pub operations: u64,
+    /// Description of the error.
+    pub what: String,
+    /// The events before the error.
+    pub trace: String,
+}
+
+/// Result of a simulation without errors.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RunSummary {
+    /// Numbers of events.
+    pub counts: Counts,
+    /// A digest of every request, answer and fault.
+    pub digest: u64,
+}
+
+/// Runs the simulation of `seed` with at least `operations` requests. `plant` is a bug to inject.
+///
+/// A panic in any task counts as an error.
+pub fn run_seed(
+    seed: u64,
+    operations: u64,
+    plant: Option<InjectedBug>,
+) -> Result<RunSummary, Box<Finding>> {
+    // Repair hides the effects of injected bugs.
+    let repairs = plant.is_none();
+    report(seed, async |notes| {
+        Story::new(seed, repairs, notes)
+            .run(operations, plant)
+            .await
+    })
+}
+
+/// Runs `servers` of `kvfs server` with S3 clients, through this number of faults.
+pub fn run_servers(
+    seed: u64,
+    servers: usize,
+    faults: u64,
+    plant: Option<InjectedBug>,
+) -> Result<RunSummary, Box<Finding>> {
+    report(seed, async |notes| {
+        ServerStory::new(seed, servers, notes)
+            .run(faults, plant)
+            .await
+    })
+}
+
+fn report(
+    seed: u64,
+    story: impl AsyncFnOnce(&mut Notes) -> Result<(), String>,
+) -> Result<RunSummary, Box<Finding>> {
+    let mut notes = Notes::default();
+    let ended = panics::caught(|| on_one_thread(story(&mut notes)));
+
+    let what = match ended {
+        Ok(Ok(())) => {
+            return Ok(RunSummary {
+                counts: notes.counts,
+                digest: notes.digest,
+            });
+        }
+        Ok(Err(what)) => what,
+        Err(panic) => format!("a task panicked: {panic}"),
+    };
+
+    let trace = notes
+        .trace
+        .iter()
+        .map(|line| format!("    {line}\n"))
+        .collect();
+    Err(Box::new(Finding {
+        seed,
+        operations: notes.counts.operations,
+        what,
+        trace,
+    }))
+}

@@ -1,0 +1,90 @@
+//! A user of one simulated server, who has only its S3 port.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use client::s3::Target;
+use client::{Ask, Http, HttpAdmin, NativeError, S3};
+use domain::sigv4::AccessKey;
+use http::{HeaderMap, Method};
+use sim::cluster::Cluster;
+use sim::configs::{ROOT_PASSWORD, ROOT_USER, SERVER_BUCKET};
+use sim::process_id::ProcessId;
+
+/// The clients of one server.
+pub struct ServerClient {
+    address: String,
+    s3: S3,
+    http: Http,
+}
+
+impl ServerClient {
+    /// Returns the clients of server `nth`, with the root key.
+    pub fn new(cluster: &Cluster, nth: usize) -> Self {
+        let address = ProcessId::Server(nth).address();
+        let key = AccessKey {
+            id: ROOT_USER.into(),
+            secret: ROOT_PASSWORD.into(),
+            region: "us-east-1".into(),
+        };
+        Self {
+            s3: S3::new(cluster.connector(), cluster.clock().clone(), &address, key),
+            http: Http::new(cluster.connector(), cluster.clock().clone(), None),
+            address,
+        }
+    }
+
+    /// Sends a request about an object, and returns the body of the response.
+    pub async fn send(
+        &self,
+        method: Method,
+        key: &[u8],
+        body: Bytes,
+    ) -> Result<Bytes, NativeError> {
+        let target = Target {
+            bucket: SERVER_BUCKET,
+            key,
+            query: &[],
+        };
+        Ok(self.s3.ask(method, target, HeaderMap::new(), body).await?.1)
+    }
+
+    /// Returns a client for administration.
+    pub fn admin(&self) -> HttpAdmin {
+        HttpAdmin::new(self.http.clone(), vec![self.address.clone()], ROOT_PASSWORD)
+    }
+
+    /// Returns the text of a health check or of the metrics: as an error, unless its status is 200.
+    pub async fn probe(&self, path: &str) -> Result<String, String> {
+        let ask =
+            Ask::new(Method::GET, path).header("authorization", format!("Bearer {ROOT_PASSWORD}"));
+        let reply = self
+            .http
+            .send(&self.address, &ask)
+            .await
+            .map_err(|error| error.to_string())?;
+        let text = String::from_utf8_lossy(&reply.body).into();
+        if reply.status.is_success() {
+            Ok(text)
+        } else {
+            Err(text)
+        }
+    }
+
+    /// Waits until the server accepts writes and does its part, for at most five minutes.
+    pub async fn until_serving(&self) -> Result<(), String> {
+        let mut problem = String::new();
+        for _ in 0..600 {
+            match self
+                .probe("/readyz")
+                .await
+                .and(self.probe(api::routes::SERVING).await)
+            {
+                Ok(_) => return Ok(()),
+                Err(text) => problem = text,
+            }
+            tokio::time::sleep(Duration::from_millis(500)).await;
+        }
+        Err(format!("{} does not serve: {problem}", self.address))
+    }
+}

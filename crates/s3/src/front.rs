@@ -10,31 +10,19 @@
 mod attributes;
 mod audit;
 mod body;
-mod buckets;
 mod budget;
 mod call;
-mod changes;
 mod checksums;
-mod copy;
-mod deletes;
 mod encryption;
-mod forms;
 mod headers;
-mod identities;
-mod list;
-mod list_metadata;
-mod notifications;
-mod objects;
+mod operations;
 mod origin;
-mod properties;
 mod refusal;
-mod revert;
 mod rights;
 mod signer;
 mod source_marks;
 #[cfg(test)]
 mod tests;
-mod uploads;
 
 use std::sync::Arc;
 
@@ -59,6 +47,10 @@ use crate::wire::operation::Operation;
 use audit::Seen;
 use budget::DocumentBudget;
 use call::Call;
+use operations::{
+    buckets, changes, copy, deletes, forms, identities, list, notifications, objects, properties,
+    revert, uploads,
+};
 use refusal::{drain, refusal};
 
 /// The settings of an S3 listener.

@@ -10,10 +10,11 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use domain::timestamp::rfc3339;
 use percent_encoding::percent_encode;
 
-use super::call::Call;
-use super::headers::checksum_type;
-use super::{document, list_metadata, source_marks};
+use super::list_metadata;
 use crate::access::acl::{Permission, write_user};
+use crate::front::call::Call;
+use crate::front::headers::checksum_type;
+use crate::front::{document, source_marks};
 use crate::store::{
     Browse, Bucket, Entry, Listed, Object, Page, parse_place, place_text, upload_place,
 };
@@ -46,7 +47,7 @@ impl Encoding {
     }
 }
 
-pub(super) async fn list(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn list(call: &Call<'_>) -> Result<Response> {
     let (what, action) = match call.operation {
         Operation::ListObjectVersions => (Listed::Versions, "s3:ListBucketVersions"),
         Operation::ListMultipartUploads => (Listed::Uploads, "s3:ListBucketMultipartUploads"),

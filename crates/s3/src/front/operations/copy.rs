@@ -7,14 +7,14 @@ use axum::response::Response;
 use domain::encryption::Parent;
 use domain::record::ObjectName;
 
-use super::attributes::attributes;
-use super::call::{Call, Target};
-use super::headers::checksum_type;
 use super::objects::{describe_new_version, write_checksum};
 use super::uploads::part_number;
-use super::{checksums, document, encryption, set};
 use crate::access::acl::{Acl, Permission};
 use crate::cluster::{ObjectLookup, Opened};
+use crate::front::attributes::attributes;
+use crate::front::call::{Call, Target};
+use crate::front::headers::checksum_type;
+use crate::front::{checksums, document, encryption, set};
 use crate::store::{Bucket, STORAGE_CLASS, StoredChecksum, Tags, VersionId, Versioning};
 use crate::wire::address::parse_source;
 use crate::wire::encryption::SOURCE;
@@ -113,7 +113,7 @@ fn target<'a>(
     }
 }
 
-pub(super) async fn object(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn object(call: &Call<'_>) -> Result<Response> {
     let source = Source::find(call).await?;
     if keeps(call, "x-amz-tagging-directive")? {
         call.set_new_tags(source.tags(call)?);
@@ -182,7 +182,7 @@ fn keeps(call: &Call<'_>, name: &str) -> Result<bool> {
     }
 }
 
-pub(super) async fn part(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn part(call: &Call<'_>) -> Result<Response> {
     let bucket = encryption::bucket_of_upload(call).await?;
     let source = Source::find(call).await?;
     let range = match call.header("x-amz-copy-source-range") {

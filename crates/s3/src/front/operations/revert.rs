@@ -11,12 +11,12 @@ use axum::response::Response;
 use bootstrap::audit::NamedKey;
 use domain::feed::{MAX_CHANGES, Reversal};
 
-use super::attributes::refuse_public;
-use super::call::{Call, Target};
 use super::changes::{READ, cursor, invalid};
 use super::deletes::{check_deletion, marker};
-use super::json;
 use crate::access::acl::Permission;
+use crate::front::attributes::refuse_public;
+use crate::front::call::{Call, Target};
+use crate::front::json;
 use crate::store::{Attributes, Bucket, Replaced, STORAGE_CLASS};
 use crate::wire::error::{Code, Result, S3Error};
 
@@ -26,7 +26,7 @@ const MAX_DOCUMENT: usize = 256 << 10;
 /// The headers that conditions can ask for, and that describe the request and not an object.
 const OF_REQUEST: [&str; 3] = ["referer", "user-agent", "x-amz-content-sha256"];
 
-pub(super) async fn revert(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn revert(call: &Call<'_>) -> Result<Response> {
     let bucket = call.bucket(READ, None).await?;
     let request = serde_json::from_slice::<RevertRequest>(call.document(MAX_DOCUMENT).await?);
     let request = request.map_err(|error| invalid(format!("The document is invalid: {error}.")))?;

@@ -9,13 +9,13 @@ use domain::record::ObjectName;
 use domain::version::MAX_OBJECT_BYTES;
 use md5::{Digest, Md5};
 
-use super::attributes::{attributes, refuse_public};
-use super::call::Call;
-use super::headers::{checksum_type, describe_abortion, describe_checksum};
 use super::objects::{describe_new_version, receive, write_checksum};
-use super::{checksums, document, empty, encryption, set};
 use crate::access::acl::{Permission, write_user};
 use crate::cluster::ObjectLookup;
+use crate::front::attributes::{attributes, refuse_public};
+use crate::front::call::Call;
+use crate::front::headers::{checksum_type, describe_abortion, describe_checksum};
+use crate::front::{checksums, document, empty, encryption, set};
 use crate::store::{Bucket, Completion, Part, Stored, StoredChecksum, Summary, Upload};
 use crate::wire::checksum::{Algorithm, Checksum};
 use crate::wire::documents::{self, MAX_PARTS, NamedPart};
@@ -31,11 +31,11 @@ const MIN_PART: u64 = 5 << 20;
 #[cfg(test)]
 thread_local! {
     /// Replaces [`MIN_PART`] in a simulation, whose chunks are 4,096 times shorter than real ones.
-    pub(super) static SHORTEST_PART: std::cell::Cell<u64> =
+    pub(in crate::front) static SHORTEST_PART: std::cell::Cell<u64> =
         const { std::cell::Cell::new(MIN_PART) };
 }
 
-pub(super) async fn begin(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn begin(call: &Call<'_>) -> Result<Response> {
     let bucket = call.bucket("s3:PutObject", Some(Permission::Write)).await?;
     let checksum = wanted_checksum(call)?;
     let attributes = attributes(call, &bucket)?;
@@ -91,7 +91,7 @@ fn wanted_checksum(call: &Call<'_>) -> Result<Option<(Algorithm, bool)>> {
 }
 
 /// Returns the number of the part that a request writes.
-pub(super) fn part_number(call: &Call<'_>) -> Result<u16> {
+pub(in crate::front) fn part_number(call: &Call<'_>) -> Result<u16> {
     let number = call
         .number("partNumber")?
         .filter(|number| (1..=MAX_PARTS).contains(number));
@@ -102,7 +102,7 @@ pub(super) fn part_number(call: &Call<'_>) -> Result<u16> {
     })
 }
 
-pub(super) async fn part(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn part(call: &Call<'_>) -> Result<Response> {
     let bucket = encryption::bucket_of_upload(call).await?;
     let number = part_number(call)?;
     let name = call.object_name()?;
@@ -167,7 +167,7 @@ async fn find(
     Ok((bucket, found?))
 }
 
-pub(super) async fn list(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn list(call: &Call<'_>) -> Result<Response> {
     let (bucket, upload) = find(call, "s3:ListMultipartUploadParts", None).await?;
     let name = call.object_name()?;
     let id = upload_id(call);
@@ -216,7 +216,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Response> {
     Ok(response)
 }
 
-pub(super) async fn complete(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn complete(call: &Call<'_>) -> Result<Response> {
     let bucket = encryption::bucket_of_upload(call).await?;
     let name = call.object_name()?;
     let id = upload_id(call);
@@ -238,7 +238,7 @@ pub(super) async fn complete(call: &Call<'_>) -> Result<Response> {
                     .map(|part| (part.number, part.etag))
                     .collect(),
                 summary,
-                source: super::source_marks::sent(call, &bucket)?,
+                source: crate::front::source_marks::sent(call, &bucket)?,
                 when: call.precondition().await?,
                 decided_at: bucket.changed_at,
             };
@@ -410,7 +410,7 @@ fn checksum(
     })
 }
 
-pub(super) async fn abort(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn abort(call: &Call<'_>) -> Result<Response> {
     let (bucket, upload) = find(call, "s3:AbortMultipartUpload", Some(Permission::Write)).await?;
     const BEGUN: &str = "x-amz-if-match-initiated-time";
     if let Some(text) = call.header(BEGUN)

@@ -7,14 +7,14 @@ use axum::http::StatusCode;
 use axum::response::Response;
 
 use super::buckets::{sent_acl, tags_document};
-use super::call::Call;
-use super::headers::{MAX_TAGS, describe_version, sorted};
 use super::objects::find;
-use super::{document, empty, source_marks};
 use crate::access::Ownership;
 use crate::access::acl::Permission;
 use crate::access::lock::Retention;
 use crate::cluster::Opened;
+use crate::front::call::Call;
+use crate::front::headers::{MAX_TAGS, describe_version, sorted};
+use crate::front::{document, empty, source_marks};
 use crate::store::{Attribute, Bucket, Object};
 use crate::wire::documents;
 use crate::wire::error::{Code, Result, S3Error};
@@ -24,7 +24,7 @@ use crate::wire::xml::{Element, NAMESPACE, XmlWriter, malformed};
 /// The longest document with tags, a retention or a legal hold, in bytes.
 const MAX_DOCUMENT: usize = 64 << 10;
 
-pub(super) async fn acl(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn acl(call: &Call<'_>) -> Result<Response> {
     if call.operation == Operation::GetObjectAcl {
         let read = Some(Permission::ReadAcp);
         let (_, opened) = find(call, "s3:GetObjectAcl", read).await?;
@@ -45,7 +45,7 @@ pub(super) async fn acl(call: &Call<'_>) -> Result<Response> {
     Ok(empty(StatusCode::OK))
 }
 
-pub(super) async fn tagging(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn tagging(call: &Call<'_>) -> Result<Response> {
     let (action, status) = match call.operation {
         Operation::GetObjectTagging => ("s3:GetObjectTagging", StatusCode::OK),
         Operation::DeleteObjectTagging => ("s3:DeleteObjectTagging", StatusCode::NO_CONTENT),
@@ -83,7 +83,7 @@ async fn find_lockable(call: &Call<'_>, action: &'static str) -> Result<(Arc<Buc
     Ok((bucket, object))
 }
 
-pub(super) async fn retention(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn retention(call: &Call<'_>) -> Result<Response> {
     if call.operation == Operation::GetObjectRetention {
         let (_, object) = find_lockable(call, "s3:GetObjectRetention").await?;
         let retention = object.attributes.lock.retention;
@@ -111,7 +111,7 @@ pub(super) async fn retention(call: &Call<'_>) -> Result<Response> {
     Ok(empty(StatusCode::OK))
 }
 
-pub(super) async fn legal_hold(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn legal_hold(call: &Call<'_>) -> Result<Response> {
     if call.operation == Operation::GetObjectLegalHold {
         let (_, object) = find_lockable(call, "s3:GetObjectLegalHold").await?;
         let is_held = object.attributes.lock.legal_hold;
@@ -140,7 +140,7 @@ pub(super) async fn legal_hold(call: &Call<'_>) -> Result<Response> {
 }
 
 /// Marks an existing version, which the import has found equal to its source.
-pub(super) async fn source(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn source(call: &Call<'_>) -> Result<Response> {
     let (bucket, opened) = find(call, "s3:PutObject", None).await?;
     let (name, object) = (call.object_name()?, opened.object);
     let missing = || {

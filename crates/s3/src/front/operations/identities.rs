@@ -12,14 +12,14 @@ use domain::id::hex;
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
-use super::audit::Seen;
-use super::origin::Origin;
-use super::rights::{Verdict, decide};
-use super::signer::{Signer, may_be_new};
-use super::{Front, headers};
 use crate::access::acl::Permission;
 use crate::access::arn::Arn;
 use crate::access::{AccessRequest, Caller};
+use crate::front::audit::Seen;
+use crate::front::origin::Origin;
+use crate::front::rights::{Verdict, decide};
+use crate::front::signer::{Signer, may_be_new};
+use crate::front::{Front, headers};
 use crate::iam::actions::Action;
 use crate::iam::parameters::{Parameters, invalid, shown};
 use crate::iam::request::{Explanation, Request};
@@ -38,7 +38,7 @@ const MAX_BODY: usize = 128 << 10;
 const MAX_BUCKETS: usize = 100;
 
 /// Returns whether a request is for IAM or STS.
-pub(super) fn is_for(front: &Front, parts: &Parts) -> bool {
+pub(in crate::front) fn is_for(front: &Front, parts: &Parts) -> bool {
     let asks =
         parts.method == Method::POST || parts.method == Method::GET && has_action_in_query(parts);
     let host = parts.headers.get("host").and_then(|it| it.to_str().ok());
@@ -52,7 +52,7 @@ pub(super) fn is_for(front: &Front, parts: &Parts) -> bool {
     asks && parts.uri.path() == "/" && matches!(address(), Ok(Address::Service))
 }
 
-pub(super) async fn answer(
+pub(in crate::front) async fn answer(
     front: &Front,
     parts: &Parts,
     body: &Mutex<Option<Body>>,
@@ -117,7 +117,7 @@ pub(super) async fn answer(
 }
 
 /// Returns the response for an error, in the form of these APIs.
-pub(super) fn refusal(request_id: &str, error: S3Error) -> Response {
+pub(in crate::front) fn refusal(request_id: &str, error: S3Error) -> Response {
     let error = if may_be_new(&error) {
         Code::InvalidClientTokenId.into()
     } else {
@@ -145,9 +145,9 @@ pub(super) fn refusal(request_id: &str, error: S3Error) -> Response {
 }
 
 fn document(text: String) -> Response {
-    let mut response = super::document(text);
-    super::set(&mut response, "content-type", "text/xml");
-    super::set(&mut response, "cache-control", "no-store");
+    let mut response = crate::front::document(text);
+    crate::front::set(&mut response, "content-type", "text/xml");
+    crate::front::set(&mut response, "cache-control", "no-store");
     response
 }
 

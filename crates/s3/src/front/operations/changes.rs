@@ -12,24 +12,24 @@ use domain::id::hex;
 use domain::timestamp::{parse_rfc3339_ms, rfc3339};
 use tokio::time::Instant;
 
-use super::call::Call;
-use super::{empty, json};
+use crate::front::call::Call;
+use crate::front::{empty, json};
 use crate::store::Bucket;
 use crate::wire::error::{Code, Result, S3Error};
 
 /// The right to read the feed. It shows as much as a list of versions.
-pub(super) const READ: &str = "s3:ListBucketVersions";
+pub(in crate::front) const READ: &str = "s3:ListBucketVersions";
 
 /// The right to switch the feed on.
-pub(super) const CONFIGURE: &str = "s3:PutBucketNotification";
+pub(in crate::front) const CONFIGURE: &str = "s3:PutBucketNotification";
 
 /// Time between two looks of a request that waits.
-pub(super) const LOOK_EVERY: Duration = Duration::from_millis(200);
+pub(in crate::front) const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 /// The longest wait, in seconds.
 const MAX_WAIT: usize = 30;
 
-pub(super) async fn list(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn list(call: &Call<'_>) -> Result<Response> {
     let bucket = call.bucket(READ, None).await?;
     let wait = call.number("wait")?.unwrap_or(0);
     if wait > MAX_WAIT {
@@ -66,7 +66,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Response> {
 }
 
 /// Returns a page. Switches the feed on if it is missing, and the caller may do so.
-pub(super) async fn first_page(
+pub(in crate::front) async fn first_page(
     call: &Call<'_>,
     bucket: &Bucket,
     query: &PageQuery,
@@ -111,7 +111,7 @@ fn start(call: &Call<'_>) -> Result<Start> {
     }
 }
 
-pub(super) fn cursor(text: &str) -> Result<Cursor> {
+pub(in crate::front) fn cursor(text: &str) -> Result<Cursor> {
     text.parse()
         .map_err(|why| invalid(format!("Invalid cursor: {why}.")))
 }
@@ -157,7 +157,7 @@ fn shown(page: Page) -> ChangesPage {
 
 /// A cursor keeps rows, and their number is limited. So a stranger who may list a public bucket
 /// gets none.
-pub(super) async fn mirror(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn mirror(call: &Call<'_>) -> Result<Response> {
     let bucket = call.bucket(READ, None).await?;
     let account = call.caller.account().ok_or(Code::AccessDenied)?;
     if account != bucket.acl.owner && !call.may(&bucket, CONFIGURE, None, call.target()?) {
@@ -204,6 +204,6 @@ pub(super) async fn mirror(call: &Call<'_>) -> Result<Response> {
     }
 }
 
-pub(super) fn invalid(message: String) -> S3Error {
+pub(in crate::front) fn invalid(message: String) -> S3Error {
     S3Error::new(Code::InvalidArgument, message)
 }

@@ -10,15 +10,15 @@ use axum::response::Response;
 use domain::record::ObjectName;
 use futures_util::StreamExt;
 
-use super::attributes::attributes as new_attributes;
-use super::body::CheckedBody;
-use super::call::{Call, EXPECTED_OWNER, Target};
-use super::headers::{
-    STORED, checksum_type, date, describe, describe_checksum, describe_expiration, describe_version,
-};
-use super::{checksums, document, empty, encryption, set};
 use crate::access::acl::Permission;
 use crate::cluster::{Content, ObjectLookup, Opened};
+use crate::front::attributes::attributes as new_attributes;
+use crate::front::body::CheckedBody;
+use crate::front::call::{Call, EXPECTED_OWNER, Target};
+use crate::front::headers::{
+    STORED, checksum_type, date, describe, describe_checksum, describe_expiration, describe_version,
+};
+use crate::front::{checksums, document, empty, encryption, set};
 use crate::store::{Attributes, Bucket, Object, ObjectPart, Stored, StoredChecksum, Versioning};
 use crate::wire::encryption::TARGET;
 use crate::wire::error::{Code, Result, S3Error};
@@ -26,7 +26,7 @@ use crate::wire::lifecycle::Seen;
 use crate::wire::operation::Operation;
 use crate::wire::xml::{NAMESPACE, XmlWriter};
 
-pub(super) async fn put(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn put(call: &Call<'_>) -> Result<Response> {
     // Old settings may allow a put, because the store checks them. They must not refuse one.
     let recent = call.recent_bucket_to_write();
     let recent = recent.and_then(|it| Some((new_attributes(call, &it).ok()?, it)));
@@ -80,7 +80,7 @@ async fn written_before(
 }
 
 /// Stores a body. If its checksum was wrong, returns that error and not its consequence.
-pub(super) async fn receive<T, F: Future<Output = Result<T>>>(
+pub(in crate::front) async fn receive<T, F: Future<Output = Result<T>>>(
     body: CheckedBody,
     store: impl FnOnce(Content) -> F,
 ) -> Result<T> {
@@ -90,7 +90,7 @@ pub(super) async fn receive<T, F: Future<Output = Result<T>>>(
 }
 
 /// Returns the response to a put.
-pub(super) fn stored_response(
+pub(in crate::front) fn stored_response(
     bucket: &Bucket,
     name: &ObjectName,
     stored: &Stored,
@@ -104,7 +104,7 @@ pub(super) fn stored_response(
 }
 
 /// Adds the id of a new version, if it has a number, and when it expires.
-pub(super) fn describe_new_version(
+pub(in crate::front) fn describe_new_version(
     response: &mut Response,
     bucket: &Bucket,
     name: &ObjectName,
@@ -124,7 +124,7 @@ pub(super) fn describe_new_version(
 
 /// Returns the object that a request names, if the caller has this right. Without a permission,
 /// only the owner of the bucket and its policy can give it.
-pub(super) async fn find(
+pub(in crate::front) async fn find(
     call: &Call<'_>,
     action: &'static str,
     permission: Option<Permission>,
@@ -170,7 +170,7 @@ pub(super) async fn find(
     })
 }
 
-pub(super) async fn get(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn get(call: &Call<'_>) -> Result<Response> {
     let (bucket, mut opened) = find(call, "s3:GetObject", Some(Permission::Read)).await?;
     let encryption = encryption::unlock(call, &mut opened, TARGET)?;
     let Opened {
@@ -297,7 +297,7 @@ fn hide_attributes(call: &Call<'_>, bucket: &Bucket, attributes: &mut Attributes
 }
 
 /// Returns the bytes of a part of an object. Fails if it has none of them.
-pub(super) fn within(part: ReadPart, size: u64) -> Result<Range<u64>> {
+pub(in crate::front) fn within(part: ReadPart, size: u64) -> Result<Range<u64>> {
     part.of(size).ok_or_else(|| {
         S3Error::from(Code::InvalidRange).with("content-range", format!("bytes */{size}"))
     })
@@ -332,7 +332,7 @@ fn wanted<'p>(
     Ok((Some(start..start + part.size), Some(part)))
 }
 
-pub(super) async fn attributes(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn attributes(call: &Call<'_>) -> Result<Response> {
     let read = Some(Permission::Read);
     let (bucket, mut opened) = find(call, "s3:GetObjectAttributes", read).await?;
     encryption::unlock(call, &mut opened, TARGET)?;
@@ -427,7 +427,7 @@ fn write_parts(xml: &mut XmlWriter, parts: &[ObjectPart], after: usize, limit: u
 }
 
 /// Writes an element such as `ChecksumCRC32`.
-pub(super) fn write_checksum(xml: &mut XmlWriter, checksum: Option<&StoredChecksum>) {
+pub(in crate::front) fn write_checksum(xml: &mut XmlWriter, checksum: Option<&StoredChecksum>) {
     if let Some(checksum) = checksum {
         let name = format!("Checksum{}", checksum.algorithm.name());
         xml.text(&name, &checksum.value);

@@ -7,14 +7,14 @@ use domain::ObjectKey;
 use domain::record::ObjectName;
 use futures_util::StreamExt;
 
-use super::attributes::attributes;
-use super::body::CheckedBody;
-use super::call::Call;
-use super::headers::{MAX_TAGS, SESSION_TOKEN, STORED, admit};
 use super::objects::{receive, stored_response};
-use super::signer::Signer;
-use super::{checksums, document, set};
 use crate::access::acl::Permission;
+use crate::front::attributes::attributes;
+use crate::front::body::CheckedBody;
+use crate::front::call::Call;
+use crate::front::headers::{MAX_TAGS, SESSION_TOKEN, STORED, admit};
+use crate::front::signer::Signer;
+use crate::front::{checksums, document, set};
 use crate::iam::credentials::stray_token;
 use crate::wire::digests::Digests;
 use crate::wire::documents;
@@ -34,7 +34,7 @@ const WITHOUT_EFFECT: [&str; 4] = [
     "x-amz-metadata-directive",
 ];
 
-pub(super) async fn post(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn post(call: &Call<'_>) -> Result<Response> {
     let mut decoder = FormDecoder::new(call.header("content-type").unwrap_or_default())?;
     let mut names = call.headers.keys().map(HeaderName::as_str);
     if let Some(name) = names.find(|name| name.starts_with(crate::wire::encryption::TARGET)) {
@@ -79,7 +79,7 @@ pub(super) async fn post(call: &Call<'_>) -> Result<Response> {
     let store = call.store();
     let stored = receive(body, |content| store.put(&name, attributes, content, when)).await?;
     let mut response = stored_response(&bucket, &name, &stored, &tags);
-    super::encryption::describe(&mut response, encryption.as_ref());
+    crate::front::encryption::describe(&mut response, encryption.as_ref());
     answer(
         &mut response,
         &fields,

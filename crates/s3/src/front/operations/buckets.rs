@@ -6,16 +6,16 @@ use std::sync::Arc;
 use axum::http::StatusCode;
 use axum::response::Response;
 
-use super::attributes::refuse_public;
-use super::call::{Call, Target};
-use super::headers::sorted;
-use super::{DEFAULT_REGION, document, empty, set};
 use crate::access::acl::{Acl, Permission, write_user};
 use crate::access::arn::{Arn, is_number};
 use crate::access::caller::OwnRight;
 use crate::access::lock::BucketLock;
 use crate::access::policy::{self, Policy};
 use crate::access::{Caller, MemberKind, Ownership, PublicAccess};
+use crate::front::attributes::refuse_public;
+use crate::front::call::{Call, Target};
+use crate::front::headers::sorted;
+use crate::front::{DEFAULT_REGION, document, empty, set};
 use crate::iam::Identities;
 use crate::store::{Bucket, ListedBucket, Setting, Versioning};
 use crate::wire::address::{is_region, problem_with_name};
@@ -46,7 +46,7 @@ const MINIMUMS: [&str; 2] = ["all_storage_classes_128K", "varies_by_storage_clas
 /// With this header, the list has the usage of each bucket. The console sends it.
 const WITH_USAGE: &str = "x-amz-kvfs-usage";
 
-pub(super) async fn list(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn list(call: &Call<'_>) -> Result<Response> {
     let user = call.caller.account().ok_or(Code::AccessDenied)?;
     let prefix = call.parameter("prefix").unwrap_or_default();
     let after = call.parameter("continuation-token").unwrap_or_default();
@@ -139,7 +139,7 @@ fn region<'a>(call: &Call<'a>, location: &'a Option<String>) -> &'a str {
     own.or(location.as_ref()).map_or(DEFAULT_REGION, |it| it)
 }
 
-pub(super) async fn create(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn create(call: &Call<'_>) -> Result<Response> {
     let user = call.caller.account().ok_or(Code::AccessDenied)?.to_string();
     let name = call.bucket_name()?.clone();
     let need = |action| {
@@ -226,7 +226,7 @@ pub(super) async fn create(call: &Call<'_>) -> Result<Response> {
     }
 }
 
-pub(super) async fn delete(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn delete(call: &Call<'_>) -> Result<Response> {
     let bucket = call.bucket("s3:DeleteBucket", None).await?;
     call.store()
         .delete_bucket(call.bucket_name()?, bucket.changed_at)
@@ -241,7 +241,7 @@ fn may_locate(call: &Call<'_>, bucket: &Bucket, target: Target<'_>) -> bool {
         && call.may(bucket, "s3:GetBucketLocation", None, target)
 }
 
-pub(super) async fn head(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn head(call: &Call<'_>) -> Result<Response> {
     let bucket = call.any_bucket().await?;
     let (read, target) = (Some((&bucket.acl, Permission::Read)), call.target()?);
     let may_know =
@@ -255,7 +255,7 @@ pub(super) async fn head(call: &Call<'_>) -> Result<Response> {
     Ok(response)
 }
 
-pub(super) async fn location(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn location(call: &Call<'_>) -> Result<Response> {
     let bucket = call
         .bucket("s3:GetBucketLocation", Some(Permission::Read))
         .await?;
@@ -270,7 +270,7 @@ pub(super) async fn location(call: &Call<'_>) -> Result<Response> {
     Ok(document(text))
 }
 
-pub(super) async fn versioning(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn versioning(call: &Call<'_>) -> Result<Response> {
     if call.operation == Operation::GetBucketVersioning {
         let bucket = call.bucket("s3:GetBucketVersioning", None).await?;
         let text = XmlWriter::document("VersioningConfiguration", NAMESPACE, |xml| {
@@ -317,7 +317,7 @@ async fn change(call: &Call<'_>, bucket: &Bucket, setting: Setting) -> Result<Re
     }))
 }
 
-pub(super) async fn acl(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn acl(call: &Call<'_>) -> Result<Response> {
     if call.operation == Operation::GetBucketAcl {
         let bucket = call
             .bucket("s3:GetBucketAcl", Some(Permission::ReadAcp))
@@ -338,7 +338,11 @@ pub(super) async fn acl(call: &Call<'_>) -> Result<Response> {
 }
 
 /// Reads the ACL in the headers or the body of a request.
-pub(super) async fn sent_acl(call: &Call<'_>, bucket: &Bucket, owner: &str) -> Result<Acl> {
+pub(in crate::front) async fn sent_acl(
+    call: &Call<'_>,
+    bucket: &Bucket,
+    owner: &str,
+) -> Result<Acl> {
     let store = call.store();
     let is_user = |name: &str| store.is_user(name);
     let acl = match Acl::in_headers(call.headers, owner, &bucket.acl.owner, &is_user)? {
@@ -349,7 +353,7 @@ pub(super) async fn sent_acl(call: &Call<'_>, bucket: &Bucket, owner: &str) -> R
     Ok(acl)
 }
 
-pub(super) async fn policy(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn policy(call: &Call<'_>) -> Result<Response> {
     match call.operation {
         Operation::GetBucketPolicy => {
             let bucket = call.bucket("s3:GetBucketPolicy", None).await?;
@@ -433,7 +437,7 @@ fn refuse_anonymous(call: &Call<'_>) -> Result<()> {
     Ok(())
 }
 
-pub(super) async fn tagging(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn tagging(call: &Call<'_>) -> Result<Response> {
     match call.operation {
         Operation::GetBucketTagging => {
             let bucket = call.bucket("s3:GetBucketTagging", None).await?;
@@ -455,7 +459,7 @@ pub(super) async fn tagging(call: &Call<'_>) -> Result<Response> {
 }
 
 /// Returns a response with tags.
-pub(super) fn tags_document(tags: &[(String, String)]) -> Response {
+pub(in crate::front) fn tags_document(tags: &[(String, String)]) -> Response {
     let text = XmlWriter::document("Tagging", NAMESPACE, |xml| {
         xml.element("TagSet", |xml| {
             for (key, value) in tags {
@@ -469,7 +473,7 @@ pub(super) fn tags_document(tags: &[(String, String)]) -> Response {
     document(text)
 }
 
-pub(super) async fn ownership(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn ownership(call: &Call<'_>) -> Result<Response> {
     match call.operation {
         Operation::GetBucketOwnershipControls => {
             let bucket = call.bucket("s3:GetBucketOwnershipControls", None).await?;
@@ -503,7 +507,7 @@ pub(super) async fn ownership(call: &Call<'_>) -> Result<Response> {
     }
 }
 
-pub(super) async fn public_access(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn public_access(call: &Call<'_>) -> Result<Response> {
     match call.operation {
         Operation::GetPublicAccessBlock => {
             let bucket = call.bucket("s3:GetBucketPublicAccessBlock", None).await?;
@@ -543,7 +547,7 @@ pub(super) async fn public_access(call: &Call<'_>) -> Result<Response> {
     }
 }
 
-pub(super) async fn lock(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn lock(call: &Call<'_>) -> Result<Response> {
     if call.operation == Operation::GetObjectLockConfiguration {
         let bucket = call
             .bucket("s3:GetBucketObjectLockConfiguration", None)
@@ -565,7 +569,7 @@ pub(super) async fn lock(call: &Call<'_>) -> Result<Response> {
     change(call, &bucket, Setting::Lock(lock)).await
 }
 
-pub(super) async fn cors(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn cors(call: &Call<'_>) -> Result<Response> {
     let action = if call.operation == Operation::GetBucketCors {
         "s3:GetBucketCORS"
     } else {
@@ -589,7 +593,7 @@ pub(super) async fn cors(call: &Call<'_>) -> Result<Response> {
     }
 }
 
-pub(super) async fn lifecycle(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn lifecycle(call: &Call<'_>) -> Result<Response> {
     let action = if call.operation == Operation::GetBucketLifecycleConfiguration {
         "s3:GetLifecycleConfiguration"
     } else {

@@ -7,10 +7,10 @@ use domain::change::Precondition;
 use domain::record::ObjectName;
 use domain::{BucketName, LogPosition, ObjectKey};
 
-use super::call::{Call, Target};
-use super::{document, empty, set};
 use crate::access::acl::Permission;
 use crate::cluster::ObjectLookup;
+use crate::front::call::{Call, Target};
+use crate::front::{document, empty, set};
 use crate::store::{Bucket, Deleted, Deletion, NewMarker, VersionId, Versioning};
 use crate::wire::documents;
 use crate::wire::error::{Code, Result, S3Error};
@@ -22,7 +22,7 @@ const MAX_DOCUMENT: usize = 2 << 20;
 const IF_SIZE: &str = "x-amz-if-match-size";
 const IF_TIME: &str = "x-amz-if-match-last-modified-time";
 
-pub(super) async fn delete(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn delete(call: &Call<'_>) -> Result<Response> {
     let name = call.object_name()?;
     let version = call.version()?;
     let bucket = call.any_bucket().await?;
@@ -62,7 +62,7 @@ pub(super) async fn delete(call: &Call<'_>) -> Result<Response> {
     Ok(response)
 }
 
-pub(super) async fn delete_many(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn delete_many(call: &Call<'_>) -> Result<Response> {
     let bucket = call.any_bucket().await?;
     let text = call.document(MAX_DOCUMENT).await?;
     let (wanted, is_quiet) = documents::deletions(text)?;
@@ -116,16 +116,20 @@ pub(super) async fn delete_many(call: &Call<'_>) -> Result<Response> {
     Ok(document(text))
 }
 
-pub(super) fn marker(call: &Call<'_>, bucket: &Bucket) -> Result<NewMarker> {
+pub(in crate::front) fn marker(call: &Call<'_>, bucket: &Bucket) -> Result<NewMarker> {
     Ok(NewMarker {
         owner: call.caller.account().unwrap_or_default().into(),
-        source: super::source_marks::sent(call, bucket)?,
+        source: crate::front::source_marks::sent(call, bucket)?,
     })
 }
 
 /// Returns the error if the caller cannot delete an object. An ACL only gives the right to hide it
 /// behind a newer version, not to destroy it.
-pub(super) fn check_deletion(call: &Call<'_>, bucket: &Bucket, target: Target<'_>) -> Result<()> {
+pub(in crate::front) fn check_deletion(
+    call: &Call<'_>,
+    bucket: &Bucket,
+    target: Target<'_>,
+) -> Result<()> {
     let write = (&bucket.acl, Permission::Write);
     let grant = target.version.is_none().then_some(write);
     // Unless versioning is enabled, both actions destroy the version `null`. So a Deny of either

@@ -6,16 +6,16 @@
 use domain::ObjectKey;
 use domain::timestamp::rfc3339;
 
-use super::call::{Call, Target};
-use super::{headers, source_marks};
 use crate::access::acl::Permission;
+use crate::front::call::{Call, Target};
+use crate::front::{headers, source_marks};
 use crate::store::{Bucket, Object};
 use crate::wire::operation::Operation;
 use crate::wire::query::encode;
 use crate::wire::xml::XmlWriter;
 
 /// Writes `UserMetadata` and `UserTags`, if the request asks for them.
-pub(super) fn write(
+pub(in crate::front) fn write(
     call: &Call<'_>,
     bucket: &Bucket,
     key: &[u8],

@@ -1,0 +1,15 @@
+//! The handlers of the operations, by subject.
+
+pub(super) mod buckets;
+pub(super) mod changes;
+pub(super) mod copy;
+pub(super) mod deletes;
+pub(super) mod forms;
+pub(super) mod identities;
+pub(super) mod list;
+pub(super) mod list_metadata;
+pub(super) mod notifications;
+pub(super) mod objects;
+pub(super) mod properties;
+pub(super) mod revert;
+pub(super) mod uploads;

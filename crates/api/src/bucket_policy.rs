@@ -1,7 +1,7 @@
 //! The JSON form of a bucket's policy.
 
 use domain::Scheme;
-use domain::policy::{BucketPolicy, Redundancy};
+use domain::policy::{Redundancy, StoragePolicy};
 use serde::{Deserialize, Serialize};
 
 /// The JSON of a policy. The gateway's configuration decides about fields that are absent. An empty
@@ -25,13 +25,13 @@ pub struct PolicyJson {
     pub read_quorum: Option<u8>,
 }
 
-impl From<BucketPolicy> for PolicyJson {
+impl From<StoragePolicy> for PolicyJson {
     fn from(
-        BucketPolicy {
+        StoragePolicy {
             keep,
             write_quorum,
             read_quorum,
-        }: BucketPolicy,
+        }: StoragePolicy,
     ) -> Self {
         let (ec, copies) = match keep {
             Redundancy::AsConfigured => (None, None),
@@ -50,7 +50,7 @@ impl From<BucketPolicy> for PolicyJson {
 
 impl PolicyJson {
     /// Returns the policy, or the error in it.
-    pub fn policy(&self) -> Result<BucketPolicy, String> {
+    pub fn policy(&self) -> Result<StoragePolicy, String> {
         let keep = match (&self.ec, self.copies) {
             (Some(_), Some(_)) => {
                 return Err("stripes and copies exclude each other: name one of them".into());
@@ -64,7 +64,7 @@ impl PolicyJson {
             (None, None) => Redundancy::AsConfigured,
         };
 
-        let policy = BucketPolicy {
+        let policy = StoragePolicy {
             keep,
             write_quorum: self.write_quorum,
             read_quorum: self.read_quorum,

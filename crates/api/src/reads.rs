@@ -10,7 +10,7 @@ use domain::located::LocatedExtent;
 use domain::record::{BucketRow, ObjectName};
 use domain::usage::{Destination, UsageRow};
 use domain::version::{
-    Browse, BucketInfo, Listing, PartRef, PartRow, UploadRow, VersionId, VersionRow,
+    BucketInfo, ListRequest, Listing, PartRef, PartRow, UploadRow, VersionId, VersionRow,
 };
 use domain::{BucketName, ClassId, LogPosition, Scheme};
 use serde::{Deserialize, Serialize};
@@ -38,8 +38,8 @@ pub enum Read {
         known: Option<LogPosition>,
     },
     /// A page of a list, with at most [`MAX_LIST`](crate::metadata::MAX_LIST) entries.
-    Browse(BucketName, Browse),
-    /// An upload in parts.
+    ListRequest(BucketName, ListRequest),
+    /// A multipart upload.
     Upload(ObjectName, LogPosition),
     /// All parts of an upload.
     Parts(LogPosition),
@@ -89,7 +89,7 @@ pub enum ReadResponse {
     Bucket(Option<FoundBucket>),
     Buckets(Vec<FoundBucket>),
     Version(Box<FoundObject>),
-    Browse(Listing),
+    ListRequest(Listing),
     Upload(Option<UploadRow>),
     Parts(Vec<(u16, PartRow)>),
     PartsOfBody(Vec<PartRef>),

@@ -15,7 +15,7 @@ use domain::feed::Step;
 use domain::level::MAX_HOLDER_CHARS;
 use domain::record::BucketRow;
 use domain::urlkey::UrlKey;
-use domain::version::Browse;
+use domain::version::ListRequest;
 use domain::view::ClusterView;
 use domain::{BucketName, ClassId, LogPosition, NodeId};
 use meta::{Command, Reply, Tables, query, usage};
@@ -197,13 +197,13 @@ impl Metadata for Coordinator {
                     None => ReadResponse::Version(found),
                 }
             }
-            Read::Browse(bucket, browse) => {
+            Read::ListRequest(bucket, browse) => {
                 let limit = browse.limit.min(MAX_LIST);
-                let browse = Browse {
+                let browse = ListRequest {
                     limit,
                     ..browse.clone()
                 };
-                ReadResponse::Browse(query::browse(&tables, bucket, &browse)?)
+                ReadResponse::ListRequest(query::browse(&tables, bucket, &browse)?)
             }
             Read::Upload(name, id) => ReadResponse::Upload(query::upload(&tables, name, *id)?),
             Read::Parts(upload) => ReadResponse::Parts(query::parts(&tables, *upload)?),

@@ -348,7 +348,7 @@ pub enum Change {
         /// Attributes of new delete markers.
         attributes: Vec<u8>,
     },
-    /// Begins an upload in parts.
+    /// Begins a multipart upload.
     BeginUpload {
         /// Bucket and key of the future object.
         name: ObjectName,
@@ -638,7 +638,7 @@ pub enum Refusal {
     /// read them. It should read them again.
     #[error("the settings have changed in the meantime")]
     Changed,
-    /// There is no such upload in parts.
+    /// There is no such multipart upload.
     #[error("there is no such upload, or it was completed or aborted")]
     NoSuchUpload,
     /// A part is not the one that was named.

@@ -28,7 +28,7 @@ pub enum Redundancy {
 
 /// The policy of a bucket. The default specifies nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BucketPolicy {
+pub struct StoragePolicy {
     /// The redundancy.
     pub keep: Redundancy,
     /// W: durable replicas before a write is acknowledged. Stripes have their own rule.
@@ -37,7 +37,7 @@ pub struct BucketPolicy {
     pub read_quorum: Option<u8>,
 }
 
-impl BucketPolicy {
+impl StoragePolicy {
     /// Returns what is wrong with the policy, if anything is.
     pub fn problem(&self) -> Option<String> {
         let copies = match self.keep {
@@ -75,7 +75,7 @@ mod tests {
             (Redundancy::Copies(3), None, Some(4), "R=4; expected 1 to 3"),
         ];
         for (keep, write_quorum, read_quorum, expected) in table {
-            let policy = BucketPolicy {
+            let policy = StoragePolicy {
                 keep,
                 write_quorum,
                 read_quorum,

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::policy::BucketPolicy;
+use crate::policy::StoragePolicy;
 use crate::standing::Standing;
 use crate::stripe::StripeRef;
 use crate::{
@@ -22,7 +22,7 @@ pub struct BucketRow {
     /// Wall clock at its creation, in milliseconds.
     pub created_ms: u64,
     /// Its storage policy, if it has one.
-    pub policy: Option<BucketPolicy>,
+    pub policy: Option<StoragePolicy>,
 }
 
 /// One version of an object.
@@ -51,7 +51,7 @@ pub enum BodyKind {
     Chunks,
     /// Stripes, all of the same scheme.
     Stripes(Scheme),
-    /// Other bodies, from an upload in parts (see [`crate::version::PartExtent`]).
+    /// Other bodies, from a multipart upload (see [`crate::version::PartExtent`]).
     Parts,
 }
 

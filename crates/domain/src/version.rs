@@ -1,4 +1,4 @@
-//! Versions of objects, settings of buckets, and uploads in parts.
+//! Versions of objects, settings of buckets, and multipart uploads.
 //!
 //! A bucket can keep the old versions of its objects. Then a put adds a version, and a delete adds
 //! a *delete marker*, which hides the older ones. The id of a version is its position in the log.
@@ -166,7 +166,7 @@ impl VersionRow {
     }
 }
 
-/// An upload in parts that was not completed. Its id is its log position.
+/// A multipart upload that was not completed. Its id is its log position.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UploadRow {
     /// Wall clock when it began, in milliseconds.
@@ -249,7 +249,7 @@ pub enum Listed {
 
 /// A request for a page of a list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Browse {
+pub struct ListRequest {
     /// The kind of the list.
     pub what: Listed,
     /// Only keys that begin with these bytes.
@@ -266,7 +266,7 @@ pub struct Browse {
     pub limit: usize,
 }
 
-impl Browse {
+impl ListRequest {
     /// Returns the group of a key, if it is in one.
     ///
     /// With the prefix `a/` and the delimiter `/`, the group of `a/b/c` is `a/b/`.
@@ -305,7 +305,7 @@ pub enum Entry {
         row: UploadRow,
     },
     /// A group of keys.
-    Group(Vec<u8>),
+    CommonPrefix(Vec<u8>),
 }
 
 /// A page of a list.
@@ -367,7 +367,7 @@ mod tests {
 
     #[test]
     fn groups_end_with_the_first_delimiter_after_the_prefix() {
-        let browse = Browse {
+        let browse = ListRequest {
             what: Listed::Current,
             prefix: b"a/".to_vec(),
             delimiter: b"/".to_vec(),

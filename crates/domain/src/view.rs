@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::placement::topology::{self, PlacementRequest, Ranked, Site};
-use crate::policy::BucketPolicy;
+use crate::policy::StoragePolicy;
 use crate::registry::{Directory, NodeRow, NodeState};
 use crate::{BucketName, ChunkId, ClassId, Incarnation, NodeId, StripeId};
 
@@ -138,7 +138,7 @@ pub struct ClusterView {
     /// Grows with every change of a URL key or credential. Gateways then request them again.
     pub keys_revision: u64,
     /// The policies of buckets that have one, by name.
-    pub policies: Vec<(BucketName, BucketPolicy)>,
+    pub policies: Vec<(BucketName, StoragePolicy)>,
     /// The reason why the metadata accept no changes, if a data node has seen newer ones.
     pub outdated: Option<String>,
 }
@@ -188,11 +188,11 @@ impl ClusterView {
     }
 
     /// Returns the policy of a bucket. It is empty if the bucket has none.
-    pub fn policy(&self, bucket: &BucketName) -> BucketPolicy {
+    pub fn policy(&self, bucket: &BucketName) -> StoragePolicy {
         let found = self
             .policies
             .binary_search_by(|(name, _)| name.as_str().cmp(bucket.as_str()));
-        found.map_or_else(|_| BucketPolicy::default(), |place| self.policies[place].1)
+        found.map_or_else(|_| StoragePolicy::default(), |place| self.policies[place].1)
     }
 
     /// Returns the node with this number.

@@ -5,7 +5,7 @@
 //! group costs one search, however many keys it has, and a page costs the same in a bucket of any
 //! size.
 
-use domain::version::{Browse, Entry, Listed, Listing};
+use domain::version::{Entry, ListRequest, Listed, Listing};
 use domain::{BucketName, LogPosition};
 
 use crate::keys;
@@ -20,7 +20,7 @@ const MAX_PAGE_BYTES: usize = 4 << 20;
 pub fn browse(
     tables: &dyn Tables,
     bucket: &BucketName,
-    query: &Browse,
+    query: &ListRequest,
 ) -> Result<Listing, StorageError> {
     let scanned: &[Table] = match query.what {
         Listed::Current => &[Table::Objects],
@@ -51,7 +51,7 @@ pub fn browse(
             }
             if let Some(group) = query.group_of(&key) {
                 from = keys::after_prefix(&keys::objects_with_prefix(bucket, group));
-                listing.entries.push(Entry::Group(group.to_vec()));
+                listing.entries.push(Entry::CommonPrefix(group.to_vec()));
                 last_key = None;
                 ended_in_group = true;
                 break;
@@ -88,12 +88,12 @@ pub fn browse(
 }
 
 /// Returns whether the page begins within the versions of this key.
-fn is_continued(query: &Browse, key: &[u8]) -> bool {
+fn is_continued(query: &ListRequest, key: &[u8]) -> bool {
     query.after_place.is_some() && query.after == key
 }
 
 /// Returns the key of the first row that the page can contain.
-fn start(bucket: &BucketName, query: &Browse) -> Vec<u8> {
+fn start(bucket: &BucketName, query: &ListRequest) -> Vec<u8> {
     let first = keys::objects_with_prefix(bucket, &query.prefix);
     if query.after.is_empty() {
         return first;

@@ -8,7 +8,7 @@ use domain::level::{
     ENCRYPTION_LEVEL, EVENTS_LEVEL, FEED_LEVEL, IDENTITY_LEVEL, LOWEST_LEVEL, NAMED_LEVEL,
     SCALE_LEVEL, USAGE_LEVEL,
 };
-use domain::policy::BucketPolicy;
+use domain::policy::StoragePolicy;
 use domain::record::{RepairSettings, ScanRow};
 use domain::registry::{LossCause, NodeLabels};
 use domain::secret::{CredentialState, Sealed};
@@ -274,7 +274,7 @@ pub enum Command {
         /// The bucket.
         bucket: BucketName,
         /// The new policy.
-        policy: BucketPolicy,
+        policy: StoragePolicy,
     },
     /// Records that nodes have stored a reference to a backup of the metadata. Only the newest ones
     /// are kept.

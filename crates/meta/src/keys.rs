@@ -151,7 +151,7 @@ pub fn bucket_encryption(name: &BucketName) -> Vec<u8> {
     [name.as_str().as_bytes(), &[0, 2]].concat()
 }
 
-/// An upload in parts. Those of a key are in the order in which they began.
+/// A multipart upload. Those of a key are in the order in which they began.
 pub fn upload(name: &ObjectName, id: LogPosition) -> Vec<u8> {
     let mut key = versions_of(&name.bucket, name.key.as_bytes());
     key.extend(id.0.to_be_bytes());

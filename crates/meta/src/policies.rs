@@ -4,7 +4,7 @@
 //! that the view for gateways can be built without reading all buckets.
 
 use domain::BucketName;
-use domain::policy::{BucketPolicy, MAX_POLICIES};
+use domain::policy::{MAX_POLICIES, StoragePolicy};
 use domain::record::BucketRow;
 
 use crate::command::Reply;
@@ -17,7 +17,7 @@ impl Machine<'_> {
     pub fn set_bucket_policy(
         &mut self,
         bucket: &BucketName,
-        policy: &BucketPolicy,
+        policy: &StoragePolicy,
     ) -> Result<Reply, CommandError> {
         if let Some(problem) = policy.problem() {
             return Ok(Reply::Refused(problem));
@@ -29,11 +29,11 @@ impl Machine<'_> {
             )));
         };
 
-        let policy = (*policy != BucketPolicy::default()).then_some(*policy);
+        let policy = (*policy != StoragePolicy::default()).then_some(*policy);
         if policy == row.policy {
             return Ok(Reply::Done);
         }
-        let keep = |policy: Option<BucketPolicy>| policy.unwrap_or_default().keep;
+        let keep = |policy: Option<StoragePolicy>| policy.unwrap_or_default().keep;
         let has_other_redundancy = keep(policy) != keep(row.policy);
         match policy {
             None => self.delete(Table::Policies, &key)?,

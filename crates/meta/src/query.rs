@@ -7,7 +7,7 @@ use domain::clock_history::ClockHistory;
 use domain::layout::Layout;
 use domain::level::LOWEST_LEVEL;
 use domain::located::{LocatedChunk, LocatedExtent, LocatedShard, LocatedStripe};
-use domain::policy::BucketPolicy;
+use domain::policy::StoragePolicy;
 use domain::record::{
     BodyKind, BucketRow, ChunkRef, ChunkRow, ClusterRow, Extent, HoldingRow, MAX_EXTENT_CHUNKS,
     ObjectName, ObjectRow, RepairRow, Replica, ScanRow, ShardRow, StripeExtent, StripeRow, UnitRow,
@@ -394,7 +394,7 @@ pub fn buckets(
 }
 
 /// Returns the policies of all buckets that have one, by name.
-pub fn policies(tables: &dyn Tables) -> Result<Vec<(BucketName, BucketPolicy)>, StorageError> {
+pub fn policies(tables: &dyn Tables) -> Result<Vec<(BucketName, StoragePolicy)>, StorageError> {
     let mut found = Vec::new();
     for (key, _) in tables.scan(Table::Policies, &[], &[], usize::MAX)? {
         let name = std::str::from_utf8(&key)

@@ -49,7 +49,7 @@ pub enum Table {
     Nulls,
     /// Settings of buckets, by name.
     Settings,
-    /// Uploads in parts, by bucket, key and id.
+    /// Multipart uploads, by bucket, key and id.
     Multiparts,
     /// Parts of these uploads, by upload and number.
     Parts,

@@ -1,4 +1,4 @@
-//! Uploads in parts: bodies that arrive separately, in any order, and become one object.
+//! Multipart uploads: bodies that arrive separately, in any order, and become one object.
 //!
 //! Each part has a body of its own, and its row in `parts` is the one use of that body. When the
 //! upload is completed, the object gets a body that lists those of its parts. They keep their one

@@ -2,7 +2,7 @@
 //! the configuration of the service.
 
 use api::reads::BodyRedundancy;
-use domain::policy::{BucketPolicy, Redundancy};
+use domain::policy::{Redundancy, StoragePolicy};
 use domain::quorum::{self, QuorumError};
 use domain::stripe::SMALL_BODY_BYTES;
 use domain::{BucketName, Scheme};
@@ -36,7 +36,7 @@ impl ResolvedPolicy {
 
 impl Objects {
     /// Returns the policy of a bucket, as far as it is known here.
-    pub fn policy(&self, bucket: &BucketName) -> BucketPolicy {
+    pub fn policy(&self, bucket: &BucketName) -> StoragePolicy {
         self.view().policy(bucket)
     }
 

@@ -10,7 +10,7 @@ use domain::change::rewrite::{MAX_SWAPPED, Rewrite, RewriteRow, RewriteStep, Rew
 use domain::change::{Change, Outcome, Refusal};
 use domain::policy::Redundancy;
 use domain::record::ObjectName;
-use domain::version::{Browse, Entry, Listed, PartRef, VersionId};
+use domain::version::{Entry, ListRequest, Listed, PartRef, VersionId};
 use domain::{BucketName, LogPosition, ObjectKey};
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -100,7 +100,7 @@ impl Job<'_> {
             }
 
             let (after, after_place) = progress.after.clone().unzip();
-            let browse = Browse {
+            let browse = ListRequest {
                 what: Listed::Versions,
                 prefix: Vec::new(),
                 delimiter: Vec::new(),

@@ -9,16 +9,16 @@
 
 mod attributes;
 mod audit;
+mod authorization;
 mod body;
 mod budget;
-mod call;
 mod checksums;
+mod context;
 mod encryption;
 mod headers;
 mod operations;
 mod origin;
 mod refusal;
-mod rights;
 mod signer;
 mod source_marks;
 #[cfg(test)]
@@ -46,7 +46,7 @@ use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::operation::Operation;
 use audit::Seen;
 use budget::DocumentBudget;
-use call::Call;
+use context::RequestContext;
 use operations::{
     buckets, changes, copy, deletes, forms, identities, list, notifications, objects, properties,
     revert, uploads,
@@ -137,7 +137,7 @@ async fn handle(listener: Arc<Listener>, request: Request) -> Response {
     let (parts, body) = request.into_parts();
     let id = request_id::current().unwrap_or_else(|| "-".into());
     let body = Mutex::new(Some(body));
-    let sites = allowed_sites(front, &parts).await;
+    let sites = cors_headers(front, &parts).await;
     let seen = Seen::default();
     let is_for_identities = identities::is_for(front, &parts);
     let (line, answer) = match reserve(front.audit.as_ref(), &front.clock) {
@@ -193,10 +193,10 @@ async fn answer(
     is_allowed_site: bool,
 ) -> Result<Response> {
     let headers = headers::with_query(&parts.headers, parts.uri.query().unwrap_or_default())?;
-    let call = match Call::begin(listener, parts, &headers, body, seen) {
+    let call = match RequestContext::begin(listener, parts, &headers, body, seen) {
         Err(error) if signer::may_be_new(&error) => {
             listener.front.store.until_keys_change().await;
-            Call::begin(listener, parts, &headers, body, seen)?
+            RequestContext::begin(listener, parts, &headers, body, seen)?
         }
         call => call?,
     };
@@ -229,7 +229,7 @@ async fn answer(
 }
 
 async fn carry_out(
-    call: &Call<'_>,
+    call: &RequestContext<'_>,
     parts: &axum::http::request::Parts,
     is_allowed_site: bool,
 ) -> Result<Response> {
@@ -300,7 +300,7 @@ async fn carry_out(
 
 /// Returns the headers that let another site read the response, if the bucket allows that. Refusals
 /// have them too. Otherwise, the site could not find out what is wrong.
-async fn allowed_sites(
+async fn cors_headers(
     front: &Front,
     parts: &axum::http::request::Parts,
 ) -> Option<Vec<(&'static str, String)>> {

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use domain::change::Precondition;
 use domain::encryption::{BucketEncryption, Encryption, Envelope};
 use domain::record::ObjectName;
-pub use domain::version::{Browse, Deleted, Deletion, Listed, VersionId, Versioning};
+pub use domain::version::{Deleted, Deletion, ListRequest, Listed, VersionId, Versioning};
 use domain::{BucketName, LogPosition, ObjectKey};
 use futures_util::stream::BoxStream;
 use serde::{Deserialize, Serialize};
@@ -357,7 +357,7 @@ pub enum Entry {
         upload: Box<Upload>,
     },
     /// A group.
-    Group(Vec<u8>),
+    CommonPrefix(Vec<u8>),
 }
 
 impl Entry {
@@ -412,7 +412,7 @@ pub struct Page {
     pub more: bool,
 }
 
-/// An upload in parts.
+/// A multipart upload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Upload {
     /// Its id.

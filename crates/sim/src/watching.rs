@@ -118,7 +118,7 @@ pub fn name_of(change: &Change) -> Cow<'static, str> {
         Change::Guarded { change, .. } => name_of(&change.unguarded()),
         Change::DeleteVersions { .. } => "delete versions".into(),
         Change::BeginUpload { .. } | Change::PutPart(_) | Change::AbortUpload { .. } => {
-            "an upload in parts".into()
+            "a multipart upload".into()
         }
     }
 }

@@ -255,7 +255,7 @@ mod tests {
 
     #[test]
     fn the_store_decides_the_order() {
-        // An upload in parts has the time of its start.
+        // A multipart upload has the time of its start.
         assert_eq!(ordered("aV1! aV5 aV3"), "aV1! aV5 aV3");
         assert_eq!(ordered("aV1! aM4 aV5 aV3"), "aV1! aM4 aV5 aV3");
         // Delete markers after all versions, one of them in the same instant as a put.

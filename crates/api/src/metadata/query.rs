@@ -10,7 +10,7 @@ use domain::encryption::{BucketEncryption, Envelope};
 use domain::feed::{Cursor, KeptChange, Page, PageQuery, Waiting};
 use domain::record::ObjectName;
 use domain::usage::{Destination, UsageRow};
-use domain::version::{Browse, Listing, PartRef, PartRow, UploadRow, VersionId};
+use domain::version::{ListRequest, Listing, PartRef, PartRow, UploadRow, VersionId};
 use domain::{BucketName, LogPosition};
 
 use super::{MetaError, Metadata};
@@ -86,8 +86,8 @@ queries! {
         EncryptedVersion(found, envelope) => with_envelope(*found, envelope);
 
     /// Reads a page of a list.
-    browse(bucket: BucketName, browse: Browse) -> Listing:
-        Read::Browse(bucket, browse), Browse(found) => found;
+    browse(bucket: BucketName, browse: ListRequest) -> Listing:
+        Read::ListRequest(bucket, browse), ListRequest(found) => found;
 
     /// Reads a multipart upload.
     upload(name: ObjectName, id: LogPosition) -> Option<UploadRow>:

@@ -7,7 +7,7 @@ use api::metadata::MAX_BUCKETS;
 use api::usage::{BucketLimit, BucketUsage, QuotaJson, UsageQuery, UsageReport};
 use api::{AdminError, endpoints};
 use domain::BucketName;
-use domain::policy::BucketPolicy;
+use domain::policy::StoragePolicy;
 use domain::usage::Quota;
 use meta::{Command, query, usage};
 
@@ -110,7 +110,7 @@ impl Coordinator {
     pub async fn set_bucket_policy(
         &self,
         bucket: &BucketName,
-        policy: &BucketPolicy,
+        policy: &StoragePolicy,
     ) -> Result<(), AdminError> {
         let command = Command::SetBucketPolicy {
             bucket: bucket.clone(),

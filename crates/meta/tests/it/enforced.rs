@@ -5,7 +5,7 @@ use domain::change::guarded::BucketChange;
 use domain::change::{Change, NewBody, Outcome, PutPart, Refusal, SetVersion};
 use domain::level::ENFORCING_LEVEL;
 use domain::record::TotalsRow;
-use domain::version::{Browse, Listed, Lock, MAX_OBJECT_BYTES, Versioning};
+use domain::version::{ListRequest, Listed, Lock, MAX_OBJECT_BYTES, Versioning};
 use domain::{LogPosition, codec};
 use meta::{Command, Table, TablesMut, keys, query};
 
@@ -204,7 +204,7 @@ fn a_page_of_long_rows_ends_early() {
         put.attributes = vec![0; 200 << 10];
         cluster.change(Change::PutVersion(put)).unwrap();
     }
-    let all = Browse {
+    let all = ListRequest {
         what: Listed::Current,
         prefix: Vec::new(),
         delimiter: Vec::new(),

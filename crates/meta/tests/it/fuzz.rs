@@ -4,7 +4,7 @@ use domain::change::{
     BadCopy, Change, LateReplica, NewBody, Precondition, PutObject, Renewal, Session, ShardAt,
     WrittenChunk, WrittenShard, WrittenStripe, WrittenUnits,
 };
-use domain::policy::{BucketPolicy, Redundancy};
+use domain::policy::{Redundancy, StoragePolicy};
 use domain::record::{
     BodyKind, BodyRow, BucketRow, ChunkRef, ChunkRow, ClusterRow, Extent, HoldingRow, LeaseRow,
     ObjectName, ObjectRow, Paused, RepairCause, RepairRow, RepairSettings, ScanRow, StripeExtent,
@@ -203,7 +203,7 @@ fn samples() -> Vec<Command> {
     };
 
     let secret = Sealed(vec![1, 2, 3]);
-    let policy = BucketPolicy {
+    let policy = StoragePolicy {
         keep: Redundancy::Stripes(scheme),
         write_quorum: Some(1),
         read_quorum: None,

@@ -1,7 +1,7 @@
 //! Policies of buckets.
 
 use domain::change::Change;
-use domain::policy::{BucketPolicy, MAX_POLICIES, Redundancy};
+use domain::policy::{MAX_POLICIES, Redundancy, StoragePolicy};
 use domain::{BucketName, Scheme};
 use meta::{Command, Reply, audit, query};
 
@@ -11,7 +11,7 @@ fn bucket(name: &str) -> BucketName {
     BucketName::parse(name).unwrap()
 }
 
-fn set(name: &str, policy: BucketPolicy) -> Command {
+fn set(name: &str, policy: StoragePolicy) -> Command {
     Command::SetBucketPolicy {
         bucket: bucket(name),
         policy,
@@ -22,9 +22,9 @@ fn set(name: &str, policy: BucketPolicy) -> Command {
 fn a_policy_is_set_changed_and_taken_away() {
     let mut cluster = Cluster::new();
     let scheme: Scheme = "4+2".parse().unwrap();
-    let stripes = BucketPolicy {
+    let stripes = StoragePolicy {
         keep: Redundancy::Stripes(scheme),
-        ..BucketPolicy::default()
+        ..StoragePolicy::default()
     };
 
     assert!(matches!(cluster.run(set("b", stripes)), Reply::NoSuch(_)));
@@ -38,7 +38,7 @@ fn a_policy_is_set_changed_and_taken_away() {
 
     let policies = |cluster: &Cluster| query::policies(&cluster.tables).unwrap();
     assert_eq!(cluster.run(set("b", stripes)), Reply::Done);
-    let copies = BucketPolicy {
+    let copies = StoragePolicy {
         keep: Redundancy::Copies(2),
         write_quorum: Some(1),
         read_quorum: Some(2),
@@ -50,13 +50,13 @@ fn a_policy_is_set_changed_and_taken_away() {
         policies(&cluster),
         [(bucket("b"), stripes), (bucket("c"), copies)]
     );
-    let wrong = BucketPolicy {
+    let wrong = StoragePolicy {
         write_quorum: Some(3),
         ..copies
     };
 
     assert!(matches!(cluster.run(set("c", wrong)), Reply::Refused(why) if why.contains("W=3")));
-    assert_eq!(cluster.run(set("b", BucketPolicy::default())), Reply::Done);
+    assert_eq!(cluster.run(set("b", StoragePolicy::default())), Reply::Done);
     assert_eq!(policies(&cluster), [(bucket("c"), copies)]);
     cluster
         .change(Change::DeleteBucket {
@@ -75,9 +75,9 @@ fn a_policy_is_set_changed_and_taken_away() {
 #[test]
 fn there_are_only_so_many() {
     let mut cluster = Cluster::new();
-    let policy = BucketPolicy {
+    let policy = StoragePolicy {
         write_quorum: Some(1),
-        ..BucketPolicy::default()
+        ..StoragePolicy::default()
     };
 
     for number in 0..=MAX_POLICIES {
@@ -93,7 +93,7 @@ fn there_are_only_so_many() {
         }
     }
 
-    let other = BucketPolicy {
+    let other = StoragePolicy {
         write_quorum: Some(2),
         ..policy
     };

@@ -1,8 +1,8 @@
-//! Uploads in parts, and lists with groups.
+//! Multipart uploads, and lists with groups.
 
 use domain::change::{Change, NewBody, Outcome, PutPart, Refusal};
 use domain::record::BodyKind;
-use domain::version::{Browse, Entry, Listed};
+use domain::version::{Entry, ListRequest, Listed};
 use domain::{BucketName, LogPosition};
 use meta::{Table, Tables, audit, query};
 
@@ -156,7 +156,7 @@ fn lists_have_groups_and_pages() {
         ("",   "",  "",    0,  "", false),
     ];
     for (prefix, delimiter, after, limit, entries, more) in cases {
-        let query = Browse {
+        let query = ListRequest {
             what: Listed::Current,
             prefix: prefix.into(),
             delimiter: delimiter.into(),
@@ -166,7 +166,7 @@ fn lists_have_groups_and_pages() {
         };
         let page = query::browse(&cluster.tables, &name("a").bucket, &query).unwrap();
         let show = |entry: &Entry| match entry {
-            Entry::Group(group) => format!("{}+", String::from_utf8_lossy(group)),
+            Entry::CommonPrefix(group) => format!("{}+", String::from_utf8_lossy(group)),
             Entry::Version { key, .. } | Entry::Upload { key, .. } => {
                 String::from_utf8_lossy(key).into_owned()
             }
@@ -187,7 +187,7 @@ fn uploads_are_listed_in_the_order_of_their_beginning() {
     let mut cluster = new_cluster();
     let first = begin(&mut cluster, "k");
     let second = begin(&mut cluster, "k");
-    let mut query = Browse {
+    let mut query = ListRequest {
         what: Listed::Uploads,
         prefix: vec![],
         delimiter: vec![],

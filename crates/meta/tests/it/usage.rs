@@ -5,7 +5,7 @@ use domain::level::{ENCRYPTION_LEVEL, USAGE_LEVEL, holder};
 use domain::names::SELF_CHECK_BUCKET;
 use domain::record::ObjectName;
 use domain::usage::{DEFAULT_BUCKET_LIMIT, Destination, Limit, Progress, Quota, Usage, UsageRow};
-use domain::version::{Browse, Entry, Listed, Versioning};
+use domain::version::{Entry, ListRequest, Listed, Versioning};
 use domain::{BucketName, LogPosition, codec};
 use meta::{Command, Reply, Table, Tables, TablesMut, audit, keys, query, usage};
 use proptest::prelude::*;
@@ -63,7 +63,7 @@ fn assert_sound(cluster: &Cluster) {
 }
 
 fn list(cluster: &Cluster, what: Listed) -> Vec<Entry> {
-    let everything = Browse {
+    let everything = ListRequest {
         what,
         prefix: Vec::new(),
         delimiter: Vec::new(),

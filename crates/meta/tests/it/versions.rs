@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use domain::change::{Change, NewBody, Outcome, Precondition, PutVersion, Refusal, SetVersion};
 use domain::version::{
-    Browse, Deleted, Deletion, Entry, Listed, Lock, VersionId, VersionInfo, Versioning,
+    Deleted, Deletion, Entry, ListRequest, Listed, Lock, VersionId, VersionInfo, Versioning,
 };
 use domain::{LogPosition, ObjectKey};
 use meta::{Table, Tables, audit, query};
@@ -168,7 +168,7 @@ impl Model {
 
 /// Lists all versions in pages: key, id, whether it is a marker, and whether it is the newest.
 fn all_versions(cluster: &Cluster, limit: usize) -> Vec<(Vec<u8>, VersionId, bool, bool)> {
-    let mut query = Browse {
+    let mut query = ListRequest {
         what: Listed::Versions,
         prefix: vec![],
         delimiter: vec![],

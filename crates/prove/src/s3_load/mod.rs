@@ -1,6 +1,6 @@
 //! An S3 load that runs while a section causes faults, and a check of its results.
 //!
-//! Each writer has its own keys in a bucket with versioning. It puts, uploads in parts, copies and
+//! Each writer has its own keys in a bucket with versioning. It puts, multipart uploads, copies and
 //! deletes, and records the id and the expected content of each acknowledged version. At the end,
 //! each of these versions must be listed and read back, whole and by a range, and no version whose
 //! delete was acknowledged may be back. A request without a response may or may not have had its

@@ -29,8 +29,8 @@ pub use self::actions::{s3_action, with_version};
 use self::condition::Condition;
 use self::document::{Document, Effect};
 pub use self::keys::{SESSION_CLAIMS, has_value, is_key};
-pub use self::principal::Meant;
 use self::principal::Principal;
+pub use self::principal::PrincipalMatch;
 use self::statement::Statement;
 use self::template::Template;
 use super::AccessRequest;
@@ -79,9 +79,9 @@ pub enum Decision {
     /// The statement at this index denies it.
     Deny(usize),
     /// The statement at this index allows it, and none denies it.
-    Allow(usize, Meant),
+    Allow(usize, PrincipalMatch),
     /// No statement is about it.
-    Silent,
+    ImplicitDeny,
 }
 
 impl From<String> for Policy {
@@ -191,7 +191,7 @@ impl Policy {
 
     /// Returns what the policy of the account `owner` says about a request. An invalid policy
     /// denies everything.
-    pub fn judge(&self, access: &AccessRequest<'_>, owner: &str) -> Decision {
+    pub fn evaluate(&self, access: &AccessRequest<'_>, owner: &str) -> Decision {
         let Some(statements) = &self.statements else {
             return Decision::Deny(0);
         };
@@ -199,7 +199,7 @@ impl Policy {
             let of_caller = access.caller.value(key, owner);
             of_caller.or_else(|| (access.values)(key, any_case))
         };
-        let mut decision = Decision::Silent;
+        let mut decision = Decision::ImplicitDeny;
         for (at, statement) in statements.iter().enumerate() {
             match (statement.applies(access, &values), decision) {
                 (None, _) => {}

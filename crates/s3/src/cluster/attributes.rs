@@ -36,7 +36,7 @@ pub(super) struct StoredAttributes {
     /// `!`, and then its id. Older gateways keep this field and never show it, so marks need no
     /// level. No header can contain a line break.
     request: Option<String>,
-    /// The upload in parts that has written it.
+    /// The multipart upload that has written it.
     pub upload: Option<LogPosition>,
 }
 
@@ -242,7 +242,7 @@ pub(super) fn stored_etag(etag: &str) -> String {
     }
 }
 
-/// The attributes of an upload in parts. The envelope of an encrypted one follows as a record.
+/// The attributes of a multipart upload. The envelope of an encrypted one follows as a record.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct StoredUpload {
     pub initiator: String,
@@ -311,7 +311,7 @@ pub(super) fn object_part(part: PartRef) -> ObjectPart {
 pub(super) fn page(listing: Listing) -> Result<Page> {
     let entry = |found| {
         Ok(match found {
-            FoundEntry::Group(group) => Entry::Group(group),
+            FoundEntry::CommonPrefix(group) => Entry::CommonPrefix(group),
             FoundEntry::Upload { key, id, row } => Entry::Upload {
                 key,
                 upload: Box::new(upload(id, &row)?),

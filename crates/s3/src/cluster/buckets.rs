@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 
 use super::attributes::{self, Outline};
 use super::{Cluster, refused};
-use crate::store::{Browse, Bucket, DecidedAt, Listed, ListedBucket, Setting};
+use crate::store::{Bucket, DecidedAt, ListRequest, Listed, ListedBucket, Setting};
 use crate::wire::error::{Code, Result};
 
 /// The most buckets that a gateway remembers. Most have less than 1 KiB of settings.
@@ -126,7 +126,7 @@ impl Cluster {
 
     /// Removes a bucket without objects. Its uploads are aborted.
     pub async fn delete_bucket(&self, name: &BucketName, decided_at: DecidedAt) -> Result<()> {
-        let first = |what| Browse {
+        let first = |what| ListRequest {
             what,
             prefix: Vec::new(),
             delimiter: Vec::new(),

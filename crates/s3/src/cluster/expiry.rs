@@ -17,7 +17,7 @@ use axum::http::StatusCode;
 use bootstrap::audit::{Action, Audit, LogSlot, NamedKey, reserve};
 use domain::clock_history::ClockHistory;
 use domain::record::ObjectName;
-use domain::version::{Browse, Deletion, Listed, MAX_DELETIONS, VersionId};
+use domain::version::{Deletion, ListRequest, Listed, MAX_DELETIONS, VersionId};
 use domain::{BucketName, LogPosition, ObjectKey};
 use tokio::time::Instant;
 
@@ -317,13 +317,13 @@ fn listing(entry: Entry) -> Option<Listing> {
             size: None,
             tags: Vec::new(),
         }),
-        Entry::Upload { .. } | Entry::Group(_) => None,
+        Entry::Upload { .. } | Entry::CommonPrefix(_) => None,
     }
 }
 
 /// Reads a list page by page.
 struct Pages {
-    query: Browse,
+    query: ListRequest,
     entries: VecDeque<Entry>,
     more: bool,
 }
@@ -331,7 +331,7 @@ struct Pages {
 impl Pages {
     fn new(what: Listed) -> Self {
         Self {
-            query: Browse {
+            query: ListRequest {
                 what,
                 prefix: Vec::new(),
                 delimiter: Vec::new(),

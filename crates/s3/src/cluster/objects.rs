@@ -24,7 +24,7 @@ use super::{
     Cluster, Content, ObjectLookup, Opened, Reader, refused, refused_condition, unexpected,
 };
 use crate::store::{
-    Attribute, Attributes, Browse, Bucket, DecidedAt, Deleted, Deletion, Incoming, NewMarker,
+    Attribute, Attributes, Bucket, DecidedAt, Deleted, Deletion, Incoming, ListRequest, NewMarker,
     Object, Page, Stored, Summary, VersionId,
 };
 use crate::wire::error::{Code, Result};
@@ -70,7 +70,7 @@ impl Cluster {
     }
 
     /// Returns a page of a list.
-    pub async fn browse(&self, bucket: &BucketName, query: &Browse) -> Result<Page> {
+    pub async fn browse(&self, bucket: &BucketName, query: &ListRequest) -> Result<Page> {
         let query = Query::browse(bucket.clone(), query.clone());
         attributes::page(self.query(query).await?)
     }

@@ -1,4 +1,4 @@
-//! Uploads in parts in a cluster.
+//! Multipart uploads in a cluster.
 //!
 //! Whoever may put an object and knows the id of an upload can complete it. So the id is its log
 //! position and a secret. The secret is stored as the id of the request, which an upload does not
@@ -18,7 +18,7 @@ use super::attributes::{self, SECRET, StoredAttributes, StoredUpload, encode_che
 use super::objects::{new_version, stored};
 use super::{Cluster, Content, refused, refused_condition, unexpected};
 use crate::store::{
-    Attributes, Browse, Completion, DecidedAt, Entry, Listed, Part, Stored, Summary, Upload,
+    Attributes, Completion, DecidedAt, Entry, ListRequest, Listed, Part, Stored, Summary, Upload,
     upload_place,
 };
 use crate::wire::checksum::Algorithm;
@@ -33,7 +33,7 @@ pub(super) fn position(id: &str) -> Result<LogPosition> {
 }
 
 impl Cluster {
-    /// Begins an upload in parts. Returns its id.
+    /// Begins a multipart upload. Returns its id.
     pub async fn begin_upload(
         &self,
         name: &ObjectName,
@@ -214,7 +214,7 @@ impl Cluster {
 
     /// Aborts all uploads in a bucket.
     pub(super) async fn abort_all(&self, bucket: &BucketName, decided_at: DecidedAt) -> Result<()> {
-        let first = Browse {
+        let first = ListRequest {
             what: Listed::Uploads,
             prefix: Vec::new(),
             delimiter: Vec::new(),

@@ -1,6 +1,6 @@
 //! The attributes of a new object, and the rights that they need.
 
-use super::call::Call;
+use super::context::RequestContext;
 use super::headers::{sorted, stored};
 use super::{encryption, source_marks};
 use crate::access::Ownership;
@@ -14,10 +14,11 @@ use crate::wire::error::{Code, Result, S3Error};
 const MAX_REQUEST_ID: usize = 64;
 
 /// Returns the attributes of a new object.
-pub(super) fn attributes(call: &Call<'_>, bucket: &Bucket) -> Result<Attributes> {
+pub(super) fn attributes(call: &RequestContext<'_>, bucket: &Bucket) -> Result<Attributes> {
     let tags = call.new_tags()?;
     let write = Some((&bucket.acl, Permission::Write));
-    if !tags.is_empty() && !call.may(bucket, "s3:PutObjectTagging", write, call.target()?) {
+    if !tags.is_empty() && !call.is_authorized(bucket, "s3:PutObjectTagging", write, call.target()?)
+    {
         return Err(Code::AccessDenied.into());
     }
     let request = call.header("amz-sdk-invocation-id");
@@ -39,7 +40,7 @@ pub(super) fn attributes(call: &Call<'_>, bucket: &Bucket) -> Result<Attributes>
 
 /// Returns the protection that the client wants for a new version. An imported one gets exactly
 /// the retention of its source: also one that has ended, and none in place of the default.
-fn new_lock(call: &Call<'_>, bucket: &Bucket, is_imported: bool) -> Result<ObjectLock> {
+fn new_lock(call: &RequestContext<'_>, bucket: &Bucket, is_imported: bool) -> Result<ObjectLock> {
     let has_default = bucket.lock.is_some_and(|lock| lock.default.is_some());
     let mode = call.header("x-amz-object-lock-mode");
     let until = call.header("x-amz-object-lock-retain-until-date");
@@ -78,7 +79,7 @@ fn new_lock(call: &Call<'_>, bucket: &Bucket, is_imported: bool) -> Result<Objec
         (lock.retention.is_some(), "s3:PutObjectRetention"),
         (lock.legal_hold.is_some(), "s3:PutObjectLegalHold"),
     ] {
-        if is_needed && !call.may(bucket, action, None, call.target()?) {
+        if is_needed && !call.is_authorized(bucket, action, None, call.target()?) {
             return Err(Code::AccessDenied.into());
         }
     }
@@ -86,12 +87,12 @@ fn new_lock(call: &Call<'_>, bucket: &Bucket, is_imported: bool) -> Result<Objec
 }
 
 /// Returns the ACL of a new object.
-fn new_acl(call: &Call<'_>, bucket: &Bucket) -> Result<Acl> {
+fn new_acl(call: &RequestContext<'_>, bucket: &Bucket) -> Result<Acl> {
     let owner = &bucket.acl.owner;
     let is_user = |name: &str| call.store().is_user(name);
     let writer = match call.caller.account() {
         None => owner,
-        _ if super::rights::owns_new_objects(bucket) => owner,
+        _ if super::authorization::owns_new_objects(bucket) => owner,
         Some(name) => name,
     };
     let acl = Acl::in_headers(call.headers, writer, owner, &is_user)?;
@@ -101,7 +102,7 @@ fn new_acl(call: &Call<'_>, bucket: &Bucket) -> Result<Acl> {
         .as_ref()
         .is_some_and(|acl| acl.gives_to_others(&[writer, owner]));
     let write = Some((&bucket.acl, Permission::Write));
-    if needs_right && !call.may(bucket, "s3:PutObjectAcl", write, call.target()?) {
+    if needs_right && !call.is_authorized(bucket, "s3:PutObjectAcl", write, call.target()?) {
         return Err(Code::AccessDenied.into());
     }
     let gives_all = call.header("x-amz-acl") == Some("bucket-owner-full-control");

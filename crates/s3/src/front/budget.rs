@@ -24,7 +24,7 @@ const TOTAL_BYTES: usize = 4 * CALLER_BYTES;
 pub(super) struct DocumentBudget(Arc<Mutex<HashMap<String, usize>>>);
 
 /// Room for a document, until this is dropped.
-pub(super) struct Room {
+pub(super) struct DocumentPermit {
     budget: DocumentBudget,
     caller: String,
     bytes: usize,
@@ -32,7 +32,7 @@ pub(super) struct Room {
 
 impl DocumentBudget {
     /// Reserves room, or refuses at once. A queue would let slow clients delay others.
-    pub fn reserve(&self, caller: &str, bytes: usize) -> Result<Option<Room>> {
+    pub fn reserve(&self, caller: &str, bytes: usize) -> Result<Option<DocumentPermit>> {
         if bytes <= FREE_BYTES {
             return Ok(None);
         }
@@ -43,7 +43,7 @@ impl DocumentBudget {
             return Err(S3Error::new(Code::SlowDown, message));
         }
         used.insert(caller.into(), own);
-        Ok(Some(Room {
+        Ok(Some(DocumentPermit {
             budget: self.clone(),
             caller: caller.into(),
             bytes,
@@ -51,7 +51,7 @@ impl DocumentBudget {
     }
 }
 
-impl Drop for Room {
+impl Drop for DocumentPermit {
     fn drop(&mut self) {
         let mut used = self.budget.0.lock();
         if let Some(own) = used.get_mut(&self.caller) {

@@ -6,7 +6,7 @@ use axum::body::Body;
 use axum::http::HeaderMap;
 
 use super::body::CheckedBody;
-use super::call::Call;
+use super::context::RequestContext;
 use crate::cluster::{Content, Opened};
 use crate::wire::checksum::Algorithm;
 use crate::wire::digests::Digests;
@@ -14,7 +14,7 @@ use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::sigv4::Payload;
 
 /// Returns the algorithm that a request names for the checksum of its object.
-pub(super) fn wanted(call: &Call<'_>) -> Result<Option<Algorithm>> {
+pub(super) fn wanted(call: &RequestContext<'_>) -> Result<Option<Algorithm>> {
     let name = call.header("x-amz-checksum-algorithm");
     let Some(name) = name.or(call.header("x-amz-sdk-checksum-algorithm")) else {
         return Ok(None);

@@ -6,7 +6,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use domain::encryption::{ClientKey, Encryption, Envelope, Parent};
 
-use super::call::Call;
+use super::context::RequestContext;
 use super::{document, empty, set};
 use crate::access::acl::Permission;
 use crate::cluster::Opened;
@@ -19,7 +19,7 @@ use crate::wire::operation::Operation;
 const MAX_DOCUMENT: usize = 8 << 10;
 
 /// Returns the encryption of a new object or upload: that of the request, or the bucket's default.
-pub(super) fn of_new(call: &Call<'_>, bucket: &Bucket) -> Result<Option<Encryption>> {
+pub(super) fn of_new(call: &RequestContext<'_>, bucket: &Bucket) -> Result<Option<Encryption>> {
     let wanted = wire::wanted(call.headers)?;
     if matches!(wanted, Some(Encryption::Client(_))) {
         must_be_private(call)?;
@@ -29,7 +29,7 @@ pub(super) fn of_new(call: &Call<'_>, bucket: &Bucket) -> Result<Option<Encrypti
 
 /// Returns the bucket of a request about an upload, if the caller may put into it. Only the first
 /// request of an upload names SSE-S3 or SSE-KMS, so a policy judges the others by that one.
-pub(super) async fn bucket_of_upload(call: &Call<'_>) -> Result<Arc<Bucket>> {
+pub(super) async fn bucket_of_upload(call: &RequestContext<'_>) -> Result<Arc<Bucket>> {
     let bucket = call.any_bucket().await?;
     if bucket.policy.is_some() {
         let (name, id) = (
@@ -46,7 +46,7 @@ pub(super) async fn bucket_of_upload(call: &Call<'_>) -> Result<Arc<Bucket>> {
         }
     }
     let grant = Some((&bucket.acl, Permission::Write));
-    if !call.may(&bucket, "s3:PutObject", grant, call.target()?) {
+    if !call.is_authorized(&bucket, "s3:PutObject", grant, call.target()?) {
         return Err(Code::AccessDenied.into());
     }
     Ok(bucket)
@@ -54,7 +54,7 @@ pub(super) async fn bucket_of_upload(call: &Call<'_>) -> Result<Arc<Bucket>> {
 
 /// Returns the encryption of a part, which is that of its upload.
 pub(super) fn of_part(
-    call: &Call<'_>,
+    call: &RequestContext<'_>,
     bucket: &Bucket,
     upload: &Upload,
 ) -> Result<Option<Encryption>> {
@@ -72,7 +72,7 @@ pub(super) fn of_part(
 /// Gives an object the client's key in the headers that begin with `prefix`. Returns its
 /// encryption. Call it before conditions are evaluated, because they tell about the content.
 pub(super) fn unlock(
-    call: &Call<'_>,
+    call: &RequestContext<'_>,
     opened: &mut Opened,
     prefix: &str,
 ) -> Result<Option<Encryption>> {
@@ -91,7 +91,7 @@ pub(super) fn unlock(
 /// wrong one fails. `None` with an envelope means that checksums, which identify the content, must
 /// not be shown.
 pub(super) fn of_upload(
-    call: &Call<'_>,
+    call: &RequestContext<'_>,
     envelope: Option<&Envelope>,
 ) -> Result<Option<Encryption>> {
     if wire::client_key(call.headers, TARGET)?.is_some() {
@@ -108,7 +108,7 @@ pub(super) fn describe(response: &mut Response, encryption: Option<&Encryption>)
 }
 
 /// Reads, sets or removes the default encryption of a bucket.
-pub(super) async fn of_bucket(call: &Call<'_>) -> Result<Response> {
+pub(super) async fn of_bucket(call: &RequestContext<'_>) -> Result<Response> {
     if call.operation == Operation::GetBucketEncryption {
         let bucket = call.bucket("s3:GetEncryptionConfiguration", None).await?;
         let default = bucket.encryption.as_ref();
@@ -133,7 +133,7 @@ pub(super) async fn of_bucket(call: &Call<'_>) -> Result<Response> {
 
 /// Returns the encryption of an envelope, if the request has exactly the key that it needs.
 fn with_key(
-    call: &Call<'_>,
+    call: &RequestContext<'_>,
     envelope: Option<&Envelope>,
     prefix: &str,
 ) -> Result<Option<Encryption>> {
@@ -152,7 +152,7 @@ fn with_key(
     Err(S3Error::new(Code::InvalidRequest, problem))
 }
 
-fn must_be_private(call: &Call<'_>) -> Result<()> {
+fn must_be_private(call: &RequestContext<'_>) -> Result<()> {
     if call.is_private() {
         return Ok(());
     }

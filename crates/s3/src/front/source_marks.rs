@@ -4,7 +4,7 @@
 //! a client, and so was a change of tags or locks without the header. So an import can tell its own
 //! copies from the work of clients without a clock. Lists show the marks with `?metadata=true`.
 
-use super::call::Call;
+use super::context::RequestContext;
 use crate::store::{Attribute, Bucket, Object, SourceMark};
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::xml::XmlWriter;
@@ -16,7 +16,7 @@ const MAX_BYTES: usize = 1200;
 
 /// Returns the mark in a request. An import deletes what has a mark, so the right to write is not
 /// enough to set one.
-pub(super) fn sent(call: &Call<'_>, bucket: &Bucket) -> Result<Option<SourceMark>> {
+pub(super) fn sent(call: &RequestContext<'_>, bucket: &Bucket) -> Result<Option<SourceMark>> {
     let Some(id) = call.header(HEADER) else {
         return Ok(None);
     };
@@ -24,7 +24,7 @@ pub(super) fn sent(call: &Call<'_>, bucket: &Bucket) -> Result<Option<SourceMark
         let message = format!("{HEADER} has more than {MAX_BYTES} bytes.");
         return Err(S3Error::new(Code::InvalidArgument, message));
     }
-    if !call.may(bucket, "s3:ReplicateObject", None, call.target()?) {
+    if !call.is_authorized(bucket, "s3:ReplicateObject", None, call.target()?) {
         let message = "An import needs the right s3:ReplicateObject, which the bucket's owner has.";
         return Err(S3Error::new(Code::AccessDenied, message));
     }
@@ -34,7 +34,7 @@ pub(super) fn sent(call: &Call<'_>, bucket: &Bucket) -> Result<Option<SourceMark
 /// Returns the change that a request makes to `object`. That of an import only applies to an
 /// unchanged copy with the same mark, and leaves it so.
 pub(super) fn change(
-    call: &Call<'_>,
+    call: &RequestContext<'_>,
     bucket: &Bucket,
     object: &Object,
     change: Attribute,

@@ -6,7 +6,7 @@ use testkit::fuzz_target;
 use super::headers;
 use crate::wire::address::Address;
 use crate::wire::query;
-use crate::wire::sigv2::OldSignature;
+use crate::wire::sigv2::SigV2;
 use crate::wire::sigv4::Request;
 use crate::wire::sigv4::tests::SECRET;
 
@@ -58,7 +58,7 @@ fn check_request(text: &[u8], now: i64) -> bool {
         query,
         headers,
     };
-    let Ok(Some(signature)) = OldSignature::find(&request) else {
+    let Ok(Some(signature)) = SigV2::find(&request) else {
         return false;
     };
     let accepts = |secret: &[u8], now| signature.verify(&request, None, secret, now).is_ok();

@@ -8,7 +8,7 @@ use super::parameters::{Parameters, shown};
 use super::rows::{self, Entity, Kind, Managed, Provider, Row};
 use super::{Directory, Identities};
 use crate::access::arn::{Arn, account_number, is_account};
-use crate::access::caller::{OwnRight, Source};
+use crate::access::caller::{IdentityDecision, Source};
 use crate::access::{AccessRequest, Caller, MemberKind, Values};
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::xml::XmlWriter;
@@ -103,7 +103,7 @@ impl<'a> Request<'a> {
     }
 
     /// Returns what the caller's own policies say about an action.
-    pub(super) fn own_right(&self, action: &str, resource: &str) -> OwnRight<'a> {
+    pub(super) fn own_right(&self, action: &str, resource: &str) -> IdentityDecision<'a> {
         // A condition must see the policy itself, however the request spells it.
         let values = |key: &str, any_case| match key {
             "iam:policyarn" => {
@@ -125,7 +125,7 @@ impl<'a> Request<'a> {
     /// Returns the error unless the caller may do this within its account.
     pub(super) fn authorize(&self, action: &str, resource: &str) -> Result<()> {
         match self.own_right(action, resource) {
-            OwnRight::Denied(Source {
+            IdentityDecision::Denied(Source {
                 label,
                 policy,
                 statement,

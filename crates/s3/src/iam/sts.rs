@@ -9,8 +9,8 @@ use super::request::{Request, Rows};
 use super::rows::{self, Kind, Row};
 use super::{Directory, Identities};
 use crate::access::arn::{Arn, account_number};
-use crate::access::caller::{OwnRight, WebIdentity};
-use crate::access::policy::{self, Decision, Meant, Policy, SESSION_CLAIMS};
+use crate::access::caller::{IdentityDecision, WebIdentity};
+use crate::access::policy::{self, Decision, Policy, PrincipalMatch, SESSION_CLAIMS};
 use crate::access::{AccessRequest, Caller, Values};
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::xml::XmlWriter;
@@ -99,8 +99,8 @@ pub(super) fn assume_role(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
     let own = request.own_right(ASSUME, &arn_of(&account, role));
     let is_allowed = match trust(role, &account, request.caller, ASSUME, &values) {
         None => false,
-        Some(Meant::ByName) => !matches!(own, OwnRight::Denied(_)),
-        Some(Meant::AsAccount | Meant::AsAnybody) => own.is_given(),
+        Some(PrincipalMatch::ByName) => !matches!(own, IdentityDecision::Denied(_)),
+        Some(PrincipalMatch::AsAccount | PrincipalMatch::AsAnybody) => own.is_given(),
     };
     if !is_allowed {
         return Err(request.denied(ASSUME));
@@ -153,7 +153,7 @@ pub(super) fn trust(
     caller: &Caller,
     action: &str,
     values: Values<'_>,
-) -> Option<Meant> {
+) -> Option<PrincipalMatch> {
     let access = AccessRequest {
         caller,
         action,
@@ -162,9 +162,9 @@ pub(super) fn trust(
         has_unknown_tags: false,
         values,
     };
-    match role.trust.as_ref()?.judge(&access, account) {
+    match role.trust.as_ref()?.evaluate(&access, account) {
         Decision::Allow(_, meant) => Some(meant),
-        Decision::Deny(_) | Decision::Silent => None,
+        Decision::Deny(_) | Decision::ImplicitDeny => None,
     }
 }
 
@@ -221,7 +221,7 @@ pub(super) fn issue(
 /// Actions about the caller itself add no right, so they need no statement that allows them. But a
 /// user without any policy can do nothing at all.
 fn allow_for_self(request: &Request<'_>, action: &str) -> Result<()> {
-    let is_denied = matches!(request.own_right(action, "*"), OwnRight::Denied(_));
+    let is_denied = matches!(request.own_right(action, "*"), IdentityDecision::Denied(_));
     if is_denied || request.caller.has_no_policies() || request.caller.account().is_none() {
         return Err(request.denied(action));
     }

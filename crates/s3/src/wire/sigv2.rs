@@ -21,14 +21,14 @@ use super::sigv4::{self, MAX_EXPIRES, MAX_SKEW, Request, Spelling, canonical_pat
 use super::{operation, query};
 
 /// A signature that was not checked yet.
-pub struct OldSignature {
+pub struct SigV2 {
     access_key: String,
     /// The end of a URL, in Unix seconds. `None` for a signature in the header.
     expires: Option<i64>,
     signature: String,
 }
 
-impl OldSignature {
+impl SigV2 {
     /// Finds the signature of a request. Returns `None` if it has none of this version.
     pub fn find(request: &Request<'_>) -> Result<Option<Self>> {
         if let Some(header) = request.headers.get("authorization") {
@@ -238,7 +238,7 @@ mod tests {
             query,
             headers: &headers(pairs),
         };
-        let found = OldSignature::find(&request).unwrap().unwrap();
+        let found = SigV2::find(&request).unwrap().unwrap();
         let verified = found.verify(&request, Some("johnsmith"), SECRET, now);
         verified.err().map(|error| error.code)
     }

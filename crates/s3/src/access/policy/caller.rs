@@ -89,13 +89,13 @@ pub struct NamedPolicy {
 
 /// The result of the caller's own policies for a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OwnRight<'a> {
+pub enum IdentityDecision<'a> {
     /// A statement denies it.
     Denied(Source<'a>),
     /// The session policy does not allow it.
     OutsideSession,
     /// No statement is about it.
-    Silent,
+    ImplicitDeny,
     /// A statement allows it.
     Allowed(Source<'a>),
     /// The caller is no member, so it has the rights of its account.
@@ -207,13 +207,13 @@ impl Caller {
     }
 
     /// Returns what the session policy and the identity policies say about a request.
-    pub fn own_right(&self, access: &AccessRequest<'_>) -> OwnRight<'_> {
+    pub fn own_right(&self, access: &AccessRequest<'_>) -> IdentityDecision<'_> {
         let Some(identity) = self.identity() else {
-            return OwnRight::OfAccount;
+            return IdentityDecision::OfAccount;
         };
         let mut right = match identity.member {
-            Some(_) => OwnRight::Silent,
-            None => OwnRight::OfAccount,
+            Some(_) => IdentityDecision::ImplicitDeny,
+            None => IdentityDecision::OfAccount,
         };
         for NamedPolicy { label, policy } in identity.policies.iter().map(|it| &**it) {
             let source = |statement| Source {
@@ -221,12 +221,12 @@ impl Caller {
                 policy,
                 statement,
             };
-            match policy.judge(access, &identity.account) {
-                Decision::Deny(at) => return OwnRight::Denied(source(at)),
-                Decision::Allow(at, _) if right == OwnRight::Silent => {
-                    right = OwnRight::Allowed(source(at));
+            match policy.evaluate(access, &identity.account) {
+                Decision::Deny(at) => return IdentityDecision::Denied(source(at)),
+                Decision::Allow(at, _) if right == IdentityDecision::ImplicitDeny => {
+                    right = IdentityDecision::Allowed(source(at));
                 }
-                Decision::Allow(..) | Decision::Silent => {}
+                Decision::Allow(..) | Decision::ImplicitDeny => {}
             }
         }
 
@@ -234,13 +234,13 @@ impl Caller {
             return right;
         };
         let label = "the session policy";
-        match policy.judge(access, &identity.account) {
-            Decision::Deny(statement) => OwnRight::Denied(Source {
+        match policy.evaluate(access, &identity.account) {
+            Decision::Deny(statement) => IdentityDecision::Denied(Source {
                 label,
                 policy,
                 statement,
             }),
-            Decision::Silent => OwnRight::OutsideSession,
+            Decision::ImplicitDeny => IdentityDecision::OutsideSession,
             Decision::Allow(..) => right,
         }
     }
@@ -254,7 +254,7 @@ impl WebIdentity {
     }
 }
 
-impl OwnRight<'_> {
+impl IdentityDecision<'_> {
     /// Returns whether the caller may do what its account may.
     pub fn is_given(self) -> bool {
         matches!(self, Self::Allowed(_) | Self::OfAccount)

@@ -27,7 +27,7 @@ pub(super) enum Principal {
 
 /// The ways in which a statement can be about a caller, from the weakest to the strongest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Meant {
+pub enum PrincipalMatch {
     /// It names the caller's account. A user of it still needs a right of its own.
     AsAccount,
     /// It is for all callers.
@@ -38,17 +38,17 @@ pub enum Meant {
 
 impl Principal {
     /// Returns how it is about a caller, if it is.
-    pub fn means(&self, caller: &Caller) -> Option<Meant> {
+    pub fn means(&self, caller: &Caller) -> Option<PrincipalMatch> {
         let is_own = |account: &str| caller.account().is_some_and(|it| is_account(it, account));
         match (self, caller) {
             (Self::Provider { account, host }, Caller::Token(token)) => {
                 let is_meant = *host == token.host && is_account(&token.account, account);
-                is_meant.then_some(Meant::ByName)
+                is_meant.then_some(PrincipalMatch::ByName)
             }
             // `*` in a trust policy means those with a key, and not all users of all providers.
             (Self::Provider { .. }, _) | (_, Caller::Token(_)) => None,
-            (Self::All, _) => Some(Meant::AsAnybody),
-            (Self::Account(account), _) => is_own(account).then_some(Meant::AsAccount),
+            (Self::All, _) => Some(PrincipalMatch::AsAnybody),
+            (Self::Account(account), _) => is_own(account).then_some(PrincipalMatch::AsAccount),
             (
                 Self::Member {
                     account,
@@ -59,7 +59,7 @@ impl Principal {
             ) => {
                 let member = caller.member()?;
                 let is_meant = member.kind == *kind && member.name.eq_ignore_ascii_case(name);
-                (is_meant && is_own(account)).then_some(Meant::ByName)
+                (is_meant && is_own(account)).then_some(PrincipalMatch::ByName)
             }
         }
     }

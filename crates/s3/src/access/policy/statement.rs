@@ -3,7 +3,7 @@
 use super::actions::{ACCOUNT_ACTIONS, ACTIONS, actions_of, is_named};
 use super::condition::Condition;
 use super::document::{Effect, RawStatement, either};
-use super::principal::{self, Meant, Principal};
+use super::principal::{self, Principal, PrincipalMatch};
 use super::template::Template;
 use super::{Kind, keys, malformed};
 use crate::access::arn::{Arn, with_account_number};
@@ -115,7 +115,11 @@ impl Statement {
     }
 
     /// Returns how the statement is about the caller, if it applies to the request.
-    pub fn applies(&self, access: &AccessRequest<'_>, values: Values<'_>) -> Option<Meant> {
+    pub fn applies(
+        &self,
+        access: &AccessRequest<'_>,
+        values: Values<'_>,
+    ) -> Option<PrincipalMatch> {
         let has_action = if access.action.starts_with("s3:") {
             self.s3_actions.contains(&access.action)
         } else {
@@ -125,7 +129,7 @@ impl Statement {
             return None;
         }
         let meant = if self.principals.is_empty() {
-            Meant::ByName
+            PrincipalMatch::ByName
         } else {
             let all = self.principals.iter();
             all.filter_map(|it| it.means(access.caller)).max()?

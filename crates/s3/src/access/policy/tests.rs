@@ -8,19 +8,19 @@ use crate::access::Caller;
 enum Decision {
     Deny,
     Allow,
-    Silent,
+    ImplicitDeny,
 }
 
 fn decide(policy: &Policy, access: &AccessRequest<'_>) -> Decision {
-    match policy.judge(access, "owner") {
+    match policy.evaluate(access, "owner") {
         super::Decision::Deny(_) => Decision::Deny,
         super::Decision::Allow(..) => Decision::Allow,
-        super::Decision::Silent => Decision::Silent,
+        super::Decision::ImplicitDeny => Decision::ImplicitDeny,
     }
 }
 
 /// Returns the verdict about `GetObject` of `arn:aws:s3:::b/public/k` by `caller`.
-fn judge(statement: &str, caller: &str) -> Result<Decision> {
+fn evaluate(statement: &str, caller: &str) -> Result<Decision> {
     let policy = Policy::parse(format!(
         "{{\"Version\":\"2012-10-17\",\"Statement\":{statement}}}"
     ))?;
@@ -65,51 +65,51 @@ fn statements_are_judged() {
         (statement("Allow", all, "s3:GetObject", "b/*", ""), "", Allow),
         (statement("Allow", r#""*""#, "s3:Get*", "b/public/*", ""), "", Allow),
         (statement("Allow", all, "S3:getobject", "b/*k", ""), "", Allow),
-        (statement("Allow", all, "s3:PutObject", "b/*", ""), "", Silent),
-        (statement("Allow", all, "s3:GetObject", "b", ""), "", Silent),
+        (statement("Allow", all, "s3:PutObject", "b/*", ""), "", ImplicitDeny),
+        (statement("Allow", all, "s3:GetObject", "b", ""), "", ImplicitDeny),
         (statement("Allow", alice, "s3:*", "b/*", ""), "alice", Allow),
         (statement("Allow", &alice.replace(":user/alice", "alice:root"), "s3:*", "b/*", ""), "alice", Allow),
-        (statement("Allow", alice, "s3:*", "b/*", ""), "bob", Silent),
-        (statement("Allow", alice, "s3:*", "b/*", ""), "", Silent),
+        (statement("Allow", alice, "s3:*", "b/*", ""), "bob", ImplicitDeny),
+        (statement("Allow", alice, "s3:*", "b/*", ""), "", ImplicitDeny),
         (statement("Deny", all, "*", "*", ""), "alice", Deny),
         (format!("[{},{}]", statement("Allow", all, "*", "*", ""), statement("Deny", alice, "*", "*", "")), "alice", Deny),
         (statement("Allow", all, "*", "*", r#""IpAddress":{"aws:SourceIp":"10.0.0.0/8"}"#), "", Allow),
-        (statement("Allow", all, "*", "*", r#""IpAddress":{"aws:SourceIp":["11.0.0.0/8","::/0"]}"#), "", Silent),
-        (statement("Allow", all, "*", "*", r#""NotIpAddress":{"aws:SourceIp":"10.1.2.3"}"#), "", Silent),
+        (statement("Allow", all, "*", "*", r#""IpAddress":{"aws:SourceIp":["11.0.0.0/8","::/0"]}"#), "", ImplicitDeny),
+        (statement("Allow", all, "*", "*", r#""NotIpAddress":{"aws:SourceIp":"10.1.2.3"}"#), "", ImplicitDeny),
         (statement("Allow", all, "*", "*", r#""StringLike":{"s3:prefix":"public/*"}"#), "", Allow),
-        (statement("Allow", all, "*", "*", r#""StringEquals":{"s3:delimiter":"/"}"#), "", Silent),
+        (statement("Allow", all, "*", "*", r#""StringEquals":{"s3:delimiter":"/"}"#), "", ImplicitDeny),
         (statement("Allow", all, "*", "*", r#""StringEqualsIfExists":{"s3:delimiter":"/"}"#), "", Allow),
         (statement("Allow", all, "*", "*", r#""StringNotEquals":{"s3:delimiter":"/"}"#), "", Allow),
         (statement("Allow", all, "*", "*", r#""Null":{"s3:delimiter":"true"}"#), "", Allow),
-        (statement("Allow", all, "*", "*", r#""Null":{"s3:prefix":true}"#), "", Silent),
+        (statement("Allow", all, "*", "*", r#""Null":{"s3:prefix":true}"#), "", ImplicitDeny),
         (statement("Allow", all, "*", "*", r#""StringEquals":{"s3:ExistingObjectTag/Level":"Low"}"#), "", Allow),
-        (statement("Allow", all, "*", "*", r#""StringEquals":{"s3:ExistingObjectTag/level":"Low"}"#), "", Silent),
-        (statement("Allow", all, "*", "*", r#""NumericLessThan":{"s3:max-keys":9.5}"#), "", Silent),
+        (statement("Allow", all, "*", "*", r#""StringEquals":{"s3:ExistingObjectTag/level":"Low"}"#), "", ImplicitDeny),
+        (statement("Allow", all, "*", "*", r#""NumericLessThan":{"s3:max-keys":9.5}"#), "", ImplicitDeny),
         (statement("Allow", all, "*", "*", r#""NumericLessThanEquals":{"s3:max-keys":"10"}"#), "", Allow),
         (statement("Allow", all, "*", "*", r#""NumericGreaterThan":{"s3:max-keys":"9"}"#), "", Allow),
-        (statement("Allow", all, "*", "*", r#""NumericNotEquals":{"s3:max-keys":["9","10"]}"#), "", Silent),
+        (statement("Allow", all, "*", "*", r#""NumericNotEquals":{"s3:max-keys":["9","10"]}"#), "", ImplicitDeny),
         (statement("Allow", all, "*", "*", r#""DateLessThan":{"aws:CurrentTime":"1970-01-02T00:00:01Z"}"#), "", Allow),
-        (statement("Allow", all, "*", "*", r#""DateGreaterThan":{"aws:CurrentTime":"1970-01-02"}"#), "", Silent),
+        (statement("Allow", all, "*", "*", r#""DateGreaterThan":{"aws:CurrentTime":"1970-01-02"}"#), "", ImplicitDeny),
         (statement("Allow", all, "*", "*", r#""DateEquals":{"aws:EpochTime":"1970-01-02T01:00:00+01:00"}"#), "", Allow),
-        (statement("Allow", all, "*", "*", r#""ForAllValues:StringEquals":{"s3:RequestObjectTagKeys":"a"}"#), "", Silent),
+        (statement("Allow", all, "*", "*", r#""ForAllValues:StringEquals":{"s3:RequestObjectTagKeys":"a"}"#), "", ImplicitDeny),
         (statement("Allow", all, "*", "*", r#""ForAllValues:StringEquals":{"s3:RequestObjectTagKeys":["a","b","c"]}"#), "", Allow),
         (statement("Allow", all, "*", "*", r#""ForAllValues:StringEquals":{"aws:Referer":"a"}"#), "", Allow),
         (statement("Allow", all, "*", "*", r#""ForAnyValue:StringNotEquals":{"s3:RequestObjectTagKeys":"a"}"#), "", Allow),
-        (statement("Allow", all, "*", "*", r#""ForAnyValue:StringNotEquals":{"aws:Referer":"a"}"#), "", Silent),
+        (statement("Allow", all, "*", "*", r#""ForAnyValue:StringNotEquals":{"aws:Referer":"a"}"#), "", ImplicitDeny),
         (statement("Allow", all, "*", "*", r#""StringLike":{"s3:prefix":"${aws:username}/?"}"#), "public", Allow),
-        (statement("Allow", all, "*", "*", r#""StringEquals":{"s3:prefix":"${aws:username}/?"}"#), "public", Silent),
-        (statement("Allow", all, "*", "*", r#""StringNotLike":{"s3:prefix":"${aws:username}/*"}"#), "", Silent),
+        (statement("Allow", all, "*", "*", r#""StringEquals":{"s3:prefix":"${aws:username}/?"}"#), "public", ImplicitDeny),
+        (statement("Allow", all, "*", "*", r#""StringNotLike":{"s3:prefix":"${aws:username}/*"}"#), "", ImplicitDeny),
         (statement("Allow", all, "*", "*", r#""ArnLike":{"aws:PrincipalArn":"arn:aws:iam::alice:*"}"#), "alice", Allow),
         (statement("Allow", all, "s3:Put*", "b/*", "").replace("Action", "NotAction"), "", Allow),
-        (statement("Allow", all, "s3:Get*", "b/*", "").replace("Action", "NotAction"), "", Silent),
+        (statement("Allow", all, "s3:Get*", "b/*", "").replace("Action", "NotAction"), "", ImplicitDeny),
         (statement("Deny", all, "*", "b/open/*", "").replace("Resource", "NotResource"), "", Deny),
-        (statement("Deny", all, "*", "b/${aws:username}/*", "").replace("Resource", "NotResource"), "public", Silent),
+        (statement("Deny", all, "*", "b/${aws:username}/*", "").replace("Resource", "NotResource"), "public", ImplicitDeny),
         (statement("Deny", all, "*", "b/${aws:username}/*", "").replace("Resource", "NotResource"), "", Deny),
-        (statement("Allow", all, "*", "b/${aws:username}/*", "").replace("Resource", "NotResource"), "", Silent),
+        (statement("Allow", all, "*", "b/${aws:username}/*", "").replace("Resource", "NotResource"), "", ImplicitDeny),
     ];
     for (statement, caller, expected) in table {
         assert_eq!(
-            judge(&statement, caller),
+            evaluate(&statement, caller),
             Ok(expected),
             "{statement} for {caller:?}"
         );
@@ -120,7 +120,7 @@ fn statements_are_judged() {
 fn unsupported_policies_are_refused() {
     let good = r#"{"Effect":"Allow","Principal":"*","Action":"s3:GetObject",
         "Resource":"arn:aws:s3:::b/*"}"#;
-    assert_eq!(judge(good, ""), Ok(Decision::Allow));
+    assert_eq!(evaluate(good, ""), Ok(Decision::Allow));
     for (old, new) in [
         ("Allow", "Maybe"),
         ("Effect", "effect"),
@@ -144,7 +144,7 @@ fn unsupported_policies_are_refused() {
             "\"Condition\":{\"IpAddress\":{\"aws:SourceIp\":\"10.0.0.0/33\"}},\"Effect\"",
         ),
     ] {
-        let refused = judge(&good.replace(old, new), "").map_err(|error| error.code);
+        let refused = evaluate(&good.replace(old, new), "").map_err(|error| error.code);
         assert_eq!(refused, Err(Code::MalformedPolicy), "{new}");
     }
     for condition in [
@@ -160,7 +160,7 @@ fn unsupported_policies_are_refused() {
         r#""StringEquals":{"jwt:sub":"a"}"#,
     ] {
         let statement = good.replace('{', &format!("{{\"Condition\":{{{condition}}},"));
-        let refused = judge(&statement, "").map_err(|error| error.code);
+        let refused = evaluate(&statement, "").map_err(|error| error.code);
         assert_eq!(refused, Err(Code::MalformedPolicy), "{condition}");
     }
     let policy = Policy::parse(format!("{{\"Statement\":[{good}]}}")).unwrap();
@@ -195,7 +195,7 @@ fn conditions_can_limit_who_is_meant() {
 
 #[test]
 fn an_unknown_address_opens_nothing() {
-    for (effect, expected) in [("Allow", Decision::Silent), ("Deny", Decision::Deny)] {
+    for (effect, expected) in [("Allow", Decision::ImplicitDeny), ("Deny", Decision::Deny)] {
         for operator in ["IpAddress", "NotIpAddress", "IpAddressIfExists", "Null"] {
             let value = if operator == "Null" {
                 "true"
@@ -237,7 +237,7 @@ fn errors_name_the_element() {
     ] {
         let wrong = good.replace(old, new);
         for statements in [format!("[{good},{wrong}]"), wrong] {
-            let message = judge(&statements, "").unwrap_err().message;
+            let message = evaluate(&statements, "").unwrap_err().message;
             assert!(message.contains(expected), "{message}");
         }
     }

@@ -8,12 +8,12 @@ use axum::response::Response;
 
 use crate::access::acl::{Acl, Permission, write_user};
 use crate::access::arn::{Arn, is_number};
-use crate::access::caller::OwnRight;
+use crate::access::caller::IdentityDecision;
 use crate::access::lock::BucketLock;
 use crate::access::policy::{self, Policy};
 use crate::access::{Caller, MemberKind, Ownership, PublicAccess};
 use crate::front::attributes::refuse_public;
-use crate::front::call::{Call, Target};
+use crate::front::context::{RequestContext, Resource};
 use crate::front::headers::sorted;
 use crate::front::{DEFAULT_REGION, document, empty, set};
 use crate::iam::Identities;
@@ -46,7 +46,7 @@ const MINIMUMS: [&str; 2] = ["all_storage_classes_128K", "varies_by_storage_clas
 /// With this header, the list has the usage of each bucket. The console sends it.
 const WITH_USAGE: &str = "x-amz-kvfs-usage";
 
-pub(in crate::front) async fn list(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn list(call: &RequestContext<'_>) -> Result<Response> {
     let user = call.caller.account().ok_or(Code::AccessDenied)?;
     let prefix = call.parameter("prefix").unwrap_or_default();
     let after = call.parameter("continuation-token").unwrap_or_default();
@@ -117,9 +117,9 @@ fn write_usage(xml: &mut XmlWriter, all: &[BucketUsage], bucket: &str) {
 
 /// Returns the buckets of an account that the caller may see. Without `s3:ListAllMyBuckets`, these
 /// are the ones in which its own policies let it list, as in MinIO.
-async fn visible(call: &Call<'_>, account: &str) -> Result<Vec<ListedBucket>> {
+async fn visible(call: &RequestContext<'_>, account: &str) -> Result<Vec<ListedBucket>> {
     let right = call.own_right("s3:ListAllMyBuckets", "*");
-    if matches!(right, OwnRight::Denied(_)) || call.caller.has_no_policies() {
+    if matches!(right, IdentityDecision::Denied(_)) || call.caller.has_no_policies() {
         return Err(Code::AccessDenied.into());
     }
     let mut buckets = call.store().buckets_of(account).await?;
@@ -134,12 +134,12 @@ async fn visible(call: &Call<'_>, account: &str) -> Result<Vec<ListedBucket>> {
 
 /// Returns the region of a bucket with this location. Clients sign with it, so the region of the
 /// store comes first.
-fn region<'a>(call: &Call<'a>, location: &'a Option<String>) -> &'a str {
+fn region<'a>(call: &RequestContext<'a>, location: &'a Option<String>) -> &'a str {
     let own = call.front.settings.region.as_ref();
     own.or(location.as_ref()).map_or(DEFAULT_REGION, |it| it)
 }
 
-pub(in crate::front) async fn create(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn create(call: &RequestContext<'_>) -> Result<Response> {
     let user = call.caller.account().ok_or(Code::AccessDenied)?.to_string();
     let name = call.bucket_name()?.clone();
     let need = |action| {
@@ -226,7 +226,7 @@ pub(in crate::front) async fn create(call: &Call<'_>) -> Result<Response> {
     }
 }
 
-pub(in crate::front) async fn delete(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn delete(call: &RequestContext<'_>) -> Result<Response> {
     let bucket = call.bucket("s3:DeleteBucket", None).await?;
     call.store()
         .delete_bucket(call.bucket_name()?, bucket.changed_at)
@@ -236,17 +236,17 @@ pub(in crate::front) async fn delete(call: &Call<'_>) -> Result<Response> {
 
 /// Returns whether a user, a role or a session may know that a bucket exists. Many clients check
 /// that first, and a right for one folder allows them neither to list nor to create the bucket.
-fn may_locate(call: &Call<'_>, bucket: &Bucket, target: Target<'_>) -> bool {
+fn may_locate(call: &RequestContext<'_>, bucket: &Bucket, target: Resource<'_>) -> bool {
     matches!(call.caller, Caller::Within(_))
-        && call.may(bucket, "s3:GetBucketLocation", None, target)
+        && call.is_authorized(bucket, "s3:GetBucketLocation", None, target)
 }
 
-pub(in crate::front) async fn head(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn head(call: &RequestContext<'_>) -> Result<Response> {
     let bucket = call.any_bucket().await?;
     let (read, target) = (Some((&bucket.acl, Permission::Read)), call.target()?);
     let may_know =
         || may_locate(call, &bucket, target) && !call.is_denied(&bucket, "s3:ListBucket", target);
-    if !call.may(&bucket, "s3:ListBucket", read, target) && !may_know() {
+    if !call.is_authorized(&bucket, "s3:ListBucket", read, target) && !may_know() {
         return Err(Code::AccessDenied.into());
     }
     let mut response = empty(StatusCode::OK);
@@ -255,7 +255,7 @@ pub(in crate::front) async fn head(call: &Call<'_>) -> Result<Response> {
     Ok(response)
 }
 
-pub(in crate::front) async fn location(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn location(call: &RequestContext<'_>) -> Result<Response> {
     let bucket = call
         .bucket("s3:GetBucketLocation", Some(Permission::Read))
         .await?;
@@ -270,7 +270,7 @@ pub(in crate::front) async fn location(call: &Call<'_>) -> Result<Response> {
     Ok(document(text))
 }
 
-pub(in crate::front) async fn versioning(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn versioning(call: &RequestContext<'_>) -> Result<Response> {
     if call.operation == Operation::GetBucketVersioning {
         let bucket = call.bucket("s3:GetBucketVersioning", None).await?;
         let text = XmlWriter::document("VersioningConfiguration", NAMESPACE, |xml| {
@@ -296,7 +296,7 @@ pub(in crate::front) async fn versioning(call: &Call<'_>) -> Result<Response> {
 }
 
 /// Changes a setting of the `bucket` with which the request was allowed.
-async fn change(call: &Call<'_>, bucket: &Bucket, setting: Setting) -> Result<Response> {
+async fn change(call: &RequestContext<'_>, bucket: &Bucket, setting: Setting) -> Result<Response> {
     call.store()
         .set_bucket(call.bucket_name()?, bucket, setting)
         .await?;
@@ -317,7 +317,7 @@ async fn change(call: &Call<'_>, bucket: &Bucket, setting: Setting) -> Result<Re
     }))
 }
 
-pub(in crate::front) async fn acl(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn acl(call: &RequestContext<'_>) -> Result<Response> {
     if call.operation == Operation::GetBucketAcl {
         let bucket = call
             .bucket("s3:GetBucketAcl", Some(Permission::ReadAcp))
@@ -339,7 +339,7 @@ pub(in crate::front) async fn acl(call: &Call<'_>) -> Result<Response> {
 
 /// Reads the ACL in the headers or the body of a request.
 pub(in crate::front) async fn sent_acl(
-    call: &Call<'_>,
+    call: &RequestContext<'_>,
     bucket: &Bucket,
     owner: &str,
 ) -> Result<Acl> {
@@ -353,7 +353,7 @@ pub(in crate::front) async fn sent_acl(
     Ok(acl)
 }
 
-pub(in crate::front) async fn policy(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn policy(call: &RequestContext<'_>) -> Result<Response> {
     match call.operation {
         Operation::GetBucketPolicy => {
             let bucket = call.bucket("s3:GetBucketPolicy", None).await?;
@@ -415,7 +415,7 @@ pub(in crate::front) async fn policy(call: &Call<'_>) -> Result<Response> {
 
 /// Returns whether a principal of a new policy is a user or role within an account. Otherwise,
 /// `user/alice` is the account alice, as it was before accounts had users.
-fn is_member(call: &Call<'_>, arn: &Arn<'_>) -> bool {
+fn is_member(call: &RequestContext<'_>, arn: &Arn<'_>) -> bool {
     let store = call.store();
     store.account(arn.account).is_some_and(|account| {
         arn.kind != "user"
@@ -429,7 +429,7 @@ fn is_member(call: &Call<'_>, arn: &Arn<'_>) -> bool {
 
 /// Keeps clients without a key from taking a bucket over, even if its policy allows them
 /// everything.
-fn refuse_anonymous(call: &Call<'_>) -> Result<()> {
+fn refuse_anonymous(call: &RequestContext<'_>) -> Result<()> {
     if call.caller == Caller::Anonymous {
         let message = "Only a signed request can change the policy.";
         return Err(S3Error::new(Code::MethodNotAllowed, message));
@@ -437,7 +437,7 @@ fn refuse_anonymous(call: &Call<'_>) -> Result<()> {
     Ok(())
 }
 
-pub(in crate::front) async fn tagging(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn tagging(call: &RequestContext<'_>) -> Result<Response> {
     match call.operation {
         Operation::GetBucketTagging => {
             let bucket = call.bucket("s3:GetBucketTagging", None).await?;
@@ -473,7 +473,7 @@ pub(in crate::front) fn tags_document(tags: &[(String, String)]) -> Response {
     document(text)
 }
 
-pub(in crate::front) async fn ownership(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn ownership(call: &RequestContext<'_>) -> Result<Response> {
     match call.operation {
         Operation::GetBucketOwnershipControls => {
             let bucket = call.bucket("s3:GetBucketOwnershipControls", None).await?;
@@ -507,7 +507,7 @@ pub(in crate::front) async fn ownership(call: &Call<'_>) -> Result<Response> {
     }
 }
 
-pub(in crate::front) async fn public_access(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn public_access(call: &RequestContext<'_>) -> Result<Response> {
     match call.operation {
         Operation::GetPublicAccessBlock => {
             let bucket = call.bucket("s3:GetBucketPublicAccessBlock", None).await?;
@@ -547,7 +547,7 @@ pub(in crate::front) async fn public_access(call: &Call<'_>) -> Result<Response>
     }
 }
 
-pub(in crate::front) async fn lock(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn lock(call: &RequestContext<'_>) -> Result<Response> {
     if call.operation == Operation::GetObjectLockConfiguration {
         let bucket = call
             .bucket("s3:GetBucketObjectLockConfiguration", None)
@@ -569,7 +569,7 @@ pub(in crate::front) async fn lock(call: &Call<'_>) -> Result<Response> {
     change(call, &bucket, Setting::Lock(lock)).await
 }
 
-pub(in crate::front) async fn cors(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn cors(call: &RequestContext<'_>) -> Result<Response> {
     let action = if call.operation == Operation::GetBucketCors {
         "s3:GetBucketCORS"
     } else {
@@ -593,7 +593,7 @@ pub(in crate::front) async fn cors(call: &Call<'_>) -> Result<Response> {
     }
 }
 
-pub(in crate::front) async fn lifecycle(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn lifecycle(call: &RequestContext<'_>) -> Result<Response> {
     let action = if call.operation == Operation::GetBucketLifecycleConfiguration {
         "s3:GetLifecycleConfiguration"
     } else {

@@ -12,7 +12,7 @@ use domain::id::hex;
 use domain::timestamp::{parse_rfc3339_ms, rfc3339};
 use tokio::time::Instant;
 
-use crate::front::call::Call;
+use crate::front::context::RequestContext;
 use crate::front::{empty, json};
 use crate::store::Bucket;
 use crate::wire::error::{Code, Result, S3Error};
@@ -29,7 +29,7 @@ pub(in crate::front) const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// The longest wait, in seconds.
 const MAX_WAIT: usize = 30;
 
-pub(in crate::front) async fn list(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn list(call: &RequestContext<'_>) -> Result<Response> {
     let bucket = call.bucket(READ, None).await?;
     let wait = call.number("wait")?.unwrap_or(0);
     if wait > MAX_WAIT {
@@ -67,7 +67,7 @@ pub(in crate::front) async fn list(call: &Call<'_>) -> Result<Response> {
 
 /// Returns a page. Switches the feed on if it is missing, and the caller may do so.
 pub(in crate::front) async fn first_page(
-    call: &Call<'_>,
+    call: &RequestContext<'_>,
     bucket: &Bucket,
     query: &PageQuery,
 ) -> Result<Page> {
@@ -81,8 +81,8 @@ pub(in crate::front) async fn first_page(
     store.changes(name, query).await
 }
 
-async fn open(call: &Call<'_>, bucket: &Bucket) -> Result<()> {
-    if !call.may(bucket, CONFIGURE, None, call.target()?) {
+async fn open(call: &RequestContext<'_>, bucket: &Bucket) -> Result<()> {
+    if !call.is_authorized(bucket, CONFIGURE, None, call.target()?) {
         let message = format!(
             "The bucket has no change feed, and switching it on needs the right {CONFIGURE}. Its \
              owner can do that with `kvfs watch BUCKET --no-follow`."
@@ -94,7 +94,7 @@ async fn open(call: &Call<'_>, bucket: &Bucket) -> Result<()> {
         .await
 }
 
-fn start(call: &Call<'_>) -> Result<Start> {
+fn start(call: &RequestContext<'_>) -> Result<Start> {
     let named = ["after", "since", "snapshot", "last"].map(|it| Some((it, call.parameter(it)?)));
     match named.into_iter().flatten().collect::<Vec<_>>()[..] {
         [] => Ok(Start::Last(0)),
@@ -157,10 +157,11 @@ fn shown(page: Page) -> ChangesPage {
 
 /// A cursor keeps rows, and their number is limited. So a stranger who may list a public bucket
 /// gets none.
-pub(in crate::front) async fn mirror(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn mirror(call: &RequestContext<'_>) -> Result<Response> {
     let bucket = call.bucket(READ, None).await?;
     let account = call.caller.account().ok_or(Code::AccessDenied)?;
-    if account != bucket.acl.owner && !call.may(&bucket, CONFIGURE, None, call.target()?) {
+    if account != bucket.acl.owner && !call.is_authorized(&bucket, CONFIGURE, None, call.target()?)
+    {
         let message = format!("A mirror of another account needs the right {CONFIGURE}.");
         return Err(S3Error::new(Code::AccessDenied, message));
     }

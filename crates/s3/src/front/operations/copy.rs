@@ -12,7 +12,7 @@ use super::uploads::part_number;
 use crate::access::acl::{Acl, Permission};
 use crate::cluster::{ObjectLookup, Opened};
 use crate::front::attributes::attributes;
-use crate::front::call::{Call, Target};
+use crate::front::context::{RequestContext, Resource};
 use crate::front::headers::checksum_type;
 use crate::front::{checksums, document, encryption, set};
 use crate::store::{Bucket, STORAGE_CLASS, StoredChecksum, Tags, VersionId, Versioning};
@@ -32,7 +32,7 @@ struct Source {
 
 impl Source {
     /// Finds the source, if the caller may read it and the conditions hold.
-    async fn find(call: &Call<'_>) -> Result<Self> {
+    async fn find(call: &RequestContext<'_>) -> Result<Self> {
         let (name, version) = parse_source(call.header("x-amz-copy-source").unwrap_or_default())?;
         let version: Option<VersionId> = version.map(str::parse).transpose().map_err(|()| {
             let message = "x-amz-copy-source has an invalid version id.";
@@ -43,7 +43,7 @@ impl Source {
         let ObjectLookup::Object(opened) = found else {
             let read = Some((&bucket.acl, Permission::Read));
             let target = target(&name, version, &[]);
-            let may_know = call.may(&bucket, "s3:ListBucket", read, target);
+            let may_know = call.is_authorized(&bucket, "s3:ListBucket", read, target);
             return Err(match version {
                 _ if !may_know => Code::AccessDenied,
                 Some(_) => Code::NoSuchVersion,
@@ -58,7 +58,7 @@ impl Source {
             opened,
         };
         let acl = &source.opened.object.attributes.acl;
-        if !source.may(call, "s3:GetObject", Some((acl, Permission::Read))) {
+        if !source.is_authorized(call, "s3:GetObject", Some((acl, Permission::Read))) {
             return Err(Code::AccessDenied.into());
         }
         encryption::unlock(call, &mut source.opened, SOURCE)?;
@@ -77,22 +77,22 @@ impl Source {
         (self.bucket.versioning != Versioning::Never).then_some(self.opened.object.version)
     }
 
-    fn may(
+    fn is_authorized(
         &self,
-        call: &Call<'_>,
+        call: &RequestContext<'_>,
         action: &'static str,
         grant: Option<(&Acl, Permission)>,
     ) -> bool {
         let tags = &self.opened.object.attributes.tags;
         let target = target(&self.name, self.version, tags);
-        call.may(&self.bucket, action, grant, target)
+        call.is_authorized(&self.bucket, action, grant, target)
     }
 
     /// Returns the tags for the copy. They are more than its content, and need a right of their
     /// own.
-    fn tags(&self, call: &Call<'_>) -> Result<Tags> {
+    fn tags(&self, call: &RequestContext<'_>) -> Result<Tags> {
         let tags = &self.opened.object.attributes.tags;
-        if tags.is_empty() || self.may(call, "s3:GetObjectTagging", None) {
+        if tags.is_empty() || self.is_authorized(call, "s3:GetObjectTagging", None) {
             return Ok(tags.clone());
         }
         let message = "You cannot read the tags. Set x-amz-tagging-directive to REPLACE.";
@@ -104,8 +104,8 @@ fn target<'a>(
     name: &'a ObjectName,
     version: Option<VersionId>,
     tags: &'a [(String, String)],
-) -> Target<'a> {
-    Target {
+) -> Resource<'a> {
+    Resource {
         bucket: &name.bucket,
         key: Some(&name.key),
         version,
@@ -113,7 +113,7 @@ fn target<'a>(
     }
 }
 
-pub(in crate::front) async fn object(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn object(call: &RequestContext<'_>) -> Result<Response> {
     let source = Source::find(call).await?;
     if keeps(call, "x-amz-tagging-directive")? {
         call.set_new_tags(source.tags(call)?);
@@ -171,7 +171,7 @@ pub(in crate::front) async fn object(call: &Call<'_>) -> Result<Response> {
 }
 
 /// Returns whether the copy keeps what the header is about. That is the default.
-fn keeps(call: &Call<'_>, name: &str) -> Result<bool> {
+fn keeps(call: &RequestContext<'_>, name: &str) -> Result<bool> {
     match call.header(name) {
         None | Some("COPY") => Ok(true),
         Some("REPLACE") => Ok(false),
@@ -182,7 +182,7 @@ fn keeps(call: &Call<'_>, name: &str) -> Result<bool> {
     }
 }
 
-pub(in crate::front) async fn part(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn part(call: &RequestContext<'_>) -> Result<Response> {
     let bucket = encryption::bucket_of_upload(call).await?;
     let source = Source::find(call).await?;
     let range = match call.header("x-amz-copy-source-range") {

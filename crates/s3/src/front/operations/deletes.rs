@@ -9,7 +9,7 @@ use domain::{BucketName, LogPosition, ObjectKey};
 
 use crate::access::acl::Permission;
 use crate::cluster::ObjectLookup;
-use crate::front::call::{Call, Target};
+use crate::front::context::{RequestContext, Resource};
 use crate::front::{document, empty, set};
 use crate::store::{Bucket, Deleted, Deletion, NewMarker, VersionId, Versioning};
 use crate::wire::documents;
@@ -22,7 +22,7 @@ const MAX_DOCUMENT: usize = 2 << 20;
 const IF_SIZE: &str = "x-amz-if-match-size";
 const IF_TIME: &str = "x-amz-if-match-last-modified-time";
 
-pub(in crate::front) async fn delete(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn delete(call: &RequestContext<'_>) -> Result<Response> {
     let name = call.object_name()?;
     let version = call.version()?;
     let bucket = call.any_bucket().await?;
@@ -62,7 +62,7 @@ pub(in crate::front) async fn delete(call: &Call<'_>) -> Result<Response> {
     Ok(response)
 }
 
-pub(in crate::front) async fn delete_many(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn delete_many(call: &RequestContext<'_>) -> Result<Response> {
     let bucket = call.any_bucket().await?;
     let text = call.document(MAX_DOCUMENT).await?;
     let (wanted, is_quiet) = documents::deletions(text)?;
@@ -116,7 +116,7 @@ pub(in crate::front) async fn delete_many(call: &Call<'_>) -> Result<Response> {
     Ok(document(text))
 }
 
-pub(in crate::front) fn marker(call: &Call<'_>, bucket: &Bucket) -> Result<NewMarker> {
+pub(in crate::front) fn marker(call: &RequestContext<'_>, bucket: &Bucket) -> Result<NewMarker> {
     Ok(NewMarker {
         owner: call.caller.account().unwrap_or_default().into(),
         source: crate::front::source_marks::sent(call, bucket)?,
@@ -126,9 +126,9 @@ pub(in crate::front) fn marker(call: &Call<'_>, bucket: &Bucket) -> Result<NewMa
 /// Returns the error if the caller cannot delete an object. An ACL only gives the right to hide it
 /// behind a newer version, not to destroy it.
 pub(in crate::front) fn check_deletion(
-    call: &Call<'_>,
+    call: &RequestContext<'_>,
     bucket: &Bucket,
-    target: Target<'_>,
+    target: Resource<'_>,
 ) -> Result<()> {
     let write = (&bucket.acl, Permission::Write);
     let grant = target.version.is_none().then_some(write);
@@ -139,7 +139,7 @@ pub(in crate::front) fn check_deletion(
         && ["s3:DeleteObject", "s3:DeleteObjectVersion"]
             .into_iter()
             .any(|action| call.is_denied(bucket, action, target));
-    if !is_denied && call.may(bucket, "s3:DeleteObject", grant, target) {
+    if !is_denied && call.is_authorized(bucket, "s3:DeleteObject", grant, target) {
         Ok(())
     } else {
         Err(Code::AccessDenied.into())
@@ -147,7 +147,7 @@ pub(in crate::front) fn check_deletion(
 }
 
 async fn allowed_deletion(
-    call: &Call<'_>,
+    call: &RequestContext<'_>,
     bucket: &Bucket,
     name: &BucketName,
     wanted: &documents::Deletion,
@@ -157,7 +157,7 @@ async fn allowed_deletion(
         Some(text) => Some(text.parse().map_err(|()| Code::NoSuchVersion)?),
     };
     let key = ObjectKey::parse(wanted.key.as_bytes()).map_err(|_| Code::KeyTooLongError)?;
-    let target = Target {
+    let target = Resource {
         bucket: name,
         key: Some(&key),
         version,
@@ -190,7 +190,7 @@ async fn allowed_deletion(
 /// Checks the conditions on the size and on the second of the last change. The result deletes only
 /// the version that has met them. Returns `None` if there is nothing to delete.
 async fn pinned(
-    call: &Call<'_>,
+    call: &RequestContext<'_>,
     bucket: &BucketName,
     mut deletion: Deletion,
     size: Option<u64>,

@@ -11,7 +11,7 @@ use super::objects::{receive, stored_response};
 use crate::access::acl::Permission;
 use crate::front::attributes::attributes;
 use crate::front::body::CheckedBody;
-use crate::front::call::Call;
+use crate::front::context::RequestContext;
 use crate::front::headers::{MAX_TAGS, SESSION_TOKEN, STORED, admit};
 use crate::front::signer::Signer;
 use crate::front::{checksums, document, set};
@@ -34,7 +34,7 @@ const WITHOUT_EFFECT: [&str; 4] = [
     "x-amz-metadata-directive",
 ];
 
-pub(in crate::front) async fn post(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn post(call: &RequestContext<'_>) -> Result<Response> {
     let mut decoder = FormDecoder::new(call.header("content-type").unwrap_or_default())?;
     let mut names = call.headers.keys().map(HeaderName::as_str);
     if let Some(name) = names.find(|name| name.starts_with(crate::wire::encryption::TARGET)) {
@@ -91,7 +91,7 @@ pub(in crate::front) async fn post(call: &Call<'_>) -> Result<Response> {
 }
 
 /// Returns who has signed the form, and the lengths that the file can have.
-fn check(call: &Call<'_>, fields: &Fields) -> Result<(Option<Signer>, Lengths)> {
+fn check(call: &RequestContext<'_>, fields: &Fields) -> Result<(Option<Signer>, Lengths)> {
     let token = fields.get(SESSION_TOKEN).filter(|it| !it.is_empty());
     let Some(id) = form_policy::access_key(fields)? else {
         return token.map_or(Ok((None, 0..=u64::MAX)), |_| Err(stray_token()));

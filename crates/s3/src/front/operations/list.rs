@@ -12,11 +12,11 @@ use percent_encoding::percent_encode;
 
 use super::list_metadata;
 use crate::access::acl::{Permission, write_user};
-use crate::front::call::Call;
+use crate::front::context::RequestContext;
 use crate::front::headers::checksum_type;
 use crate::front::{document, source_marks};
 use crate::store::{
-    Browse, Bucket, Entry, Listed, Object, Page, parse_place, place_text, upload_place,
+    Bucket, Entry, ListRequest, Listed, Object, Page, parse_place, place_text, upload_place,
 };
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::operation::Operation;
@@ -47,7 +47,7 @@ impl Encoding {
     }
 }
 
-pub(in crate::front) async fn list(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn list(call: &RequestContext<'_>) -> Result<Response> {
     let (what, action) = match call.operation {
         Operation::ListObjectVersions => (Listed::Versions, "s3:ListBucketVersions"),
         Operation::ListMultipartUploads => (Listed::Uploads, "s3:ListBucketMultipartUploads"),
@@ -74,7 +74,7 @@ pub(in crate::front) async fn list(call: &Call<'_>) -> Result<Response> {
     }))
 }
 
-fn query(call: &Call<'_>, what: Listed) -> Result<Browse> {
+fn query(call: &RequestContext<'_>, what: Listed) -> Result<ListRequest> {
     let text = |name: &str| call.parameter(name).unwrap_or_default();
     let (after, after_place) = match call.operation {
         Operation::ListObjects => (text("marker").into(), None),
@@ -104,7 +104,7 @@ fn query(call: &Call<'_>, what: Listed) -> Result<Browse> {
         };
         place.ok_or_else(|| S3Error::new(Code::InvalidArgument, message))
     });
-    Ok(Browse {
+    Ok(ListRequest {
         what,
         prefix: text("prefix").into(),
         delimiter: text("delimiter").into(),
@@ -127,9 +127,9 @@ fn parse_token(token: &str) -> Result<Vec<u8>> {
 
 /// Writes what all lists have in common.
 fn write_head(
-    call: &Call<'_>,
+    call: &RequestContext<'_>,
     encoding: Encoding,
-    query: &Browse,
+    query: &ListRequest,
     page: &Page,
     xml: &mut XmlWriter,
 ) {
@@ -163,7 +163,7 @@ fn write_head(
 
 fn write_groups(encoding: Encoding, page: &Page, xml: &mut XmlWriter) {
     for entry in &page.entries {
-        if let Entry::Group(group) = entry {
+        if let Entry::CommonPrefix(group) = entry {
             xml.element("CommonPrefixes", |xml| {
                 xml.text("Prefix", encoding.name(group))
             });
@@ -185,10 +185,10 @@ fn write_object(encoding: Encoding, key: &[u8], object: &Object, xml: &mut XmlWr
 }
 
 fn objects(
-    call: &Call<'_>,
+    call: &RequestContext<'_>,
     bucket: &Bucket,
     encoding: Encoding,
-    query: &Browse,
+    query: &ListRequest,
     page: &Page,
 ) -> Result<String> {
     let name = call.bucket_name()?;
@@ -232,9 +232,9 @@ fn objects(
 
 /// Writes where the page begins and where the next one does.
 fn write_markers(
-    call: &Call<'_>,
+    call: &RequestContext<'_>,
     encoding: Encoding,
-    query: &Browse,
+    query: &ListRequest,
     page: &Page,
     xml: &mut XmlWriter,
 ) {
@@ -260,10 +260,10 @@ fn write_markers(
 }
 
 fn versions(
-    call: &Call<'_>,
+    call: &RequestContext<'_>,
     bucket: &Bucket,
     encoding: Encoding,
-    query: &Browse,
+    query: &ListRequest,
     page: &Page,
 ) -> Result<String> {
     let name = call.bucket_name()?;
@@ -306,7 +306,7 @@ fn versions(
                             xml,
                         );
                     }),
-                    Entry::Upload { .. } | Entry::Group(_) => {}
+                    Entry::Upload { .. } | Entry::CommonPrefix(_) => {}
                 }
             }
             write_groups(encoding, page, xml);
@@ -314,7 +314,12 @@ fn versions(
     ))
 }
 
-fn uploads(call: &Call<'_>, encoding: Encoding, query: &Browse, page: &Page) -> Result<String> {
+fn uploads(
+    call: &RequestContext<'_>,
+    encoding: Encoding,
+    query: &ListRequest,
+    page: &Page,
+) -> Result<String> {
     let name = call.bucket_name()?;
     Ok(XmlWriter::document(
         "ListMultipartUploadsResult",

@@ -7,7 +7,7 @@ use domain::ObjectKey;
 use domain::timestamp::rfc3339;
 
 use crate::access::acl::Permission;
-use crate::front::call::{Call, Target};
+use crate::front::context::{RequestContext, Resource};
 use crate::front::{headers, source_marks};
 use crate::store::{Bucket, Object};
 use crate::wire::operation::Operation;
@@ -16,7 +16,7 @@ use crate::wire::xml::XmlWriter;
 
 /// Writes `UserMetadata` and `UserTags`, if the request asks for them.
 pub(in crate::front) fn write(
-    call: &Call<'_>,
+    call: &RequestContext<'_>,
     bucket: &Bucket,
     key: &[u8],
     object: &Object,
@@ -29,7 +29,7 @@ pub(in crate::front) fn write(
         return;
     };
     let attributes = &object.attributes;
-    let target = Target {
+    let target = Resource {
         bucket: name,
         key: Some(&key),
         version: (call.operation == Operation::ListObjectVersions).then_some(object.version),
@@ -37,27 +37,30 @@ pub(in crate::front) fn write(
     };
 
     let read = Some((&attributes.acl, Permission::Read));
-    if call.may(bucket, "s3:GetObject", read, target) {
+    if call.is_authorized(bucket, "s3:GetObject", read, target) {
         xml.element("UserMetadata", |xml| {
             for (name, value) in &attributes.headers {
                 if let Some(name) = element_name(name) {
                     xml.text(&name, String::from_utf8_lossy(&headers::bytes(value)));
                 }
             }
-            let may = |action| call.may(bucket, action, None, target);
+            let is_authorized = |action| call.is_authorized(bucket, action, None, target);
             let lock = attributes.lock;
-            if let Some(retention) = lock.retention.filter(|_| may("s3:GetObjectRetention")) {
+            if let Some(retention) = lock
+                .retention
+                .filter(|_| is_authorized("s3:GetObjectRetention"))
+            {
                 xml.text("x-amz-object-lock-mode", retention.mode.name());
                 let until = rfc3339(retention.until_ms);
                 xml.text("x-amz-object-lock-retain-until-date", until);
             }
-            if lock.legal_hold == Some(true) && may("s3:GetObjectLegalHold") {
+            if lock.legal_hold == Some(true) && is_authorized("s3:GetObjectLegalHold") {
                 xml.text("x-amz-object-lock-legal-hold", "ON");
             }
         });
         source_marks::write(attributes.source.as_ref(), xml);
     }
-    if call.may(bucket, "s3:GetObjectTagging", None, target) {
+    if call.is_authorized(bucket, "s3:GetObjectTagging", None, target) {
         let pair = |(key, value): &(String, String)| {
             format!("{}={}", encode(key.as_bytes()), encode(value.as_bytes()))
         };

@@ -14,7 +14,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use super::changes::{CONFIGURE, LOOK_EVERY, first_page, invalid};
-use crate::front::call::Call;
+use crate::front::context::RequestContext;
 use crate::front::signer::Signer;
 use crate::front::{Front, document, empty, set};
 use crate::iam::Identities;
@@ -30,7 +30,7 @@ const MAX_DOCUMENT: usize = 64 << 10;
 const PING_EVERY: Duration = Duration::from_secs(5);
 const PING: &str = "{\"Records\":[]}\n";
 
-pub(in crate::front) async fn rules(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn rules(call: &RequestContext<'_>) -> Result<Response> {
     if call.operation == Operation::GetBucketNotificationConfiguration {
         let bucket = call.bucket("s3:GetBucketNotification", None).await?;
         return Ok(document(notification::document(&bucket.notifications)));
@@ -49,7 +49,7 @@ pub(in crate::front) async fn rules(call: &Call<'_>) -> Result<Response> {
     Ok(empty(StatusCode::OK))
 }
 
-pub(in crate::front) async fn listen(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn listen(call: &RequestContext<'_>) -> Result<Response> {
     let bucket = call.bucket("s3:ListenBucketNotification", None).await?;
     // By default, `mc watch` also subscribes to reads.
     let mut events = call.parameters("events");

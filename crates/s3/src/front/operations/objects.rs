@@ -14,7 +14,7 @@ use crate::access::acl::Permission;
 use crate::cluster::{Content, ObjectLookup, Opened};
 use crate::front::attributes::attributes as new_attributes;
 use crate::front::body::CheckedBody;
-use crate::front::call::{Call, EXPECTED_OWNER, Target};
+use crate::front::context::{EXPECTED_OWNER, RequestContext, Resource};
 use crate::front::headers::{
     STORED, checksum_type, date, describe, describe_checksum, describe_expiration, describe_version,
 };
@@ -26,7 +26,7 @@ use crate::wire::lifecycle::Seen;
 use crate::wire::operation::Operation;
 use crate::wire::xml::{NAMESPACE, XmlWriter};
 
-pub(in crate::front) async fn put(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn put(call: &RequestContext<'_>) -> Result<Response> {
     // Old settings may allow a put, because the store checks them. They must not refuse one.
     let recent = call.recent_bucket_to_write();
     let recent = recent.and_then(|it| Some((new_attributes(call, &it).ok()?, it)));
@@ -58,7 +58,7 @@ pub(in crate::front) async fn put(call: &Call<'_>) -> Result<Response> {
 /// Returns the object if an earlier attempt of the same request has written it. A client that did
 /// not get the first response would otherwise conclude that another client was faster.
 async fn written_before(
-    call: &Call<'_>,
+    call: &RequestContext<'_>,
     name: &ObjectName,
     request: Option<String>,
 ) -> Result<Option<Stored>> {
@@ -125,7 +125,7 @@ pub(in crate::front) fn describe_new_version(
 /// Returns the object that a request names, if the caller has this right. Without a permission,
 /// only the owner of the bucket and its policy can give it.
 pub(in crate::front) async fn find(
-    call: &Call<'_>,
+    call: &RequestContext<'_>,
     action: &'static str,
     permission: Option<Permission>,
 ) -> Result<(Arc<Bucket>, Opened)> {
@@ -135,11 +135,11 @@ pub(in crate::front) async fn find(
     if let ObjectLookup::Object(opened) = found {
         let attributes = &opened.object.attributes;
         let grant = permission.map(|permission| (&attributes.acl, permission));
-        let target = Target {
+        let target = Resource {
             tags: &attributes.tags,
             ..call.target()?
         };
-        return if call.may(&bucket, action, grant, target) {
+        return if call.is_authorized(&bucket, action, grant, target) {
             Ok((bucket, *opened))
         } else {
             Err(Code::AccessDenied.into())
@@ -148,7 +148,7 @@ pub(in crate::front) async fn find(
 
     // Users who cannot list the bucket must not learn which keys exist.
     let read = Some((&bucket.acl, Permission::Read));
-    if !call.may(&bucket, "s3:ListBucket", read, call.target()?) {
+    if !call.is_authorized(&bucket, "s3:ListBucket", read, call.target()?) {
         return Err(Code::AccessDenied.into());
     }
     let is_marker = matches!(found, ObjectLookup::Marker { .. });
@@ -170,7 +170,7 @@ pub(in crate::front) async fn find(
     })
 }
 
-pub(in crate::front) async fn get(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn get(call: &RequestContext<'_>) -> Result<Response> {
     let (bucket, mut opened) = find(call, "s3:GetObject", Some(Permission::Read)).await?;
     let encryption = encryption::unlock(call, &mut opened, TARGET)?;
     let Opened {
@@ -278,12 +278,16 @@ pub(in crate::front) async fn get(call: &Call<'_>) -> Result<Response> {
 
 /// Removes the tags, the retention and the legal hold, unless the caller has the right to read
 /// each.
-fn hide_attributes(call: &Call<'_>, bucket: &Bucket, attributes: &mut Attributes) -> Result<()> {
-    let target = Target {
+fn hide_attributes(
+    call: &RequestContext<'_>,
+    bucket: &Bucket,
+    attributes: &mut Attributes,
+) -> Result<()> {
+    let target = Resource {
         tags: &attributes.tags,
         ..call.target()?
     };
-    let hides = |action| !call.may(bucket, action, None, target);
+    let hides = |action| !call.is_authorized(bucket, action, None, target);
     if attributes.lock.retention.is_some() && hides("s3:GetObjectRetention") {
         attributes.lock.retention = None;
     }
@@ -305,7 +309,7 @@ pub(in crate::front) fn within(part: ReadPart, size: u64) -> Result<Range<u64>> 
 
 /// Returns the bytes that the request wants, or `None` for all, and the part that they are.
 fn wanted<'p>(
-    call: &Call<'_>,
+    call: &RequestContext<'_>,
     object: &Object,
     parts: &'p [ObjectPart],
 ) -> Result<(Option<Range<u64>>, Option<&'p ObjectPart>)> {
@@ -332,17 +336,17 @@ fn wanted<'p>(
     Ok((Some(start..start + part.size), Some(part)))
 }
 
-pub(in crate::front) async fn attributes(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn attributes(call: &RequestContext<'_>) -> Result<Response> {
     let read = Some(Permission::Read);
     let (bucket, mut opened) = find(call, "s3:GetObjectAttributes", read).await?;
     encryption::unlock(call, &mut opened, TARGET)?;
     let object = opened.object;
-    let target = Target {
+    let target = Resource {
         tags: &object.attributes.tags,
         ..call.target()?
     };
     let grant = Some((&object.attributes.acl, Permission::Read));
-    if !call.may(&bucket, "s3:GetObject", grant, target) {
+    if !call.is_authorized(&bucket, "s3:GetObject", grant, target) {
         return Err(Code::AccessDenied.into());
     }
     let names = call.headers.get_all("x-amz-object-attributes").iter();

@@ -12,7 +12,7 @@ use crate::access::Ownership;
 use crate::access::acl::Permission;
 use crate::access::lock::Retention;
 use crate::cluster::Opened;
-use crate::front::call::Call;
+use crate::front::context::RequestContext;
 use crate::front::headers::{MAX_TAGS, describe_version, sorted};
 use crate::front::{document, empty, source_marks};
 use crate::store::{Attribute, Bucket, Object};
@@ -24,7 +24,7 @@ use crate::wire::xml::{Element, NAMESPACE, XmlWriter, malformed};
 /// The longest document with tags, a retention or a legal hold, in bytes.
 const MAX_DOCUMENT: usize = 64 << 10;
 
-pub(in crate::front) async fn acl(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn acl(call: &RequestContext<'_>) -> Result<Response> {
     if call.operation == Operation::GetObjectAcl {
         let read = Some(Permission::ReadAcp);
         let (_, opened) = find(call, "s3:GetObjectAcl", read).await?;
@@ -45,7 +45,7 @@ pub(in crate::front) async fn acl(call: &Call<'_>) -> Result<Response> {
     Ok(empty(StatusCode::OK))
 }
 
-pub(in crate::front) async fn tagging(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn tagging(call: &RequestContext<'_>) -> Result<Response> {
     let (action, status) = match call.operation {
         Operation::GetObjectTagging => ("s3:GetObjectTagging", StatusCode::OK),
         Operation::DeleteObjectTagging => ("s3:DeleteObjectTagging", StatusCode::NO_CONTENT),
@@ -72,7 +72,10 @@ pub(in crate::front) async fn tagging(call: &Call<'_>) -> Result<Response> {
 }
 
 /// Returns the object whose lock a request is about.
-async fn find_lockable(call: &Call<'_>, action: &'static str) -> Result<(Arc<Bucket>, Object)> {
+async fn find_lockable(
+    call: &RequestContext<'_>,
+    action: &'static str,
+) -> Result<(Arc<Bucket>, Object)> {
     let (bucket, Opened { object, .. }) = find(call, action, None).await?;
     if bucket.lock.is_none() {
         return Err(S3Error::new(
@@ -83,7 +86,7 @@ async fn find_lockable(call: &Call<'_>, action: &'static str) -> Result<(Arc<Buc
     Ok((bucket, object))
 }
 
-pub(in crate::front) async fn retention(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn retention(call: &RequestContext<'_>) -> Result<Response> {
     if call.operation == Operation::GetObjectRetention {
         let (_, object) = find_lockable(call, "s3:GetObjectRetention").await?;
         let retention = object.attributes.lock.retention;
@@ -111,7 +114,7 @@ pub(in crate::front) async fn retention(call: &Call<'_>) -> Result<Response> {
     Ok(empty(StatusCode::OK))
 }
 
-pub(in crate::front) async fn legal_hold(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn legal_hold(call: &RequestContext<'_>) -> Result<Response> {
     if call.operation == Operation::GetObjectLegalHold {
         let (_, object) = find_lockable(call, "s3:GetObjectLegalHold").await?;
         let is_held = object.attributes.lock.legal_hold;
@@ -140,7 +143,7 @@ pub(in crate::front) async fn legal_hold(call: &Call<'_>) -> Result<Response> {
 }
 
 /// Marks an existing version, which the import has found equal to its source.
-pub(in crate::front) async fn source(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn source(call: &RequestContext<'_>) -> Result<Response> {
     let (bucket, opened) = find(call, "s3:PutObject", None).await?;
     let (name, object) = (call.object_name()?, opened.object);
     let missing = || {

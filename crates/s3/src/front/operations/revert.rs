@@ -15,7 +15,7 @@ use super::changes::{READ, cursor, invalid};
 use super::deletes::{check_deletion, marker};
 use crate::access::acl::Permission;
 use crate::front::attributes::refuse_public;
-use crate::front::call::{Call, Target};
+use crate::front::context::{RequestContext, Resource};
 use crate::front::json;
 use crate::store::{Attributes, Bucket, Replaced, STORAGE_CLASS};
 use crate::wire::error::{Code, Result, S3Error};
@@ -26,7 +26,7 @@ const MAX_DOCUMENT: usize = 256 << 10;
 /// The headers that conditions can ask for, and that describe the request and not an object.
 const OF_REQUEST: [&str; 3] = ["referer", "user-agent", "x-amz-content-sha256"];
 
-pub(in crate::front) async fn revert(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn revert(call: &RequestContext<'_>) -> Result<Response> {
     let bucket = call.bucket(READ, None).await?;
     let request = serde_json::from_slice::<RevertRequest>(call.document(MAX_DOCUMENT).await?);
     let request = request.map_err(|error| invalid(format!("The document is invalid: {error}.")))?;
@@ -82,8 +82,8 @@ pub(in crate::front) async fn revert(call: &Call<'_>) -> Result<Response> {
 }
 
 /// Returns the error if the caller may not give a key this state.
-fn check(call: &Call<'_>, bucket: &Bucket, old: &Replaced) -> Result<()> {
-    let target = Target {
+fn check(call: &RequestContext<'_>, bucket: &Bucket, old: &Replaced) -> Result<()> {
+    let target = Resource {
         bucket: call.bucket_name()?,
         key: Some(&old.key),
         version: None,
@@ -118,24 +118,24 @@ fn check(call: &Call<'_>, bucket: &Bucket, old: &Replaced) -> Result<()> {
 /// A later tag or ACL may have hidden the object from the caller, and a restore would undo that. So
 /// its old tags only count for the bucket's owner, and its old ACL only for the object's owner.
 fn check_read(
-    call: &Call<'_>,
+    call: &RequestContext<'_>,
     bucket: &Bucket,
     Attributes { acl, tags, .. }: &Attributes,
-    target: Target<'_>,
+    target: Resource<'_>,
 ) -> Result<()> {
     let account = call.caller.account();
     let is_owner = account == Some(&bucket.acl.owner) && call.caller.member().is_none();
     let own = (account == Some(&acl.owner)).then_some((acl, Permission::Read));
     for action in ["s3:GetObject", "s3:GetObjectVersion"] {
-        let may = |grant| {
+        let is_authorized = |grant| {
             if is_owner {
-                call.may(bucket, action, grant, Target { tags, ..target })
+                call.is_authorized(bucket, action, grant, Resource { tags, ..target })
             } else {
-                call.may_with_any_tags(bucket, action, grant, target)
+                call.is_authorized_with_any_tags(bucket, action, grant, target)
             }
         };
         // The owner of the bucket can also bring back what other accounts have written.
-        if !may(own) && !may(None) {
+        if !is_authorized(own) && !is_authorized(None) {
             let message = format!(
                 "The policies do not allow {action} of this object. A right that depends on its \
                  tags or ACL is enough only for the owner."
@@ -162,7 +162,10 @@ fn spellings(bucket: &Bucket, attributes: &Attributes) -> Vec<Vec<(&'static str,
 }
 
 /// Returns the headers that conditions can see in a put with these attributes.
-fn headers_of_put(call: &Call<'_>, spelling: Vec<(&'static str, String)>) -> Result<HeaderMap> {
+fn headers_of_put(
+    call: &RequestContext<'_>,
+    spelling: Vec<(&'static str, String)>,
+) -> Result<HeaderMap> {
     let of_request = OF_REQUEST.into_iter();
     let of_request = of_request.filter_map(|name| Some((name, call.header(name)?.to_string())));
     let header = |(name, value): (&'static str, String)| {
@@ -174,12 +177,12 @@ fn headers_of_put(call: &Call<'_>, spelling: Vec<(&'static str, String)>) -> Res
 
 /// Returns a right that the caller lacks to write an old object with this put.
 fn missing_right(
-    put: &Call<'_>,
+    put: &RequestContext<'_>,
     bucket: &Bucket,
     Attributes {
         acl, lock, tags, ..
     }: &Attributes,
-    target: Target<'_>,
+    target: Resource<'_>,
 ) -> Option<&'static str> {
     let (write, now_ms) = (
         Some((&bucket.acl, Permission::Write)),
@@ -195,6 +198,7 @@ fn missing_right(
         (lock.legal_hold == Some(true), "s3:PutObjectLegalHold", None),
     ];
     let mut needed = rights.into_iter().filter(|it| it.0);
-    let missing = needed.find(|(_, action, grant)| !put.may(bucket, action, *grant, target));
+    let missing =
+        needed.find(|(_, action, grant)| !put.is_authorized(bucket, action, *grant, target));
     missing.map(|it| it.1)
 }

@@ -1,4 +1,4 @@
-//! Uploads in parts.
+//! Multipart uploads.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use super::objects::{describe_new_version, receive, write_checksum};
 use crate::access::acl::{Permission, write_user};
 use crate::cluster::ObjectLookup;
 use crate::front::attributes::{attributes, refuse_public};
-use crate::front::call::Call;
+use crate::front::context::RequestContext;
 use crate::front::headers::{checksum_type, describe_abortion, describe_checksum};
 use crate::front::{checksums, document, empty, encryption, set};
 use crate::store::{Bucket, Completion, Part, Stored, StoredChecksum, Summary, Upload};
@@ -35,7 +35,7 @@ thread_local! {
         const { std::cell::Cell::new(MIN_PART) };
 }
 
-pub(in crate::front) async fn begin(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn begin(call: &RequestContext<'_>) -> Result<Response> {
     let bucket = call.bucket("s3:PutObject", Some(Permission::Write)).await?;
     let checksum = wanted_checksum(call)?;
     let attributes = attributes(call, &bucket)?;
@@ -67,7 +67,7 @@ pub(in crate::front) async fn begin(call: &Call<'_>) -> Result<Response> {
 }
 
 /// Returns the checksum that the object should have, and whether it is a composite.
-fn wanted_checksum(call: &Call<'_>) -> Result<Option<(Algorithm, bool)>> {
+fn wanted_checksum(call: &RequestContext<'_>) -> Result<Option<(Algorithm, bool)>> {
     let invalid = |message: String| S3Error::new(Code::InvalidRequest, message);
     let kind = call.header("x-amz-checksum-type");
     let Some(algorithm) = checksums::wanted(call)? else {
@@ -91,7 +91,7 @@ fn wanted_checksum(call: &Call<'_>) -> Result<Option<(Algorithm, bool)>> {
 }
 
 /// Returns the number of the part that a request writes.
-pub(in crate::front) fn part_number(call: &Call<'_>) -> Result<u16> {
+pub(in crate::front) fn part_number(call: &RequestContext<'_>) -> Result<u16> {
     let number = call
         .number("partNumber")?
         .filter(|number| (1..=MAX_PARTS).contains(number));
@@ -102,7 +102,7 @@ pub(in crate::front) fn part_number(call: &Call<'_>) -> Result<u16> {
     })
 }
 
-pub(in crate::front) async fn part(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn part(call: &RequestContext<'_>) -> Result<Response> {
     let bucket = encryption::bucket_of_upload(call).await?;
     let number = part_number(call)?;
     let name = call.object_name()?;
@@ -132,14 +132,14 @@ pub(in crate::front) async fn part(call: &Call<'_>) -> Result<Response> {
     Ok(response)
 }
 
-fn upload_id(call: &Call<'_>) -> String {
+fn upload_id(call: &RequestContext<'_>) -> String {
     call.parameter("uploadId").unwrap_or_default().to_string()
 }
 
 /// Returns the upload that a request names, if the caller has begun it or has this right. The
 /// permission is that in the ACL of the bucket.
 async fn find(
-    call: &Call<'_>,
+    call: &RequestContext<'_>,
     action: &'static str,
     permission: Option<Permission>,
 ) -> Result<(Arc<Bucket>, Upload)> {
@@ -149,7 +149,7 @@ async fn find(
     let grant = permission.map(|permission| (&bucket.acl, permission));
     // A user or a session must still be allowed to write this key.
     let may_write = || {
-        call.may(
+        call.is_authorized(
             &bucket,
             "s3:PutObject",
             Some((&bucket.acl, Permission::Write)),
@@ -161,13 +161,13 @@ async fn find(
             && (matches!(call.caller, crate::access::Caller::Account(_)) || may_write())
     };
     let is_initiator = found.as_ref().is_ok_and(is_own) && !call.is_denied(&bucket, action, target);
-    if !is_initiator && !call.may(&bucket, action, grant, target) {
+    if !is_initiator && !call.is_authorized(&bucket, action, grant, target) {
         return Err(Code::AccessDenied.into());
     }
     Ok((bucket, found?))
 }
 
-pub(in crate::front) async fn list(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn list(call: &RequestContext<'_>) -> Result<Response> {
     let (bucket, upload) = find(call, "s3:ListMultipartUploadParts", None).await?;
     let name = call.object_name()?;
     let id = upload_id(call);
@@ -216,7 +216,7 @@ pub(in crate::front) async fn list(call: &Call<'_>) -> Result<Response> {
     Ok(response)
 }
 
-pub(in crate::front) async fn complete(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn complete(call: &RequestContext<'_>) -> Result<Response> {
     let bucket = encryption::bucket_of_upload(call).await?;
     let name = call.object_name()?;
     let id = upload_id(call);
@@ -270,7 +270,7 @@ pub(in crate::front) async fn complete(call: &Call<'_>) -> Result<Response> {
     Ok(response)
 }
 
-fn completed_document(call: &Call<'_>, name: &ObjectName, stored: &Stored) -> String {
+fn completed_document(call: &RequestContext<'_>, name: &ObjectName, stored: &Stored) -> String {
     XmlWriter::document("CompleteMultipartUploadResult", NAMESPACE, |xml| {
         xml.text("Location", call.url_of(name));
         xml.text("Bucket", &name.bucket);
@@ -321,7 +321,7 @@ fn choose<'p>(named: &[NamedPart], parts: &'p [Part]) -> Result<Vec<&'p Part>> {
 }
 
 /// Returns the entity tag and the checksum of the object, from those of its parts.
-fn summary(call: &Call<'_>, upload: &Upload, parts: &[&Part]) -> Result<Summary> {
+fn summary(call: &RequestContext<'_>, upload: &Upload, parts: &[&Part]) -> Result<Summary> {
     let mut tags = Md5::new();
     for part in parts {
         let mut tag = [0; 16];
@@ -338,7 +338,11 @@ fn summary(call: &Call<'_>, upload: &Upload, parts: &[&Part]) -> Result<Summary>
 }
 
 /// Compares the object with what the client says about it.
-fn compare(call: &Call<'_>, parts: &[&Part], checksum: Option<&StoredChecksum>) -> Result<()> {
+fn compare(
+    call: &RequestContext<'_>,
+    parts: &[&Part],
+    checksum: Option<&StoredChecksum>,
+) -> Result<()> {
     let size: u64 = parts.iter().map(|part| part.size).sum();
     if let Some(claimed) = call.header("x-amz-mp-object-size")
         && claimed.parse() != Ok(size)
@@ -410,7 +414,7 @@ fn checksum(
     })
 }
 
-pub(in crate::front) async fn abort(call: &Call<'_>) -> Result<Response> {
+pub(in crate::front) async fn abort(call: &RequestContext<'_>) -> Result<Response> {
     let (bucket, upload) = find(call, "s3:AbortMultipartUpload", Some(Permission::Write)).await?;
     const BEGUN: &str = "x-amz-if-match-initiated-time";
     if let Some(text) = call.header(BEGUN)

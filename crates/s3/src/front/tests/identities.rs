@@ -7,7 +7,7 @@ use crate::access::acl::{Acl, Permission};
 use crate::access::caller::{Identity, Member, NamedPolicy, Session};
 use crate::access::policy::{Kind, Policy};
 use crate::access::{AccessRequest, Caller, MemberKind};
-use crate::front::rights::allows;
+use crate::front::authorization::allows;
 use crate::iam::actions;
 use crate::store::Bucket;
 use crate::wire::operation::{Operation, examples};
@@ -374,7 +374,7 @@ impl Case {
         let pairs = ACTIONS
             .iter()
             .flat_map(|action| resources.map(|resource| (*action, resource)));
-        let may = |(action, resource)| {
+        let is_authorized = |(action, resource)| {
             let grant = (action == "s3:GetObject").then_some((&bucket.acl, Permission::Read));
             let values = &|key: &str, _| (key == "aws:referer").then(|| vec!["ann".to_string()]);
             allows(
@@ -389,7 +389,7 @@ impl Case {
                 },
             )
         };
-        pairs.map(may).collect()
+        pairs.map(is_authorized).collect()
     }
 
     fn has_no_more_rights_than(&self, other: &Self) -> bool {

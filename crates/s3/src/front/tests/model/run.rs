@@ -230,7 +230,7 @@ impl World {
 
     /// Gives a bucket another redundancy, perhaps with a fault. Nothing that a client sees changes.
     async fn rewrite(&mut self) -> Checked {
-        use domain::policy::{BucketPolicy, Redundancy};
+        use domain::policy::{Redundancy, StoragePolicy};
         let name = *self.random.pick(&state::BUCKETS);
         let Some(bucket) = self.state.get(name).cloned() else {
             return Ok(());
@@ -244,7 +244,7 @@ impl World {
             leader_of(&self.cluster),
             domain::BucketName::parse(name).unwrap(),
         );
-        let policy = BucketPolicy {
+        let policy = StoragePolicy {
             keep,
             ..Default::default()
         };
@@ -315,14 +315,14 @@ impl World {
         if self.random.chance(60) && !matches!(step.action, Action::DeleteBucket) {
             let response = self.send(&step, None);
             let response = self.disturb(response).await?;
-            return self.judge(&step, response, true).await;
+            return self.evaluate(&step, response, true).await;
         }
         let mut response = self.send(&step, None).await.unwrap();
         if matches!(response, Response::Unknown(_)) && matches!(step.action, Action::Put(..)) {
             // A gateway refuses a put once if it has decided with old settings.
             response = self.send(&step, None).await.unwrap();
         }
-        self.judge(&step, response, false).await
+        self.evaluate(&step, response, false).await
     }
 
     async fn continue_paused(&mut self) -> Checked {
@@ -337,7 +337,7 @@ impl World {
             drop(paused.last_byte);
         }
         let response = paused.response.await.unwrap();
-        self.judge(&paused.step, response, true).await
+        self.evaluate(&paused.step, response, true).await
     }
 
     fn send(&self, step: &Step, last_byte: Option<oneshot::Receiver<()>>) -> JoinHandle<Response> {
@@ -397,7 +397,7 @@ impl World {
     }
 
     /// Compares the store with the model after a step, and continues from what it finds.
-    async fn judge(&mut self, step: &Step, response: Response, is_disturbed: bool) -> Checked {
+    async fn evaluate(&mut self, step: &Step, response: Response, is_disturbed: bool) -> Checked {
         self.steps.push(format!("{step:?} -> {response:?}"));
         let effect = step.effect(&self.state, &self.contents);
         let observed = state::observe(&self.gateways[0].store).await;
@@ -496,7 +496,7 @@ impl World {
             for step in draw::removal(name, &bucket) {
                 self.before_removal(&step, true).await?;
                 let response = self.send(&step, None).await.unwrap();
-                self.judge(&step, response, false).await?;
+                self.evaluate(&step, response, false).await?;
             }
         }
 

@@ -8,7 +8,7 @@ use domain::{BucketName, ObjectKey};
 
 use crate::access::lock::{Mode, Retention};
 use crate::cluster::Cluster;
-use crate::store::{self, Browse, Entry, Listed, VersionId, Versioning};
+use crate::store::{self, Entry, ListRequest, Listed, VersionId, Versioning};
 use crate::wire::error::{Code, Result, S3Error};
 
 pub const BUCKETS: [&str; 2] = ["one", "two"];
@@ -139,7 +139,7 @@ async fn observe_bucket(store: &Cluster, name: Name, found: &store::Bucket) -> R
         ..Bucket::default()
     };
     for what in [Listed::Versions, Listed::Uploads] {
-        let everything = Browse {
+        let everything = ListRequest {
             what,
             prefix: Vec::new(),
             delimiter: Vec::new(),

@@ -2,23 +2,23 @@
 
 use domain::encryption::Parent;
 
-use super::{Call, Target};
+use super::{RequestContext, Resource};
 use crate::access::AccessRequest;
 use crate::access::acl::{Acl, Permission};
-use crate::access::caller::OwnRight;
+use crate::access::caller::IdentityDecision;
 use crate::access::policy::{Decision, Policy, with_version};
-use crate::front::rights::allows;
+use crate::front::authorization::allows;
 use crate::store::{Bucket, Versioning};
 use crate::wire::address::parse_source;
 
-impl Call<'_> {
+impl RequestContext<'_> {
     /// Returns whether the caller has a right. The ACL in `grant` can give it, if there is one.
-    pub fn may(
+    pub fn is_authorized(
         &self,
         bucket: &Bucket,
         action: &'static str,
         grant: Option<(&Acl, Permission)>,
-        target: Target<'_>,
+        target: Resource<'_>,
     ) -> bool {
         // Without versioning, `versionId=null` is only another name for the object.
         let is_alias = target.version.is_some() && bucket.versioning == Versioning::Never;
@@ -26,18 +26,18 @@ impl Call<'_> {
             return false;
         }
         let action = target.version.map_or(action, |_| with_version(action));
-        self.judge(action, grant, target, |access| allows(bucket, access))
+        self.evaluate(action, grant, target, |access| allows(bucket, access))
     }
 
     /// Returns whether the caller has a right, whichever tags the object has.
-    pub fn may_with_any_tags(
+    pub fn is_authorized_with_any_tags(
         &self,
         bucket: &Bucket,
         action: &'static str,
         grant: Option<(&Acl, Permission)>,
-        target: Target<'_>,
+        target: Resource<'_>,
     ) -> bool {
-        self.judge(action, grant, target, |access| {
+        self.evaluate(action, grant, target, |access| {
             let has_unknown_tags = true;
             allows(
                 bucket,
@@ -50,18 +50,18 @@ impl Call<'_> {
     }
 
     /// Returns whether a policy denies exactly this action.
-    pub fn is_denied(&self, bucket: &Bucket, action: &'static str, target: Target<'_>) -> bool {
-        self.judge(action, None, target, |access| {
+    pub fn is_denied(&self, bucket: &Bucket, action: &'static str, target: Resource<'_>) -> bool {
+        self.evaluate(action, None, target, |access| {
             let denies =
-                |it: &Policy| matches!(it.judge(access, &bucket.acl.owner), Decision::Deny(_));
+                |it: &Policy| matches!(it.evaluate(access, &bucket.acl.owner), Decision::Deny(_));
             bucket.policy.as_ref().is_some_and(denies)
-                || matches!(self.caller.own_right(access), OwnRight::Denied(_))
+                || matches!(self.caller.own_right(access), IdentityDecision::Denied(_))
         })
     }
 
     /// Returns what the caller's own policies say about an action on a bucket that need not exist,
     /// or on `*` for all buckets.
-    pub fn own_right(&self, action: &'static str, bucket: &str) -> OwnRight<'_> {
+    pub fn own_right(&self, action: &'static str, bucket: &str) -> IdentityDecision<'_> {
         let now_ms = self.front.clock.wall_ms();
         self.caller.own_right(&AccessRequest {
             caller: &self.caller,
@@ -78,11 +78,11 @@ impl Call<'_> {
         })
     }
 
-    fn judge(
+    fn evaluate(
         &self,
         action: &'static str,
         grant: Option<(&Acl, Permission)>,
-        target: Target<'_>,
+        target: Resource<'_>,
         verdict: impl FnOnce(&AccessRequest<'_>) -> bool,
     ) -> bool {
         let resource = match target.key {
@@ -106,7 +106,7 @@ impl Call<'_> {
         name: &str,
         any_case: bool,
         action: &str,
-        target: Target<'_>,
+        target: Resource<'_>,
     ) -> Option<Vec<String>> {
         let one = |value: Option<&str>| value.map(|value| vec![value.to_string()]);
         let tag = |tags: &[(String, String)], key: &str| {

@@ -9,8 +9,8 @@
 use std::fmt;
 
 use crate::access::acl::Acl;
-use crate::access::caller::{OwnRight, Source};
-use crate::access::policy::{Decision, Meant};
+use crate::access::caller::{IdentityDecision, Source};
+use crate::access::policy::{Decision, PrincipalMatch};
 use crate::access::{AccessRequest, Caller, Ownership};
 use crate::store::Bucket;
 
@@ -49,15 +49,15 @@ impl fmt::Display for Verdict<'_> {
     }
 }
 
-impl<'a> From<OwnRight<'a>> for Verdict<'a> {
+impl<'a> From<IdentityDecision<'a>> for Verdict<'a> {
     /// Decides about something that belongs to the caller's account, and has no policy itself.
-    fn from(right: OwnRight<'a>) -> Self {
+    fn from(right: IdentityDecision<'a>) -> Self {
         match right {
-            OwnRight::Denied(source) => Self::DeniedBy(source),
-            OwnRight::OutsideSession => Self::OutsideSession,
-            OwnRight::Silent => Self::NotForMember,
-            OwnRight::Allowed(source) => Self::AllowedBy(source),
-            OwnRight::OfAccount => Self::AllowedByAcl,
+            IdentityDecision::Denied(source) => Self::DeniedBy(source),
+            IdentityDecision::OutsideSession => Self::OutsideSession,
+            IdentityDecision::ImplicitDeny => Self::NotForMember,
+            IdentityDecision::Allowed(source) => Self::AllowedBy(source),
+            IdentityDecision::OfAccount => Self::AllowedByAcl,
         }
     }
 }
@@ -70,7 +70,10 @@ pub(super) fn allows(bucket: &Bucket, access: &AccessRequest<'_>) -> bool {
 /// Returns why a request is allowed or refused.
 pub(super) fn decide<'a>(bucket: &'a Bucket, access: &AccessRequest<'a>) -> Verdict<'a> {
     let own = access.caller.own_right(access);
-    if matches!(own, OwnRight::Denied(_) | OwnRight::OutsideSession) {
+    if matches!(
+        own,
+        IdentityDecision::Denied(_) | IdentityDecision::OutsideSession
+    ) {
         return own.into();
     }
 
@@ -89,16 +92,16 @@ pub(super) fn decide<'a>(bucket: &'a Bucket, access: &AccessRequest<'a>) -> Verd
             statement,
         };
         // The owner can always repair the policy. Its users cannot.
-        let repairs = own == OwnRight::OfAccount && access.action.ends_with("BucketPolicy");
-        match policy.judge(access, &bucket.acl.owner) {
+        let repairs = own == IdentityDecision::OfAccount && access.action.ends_with("BucketPolicy");
+        match policy.evaluate(access, &bucket.acl.owner) {
             Decision::Deny(_) if repairs && owns(&bucket.acl) => return Verdict::AllowedByAcl,
             Decision::Deny(at) => return Verdict::DeniedBy(source(at)),
             Decision::Allow(at, meant)
-                if own.is_given() || meant != Meant::AsAccount && owns(&bucket.acl) =>
+                if own.is_given() || meant != PrincipalMatch::AsAccount && owns(&bucket.acl) =>
             {
                 return Verdict::AllowedBy(source(at));
             }
-            Decision::Allow(..) | Decision::Silent => {}
+            Decision::Allow(..) | Decision::ImplicitDeny => {}
         }
     }
 
@@ -176,7 +179,7 @@ mod tests {
                 public_access: Some(block),
                 ..Bucket::default()
             };
-            let may = |caller: &Caller| {
+            let is_authorized = |caller: &Caller| {
                 let access = AccessRequest {
                     caller,
                     action: "s3:GetObject",
@@ -187,7 +190,11 @@ mod tests {
                 };
                 allows(&bucket, &access)
             };
-            let found = (may(&owner), may(&other), may(&Caller::Anonymous));
+            let found = (
+                is_authorized(&owner),
+                is_authorized(&other),
+                is_authorized(&Caller::Anonymous),
+            );
             assert_eq!(
                 found,
                 (for_owner, for_other, for_all),

@@ -17,7 +17,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::audit::Seen;
 use super::body::CheckedBody;
-use super::budget::Room;
+use super::budget::DocumentPermit;
 use super::headers::{self, MAX_TAGS};
 use super::origin::Origin;
 use super::signer::Signer;
@@ -35,12 +35,12 @@ use crate::wire::documents;
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::operation::{self, Operation};
 use crate::wire::query;
-use crate::wire::sigv2::OldSignature;
+use crate::wire::sigv2::SigV2;
 use crate::wire::sigv4::{Payload, Request, Seed, Signature};
 
 /// The bucket or object that a right is for.
 #[derive(Clone, Copy)]
-pub(super) struct Target<'a> {
+pub(super) struct Resource<'a> {
     pub bucket: &'a BucketName,
     /// `None` for the bucket itself.
     pub key: Option<&'a ObjectKey>,
@@ -53,7 +53,7 @@ pub(super) struct Target<'a> {
 pub(super) const EXPECTED_OWNER: &str = "x-amz-expected-bucket-owner";
 
 /// A request whose signature was checked.
-pub(super) struct Call<'a> {
+pub(super) struct RequestContext<'a> {
     pub front: &'a Front,
     pub operation: Operation,
     /// Its headers, together with those in the query.
@@ -78,10 +78,10 @@ pub(super) struct Call<'a> {
     envelope: OnceLock<Envelope>,
     listener: &'a Listener,
     /// The body, once it was read as a document.
-    document: OnceLock<(Vec<u8>, Option<Room>)>,
+    document: OnceLock<(Vec<u8>, Option<DocumentPermit>)>,
 }
 
-impl<'a> Call<'a> {
+impl<'a> RequestContext<'a> {
     /// Checks the signature of a request. `headers` are those of [`headers::with_query`].
     pub fn begin(
         listener: &'a Listener,
@@ -130,7 +130,7 @@ impl<'a> Call<'a> {
         if operation == Operation::Preflight {
             return Ok(call);
         }
-        if let Some(signature) = OldSignature::find(&request)? {
+        if let Some(signature) = SigV2::find(&request)? {
             call.identify_old_caller(&signature, &request)?;
             call.payload = Payload::of_anonymous(headers)?;
         } else if let Some(signature) = Signature::find(&request)? {
@@ -163,11 +163,7 @@ impl<'a> Call<'a> {
         Ok(())
     }
 
-    fn identify_old_caller(
-        &mut self,
-        signature: &OldSignature,
-        request: &Request<'_>,
-    ) -> Result<()> {
+    fn identify_old_caller(&mut self, signature: &SigV2, request: &Request<'_>) -> Result<()> {
         let token = headers::session_token(request.headers, request.query);
         let verify =
             |secret: &[u8], now| signature.verify(request, self.host_bucket(), secret, now);
@@ -228,14 +224,14 @@ impl<'a> Call<'a> {
         tags: Option<Tags>,
         signer: Option<&Signer>,
         key: ObjectKey,
-    ) -> Result<Call<'b>> {
+    ) -> Result<RequestContext<'b>> {
         headers::check(headers)?;
         if let Some(signer) = signer {
             // Only the form is signed, not the request.
             self.seen.note_signer(signer, "form");
         }
         self.seen.form_key.set(key.to_string()).ok();
-        Ok(Call {
+        Ok(RequestContext {
             caller: signer.map_or(Caller::Anonymous, |it| it.caller.clone()),
             ..self.as_put(headers, tags, key)?
         })
@@ -247,8 +243,8 @@ impl<'a> Call<'a> {
         headers: &'b HeaderMap,
         tags: Option<Tags>,
         key: ObjectKey,
-    ) -> Result<Call<'b>> {
-        Ok(Call {
+    ) -> Result<RequestContext<'b>> {
+        Ok(RequestContext {
             front: self.front,
             operation: Operation::PutObject,
             headers,
@@ -396,7 +392,7 @@ impl<'a> Call<'a> {
         let bucket = self.store().recent_bucket(self.bucket_name().ok()?)?;
         self.check_owner(&bucket, EXPECTED_OWNER).ok()?;
         let grant = Some((&bucket.acl, Permission::Write));
-        let is_allowed = self.may(&bucket, "s3:PutObject", grant, self.target().ok()?);
+        let is_allowed = self.is_authorized(&bucket, "s3:PutObject", grant, self.target().ok()?);
         is_allowed.then_some(bucket)
     }
 
@@ -423,7 +419,7 @@ impl<'a> Call<'a> {
             return Ok(());
         };
         let attributes = &opened.object.attributes;
-        let target = Target {
+        let target = Resource {
             bucket: &name.bucket,
             key: Some(&name.key),
             version,
@@ -431,8 +427,8 @@ impl<'a> Call<'a> {
         };
         let read = Some((&attributes.acl, Permission::Read));
         // The owner of the bucket sees all entity tags in its list.
-        let may = |grant| self.may(&bucket, "s3:GetObject", grant, target);
-        if may(read) || may(None) {
+        let is_authorized = |grant| self.is_authorized(&bucket, "s3:GetObject", grant, target);
+        if is_authorized(read) || is_authorized(None) {
             Ok(())
         } else {
             Err(Code::AccessDenied.into())
@@ -448,7 +444,7 @@ impl<'a> Call<'a> {
     ) -> Result<Arc<Bucket>> {
         let bucket = self.any_bucket().await?;
         let grant = permission.map(|permission| (&bucket.acl, permission));
-        if self.may(&bucket, action, grant, self.target()?) {
+        if self.is_authorized(&bucket, action, grant, self.target()?) {
             Ok(bucket)
         } else {
             Err(Code::AccessDenied.into())
@@ -472,8 +468,8 @@ impl<'a> Call<'a> {
     }
 
     /// Returns what the request is about. The tags of the object are not known yet.
-    pub fn target(&self) -> Result<Target<'_>> {
-        Ok(Target {
+    pub fn target(&self) -> Result<Resource<'_>> {
+        Ok(Resource {
             bucket: self.bucket_name()?,
             key: match &self.address {
                 Address::Object(_, key) => Some(key),
@@ -503,11 +499,11 @@ impl<'a> Call<'a> {
     }
 
     /// Returns whether the caller can remove a retention in the mode `GOVERNANCE`, and wants to.
-    pub fn bypasses_retention(&self, bucket: &Bucket, target: Target<'_>) -> bool {
+    pub fn bypasses_retention(&self, bucket: &Bucket, target: Resource<'_>) -> bool {
         let wants = self.header("x-amz-bypass-governance-retention");
         let action = "s3:BypassGovernanceRetention";
         wants.is_some_and(|value| value.eq_ignore_ascii_case("true"))
-            && self.may(bucket, action, None, target)
+            && self.is_authorized(bucket, action, None, target)
     }
 
     /// Takes the body. It is compared with everything that the client says about it, and gets a

@@ -27,6 +27,7 @@ const MOVED: &[(&str, &str)] = &[
     ("kvfs::up", "kvfs::commands::up"),
     ("kvfs::processes", "kvfs::commands::processes"),
     ("kvfs::gateway_admin", "server::gateway"),
+    ("servers", "membership"),
     ("kvfs::tls", "kvfs::settings::tls"),
     ("kvfs::dn_role", "server::fixed"),
     ("kvfs::coord_role", "server::fixed"),

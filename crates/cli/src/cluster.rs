@@ -204,7 +204,10 @@ fn token(session: &mut Session<'_>, join: &str) -> Result<()> {
 async fn replace(session: &mut Session<'_>, admin: &HttpAdmin, server: Server) -> Result<()> {
     let mut replaced = Vec::new();
     let is_missing = |disk: &&NodeInfo| {
-        let slots = server.slots.as_ref().zip(servers::names::slot(&disk.addr));
+        let slots = server
+            .slots
+            .as_ref()
+            .zip(membership::names::slot(&disk.addr));
         slots.is_some_and(|(slots, slot)| !slots.contains(&slot))
     };
     let (missing, present): (Vec<_>, Vec<_>) = server.disks.iter().partition(is_missing);
@@ -285,7 +288,7 @@ async fn step(
     progress: &Progress,
 ) -> Result<Option<Server>, AdminError> {
     let status = admin.fetch(&STATUS).await?;
-    let is_own = |it: &&NodeInfo| servers::names::server(&it.addr) == Some(&server.name);
+    let is_own = |it: &&NodeInfo| membership::names::server(&it.addr) == Some(&server.name);
     let mut files = 0;
     let mut bytes = 0;
     for disk in status.nodes.iter().filter(is_own) {

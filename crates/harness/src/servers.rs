@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use api::repair::DataState;
 use client::S3;
 use futures_util::future::try_join_all;
-use servers::names;
+use membership::names;
 use tempfile::TempDir;
 
 use crate::machine::Machine;

@@ -10,7 +10,7 @@
 //! 4. It creates the root key and the buckets of the settings, and serves objects ([`serving`]).
 //! 5. It catches up, until it does its [`part`].
 //!
-//! The crate `servers` explains how servers find each other.
+//! The crate `membership` explains how servers find each other.
 
 mod admin;
 mod buckets;

@@ -88,7 +88,7 @@ impl Status {
 fn has_one_disk(status: &ClusterStatus) -> bool {
     let is_expected = |it: &Reason| matches!(it, Reason::Critical | Reason::TooFewNodes);
     let is_server =
-        matches!(&status.nodes[..], [only] if servers::names::server(&only.addr).is_some());
+        matches!(&status.nodes[..], [only] if membership::names::server(&only.addr).is_some());
     is_server
         && status.data.state != DataState::Unreadable
         && status.data.reason_codes.iter().all(is_expected)

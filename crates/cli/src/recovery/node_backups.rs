@@ -6,8 +6,8 @@ use std::sync::Arc;
 use anyhow::{Context, Result};
 use async_trait::async_trait;
 use bootstrap::{BackupKey, RealDisk, Secret};
+use membership::secret;
 use recovery::{Backups, LoadedBackup, Workspace};
-use servers::secret;
 
 use crate::output::progress::Progress;
 use crate::session::Session;

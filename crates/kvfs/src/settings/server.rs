@@ -148,7 +148,7 @@ fn cluster(reader: &mut RoleReader, root: Option<NewAccessKey>) -> ClusterConfig
             )
             .unwrap_or_default(),
         name: reader.optional("NAME", "up to 63 letters, digits and dashes", |text| {
-            Some(text.to_ascii_lowercase()).filter(|it| servers::names::is_name(it))
+            Some(text.to_ascii_lowercase()).filter(|it| membership::names::is_name(it))
         }),
         domain: reader.optional("DOMAIN", "a label such as rack-1", |it| {
             is_label(it).then(|| it.into())

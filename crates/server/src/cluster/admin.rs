@@ -13,9 +13,9 @@ use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router, extract};
+use membership::listing;
 use serde::Serialize;
 use serde_json::{Value, json};
-use servers::listing;
 
 use super::calls::{self, Call};
 use super::recovery::Recovery;

@@ -7,9 +7,9 @@ use api::recovery::RecoveryRequest;
 use client::Ask;
 use domain::NodeId;
 use http::Method;
+use membership::names;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use servers::names;
 
 use super::state::State;
 
@@ -60,7 +60,7 @@ pub async fn send<T: DeserializeOwned>(state: &State, server: &str, request: Req
         .body(serde_json::to_vec(&Call { run, request })?)
         .timeout(TIMEOUT);
     let reply = state
-        .greeter
+        .gossiper
         .http
         .send(&names::of_server(server), &ask)
         .await?;
@@ -117,7 +117,7 @@ async fn until_writes_end(state: &State) {
     let majority = voters.unwrap_or(state.settings.voters.min(3)) / 2 + 1;
     loop {
         tokio::time::sleep(RETRY).await;
-        let answers = state.greeter.round().await;
+        let answers = state.gossiper.round().await;
         let own = state.book.own();
         let up: Vec<_> = answers
             .values()

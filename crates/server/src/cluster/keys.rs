@@ -4,8 +4,8 @@ use anyhow::{Context, Result, bail};
 use api::Entropy;
 use bootstrap::Secret;
 use bootstrap::seal::Sealer;
-use servers::secret::forms;
-use servers::trust::derive;
+use membership::secret::forms;
+use membership::trust::derive;
 
 use crate::config::{ClusterConfig, Secrets};
 use crate::data_dir::DataDir;
@@ -21,7 +21,7 @@ pub struct Given {
     /// The cluster secret as the operator knows it.
     pub text: Secret,
     pub origin: Origin,
-    /// The forms in which a store can use it; see `servers::secret`.
+    /// The forms in which a store can use it; see `membership::secret`.
     pub forms: Vec<Secret>,
     /// The forms of `KVFS_OLD_CLUSTER_SECRET`.
     pub old: Vec<Secret>,

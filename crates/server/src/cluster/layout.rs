@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
 
+use membership::names;
 use serde::{Deserialize, Serialize};
-use servers::names;
 
 use crate::config::ClusterConfig;
 use crate::data_dir::{DataDir, node_name};

@@ -11,8 +11,8 @@ use bootstrap::Secret;
 use client::{HttpAdmin, HttpMetadata, framed_metadata};
 use coord::http::{AdminAuth, forwarding_router};
 use coord::{Coordinator, Leader};
+use membership::{AddressBook, names};
 use parking_lot::Mutex;
-use servers::{AddressBook, names};
 use tokio::time::{Instant, timeout};
 
 use super::keys::{self, Keys};

@@ -6,9 +6,9 @@ use anyhow::Result;
 use bootstrap::Secret;
 use bootstrap::tls::{self, ServerTls};
 use client::TlsConnector;
-use servers::greeting::{Answers, Greeter};
-use servers::trust::certificates;
-use servers::{AddressBook, ByName, Profile};
+use membership::gossip::{Answers, Gossiper};
+use membership::trust::certificates;
+use membership::{AddressBook, ByName, Profile};
 
 use super::layout::Layout;
 use crate::config::ClusterConfig;
@@ -18,7 +18,7 @@ use crate::platform::Platform;
 pub struct Links {
     /// Connects by the names of servers.
     pub platform: Platform,
-    pub greeter: Greeter,
+    pub gossiper: Gossiper,
     pub listener_tls: Option<Arc<ServerTls>>,
 }
 
@@ -52,7 +52,7 @@ impl Links {
             to_coords: connector,
             ..platform.clone()
         };
-        let greeter = Greeter {
+        let gossiper = Gossiper {
             book,
             http: platform.http_to_coords(Some(secret)),
             join: settings.join.clone(),
@@ -61,13 +61,13 @@ impl Links {
             report: Arc::default(),
             strangers: Arc::default(),
         };
-        greeter.report.lock().expects = layout.servers.keys().cloned().collect();
+        gossiper.report.lock().expects = layout.servers.keys().cloned().collect();
         let listener_tls = settings
             .has_cluster_tls
             .then(|| Arc::new(ServerTls::fixed(listener)));
         Ok(Self {
             platform,
-            greeter,
+            gossiper,
             listener_tls,
         })
     }

@@ -14,8 +14,8 @@ use anyhow::{Context, Result, bail, ensure};
 use api::endpoints::STATUS;
 use api::repair::Reason;
 use domain::view::{ClusterView, Health, NodeView};
+use membership::{names, votes};
 use parking_lot::Mutex;
-use servers::{names, votes};
 
 use super::calls::{self, Request};
 use super::state::State;
@@ -47,7 +47,7 @@ impl Part {
             .get()
             .map(|it| it.view())
             .unwrap_or_default();
-        let is_alone = self.state.greeter.report.lock().expects.is_empty();
+        let is_alone = self.state.gossiper.report.lock().expects.is_empty();
         let disks = match &*self.caught_up.lock() {
             Ok(disks) => disks.clone(),
             Err(reason) => return Some(reason.clone()),

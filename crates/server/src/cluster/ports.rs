@@ -8,9 +8,9 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
+use membership::names;
 use parking_lot::Mutex;
 use serde_json::json;
-use servers::names;
 
 use crate::disks::Disks;
 use crate::routing::deferred::DeferredRouter;

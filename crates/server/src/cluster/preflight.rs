@@ -14,9 +14,9 @@ use bootstrap::Secret;
 use bootstrap::seal::Sealer;
 use consensus::Identity;
 use domain::secret::Sealed;
-use servers::greeting::{Answers, Greeter};
-use servers::secret::fingerprint;
-use servers::{Profile, conflicts};
+use membership::gossip::{Answers, Gossiper};
+use membership::secret::fingerprint;
+use membership::{Profile, conflicts};
 
 use tokio::time::Instant;
 
@@ -88,8 +88,8 @@ pub async fn check(
     };
     let (form, is_proven) = start.choose_form().await?;
     if profile.cluster.is_some() {
-        let (greeter, answers) = start.greet(&form).await?;
-        if let Some((_, problem)) = second_store(&greeter, settings, &answers) {
+        let (gossiper, answers) = start.greet(&form).await?;
+        if let Some((_, problem)) = second_store(&gossiper, settings, &answers) {
             bail!("{problem}. Nothing was changed");
         }
     }
@@ -108,12 +108,12 @@ pub async fn check(
 
 /// Returns the address of a cluster to which this server must give way, and the reason.
 pub fn second_store(
-    greeter: &Greeter,
+    gossiper: &Gossiper,
     settings: &ClusterConfig,
     answers: &Answers,
 ) -> Option<(String, String)> {
-    let own = greeter.greeting();
-    greeter
+    let own = gossiper.greeting();
+    gossiper
         .strangers()
         .into_iter()
         .find_map(|(address, other)| {
@@ -274,9 +274,9 @@ impl Start<'_> {
     }
 
     /// Greets the known servers once. TLS shows the certificate of `form` only to one that has it.
-    async fn greet(&self, form: &Secret) -> Result<(Greeter, Answers)> {
+    async fn greet(&self, form: &Secret) -> Result<(Gossiper, Answers)> {
         let address = &self.settings.cluster_addr;
-        let mut greeter = Links::new(
+        let mut gossiper = Links::new(
             self.platform,
             self.settings,
             self.layout,
@@ -284,10 +284,10 @@ impl Start<'_> {
             form,
             address,
         )?
-        .greeter;
-        greeter.join.extend(self.more.iter().cloned());
-        let answers = greeter.round().await;
-        Ok((greeter, answers))
+        .gossiper;
+        gossiper.join.extend(self.more.iter().cloned());
+        let answers = gossiper.round().await;
+        Ok((gossiper, answers))
     }
 
     fn other_secret(&self) -> String {

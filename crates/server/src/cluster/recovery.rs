@@ -21,8 +21,8 @@ use ::recovery::{Candidate, Progress, Workspace};
 use anyhow::{Context, Result, ensure};
 use api::recovery::{RecoveryJob, RecoveryOptions, RecoveryPlan, RecoveryRequest, RecoveryState};
 use async_trait::async_trait;
+use membership::names;
 use parking_lot::Mutex;
-use servers::names;
 use tokio::time::Instant;
 
 use self::source::Source;

@@ -12,9 +12,9 @@ use client::HttpAdmin;
 use coord::Coordinator;
 use domain::registry::{MAX_WEIGHT, NodeLabels, NodeState};
 use domain::view::{ClusterView, Health};
-use servers::greeting::{self, Answers};
-use servers::secret::fingerprint;
-use servers::{names, votes};
+use membership::gossip::{self, Answers};
+use membership::secret::fingerprint;
+use membership::{names, votes};
 use tokio::sync::watch;
 
 use super::layout::{Disk, Layout};
@@ -125,7 +125,7 @@ impl State {
                     tracing::debug!(%error, "a failure domain was not set, will retry");
                 }
             }
-            tokio::time::sleep(greeting::EVERY / 4).await;
+            tokio::time::sleep(gossip::EVERY / 4).await;
         }
     }
 
@@ -138,7 +138,7 @@ impl State {
                 tracing::debug!(%error, "the registry was not changed, will retry");
             }
             // A disk can also open late, without a new view.
-            tokio::time::timeout(greeting::EVERY, views.changed())
+            tokio::time::timeout(gossip::EVERY, views.changed())
                 .await
                 .ok();
         }
@@ -216,7 +216,7 @@ impl State {
             marks::write(&state.home, &disk, &state.name, &secret, is_removed)
         });
         // A disk that hangs must not hold up the others.
-        if let Ok(Err(error)) = tokio::time::timeout(greeting::EVERY, written).await {
+        if let Ok(Err(error)) = tokio::time::timeout(gossip::EVERY, written).await {
             tracing::warn!(slot, %error, "a disk could not be labelled");
         }
     }

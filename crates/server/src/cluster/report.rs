@@ -1,11 +1,11 @@
-//! The rounds of greetings: what this server reports in them, and what follows from the answers.
+//! The rounds of gossip: what this server reports in them, and what follows from the answers.
 
 use std::sync::Arc;
 
 use anyhow::{Result, bail};
 use api::warning::{Notices, Warning, WarningCode};
-use servers::greeting::{self, Answers};
-use servers::{LogEnd, conflicts, names, secret};
+use membership::gossip::{self, Answers};
+use membership::{LogEnd, conflicts, names, secret};
 use tokio::time::MissedTickBehavior;
 
 use super::links::{self, Links};
@@ -15,15 +15,15 @@ use super::{next_metadata, preflight};
 /// Greets the other servers every second. Returns when the server must start again, and fails if it
 /// must not serve.
 pub async fn greet(state: Arc<State>) -> Result<()> {
-    let mut ticks = tokio::time::interval(greeting::EVERY);
+    let mut ticks = tokio::time::interval(gossip::EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
         refresh(&state);
-        let answers = state.greeter.round().await;
+        let answers = state.gossiper.round().await;
 
         if let Some((address, problem)) =
-            preflight::second_store(&state.greeter, &state.settings, &answers)
+            preflight::second_store(&state.gossiper, &state.settings, &answers)
         {
             // The next start must ask there before it serves a request.
             if state.home.disk.exists(&state.home.server_file()) {
@@ -40,9 +40,9 @@ pub async fn greet(state: Arc<State>) -> Result<()> {
             return Ok(());
         }
 
-        let has_started = state.greeter.report.lock().has_started;
-        if !has_started && conflicts::is_clone(&state.greeter.greeting(), &answers) {
-            state.greeter.report.lock().is_clone = true;
+        let has_started = state.gossiper.report.lock().has_started;
+        if !has_started && conflicts::is_clone(&state.gossiper.greeting(), &answers) {
+            state.gossiper.report.lock().is_clone = true;
         }
         state.answers.send_replace(answers);
         if has_started && let Err(error) = save_peers(&state) {
@@ -67,7 +67,7 @@ pub fn refresh(state: &State) {
     };
     let group = state.leader.own().map(|it| it.group());
 
-    let mut report = state.greeter.report.lock();
+    let mut report = state.gossiper.report.lock();
     report.log = group.map(|group| {
         let (term, index) = group.end_of_log();
         LogEnd {
@@ -137,7 +137,7 @@ fn is_superseded(state: &State, answers: &Answers) -> bool {
 /// silent then can be of an older version, or of a store that has never stretched its secret.
 async fn has_other_form(state: &State, answers: &Answers) -> Result<bool> {
     let given = &state.keys.given;
-    let is_settled = state.greeter.report.lock().has_proven_secret
+    let is_settled = state.gossiper.report.lock().has_proven_secret
         || links::has_proof(answers)
         || answers.values().all(Result::is_ok);
     let Some(other) = given
@@ -156,7 +156,7 @@ async fn has_other_form(state: &State, answers: &Answers) -> Result<bool> {
         other,
         &state.settings.cluster_addr,
     )?;
-    let answers = links.greeter.round().await;
+    let answers = links.gossiper.round().await;
     Ok(links::has_proof(&answers) || (*other == given.text && answers.values().any(Result::is_ok)))
 }
 
@@ -222,7 +222,7 @@ fn all_notices(state: &State) -> Notices {
         subject: String::new(),
         text: text.into(),
     }));
-    for (address, other) in state.greeter.strangers() {
+    for (address, other) in state.gossiper.strangers() {
         let name = &other.profile.name;
         let text = if other.profile.is_foreign_to(&state.book.own()) {
             format!(

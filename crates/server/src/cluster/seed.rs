@@ -14,9 +14,9 @@ use bootstrap::{BackupKey, Secret};
 use domain::ChunkId;
 use domain::config::{UNCONFIRMED_SECRET, Value};
 use domain::sigv4::AccessKey;
+use membership::secret::fingerprint;
+use membership::trust::derive;
 use s3::cluster::ADMIN;
-use servers::secret::fingerprint;
-use servers::trust::derive;
 
 use super::keys::{self, Origin};
 use super::state::State;
@@ -47,7 +47,7 @@ pub async fn register(state: &State) -> Result<()> {
         .context("the keys are sealed with another cluster secret; set KVFS_OLD_CLUSTER_SECRET")?;
     state.change_layout(|it| it.secret_fingerprint = Some(fingerprint(&state.keys.cluster)))?;
     state.keys.retire(&state.home)?;
-    state.greeter.report.lock().has_proven_secret = true;
+    state.gossiper.report.lock().has_proven_secret = true;
 
     mark_generated_secret(state).await?;
     let command_key = command_key(state).await?;

@@ -13,7 +13,7 @@ use axum::{Json, Router};
 use futures_util::future::join_all;
 use objects::Objects;
 
-use servers::names;
+use membership::names;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -59,8 +59,8 @@ impl Serving {
             .ok();
     }
 
-    /// Returns when the server accepts writes. A new cluster waits for its `founders`.
-    pub async fn become_ready(&self, founders: BTreeSet<String>) -> Result<()> {
+    /// Returns when the server accepts writes. A new cluster waits for its `initial_members`.
+    pub async fn become_ready(&self, initial_members: BTreeSet<String>) -> Result<()> {
         let state = &self.state;
         let settings = &state.settings;
         let loops = &state.process.loops;
@@ -86,10 +86,10 @@ impl Serving {
         loops.spawn("registry", state.clone().follow_registry(objects.views()));
         // A write before that would be acknowledged by the disks of a single server.
         self.repeat("waiting for the other servers of --join", || {
-            self.has_formed(objects, &founders)
+            self.has_formed(objects, &initial_members)
         })
         .await;
-        if !founders.is_empty() || is_new {
+        if !initial_members.is_empty() || is_new {
             tokio::time::timeout(2 * STEP_TIMEOUT, objects.until_ready(true))
                 .await
                 .ok();
@@ -187,18 +187,22 @@ impl Serving {
         }
     }
 
-    /// Fails until all `founders` have a disk in the cluster, and as many votes as they can get.
-    async fn has_formed(&self, objects: &Objects, founders: &BTreeSet<String>) -> Result<()> {
+    /// Fails until all `initial_members` have a disk in the cluster, and as many votes as they can get.
+    async fn has_formed(
+        &self,
+        objects: &Objects,
+        initial_members: &BTreeSet<String>,
+    ) -> Result<()> {
         let view = objects.view();
         let is_there = |name: &&String| {
             view.nodes
                 .iter()
                 .any(|it| names::server(&it.addr) == Some(name) && it.incarnation.is_some())
         };
-        if let Some(name) = founders.iter().find(|it| !is_there(it)) {
+        if let Some(name) = initial_members.iter().find(|it| !is_there(it)) {
             anyhow::bail!("{name} has no disk yet");
         }
-        if founders.len().min(self.state.settings.voters) >= 3 {
+        if initial_members.len().min(self.state.settings.voters) >= 3 {
             let members = self.state.leader.admin().coordinators().await?;
             anyhow::ensure!(
                 members.iter().filter(|it| it.voter).count() >= 3,

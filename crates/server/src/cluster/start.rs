@@ -9,9 +9,9 @@ use bootstrap::peer_layer;
 use bootstrap::server::Server;
 use consensus::{ClusterKey, Identity};
 use coord::http::AdminAuth;
+use membership::start::{self, Start};
+use membership::{gossip, names};
 use parking_lot::Mutex;
-use servers::start::{self, Start};
-use servers::{greeting, names};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -94,10 +94,10 @@ impl Listening {
             secret,
             &ports::local(cluster_address),
         )?;
-        links.greeter.report.lock().has_proven_secret = checked.is_proven;
+        links.gossiper.report.lock().has_proven_secret = checked.is_proven;
         sockets.cluster = sockets.cluster.with_tls(links.listener_tls);
 
-        let book = links.greeter.book.clone();
+        let book = links.gossiper.book.clone();
         let state = Arc::new(State {
             name,
             disks: process.add_disks(
@@ -129,7 +129,7 @@ impl Listening {
             keys: checked.keys,
             home,
             marks: checked.marks,
-            greeter: links.greeter,
+            gossiper: links.gossiper,
         });
         // The first response to another server already has the report.
         report::refresh(&state);
@@ -151,11 +151,11 @@ impl Listening {
     /// Starts all other parts. Returns when the metadata fail.
     async fn start(&self) -> Result<Exit> {
         let state = &self.state;
-        let (start, founders) = self.find_cluster().await?;
+        let (start, initial_members) = self.find_cluster().await?;
         self.serving.waiting.clear();
         // The secret must be durable before the metadata seal a key with it.
         state.settle()?;
-        state.greeter.report.lock().has_started = true;
+        state.gossiper.report.lock().has_started = true;
 
         // A new disk in a cluster takes no chunk before it has its failure domain.
         self.serving
@@ -184,7 +184,7 @@ impl Listening {
         // Both run at once: the leader adds a coordinator only when its server has registered.
         tokio::select! {
             failed = self.coordinate(mode) => failed,
-            Err(error) = self.serving.become_ready(founders) => Err(error),
+            Err(error) = self.serving.become_ready(initial_members) => Err(error),
         }
     }
 
@@ -198,7 +198,7 @@ impl Listening {
             rounds.changed().await?;
             let answers = rounds.borrow_and_update().clone();
             let own = state.book.own();
-            let is_clone = state.greeter.report.lock().is_clone;
+            let is_clone = state.gossiper.report.lock().is_clone;
             match start::decide(&own, join, &answers) {
                 // The other one may only be restarting, so this lasts until an operator acts.
                 _ if is_clone => self.serving.waiting.set(format!(
@@ -221,7 +221,7 @@ impl Listening {
                 }
                 Start::Create if Instant::now() < self.creates_from => {}
                 start if own.has_cluster => return Ok((start, BTreeSet::new())),
-                start => return Ok((start, start::founders(&own, join, &answers))),
+                start => return Ok((start, start::initial_members(&own, join, &answers))),
             }
         }
     }
@@ -326,7 +326,7 @@ impl Sockets {
         let guard =
             |router| peer_layer::guard(router, Some(keys.cluster.clone()), platform.clock.clone());
         let rest = PathRouter::new(routers.coordinator.clone())
-            .with(greeting::PATH, guard(state.greeter.router()))
+            .with(gossip::PATH, guard(state.gossiper.router()))
             .with(calls::PATH, guard(admin::calls_router(&recovery)));
         let router = ports::cluster(state.disks.clone(), rest.router());
         process.listen(platform, Port::Cluster, self.cluster, router);

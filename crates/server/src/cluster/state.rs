@@ -8,10 +8,10 @@ use api::rpc::Remote;
 use bootstrap::client_file::secret_text;
 use bootstrap::client_file::{ClientFile, FIRST_KID};
 
+use membership::gossip::{Answers, Gossiper};
+use membership::secret::fingerprint;
+use membership::{AddressBook, Report};
 use parking_lot::Mutex;
-use servers::greeting::{Answers, Greeter};
-use servers::secret::fingerprint;
-use servers::{AddressBook, Report};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -42,8 +42,8 @@ pub struct State {
     pub marks: Vec<Marks>,
     pub disks: Arc<Disks>,
     pub book: Arc<AddressBook>,
-    pub greeter: Greeter,
-    /// The last round of greetings.
+    pub gossiper: Gossiper,
+    /// The last round of gossip.
     pub answers: watch::Sender<Answers>,
     pub leader: ToLeader,
 
@@ -122,7 +122,7 @@ impl State {
             .flatten()
             .filter_map(|it| Some((it.profile.name.clone(), it.report.clone()?)));
         others
-            .chain([(self.name.clone(), self.greeter.report.lock().clone())])
+            .chain([(self.name.clone(), self.gossiper.report.lock().clone())])
             .collect()
     }
 }

@@ -24,8 +24,8 @@ const TABLE: &[(&str, &[&str])] = &[
     ("fsck", &["consensus", "erasure"]),
     ("recovery", &["consensus", "bootstrap"]),
     ("transfer", &["client", "bootstrap", "s3"]),
-    ("servers", &["client", "bootstrap"]),
-    ("cli", &["servers", "transfer", "fsck", "coord", "dn", "simio"]),
+    ("membership", &["client", "bootstrap"]),
+    ("cli", &["membership", "transfer", "fsck", "coord", "dn", "simio"]),
     ("demos", &["client", "bootstrap"]),
     ("bootstrap", &["api"]),
     // Processes.
@@ -34,7 +34,7 @@ const TABLE: &[(&str, &[&str])] = &[
     ("edge", &["objects", "client", "bootstrap"]),
     ("s3", &["objects", "bootstrap"]),
     ("web", &["api"]),
-    ("server", &["dn", "coord", "edge", "s3", "web", "servers"]),
+    ("server", &["dn", "coord", "edge", "s3", "web", "membership"]),
     // Simulation.
     ("simio", &["api"]),
     ("sim", &["server", "fsck", "simio"]),
@@ -45,7 +45,7 @@ const TABLE: &[(&str, &[&str])] = &[
     ("needs", &[]),
     ("testkit", &["simio", "meta"]),
     ("simtest", &["sim"]),
-    ("harness", &["demos", "s3", "servers"]),
+    ("harness", &["demos", "s3", "membership"]),
     ("prove", &["kvfs", "harness", "needs", "testkit", "simtest"]),
     ("bench", &["prove"]),
     ("xtask", &["needs"]),

@@ -17,9 +17,9 @@ use domain::id::{hex, unhex};
 use domain::peer_auth::Side;
 use domain::record::HoldingRow;
 use domain::{ChunkId, NodeId, codec};
+use membership::gossip::Gossip;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use servers::greeting::Greeting;
 
 use super::examples;
 
@@ -114,7 +114,7 @@ fn greetings_keep_their_json() {
     // The release 9fb3279 sends no report.
     for report in ["", report] {
         let json = format!("{{{common}{report}}}");
-        let greeting: Greeting = serde_json::from_str(&json).unwrap();
+        let greeting: Gossip = serde_json::from_str(&json).unwrap();
         assert_eq!(serde_json::to_string(&greeting).unwrap(), json);
     }
 }

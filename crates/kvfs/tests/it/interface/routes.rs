@@ -51,7 +51,7 @@ fn paths() -> BTreeSet<&'static str> {
     paths.extend(["/minio/health/live", "/minio/health/ready"]);
     paths.extend(["/minio/health/cluster", "/minio/health/cluster/read"]);
     paths.extend(edge::ROUTES.iter().map(|(path, _)| *path));
-    paths.extend([servers::greeting::PATH, "/v1/servers/call"]);
+    paths.extend([membership::gossip::PATH, "/v1/servers/call"]);
     paths.extend(coord::http::ROUTES);
     paths.extend(api::endpoints::ALL.iter().map(|route| route.path));
     paths.extend(dn::http::ENDPOINTS.iter().map(|endpoint| endpoint.path));

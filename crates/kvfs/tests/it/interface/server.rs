@@ -6,8 +6,8 @@ use std::sync::Arc;
 use bootstrap::{Process, Secret, SystemClock};
 use client::{Ask, Http};
 use harness::{RANDOM_SECRET, free_port};
-use servers::trust::derive;
-use servers::{AddressBook, ByName, Profile, names};
+use membership::trust::derive;
+use membership::{AddressBook, ByName, Profile, names};
 
 use crate::support::{self, SECRETS};
 

@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 use anyhow::{Result, ensure};
 use api::recovery::{RecoveryOptions, RecoveryPlan, RecoverySource};
 use domain::registry::{NodeRow, Witness};
+use membership::names;
 use meta::{Table, Tables, query};
 use recovery::losses;
-use servers::names;
 
 use super::source::Source;
 use super::survey::Survey;

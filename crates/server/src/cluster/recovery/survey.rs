@@ -9,15 +9,15 @@ use api::ChunkStore;
 use api::chunk_store::NodeIdentity;
 use bootstrap::BackupKey;
 use futures_util::future::join_all;
+use membership::{Profile, Report, gossip, names};
 use recovery::{Backups, DataNode};
-use servers::{Profile, Report, greeting, names};
 
 use crate::cluster::state::State;
 
 /// Time in which a disk must open and answer. Its server may have just started.
 const ANSWER_WITHIN: Duration = Duration::from_secs(20);
 
-/// The most rounds of greetings that a recovery waits for.
+/// The most rounds of gossip that a recovery waits for.
 const MAX_ROUNDS: usize = 10;
 
 /// The servers and disks that answer.
@@ -36,7 +36,7 @@ impl Survey {
     pub async fn take(state: &State) -> Self {
         until_all_are_known(state).await;
         let mut greetings: Vec<_> = state.answers.borrow().values().flatten().cloned().collect();
-        greetings.push(state.greeter.greeting());
+        greetings.push(state.gossiper.greeting());
         let mut addresses = BTreeSet::new();
         for greeting in &greetings {
             let slots = greeting.report.iter().flat_map(|it| &it.stamped);
@@ -76,7 +76,7 @@ impl Survey {
     }
 }
 
-/// Waits until a round of greetings finds no further server. The first round to end has begun
+/// Waits until a round of gossip finds no further server. The first round to end has begun
 /// before the operator's request.
 pub async fn until_all_are_known(state: &State) {
     let mut rounds = state.answers.subscribe();
@@ -96,6 +96,6 @@ async fn until_open(store: Arc<dyn ChunkStore>) -> (Arc<dyn ChunkStore>, NodeIde
         if let Ok(Some(stamp)) = store.status().await.map(|it| it.identity) {
             return (store, stamp);
         }
-        tokio::time::sleep(greeting::EVERY / 4).await;
+        tokio::time::sleep(gossip::EVERY / 4).await;
     }
 }

@@ -20,12 +20,12 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::book::DOWN_AFTER;
-use crate::{AddressBook, MAX_SERVERS, Profile, Report, Sighting, names};
+use crate::{AddressBook, MAX_SERVERS, PeerStatus, Profile, Report, names};
 
 /// The path on the cluster port.
 pub const PATH: &str = "/v1/servers/greeting";
 
-/// Time between two rounds of greetings.
+/// Time between two rounds of gossip.
 pub const EVERY: Duration = Duration::from_secs(1);
 
 /// Time in which a server must answer.
@@ -33,7 +33,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A greeting, or its answer.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Greeting {
+pub struct Gossip {
     /// The sender.
     pub profile: Profile,
     /// Its cluster port.
@@ -41,35 +41,35 @@ pub struct Greeting {
     /// The address that it wants to be reached at, in place of the one that it calls from.
     pub advertised: Option<String>,
     /// The other servers that it has seen.
-    pub others: Vec<Sighting>,
+    pub others: Vec<PeerStatus>,
     /// Its state. Older versions send none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub report: Option<Report>,
 }
 
 /// The answers of a round, or why there was none, by address.
-pub type Answers = BTreeMap<String, Result<Greeting, String>>;
+pub type Answers = BTreeMap<String, Result<Gossip, String>>;
 
 /// Greets other servers, and answers them.
 #[derive(Clone)]
-pub struct Greeter {
+pub struct Gossiper {
     /// Gets what is learned.
     pub book: Arc<AddressBook>,
     /// Connects to cluster ports.
     pub http: Http,
     /// The addresses of `--join`.
     pub join: Vec<String>,
-    /// See [`Greeting::port`].
+    /// See [`Gossip::port`].
     pub port: u16,
-    /// See [`Greeting::advertised`].
+    /// See [`Gossip::advertised`].
     pub advertised: Option<String>,
     /// The state of this server.
     pub report: Arc<Mutex<Report>>,
     /// Clones and servers of other clusters by their addresses, and when they were last met.
-    pub strangers: Arc<Mutex<BTreeMap<String, (Instant, Greeting)>>>,
+    pub strangers: Arc<Mutex<BTreeMap<String, (Instant, Gossip)>>>,
 }
 
-impl Greeter {
+impl Gossiper {
     /// Returns the router for [`PATH`]. The caller must check the signatures of its requests.
     pub fn router(&self) -> Router {
         Router::new()
@@ -89,11 +89,11 @@ impl Greeter {
         addresses.into_iter().zip(answers).collect()
     }
 
-    async fn greet(&self, address: &str, ask: &Ask) -> Result<Greeting, String> {
+    async fn greet(&self, address: &str, ask: &Ask) -> Result<Gossip, String> {
         let reply = tokio::time::timeout(TIMEOUT, self.http.send(address, ask)).await;
         let reply = reply.map_err(|_| format!("{address} does not answer"))?;
         let reply = reply.map_err(|error| error.to_string())?;
-        let answer = serde_json::from_slice::<Greeting>(&reply.body).ok();
+        let answer = serde_json::from_slice::<Gossip>(&reply.body).ok();
         let answer = answer.filter(|it| names::is_name(&it.profile.name));
         let answer = answer.ok_or_else(|| format!("{address}: {}", reply.text()))?;
         self.refuse_stranger(&answer, address)?;
@@ -103,7 +103,7 @@ impl Greeter {
     }
 
     /// Returns the clones and the servers of other clusters that still run, by their addresses.
-    pub fn strangers(&self) -> Vec<(String, Greeting)> {
+    pub fn strangers(&self) -> Vec<(String, Gossip)> {
         let mut strangers = self.strangers.lock();
         strangers.retain(|_, (met, _)| met.elapsed() < DOWN_AFTER);
         strangers
@@ -113,7 +113,7 @@ impl Greeter {
     }
 
     /// Fails for a server that must not get into the book, and remembers it.
-    fn refuse_stranger(&self, greeting: &Greeting, address: &str) -> Result<(), String> {
+    fn refuse_stranger(&self, greeting: &Gossip, address: &str) -> Result<(), String> {
         let problem = if greeting.profile.is_foreign_to(&self.book.own()) {
             format!("{address} belongs to another cluster with the same secret")
         } else if greeting.report.as_ref().is_some_and(|it| it.is_clone) {
@@ -133,10 +133,10 @@ impl Greeter {
     }
 
     /// Returns the greeting of this server.
-    pub fn greeting(&self) -> Greeting {
+    pub fn greeting(&self) -> Gossip {
         let mut others = self.book.others();
         others.retain(|it| it.is_up);
-        Greeting {
+        Gossip {
             profile: self.book.own(),
             port: self.port,
             advertised: self.advertised.clone(),
@@ -145,7 +145,7 @@ impl Greeter {
         }
     }
 
-    fn take_hints(&self, greeting: &Greeting) {
+    fn take_hints(&self, greeting: &Gossip) {
         for other in &greeting.others {
             self.book.hint(&other.profile, &other.address);
         }
@@ -153,15 +153,15 @@ impl Greeter {
 }
 
 async fn answer(
-    State(greeter): State<Greeter>,
+    State(gossiper): State<Gossiper>,
     ConnectInfo(caller): ConnectInfo<SocketAddr>,
-    Json(greeting): Json<Greeting>,
-) -> Json<Greeting> {
+    Json(greeting): Json<Gossip>,
+) -> Json<Gossip> {
     let seen = SocketAddr::new(caller.ip().to_canonical(), greeting.port).to_string();
     let address = greeting.advertised.as_ref().unwrap_or(&seen);
-    if greeter.refuse_stranger(&greeting, address).is_ok() {
-        greeter.book.hint(&greeting.profile, address);
-        greeter.take_hints(&greeting);
+    if gossiper.refuse_stranger(&greeting, address).is_ok() {
+        gossiper.book.hint(&greeting.profile, address);
+        gossiper.take_hints(&greeting);
     }
-    Json(greeter.greeting())
+    Json(gossiper.greeting())
 }

@@ -1,7 +1,7 @@
 //! How the servers of a cluster find and trust each other, and which of them vote.
 //!
 //! The metadata contains no network address of a server, only its name ([`names`]). Servers greet
-//! each other every second ([`greeting`]), and note who answers where in an [`AddressBook`]. Each
+//! each other every second ([`gossip`]), and note who answers where in an [`AddressBook`]. Each
 //! connection looks its name up there, and checks it against the certificate of the other side
 //! ([`trust`]). So addresses can change, even all at once, without a change of the metadata, and a
 //! request never reaches the wrong server.
@@ -14,7 +14,7 @@
 mod book;
 pub mod conflicts;
 mod connector;
-pub mod greeting;
+pub mod gossip;
 pub mod listing;
 pub mod names;
 mod report;
@@ -23,6 +23,6 @@ pub mod start;
 pub mod trust;
 pub mod votes;
 
-pub use book::{AddressBook, MAX_SERVERS, Profile, Sighting};
+pub use book::{AddressBook, MAX_SERVERS, PeerStatus, Profile};
 pub use connector::ByName;
 pub use report::{LogEnd, Report};

@@ -42,7 +42,7 @@ impl Profile {
 
 /// A server, as another one has seen it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Sighting {
+pub struct PeerStatus {
     /// Its last answer.
     pub profile: Profile,
     /// The address of its cluster port.
@@ -66,7 +66,7 @@ impl Entry {
 
 /// The servers that this one knows, including itself.
 pub struct AddressBook {
-    own: Mutex<Sighting>,
+    own: Mutex<PeerStatus>,
     others: Mutex<BTreeMap<String, Entry>>,
     /// Addresses to try once.
     hints: Mutex<BTreeSet<String>>,
@@ -92,7 +92,7 @@ impl AddressBook {
             )
         };
         Self {
-            own: Mutex::new(Sighting {
+            own: Mutex::new(PeerStatus {
                 profile,
                 address,
                 is_up: true,
@@ -117,8 +117,8 @@ impl AddressBook {
     }
 
     /// Returns the other servers, by name.
-    pub fn others(&self) -> Vec<Sighting> {
-        let sighting = |entry: &Entry| Sighting {
+    pub fn others(&self) -> Vec<PeerStatus> {
+        let sighting = |entry: &Entry| PeerStatus {
             profile: entry.profile.clone(),
             address: entry.address.clone(),
             is_up: entry.is_up(),
@@ -127,7 +127,7 @@ impl AddressBook {
     }
 
     /// Returns all servers, this one first.
-    pub fn all(&self) -> Vec<Sighting> {
+    pub fn all(&self) -> Vec<PeerStatus> {
         let own = self.own.lock().clone();
         [own].into_iter().chain(self.others()).collect()
     }

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use crate::Profile;
-use crate::greeting::{Answers, Greeting};
+use crate::gossip::{Answers, Gossip};
 
 /// The next step of a server.
 #[derive(Debug, PartialEq, Eq)]
@@ -22,12 +22,12 @@ pub enum Start {
     Recover(String),
 }
 
-/// Returns the next step, after a round of greetings. `join` are the addresses of `--join`.
+/// Returns the next step, after a round of gossip. `join` are the addresses of `--join`.
 pub fn decide(own: &Profile, join: &[String], answers: &Answers) -> Start {
     let answered = || answers.values().flatten();
     let is_twin = |it: &Profile| it.is_twin_of(own);
     let has_twin =
-        |it: &Greeting| is_twin(&it.profile) || it.others.iter().any(|it| is_twin(&it.profile));
+        |it: &Gossip| is_twin(&it.profile) || it.others.iter().any(|it| is_twin(&it.profile));
     if answered().any(has_twin) {
         return Start::Wait(format!(
             "another server has the name {}; stop it, or set KVFS_NAME",
@@ -55,7 +55,7 @@ pub fn decide(own: &Profile, join: &[String], answers: &Answers) -> Start {
     if !problems.is_empty() {
         return Start::Wait(problems);
     }
-    match founders(own, join, answers).first() {
+    match initial_members(own, join, answers).first() {
         _ if join.is_empty() => Start::Create,
         Some(first) if *first == own.name => Start::Create,
         Some(first) => Start::Wait(format!("the server {first} creates the cluster")),
@@ -64,7 +64,7 @@ pub fn decide(own: &Profile, join: &[String], answers: &Answers) -> Start {
 }
 
 /// Returns the names of the servers in `join`, if this server is one of them.
-pub fn founders(own: &Profile, join: &[String], answers: &Answers) -> BTreeSet<String> {
+pub fn initial_members(own: &Profile, join: &[String], answers: &Answers) -> BTreeSet<String> {
     let listed = join.iter().filter_map(|it| answers.get(it)?.as_ref().ok());
     let names: BTreeSet<_> = listed.map(|it| it.profile.name.clone()).collect();
     Some(names)
@@ -101,9 +101,9 @@ mod tests {
             let join: Vec<String> = listed.split_whitespace().map(Into::into).collect();
             let answer = |word: &String| match &**word {
                 "?" => Err("silent".into()),
-                word => Ok(Greeting {
+                word => Ok(Gossip {
                     profile: profile(word),
-                    ..Greeting::default()
+                    ..Gossip::default()
                 }),
             };
             let answers = join.iter().map(|it| (it.clone(), answer(it))).collect();

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use api::admin::{CoordChange, CoordInfo};
 
-use crate::{Sighting, names};
+use crate::{PeerStatus, names};
 
 /// The most entries that a learner may lack when it gets a vote.
 const CLOSE: u64 = 1000;
@@ -17,7 +17,7 @@ const CLOSE: u64 = 1000;
 /// `wanted` is the number of voters. `servers` must have answered after the last change.
 pub fn next_change(
     members: &[CoordInfo],
-    servers: &[Sighting],
+    servers: &[PeerStatus],
     registered: &BTreeSet<&str>,
     wanted: usize,
 ) -> Option<CoordChange> {
@@ -77,7 +77,7 @@ pub fn next_change(
 /// The arguments are those of [`next_change`].
 pub fn pending(
     members: &[CoordInfo],
-    servers: &[Sighting],
+    servers: &[PeerStatus],
     registered: &BTreeSet<&str>,
     wanted: usize,
 ) -> Option<&'static str> {
@@ -136,7 +136,7 @@ mod tests {
                 member: id,
                 ..Profile::default()
             };
-            servers.push(Sighting {
+            servers.push(PeerStatus {
                 profile,
                 address: String::new(),
                 is_up: !word.contains('?'),

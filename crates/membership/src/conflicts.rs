@@ -3,11 +3,11 @@
 //! Only proof counts: a server that is silent is never a conflict. And only one side gives way, so
 //! that an empty machine in the place of a server cannot stop the cluster.
 
-use crate::greeting::{Answers, Greeting};
+use crate::gossip::{Answers, Gossip};
 
 /// Returns whether another process has the name of `own`, and newer disks or an earlier start.
-pub fn is_clone(own: &Greeting, answers: &Answers) -> bool {
-    let claim = |it: &Greeting| it.report.as_ref().map(|it| (it.witness, it.has_started));
+pub fn is_clone(own: &Gossip, answers: &Answers) -> bool {
+    let claim = |it: &Gossip| it.report.as_ref().map(|it| (it.witness, it.has_started));
     answers
         .values()
         .flatten()
@@ -17,12 +17,12 @@ pub fn is_clone(own: &Greeting, answers: &Answers) -> bool {
 /// Returns why `own` must not serve, after it has met `other`. `is_in_join` says whether `--join`
 /// has led there, and `answers` are those of its own cluster.
 pub fn second_store(
-    own: &Greeting,
-    other: &Greeting,
+    own: &Gossip,
+    other: &Gossip,
     is_in_join: bool,
     answers: &Answers,
 ) -> Option<String> {
-    let expects = |one: &Greeting, other: &Greeting| {
+    let expects = |one: &Gossip, other: &Gossip| {
         one.report
             .as_ref()
             .is_some_and(|it| it.expects.contains(&other.profile.name))
@@ -56,7 +56,7 @@ mod tests {
     use crate::{Profile, Report};
 
     /// A name, the id of its cluster, and the names that it expects.
-    fn server(word: &str) -> Greeting {
+    fn server(word: &str) -> Gossip {
         let profile = Profile {
             name: word[..1].into(),
             cluster: Some(word[1..2].into()),
@@ -66,10 +66,10 @@ mod tests {
             expects: word[2..].chars().map(String::from).collect(),
             ..Report::default()
         };
-        Greeting {
+        Gossip {
             profile,
             report: Some(report),
-            ..Greeting::default()
+            ..Gossip::default()
         }
     }
 

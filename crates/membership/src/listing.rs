@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use api::admin::{CoordInfo, NodeInfo};
 use api::endpoints::responses::Server;
 
-use crate::{Sighting, names};
+use crate::{PeerStatus, names};
 
 /// Groups nodes and coordinators by their servers.
-pub fn group(nodes: Vec<NodeInfo>, members: Vec<CoordInfo>, seen: &[Sighting]) -> Vec<Server> {
+pub fn group(nodes: Vec<NodeInfo>, members: Vec<CoordInfo>, seen: &[PeerStatus]) -> Vec<Server> {
     let mut servers: BTreeMap<String, Server> = BTreeMap::new();
     for node in nodes {
         if let Some(name) = names::server(&node.addr) {

@@ -103,7 +103,7 @@ impl ErrorCode {
     ];
 
     /// Returns the HTTP status and the S3 error code.
-    pub fn answer(self) -> (StatusCode, &'static str) {
+    pub fn response(self) -> (StatusCode, &'static str) {
         match self {
             ErrorCode::BadRequest => (StatusCode::BAD_REQUEST, "InvalidRequest"),
             ErrorCode::BadBucketName => (StatusCode::BAD_REQUEST, "InvalidBucketName"),

@@ -108,19 +108,21 @@ pub enum MetaReply {
 }
 
 /// Calls `meta` with a request.
-pub async fn answer(meta: &dyn Metadata, request: MetaRequest) -> Result<MetaReply, MetaError> {
-    use MetaRequest as Ask;
+pub async fn respond_to(meta: &dyn Metadata, request: MetaRequest) -> Result<MetaReply, MetaError> {
+    use MetaRequest as Request;
     Ok(match request {
-        Ask::OpenLease(holder) => MetaReply::Grant(meta.open_lease(&holder).await?),
-        Ask::RenewLease(lease, renewal) => {
+        Request::OpenLease(holder) => MetaReply::Grant(meta.open_lease(&holder).await?),
+        Request::RenewLease(lease, renewal) => {
             MetaReply::Renewed(meta.renew_lease(lease, renewal).await?)
         }
-        Ask::CloseLease(lease) => {
+        Request::CloseLease(lease) => {
             meta.close_lease(lease).await?;
             MetaReply::Closed
         }
-        Ask::Change(session, change) => MetaReply::Changed(meta.change(session, *change).await?),
-        Ask::Lookup(name) => {
+        Request::Change(session, change) => {
+            MetaReply::Changed(meta.change(session, *change).await?)
+        }
+        Request::Lookup(name) => {
             let found = meta.lookup(&name).await?;
             if found.envelope.is_some() {
                 let reason = "the object is encrypted: upgrade this gateway".into();
@@ -128,31 +130,31 @@ pub async fn answer(meta: &dyn Metadata, request: MetaRequest) -> Result<MetaRep
             }
             MetaReply::Found(Box::new(found))
         }
-        Ask::SetConfig(seen, rows) => MetaReply::ConfigSet(meta.set_config(seen, rows).await?),
-        Ask::Extent(body, extent) => MetaReply::Extent(meta.extent(body, extent).await?),
-        Ask::List(query) => MetaReply::List(meta.list(&query).await?),
-        Ask::Buckets(after, limit) => {
+        Request::SetConfig(seen, rows) => MetaReply::ConfigSet(meta.set_config(seen, rows).await?),
+        Request::Extent(body, extent) => MetaReply::Extent(meta.extent(body, extent).await?),
+        Request::List(query) => MetaReply::List(meta.list(&query).await?),
+        Request::Buckets(after, limit) => {
             MetaReply::Buckets(meta.buckets(after.as_deref(), limit).await?)
         }
-        Ask::View(known) => MetaReply::View(meta.view(known).await?),
-        Ask::UrlKeys => MetaReply::UrlKeys(meta.url_keys().await?),
-        Ask::ReportNodes(lease, seen) => {
+        Request::View(known) => MetaReply::View(meta.view(known).await?),
+        Request::UrlKeys => MetaReply::UrlKeys(meta.url_keys().await?),
+        Request::ReportNodes(lease, seen) => {
             meta.report_nodes(lease, &seen).await?;
             MetaReply::Noted
         }
-        Ask::Read(read) => MetaReply::Answer(meta.read(&read).await?),
+        Request::Read(read) => MetaReply::Answer(meta.read(&read).await?),
     })
 }
 
 /// Sends requests to a coordinator.
 #[async_trait]
-pub trait Carry: Send + Sync + 'static {
+pub trait Transport: Send + Sync + 'static {
     /// Sends `request` and returns its reply. The error tells whether the request may have been
     /// carried out.
     async fn carry(&self, request: MetaRequest) -> Result<MetaReply, MetaError>;
 }
 
-/// Metadata behind a [`Carry`].
+/// Metadata behind a [`Transport`].
 pub struct Remote<C>(pub C);
 
 macro_rules! ask {
@@ -167,9 +169,9 @@ macro_rules! ask {
 }
 
 #[async_trait]
-impl<C: Carry> Metadata for Remote<C> {
+impl<C: Transport> Metadata for Remote<C> {
     async fn open_lease(&self, holder: &str) -> Result<Grant, MetaError> {
-        ask!(self, MetaRequest::OpenLease(holder.into()), MetaReply::Grant(grant) => grant)
+        request!(self, MetaRequest::OpenLease(holder.into()), MetaReply::Grant(grant) => grant)
     }
 
     async fn renew_lease(
@@ -177,11 +179,11 @@ impl<C: Carry> Metadata for Remote<C> {
         lease: LogPosition,
         renewal: Renewal,
     ) -> Result<Option<u64>, MetaError> {
-        ask!(self, MetaRequest::RenewLease(lease, renewal), MetaReply::Renewed(index) => index)
+        request!(self, MetaRequest::RenewLease(lease, renewal), MetaReply::Renewed(index) => index)
     }
 
     async fn close_lease(&self, lease: LogPosition) -> Result<(), MetaError> {
-        ask!(self, MetaRequest::CloseLease(lease), MetaReply::Closed => ())
+        request!(self, MetaRequest::CloseLease(lease), MetaReply::Closed => ())
     }
 
     async fn change(&self, session: Session, change: Change) -> Result<Changed, MetaError> {
@@ -190,11 +192,11 @@ impl<C: Carry> Metadata for Remote<C> {
     }
 
     async fn extent(&self, body: LogPosition, extent: u32) -> Result<FoundExtent, MetaError> {
-        ask!(self, MetaRequest::Extent(body, extent), MetaReply::Extent(found) => found)
+        request!(self, MetaRequest::Extent(body, extent), MetaReply::Extent(found) => found)
     }
 
     async fn list(&self, query: &ListQuery) -> Result<ListPage, MetaError> {
-        ask!(self, MetaRequest::List(query.clone()), MetaReply::List(page) => page)
+        request!(self, MetaRequest::List(query.clone()), MetaReply::List(page) => page)
     }
 
     async fn buckets(
@@ -207,7 +209,7 @@ impl<C: Carry> Metadata for Remote<C> {
     }
 
     async fn view(&self, known: u64) -> Result<ClusterView, MetaError> {
-        ask!(self, MetaRequest::View(known), MetaReply::View(view) => view)
+        request!(self, MetaRequest::View(known), MetaReply::View(view) => view)
     }
 
     async fn report_nodes(
@@ -215,18 +217,18 @@ impl<C: Carry> Metadata for Remote<C> {
         lease: LogPosition,
         seen: &[(NodeId, Seen)],
     ) -> Result<(), MetaError> {
-        ask!(self, MetaRequest::ReportNodes(lease, seen.to_vec()), MetaReply::Noted => ())
+        request!(self, MetaRequest::ReportNodes(lease, seen.to_vec()), MetaReply::Noted => ())
     }
 
     async fn url_keys(&self) -> Result<Vec<UrlKey>, MetaError> {
-        ask!(self, MetaRequest::UrlKeys, MetaReply::UrlKeys(keys) => keys)
+        request!(self, MetaRequest::UrlKeys, MetaReply::UrlKeys(keys) => keys)
     }
 
     async fn read(&self, read: &Read) -> Result<ReadResponse, MetaError> {
-        ask!(self, MetaRequest::Read(read.clone()), MetaReply::Answer(answer) => answer)
+        request!(self, MetaRequest::Read(read.clone()), MetaReply::Answer(response) => response)
     }
 
     async fn set_config(&self, seen: u64, rows: Vec<(String, Value)>) -> Result<bool, MetaError> {
-        ask!(self, MetaRequest::SetConfig(seen, rows), MetaReply::ConfigSet(is_set) => is_set)
+        request!(self, MetaRequest::SetConfig(seen, rows), MetaReply::ConfigSet(is_set) => is_set)
     }
 }

@@ -95,7 +95,7 @@ async fn put(s3: &S3, bucket: &str, keys: Range<u64>, length: usize) -> Result<f
             key: key.as_bytes(),
             query: &[],
         };
-        s3.ask(Method::PUT, place, HeaderMap::new(), bytes)
+        s3.send_request(Method::PUT, place, HeaderMap::new(), bytes)
             .await
             .map(drop)
     };

@@ -145,10 +145,10 @@ pub async fn serve<O: DeserializeOwned, R: Serialize, F: Future<Output = R>>(
     let mut is_ending = false;
     loop {
         while work.len() < MAX_AT_ONCE
-            && let Some(question) = received.decode::<FrameRequest<O>>(&mut input)?
+            && let Some(request) = received.decode::<FrameRequest<O>>(&mut input)?
         {
-            let number = question.number;
-            let result = answer(question.request_id, question.operation);
+            let number = request.number;
+            let result = answer(request.request_id, request.operation);
             work.push(result.map(move |result| FrameResponse { number, result }));
         }
         while output.len() < MAX_OUTPUT_BYTES

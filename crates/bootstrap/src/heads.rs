@@ -98,7 +98,7 @@ mod tests {
     }
 
     /// Sends a request and reads the whole response.
-    async fn ask(client: &mut DuplexStream) {
+    async fn send_request(client: &mut DuplexStream) {
         client.write_all(REQUEST).await.unwrap();
         let mut reply = Vec::new();
         while !reply.ends_with(b"fine") {
@@ -126,17 +126,17 @@ mod tests {
     async fn connections_can_be_idle_between_requests() {
         let mut client = connect();
         for _ in 0..3 {
-            ask(&mut client).await;
+            send_request(&mut client).await;
             sleep(50 * S).await; // waits: as an idle client, on a paused clock
         }
-        ask(&mut client).await;
+        send_request(&mut client).await;
         assert_eq!(closed(&mut client).await, 75);
     }
 
     #[tokio::test(start_paused = true)]
     async fn later_headers_must_arrive_soon() {
         let mut client = connect();
-        ask(&mut client).await;
+        send_request(&mut client).await;
         sleep(30 * S).await; // waits: as an idle client, on a paused clock
         client.write_all(&REQUEST[..20]).await.unwrap();
         assert_eq!(closed(&mut client).await, 10);

@@ -6,7 +6,7 @@
 
 use std::io::IsTerminal;
 
-use api::outside::NewClient;
+use api::http_client::NewClient;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer};

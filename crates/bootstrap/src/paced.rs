@@ -28,9 +28,9 @@ use crate::interim::Interim;
 pub struct Slowest(Arc<dyn Fn() -> u64 + Send + Sync>);
 
 impl Slowest {
-    /// Creates a limit that calls `ask` at the end of each measurement.
-    pub fn new(ask: impl Fn() -> u64 + Send + Sync + 'static) -> Self {
-        Self(Arc::new(ask))
+    /// Creates a limit that calls `request` at the end of each measurement.
+    pub fn new(request: impl Fn() -> u64 + Send + Sync + 'static) -> Self {
+        Self(Arc::new(request))
     }
 }
 

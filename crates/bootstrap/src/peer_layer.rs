@@ -195,7 +195,7 @@ mod tests {
         guard(inner, secret.cloned(), Arc::new(At(NOW)))
     }
 
-    async fn ask(router: Router, path: &str, signed: Option<(&Secret, u64)>) -> Response {
+    async fn send_request(router: Router, path: &str, signed: Option<(&Secret, u64)>) -> Response {
         let mut request = Request::get(path);
         if let Some((secret, time_ms)) = signed {
             let what = Signed {
@@ -233,14 +233,16 @@ mod tests {
         ];
         for (case, path, signed, status) in cases {
             assert_eq!(
-                ask(router(Some(&ours)), path, signed).await.status(),
+                send_request(router(Some(&ours)), path, signed)
+                    .await
+                    .status(),
                 status,
                 "{case}"
             );
         }
 
         assert_eq!(
-            ask(router(None), "/known", None).await.status(),
+            send_request(router(None), "/known", None).await.status(),
             200,
             "without a secret, all requests are accepted"
         );
@@ -258,7 +260,7 @@ mod tests {
         };
 
         let asked = peer_auth::sign(secret.expose(), &what);
-        let reply = ask(router(Some(&secret)), "/known", Some((&secret, 5))).await;
+        let reply = send_request(router(Some(&secret)), "/known", Some((&secret, 5))).await;
         assert_eq!(text(reply.headers(), HEADER_TIME), NOW.to_string());
         let expected = peer_auth::sign(
             secret.expose(),

@@ -371,7 +371,7 @@ async fn serve_with(
         let request =
             request.map(|body| PacedBody::body(body, window, slowest.clone(), unread.clone()));
         let may_half_close = options.is_public && request.method().is_safe();
-        let answering = answer(router.clone(), request, options.is_public);
+        let answering = respond_to(router.clone(), request, options.is_public);
         let handling = handling.clone();
         handling.store(may_half_close, Ordering::Relaxed);
         async move {
@@ -439,7 +439,7 @@ fn expects_continue_without_body(request: &Request<hyper::body::Incoming>) -> bo
 }
 
 /// Returns the router's response, or 500 if a handler panicked.
-async fn answer(
+async fn respond_to(
     router: Router,
     request: Request<Body>,
     needs_host: bool,

@@ -15,7 +15,7 @@ mod poster;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use api::outside::NewClient;
+use api::http_client::NewClient;
 use http::HeaderMap;
 use opentelemetry::Context;
 use opentelemetry::trace::{

@@ -39,7 +39,7 @@ impl Keys {
 
     /// Returns a page of their changes.
     async fn page(&self, s3: &S3, query: &[(&str, &str)]) -> Result<ChangesPage> {
-        self.ask(
+        self.send_request(
             s3,
             Method::GET,
             &[&[("changes", "")], query].concat(),
@@ -48,7 +48,7 @@ impl Keys {
         .await
     }
 
-    async fn ask<T: DeserializeOwned>(
+    async fn send_request<T: DeserializeOwned>(
         &self,
         s3: &S3,
         method: Method,
@@ -60,7 +60,9 @@ impl Keys {
             key: b"",
             query: &[query, &[("prefix", &self.prefix)]].concat(),
         };
-        let (_, document) = s3.ask(method, place, HeaderMap::new(), body).await?;
+        let (_, document) = s3
+            .send_request(method, place, HeaderMap::new(), body)
+            .await?;
         serde_json::from_slice(&document).context("this gateway has no change feeds: upgrade it")
     }
 }

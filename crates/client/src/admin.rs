@@ -14,10 +14,10 @@ use futures_util::future::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::ask::{Ask, HttpError, Reply};
 use crate::download::Download;
 use crate::http::Http;
 use crate::leader::{LeaderSearch, leader_named};
+use crate::request::{HttpError, HttpRequest, Reply};
 
 /// Number of searches for the leader during an election, which takes about two seconds.
 const ROUNDS: u32 = 50;
@@ -97,11 +97,11 @@ impl HttpAdmin {
         query: &str,
         body: Bytes,
     ) -> BoxFuture<'_, Result<Bytes, AdminError>> {
-        let mut ask = self.request(route, query);
+        let mut request = self.request(route, query);
         if !route.example.is_empty() {
-            ask = ask.body(body);
+            request = request.body(body);
         }
-        Box::pin(self.send_to_leader(ask))
+        Box::pin(self.send_to_leader(request))
     }
 
     /// Returns the leader's list of the coordinators. If there is no leader, returns the list of
@@ -123,10 +123,10 @@ impl HttpAdmin {
         decode(route, &self.forward(route, &query, Bytes::new()).await?)
     }
 
-    async fn send_to_leader(&self, ask: Ask) -> Result<Bytes, AdminError> {
+    async fn send_to_leader(&self, request: HttpRequest) -> Result<Bytes, AdminError> {
         let mut rounds = 1;
         loop {
-            match self.find_leader(&ask).await {
+            match self.find_leader(&request).await {
                 Err(NoLeader::Election(_)) if rounds < ROUNDS => {
                     rounds += 1;
                     tokio::time::sleep(BETWEEN_ROUNDS).await;
@@ -141,11 +141,11 @@ impl HttpAdmin {
 
     /// Sends a request to one coordinator after the other until one responds as the leader. Tries
     /// the one that a response names first.
-    async fn find_leader(&self, ask: &Ask) -> Result<Reply, NoLeader> {
+    async fn find_leader(&self, request: &HttpRequest) -> Result<Reply, NoLeader> {
         let mut search = LeaderSearch::default();
         let mut electing = false;
         while let Some(address) = search.next(&self.addresses) {
-            match self.http.send(&address, ask).await {
+            match self.http.send(&address, request).await {
                 Ok(reply) if reply.status == StatusCode::SERVICE_UNAVAILABLE => {
                     electing |= reply.headers.contains_key(routes::HEADER_LEADER);
                     search.failed(address, said(&reply), leader_named(&reply));
@@ -169,10 +169,10 @@ impl HttpAdmin {
 
     /// Starts a backup of the metadata. Any coordinator may respond, not only the leader.
     pub async fn backup(&self) -> Result<Backup, AdminError> {
-        let ask = self.request(&endpoints::BACKUP.route, "");
+        let request = self.request(&endpoints::BACKUP.route, "");
         let mut reasons = Vec::new();
         for address in &self.addresses {
-            match self.http.download(address, &ask).await {
+            match self.http.download(address, &request).await {
                 Ok(download) if download.status.is_success() => return Ok(Backup(download)),
                 Ok(download) => {
                     let status = download.status;
@@ -190,10 +190,10 @@ impl HttpAdmin {
     }
 
     /// Returns a request without a body. `query` is percent-encoded.
-    fn request(&self, route: &Route, query: &str) -> Ask {
+    fn request(&self, route: &Route, query: &str) -> HttpRequest {
         let separator = if query.is_empty() { "" } else { "?" };
         let target = format!("{}{separator}{query}", route.path);
-        Ask::new(route.method.clone(), target)
+        HttpRequest::new(route.method.clone(), target)
             .timeout(route.timeout)
             .header("authorization", format!("Bearer {}", self.token))
     }

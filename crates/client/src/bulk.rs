@@ -69,17 +69,17 @@ impl BulkClient {
 
     /// Sends a request with `body`, and returns the answer with the bytes that follow it. `None` if
     /// HTTP should be used.
-    pub async fn ask(
+    pub async fn send_request(
         &self,
         operation: Operation,
         body: Bytes,
     ) -> Option<Result<(Outcome, Bytes), ChunkError>> {
         let mut line = self.line().await?;
         match self.exchange(&mut line, operation, body).await {
-            Ok(answer) => {
+            Ok(response) => {
                 line.used = Instant::now();
                 self.idle.lock().lines.push(line);
-                Some(answer)
+                Some(response)
             }
             Err(error) if error.kind() == ErrorKind::TimedOut => {
                 let (address, waited) = (&self.address, CHUNK_TIMEOUT);
@@ -135,16 +135,16 @@ impl BulkClient {
         }
         timeout(CHUNK_TIMEOUT, connection.flush()).await??;
 
-        let answer = loop {
-            let answer = opened.received.decode::<BulkResponse>(input);
-            if let Some(answer) = answer.map_err(io::Error::other)? {
-                break answer;
+        let response = loop {
+            let response = opened.received.decode::<BulkResponse>(input);
+            if let Some(response) = response.map_err(io::Error::other)? {
+                break response;
             }
             input.reserve(ANSWER_BYTES);
             let read = timeout(CHUNK_TIMEOUT, connection.read_buf(input)).await??;
             self.arrived(read)?;
         };
-        let length = match &answer {
+        let length = match &response {
             Ok(Outcome::Part { length, .. }) if *length > MAX_CHUNK_BYTES => {
                 return Err(io::Error::other("an answer is longer than any chunk"));
             }
@@ -152,7 +152,7 @@ impl BulkClient {
             _ => 0,
         };
         if length == 0 {
-            return Ok(answer.map(|outcome| (outcome, Bytes::new())));
+            return Ok(response.map(|outcome| (outcome, Bytes::new())));
         }
 
         let mut bytes = Incoming::new(length, input)?;
@@ -161,7 +161,7 @@ impl BulkClient {
             self.arrived(read)?;
             bytes.add(read);
         }
-        Ok(answer.map(|outcome| (outcome, bytes.finish())))
+        Ok(response.map(|outcome| (outcome, bytes.finish())))
     }
 
     /// Records that `bytes` have arrived. 0 means that the connection has ended.

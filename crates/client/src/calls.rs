@@ -8,7 +8,7 @@ use api::frames::{Call, CallResult, MAX_CHUNK_BYTES};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use crate::frames::{FrameClient, NoAnswer, Silence};
+use crate::frames::{FrameClient, NoResponse, Silence};
 use crate::http::Http;
 
 /// A silent connection costs a follower one heartbeat. It stays open for longer than a commit on a
@@ -39,19 +39,19 @@ impl Calls {
     }
 
     /// Returns the body that `address` would return for a `POST` of `call`.
-    pub async fn ask(
+    pub async fn send_request(
         &self,
         address: &str,
         call: &Call,
         within: Duration,
-    ) -> Result<Bytes, NoAnswer> {
+    ) -> Result<Bytes, NoResponse> {
         if call.len() > MAX_CHUNK_BYTES {
-            return Err(NoAnswer::NotSent);
+            return Err(NoResponse::NotSent);
         }
         self.connection(address)
-            .ask(call, within)
+            .send_request(call, within)
             .await?
-            .ok_or(NoAnswer::Lost)
+            .ok_or(NoResponse::Lost)
     }
 
     fn connection(&self, address: &str) -> Arc<FrameClient<CallResult>> {

@@ -30,10 +30,10 @@ use domain::registry::Directory;
 use domain::{ChunkId, Crc32c, NodeId, Token, codec};
 use serde::de::DeserializeOwned;
 
-use crate::ask::{Ask, HttpError, Reply};
 use crate::bulk::BulkClient;
-use crate::frames::{FrameClient, NoAnswer, Silence};
+use crate::frames::{FrameClient, NoResponse, Silence};
 use crate::http::Http;
+use crate::request::{HttpError, HttpRequest, Reply};
 
 /// Time limit for a list of files, which a node reads from a disk that may be busy.
 const LIST_WITHIN: Duration = Duration::from_secs(60);
@@ -115,17 +115,20 @@ impl HttpChunkStore {
         &self.address
     }
 
-    /// Sends `ask`. Returns the response if it succeeded, else the node's error.
-    async fn send(&self, mut ask: Ask) -> Result<Reply, ChunkError> {
+    /// Sends `request`. Returns the response if it succeeded, else the node's error.
+    async fn send(&self, mut request: HttpRequest) -> Result<Reply, ChunkError> {
         if !self.caller.is_empty() {
-            ask.target
-                .push(if ask.target.contains('?') { '&' } else { '?' });
-            ask.target += &self.caller;
+            request.target.push(if request.target.contains('?') {
+                '&'
+            } else {
+                '?'
+            });
+            request.target += &self.caller;
         }
-        let ask = ask
+        let request = request
             .header("accept", MEDIA_RECORD)
             .count_pieces(self.pieces.clone());
-        match self.http.send(&self.address, &ask).await {
+        match self.http.send(&self.address, &request).await {
             Ok(reply) if reply.status.is_success() => Ok(reply),
             Ok(reply) => Err(error_of(&self.address, &reply)),
             Err(error) => Err(unreachable(&error)),
@@ -134,10 +137,15 @@ impl HttpChunkStore {
 
     /// Sends a small request in a frame. `None` if HTTP should be used.
     async fn ask_in_frame(&self, operation: Operation) -> Option<Result<Outcome, ChunkError>> {
-        match self.frames.as_ref()?.ask(operation, CHUNK_TIMEOUT).await {
-            Ok(answer) => Some(answer),
-            Err(NoAnswer::NotSent | NoAnswer::Lost) => None,
-            Err(NoAnswer::Late) => {
+        match self
+            .frames
+            .as_ref()?
+            .send_request(operation, CHUNK_TIMEOUT)
+            .await
+        {
+            Ok(response) => Some(response),
+            Err(NoResponse::NotSent | NoResponse::Lost) => None,
+            Err(NoResponse::Late) => {
                 let reason = format!("no response from {} for {CHUNK_TIMEOUT:?}", self.address);
                 Some(Err(ChunkError::Unreachable { reason }))
             }
@@ -152,8 +160,12 @@ impl HttpChunkStore {
         range: Option<Range<u32>>,
     ) -> Option<Result<ChunkPart, ChunkError>> {
         let operation = bulk::Operation::Get { id, crc, range };
-        let answer = self.bulk.as_ref()?.ask(operation, Bytes::new()).await?;
-        Some(match answer {
+        let response = self
+            .bulk
+            .as_ref()?
+            .send_request(operation, Bytes::new())
+            .await?;
+        Some(match response {
             Ok((bulk::Outcome::Part { before, after, .. }, bytes)) => Ok(ChunkPart {
                 bytes,
                 before,
@@ -173,8 +185,8 @@ impl HttpChunkStore {
     ) -> Option<Result<Stored, ChunkError>> {
         let length = bytes.len() as u32;
         let operation = bulk::Operation::Put { id, crc, length };
-        let answer = self.bulk.as_ref()?.ask(operation, bytes).await?;
-        Some(match answer {
+        let response = self.bulk.as_ref()?.send_request(operation, bytes).await?;
+        Some(match response {
             Ok((bulk::Outcome::Stored(stored), _)) => Ok(stored),
             Ok((bulk::Outcome::Part { .. }, _)) => Err(self.strange("it answered another request")),
             Err(error) => Err(error),
@@ -182,11 +194,11 @@ impl HttpChunkStore {
     }
 
     async fn get_over_http(&self, id: ChunkId, crc: Option<Crc32c>) -> Result<Bytes, ChunkError> {
-        let mut ask = Ask::new(Method::GET, format!("/chunk/{id}"));
+        let mut request = HttpRequest::new(Method::GET, format!("/chunk/{id}"));
         if let Some(crc) = crc {
-            ask = ask.header(HEADER_CRC, crc.to_string());
+            request = request.header(HEADER_CRC, crc.to_string());
         }
-        let reply = self.send(ask).await?;
+        let reply = self.send(request).await?;
         let expected = crc.or_else(|| reply.header(HEADER_CRC).parse().ok());
         if expected == Some(Crc32c::of(&reply.body)) {
             Ok(reply.body)
@@ -195,17 +207,17 @@ impl HttpChunkStore {
         }
     }
 
-    async fn record<T: DeserializeOwned>(&self, ask: Ask) -> Result<T, ChunkError> {
-        let reply = self.send(ask).await?;
+    async fn record<T: DeserializeOwned>(&self, request: HttpRequest) -> Result<T, ChunkError> {
+        let reply = self.send(request).await?;
         codec::decode(&reply.body).map_err(|error| self.strange(&error.to_string()))
     }
 
     async fn stored(
         &self,
-        ask: Ask,
+        request: HttpRequest,
         present: impl Fn(StatusCode) -> bool,
     ) -> Result<Stored, ChunkError> {
-        let reply = self.send(ask).await?;
+        let reply = self.send(request).await?;
         match (
             reply.header(HEADER_INCARNATION).parse(),
             reply.header(HEADER_TOKEN).parse(),
@@ -249,29 +261,31 @@ impl ChunkStore for HttpChunkStore {
         }
         if bytes.len() <= frames::MAX_CHUNK_BYTES {
             let bytes = bytes.clone();
-            let answer = self.ask_in_frame(Operation::Put { id, crc, bytes }).await;
-            if let Some(answer) = answer {
-                return self.stored_by(answer?);
+            let response = self.ask_in_frame(Operation::Put { id, crc, bytes }).await;
+            if let Some(response) = response {
+                return self.stored_by(response?);
             }
         }
         if bytes.len() > frames::MAX_CHUNK_BYTES
-            && let Some(answer) = self.put_bulk(id, crc, bytes.clone()).await
+            && let Some(response) = self.put_bulk(id, crc, bytes.clone()).await
         {
-            return answer;
+            return response;
         }
-        let ask = Ask::new(Method::PUT, format!("/chunk/{id}"))
+        let request = HttpRequest::new(Method::PUT, format!("/chunk/{id}"))
             .header(HEADER_CRC, crc.to_string())
             .body(bytes);
-        self.stored(ask, |status| status == StatusCode::OK).await
+        self.stored(request, |status| status == StatusCode::OK)
+            .await
     }
 
     async fn touch(&self, id: ChunkId) -> Result<Stored, ChunkError> {
-        if let Some(answer) = self.ask_in_frame(Operation::Touch { id }).await {
-            return self.stored_by(answer?);
+        if let Some(response) = self.ask_in_frame(Operation::Touch { id }).await {
+            return self.stored_by(response?);
         }
-        self.stored(Ask::new(Method::POST, format!("/chunk/{id}/touch")), |_| {
-            true
-        })
+        self.stored(
+            HttpRequest::new(Method::POST, format!("/chunk/{id}/touch")),
+            |_| true,
+        )
         .await
     }
 
@@ -302,18 +316,18 @@ impl ChunkStore for HttpChunkStore {
         crc: Crc32c,
         range: Range<u32>,
     ) -> Result<ChunkPart, ChunkError> {
-        if let Some(answer) = self.get_bulk(id, crc, Some(range.clone())).await {
-            return answer;
+        if let Some(response) = self.get_bulk(id, crc, Some(range.clone())).await {
+            return response;
         }
         // HTTP has no syntax for an empty range.
         if range.is_empty() {
             return self.empty_range(id, crc, range).await;
         }
         let place = format!("bytes={}-{}", range.start, range.end - 1);
-        let ask = Ask::new(Method::GET, format!("/chunk/{id}"))
+        let request = HttpRequest::new(Method::GET, format!("/chunk/{id}"))
             .header(HEADER_CRC, crc.to_string())
             .header("range", place);
-        let reply = self.send(ask).await?;
+        let reply = self.send(request).await?;
         let whole = reply.status == StatusCode::PARTIAL_CONTENT && reply.body.len() == range.len();
         match checksums_around(&reply, crc, &range).filter(|_| whole) {
             Some((before, after)) => Ok(ChunkPart {
@@ -330,18 +344,19 @@ impl ChunkStore for HttpChunkStore {
     }
 
     async fn fetch(&self, order: &Fetch) -> Result<Fetched, ChunkError> {
-        let ask = Ask::new(Method::POST, "/chunks/fetch").body(codec::encode(order));
-        self.record(ask.timeout(FETCH_WITHIN + CHUNK_TIMEOUT)).await
+        let request = HttpRequest::new(Method::POST, "/chunks/fetch").body(codec::encode(order));
+        self.record(request.timeout(FETCH_WITHIN + CHUNK_TIMEOUT))
+            .await
     }
 
     async fn stat(&self, ids: &[ChunkId]) -> Result<Vec<Held>, ChunkError> {
         let body = codec::encode(&ids);
-        self.record(Ask::new(Method::POST, "/chunks/stat").body(body))
+        self.record(HttpRequest::new(Method::POST, "/chunks/stat").body(body))
             .await
     }
 
     async fn delete(&self, id: ChunkId, token: Token) -> Result<(), ChunkError> {
-        self.send(Ask::new(
+        self.send(HttpRequest::new(
             Method::DELETE,
             format!("/chunk/{id}?token={token}"),
         ))
@@ -355,7 +370,7 @@ impl ChunkStore for HttpChunkStore {
         limit: usize,
     ) -> Result<Vec<ChunkId>, ChunkError> {
         let after = after.map_or_else(String::new, |after| format!("&after={after}"));
-        self.record(Ask::new(
+        self.record(HttpRequest::new(
             Method::GET,
             format!("/chunks?limit={limit}{after}"),
         ))
@@ -363,11 +378,12 @@ impl ChunkStore for HttpChunkStore {
     }
 
     async fn merkle(&self) -> Result<MerkleSummary, ChunkError> {
-        self.record(Ask::new(Method::GET, "/chunks/merkle")).await
+        self.record(HttpRequest::new(Method::GET, "/chunks/merkle"))
+            .await
     }
 
     async fn merkle_bucket(&self, bucket: u8) -> Result<Vec<ChunkId>, ChunkError> {
-        self.record(Ask::new(
+        self.record(HttpRequest::new(
             Method::GET,
             format!("/chunks/merkle/bucket?idx={bucket}"),
         ))
@@ -375,28 +391,31 @@ impl ChunkStore for HttpChunkStore {
     }
 
     async fn deep_scan(&self, bucket: u8) -> Result<Vec<Held>, ChunkError> {
-        let ask = Ask::new(Method::GET, format!("/chunks/deep?idx={bucket}"));
-        self.record(ask.timeout(LIST_WITHIN)).await
+        let request = HttpRequest::new(Method::GET, format!("/chunks/deep?idx={bucket}"));
+        self.record(request.timeout(LIST_WITHIN)).await
     }
 
     async fn tally(&self, first: u8) -> Result<Vec<HoldingRow>, ChunkError> {
-        let ask = Ask::new(Method::GET, format!("/chunks/tally?idx={first}"));
-        self.record(ask.timeout(LIST_WITHIN)).await
+        let request = HttpRequest::new(Method::GET, format!("/chunks/tally?idx={first}"));
+        self.record(request.timeout(LIST_WITHIN)).await
     }
 
     async fn verify(&self, id: ChunkId, from_disk: bool) -> Result<(), ChunkError> {
         let query = if from_disk { "?disk=1" } else { "" };
-        self.record(Ask::new(Method::POST, format!("/chunk/{id}/verify{query}")))
-            .await
+        self.record(HttpRequest::new(
+            Method::POST,
+            format!("/chunk/{id}/verify{query}"),
+        ))
+        .await
     }
 
     async fn status(&self) -> Result<NodeStatus, ChunkError> {
-        self.record(Ask::new(Method::GET, "/node")).await
+        self.record(HttpRequest::new(Method::GET, "/node")).await
     }
 
     async fn domain(&self) -> Result<Option<String>, ChunkError> {
         // A header of the status, because its record cannot get another field.
-        let reply = self.send(Ask::new(Method::GET, "/node")).await?;
+        let reply = self.send(HttpRequest::new(Method::GET, "/node")).await?;
         let domain = reply.header(api::routes::HEADER_DOMAIN);
         Ok((!domain.is_empty()).then(|| domain.to_string()))
     }
@@ -409,32 +428,34 @@ impl ChunkStore for HttpChunkStore {
     ) -> Result<NodeIdentity, ChunkError> {
         let body = codec::encode(&(cluster_id, generation, node));
         // The node creates and syncs 256 directories, which takes longer than writing a chunk.
-        let ask = Ask::new(Method::POST, "/node/format")
+        let request = HttpRequest::new(Method::POST, "/node/format")
             .body(body)
             .timeout(std::time::Duration::from_secs(60));
-        self.record(ask).await
+        self.record(request).await
     }
 
     async fn witness(&self, witness: u64) -> Result<NodeIdentity, ChunkError> {
-        let ask = Ask::new(Method::POST, "/node/witness").body(codec::encode(&witness));
-        self.record(ask.timeout(SYNCS_WITHIN)).await
+        let request = HttpRequest::new(Method::POST, "/node/witness").body(codec::encode(&witness));
+        self.record(request.timeout(SYNCS_WITHIN)).await
     }
 
     async fn restamp(&self, stamp: Restamp) -> Result<NodeIdentity, ChunkError> {
         // The node may first have to prepare its directory and sync each chunk file.
-        let ask = Ask::new(Method::POST, "/node/restamp").body(codec::encode(&stamp));
-        self.record(ask.timeout(std::time::Duration::from_secs(60)))
+        let request = HttpRequest::new(Method::POST, "/node/restamp").body(codec::encode(&stamp));
+        self.record(request.timeout(std::time::Duration::from_secs(60)))
             .await
     }
 
     async fn set_backups(&self, list: Bytes) -> Result<(), ChunkError> {
         check_backup_list(&list)?;
-        let ask = Ask::new(Method::POST, "/node/backups").body(list);
-        self.send(ask.timeout(SYNCS_WITHIN)).await.map(drop)
+        let request = HttpRequest::new(Method::POST, "/node/backups").body(list);
+        self.send(request.timeout(SYNCS_WITHIN)).await.map(drop)
     }
 
     async fn backups(&self) -> Result<Option<Bytes>, ChunkError> {
-        let reply = self.send(Ask::new(Method::GET, "/node/backups")).await?;
+        let reply = self
+            .send(HttpRequest::new(Method::GET, "/node/backups"))
+            .await?;
         Ok((reply.status != StatusCode::NO_CONTENT).then_some(reply.body))
     }
 }

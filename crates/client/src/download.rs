@@ -11,7 +11,7 @@ use http_body::Body;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 
-use crate::ask::{Ask, HttpError, causes};
+use crate::request::{HttpError, HttpRequest, causes};
 
 /// A response that is being downloaded.
 #[derive(Debug)]
@@ -27,15 +27,15 @@ pub struct Download {
 }
 
 impl Download {
-    pub(crate) fn new(response: Response<Incoming>, address: &str, ask: &Ask) -> Self {
+    pub(crate) fn new(response: Response<Incoming>, address: &str, request: &HttpRequest) -> Self {
         let (head, body) = response.into_parts();
         let download = Self {
             status: head.status,
             headers: head.headers,
             body,
             address: address.into(),
-            timeout: ask.timeout,
-            pieces_received: ask.pieces_received.clone(),
+            timeout: request.timeout,
+            pieces_received: request.pieces_received.clone(),
         };
         download.count_piece();
         download

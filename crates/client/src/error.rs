@@ -5,8 +5,8 @@ use std::fmt;
 use ::http::StatusCode;
 use bootstrap::durations;
 
-use crate::ask::HttpError;
 use crate::download::Download;
+use crate::request::HttpError;
 
 /// The longest error document that is read, in bytes.
 pub const MAX_ERROR_BYTES: usize = 64 << 10;

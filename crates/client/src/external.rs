@@ -9,14 +9,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::outside::{MAX_RESPONSE_BYTES, Outside};
+use api::http_client::{HttpClient, MAX_RESPONSE_BYTES};
 use async_trait::async_trait;
 use bytes::Bytes;
 use http::{Request, Response};
 use parking_lot::Mutex;
 
 pub use self::connect::{Endpoint, ExternalConnector};
-use crate::ask::Ask;
+use crate::request::HttpRequest;
 use crate::transport::{PoolSettings, Transport};
 
 /// An idle connection is closed after this time. Many servers close theirs after 5 s.
@@ -46,7 +46,7 @@ impl ExternalClient {
     }
 
     /// Like [`Self::new`], as the interface.
-    pub fn shared(ca: Option<PathBuf>, timeout: Duration) -> Arc<dyn Outside> {
+    pub fn shared(ca: Option<PathBuf>, timeout: Duration) -> Arc<dyn HttpClient> {
         Arc::new(Self::new(ca, timeout))
     }
 
@@ -82,7 +82,7 @@ impl ExternalClient {
         head.headers.entry("host").or_insert(host);
 
         // The timeout of the whole exchange applies instead of one for each piece.
-        let ask = Ask::public(head.method, path.into(), head.headers)
+        let ask = HttpRequest::public(head.method, path.into(), head.headers)
             .timeout(Duration::MAX)
             .body(body)
             .max_reply_bytes(MAX_RESPONSE_BYTES)
@@ -98,7 +98,7 @@ impl ExternalClient {
 }
 
 #[async_trait]
-impl Outside for ExternalClient {
+impl HttpClient for ExternalClient {
     async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, String> {
         let exchanged = tokio::time::timeout(self.timeout, self.exchange(request)).await;
         let exchanged =

@@ -23,8 +23,8 @@ use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
-use crate::ask::Ask;
 use crate::http::Http;
+use crate::request::HttpRequest;
 
 /// The most requests that wait for answers. Further ones use HTTP.
 const MAX_WAITING: usize = 1024;
@@ -50,7 +50,7 @@ pub(crate) struct Silence {
 
 /// Why a request has no answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NoAnswer {
+pub enum NoResponse {
     /// It was not sent. Use HTTP.
     NotSent,
     /// It may have been carried out. Use HTTP if it can be repeated.
@@ -105,17 +105,17 @@ impl<R: DeserializeOwned + Send + 'static> FrameClient<R> {
     }
 
     /// Sends a request and returns its answer.
-    pub async fn ask(
+    pub async fn send_request(
         self: &Arc<Self>,
         operation: impl Serialize,
         within: Duration,
-    ) -> Result<R, NoAnswer> {
-        let line = self.line().ok_or(NoAnswer::NotSent)?;
-        let mut waiting = line.send(operation).ok_or(NoAnswer::NotSent)?;
-        let answer = timeout(within, &mut waiting.answer).await;
-        answer
-            .map_err(|_| NoAnswer::Late)?
-            .map_err(|_| NoAnswer::Lost)
+    ) -> Result<R, NoResponse> {
+        let line = self.line().ok_or(NoResponse::NotSent)?;
+        let mut waiting = line.send(operation).ok_or(NoResponse::NotSent)?;
+        let response = timeout(within, &mut waiting.answer).await;
+        response
+            .map_err(|_| NoResponse::Late)?
+            .map_err(|_| NoResponse::Lost)
     }
 
     /// Returns whether the connection is open.
@@ -180,10 +180,10 @@ pub(crate) async fn open(
     target: &str,
     protocol: &str,
 ) -> Option<FrameConnection> {
-    let ask = Ask::new(Method::GET, target)
+    let request = HttpRequest::new(Method::GET, target)
         .header("connection", "upgrade")
         .header("upgrade", protocol);
-    let opened = http.upgrade(address, &ask).await?;
+    let opened = http.upgrade(address, &request).await?;
     let nonce = opened.headers.get(HEADER_NONCE)?.to_str().ok()?;
     let secret = http.secret();
     let frames = |side| Frames::new(secret.as_deref(), &opened.signature, nonce, side);
@@ -276,13 +276,13 @@ impl<R: DeserializeOwned> Line<R> {
             number
         };
 
-        let question = FrameRequest {
+        let request = FrameRequest {
             number,
             request_id: request_id::current().map(|id| id.to_string()),
             operation,
         };
         let Unsent { frames, bytes } = &mut *unsent;
-        frames.encode(&question, bytes);
+        frames.encode(&request, bytes);
         drop(unsent);
         self.wake.notify_one();
         Some(Pending {

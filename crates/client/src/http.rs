@@ -18,9 +18,9 @@ use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 
-use crate::ask::{Ask, HttpError, Reply};
 use crate::connect::Connector;
 use crate::download::Download;
+use crate::request::{HttpError, HttpRequest, Reply};
 use crate::transport::{PoolSettings, Transport};
 
 /// Maximum number of idle connections per address. A guess, based on a gateway with about 24
@@ -68,35 +68,39 @@ impl Http {
         }))
     }
 
-    /// Sends `ask` to `address` (`host:port`) and returns the complete response, whatever its
+    /// Sends `request` to `address` (`host:port`) and returns the complete response, whatever its
     /// status.
     pub fn send<'a>(
         &'a self,
         address: &'a str,
-        ask: &'a Ask,
+        request: &'a HttpRequest,
     ) -> BoxFuture<'a, Result<Reply, HttpError>> {
         Box::pin(async move {
-            let signed = self.sign(address, ask);
+            let signed = self.sign(address, request);
             let reply = self.0.transport.exchange(address, &signed).await?;
             if !self.learn_offset(address, &signed, &reply) {
                 return Ok(reply);
             }
-            let signed = self.sign(address, ask);
+            let signed = self.sign(address, request);
             self.0.transport.exchange(address, &signed).await
         })
     }
 
-    /// Sends `ask` once and returns as soon as the head of the response has arrived.
-    pub async fn download(&self, address: &str, ask: &Ask) -> Result<Download, HttpError> {
-        let signed = self.sign(address, ask);
+    /// Sends `request` once and returns as soon as the head of the response has arrived.
+    pub async fn download(
+        &self,
+        address: &str,
+        request: &HttpRequest,
+    ) -> Result<Download, HttpError> {
+        let signed = self.sign(address, request);
         let response = self.0.transport.send_alone(address, &signed).await?;
-        Ok(Download::new(response, address, ask))
+        Ok(Download::new(response, address, request))
     }
 
-    /// Sends `ask`, which asks for another protocol on the same connection. `None` if the other
+    /// Sends `request`, which asks for another protocol on the same connection. `None` if the other
     /// side does not agree. Then a normal request shows the reason.
-    pub(crate) async fn upgrade(&self, address: &str, ask: &Ask) -> Option<Opened> {
-        let signed = self.sign(address, ask);
+    pub(crate) async fn upgrade(&self, address: &str, request: &HttpRequest) -> Option<Opened> {
+        let signed = self.sign(address, request);
         let response = self.0.transport.send_alone(address, &signed).await.ok()?;
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
             return None;
@@ -113,9 +117,9 @@ impl Http {
         self.0.secret.clone()
     }
 
-    /// Returns `ask` with the id of the current request, and with a signature if there is a secret.
-    fn sign(&self, address: &str, ask: &Ask) -> Ask {
-        let mut signed = ask.clone();
+    /// Returns `request` with the id of the current request, and with a signature if there is a secret.
+    fn sign(&self, address: &str, request: &HttpRequest) -> HttpRequest {
+        let mut signed = request.clone();
         if let Some(id) = request_id::current() {
             signed = signed.header(HEADER_REQUEST_ID, &*id);
         }
@@ -126,20 +130,20 @@ impl Http {
         let offset = self.0.offsets.lock().get(address).copied().unwrap_or(0);
         let time_ms = self.0.clock.wall_ms().saturating_add_signed(offset);
         // A read names the CRC-32C that it expects.
-        let given = ask
+        let given = request
             .headers
             .get(HEADER_CRC)
             .and_then(|value| value.to_str().ok());
         let crc = match given {
             Some(given) => given.to_owned(),
-            None if ask.body.is_empty() => String::new(),
-            None => Crc32c::of(&ask.body).to_string(),
+            None if request.body.is_empty() => String::new(),
+            None => Crc32c::of(&request.body).to_string(),
         };
 
-        let length = ask.announced_length().map(|it| it.to_string());
+        let length = request.announced_length().map(|it| it.to_string());
         let what = Signed {
-            method: ask.method.as_str(),
-            target: &ask.target,
+            method: request.method.as_str(),
+            target: &request.target,
             time_ms,
             length: length.as_deref().unwrap_or_default(),
             crc: &crc,
@@ -155,7 +159,7 @@ impl Http {
 
     /// If `reply` rejects the request because of its time, stores the difference of the clocks.
     /// Returns whether to send the request again.
-    fn learn_offset(&self, address: &str, sent: &Ask, reply: &Reply) -> bool {
+    fn learn_offset(&self, address: &str, sent: &HttpRequest, reply: &Reply) -> bool {
         let (Some(secret), Ok(theirs)) = (&self.0.secret, reply.header(HEADER_TIME).parse::<u64>())
         else {
             return false;
@@ -175,7 +179,7 @@ impl Http {
 }
 
 /// Returns the signature of a request. Empty if it has none.
-fn signature(signed: &Ask) -> &str {
+fn signature(signed: &HttpRequest) -> &str {
     let value = signed.headers.get(HEADER_AUTH);
     value.and_then(|it| it.to_str().ok()).unwrap_or_default()
 }

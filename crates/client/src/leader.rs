@@ -7,7 +7,7 @@
 
 use api::routes;
 
-use crate::ask::Reply;
+use crate::request::Reply;
 
 /// The failed attempts of one request.
 #[derive(Default)]

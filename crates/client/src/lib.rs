@@ -10,7 +10,6 @@
 //! - [`ExternalClient`] calls webhooks, OIDC providers and collectors of traces.
 
 pub mod admin;
-pub mod ask;
 mod bulk;
 pub mod calls;
 mod chunk_store;
@@ -25,6 +24,7 @@ mod leader;
 pub mod metadata;
 mod names;
 pub mod native;
+pub mod request;
 pub mod s3;
 #[cfg(test)]
 mod tests;
@@ -32,17 +32,17 @@ mod tls;
 mod transport;
 
 pub use admin::HttpAdmin;
-pub use ask::{Ask, HttpError, Reply};
 pub use calls::Calls;
 pub use chunk_store::HttpChunkStore;
 pub use connect::{Connector, Stream, TcpConnector};
 pub use download::Download;
 pub use error::{ErrorCode, NativeError};
 pub use external::{Endpoint, ExternalClient, ExternalConnector};
-pub use frames::NoAnswer;
+pub use frames::NoResponse;
 pub use http::Http;
 pub use metadata::{HttpMetadata, framed_metadata, http_metadata};
 pub use native::Native;
+pub use request::{HttpError, HttpRequest, Reply};
 pub use s3::S3;
 pub use tls::TlsConnector;
 pub use transport::{Payload, Transport};

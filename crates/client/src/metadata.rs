@@ -17,19 +17,19 @@ use ::http::{Method, StatusCode};
 use api::metadata::{MetaError, VIEW_POLL};
 use api::reads::Read;
 use api::routes;
-use api::rpc::{Carry, MetaReply, MetaRequest, Remote};
+use api::rpc::{MetaReply, MetaRequest, Remote, Transport};
 use async_trait::async_trait;
 use domain::codec;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::ask::{Ask, HttpError, Reply};
 use crate::calls::Calls;
 use crate::compat;
-use crate::frames::NoAnswer;
+use crate::frames::NoResponse;
 use crate::http::Http;
 use crate::leader::{LeaderSearch, leader_named};
+use crate::request::{HttpError, HttpRequest, Reply};
 
 /// Timeout for one attempt, if the coordinator does not say that it leads.
 const TRY: Duration = Duration::from_secs(1);
@@ -77,7 +77,7 @@ pub fn framed_metadata(http: Http, addresses: Vec<String>) -> HttpMetadata {
 }
 
 #[async_trait]
-impl Carry for Coordinators {
+impl Transport for Coordinators {
     async fn carry(&self, request: MetaRequest) -> Result<MetaReply, MetaError> {
         let body = codec::encode(&request);
         let timeout = if request.is_watch() {
@@ -86,7 +86,7 @@ impl Carry for Coordinators {
             TRY_AT_LEADER
         };
 
-        let ask = Ask::new(Method::POST, routes::COORD_RPC)
+        let ask = HttpRequest::new(Method::POST, routes::COORD_RPC)
             .body(body)
             .timeout(timeout);
         // The HTTP client must not retry a change. If the first attempt was applied, and the retry
@@ -95,13 +95,13 @@ impl Carry for Coordinators {
         let mut search = LeaderSearch::default();
         let mut next = Some(self.leader.borrow().clone());
         while let Some(address) = next {
-            let answer = if request.is_watch() {
+            let response = if request.is_watch() {
                 self.ask_while_it_leads(&address, &ask, &request).await
             } else {
                 self.ask_while_it_answers(&address, &ask, &request).await
             };
 
-            match answer {
+            match response {
                 Err(MetaError::NotLeader { leader }) => {
                     let reason = format!("{address} is not the leader");
                     search.failed(address, reason, leader);
@@ -116,9 +116,9 @@ impl Carry for Coordinators {
                     }
                     return Err(error);
                 }
-                answer => {
+                response => {
                     self.leads(&address);
-                    return answer;
+                    return response;
                 }
             }
             next = search.next(&self.known.lock());
@@ -153,7 +153,7 @@ impl Coordinators {
     async fn ask_while_it_leads(
         &self,
         address: &str,
-        ask: &Ask,
+        ask: &HttpRequest,
         request: &MetaRequest,
     ) -> Result<MetaReply, MetaError> {
         let mut leader = self.leader.subscribe();
@@ -168,7 +168,7 @@ impl Coordinators {
 
         tokio::select! {
             biased;
-            answer = self.ask(address, ask, request) => answer,
+            response = self.send_request(address, ask, request) => response,
             () = deposed => Err(MetaError::Unavailable {
                 reason: format!("{address} is no longer the leader"),
             }),
@@ -179,7 +179,7 @@ impl Coordinators {
     async fn ask_while_it_answers(
         &self,
         address: &str,
-        ask: &Ask,
+        ask: &HttpRequest,
         request: &MetaRequest,
     ) -> Result<MetaReply, MetaError> {
         let silent = async {
@@ -194,7 +194,7 @@ impl Coordinators {
 
         tokio::select! {
             biased;
-            answer = self.ask(address, ask, request) => answer,
+            response = self.send_request(address, ask, request) => response,
             () = silent => {
                 let reason = format!("no response from {address}, and no sign that it leads");
                 Err(if request.changes() {
@@ -215,8 +215,8 @@ impl Coordinators {
         {
             return *leads;
         }
-        let ask = Ask::new(Method::GET, "/v1/coord/healthz").timeout(TRY / 2);
-        let reply = tokio::time::timeout(TRY / 2, self.http.send(address, &ask)).await;
+        let request = HttpRequest::new(Method::GET, "/v1/coord/healthz").timeout(TRY / 2);
+        let reply = tokio::time::timeout(TRY / 2, self.http.send(address, &request)).await;
         let role = |reply: Reply| serde_json::from_slice::<serde_json::Value>(&reply.body).ok();
         let health = reply.ok().and_then(Result::ok).and_then(role);
         let leads = health.is_some_and(|health| health["role"] == "leader");
@@ -224,25 +224,27 @@ impl Coordinators {
         leads
     }
 
-    async fn ask(
+    async fn send_request(
         &self,
         address: &str,
-        ask: &Ask,
+        ask: &HttpRequest,
         request: &MetaRequest,
     ) -> Result<MetaReply, MetaError> {
         let framed = match &self.calls {
-            Some(calls) if uses_frames(request) => calls.ask(address, &ask.body, ask.timeout).await,
-            _ => Err(NoAnswer::NotSent),
+            Some(calls) if uses_frames(request) => {
+                calls.send_request(address, &ask.body, ask.timeout).await
+            }
+            _ => Err(NoResponse::NotSent),
         };
         match framed {
             Ok(body) => decode(address, &body),
-            Err(NoAnswer::Late) => {
+            Err(NoResponse::Late) => {
                 let (address, waited) = (address.into(), ask.timeout);
                 Err(lost(&HttpError::Silent { address, waited }, request))
             }
             // Its number protects the change from being carried out twice. But the failure of the
             // second attempt does not show that nothing was changed.
-            Err(NoAnswer::Lost) if request.changes() => {
+            Err(NoResponse::Lost) if request.changes() => {
                 let again = self.ask_over_http(address, ask, request).await;
                 let has_result = matches!(&again, Ok(MetaReply::Changed(it)) if it.outcome.is_ok());
                 if has_result {
@@ -258,7 +260,7 @@ impl Coordinators {
     async fn ask_over_http(
         &self,
         address: &str,
-        ask: &Ask,
+        ask: &HttpRequest,
         request: &MetaRequest,
     ) -> Result<MetaReply, MetaError> {
         let reply = self

@@ -15,10 +15,10 @@ use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::ask::Ask;
 use crate::connect::Connector;
 use crate::download::Download;
 use crate::error::{NativeError, successful};
+use crate::request::HttpRequest;
 use crate::s3::{GOOD_FOR_S, MAX_RESPONSE_BYTES, PATH, S3, Settings, Target};
 use crate::transport::{Payload, Transport};
 
@@ -36,7 +36,7 @@ pub struct Native {
 
 /// Response to a put.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct PutAnswer {
+pub struct PutResponse {
     /// Name of the bucket.
     pub bucket: String,
     /// Key of the object.
@@ -191,13 +191,13 @@ impl Native {
         length: Option<u64>,
         headers: HeaderMap,
         body: S,
-    ) -> Result<PutAnswer, NativeError>
+    ) -> Result<PutResponse, NativeError>
     where
         S: Stream<Item = Result<Bytes, E>> + Send + Sync + 'static,
         E: Into<Box<dyn Error + Send + Sync>> + 'static,
     {
-        let answer = self.upload(bucket, key, length, headers, body).await?;
-        self.parse(answer).await
+        let response = self.upload(bucket, key, length, headers, body).await?;
+        self.parse(response).await
     }
 
     /// Stores an object, over any API. Returns the response.
@@ -343,14 +343,14 @@ impl Native {
             }
         };
         let target = self.sign(method.as_str(), &path, GOOD_FOR_S.into());
-        let ask = Ask::public(method, target, headers);
+        let ask = HttpRequest::public(method, target, headers);
         successful(self.transport.send(&self.address, ask, payload).await).await
     }
 
     async fn json<T: DeserializeOwned>(&self, path: &str, query: &str) -> Result<T, NativeError> {
         let target = self.sign("GET", path, GOOD_FOR_S.into()) + query;
-        let ask = Ask::public(Method::GET, target, HeaderMap::new());
-        let sending = self.transport.send(&self.address, ask, Payload::EMPTY);
+        let request = HttpRequest::public(Method::GET, target, HeaderMap::new());
+        let sending = self.transport.send(&self.address, request, Payload::EMPTY);
         self.parse(successful(sending.await).await?).await
     }
 

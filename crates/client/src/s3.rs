@@ -13,10 +13,10 @@ use domain::sigv4::{AccessKey, Unsigned};
 use domain::timestamp::stamp;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 
-use crate::ask::{Ask, GATEWAY_TIMEOUT, HttpError};
 use crate::connect::Connector;
 use crate::download::Download;
 use crate::error::{NativeError, successful};
+use crate::request::{GATEWAY_TIMEOUT, HttpError, HttpRequest};
 use crate::transport::{Payload, Transport};
 
 /// Characters that are not escaped in a query.
@@ -107,7 +107,7 @@ impl S3 {
 
     /// Sends a request with a document, which may be empty. Returns the headers and the document of
     /// the response.
-    pub async fn ask(
+    pub async fn send_request(
         &self,
         method: Method,
         target: Target<'_>,
@@ -129,8 +129,8 @@ impl S3 {
         headers: HeaderMap,
         payload: Payload,
     ) -> Result<Download, HttpError> {
-        let ask = self.sign(method, target, headers)?;
-        self.transport.send(self.address(), ask, payload).await
+        let request = self.sign(method, target, headers)?;
+        self.transport.send(self.address(), request, payload).await
     }
 
     /// Returns the address of the store.
@@ -143,7 +143,7 @@ impl S3 {
         method: Method,
         target: Target<'_>,
         mut headers: HeaderMap,
-    ) -> Result<Ask, HttpError> {
+    ) -> Result<HttpRequest, HttpError> {
         let settings = &self.settings;
         let path = target.path(settings.is_virtual);
         let pairs = target.pairs();
@@ -163,7 +163,7 @@ impl S3 {
         };
 
         let mark = if query.is_empty() { "" } else { "?" };
-        let ask = Ask::public(method, format!("{path}{mark}{query}"), headers);
+        let ask = HttpRequest::public(method, format!("{path}{mark}{query}"), headers);
         Ok(ask.header("host", &settings.host).timeout(settings.timeout))
     }
 

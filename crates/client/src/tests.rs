@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::native::tests::Epoch;
 use crate::s3::Target;
-use crate::{Ask, Connector, Http, HttpError, Native, NativeError, S3, Stream};
+use crate::{Connector, Http, HttpError, HttpRequest, Native, NativeError, S3, Stream};
 
 /// A server that sends the same bytes on each connection, and then only reads. Without any, it
 /// closes the connection.
@@ -55,7 +55,7 @@ async fn ask_s3(server: Arc<Server>, method: Method) -> NativeError {
         region: "region".into(),
     };
     let s3 = S3::new(server, Arc::new(Epoch), "a:1", key);
-    let asking = s3.ask(method, Target::default(), HeaderMap::new(), "");
+    let asking = s3.send_request(method, Target::default(), HeaderMap::new(), "");
     asking.await.unwrap_err()
 }
 
@@ -114,8 +114,8 @@ async fn long_responses_are_refused() {
         "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n2\r\nab\r\n2\r\ncd\r\n",
     ] {
         let http = Http::new(server(Some(response)), Arc::new(Epoch), None);
-        let ask = Ask::new(Method::GET, "/").max_reply_bytes(3);
-        let sent = http.send("a:1", &ask).await;
+        let request = HttpRequest::new(Method::GET, "/").max_reply_bytes(3);
+        let sent = http.send("a:1", &request).await;
         assert!(matches!(sent, Err(HttpError::Invalid { .. })), "{sent:?}");
     }
 }
@@ -126,9 +126,9 @@ fn idle_connections_close_in_the_same_order_in_each_run() {
     async fn run() -> Vec<String> {
         let server = server(Some("HTTP/1.1 204 No Content\r\n\r\n"));
         let http = Http::new(server.clone(), Arc::new(Epoch), None);
-        let ask = Ask::new(Method::GET, "/");
+        let request = HttpRequest::new(Method::GET, "/");
         for port in 1..=12 {
-            http.send(&format!("a:{port}"), &ask).await.unwrap();
+            http.send(&format!("a:{port}"), &request).await.unwrap();
         }
         assert!(server.closed.lock().is_empty());
 

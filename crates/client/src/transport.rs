@@ -4,7 +4,7 @@
 //! - **Timeouts restart with each piece of a body** that is sent or received. So a large body over
 //!   a slow connection succeeds, but a stopped process is still noticed.
 //! - **A pooled connection may have been closed** since its last use. If a connection breaks, the
-//!   request is sent once more on a new one. [`Ask::once`] disables that for requests that must not
+//!   request is sent once more on a new one. [`HttpRequest::once`] disables that for requests that must not
 //!   be carried out twice.
 //! - **A response that is read into memory has a size limit.**
 //!
@@ -24,9 +24,9 @@ pub use self::body::Payload;
 use self::body::{Activity, Body};
 pub(crate) use self::pool::PoolSettings;
 use self::pool::{Pool, SendError, SingleConnection};
-use crate::ask::{Ask, HttpError, Reply, causes};
 use crate::connect::Connector;
 use crate::download::Download;
+use crate::request::{HttpError, HttpRequest, Reply, causes};
 
 /// Connections to any number of addresses. Clones share them.
 #[derive(Clone)]
@@ -71,54 +71,60 @@ impl Transport {
         }
     }
 
-    /// Sends `ask`, and returns the complete response, whatever its status.
-    pub(crate) async fn exchange(&self, address: &str, ask: &Ask) -> Result<Reply, HttpError> {
+    /// Sends `request`, and returns the complete response, whatever its status.
+    pub(crate) async fn exchange(
+        &self,
+        address: &str,
+        request: &HttpRequest,
+    ) -> Result<Reply, HttpError> {
         let attempt = |connection| async move {
-            let payload = Payload::Bytes(ask.body.clone());
-            let response = self.attempt(connection, address, ask, payload).await?;
-            let mut download = Download::new(response, address, ask);
+            let payload = Payload::Bytes(request.body.clone());
+            let response = self.attempt(connection, address, request, payload).await?;
+            let mut download = Download::new(response, address, request);
             Ok(Reply {
-                body: download.bytes(ask.max_reply_bytes).await?,
+                body: download.bytes(request.max_reply_bytes).await?,
                 status: download.status,
                 headers: download.headers,
             })
         };
-        repeat_if_broken(ask, attempt).await
+        repeat_if_broken(request, attempt).await
     }
 
-    /// Sends `ask` with `payload` as its body. Returns as soon as the head of the response has
+    /// Sends `request` with `payload` as its body. Returns as soon as the head of the response has
     /// arrived, whatever its status.
     pub(crate) fn send<'a>(
         &'a self,
         address: &'a str,
-        mut ask: Ask,
+        mut request: HttpRequest,
         payload: Payload,
     ) -> BoxFuture<'a, Result<Download, HttpError>> {
         Box::pin(async move {
             let response = match payload {
                 Payload::Bytes(bytes) => {
-                    ask.body = bytes;
-                    let payload = || Payload::Bytes(ask.body.clone());
-                    let attempt = |connection| self.attempt(connection, address, &ask, payload());
-                    repeat_if_broken(&ask, attempt).await?
+                    request.body = bytes;
+                    let payload = || Payload::Bytes(request.body.clone());
+                    let attempt =
+                        |connection| self.attempt(connection, address, &request, payload());
+                    repeat_if_broken(&request, attempt).await?
                 }
                 stream => {
-                    self.attempt(Connection::Kept, address, &ask, stream)
+                    self.attempt(Connection::Kept, address, &request, stream)
                         .await?
                 }
             };
-            Ok(Download::new(response, address, &ask))
+            Ok(Download::new(response, address, &request))
         })
     }
 
-    /// Sends `ask` once, on a connection that no other request uses.
+    /// Sends `request` once, on a connection that no other request uses.
     pub(crate) async fn send_alone(
         &self,
         address: &str,
-        ask: &Ask,
+        request: &HttpRequest,
     ) -> Result<Response<Incoming>, HttpError> {
-        let payload = Payload::Bytes(ask.body.clone());
-        self.attempt(Connection::New, address, ask, payload).await
+        let payload = Payload::Bytes(request.body.clone());
+        self.attempt(Connection::New, address, request, payload)
+            .await
     }
 
     /// Sends a request once, and waits for the head of the response.
@@ -126,7 +132,7 @@ impl Transport {
         &self,
         connection: Connection,
         address: &str,
-        ask: &Ask,
+        ask: &HttpRequest,
         payload: Payload,
     ) -> Result<Response<Incoming>, HttpError> {
         let activity = Activity::begin();
@@ -150,21 +156,21 @@ impl Transport {
 }
 
 async fn repeat_if_broken<T, F>(
-    ask: &Ask,
+    request: &HttpRequest,
     attempt: impl Fn(Connection) -> F,
 ) -> Result<T, HttpError>
 where
     F: Future<Output = Result<T, HttpError>>,
 {
     match attempt(Connection::Kept).await {
-        Err(HttpError::Broken { .. }) if ask.repeatable => attempt(Connection::New).await,
+        Err(HttpError::Broken { .. }) if request.repeatable => attempt(Connection::New).await,
         ended => ended,
     }
 }
 
 fn build(
     address: &str,
-    ask: &Ask,
+    ask: &HttpRequest,
     payload: Payload,
     activity: Activity,
 ) -> Result<Request<Body>, HttpError> {

@@ -83,7 +83,7 @@ impl Discovery {
         let addresses: BTreeSet<&String> = addresses.collect();
         let asked = addresses
             .iter()
-            .map(|address| transport::ask(self, address, &Message::GetState, EVERY));
+            .map(|address| transport::send_request(self, address, &Message::GetState, EVERY));
         let responses = join_all(asked.collect::<Vec<_>>()).await;
 
         let mut answering = BTreeMap::<u64, Vec<&String>>::new();

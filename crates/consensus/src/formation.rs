@@ -216,15 +216,15 @@ impl Formation {
     /// Answers a message of another coordinator. Errors are returned as a refusal with a reason.
     pub fn handle(&self, bytes: Bytes) -> BoxFuture<'_, Bytes> {
         Box::pin(async move {
-            let answer = match wire::decode::<Message>(&bytes) {
-                Ok(message) => self.answer(message).await,
+            let response = match wire::decode::<Message>(&bytes) {
+                Ok(message) => self.respond_to(message).await,
                 Err(why) => PeerResponse::Refused(why),
             };
-            wire::encode(&answer)
+            wire::encode(&response)
         })
     }
 
-    async fn answer(&self, message: Message) -> PeerResponse {
+    async fn respond_to(&self, message: Message) -> PeerResponse {
         match message {
             Message::GetState => PeerResponse::State(self.state()),
             Message::Join(key, node) => {
@@ -250,7 +250,7 @@ impl Formation {
                 let state = self.inner.state.borrow().clone();
                 match state {
                     FormationState::Member(mine, me, group) if mine == key && me == to => {
-                        group.answer(from, ask).await
+                        group.respond_to(from, ask).await
                     }
                     FormationState::Member(mine, me, _) => PeerResponse::Refused(format!(
                         "{} is coordinator {me} of cluster {:032x} in generation {}, not \
@@ -413,7 +413,7 @@ impl Formation {
             .filter(|peer| **peer != config.own)
             .collect();
         let answers = join_all(others.iter().map(|peer| {
-            transport::ask(
+            transport::send_request(
                 config.transport.as_ref(),
                 peer,
                 &Message::GetState,
@@ -421,8 +421,8 @@ impl Formation {
             )
         }));
         let mut problem = None;
-        for (peer, answer) in others.iter().zip(answers.await) {
-            match answer {
+        for (peer, response) in others.iter().zip(answers.await) {
+            match response {
                 Ok(PeerResponse::State(MemberState::Uninitialized(list)))
                     if list == config.peers => {}
                 Ok(PeerResponse::State(MemberState::Uninitialized(list))) => {
@@ -471,7 +471,7 @@ impl Formation {
         let config = &self.inner.config;
         let (key, members) = group.initial_members();
         for (node, address) in members.iter().filter(|(_, address)| *address != config.own) {
-            let told = transport::ask(
+            let told = transport::send_request(
                 config.transport.as_ref(),
                 address,
                 &Message::Join(key, *node),

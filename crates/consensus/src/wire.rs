@@ -34,13 +34,13 @@ pub(crate) enum Message {
         key: ClusterKey,
         from: u64,
         to: u64,
-        ask: Ask,
+        ask: MemberRequest,
     },
 }
 
 /// A request to a member.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Ask {
+pub(crate) enum MemberRequest {
     Append(Append),
     Vote(VoteMessage),
     PreVote(VoteMessage),
@@ -72,7 +72,7 @@ pub(crate) enum Ask {
     },
     /// From the leader: returns the member's last vote.
     Ballot,
-    /// Like [`Ask::ReadIndex`], with the last vote of the sender, which it has looked up after its
+    /// Like [`MemberRequest::ReadIndex`], with the last vote of the sender, which it has looked up after its
     /// reads began.
     ReadIndexWith(StoredVote),
 }
@@ -139,16 +139,16 @@ pub(crate) enum PeerResponse {
     Snapshot {
         ballot: StoredVote,
     },
-    /// To [`Ask::TransferLeader`].
+    /// To [`MemberRequest::TransferLeader`].
     Transferred,
     /// To all requests: this member has lost entries that it acknowledged, and does not take part
     /// any more.
     RolledBack(String),
     /// The request was refused, with the reason.
     Refused(String),
-    /// To [`Ask::Report`].
+    /// To [`MemberRequest::Report`].
     Report(MemberReport),
-    /// To [`Ask::Ballot`].
+    /// To [`MemberRequest::Ballot`].
     Ballot(Option<StoredVote>),
 }
 
@@ -272,16 +272,16 @@ pub fn name_of(request: &[u8]) -> &'static str {
         Ok(Message::GetState) => "who are you?",
         Ok(Message::Join(..)) => "join",
         Ok(Message::Member { ask, .. }) => match ask {
-            Ask::Append(append) if append.entries.is_empty() => "heartbeat",
-            Ask::Append(_) => "append",
-            Ask::Vote(_) => "vote for me",
-            Ask::PreVote(_) => "would you vote?",
-            Ask::TransferLeader { .. } => "lead",
-            Ask::RolledBack(_) => "you lost entries",
-            Ask::ReadIndex | Ask::ReadIndexWith(_) => "read",
-            Ask::Ballot => "do I lead?",
-            Ask::Snapshot { .. } => "snapshot",
-            Ask::Report { .. } => "compare",
+            MemberRequest::Append(append) if append.entries.is_empty() => "heartbeat",
+            MemberRequest::Append(_) => "append",
+            MemberRequest::Vote(_) => "vote for me",
+            MemberRequest::PreVote(_) => "would you vote?",
+            MemberRequest::TransferLeader { .. } => "lead",
+            MemberRequest::RolledBack(_) => "you lost entries",
+            MemberRequest::ReadIndex | MemberRequest::ReadIndexWith(_) => "read",
+            MemberRequest::Ballot => "do I lead?",
+            MemberRequest::Snapshot { .. } => "snapshot",
+            MemberRequest::Report { .. } => "compare",
         },
         Err(_) => "unknown",
     }
@@ -326,7 +326,7 @@ mod tests {
             },
             from: 1,
             to: 2,
-            ask: Ask::Append(Append::of(append.clone().into_raft().unwrap())),
+            request: MemberRequest::Append(Append::of(append.clone().into_raft().unwrap())),
         };
 
         let again: Message = decode(&encode(&message)).unwrap();

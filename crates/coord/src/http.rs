@@ -42,7 +42,7 @@ pub const ROUTES: [&str; 5] = [
 ];
 
 /// The largest request of a gateway. A command with a full extent is much smaller.
-const MAX_QUESTION: usize = 4 << 20;
+const MAX_REQUEST: usize = 4 << 20;
 
 /// The largest message between coordinators. It contains some log entries, and the last one may be
 /// as large as an entry can be.
@@ -71,10 +71,10 @@ pub struct Health {
 }
 
 /// Returns the present state of the coordinator.
-pub type AskHealth = Arc<dyn Fn() -> Health + Send + Sync>;
+pub type HealthCheck = Arc<dyn Fn() -> Health + Send + Sync>;
 
 /// Returns the routes that need no credentials.
-pub fn health_router(ask: AskHealth) -> Router {
+pub fn health_router(request: HealthCheck) -> Router {
     Router::new()
         .route(
             "/healthz",
@@ -82,10 +82,10 @@ pub fn health_router(ask: AskHealth) -> Router {
         )
         .route("/readyz", get(ready))
         .route("/v1/coord/healthz", get(health))
-        .with_state(ask)
+        .with_state(request)
 }
 
-async fn health(State(ask): State<AskHealth>, over: Option<Extension<OverTls>>) -> Response {
+async fn health(State(ask): State<HealthCheck>, over: Option<Extension<OverTls>>) -> Response {
     let health = ask();
     let role = if health.leads { "leader" } else { "follower" };
     let leader = health
@@ -95,7 +95,7 @@ async fn health(State(ask): State<AskHealth>, over: Option<Extension<OverTls>>) 
     Json(serde_json::json!({"status": "ok", "role": role, "leader_url": leader})).into_response()
 }
 
-async fn ready(State(ask): State<AskHealth>) -> Response {
+async fn ready(State(ask): State<HealthCheck>) -> Response {
     match ask().not_ready {
         None => Json(serde_json::json!({"status": "ready"})).into_response(),
         Some(why) => failure(ErrorCode::Unavailable, &why),
@@ -184,32 +184,32 @@ fn not_leader(leader: Option<&str>, over_tls: bool) -> Response {
 /// Returns the metadata seam over HTTP. It must be wrapped in the peer layer.
 pub fn rpc_router(meta: Arc<dyn Metadata>) -> Router {
     Router::new()
-        .route(routes::COORD_RPC, post(question).get(questions))
+        .route(routes::COORD_RPC, post(serve_call).get(serve_calls))
         .with_state(meta)
 }
 
-async fn questions(State(meta): State<Arc<dyn Metadata>>, request: Request) -> Response {
+async fn serve_calls(State(meta): State<Arc<dyn Metadata>>, request: Request) -> Response {
     accept_calls(request, routes::COORD_RPC, move |call| {
         let meta = meta.clone();
         async move {
             let request = domain::codec::decode(&call).ok()?;
-            Some(domain::codec::encode(&rpc::answer(&*meta, request).await).into())
+            Some(domain::codec::encode(&rpc::respond_to(&*meta, request).await).into())
         }
     })
 }
 
-async fn question(
+async fn serve_call(
     State(meta): State<Arc<dyn Metadata>>,
     over: Option<Extension<OverTls>>,
     body: Body,
 ) -> Response {
-    let body = match axum::body::to_bytes(body, MAX_QUESTION).await {
+    let body = match axum::body::to_bytes(body, MAX_REQUEST).await {
         Ok(body) => body,
         Err(error) => return unread(error, "a question has at most 4 MiB"),
     };
 
-    let answer: Result<MetaReply, MetaError> = match domain::codec::decode::<MetaRequest>(&body) {
-        Ok(request) => rpc::answer(&*meta, request).await,
+    let response: Result<MetaReply, MetaError> = match domain::codec::decode::<MetaRequest>(&body) {
+        Ok(request) => rpc::respond_to(&*meta, request).await,
         Err(error) => {
             return (
                 StatusCode::BAD_REQUEST,
@@ -219,10 +219,10 @@ async fn question(
         }
     };
 
-    if let Err(MetaError::NotLeader { leader }) = &answer {
+    if let Err(MetaError::NotLeader { leader }) = &response {
         return not_leader(leader.as_deref(), over.is_some());
     }
-    let bytes = Bytes::from(domain::codec::encode(&answer));
+    let bytes = Bytes::from(domain::codec::encode(&response));
     ([(header::CONTENT_TYPE, "application/octet-stream")], bytes).into_response()
 }
 

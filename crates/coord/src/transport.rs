@@ -6,7 +6,7 @@ use ::http::{Method, StatusCode};
 use api::routes;
 use async_trait::async_trait;
 use bytes::Bytes;
-use client::{Ask, Calls, Http, NoAnswer};
+use client::{Calls, Http, HttpRequest, NoResponse};
 use consensus::{Transport, Unreachable};
 
 /// Carries messages in frames, and over HTTP if they are long or frames are not available.
@@ -35,13 +35,13 @@ impl Transport for HttpTransport {
             to: address.into(),
             why,
         };
-        match self.calls.ask(address, &request, timeout).await {
-            Ok(answer) => return Ok(answer),
-            Err(NoAnswer::Late) => return Err(lost(format!("no response for {timeout:?}"))),
-            Err(NoAnswer::NotSent | NoAnswer::Lost) => {}
+        match self.calls.send_request(address, &request, timeout).await {
+            Ok(response) => return Ok(response),
+            Err(NoResponse::Late) => return Err(lost(format!("no response for {timeout:?}"))),
+            Err(NoResponse::NotSent | NoResponse::Lost) => {}
         }
 
-        let ask = Ask::new(Method::POST, routes::COORD_RAFT)
+        let ask = HttpRequest::new(Method::POST, routes::COORD_RAFT)
             .body(request)
             .timeout(timeout);
         let reply = self

@@ -212,8 +212,8 @@ pub(crate) fn listen_on<T: Send + 'static>(
     tokio::spawn(async move {
         while let Some(silent_at) = waiting.iter().map(Waiting::silent_at).min() {
             match timeout_at(silent_at, asked.next()).await {
-                Ok(Some(answer)) => {
-                    waiting.retain(|waiting| (waiting.shard, waiting.node) != asked_of(&answer))
+                Ok(Some(response)) => {
+                    waiting.retain(|waiting| (waiting.shard, waiting.node) != asked_of(&response))
                 }
                 Ok(None) => return,
                 Err(_) => _ = suspect_silent(&nodes, &mut waiting),
@@ -273,8 +273,8 @@ impl<'a> Reading<'a> {
 
         let (chunk, part) = (self.chunk, self.part.clone());
         self.asked.push(Box::pin(async move {
-            let answer = read_from_node(&peer, &chunk, &part).await;
-            (node, peer, answer)
+            let response = read_from_node(&peer, &chunk, &part).await;
+            (node, peer, response)
         }));
 
         true
@@ -292,7 +292,7 @@ impl<'a> Reading<'a> {
                 .flatten()
                 .fold(deadline, Instant::min);
             match timeout_at(wake, self.asked.next()).await {
-                Ok(Some(answer)) => match self.judge(answer) {
+                Ok(Some(response)) => match self.judge(response) {
                     Some(bytes) => return Ok(bytes),
                     None => _ = self.ask_next(),
                 },
@@ -323,7 +323,7 @@ impl<'a> Reading<'a> {
         while self.asked.len() < usize::from(copies) && self.ask_next() {}
         while good.len() < usize::from(copies) {
             match timeout_at(deadline, self.asked.next()).await {
-                Ok(Some(answer)) => match self.judge(answer) {
+                Ok(Some(response)) => match self.judge(response) {
                     Some(bytes) if self.chunk.id.names(&bytes) => good.push(bytes),
                     _ => _ = self.ask_next(),
                 },
@@ -339,10 +339,13 @@ impl<'a> Reading<'a> {
     }
 
     /// Returns the bytes if they are good. Otherwise records the error.
-    fn judge(&mut self, answer: (NodeView, Arc<Peer>, Result<Bytes, ChunkError>)) -> Option<Bytes> {
-        let (node, peer, answer) = answer;
+    fn judge(
+        &mut self,
+        response: (NodeView, Arc<Peer>, Result<Bytes, ChunkError>),
+    ) -> Option<Bytes> {
+        let (node, peer, response) = response;
         self.waiting.retain(|waiting| waiting.node != node.id);
-        let error = match answer {
+        let error = match response {
             Ok(bytes) => return Some(bytes),
             Err(error) => error,
         };
@@ -418,13 +421,13 @@ pub(crate) async fn read_from_node(
         peer.stats.begin_get(peer.store.pieces_received()),
         Instant::now(),
     );
-    let answer = fetch_checked(peer, chunk, part).await;
-    match &answer {
+    let response = fetch_checked(peer, chunk, part).await;
+    match &response {
         Ok(bytes) => peer.stats.get_took(bytes.len(), begun.elapsed()),
         Err(ChunkError::Unreachable { .. }) => {}
         Err(_) => peer.stats.get_answered(),
     }
-    answer
+    response
 }
 
 async fn fetch_checked(peer: &Peer, chunk: &ChunkRef, part: &Part) -> Result<Bytes, ChunkError> {

@@ -140,7 +140,9 @@ impl<'a> Reading<'a> {
             .filter(|index| self.is_trusted(*index))
             .collect();
         let healthy = trusted.len() == self.wanted.len();
-        trusted.into_iter().for_each(|index| _ = self.ask(index));
+        trusted
+            .into_iter()
+            .for_each(|index| _ = self.send_request(index));
         if !healthy {
             self.widen(self.lacking());
         }
@@ -163,7 +165,7 @@ impl<'a> Reading<'a> {
                 .map(|(_, until)| *until)
                 .chain(silent_at);
             match timeout_at(times.fold(deadline, Instant::min), self.asked.next()).await {
-                Ok(Some(answer)) => self.judge(answer),
+                Ok(Some(response)) => self.judge(response),
                 Ok(None) => {}
                 Err(_) if Instant::now() >= deadline => return Err(self.failure()),
                 Err(_) => self.handle_timeout(),
@@ -183,7 +185,7 @@ impl<'a> Reading<'a> {
     }
 
     /// Asks the next node for a shard. Returns `false` if there is none.
-    fn ask(&mut self, index: u8) -> bool {
+    fn send_request(&mut self, index: u8) -> bool {
         self.tried.insert(index);
         let Some((node, peer)) = self.candidates[usize::from(index)].pop_front() else {
             return false;
@@ -207,8 +209,8 @@ impl<'a> Reading<'a> {
         });
 
         self.asked.push(Box::pin(async move {
-            let answer = read_from_node(&peer, &chunk, &part).await;
-            (index, node, peer, answer)
+            let response = read_from_node(&peer, &chunk, &part).await;
+            (index, node, peer, response)
         }));
 
         true
@@ -235,7 +237,7 @@ impl<'a> Reading<'a> {
             if more == 0 {
                 break;
             }
-            more -= usize::from(self.ask(index));
+            more -= usize::from(self.send_request(index));
         }
         !self.asked.is_empty()
     }
@@ -269,11 +271,11 @@ impl<'a> Reading<'a> {
     }
 
     /// Keeps the bytes if they are good. Otherwise records the error and requests another shard.
-    fn judge(&mut self, (index, node, peer, answer): Fetched) {
+    fn judge(&mut self, (index, node, peer, response): Fetched) {
         self.waiting
             .retain(|waiting| (waiting.shard, waiting.node) != (index, node.id));
         self.on_time.retain(|(asked, _)| *asked != (index, node.id));
-        let error = match answer {
+        let error = match response {
             Ok(bytes) => {
                 self.have.insert(index, bytes);
                 return;
@@ -294,7 +296,7 @@ impl<'a> Reading<'a> {
         }
 
         self.errors.push((index, node.id, error));
-        if !self.ask(index) {
+        if !self.send_request(index) {
             self.widen(self.lacking());
         }
     }

@@ -259,16 +259,16 @@ impl<'a> Writing<'a> {
         let is_over = self.waiting.0.clone();
         tokio::spawn(request_id::carry(async move {
             let shard = &request.stripe.shards[index];
-            let answer = put(&nodes, &peer, (shard.id, shard.crc), &shard.bytes, &is_over).await;
+            let response = put(&nodes, &peer, (shard.id, shard.crc), &shard.bytes, &is_over).await;
             // If the write has failed, the receiver is gone.
-            sender.send((index as u8, id, answer)).await.ok();
+            sender.send((index as u8, id, response)).await.ok();
         }));
     }
 
-    fn note(&mut self, (index, id, answer): ShardAck) {
+    fn note(&mut self, (index, id, response): ShardAck) {
         let place = &mut self.places[usize::from(index)];
         place.pending.retain(|(node, ..)| *node != id);
-        match answer {
+        match response {
             Ok(incarnation) => place.good.push((id, incarnation)),
             Err(error) => {
                 tracing::debug!(node = %id, shard = index, %error, "put failed");
@@ -315,8 +315,8 @@ impl<'a> Writing<'a> {
             let waiting = open.iter().any(|index| !self.places[*index].is_late(now));
             if open.is_empty() || (enough && !waiting) {
                 // Answers that have arrived in the meantime count as well.
-                while let Ok(answer) = self.answers.try_recv() {
-                    self.note(answer);
+                while let Ok(response) = self.answers.try_recv() {
+                    self.note(response);
                 }
                 return Ok(());
             }
@@ -333,8 +333,8 @@ impl<'a> Writing<'a> {
                 .min();
             // The view may say meanwhile that a node is down.
             let wake = wake.unwrap_or(now + ASK_MORE_AFTER);
-            if let Ok(Some(answer)) = timeout_at(wake, self.answers.recv()).await {
-                self.note(answer);
+            if let Ok(Some(response)) = timeout_at(wake, self.answers.recv()).await {
+                self.note(response);
             }
         }
     }
@@ -372,11 +372,11 @@ impl<'a> Writing<'a> {
             self.answers,
             late,
             request.hold.clone(),
-            move |(index, node, answer)| {
+            move |(index, node, response)| {
                 Some(LateReplica {
                     shard: ShardAt { class, unit, index },
                     node,
-                    incarnation: answer.ok()?,
+                    incarnation: response.ok()?,
                 })
             },
         );

@@ -90,8 +90,8 @@ pub(crate) fn send_late<A: Send + 'static>(
     replica: impl Fn(A) -> Option<LateReplica> + Send + 'static,
 ) {
     tokio::spawn(async move {
-        while let Some(answer) = answers.recv().await {
-            if let Some(replica) = replica(answer) {
+        while let Some(response) = answers.recv().await {
+            if let Some(replica) = replica(response) {
                 let hold = hold.clone();
                 late.try_send(LateAck { replica, hold }).ok();
             }
@@ -333,9 +333,9 @@ impl<'a> Writing<'a> {
         }
     }
 
-    fn note(&mut self, (id, answer): ReplicaAck) {
+    fn note(&mut self, (id, response): ReplicaAck) {
         self.pending.retain(|(node, _)| *node != id);
-        match answer {
+        match response {
             Ok(incarnation) => self.good.push((id, incarnation)),
             Err(error) => {
                 tracing::debug!(node = %id, %error, "put failed");
@@ -367,9 +367,9 @@ impl<'a> Writing<'a> {
                 }
             }
             match timeout_at(ask_more_at, self.answers.recv()).await {
-                Ok(Some(answer)) => {
-                    let failed = answer.1.is_err();
-                    self.note(answer);
+                Ok(Some(response)) => {
+                    let failed = response.1.is_err();
+                    self.note(response);
                     if failed && !self.has_copies() {
                         self.start_next();
                     }
@@ -399,7 +399,7 @@ impl<'a> Writing<'a> {
                 .max()
                 .unwrap_or_default();
             match timeout_at(begun + extra_wait, self.answers.recv()).await {
-                Ok(Some(answer)) => self.note(answer),
+                Ok(Some(response)) => self.note(response),
                 Ok(None) | Err(_) => break,
             }
         }
@@ -422,11 +422,11 @@ impl<'a> Writing<'a> {
             self.answers,
             late,
             request.hold.clone(),
-            move |(node, answer)| {
+            move |(node, response)| {
                 Some(LateReplica {
                     shard,
                     node,
-                    incarnation: answer.ok()?,
+                    incarnation: response.ok()?,
                 })
             },
         );
@@ -496,15 +496,15 @@ pub(crate) async fn put(
 ) -> Result<Incarnation, ChunkError> {
     let begun = Instant::now();
     let mut put = std::pin::pin!(put_with_retries(peer, chunk, bytes, is_over, begun));
-    let answer = match timeout_at(begun + SILENT_AFTER, put.as_mut()).await {
-        Ok(answer) => answer,
+    let response = match timeout_at(begun + SILENT_AFTER, put.as_mut()).await {
+        Ok(response) => response,
         Err(_) => {
             nodes.mark_slow_and_probe(peer);
             put.await
         }
     };
 
-    match answer {
+    match response {
         Ok(stored) => {
             peer.stats.put_took(begun.elapsed());
             Ok(stored.incarnation)
@@ -539,7 +539,7 @@ async fn put_with_retries(
                 if sent.elapsed() >= CHUNK_TIMEOUT
                     && begun.elapsed() < SLOW_PUT_WITHIN
                     && !is_over.load(Ordering::Relaxed) => {}
-            answer => return answer,
+            response => return response,
         }
     }
 }

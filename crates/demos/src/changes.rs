@@ -111,13 +111,13 @@ impl Stage {
         } else {
             "followed the feed"
         };
-        let answer = format!(
+        let response = format!(
             "{how}: {} copied, {} deleted",
             sum("copied"),
             sum("deleted")
         );
         if ran.code == Some(0) {
-            Ok(answer)
+            Ok(response)
         } else {
             self.command_answer(ran, "")
         }
@@ -165,7 +165,7 @@ impl Stage {
                 query: &[("notification", "")],
             };
             self.s3()?
-                .ask(Method::PUT, place, HeaderMap::new(), RULES)
+                .send_request(Method::PUT, place, HeaderMap::new(), RULES)
                 .await?;
         }
         self.command_answer(ran, "gets events")

@@ -26,11 +26,11 @@ impl Stage {
     /// Takes the chunks from the metadata if the response lists only the last ones. That happens
     /// if an upload takes more than 30 s.
     async fn list_all_chunks(&self, uploaded: &mut Uploaded) -> Result<(), DemoError> {
-        let Ok(answer) = &mut uploaded.answer else {
+        let Ok(response) = &mut uploaded.answer else {
             return Ok(());
         };
-        let listed: u64 = answer.chunks.iter().map(|it| u64::from(it.size)).sum();
-        if listed == answer.size || !answer.stripes.is_empty() {
+        let listed: u64 = response.chunks.iter().map(|it| u64::from(it.size)).sum();
+        if listed == response.size || !response.stripes.is_empty() {
             return Ok(());
         }
 
@@ -41,7 +41,7 @@ impl Stage {
             size: chunk.size as u32,
             replicas: chunk.replicas,
         });
-        answer.chunks = chunks.collect();
+        response.chunks = chunks.collect();
         Ok(())
     }
 
@@ -254,12 +254,12 @@ impl Stage {
             .flat_map(|gateway| names.iter().map(move |name| (*gateway, name)))
         {
             let native = self.cluster.native(gateway, &self.kid)?;
-            let answer = match fetch(native, name.clone(), HeaderMap::new()).await {
+            let response = match fetch(native, name.clone(), HeaderMap::new()).await {
                 Ok(downloaded) => self.downloaded(name, downloaded)?,
                 Err(error) => self.refused(error)?,
             };
-            if !answer.ends_with("equal") {
-                wrong.push(format!("{name} through {gateway}: {answer}"));
+            if !response.ends_with("equal") {
+                wrong.push(format!("{name} through {gateway}: {response}"));
             }
         }
 

@@ -7,7 +7,7 @@ use api::admin::ClusterStatus;
 use api::endpoints::requests::Most;
 use api::endpoints::{CHANGE_REPAIRS, CHECK_DATA, PLAN_REPAIRS, RUN_REPAIRS, STATUS};
 use api::repair::{CheckState, DataState, RepairChange, WhatIf};
-use client::Ask;
+use client::HttpRequest;
 use domain::ChunkId;
 use domain::record::Paused;
 use http::Method;
@@ -58,8 +58,9 @@ impl Stage {
         let mut largest = None;
         for host in self.running_hosts() {
             let address = self.cluster.address(host)?;
-            let ask = Ask::new(Method::GET, "/metrics".to_string()).timeout(METRICS_TIMEOUT);
-            let reply = self.cluster.http().send(&address, &ask).await?;
+            let request =
+                HttpRequest::new(Method::GET, "/metrics".to_string()).timeout(METRICS_TIMEOUT);
+            let reply = self.cluster.http().send(&address, &request).await?;
             let text = String::from_utf8_lossy(&reply.body).into_owned();
             let values = text.lines().filter_map(|line| line.strip_prefix(name));
             // An unknown value is -1.

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use client::native::PutAnswer;
+use client::native::PutResponse;
 use client::{Native, NativeError};
 use domain::record::ObjectName;
 use domain::{BucketName, ObjectKey};
@@ -30,7 +30,7 @@ pub struct Upload {
 pub struct Uploaded {
     pub upload: Upload,
     pub sha256: [u8; 32],
-    pub answer: Result<PutAnswer, NativeError>,
+    pub answer: Result<PutResponse, NativeError>,
 }
 
 /// The result of a download.

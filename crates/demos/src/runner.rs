@@ -107,8 +107,8 @@ async fn carry_out(stage: &mut Stage, line: &Line) -> Done {
         Err(problem) => found = Some(format!("error: {problem}")),
         Ok(words) => {
             match stage.perform(&words).await {
-                Ok(answer) if planted => stage.notes.extend(answer),
-                Ok(answer) => found = answer,
+                Ok(response) if planted => stage.notes.extend(response),
+                Ok(response) => found = response,
                 Err(error) => found = Some(format!("error: {error}")),
             }
             // A process that was just started has its address and process id only now.

@@ -81,12 +81,12 @@ impl Stage {
                 away.push((*node, *id, self.cluster.read_chunk(*node, *id)?));
                 self.cluster.remove_chunk(*node, *id)?;
             }
-            let answer = self.get(&read).await;
+            let response = self.get(&read).await;
             for (node, id, bytes) in away {
                 self.cluster.write_chunk(node, id, &bytes)?;
             }
             choices += 1;
-            equal += u64::from(answer?.ends_with(" equal"));
+            equal += u64::from(response?.ends_with(" equal"));
         }
 
         Ok(format!("{equal} of {choices} choices read back equal"))

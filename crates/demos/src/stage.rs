@@ -9,7 +9,7 @@ use std::sync::Arc;
 use api::Clock;
 use api::endpoints::STATUS;
 use client::Download;
-use client::native::{PutAnswer, PutChunk, PutStripe};
+use client::native::{PutChunk, PutResponse, PutStripe};
 use domain::ChunkId;
 use domain::registry::NodeState;
 
@@ -279,7 +279,7 @@ impl Stage {
         name: &str,
         content: Content,
         sha256: [u8; 32],
-        answer: PutAnswer,
+        answer: PutResponse,
     ) -> Result<(), DemoError> {
         let mut places: Vec<ExpectedPlacement> = answer
             .chunks

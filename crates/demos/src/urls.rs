@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use client::{Ask, Native};
+use client::{HttpRequest, Native};
 use domain::urlkey;
 use http::Method;
 
@@ -34,11 +34,11 @@ impl Stage {
     pub(crate) async fn request(&mut self, words: &Words) -> Result<String, DemoError> {
         for _ in 0..TRIES {
             let begun = self.now_s();
-            let answer = self.request_once(words, begun).await?;
+            let response = self.request_once(words, begun).await?;
             // If the signature expires in the current second, the response counts only if it
             // arrives in this second.
             if words.get("expires") != Some("0") || self.now_s() == begun {
-                return Ok(answer);
+                return Ok(response);
             }
         }
         Err(DemoError::deviation(format!(
@@ -51,8 +51,8 @@ impl Stage {
     pub(crate) async fn accepted(&mut self, words: &Words) -> Result<u64, DemoError> {
         let mut line = words.clone();
         line.plain = vec!["request".into(), "GET".into(), words.word(1)?.into()];
-        let answer = self.request_once(&line, self.now_s()).await?;
-        Ok(u64::from(!answer.starts_with("401")))
+        let response = self.request_once(&line, self.now_s()).await?;
+        Ok(u64::from(!response.starts_with("401")))
     }
 
     async fn request_once(&mut self, words: &Words, now_s: i64) -> Result<String, DemoError> {
@@ -64,7 +64,8 @@ impl Stage {
         let text = words.get("text").map(str::to_string);
         let target = url(words, now_s)?;
 
-        let ask = Ask::new(method.clone(), target).body(text.clone().unwrap_or_default());
+        let request =
+            HttpRequest::new(method.clone(), target).body(text.clone().unwrap_or_default());
         let gateway = words
             .get("through")
             .map_or(Ok(ProcessId::GATEWAY), str::parse)?;
@@ -72,19 +73,19 @@ impl Stage {
         let reply = self
             .cluster
             .http()
-            .send(&address, &ask.timeout(RESPONSE_TIMEOUT))
+            .send(&address, &request.timeout(RESPONSE_TIMEOUT))
             .await?;
         if reply.status.is_success() {
             if method == Method::PUT {
                 let content = Content::Text(text.unwrap_or_default());
-                let answer = serde_json::from_slice(&reply.body).map_err(|error| {
+                let response = serde_json::from_slice(&reply.body).map_err(|error| {
                     DemoError::deviation(format!("the gateway returned invalid JSON: {error}"))
                 })?;
                 self.acknowledged(
                     object,
                     content.clone(),
                     content.sha256(0..content.size()),
-                    answer,
+                    response,
                 )?;
             } else if method == Method::DELETE {
                 self.deleted(object)?;

@@ -15,7 +15,7 @@ use crate::words::{Words, amount};
 impl Stage {
     /// Runs `words`. Returns `None` for verbs that do not answer.
     pub(crate) async fn perform(&mut self, words: &Words) -> Result<Option<String>, DemoError> {
-        let answer = match words.verb() {
+        let response = match words.verb() {
             "gateway" => {
                 self.gateway.extend(
                     words
@@ -91,7 +91,7 @@ impl Stage {
             _ => self.value(words).await?,
         };
 
-        Ok(Some(answer))
+        Ok(Some(response))
     }
 
     /// Runs a query and returns its answer: a number, a chunk id or a process.
@@ -306,8 +306,8 @@ impl Stage {
     async fn repeat(&mut self, words: &Words) -> Result<String, DemoError> {
         let mut answers = Vec::new();
         for one in self.rounds(words)? {
-            let answer = Box::pin(self.perform(&one)).await?;
-            answers.push(answer.unwrap_or_default());
+            let response = Box::pin(self.perform(&one)).await?;
+            answers.push(response.unwrap_or_default());
         }
         Ok(summary(&answers))
     }
@@ -356,12 +356,12 @@ fn holds(found: u64, operator: &str, limit: u64) -> bool {
 /// Counts equal answers, such as `200 x 201; 1 x 503`.
 fn summary(answers: &[String]) -> String {
     let mut counted = std::collections::BTreeMap::new();
-    for answer in answers {
-        *counted.entry(answer.as_str()).or_insert(0) += 1;
+    for response in answers {
+        *counted.entry(response.as_str()).or_insert(0) += 1;
     }
     counted
         .iter()
-        .map(|(answer, count)| format!("{count} x {answer}"))
+        .map(|(response, count)| format!("{count} x {response}"))
         .collect::<Vec<_>>()
         .join("; ")
 }

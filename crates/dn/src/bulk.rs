@@ -50,14 +50,15 @@ pub(crate) async fn serve(
             early: &mut input,
             length,
         };
-        let (answer, bytes): (BulkResponse, Bytes) = match answer(node, log, request, body).await {
-            Ok((outcome, bytes)) => (Ok(outcome), bytes),
-            // The rest of the body may still arrive, and must not be read as a request.
-            Err(ChunkError::Unreachable { .. }) => return Ok(()),
-            Err(error) => (Err(error), Bytes::new()),
-        };
+        let (response, bytes): (BulkResponse, Bytes) =
+            match respond_to(node, log, request, body).await {
+                Ok((outcome, bytes)) => (Ok(outcome), bytes),
+                // The rest of the body may still arrive, and must not be read as a request.
+                Err(ChunkError::Unreachable { .. }) => return Ok(()),
+                Err(error) => (Err(error), Bytes::new()),
+            };
         let mut frame = Vec::new();
-        sent.encode(&answer, &mut frame);
+        sent.encode(&response, &mut frame);
         let all = Buf::chain(frame.as_slice(), bytes);
         if send(&mut connection, all).await.is_err() {
             return Ok(());
@@ -105,7 +106,7 @@ impl<C: AsyncRead + Unpin> Body<'_, C> {
 
 /// Answers one request, and logs it like a request over HTTP. Returns the bytes that follow the
 /// answer as well.
-async fn answer(
+async fn respond_to(
     node: &Node,
     log: Option<&AccessLog>,
     request: Request,

@@ -41,7 +41,10 @@ pub async fn open(
                 )
                 .await
             } else {
-                serve(opened, |id, operation| answer(&node, log, id, operation)).await
+                serve(opened, |id, operation| {
+                    respond_to(&node, log, id, operation)
+                })
+                .await
             }
         },
     );
@@ -49,7 +52,7 @@ pub async fn open(
 }
 
 /// Answers one question.
-async fn answer(
+async fn respond_to(
     node: &Node,
     log: Option<&AccessLog>,
     request_id: Option<String>,

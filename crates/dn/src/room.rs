@@ -95,18 +95,18 @@ impl Room {
     }
 
     /// Admits a put of `bytes` at the monotonic time `now`, or fails with [`ChunkError::Full`].
-    /// `ask` returns the free space.
+    /// `request` returns the free space.
     pub fn admit(
         &self,
         bytes: u64,
         now: Duration,
-        ask: impl Fn() -> std::io::Result<Space>,
+        request: impl Fn() -> std::io::Result<Space>,
     ) -> Result<Admission<'_>, ChunkError> {
         let cost = Need::of_put(bytes);
         let mut gauge = self.gauge.lock();
         let space = match self.plenty(&gauge, cost, now) {
             Some(space) => space,
-            None => gauge.ask(now, ask)?,
+            None => gauge.send_request(now, request)?,
         };
 
         if !self.fits(space, gauge.promised.and(cost)) {
@@ -157,7 +157,7 @@ impl Room {
 }
 
 impl Gauge {
-    fn ask(
+    fn send_request(
         &mut self,
         now: Duration,
         ask: impl Fn() -> std::io::Result<Space>,
@@ -205,12 +205,12 @@ mod tests {
     fn free_space_is_cached_while_there_is_plenty() {
         let room = Room::new(Some(10_000));
         let (free, questions) = (Cell::new(10_000 + NEAR_BYTES + 4 * 8192), Cell::new(0));
-        let ask = || {
+        let request = || {
             questions.set(questions.get() + 1);
             Ok(space(free.get(), 1 << 40))
         };
 
-        let admit = |now_ms| room.admit(1, Duration::from_millis(now_ms), ask);
+        let admit = |now_ms| room.admit(1, Duration::from_millis(now_ms), request);
         let _held: Vec<_> = (0..4).map(|_| admit(0).unwrap()).collect();
         assert_eq!(questions.get(), 1, "one question serves four puts");
         admit(1).unwrap();
@@ -232,11 +232,11 @@ mod tests {
     #[test]
     fn admit_now_does_not_wait_for_the_system() {
         let room = Room::new(Some(10_000));
-        let ask = || {
+        let request = || {
             assert!(!room.admit_now(1, Duration::ZERO));
             Ok(space(10_000 + NEAR_BYTES + 2 * 8192, 1 << 40))
         };
-        room.admit(1, Duration::ZERO, ask).unwrap();
+        room.admit(1, Duration::ZERO, request).unwrap();
 
         assert!(!room.admit_now(1, FRESH), "the answer is too old");
         assert!(room.admit_now(1, Duration::ZERO));
@@ -272,14 +272,14 @@ mod tests {
         let room = Room::new(Some(0));
         let free = Cell::new(22);
         let admit = || {
-            let ask = || {
+            let request = || {
                 Ok(Space {
                     free_inodes: free.get(),
                     total_inodes: 1000,
                     ..space(1 << 40, 1 << 40)
                 })
             };
-            room.admit(1, Duration::ZERO, ask)
+            room.admit(1, Duration::ZERO, request)
         };
 
         let _held = [admit().expect("the 22nd inode"), admit().expect("the 21st")];

@@ -26,7 +26,7 @@ impl Failure {
 
 impl IntoResponse for Failure {
     fn into_response(self) -> Response {
-        let status = self.situation.answer().0;
+        let status = self.situation.response().0;
         if self.situation == ErrorCode::NotModified {
             return status.into_response();
         }

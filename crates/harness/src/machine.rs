@@ -11,7 +11,7 @@ use api::endpoints::STATUS;
 use bootstrap::client_file::ClientFile;
 use bootstrap::ports::free_port;
 use bootstrap::{Launch, Process, SystemClock};
-use client::{Ask, Http, HttpAdmin, S3, TcpConnector};
+use client::{Http, HttpAdmin, HttpRequest, S3, TcpConnector};
 use demos::net;
 use domain::sigv4::AccessKey;
 use http::{Method, StatusCode};
@@ -238,16 +238,16 @@ impl Machine {
 
     /// Returns the text of `/metrics`.
     pub async fn metrics(&self) -> Result<String> {
-        let ask = Ask::new(Method::GET, "/metrics")
+        let request = HttpRequest::new(Method::GET, "/metrics")
             .header("authorization", format!("Bearer {}", self.admin_token()?));
-        let reply = http().send(&self.address, &ask).await?;
+        let reply = http().send(&self.address, &request).await?;
         Ok(String::from_utf8_lossy(&reply.body).into())
     }
 
     /// Sends a GET without credentials to the S3 port.
     pub async fn probe(&self, path: &str) -> Result<(StatusCode, String)> {
         let reply = http()
-            .send(&self.address, &Ask::new(Method::GET, path))
+            .send(&self.address, &HttpRequest::new(Method::GET, path))
             .await?;
         Ok((reply.status, String::from_utf8_lossy(&reply.body).into()))
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use api::admin::{ClusterStatus, NodeInfo};
 use api::endpoints::STATUS;
-use client::Ask;
+use client::HttpRequest;
 use domain::view::Health;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use http::{Method, StatusCode};
@@ -27,9 +27,9 @@ impl Cluster {
     /// Waits until coordinator `nth` says at `/readyz` that it is not ready, for a reason with
     /// `why` in it.
     pub async fn until_waiting(&self, nth: usize, why: &str) -> Result<()> {
-        let ask = Ask::new(Method::GET, "/readyz");
+        let request = HttpRequest::new(Method::GET, "/readyz");
         eventually(&format!("coordinator {nth} says {why:?}"), || async {
-            let reply = self.http.send(&self.coord_addrs[nth], &ask).await?;
+            let reply = self.http.send(&self.coord_addrs[nth], &request).await?;
             let text = String::from_utf8_lossy(&reply.body);
             let is_unready = reply.status == StatusCode::SERVICE_UNAVAILABLE;
             ensure!(is_unready && text.contains(why), "{}: {text}", reply.status);
@@ -40,8 +40,8 @@ impl Cluster {
 
     /// Errs if coordinator `nth` does not say at `/readyz` that it is ready.
     pub async fn ready(&self, nth: usize) -> Result<()> {
-        let ask = Ask::new(Method::GET, "/readyz");
-        let reply = self.http.send(&self.coord_addrs[nth], &ask).await?;
+        let request = HttpRequest::new(Method::GET, "/readyz");
+        let reply = self.http.send(&self.coord_addrs[nth], &request).await?;
         match reply.status {
             StatusCode::OK => Ok(()),
             status => bail!("{status}: {}", String::from_utf8_lossy(&reply.body)),
@@ -68,8 +68,13 @@ impl Cluster {
     }
 
     async fn role(&self, nth: usize) -> Option<String> {
-        let ask = Ask::new(Method::GET, "/v1/coord/healthz").timeout(Duration::from_secs(10));
-        let reply = self.http.send(&self.coord_addrs[nth], &ask).await.ok()?;
+        let request =
+            HttpRequest::new(Method::GET, "/v1/coord/healthz").timeout(Duration::from_secs(10));
+        let reply = self
+            .http
+            .send(&self.coord_addrs[nth], &request)
+            .await
+            .ok()?;
         let health: serde_json::Value = serde_json::from_slice(&reply.body).ok()?;
         Some(health["role"].as_str()?.to_string())
     }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use axum::extract::{ConnectInfo, State};
 use axum::routing::post;
 use axum::{Json, Router};
-use client::{Ask, Http};
+use client::{Http, HttpRequest};
 use futures_util::future::join_all;
 use http::Method;
 use parking_lot::Mutex;
@@ -73,7 +73,7 @@ impl Gossiper {
     /// Returns the router for [`PATH`]. The caller must check the signatures of its requests.
     pub fn router(&self) -> Router {
         Router::new()
-            .route(PATH, post(answer))
+            .route(PATH, post(respond_to))
             .with_state(self.clone())
     }
 
@@ -82,24 +82,29 @@ impl Gossiper {
         let mut addresses = self.book.take_addresses();
         addresses.extend(self.join.iter().cloned());
         let body = serde_json::to_vec(&self.greeting()).unwrap_or_default();
-        let ask = Ask::new(Method::POST, PATH)
+        let request = HttpRequest::new(Method::POST, PATH)
             .header("content-type", "application/json")
             .body(body);
-        let answers = join_all(addresses.iter().map(|address| self.greet(address, &ask))).await;
+        let answers = join_all(
+            addresses
+                .iter()
+                .map(|address| self.greet(address, &request)),
+        )
+        .await;
         addresses.into_iter().zip(answers).collect()
     }
 
-    async fn greet(&self, address: &str, ask: &Ask) -> Result<Gossip, String> {
-        let reply = tokio::time::timeout(TIMEOUT, self.http.send(address, ask)).await;
+    async fn greet(&self, address: &str, request: &HttpRequest) -> Result<Gossip, String> {
+        let reply = tokio::time::timeout(TIMEOUT, self.http.send(address, request)).await;
         let reply = reply.map_err(|_| format!("{address} does not answer"))?;
         let reply = reply.map_err(|error| error.to_string())?;
-        let answer = serde_json::from_slice::<Gossip>(&reply.body).ok();
-        let answer = answer.filter(|it| names::is_name(&it.profile.name));
-        let answer = answer.ok_or_else(|| format!("{address}: {}", reply.text()))?;
-        self.refuse_stranger(&answer, address)?;
-        self.book.note(answer.profile.clone(), address);
-        self.take_hints(&answer);
-        Ok(answer)
+        let response = serde_json::from_slice::<Gossip>(&reply.body).ok();
+        let response = response.filter(|it| names::is_name(&it.profile.name));
+        let response = response.ok_or_else(|| format!("{address}: {}", reply.text()))?;
+        self.refuse_stranger(&response, address)?;
+        self.book.note(response.profile.clone(), address);
+        self.take_hints(&response);
+        Ok(response)
     }
 
     /// Returns the clones and the servers of other clusters that still run, by their addresses.
@@ -152,7 +157,7 @@ impl Gossiper {
     }
 }
 
-async fn answer(
+async fn respond_to(
     State(gossiper): State<Gossiper>,
     ConnectInfo(caller): ConnectInfo<SocketAddr>,
     Json(greeting): Json<Gossip>,

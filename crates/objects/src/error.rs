@@ -134,7 +134,7 @@ impl ObjectError {
     /// Logs why a request fails, if the store is the cause. Each wait of a request has a deadline,
     /// and its error names what the request has waited for.
     pub fn log(&self) {
-        if self.code().answer().0.is_server_error() {
+        if self.code().response().0.is_server_error() {
             tracing::warn!(error = ?self.to_string(), "request failed");
         }
     }

@@ -50,9 +50,9 @@ pub(crate) async fn confirm_late(meta: Arc<dyn Metadata>, mut answers: mpsc::Rec
         // If a node is always late, there is an answer for each put, perhaps thousands per second.
         let fill = async {
             while batch.len() < CONFIRM_BATCH
-                && let Some(answer) = answers.recv().await
+                && let Some(response) = answers.recv().await
             {
-                batch.push(answer);
+                batch.push(response);
             }
         };
         // If no more answers arrive, the existing ones are confirmed after this time.

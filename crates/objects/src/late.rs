@@ -91,11 +91,11 @@ fn add_answer(units: &mut WrittenUnits, late: &LateReplica) {
     };
 
     // If a body contains a chunk twice, its nodes answer twice.
-    let answer = (late.node, late.incarnation);
+    let response = (late.node, late.incarnation);
     if let Some(answers) = answers
-        && !answers.contains(&answer)
+        && !answers.contains(&response)
     {
-        answers.push(answer);
+        answers.push(response);
     }
 }
 

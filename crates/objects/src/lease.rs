@@ -256,12 +256,12 @@ impl LeaseKeeper {
             let Some(lease) = self.lease() else { return };
             let (renewal, named) = self.next_renewal();
             let number = renewal.number;
-            let answer = tokio::select! {
+            let response = tokio::select! {
                 biased;
-                answer = meta.renew_lease(lease, renewal) => answer,
+                response = meta.renew_lease(lease, renewal) => response,
                 never = self.overtake(meta, lease, &given_up) => match never {},
             };
-            match answer {
+            match response {
                 Ok(Some(index)) => {
                     self.state.lock().answered = Some(Instant::now());
                     self.learn(index);

@@ -455,12 +455,12 @@ impl Objects {
         let _forget = self.inner.lookups.forget_after(|| change.objects());
         let (meta, doubtful) = (&self.inner.meta, AtomicBool::new(false));
         let attempt = || async {
-            let answer = meta.change(request.session(), change.clone()).await;
+            let response = meta.change(request.session(), change.clone()).await;
             doubtful.fetch_or(
-                matches!(answer, Err(MetaError::OutcomeUnknown { .. })),
+                matches!(response, Err(MetaError::OutcomeUnknown { .. })),
                 Ordering::Relaxed,
             );
-            answer
+            response
         };
 
         let changed = self.retrying(attempt).await?;
@@ -493,7 +493,7 @@ impl Objects {
         let mut unknown = None;
         loop {
             let error = match tokio::time::timeout_at(deadline, attempt()).await {
-                Ok(Ok(answer)) => return Ok(answer),
+                Ok(Ok(response)) => return Ok(response),
                 Ok(Err(
                     error @ (MetaError::Unavailable { .. }
                     | MetaError::NotLeader { .. }

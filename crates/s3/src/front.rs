@@ -145,12 +145,12 @@ async fn handle(listener: Arc<Listener>, request: Request) -> Response {
             // Boxed, so that the future of each S3 request stays small.
             (
                 line,
-                Box::pin(identities::answer(front, &parts, &body, &seen, &id)).await,
+                Box::pin(identities::respond_to(front, &parts, &body, &seen, &id)).await,
             )
         }
         Ok(line) => (
             line,
-            answer(&listener, &parts, &body, &seen, sites.is_some()).await,
+            respond_to(&listener, &parts, &body, &seen, sites.is_some()).await,
         ),
         Err(error) => (None, Err(error.into())),
     };
@@ -185,7 +185,7 @@ async fn handle(listener: Arc<Listener>, request: Request) -> Response {
     }
 }
 
-async fn answer(
+async fn respond_to(
     listener: &Listener,
     parts: &axum::http::request::Parts,
     body: &Mutex<Option<Body>>,
@@ -205,13 +205,13 @@ async fn answer(
     loop {
         // A future is as large as its largest branch, and is copied several times. So these are
         // boxed, and the cheapest operations do not share theirs with the others.
-        let answer = match call.operation {
+        let response = match call.operation {
             Operation::GetObject | Operation::HeadObject => Box::pin(objects::get(&call)).await,
             _ => Box::pin(carry_out(&call, parts, is_allowed_site)).await,
         };
-        match answer {
+        match response {
             Err(error) if error.code == Code::OperationAborted && attempt < ATTEMPTS => {}
-            answer => return answer,
+            response => return response,
         }
         attempt += 1;
         match call.operation {

@@ -8,7 +8,7 @@ use axum::Router;
 use bootstrap::Secret;
 use consensus::{Formation, FormationConfig, Group};
 
-use coord::http::{AskHealth, Health, raft_router};
+use coord::http::{Health, HealthCheck, raft_router};
 
 use crate::config::Member;
 use crate::platform::Platform;
@@ -75,7 +75,7 @@ impl CoordinatorMode {
     }
 
     /// Returns the state for the health endpoints.
-    pub fn health(&self) -> AskHealth {
+    pub fn health(&self) -> HealthCheck {
         let mode = self.clone();
         Arc::new(move || {
             let waiting = match &mode {

@@ -10,7 +10,7 @@ use bootstrap::seal::Sealer;
 use bootstrap::{Secret, secrets};
 use client::HttpAdmin;
 use coord::Coordinator;
-use coord::http::{AdminAuth, AskHealth, forwarding_router, health_router};
+use coord::http::{AdminAuth, HealthCheck, forwarding_router, health_router};
 use futures_util::future::try_join_all;
 
 use crate::config::FixedPeers;
@@ -234,7 +234,7 @@ impl<'a> Start<'a> {
     }
 
     /// Adds to the health of the group that the metadata are outdated, or not those of the nodes.
-    fn health(&self, mode: &CoordinatorMode) -> AskHealth {
+    fn health(&self, mode: &CoordinatorMode) -> HealthCheck {
         let of_group = mode.health();
         let process = self.process.clone();
         Arc::new(move || {

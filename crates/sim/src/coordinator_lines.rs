@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::metadata::VIEW_POLL;
-use api::rpc::{self, Carry, MetaReply, MetaRequest};
+use api::rpc::{self, MetaReply, MetaRequest};
 use api::{MetaError, Metadata};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -21,20 +21,20 @@ use crate::watching::{self, name_of, text_of};
 
 /// The connection to the coordinators.
 #[async_trait]
-impl Carry for Lines {
+impl rpc::Transport for Lines {
     /// Asks the coordinator that answered last, and the others if it does not lead.
     async fn carry(&self, request: MetaRequest) -> Result<MetaReply, MetaError> {
         let mut asked = BTreeSet::new();
         let mut next = self.directory.likely_leader();
         loop {
             asked.insert(next);
-            let answer = self.ask(next, request.clone()).await;
-            let named = match &answer {
+            let response = self.send_request(next, request.clone()).await;
+            let named = match &response {
                 Err(MetaError::NotLeader { leader }) => leader.clone(),
                 Err(MetaError::Unavailable { .. } | MetaError::OutcomeUnknown { .. }) => None,
                 _ => {
                     self.directory.leads(next);
-                    return answer;
+                    return response;
                 }
             };
 
@@ -42,11 +42,11 @@ impl Carry for Lines {
             let another = named.filter(|nth| !asked.contains(nth));
             let another = another.or_else(|| self.directory.coordinator_except(&asked));
             let Some(another) = another else {
-                return answer;
+                return response;
             };
             self.directory.leads(another);
-            if matches!(answer, Err(MetaError::OutcomeUnknown { .. })) {
-                return answer;
+            if matches!(response, Err(MetaError::OutcomeUnknown { .. })) {
+                return response;
             }
             next = another;
         }
@@ -54,7 +54,7 @@ impl Carry for Lines {
 }
 
 impl Lines {
-    async fn ask(&self, nth: usize, request: MetaRequest) -> Result<MetaReply, MetaError> {
+    async fn send_request(&self, nth: usize, request: MetaRequest) -> Result<MetaReply, MetaError> {
         let (changes, to) = (request.changes(), ProcessId::Coordinator(nth));
         let letter = letter_for(&request);
         if !self.network.travel(self.from, to, &letter).await {
@@ -73,21 +73,21 @@ impl Lines {
         } else {
             SILENCE
         };
-        let answer = tokio::select! {
+        let response = tokio::select! {
             biased;
             () = process.ended() => Err(no_reply(changes, "the connection broke")),
-            answer = timeout(time_limit, rpc::answer(&*meta, request)) => {
-                answer.unwrap_or_else(|_| Err(no_reply(changes, "no answer in time")))
+            response = timeout(time_limit, rpc::respond_to(&*meta, request)) => {
+                response.unwrap_or_else(|_| Err(no_reply(changes, "no answer in time")))
             }
         };
 
         if process.is_over() {
             return Err(no_reply(changes, "the connection broke"));
         }
-        self.record(&again, &answer);
+        self.record(&again, &response);
         self.perhaps_again(nth, again);
-        if self.network.travel(to, self.from, &letter.answer()).await {
-            answer
+        if self.network.travel(to, self.from, &letter.response()).await {
+            response
         } else {
             Err(no_reply(changes, "the response was lost"))
         }
@@ -115,20 +115,20 @@ impl Lines {
                 tokio::select! {
                     biased;
                     () = process.ended() => {}
-                    _ = rpc::answer(&*meta as &dyn Metadata, request) => {}
+                    _ = rpc::respond_to(&*meta as &dyn Metadata, request) => {}
                 }
             }
         });
     }
 
     /// Records what a reply of the coordinator shows.
-    fn record(&self, request: &MetaRequest, answer: &Result<MetaReply, MetaError>) {
+    fn record(&self, request: &MetaRequest, response: &Result<MetaReply, MetaError>) {
         let recorder = &self.network.recorder;
         if !recorder.is_on() {
             return;
         }
         watching::record_logs(&self.directory, recorder);
-        match (request, answer) {
+        match (request, response) {
             (_, Ok(MetaReply::View(view))) => {
                 watching::record_view(&self.directory, view, recorder)
             }
@@ -169,14 +169,14 @@ impl Transport for RaftLines {
         request: Bytes,
         time_limit: Duration,
     ) -> Result<Bytes, Unreachable> {
-        let answer = tokio::select! {
+        let response = tokio::select! {
             biased;
             () = self.process.ended() => Err("the sender has ended"),
-            answer = timeout(time_limit, self.exchange(address, request)) => {
-                answer.unwrap_or(Err("no answer in time"))
+            response = timeout(time_limit, self.exchange(address, request)) => {
+                response.unwrap_or(Err("no answer in time"))
             }
         };
-        answer.map_err(|why| Unreachable {
+        response.map_err(|why| Unreachable {
             to: address.into(),
             why: why.into(),
         })
@@ -202,14 +202,14 @@ impl RaftLines {
             return Err("the request was lost");
         }
         let (formation, process) = directory.formation(nth).ok_or("connection refused")?;
-        let answer = tokio::select! {
+        let response = tokio::select! {
             biased;
             () = process.ended() => return Err("the connection broke"),
-            answer = formation.handle(request) => answer,
+            response = formation.handle(request) => response,
         };
         watching::record_logs(directory, &network.recorder);
-        if network.travel(to, *from, &letter.answer()).await {
-            Ok(answer)
+        if network.travel(to, *from, &letter.response()).await {
+            Ok(response)
         } else {
             Err("the response was lost")
         }

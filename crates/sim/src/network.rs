@@ -95,7 +95,7 @@ impl Letter {
     }
 
     /// The answer to a message.
-    pub fn answer(&self) -> Self {
+    pub fn response(&self) -> Self {
         Self {
             what: "ok".into(),
             ..self.clone()

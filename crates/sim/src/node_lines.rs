@@ -85,7 +85,7 @@ impl NodeLine {
         &self,
         process: &Process,
         letter: &Letter,
-        answer: Result<T, ChunkError>,
+        response: Result<T, ChunkError>,
     ) -> Result<T, ChunkError> {
         // A process that has lost power cannot respond.
         if process.is_over() {
@@ -94,10 +94,14 @@ impl NodeLine {
         if self
             .lines
             .network
-            .travel(ProcessId::Node(self.nth), self.lines.from, &letter.answer())
+            .travel(
+                ProcessId::Node(self.nth),
+                self.lines.from,
+                &letter.response(),
+            )
             .await
         {
-            answer
+            response
         } else {
             Err(no_answer("the response was lost"))
         }
@@ -296,7 +300,7 @@ impl NodeLine {
         crc: Crc32c,
         bytes: Bytes,
     ) -> Result<Stored, ChunkError> {
-        let answer = self.answer_only().await?;
+        let response = self.answer_only().await?;
         let line = self.clone();
         let (from, to) = (self.lines.from, ProcessId::Node(self.nth));
         let pace = self.lines.network.draw(from, to, |random| random.below(20));
@@ -305,7 +309,7 @@ impl NodeLine {
             tokio::time::sleep(pace).await;
             drop(line.put_now(id, crc, bytes).await);
         });
-        Ok(answer)
+        Ok(response)
     }
 
     /// Acknowledges a put.

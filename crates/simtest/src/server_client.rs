@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use client::s3::Target;
-use client::{Ask, Http, HttpAdmin, NativeError, S3};
+use client::{Http, HttpAdmin, HttpRequest, NativeError, S3};
 use domain::sigv4::AccessKey;
 use http::{HeaderMap, Method};
 use sim::cluster::Cluster;
@@ -46,7 +46,11 @@ impl ServerClient {
             key,
             query: &[],
         };
-        Ok(self.s3.ask(method, target, HeaderMap::new(), body).await?.1)
+        Ok(self
+            .s3
+            .send_request(method, target, HeaderMap::new(), body)
+            .await?
+            .1)
     }
 
     /// Returns a client for administration.
@@ -56,11 +60,11 @@ impl ServerClient {
 
     /// Returns the text of a health check or of the metrics: as an error, unless its status is 200.
     pub async fn probe(&self, path: &str) -> Result<String, String> {
-        let ask =
-            Ask::new(Method::GET, path).header("authorization", format!("Bearer {ROOT_PASSWORD}"));
+        let request = HttpRequest::new(Method::GET, path)
+            .header("authorization", format!("Bearer {ROOT_PASSWORD}"));
         let reply = self
             .http
-            .send(&self.address, &ask)
+            .send(&self.address, &request)
             .await
             .map_err(|error| error.to_string())?;
         let text = String::from_utf8_lossy(&reply.body).into();

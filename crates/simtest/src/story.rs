@@ -210,8 +210,8 @@ impl<'a> Story<'a> {
                 tokio::time::sleep(request.after).await;
             }
             slot.lock().begun = Some(moments.fetch_add(1, Ordering::Relaxed));
-            let answer = request.make(objects).await;
-            slot.lock().ended = Some((moments.fetch_add(1, Ordering::Relaxed), answer));
+            let response = request.make(objects).await;
+            slot.lock().ended = Some((moments.fetch_add(1, Ordering::Relaxed), response));
         };
 
         let all = join_all(requests.iter().zip(&slots).map(make));
@@ -254,8 +254,8 @@ impl<'a> Story<'a> {
             let Some(begun) = slot.begun else { continue };
             let (ended, answered, trouble) = match slot.ended {
                 None => (u64::MAX, Answered::Unknown, None),
-                Some((at, answer)) => {
-                    let ClientResponse { answered, trouble } = answer?;
+                Some((at, response)) => {
+                    let ClientResponse { answered, trouble } = response?;
                     let at = if matches!(answered, Answered::Unknown) {
                         u64::MAX
                     } else {

@@ -178,7 +178,7 @@ impl MemChunkStore {
         Ok(())
     }
 
-    async fn answer(&self) {
+    async fn response(&self) {
         let lost = matches!(*self.fault.lock(), Fault::LoseAnswers);
         if lost {
             std::future::pending().await
@@ -269,7 +269,7 @@ impl ChunkStore for MemChunkStore {
             state.chunks.insert(id, (bytes, 0));
             state.draw(identity, id, known == Some(true))
         })?;
-        self.answer().await;
+        self.response().await;
         Ok(stored)
     }
 

@@ -41,7 +41,7 @@ pub async fn buckets(store: &Remote) -> Result<Vec<String>> {
     let (mut all, mut request) = (Vec::new(), first.clone());
     loop {
         let (names, token) = store
-            .ask(&request, b"", "ListAllMyBucketsResult", page)
+            .send_request(&request, b"", "ListAllMyBucketsResult", page)
             .await?;
         if names.first().is_some_and(|name| all.contains(name)) {
             return Err(TransferError::Invalid(

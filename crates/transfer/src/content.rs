@@ -159,7 +159,7 @@ impl Job {
         }
         let id = |root: &Element<'_>| root.required("UploadId").map(str::to_string);
         let upload = target
-            .ask(&request, b"", "InitiateMultipartUploadResult", id)
+            .send_request(&request, b"", "InitiateMultipartUploadResult", id)
             .await?;
 
         let is_checkable = is_hashed(&found) && sizes.len() as u64 == count;

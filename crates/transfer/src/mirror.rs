@@ -186,7 +186,7 @@ impl Mirror {
         // The source learns first that the target is empty, because the mirror may be killed.
         let begins_again = is_empty || self.options.compares;
         let step = if begins_again { "compare" } else { "resume" };
-        let place: MirrorCursor = self.ask(&self.step(step)).await?;
+        let place: MirrorCursor = self.send_request(&self.step(step)).await?;
         if is_missing {
             let document = match target.settings().region.as_str() {
                 "us-east-1" => String::new(),
@@ -265,7 +265,7 @@ impl Mirror {
     async fn follow(&mut self, place: &mut MirrorCursor, waits: bool) -> Result<Round> {
         let request = self.feed(Method::GET).with("after", &place.cursor);
         let request = request.with("wait", if waits { WAIT_SECONDS } else { "0" });
-        let page: ChangesPage = self.ask(&request).await?;
+        let page: ChangesPage = self.send_request(&request).await?;
 
         let changes = page.changes.into_iter().filter(|it| it.before != it.after);
         let states: BTreeMap<_, _> = changes.map(|it| ((it.key, it.key_hex), it.after)).collect();
@@ -314,7 +314,7 @@ impl Mirror {
             .with("step", step)
     }
 
-    async fn ask<T: DeserializeOwned>(&self, request: &Request<'_>) -> Result<T> {
+    async fn send_request<T: DeserializeOwned>(&self, request: &Request<'_>) -> Result<T> {
         let source = &self.job.transfer.source;
         let parsed = serde_json::from_slice(&source.fetch(request).await?);
         parsed.map_err(|_| source.broken("it has no change feeds, so it is no current kvfs".into()))

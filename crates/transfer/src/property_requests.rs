@@ -53,7 +53,7 @@ impl Job {
         match self
             .transfer
             .source
-            .ask(&request, b"", root, |it| kind.parse(it))
+            .send_request(&request, b"", root, |it| kind.parse(it))
             .await
         {
             Err(error)

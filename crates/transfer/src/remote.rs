@@ -131,7 +131,7 @@ impl Remote {
     }
 
     /// Like [`Self::call`]. Returns what `read` finds in the response, whose root is `root`.
-    pub(crate) async fn ask<T>(
+    pub(crate) async fn send_request<T>(
         &self,
         request: &Request<'_>,
         document: &[u8],
@@ -142,7 +142,7 @@ impl Remote {
         self.ask_with_headers(request, document, root, read).await
     }
 
-    /// Like [`Self::ask`]. `read` also gets the headers of the response.
+    /// Like [`Self::send_request`]. `read` also gets the headers of the response.
     pub(crate) async fn ask_with_headers<T>(
         &self,
         request: &Request<'_>,

@@ -64,7 +64,7 @@ pub(crate) async fn versioning(store: &Remote, bucket: &str) -> Result<String> {
     let request = Request::new(Method::GET, bucket, "").with("versioning", "");
     let status = |root: &Element<'_>| Ok(root.text_of("Status")?.unwrap_or_default().to_string());
     match store
-        .ask(&request, b"", "VersioningConfiguration", status)
+        .send_request(&request, b"", "VersioningConfiguration", status)
         .await
     {
         Err(error) if error.is_unsupported() => Ok(String::new()),
@@ -142,7 +142,7 @@ impl Job {
         let begin = self.request(Method::POST, PROBE).with("uploads", "");
         let id = |root: &Element<'_>| root.required("UploadId").map(str::to_string);
         let id = target
-            .ask(&begin, b"", "InitiateMultipartUploadResult", id)
+            .send_request(&begin, b"", "InitiateMultipartUploadResult", id)
             .await?;
         let about = |method| self.request(method, PROBE).with("uploadId", &id);
         let seen = source.fetch(&about(Method::GET)).await;

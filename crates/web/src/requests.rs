@@ -161,7 +161,7 @@ impl Refusal {
 impl IntoResponse for Refusal {
     fn into_response(self) -> Response {
         let Self(code, message) = self;
-        (code.answer().0, Json(json!({ "error": message }))).into_response()
+        (code.response().0, Json(json!({ "error": message }))).into_response()
     }
 }
 
@@ -497,7 +497,7 @@ mod tests {
     }
 
     /// Sends `METHOD PATH` with headers and a body. Returns the response and its body.
-    async fn ask(
+    async fn send_request(
         console: &Router,
         line: &str,
         headers: &[(&str, &str)],
@@ -517,7 +517,7 @@ mod tests {
 
     /// Signs in and returns the header with the session.
     async fn sign_in(console: &Router, credentials: &str) -> String {
-        let (response, body) = ask(console, "POST /v1/session", &[], credentials).await;
+        let (response, body) = send_request(console, "POST /v1/session", &[], credentials).await;
         assert_eq!(response.status(), StatusCode::OK, "{body}");
         let answer: serde_json::Value = serde_json::from_str(&body).unwrap();
         format!("Bearer {}", answer["session"].as_str().unwrap())
@@ -531,20 +531,20 @@ mod tests {
         let console = console();
         let admin = sign_in(&console, ADMIN).await;
         let headers = [("authorization", &*admin), ("origin", "http://a")];
-        let (_, seen) = ask(&console, "POST /v1/admin/dns", &headers, "").await;
+        let (_, seen) = send_request(&console, "POST /v1/admin/dns", &headers, "").await;
         assert_eq!(seen, "/v1/admin/dns Bearer the admin token");
 
-        let (_, seen) = ask(&console, "GET /b/k?versions", &headers, "").await;
+        let (_, seen) = send_request(&console, "GET /b/k?versions", &headers, "").await;
         assert!(seen.starts_with("/b/k?X-Amz-Algorithm="), "{seen}");
         assert!(seen.contains("Credential=KV1%2F") && seen.contains("&versions="));
         assert!(!seen.contains("Bearer"), "{seen}");
 
         let alice = sign_in(&console, ALICE).await;
         let headers = [("authorization", &*alice)];
-        let (response, _) = ask(&console, "GET /v1/admin/status", &headers, "").await;
+        let (response, _) = send_request(&console, "GET /v1/admin/status", &headers, "").await;
         assert_eq!(response.status(), StatusCode::FORBIDDEN);
         let link = r#"{"path": "/b/k", "seconds": 60}"#;
-        let (_, link) = ask(&console, "POST /v1/session/link", &headers, link).await;
+        let (_, link) = send_request(&console, "POST /v1/session/link", &headers, link).await;
         assert!(link.contains("Credential=KV2%2F"), "{link}");
     }
 
@@ -553,15 +553,15 @@ mod tests {
         let console = console();
         let forged = [("authorization", "Bearer kvfs-session.admin.9999999999.00")];
         for line in ["GET /v1/admin/status", "GET /b", "POST /v1/session/link"] {
-            let (response, _) = ask(&console, line, &forged, "").await;
+            let (response, _) = send_request(&console, line, &forged, "").await;
             assert_eq!(response.status(), StatusCode::UNAUTHORIZED, "{line}");
         }
-        let (response, _) = ask(&console, "POST /v1/session/link", &[], "").await;
+        let (response, _) = send_request(&console, "POST /v1/session/link", &[], "").await;
         assert_eq!(response.status(), StatusCode::UNAUTHORIZED);
 
         // Others keep their credentials.
         let token = [("authorization", "Bearer x"), ("origin", "http://a")];
-        let (_, seen) = ask(&console, "GET /v1/admin/status", &token, "").await;
+        let (_, seen) = send_request(&console, "GET /v1/admin/status", &token, "").await;
         assert_eq!(seen, "/v1/admin/status Bearer x http://a");
     }
 
@@ -569,7 +569,7 @@ mod tests {
     async fn links_are_exchanged_for_sessions() {
         let console = console();
         let wrong = r#"{"token": "a wrong token"}"#;
-        let (response, body) = ask(&console, "POST /v1/session", &[], wrong).await;
+        let (response, body) = send_request(&console, "POST /v1/session", &[], wrong).await;
         assert_eq!(response.status(), StatusCode::UNAUTHORIZED);
         assert!(!body.contains("a wrong token"), "{body}");
 
@@ -577,22 +577,22 @@ mod tests {
             let wanted = credentials.replace('}', r#", "wants_link": true}"#);
             let link = sign_in(&console, &wanted).await;
             let headers = [("authorization", &*link)];
-            let (_, seen) = ask(&console, "GET /b", &headers, "").await;
+            let (_, seen) = send_request(&console, "GET /b", &headers, "").await;
             assert!(!seen.contains("X-Amz-"), "{seen}");
 
             let link = link.strip_prefix("Bearer ").unwrap();
             let renewal = json!({ "link": link, "wants_link": true }).to_string();
-            let (response, _) = ask(&console, "POST /v1/session", &[], &renewal).await;
+            let (response, _) = send_request(&console, "POST /v1/session", &[], &renewal).await;
             assert_eq!(response.status(), StatusCode::FORBIDDEN);
 
             let session = sign_in(&console, &json!({ "link": link }).to_string()).await;
             let headers = [("authorization", &*session)];
-            let (response, seen) = ask(&console, "GET /b", &headers, "").await;
+            let (response, seen) = send_request(&console, "GET /b", &headers, "").await;
             assert!(seen.contains("X-Amz-Signature"), "{seen}");
             assert_eq!(response.headers()[header::CACHE_CONTROL], "no-store");
         }
         let forged = r#"{"link": "kvfs-link.admin.9999999999.00"}"#;
-        let (response, _) = ask(&console, "POST /v1/session", &[], forged).await;
+        let (response, _) = send_request(&console, "POST /v1/session", &[], forged).await;
         assert_eq!(response.status(), StatusCode::UNAUTHORIZED);
     }
 
@@ -617,7 +617,8 @@ mod tests {
             ("/v1/b", vec![gateway], "API"),
         ];
         for (path, headers, owner) in cases {
-            let (response, body) = ask(&console, &format!("GET {path}"), &headers, "").await;
+            let (response, body) =
+                send_request(&console, &format!("GET {path}"), &headers, "").await;
             let policy = response.headers().get(header::CONTENT_SECURITY_POLICY);
             let policy = policy.map(|policy| policy.to_str().unwrap());
             let found = match policy {
@@ -631,7 +632,7 @@ mod tests {
             assert_eq!(found, owner, "{path} {headers:?}");
         }
 
-        let (response, _) = ask(&console, "PUT /ui/index.html", &[], "an object").await;
+        let (response, _) = send_request(&console, "PUT /ui/index.html", &[], "an object").await;
         assert_eq!(response.status(), StatusCode::METHOD_NOT_ALLOWED);
     }
 }

@@ -33,9 +33,9 @@ fn may_install(names: &str) -> Result<bool> {
     }
     print!("   Some tests need these packages: {names}\n   Install them? [y/N] ");
     std::io::stdout().flush()?;
-    let mut answer = String::new();
-    std::io::stdin().read_line(&mut answer)?;
-    Ok(matches!(&*answer.trim().to_lowercase(), "y" | "yes"))
+    let mut response = String::new();
+    std::io::stdin().read_line(&mut response)?;
+    Ok(matches!(&*response.trim().to_lowercase(), "y" | "yes"))
 }
 
 /// Installs Compose below the target directory, if micromamba is there. Debian 12 only has version

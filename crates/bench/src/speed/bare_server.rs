@@ -60,7 +60,7 @@ pub async fn serve() -> Result<()> {
         stream.set_nodelay(true)?;
         let zeros = zeros.clone();
         tokio::spawn(async move {
-            let service = service_fn(move |request| answer(request, zeros.clone()));
+            let service = service_fn(move |request| respond_to(request, zeros.clone()));
             let server = hyper::server::conn::http1::Builder::new();
             // The client may close the connection at any time.
             let _ = server.serve_connection(TokioIo::new(stream), service).await;
@@ -68,7 +68,7 @@ pub async fn serve() -> Result<()> {
     }
 }
 
-async fn answer(
+async fn respond_to(
     request: Request<Incoming>,
     zeros: Bytes,
 ) -> Result<Response<Full<Bytes>>, Infallible> {

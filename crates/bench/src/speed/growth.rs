@@ -345,7 +345,8 @@ async fn send(s3: &S3, method: Method, key: &str, body: Vec<u8>) -> Result<()> {
         key: key.as_bytes(),
         query: &[],
     };
-    s3.ask(method, target, HeaderMap::new(), body).await?;
+    s3.send_request(method, target, HeaderMap::new(), body)
+        .await?;
     Ok(())
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use api::outside::{NewClient, Outside};
+use api::http_client::{HttpClient, NewClient};
 use async_trait::async_trait;
 use bytes::Bytes;
 use opentelemetry_http::{HttpClient, HttpError, Request, Response};
@@ -19,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// Uses the runtime of the process, because the library calls it from a thread without one.
 pub(super) struct Poster {
     runtime: tokio::runtime::Handle,
-    client: Arc<dyn Outside>,
+    client: Arc<dyn HttpClient>,
     is_failing: AtomicBool,
 }
 

@@ -98,7 +98,7 @@ async fn create(s3: &S3, bucket: &str) -> Result<()> {
     };
     let mut headers = HeaderMap::new();
     headers.insert("x-amz-kvfs-owns-objects", HeaderValue::from_static("true"));
-    s3.ask(Method::PUT, place, headers, "").await?;
+    s3.send_request(Method::PUT, place, headers, "").await?;
     Ok(())
 }
 

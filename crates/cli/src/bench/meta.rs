@@ -104,10 +104,10 @@ async fn put_chunks(native: &Native, meta: &dyn Metadata, count: u64) -> Result<
             let body = stream::iter([Ok::<_, io::Error>(bytes.clone())]);
             let key = format!("chunks/{nth:06}");
             let length = Some(bytes.len() as u64);
-            let answer = native
+            let response = native
                 .put(BUCKET, key.as_bytes(), length, HeaderMap::new(), body)
                 .await?;
-            let replicas = answer
+            let replicas = response
                 .chunks
                 .first()
                 .map(|chunk| chunk.replicas.clone())
@@ -129,12 +129,12 @@ fn written(bytes: &Bytes, replicas: &[String], view: &ClusterView) -> Result<Wri
         crc: Crc32c::of(bytes),
     };
 
-    let answer = |addr: &String| {
+    let response = |addr: &String| {
         let node = view.nodes.iter().find(|node| node.addr == *addr)?;
         Some((node.id, node.incarnation?))
     };
 
-    let answers: Vec<_> = replicas.iter().filter_map(answer).collect();
+    let answers: Vec<_> = replicas.iter().filter_map(response).collect();
     let copies = u8::try_from(answers.len()).context("more copies than 255")?;
     if copies == 0 {
         bail!("no registered node stores the chunk, according to the gateway: {replicas:?}");

@@ -81,9 +81,9 @@ fn measure(effort: Effort) -> Result<Vec<S3FrontResult>> {
         clock,
         runtime,
     };
-    client.ask(Method::PUT, "/bench", Bytes::new())?;
+    client.send_request(Method::PUT, "/bench", Bytes::new())?;
     let content = Bytes::from(vec![7; BYTES]);
-    client.ask(Method::PUT, "/bench/key", content.clone())?;
+    client.send_request(Method::PUT, "/bench/key", content.clone())?;
 
     let mut tasks = [
         Asking {
@@ -173,7 +173,7 @@ struct Client {
 
 impl Client {
     /// Sends a signed request. Returns the number of bytes in the response.
-    fn ask(&self, method: Method, path: &str, content: Bytes) -> Result<usize> {
+    fn send_request(&self, method: Method, path: &str, content: Bytes) -> Result<usize> {
         let unsigned = Unsigned {
             method: method.as_str(),
             host: "localhost",
@@ -205,9 +205,9 @@ struct Asking<'a> {
 
 impl Task for Asking<'_> {
     fn step(&mut self) -> u64 {
-        let asked = self
-            .client
-            .ask(self.method.clone(), "/bench/key", self.content.clone());
+        let asked =
+            self.client
+                .send_request(self.method.clone(), "/bench/key", self.content.clone());
         u64::from(asked.is_ok())
     }
 }

@@ -119,7 +119,9 @@ impl<'a> Settings<'a> {
             key: b"",
             query: &[(subresource, "")],
         };
-        let asked = self.s3.ask(method, target, HeaderMap::new(), document);
+        let asked = self
+            .s3
+            .send_request(method, target, HeaderMap::new(), document);
         Ok(asked.await?.1)
     }
 }

@@ -7,7 +7,7 @@ use anyhow::Result;
 use api::AdminError;
 use bootstrap::{SystemClock, durations};
 use clap::Args;
-use client::{Ask, Http};
+use client::{Http, HttpRequest};
 use http::Method;
 use serde_json::{Value, json};
 
@@ -31,7 +31,7 @@ impl Ready {
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let begun = tokio::time::Instant::now();
         // A server that has just begun has not written its client file yet.
-        while let Err(error) = ask(session).await {
+        while let Err(error) = send_request(session).await {
             if begun.elapsed() >= self.wait {
                 return Err(error);
             }
@@ -43,11 +43,13 @@ impl Ready {
     }
 }
 
-async fn ask(session: &Session<'_>) -> Result<()> {
+async fn send_request(session: &Session<'_>) -> Result<()> {
     let (address, connector) = session.gateway()?;
     let http = Http::new(connector, Arc::new(SystemClock::new()), None);
     let get = async |path| {
-        let reply = http.send(&address, &Ask::new(Method::GET, path)).await;
+        let reply = http
+            .send(&address, &HttpRequest::new(Method::GET, path))
+            .await;
         reply.map_err(|error| AdminError::Unavailable(error.to_string()))
     };
     let mut reply = get("/readyz").await?;

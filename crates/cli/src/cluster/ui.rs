@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use anyhow::{Result, bail};
 use bootstrap::SystemClock;
-use client::{Ask, Http};
+use client::{Http, HttpRequest};
 use http::Method;
 use serde::Deserialize;
 use serde_json::json;
@@ -35,15 +35,17 @@ pub(crate) async fn run(session: &mut Session<'_>) -> Result<()> {
 
     let (address, connector) = session.gateway()?;
     let http = Http::new(connector, Arc::new(SystemClock::new()), None);
-    let ask = Ask::new(Method::POST, "/v1/session").body(credentials.to_string());
-    let reply = http.send(&address, &ask).await?;
-    let answer: SignInResponse = serde_json::from_slice(&reply.body).unwrap_or_default();
-    let Some(token) = answer.session else {
-        let page = http.send(&address, &Ask::new(Method::GET, "/ui/")).await?;
+    let request = HttpRequest::new(Method::POST, "/v1/session").body(credentials.to_string());
+    let reply = http.send(&address, &request).await?;
+    let response: SignInResponse = serde_json::from_slice(&reply.body).unwrap_or_default();
+    let Some(token) = response.session else {
+        let page = http
+            .send(&address, &HttpRequest::new(Method::GET, "/ui/"))
+            .await?;
         if !page.status.is_success() {
             bail!("{address} has no console; KVFS_UI=true (or EDGE_UI, UP_UI) switches it on");
         }
-        bail!("{address} refuses to sign you in: {}", answer.error);
+        bail!("{address} refuses to sign you in: {}", response.error);
     };
 
     // The browser does not send what follows the `#`.

@@ -261,7 +261,7 @@ impl Restore {
         let body = serde_json::to_vec(&RevertRequest { changes })?;
         let response: RevertResponse = self
             .keys
-            .ask(s3, Method::POST, &[("revert", "")], body)
+            .send_request(s3, Method::POST, &[("revert", "")], body)
             .await?;
         ensure!(
             response.errors.len() == keys.len(),

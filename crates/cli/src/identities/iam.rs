@@ -47,7 +47,7 @@ impl Iam {
         let form = format!("Action={action}{}", pairs.collect::<String>());
         let asked = self
             .s3
-            .ask(Method::POST, Target::default(), HeaderMap::new(), form);
+            .send_request(Method::POST, Target::default(), HeaderMap::new(), form);
         let (_, response) = asked.await?;
         let root = Element::parse(&response, &format!("{action}Response"));
         let root = Node::of(&root.with_context(|| format!("reading the response to {action}"))?);

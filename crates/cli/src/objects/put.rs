@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use client::native::PutAnswer;
+use client::native::PutResponse;
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 use crate::objects::files::{media_type, pieces, still_has};
@@ -45,7 +45,7 @@ impl Put {
         let target = Target::object(&self.object)?;
         let headers = self.headers(&target.key)?;
         let progress;
-        let answer = if self.file == Path::new("-") {
+        let response = if self.file == Path::new("-") {
             progress = Progress::of_one(None);
             let body = pieces(tokio::io::stdin(), progress.clone());
             native
@@ -71,14 +71,14 @@ impl Put {
         };
 
         progress.end();
-        session.show(&answer?, |out, answer: &PutAnswer| {
-            let PutAnswer {
+        session.show(&response?, |out, response: &PutResponse| {
+            let PutResponse {
                 bucket,
                 key,
                 size,
                 version,
                 ..
-            } = answer;
+            } = response;
             let size = human(*size);
             let key = OneLine(key);
             writeln!(out, "stored {bucket}/{key}: {size} as version {version}")

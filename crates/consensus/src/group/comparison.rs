@@ -27,7 +27,7 @@ use crate::raft::machine::Raft;
 use crate::raft::peer::Peer;
 use crate::snapshot::state_hash;
 use crate::tables::{Snapshot, Store};
-use crate::wire::{Ask, MarkHash, MemberReport, PeerResponse};
+use crate::wire::{MarkHash, MemberReport, MemberRequest, PeerResponse};
 
 /// Interval in which the leader asks the members. It is also how late it learns of a full disk.
 const ASK_EVERY: Duration = Duration::from_secs(5);
@@ -106,7 +106,10 @@ impl Comparison {
             let asked = others
                 .filter(|peer| peer.followers.level(peer.id) >= NAMED_LEVEL)
                 .map(|peer| async move {
-                    match peer.ask(Ask::Report { agreed }, ASK_EVERY).await {
+                    match peer
+                        .send_request(MemberRequest::Report { agreed }, ASK_EVERY)
+                        .await
+                    {
                         Ok(PeerResponse::Report(report)) => Some((peer.id, report)),
                         // The heartbeats show who does not answer.
                         _ => None,

@@ -23,7 +23,7 @@ use openraft::async_runtime::WatchReceiver;
 
 use crate::group::Group;
 use crate::record::StoredVote;
-use crate::wire::{Ask, PeerResponse};
+use crate::wire::{MemberRequest, PeerResponse};
 
 /// A member, and the vote that it had after its reads began.
 pub(crate) type Witness = (u64, StoredVote);
@@ -46,16 +46,16 @@ impl Group {
         let witness = witness
             .filter(|(_, vote)| *vote == ballot)
             .map(|(id, _)| id);
-        let ask = async |(id, address)| {
+        let request = async |(id, address)| {
             let (peer, within) = (self.peer(id, address), inner.settings.timers.heartbeat / 2);
-            let answer = peer.ask(Ask::Ballot, within).await;
-            let agrees = matches!(answer, Ok(PeerResponse::Ballot(vote)) if vote == Some(ballot));
+            let response = peer.send_request(MemberRequest::Ballot, within).await;
+            let agrees = matches!(response, Ok(PeerResponse::Ballot(vote)) if vote == Some(ballot));
             if !agrees {
                 inner.followers.set_round_trip(id, None);
             }
             agrees
         };
-        let answers = join_all(self.rest_of_majority(witness)?.into_iter().map(ask)).await;
+        let answers = join_all(self.rest_of_majority(witness)?.into_iter().map(request)).await;
         (!answers.contains(&false)).then_some(seen.max(first_index))
     }
 

@@ -122,7 +122,9 @@ impl Group {
             let members = self.members();
             let others = self.inner.member.transport.as_ref();
             let state =
-                match transport::ask(others, address, &Message::GetState, PEER_TIMEOUT).await {
+                match transport::send_request(others, address, &Message::GetState, PEER_TIMEOUT)
+                    .await
+                {
                     Ok(PeerResponse::State(state)) => state,
                     Ok(other) => {
                         return Err(MembersError::Refused(format!(
@@ -155,7 +157,7 @@ impl Group {
                         .await
                         .map_err(|error| self.not_changed(&error))?;
                     let node = DRAWN + drawn.index;
-                    let told = transport::ask(
+                    let told = transport::send_request(
                         others,
                         address,
                         &Message::Join(self.key(), node),

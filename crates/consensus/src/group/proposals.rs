@@ -109,12 +109,12 @@ pub(crate) async fn run<W: Write>(mut queue: mpsc::Receiver<Proposal>, writer: A
             .write(expected_term, commands.into_iter().flatten().collect())
             .await;
         gathered.expect(waiting.len() + queue.len(), begun.elapsed());
-        answer(written, &counts, waiting);
+        respond_to(written, &counts, waiting);
     }
 }
 
 /// Sends each proposal its part of the replies.
-fn answer(
+fn respond_to(
     written: Result<Proposed, ProposeError>,
     counts: &[usize],
     waiting: Vec<oneshot::Sender<Result<Proposed, ProposeError>>>,
@@ -296,12 +296,12 @@ mod tests {
         count: usize,
         bytes: usize,
     ) -> Result<usize, ProposeError> {
-        let (answer, answered) = oneshot::channel();
+        let (response, answered) = oneshot::channel();
         let proposal = Proposal {
             expected_term,
             commands: vec![Command::Barrier; count],
             bytes,
-            answer,
+            response,
         };
         assert!(queue.try_send(proposal).is_ok());
         answered

@@ -41,11 +41,11 @@ struct RoundState {
 }
 
 impl ReadRounds {
-    /// Returns the result of a round that began after this call. `ask` carries out a round. It may
+    /// Returns the result of a round that began after this call. `request` carries out a round. It may
     /// also be called for later reads.
     pub(crate) async fn next<F>(
         self: &Arc<Self>,
-        ask: impl Fn() -> F + Send + 'static,
+        request: impl Fn() -> F + Send + 'static,
     ) -> Result<u64, ReadError>
     where
         F: Future<Output = ReadIndexResult> + Send + 'static,
@@ -62,7 +62,7 @@ impl ReadRounds {
             std::mem::replace(&mut state.is_running, true)
         };
         if !was_running {
-            tokio::spawn(self.clone().run(ask));
+            tokio::spawn(self.clone().run(request));
         }
         found
             .await
@@ -121,12 +121,12 @@ mod tests {
         /// Starts a read, which waits for its round.
         fn read(&self) -> BoxFuture<'static, ReadIndexResult> {
             let (rounds, begin) = (self.rounds.clone(), self.begin.clone());
-            let ask = move || {
+            let request = move || {
                 let (end, ended) = oneshot::channel();
                 begin.send(end).unwrap();
                 async move { ended.await.expect("the test ends each round") }
             };
-            let mut read = async move { rounds.next(ask).await }.boxed();
+            let mut read = async move { rounds.next(request).await }.boxed();
             assert!((&mut read).now_or_never().is_none());
             read
         }

@@ -13,7 +13,7 @@ use crate::group::confirmation::Witness;
 use crate::group::sole_voter::SoleVoter;
 use crate::raft::stall::HANGS;
 use crate::tables::Snapshot;
-use crate::wire::{Ask, PeerResponse};
+use crate::wire::{MemberRequest, PeerResponse};
 
 /// Time in which a follower must get a read index from the leader, and time in which a member must
 /// apply all entries up to it.
@@ -111,14 +111,17 @@ impl Group {
             .home
             .vote()
             .filter(|_| self.inner.rolled_back.why().is_none());
-        let mut answer = peer
-            .ask(vote.map_or(Ask::ReadIndex, Ask::ReadIndexWith), left())
+        let mut response = peer
+            .send_request(
+                vote.map_or(MemberRequest::ReadIndex, MemberRequest::ReadIndexWith),
+                left(),
+            )
             .await;
         // A leader of an older version does not know that question.
-        if answer.is_err() && !left().is_zero() {
-            answer = peer.ask(Ask::ReadIndex, left()).await;
+        if response.is_err() && !left().is_zero() {
+            response = peer.send_request(MemberRequest::ReadIndex, left()).await;
         }
-        match answer.map_err(|error| ReadError::Unavailable(error.to_string()))? {
+        match response.map_err(|error| ReadError::Unavailable(error.to_string()))? {
             PeerResponse::ReadIndex(index) => Ok(index),
             other => Err(ReadError::Unavailable(format!(
                 "the leader answered another question: {other:?}"

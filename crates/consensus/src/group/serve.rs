@@ -8,11 +8,11 @@ use crate::raft::peer::Peer;
 use crate::raft::slow_syncs::Follower;
 use crate::raft::stall::HANGS;
 use crate::record::EntryId;
-use crate::wire::{Ask, PeerResponse};
+use crate::wire::{MemberRequest, PeerResponse};
 
 impl Group {
     /// Answers a message of member `from`.
-    pub(crate) async fn answer(&self, from: u64, ask: Ask) -> PeerResponse {
+    pub(crate) async fn respond_to(&self, from: u64, request: MemberRequest) -> PeerResponse {
         if let Some(why) = self.inner.failure.get() {
             return PeerResponse::Refused(format!("storage failed here: {why}"));
         }
@@ -26,20 +26,20 @@ impl Group {
         // Runs in its own task: see `spawn_uncancellable`.
         let answered =
             crate::raft::running::spawn_uncancellable(
-                async move { group.take_up(from, ask).await },
+                async move { group.take_up(from, request).await },
             )
             .await;
         answered.unwrap_or_else(|lost| PeerResponse::Refused(lost.to_string()))
     }
 
-    async fn take_up(&self, from: u64, ask: Ask) -> PeerResponse {
+    async fn take_up(&self, from: u64, ask: MemberRequest) -> PeerResponse {
         let raft = &self.inner.raft;
         let refused = |why: &dyn std::fmt::Display| PeerResponse::Refused(why.to_string());
         let index = |found: Result<u64, ReadError>| {
             found.map_or_else(|error| refused(&error), PeerResponse::ReadIndex)
         };
         match ask {
-            Ask::Append(append) => {
+            MemberRequest::Append(append) => {
                 let follower = Follower {
                     raft,
                     home: &self.inner.home,
@@ -53,15 +53,15 @@ impl Group {
                     Err(why) => PeerResponse::Refused(why),
                 }
             }
-            Ask::Vote(candidacy) => match raft.vote(candidacy.to_raft()).await {
+            MemberRequest::Vote(candidacy) => match raft.vote(candidacy.to_raft()).await {
                 Ok(response) => PeerResponse::vote(&response),
                 Err(error) => refused(&error),
             },
-            Ask::PreVote(candidacy) => match raft.pre_vote(candidacy.to_raft()).await {
+            MemberRequest::PreVote(candidacy) => match raft.pre_vote(candidacy.to_raft()).await {
                 Ok(response) => PeerResponse::vote(&response),
                 Err(error) => refused(&error),
             },
-            Ask::TransferLeader { ballot, to, last } => {
+            MemberRequest::TransferLeader { ballot, to, last } => {
                 let request =
                     TransferLeaderRequest::new(ballot.to_raft(), to, last.map(EntryId::to_raft));
                 match raft.handle_transfer_leader(request).await {
@@ -70,7 +70,7 @@ impl Group {
                     Err(error) => refused(&error),
                 }
             }
-            Ask::RolledBack(had) => {
+            MemberRequest::RolledBack(had) => {
                 let inner = &self.inner;
                 let answer = inner
                     .rolled_back
@@ -80,13 +80,13 @@ impl Group {
                     .elect(inner.rolled_back.why().is_none());
                 answer
             }
-            Ask::Report { agreed } => {
+            MemberRequest::Report { agreed } => {
                 PeerResponse::Report(self.inner.comparison.report(agreed).await)
             }
-            Ask::Ballot => PeerResponse::Ballot(self.inner.home.vote()),
-            Ask::ReadIndex => index(self.read_index(None).await),
-            Ask::ReadIndexWith(vote) => index(self.read_index(Some((from, vote))).await),
-            Ask::Snapshot {
+            MemberRequest::Ballot => PeerResponse::Ballot(self.inner.home.vote()),
+            MemberRequest::ReadIndex => index(self.read_index(None).await),
+            MemberRequest::ReadIndexWith(vote) => index(self.read_index(Some((from, vote))).await),
+            MemberRequest::Snapshot {
                 ballot,
                 transfer,
                 offset,

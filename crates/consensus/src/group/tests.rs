@@ -20,7 +20,7 @@ use crate::raft::transfer::Sender;
 use crate::raft::transport::Unreachable;
 use crate::record::{Members, StoredVote};
 use crate::types::{Entry, Node, TypeConfig};
-use crate::wire::{self, Append, Appended, Ask, PeerResponse};
+use crate::wire::{self, Append, Appended, MemberRequest, PeerResponse};
 
 const KEY: ClusterKey = ClusterKey {
     cluster: 7,
@@ -115,26 +115,28 @@ async fn a_skipped_snapshot_is_acknowledged_when_its_entries_are_durable() {
         leader_commit: None,
         ..first_entries(1)
     };
-    group.answer(1, Ask::Append(Append::of(heartbeat))).await;
+    group
+        .respond_to(1, MemberRequest::Append(Append::of(heartbeat)))
+        .await;
 
     // The entries are committed by others, and applied here before the log is synced.
     group.inner.home.pause();
     let (follower, append) = (group.clone(), Append::of(first_entries(1)));
-    tokio::spawn(async move { follower.answer(1, Ask::Append(append)).await });
+    tokio::spawn(async move { follower.respond_to(1, MemberRequest::Append(append)).await });
     group.applied().wait_for(|at| *at == 1).await.unwrap();
 
     let (mut writer, mut stream) = (group.local_backup(0).unwrap(), Vec::new());
     while let Some(block) = writer.next_block().unwrap() {
         stream.extend(block);
     }
-    let snapshot = Ask::Snapshot {
+    let snapshot = MemberRequest::Snapshot {
         ballot: LEADER,
         transfer: 1,
         offset: 0,
         bytes: stream.into(),
         last: true,
     };
-    let mut response = std::pin::pin!(group.answer(1, snapshot));
+    let mut response = std::pin::pin!(group.respond_to(1, snapshot));
     let early = tokio::time::timeout(Duration::from_secs(1), &mut response).await;
     assert!(early.is_err(), "acknowledged before the sync: {early:?}");
 

@@ -22,7 +22,7 @@ use crate::raft::transfer::{self, Sender};
 use crate::raft::transport::{Transport, Unreachable};
 use crate::record::{EntryId, StoredVote};
 use crate::types::{Node, TypeConfig, Vote};
-use crate::wire::{Append, Ask, ClusterKey, PeerResponse, VoteMessage};
+use crate::wire::{Append, ClusterKey, MemberRequest, PeerResponse, VoteMessage};
 
 /// Time after which a member that did not respond is asked again. It is short, so that a restarted
 /// member follows at once.
@@ -93,29 +93,40 @@ impl Connection {
         self.peer.followers.note_commit(append.commit);
         if append.is_empty() {
             let begun = Instant::now();
-            let answer = self.peer.ask(Ask::Append(append), ttl).await;
-            let took = answer.is_ok().then(|| begun.elapsed());
+            let response = self
+                .peer
+                .send_request(MemberRequest::Append(append), ttl)
+                .await;
+            let took = response.is_ok().then(|| begun.elapsed());
             self.peer.followers.set_round_trip(self.peer.id, took);
-            return answer;
+            return response;
         }
         let answers = |peer: &Peer| peer.followers.answers(peer.id);
         let (begun, before) = (Instant::now(), answers(&self.peer));
         let timeout = self.timeout.max(ttl);
-        let answer = self.peer.ask(Ask::Append(append), timeout).await;
+        let response = self
+            .peer
+            .send_request(MemberRequest::Append(append), timeout)
+            .await;
 
-        let is_alive = answer.is_ok() || answers(&self.peer) > before;
+        let is_alive = response.is_ok() || answers(&self.peer) > before;
         let needed = slow_syncs::next_timeout(begun.elapsed(), is_alive);
         // One fast sync does not mean that the next one is fast.
         self.timeout = needed.max(self.timeout / 2);
-        answer
+        response
     }
 
     async fn candidacy(
         &self,
-        ask: Ask,
+        request: MemberRequest,
         timeout: Duration,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        match self.peer.ask(ask, timeout).await.map_err(unreachable)? {
+        match self
+            .peer
+            .send_request(request, timeout)
+            .await
+            .map_err(unreachable)?
+        {
             PeerResponse::Vote {
                 ballot,
                 granted,
@@ -151,14 +162,14 @@ impl RaftNetworkV2<TypeConfig> for Connection {
             .peer
             .followers
             .acknowledged(self.peer.id, asked.ballot());
-        let answer = self.send(append, option.hard_ttl()).await;
-        match answer.map_err(unreachable)? {
+        let response = self.send(append, option.hard_ttl()).await;
+        match response.map_err(unreachable)? {
             PeerResponse::Append { appended, level } => {
                 self.peer.followers.set_level(self.peer.id, level);
                 if let Some(had) = before.filter(|_| asked.contradicts(&appended, before)) {
                     let told = self
                         .peer
-                        .ask(Ask::RolledBack(had), option.hard_ttl())
+                        .send_request(MemberRequest::RolledBack(had), option.hard_ttl())
                         .await
                         .map_err(unreachable)?;
                     return Err(unreachable(self.peer.confused(&told)));
@@ -179,14 +190,14 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let ask = Ask::TransferLeader {
+        let ask = MemberRequest::TransferLeader {
             ballot: StoredVote::of(request.from_leader()),
             to: *request.to_node_id(),
             last: request.last_log_id().map(EntryId::of),
         };
         match self
             .peer
-            .ask(ask, option.hard_ttl())
+            .send_request(ask, option.hard_ttl())
             .await
             .map_err(unreachable)?
         {
@@ -200,8 +211,11 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.candidacy(Ask::Vote(VoteMessage::of(&request)), option.hard_ttl())
-            .await
+        self.candidacy(
+            MemberRequest::Vote(VoteMessage::of(&request)),
+            option.hard_ttl(),
+        )
+        .await
     }
 
     /// Asks the member. Openraft's default grants every pre-vote.
@@ -210,8 +224,11 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.candidacy(Ask::PreVote(VoteMessage::of(&request)), option.hard_ttl())
-            .await
+        self.candidacy(
+            MemberRequest::PreVote(VoteMessage::of(&request)),
+            option.hard_ttl(),
+        )
+        .await
     }
 
     async fn full_snapshot(

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::raft::rollback::Followers;
 use crate::raft::transport::{self, Transport, Unreachable};
-use crate::wire::{Ask, ClusterKey, Message, PeerResponse};
+use crate::wire::{ClusterKey, MemberRequest, Message, PeerResponse};
 
 /// Another member.
 #[derive(Clone)]
@@ -21,9 +21,9 @@ pub(crate) struct Peer {
 
 impl Peer {
     /// Sends a request to the member.
-    pub(crate) async fn ask(
+    pub(crate) async fn send_request(
         &self,
-        ask: Ask,
+        ask: MemberRequest,
         timeout: Duration,
     ) -> Result<PeerResponse, Unreachable> {
         let message = Message::Member {
@@ -35,8 +35,9 @@ impl Peer {
 
         let found = self.transport.address_of(self.id);
         let address = found.as_ref().unwrap_or(&self.address);
-        let answer = transport::ask(&*self.transport, address, &message, timeout).await?;
-        if let PeerResponse::RolledBack(why) = answer {
+        let response =
+            transport::send_request(&*self.transport, address, &message, timeout).await?;
+        if let PeerResponse::RolledBack(why) = response {
             self.followers.lost(self.id, why.clone());
             return Err(Unreachable {
                 to: self.address.clone(),
@@ -44,17 +45,17 @@ impl Peer {
             });
         }
 
-        Ok(answer)
+        Ok(response)
     }
 
     pub(crate) fn address(&self) -> &str {
         &self.address
     }
 
-    pub(crate) fn confused(&self, answer: &PeerResponse) -> Unreachable {
+    pub(crate) fn confused(&self, response: &PeerResponse) -> Unreachable {
         Unreachable {
             to: self.address.clone(),
-            why: format!("it answered another question: {answer:?}"),
+            why: format!("it answered another question: {response:?}"),
         }
     }
 }

@@ -147,8 +147,8 @@ impl Asked {
     }
 
     /// Returns the last entry that the follower has, according to its answer.
-    pub(crate) fn acknowledged(&self, answer: &Appended) -> Option<EntryId> {
-        match answer {
+    pub(crate) fn acknowledged(&self, response: &Appended) -> Option<EntryId> {
+        match response {
             Appended::All => self.last,
             Appended::Upto(upto) => *upto,
             Appended::Conflict | Appended::HigherVote(_) => None,
@@ -157,8 +157,8 @@ impl Asked {
 
     /// Returns `true` if the answer shows that the follower lacks an entry that it had acknowledged
     /// `before` the request.
-    pub(crate) fn contradicts(&self, answer: &Appended, before: Option<EntryId>) -> bool {
-        matches!(answer, Appended::Conflict) && before.is_some() && self.previous <= before
+    pub(crate) fn contradicts(&self, response: &Appended, before: Option<EntryId>) -> bool {
+        matches!(response, Appended::Conflict) && before.is_some() && self.previous <= before
     }
 }
 

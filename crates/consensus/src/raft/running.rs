@@ -39,7 +39,7 @@ pub(crate) async fn stop(raft: &Raft) -> Result<(), JoinError> {
 /// If openraft's core has ended, a request takes the core's handle and awaits it. If that await
 /// were cancelled, all later requests would panic.
 pub(crate) async fn spawn_uncancellable<T: Send + 'static>(
-    question: impl Future<Output = T> + Send + 'static,
+    request: impl Future<Output = T> + Send + 'static,
 ) -> Result<T, JoinError> {
-    tokio::spawn(question).await
+    tokio::spawn(request).await
 }

@@ -40,20 +40,20 @@ impl Follower<'_> {
         let request = append.into_raft().map_err(|error| error.to_string())?;
         let raft = self.raft.clone();
         // Openraft must see each request, which restarts its election timer.
-        let answer = tokio::spawn(async move { raft.append_entries(request).await });
+        let response = tokio::spawn(async move { raft.append_entries(request).await });
 
         let is_known = async {
             tokio::time::sleep(self.heartbeat / 4).await;
             let acknowledged = self.followers.acknowledged(self.me, ballot);
             acknowledged.is_some() && previous <= acknowledged && self.home.vote() == Some(ballot)
         };
-        let answer = tokio::select! {
+        let response = tokio::select! {
             biased;
-            answer = answer => answer.map_err(|error| error.to_string())?,
+            response = response => response.map_err(|error| error.to_string())?,
             true = is_known, if is_heartbeat => return Ok(Appended::All),
         };
 
-        let appended = Appended::of(&answer.map_err(|error| error.to_string())?);
+        let appended = Appended::of(&response.map_err(|error| error.to_string())?);
         let upto = asked.acknowledged(&appended);
         self.followers.note(self.me, ballot, upto);
         Ok(appended)

@@ -32,7 +32,7 @@ use crate::record::{EntryId, StoredVote};
 use crate::snapshot::{Header, Installer, Writer};
 use crate::tables::{Ready, Store};
 use crate::types::{SnapshotMeta, TypeConfig, Vote};
-use crate::wire::{Ask, ClusterKey, PeerResponse};
+use crate::wire::{ClusterKey, MemberRequest, PeerResponse};
 
 /// Approximate number of bytes in a part.
 const PART_BYTES: usize = 1 << 20;
@@ -141,7 +141,7 @@ pub(crate) async fn send(
         let (next_writer, next) = sender.part(writer).await.map_err(broken)?;
         writer = next_writer;
         let (last, length) = (next.is_empty(), part.len() as u64);
-        let ask = Ask::Snapshot {
+        let request = MemberRequest::Snapshot {
             ballot: StoredVote::of(&vote),
             transfer,
             offset,
@@ -154,7 +154,7 @@ pub(crate) async fn send(
             PART_TIMEOUT
         };
         let ballot = match peer
-            .ask(ask, timeout)
+            .send_request(request, timeout)
             .await
             .map_err(|error| unreachable(&error))?
         {

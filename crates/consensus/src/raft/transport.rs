@@ -51,7 +51,7 @@ impl Transport for Alone {
 }
 
 /// Sends a message and decodes its answer. A refusal is an error.
-pub(crate) async fn ask(
+pub(crate) async fn send_request(
     transport: &dyn Transport,
     address: &str,
     message: &Message,
@@ -66,6 +66,6 @@ pub(crate) async fn ask(
         .await?;
     match wire::decode(&bytes).map_err(lost)? {
         PeerResponse::Refused(why) => Err(lost(why)),
-        answer => Ok(answer),
+        response => Ok(response),
     }
 }

@@ -43,13 +43,13 @@ struct Inner {
 }
 
 /// The lines of one coordinator.
-struct Lines {
+struct Links {
     cluster: TestCluster,
     own: String,
 }
 
 #[async_trait]
-impl Transport for Lines {
+impl Transport for Links {
     async fn call(
         &self,
         address: &str,
@@ -96,17 +96,17 @@ impl Transport for Lines {
 
         let exchange = async {
             self.cluster.travel().await;
-            let answer = formation.handle(request).await;
+            let response = formation.handle(request).await;
             self.cluster.travel().await;
-            answer
+            response
         };
-        let answer = tokio::time::timeout(timeout, exchange)
+        let response = tokio::time::timeout(timeout, exchange)
             .await
             .map_err(|_| lost("silent"))?;
         if self.cluster.inner.lock().cut.contains(&back) {
             Err(lost("cut on the way back"))
         } else {
-            Ok(answer)
+            Ok(response)
         }
     }
 }
@@ -167,7 +167,7 @@ impl TestCluster {
             },
             own: address(nth),
             peers: peers.iter().map(|nth| address(*nth)).collect(),
-            transport: Arc::new(Lines {
+            transport: Arc::new(Links {
                 cluster: self.clone(),
                 own: address(nth),
             }),

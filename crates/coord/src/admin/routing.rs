@@ -97,7 +97,7 @@ pub(super) fn render_backup(
 /// Returns the response for an error.
 pub(crate) fn failure(situation: ErrorCode, message: &str) -> Response {
     let error = message.to_string();
-    (situation.answer().0, Json(Failure { error })).into_response()
+    (situation.response().0, Json(Failure { error })).into_response()
 }
 
 /// Returns a parameter, or an error if it is empty.

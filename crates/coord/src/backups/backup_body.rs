@@ -277,8 +277,8 @@ impl<'a> Upload<'a> {
     /// Makes a change, confirms late answers, and renews the lease, in one log entry.
     async fn change(&mut self, change: Change) -> Result<Outcome, MetaError> {
         let mut late = Vec::new();
-        while let Ok(answer) = self.late.try_recv() {
-            late.push(answer.replica);
+        while let Ok(response) = self.late.try_recv() {
+            late.push(response.replica);
         }
 
         // Everything that was stored so far has a record after this change.
@@ -334,8 +334,8 @@ impl<'a> Upload<'a> {
         self.late_sender = None;
         let mut late = Vec::new();
         let answers = async {
-            while let Some(answer) = self.late.recv().await {
-                late.push(answer.replica);
+            while let Some(response) = self.late.recv().await {
+                late.push(response.replica);
             }
         };
         // Repair creates the copies that are still missing.

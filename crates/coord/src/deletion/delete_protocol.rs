@@ -46,7 +46,7 @@ pub(crate) type Tokens = BTreeMap<(NodeId, ChunkId), Token>;
 
 /// Step 1. A node that does not answer keeps its files. An audit finds them when it is back.
 pub(crate) async fn ask_tokens(core: &Core, holders: &BTreeMap<NodeId, Vec<ChunkId>>) -> Tokens {
-    let ask = |(&node, ids): (&NodeId, &Vec<ChunkId>)| {
+    let request = |(&node, ids): (&NodeId, &Vec<ChunkId>)| {
         let (store, ids) = (core.store(node), ids.clone());
         async move {
             let mut tokens = Vec::new();
@@ -64,7 +64,7 @@ pub(crate) async fn ask_tokens(core: &Core, holders: &BTreeMap<NodeId, Vec<Chunk
             tokens
         }
     };
-    let answers = join_all(holders.iter().map(ask)).await;
+    let answers = join_all(holders.iter().map(request)).await;
     answers.into_iter().flatten().collect()
 }
 

@@ -16,7 +16,12 @@ use crate::core::Core;
 use crate::core::probes::PROBE_TIMEOUT;
 
 /// Asks a node for the domain in its settings, once after each of its starts.
-pub(super) async fn ask(core: &Core, id: NodeId, store: &dyn ChunkStore, status: &NodeStatus) {
+pub(super) async fn send_request(
+    core: &Core,
+    id: NodeId,
+    store: &dyn ChunkStore,
+    status: &NodeStatus,
+) {
     let start = status.identity.map(|it| (it.incarnation, it.boot));
     let asked = core.probes.lock().get(&id).and_then(|it| it.domain_of);
     if asked == start {

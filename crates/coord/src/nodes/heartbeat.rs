@@ -46,7 +46,7 @@ pub(crate) async fn round(core: &Arc<Core>) -> Result<(), MetaError> {
     let probed = join_all(
         nodes
             .iter()
-            .map(|(id, row)| ask(core, Known::new(&cluster, *id, row))),
+            .map(|(id, row)| send_request(core, Known::new(&cluster, *id, row))),
     )
     .await;
 
@@ -94,12 +94,12 @@ async fn follow_moves(core: &Core, probed: &[Probed]) -> bool {
     }
 
     let is_unregistered = |addr: &&String| probed.iter().all(|it| it.known.row.addr != **addr);
-    let ask = |addr: &String| {
+    let request = |addr: &String| {
         let store = core.connect.connect(&NodeView::unregistered(addr));
         async move { probe(&*store).await }
     };
     let others: Vec<_> = core.settings.nodes.iter().filter(is_unregistered).collect();
-    let statuses = join_all(others.iter().copied().map(ask)).await;
+    let statuses = join_all(others.iter().copied().map(request)).await;
     let registered = absent.iter().map(|it| (&it.known.row.addr, &it.status));
     let answers: Vec<_> = registered
         .chain(others.into_iter().zip(&statuses))
@@ -168,7 +168,7 @@ impl Probed {
     }
 }
 
-async fn ask(core: &Arc<Core>, known: Known) -> Probed {
+async fn send_request(core: &Arc<Core>, known: Known) -> Probed {
     let node = NodeView::of(
         known.id,
         known.row.clone(),
@@ -212,7 +212,7 @@ pub(crate) async fn is_empty_node(core: &Core, addr: &str) -> bool {
 /// chunks of another cluster.
 pub(crate) async fn foreign_nodes(core: &Core) -> Option<String> {
     let own = core.group.key().cluster;
-    let ask = |addr: &String| {
+    let request = |addr: &String| {
         let store = core.connect.connect(&NodeView::unregistered(addr));
         let addr = addr.clone();
         async move {
@@ -221,7 +221,7 @@ pub(crate) async fn foreign_nodes(core: &Core) -> Option<String> {
             (cluster_id != own && status.chunks > 0).then_some((addr, cluster_id))
         }
     };
-    let found = join_all(core.settings.nodes.iter().map(ask)).await;
+    let found = join_all(core.settings.nodes.iter().map(request)).await;
     let (nodes, clusters): (Vec<_>, Vec<_>) = found.into_iter().flatten().unzip();
     Some(format!(
         "this coordinator has no metadata, and the data nodes {} have the data of cluster {:032x}. \
@@ -255,7 +255,7 @@ async fn judge(core: &Arc<Core>, probed: Probed, settled: bool) {
         failed => failed,
     };
     if let Ok(status) = &verdict {
-        domains::ask(core, known.id, &*store, status).await;
+        domains::send_request(core, known.id, &*store, status).await;
     }
     note(core, known.id, verdict, latency);
 }

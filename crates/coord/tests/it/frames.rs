@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
 use api::metadata::Changed;
-use api::rpc::{Carry, MetaReply, MetaRequest, Remote};
+use api::rpc::{MetaReply, MetaRequest, Remote, Transport};
 use api::{MetaError, Metadata};
 use async_trait::async_trait;
 use bootstrap::server::{ServerOptions, serve_stream};
@@ -34,7 +34,7 @@ struct Network {
 struct Coordinator(Arc<Network>);
 
 #[async_trait]
-impl Carry for Coordinator {
+impl Transport for Coordinator {
     async fn carry(&self, request: MetaRequest) -> Result<MetaReply, MetaError> {
         if let MetaRequest::Extent(_, length) = request {
             let reason = "x".repeat(length as usize);
@@ -119,10 +119,10 @@ async fn changes_share_a_connection_that_needs_the_secret() {
 async fn answer_of_any_length_arrives() {
     let meta = client(&Coordinator::default(), SECRET).await;
     for length in [10, 65_530, 65_540, 1 << 20] {
-        let answer = meta.extent(LogPosition::new(1, 0), length).await;
+        let response = meta.extent(LogPosition::new(1, 0), length).await;
         let reason = "x".repeat(length as usize);
         assert!(
-            answer.err() == Some(MetaError::Failed { reason }),
+            response.err() == Some(MetaError::Failed { reason }),
             "{length}"
         );
     }
@@ -133,10 +133,10 @@ async fn change_whose_answer_was_lost_is_not_reported_as_refused() {
     let coordinator = Coordinator::default();
     let meta = client(&coordinator, SECRET).await;
     coordinator.0.is_doomed.store(true, SeqCst);
-    let answer = change(&meta).await;
+    let response = change(&meta).await;
     assert_eq!(coordinator.0.changes.load(SeqCst), 2);
     assert!(
-        matches!(answer, Err(MetaError::OutcomeUnknown { .. })),
-        "{answer:?}"
+        matches!(response, Err(MetaError::OutcomeUnknown { .. })),
+        "{response:?}"
     );
 }

@@ -13,7 +13,7 @@ use axum::body::Body;
 use bootstrap::server::{Server, ServerOptions};
 use bootstrap::{RealDisk, SystemClock, SystemEntropy};
 use bytes::Bytes;
-use client::{Ask, Connector, Http, HttpChunkStore, HttpError, Stream, TcpConnector};
+use client::{Connector, Http, HttpChunkStore, HttpError, HttpRequest, Stream, TcpConnector};
 use dn::{Node, Options};
 use domain::{ChunkId, Crc32c, NodeId};
 use futures_util::future::BoxFuture;
@@ -36,7 +36,7 @@ async fn open_router() -> axum::Router {
     dn::http::router(node, None, Arc::new(SimClock::new(NOW_MS)))
 }
 
-async fn ask(
+async fn send_request(
     router: &axum::Router,
     method: &str,
     path: &str,
@@ -85,7 +85,7 @@ async fn replies_match_the_go_version() {
     let hello = "2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824";
     let path = format!("/chunk/{hello}");
 
-    let stored = ask(&router, "PUT", &path, &[], "hello").await;
+    let stored = send_request(&router, "PUT", &path, &[], "hello").await;
     assert_eq!(
         (stored.status().as_u16(), header(&stored, "x-kvfs-token")),
         (201, "1.1")
@@ -94,7 +94,7 @@ async fn replies_match_the_go_version() {
         json(stored).await,
         json!({"dn": "n3", "size": 5, "status": "stored"})
     );
-    let again = ask(
+    let again = send_request(
         &router,
         "PUT",
         &path,
@@ -108,11 +108,11 @@ async fn replies_match_the_go_version() {
         json!({"dn": "n3", "size": 5, "status": "already-stored"})
     );
 
-    let got = ask(&router, "GET", &path, &[], "").await;
+    let got = send_request(&router, "GET", &path, &[], "").await;
     let headers = (header(&got, "content-type"), header(&got, "x-kvfs-crc32c"));
     assert_eq!(headers, ("application/octet-stream", "9a71bb4c"));
     assert_eq!(text(got).await, "hello");
-    let part = ask(
+    let part = send_request(
         &router,
         "GET",
         &path,
@@ -125,7 +125,7 @@ async fn replies_match_the_go_version() {
         (206, "bytes 1-2/5")
     );
     assert_eq!(text(part).await, "el");
-    let head = ask(&router, "HEAD", &path, &[], "").await;
+    let head = send_request(&router, "HEAD", &path, &[], "").await;
     assert_eq!(
         (
             header(&head, "content-length"),
@@ -135,14 +135,14 @@ async fn replies_match_the_go_version() {
     );
 
     assert_eq!(
-        json(ask(&router, "GET", "/chunks?limit=1", &[], "").await).await,
+        json(send_request(&router, "GET", "/chunks?limit=1", &[], "").await).await,
         json!({"dn": "n3", "count": 1, "chunks": [{"id": hello}], "next": hello})
     );
     assert_eq!(
-        json(ask(&router, "GET", &format!("/chunks?after={hello}"), &[], "").await).await,
+        json(send_request(&router, "GET", &format!("/chunks?after={hello}"), &[], "").await).await,
         json!({"dn": "n3", "count": 0, "chunks": [], "next": null})
     );
-    let merkle = json(ask(&router, "GET", "/chunks/merkle", &[], "").await).await;
+    let merkle = json(send_request(&router, "GET", "/chunks/merkle", &[], "").await).await;
     assert_eq!(
         merkle["root"],
         "58769bb16f07440e0de644aaaff5ef53880d86fb6a9fb1f3e50f792cc57184d6"
@@ -157,27 +157,30 @@ async fn replies_match_the_go_version() {
         "hash": "e62965c744c6b6df887dbcdc8349aa67ad79c762f2310b40dc444893719163fd"})
     );
     assert_eq!(
-        json(ask(&router, "GET", "/chunks/merkle/bucket?idx=44", &[], "").await).await,
+        json(send_request(&router, "GET", "/chunks/merkle/bucket?idx=44", &[], "").await).await,
         json!({"dn": "n3", "idx": 44, "count": 1, "chunks": [hello]})
     );
     let list = r#"["2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824"]"#;
     assert_eq!(
-        json(ask(&router, "POST", "/chunks/stat", &[], list).await).await,
+        json(send_request(&router, "POST", "/chunks/stat", &[], list).await).await,
         json!([{"id": hello, "size": 5, "token": "1.2"}])
     );
-    let health = json(ask(&router, "GET", "/healthz", &[], "").await).await;
+    let health = json(send_request(&router, "GET", "/healthz", &[], "").await).await;
     assert_eq!(
         (&health["dn"], &health["status"], &health["chunk_count"]),
         (&json!("n3"), &json!("ok"), &json!(1))
     );
 
     assert_eq!(
-        ask(&router, "DELETE", &format!("{path}?token=1.2"), &[], "")
+        send_request(&router, "DELETE", &format!("{path}?token=1.2"), &[], "")
             .await
             .status(),
         204
     );
-    assert_eq!(ask(&router, "GET", &path, &[], "").await.status(), 404);
+    assert_eq!(
+        send_request(&router, "GET", &path, &[], "").await.status(),
+        404
+    );
 }
 
 #[tokio::test]
@@ -185,7 +188,7 @@ async fn errors_explain_bad_requests() {
     let router = open_router().await;
     let id = ChunkId::of(b"hello").to_hex();
     let path = format!("/chunk/{id}");
-    ask(&router, "PUT", &path, &[], "hello").await;
+    send_request(&router, "PUT", &path, &[], "hello").await;
     let (no_token, upper) = (path.clone(), format!("/chunk/{}", id.to_uppercase()));
     // (method, path, headers, body, status, part of the message)
     type Case<'a> = (
@@ -284,7 +287,7 @@ async fn errors_explain_bad_requests() {
         ("POST", "/chunk/00/touch", &[], "", 400, "bad chunk id"),
     ];
     for (method, path, headers, body, status, part) in table {
-        let reply = ask(&router, method, path, headers, body).await;
+        let reply = send_request(&router, method, path, headers, body).await;
         assert_eq!(reply.status(), status, "{method} {path}");
         let line = text(reply).await;
         assert!(
@@ -293,7 +296,7 @@ async fn errors_explain_bad_requests() {
         );
     }
 
-    let wrong = ask(&router, "PATCH", &path, &[], "").await;
+    let wrong = send_request(&router, "PATCH", &path, &[], "").await;
     let allowed = wrong.headers()["allow"].to_str().expect("text");
     assert!(
         wrong.status() == 405
@@ -573,19 +576,19 @@ async fn request_times_out_only_without_progress() {
 
 #[tokio::test]
 async fn a_connection_that_broke_is_replaced_where_that_is_safe() {
-    for (ask, again) in [
-        (Ask::new(Method::GET, "/x"), true),
-        (Ask::new(Method::GET, "/x").once(), false),
+    for (request, again) in [
+        (HttpRequest::new(Method::GET, "/x"), true),
+        (HttpRequest::new(Method::GET, "/x").once(), false),
     ] {
         let http = plain(prepared([answer_then_hang_up as Peer, answer_then_hang_up]));
         assert_eq!(
-            http.send("dn1:1", &ask)
+            http.send("dn1:1", &request)
                 .await
                 .expect("a fresh connection")
                 .status,
             200
         );
-        match http.send("dn1:1", &ask).await {
+        match http.send("dn1:1", &request).await {
             Ok(reply) => assert!(again && reply.status == 200),
             Err(error) => assert!(
                 !again && matches!(error, HttpError::Broken { .. }),

@@ -17,7 +17,7 @@ fn json(output: &Output) -> Value {
 fn put(store: &Cluster, key: &str, bytes: &[u8]) {
     assert_eq!(
         store
-            .ask("PUT", &format!("/v1/o/b/{key}"), &[], bytes)
+            .send_request("PUT", &format!("/v1/o/b/{key}"), &[], bytes)
             .status,
         201
     );
@@ -183,7 +183,12 @@ fn a_restored_store_deletes_nothing_until_released() {
     put(&store, "deleted", b"there when the backup was taken");
     json(&store.run(&["meta", "backup", "--out", "b.kvfs", "--output", "json"]));
     put(&store, "later", b"written after the backup");
-    assert_eq!(store.ask("DELETE", "/v1/o/b/deleted", &[], b"").status, 204);
+    assert_eq!(
+        store
+            .send_request("DELETE", "/v1/o/b/deleted", &[], b"")
+            .status,
+        204
+    );
     until("the deleted object's chunks are gone", || {
         copies(&store) == 6
     });
@@ -244,15 +249,15 @@ fn a_restored_store_deletes_nothing_until_released() {
 
     let store = support::up_in(dir, &[], &eager);
     assert_eq!(
-        store.ask("GET", "/v1/o/b/kept", &[], b"").body,
+        store.send_request("GET", "/v1/o/b/kept", &[], b"").body,
         b"there before and after"
     );
     assert_eq!(
-        store.ask("GET", "/v1/o/b/later", &[], b"").status,
+        store.send_request("GET", "/v1/o/b/later", &[], b"").status,
         404,
         "the backup does not know it"
     );
-    let lost = store.ask("GET", "/v1/o/b/deleted", &[], b"");
+    let lost = store.send_request("GET", "/v1/o/b/deleted", &[], b"");
     let chunk = domain::ChunkId::of(b"there when the backup was taken").to_hex();
     assert!(
         lost.status >= 500 && lost.error().contains(&chunk),
@@ -283,16 +288,18 @@ fn a_restored_store_deletes_nothing_until_released() {
     );
     until("what no record knows is swept", || copies(&store) == 6);
     assert_eq!(
-        store.ask("GET", "/v1/o/b/kept", &[], b"").body,
+        store.send_request("GET", "/v1/o/b/kept", &[], b"").body,
         b"there before and after"
     );
     assert_eq!(
-        store.ask("GET", "/v1/o/b/new", &[], b"").body,
+        store.send_request("GET", "/v1/o/b/new", &[], b"").body,
         b"written in the new life"
     );
     put(&store, "deleted", b"there when the backup was taken");
     assert_eq!(
-        store.ask("GET", "/v1/o/b/deleted", &[], b"").status,
+        store
+            .send_request("GET", "/v1/o/b/deleted", &[], b"")
+            .status,
         200,
         "putting it again heals it"
     );

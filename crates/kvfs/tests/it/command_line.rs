@@ -239,7 +239,7 @@ fn directories_round_trip_and_equal_files_are_skipped() {
         "/v1/o/b/q/fine",
         "/v1/o/b/q/fine/below",
     ] {
-        assert_eq!(store.ask("PUT", key, &[], b"x").status, 201);
+        assert_eq!(store.send_request("PUT", key, &[], b"x").status, 201);
     }
 
     let (code, copied, _, _, failed) = cp(&["-r", "b/q", "out/of"]);
@@ -260,7 +260,10 @@ fn directories_round_trip_and_equal_files_are_skipped() {
             && String::from_utf8_lossy(&output.stderr).contains("is not a file"),
         "{output:?}"
     );
-    assert_eq!(store.ask("HEAD", "/v1/o/b/pipe", &[], b"").status, 404);
+    assert_eq!(
+        store.send_request("HEAD", "/v1/o/b/pipe", &[], b"").status,
+        404
+    );
 
     assert_eq!(cp(&["from/a", "b/single"]), (0, 1, 0, 0, 0));
     assert_eq!(cp(&["b/single", "copy"]), (0, 1, 0, 0, 0));

@@ -9,9 +9,9 @@ use serde_json::Value;
 use super::support::{self, Requests, noise, until};
 
 fn put(store: &Cluster, key: &str, headers: &[(&str, &str)], body: &[u8]) -> Vec<(String, u64)> {
-    let answer = store.ask("PUT", &format!("/v1/o/b/{key}"), headers, body);
-    assert_eq!(answer.status, 201, "{}", answer.error());
-    let answer = answer.json();
+    let response = store.send_request("PUT", &format!("/v1/o/b/{key}"), headers, body);
+    assert_eq!(response.status, 201, "{}", response.error());
+    let response = response.json();
     let chunk = |chunk: &Value| {
         (
             chunk["chunk_id"].as_str().unwrap().to_string(),
@@ -19,7 +19,7 @@ fn put(store: &Cluster, key: &str, headers: &[(&str, &str)], body: &[u8]) -> Vec
         )
     };
 
-    answer["chunks"]
+    response["chunks"]
         .as_array()
         .unwrap()
         .iter()
@@ -90,20 +90,23 @@ fn one_byte_in_front_is_stored_again_only_where_cuts_are_fixed() {
         ),
         (4, 5, 0)
     );
-    let refused = store.ask("PUT", "/v1/o/b/k", &[("X-KVFS-Chunk-Mode", "rabin")], b"x");
+    let refused = store.send_request("PUT", "/v1/o/b/k", &[("X-KVFS-Chunk-Mode", "rabin")], b"x");
     assert!(
         refused.status == 400 && refused.error().contains("fixed or cdc"),
         "{}",
         refused.error()
     );
 
-    assert_eq!(store.ask("DELETE", "/v1/o/b/old", &[], &[]).status, 204);
+    assert_eq!(
+        store.send_request("DELETE", "/v1/o/b/old", &[], &[]).status,
+        204
+    );
     for (key, body) in [("new", &new), ("fixed-old", &old), ("fixed-new", &new)] {
-        let answer = store.ask("GET", &format!("/v1/o/b/{key}"), &[], &[]);
-        assert!(answer.status == 200 && answer.body == *body, "{key}");
+        let response = store.send_request("GET", &format!("/v1/o/b/{key}"), &[], &[]);
+        assert!(response.status == 200 && response.body == *body, "{key}");
     }
 
-    let range = store.ask(
+    let range = store.send_request(
         "GET",
         "/v1/o/b/new",
         &[("Range", "bytes=3909000-3910000")],
@@ -164,14 +167,14 @@ fn copies_follow_racks_and_the_preferred_class() {
     let puts = std::cell::Cell::new(0);
     let holders = |key: &str| -> BTreeSet<String> {
         let body = format!("{key} {}", puts.replace(puts.get() + 1));
-        let answer = store.ask(
+        let response = store.send_request(
             "PUT",
             &format!("/v1/o/b/{key}"),
             &[("X-KVFS-W", "3")],
             body.as_bytes(),
         );
-        assert_eq!(answer.status, 201, "{}", answer.error());
-        let replicas = answer.json()["chunks"][0]["replicas"].clone();
+        assert_eq!(response.status, 201, "{}", response.error());
+        let replicas = response.json()["chunks"][0]["replicas"].clone();
         replicas
             .as_array()
             .unwrap()
@@ -211,7 +214,9 @@ fn copies_follow_racks_and_the_preferred_class() {
     );
     for key in ["rack-0", "class-0"] {
         assert_eq!(
-            store.ask("GET", &format!("/v1/o/b/{key}"), &[], &[]).status,
+            store
+                .send_request("GET", &format!("/v1/o/b/{key}"), &[], &[])
+                .status,
             200
         );
     }

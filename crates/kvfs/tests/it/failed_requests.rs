@@ -9,7 +9,9 @@ fn cause_is_logged_before_and_after_the_response_has_begun() {
     let store = support::up();
     let (path, body) = ("/v1/o/b/a%0AFORGED", noise(5 << 20, 1));
     assert_eq!(
-        store.ask("PUT", path, &[("X-KVFS-W", "3")], &body).status,
+        store
+            .send_request("PUT", path, &[("X-KVFS-W", "3")], &body)
+            .status,
         201
     );
 
@@ -22,7 +24,7 @@ fn cause_is_logged_before_and_after_the_response_has_begun() {
         for node in support::nodes(&store.dir, 3) {
             node.remove(id).unwrap();
         }
-        assert_eq!(store.ask("GET", path, &[], b"").status, status);
+        assert_eq!(store.send_request("GET", path, &[], b"").status, status);
         let log = store.edge().log();
         let names_it = |line: &str| line.contains(message) && line.contains(&id.to_string());
         assert!(log.lines().any(names_it), "{log}");

@@ -46,7 +46,11 @@ fn each_kind_of_damage_is_found() {
     let store = support::up_in(tempfile::tempdir().unwrap(), &arguments, &EAGER);
     let (small, large) = (noise(10_000, 1), noise(300_000, 2));
     let put = |path: &str, headers: &[(&str, &str)], body: &[u8]| {
-        assert_eq!(store.ask("PUT", path, headers, body).status, 201, "{path}");
+        assert_eq!(
+            store.send_request("PUT", path, headers, body).status,
+            201,
+            "{path}"
+        );
     };
     put("/v1/o/b/copies", &[], &small);
     put("/v1/o/b/shards", &[("X-KVFS-EC", "4+2")], &large);
@@ -145,7 +149,12 @@ fn each_kind_of_damage_is_found() {
 fn damage_to_the_newest_chunk_is_found() {
     let store = support::up_in(tempfile::tempdir().unwrap(), &["--nodes", "6"], &RARELY);
     let body = noise(10_000, 1);
-    assert_eq!(store.ask("PUT", "/v1/o/b/newest", &[], &body).status, 201);
+    assert_eq!(
+        store
+            .send_request("PUT", "/v1/o/b/newest", &[], &body)
+            .status,
+        201
+    );
     let backup = store.run(&["meta", "backup", "--out", "backup"]);
     assert!(backup.status.success(), "{backup:?}");
     let (dir, up) = support::take_apart(store);
@@ -170,9 +179,18 @@ fn chunks_of_removed_objects_are_not_missing() {
     let store = support::up_in(tempfile::tempdir().unwrap(), &["--nodes", "6"], &RARELY);
     let bodies = [noise(10_000, 1), noise(10_000, 2)];
     for (path, body) in ["/v1/o/b/kept", "/v1/o/b/removed"].iter().zip(&bodies) {
-        assert_eq!(store.ask("PUT", path, &[], body).status, 201, "{path}");
+        assert_eq!(
+            store.send_request("PUT", path, &[], body).status,
+            201,
+            "{path}"
+        );
     }
-    assert_eq!(store.ask("DELETE", "/v1/o/b/removed", &[], b"").status, 204);
+    assert_eq!(
+        store
+            .send_request("DELETE", "/v1/o/b/removed", &[], b"")
+            .status,
+        204
+    );
     let backup = store.run(&["meta", "backup", "--out", "backup"]);
     assert!(backup.status.success(), "{backup:?}");
 

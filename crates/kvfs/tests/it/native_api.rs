@@ -9,7 +9,7 @@ const KEY: &str = "/v1/o/b/key";
 #[test]
 fn an_object_from_put_to_delete() {
     let store = support::up();
-    let put = store.ask("PUT", KEY, &[("Content-Type", "text/x-test")], b"hello");
+    let put = store.send_request("PUT", KEY, &[("Content-Type", "text/x-test")], b"hello");
     assert_eq!(put.status, 201, "{put:?}");
     let chunk = "2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824";
     let json = put.json();
@@ -20,7 +20,7 @@ fn an_object_from_put_to_delete() {
     assert_eq!(json["chunks"][0]["chunk_id"], chunk);
     assert!(json["chunks"][0]["replicas"].as_array().unwrap().len() >= 2);
 
-    let get = store.ask("GET", KEY, &[], b"");
+    let get = store.send_request("GET", KEY, &[], b"");
     assert_eq!((get.status, get.body.as_slice()), (200, &b"hello"[..]));
     let expected = [
         ("content-type", "text/x-test"),
@@ -41,7 +41,7 @@ fn an_object_from_put_to_delete() {
     assert!(get.header("last-modified").ends_with(" GMT"));
     assert!(!get.header("x-request-id").is_empty());
 
-    let head = store.ask("HEAD", KEY, &[], b"");
+    let head = store.send_request("HEAD", KEY, &[], b"");
     assert_eq!(
         (
             head.status,
@@ -50,18 +50,25 @@ fn an_object_from_put_to_delete() {
         ),
         (200, "5", 0)
     );
-    assert_eq!(store.ask("PUT", KEY, &[], b"other").json()["version"], 2);
-    assert_eq!(store.ask("GET", KEY, &[], b"").body, b"other");
-    assert_eq!(store.ask("DELETE", KEY, &[], b"").status, 204);
+    assert_eq!(
+        store.send_request("PUT", KEY, &[], b"other").json()["version"],
+        2
+    );
+    assert_eq!(store.send_request("GET", KEY, &[], b"").body, b"other");
+    assert_eq!(store.send_request("DELETE", KEY, &[], b"").status, 204);
     for method in ["GET", "HEAD", "DELETE"] {
-        assert_eq!(store.ask(method, KEY, &[], b"").status, 404, "{method}");
+        assert_eq!(
+            store.send_request(method, KEY, &[], b"").status,
+            404,
+            "{method}"
+        );
     }
 }
 
 #[test]
 fn wrong_requests_get_specific_errors() {
     let store = support::up();
-    store.ask("PUT", KEY, &[], b"hello");
+    store.send_request("PUT", KEY, &[], b"hello");
     let long = format!("/v1/o/b/{}", "k".repeat(1025));
     // (method, path, headers, status, part of the message)
     type Headers = Vec<(&'static str, &'static str)>;
@@ -156,20 +163,20 @@ fn wrong_requests_get_specific_errors() {
         ("PUT", "/v1/b/a%20b", vec![], 400, "bucket name"),
     ];
     for (method, path, headers, status, message) in table {
-        let answer = store.ask(method, path, &headers, b"");
+        let response = store.send_request(method, path, &headers, b"");
         assert_eq!(
-            answer.status, status,
-            "{method} {path} {headers:?}: {answer:?}"
+            response.status, status,
+            "{method} {path} {headers:?}: {response:?}"
         );
         assert!(
-            answer.error().contains(message),
+            response.error().contains(message),
             "{method} {path} {headers:?}: {}",
-            answer.error()
+            response.error()
         );
     }
 
     assert_eq!(
-        store.ask("GET", KEY, &[], b"").body,
+        store.send_request("GET", KEY, &[], b"").body,
         b"hello",
         "nothing of that changed anything"
     );
@@ -178,7 +185,7 @@ fn wrong_requests_get_specific_errors() {
 #[test]
 fn bad_signature_reveals_nothing() {
     let store = support::up();
-    store.ask("PUT", KEY, &[], b"hello");
+    store.send_request("PUT", KEY, &[], b"hello");
     let good = store.signed("GET", KEY);
     let (path, query) = good.split_once('?').unwrap();
     let other_kid = good.replace("kid=v1", "kid=v2");
@@ -202,12 +209,12 @@ fn bad_signature_reveals_nothing() {
         ("GET", "/readyz", 200, ""),
     ];
     for (method, target, status, message) in table {
-        let answer = store.raw(method, target, &[], b"");
-        assert_eq!(answer.status, status, "{method} {target}: {answer:?}");
+        let response = store.raw(method, target, &[], b"");
+        assert_eq!(response.status, status, "{method} {target}: {response:?}");
         assert!(
-            answer.error().contains(message),
+            response.error().contains(message),
             "{method} {target}: {}",
-            answer.error()
+            response.error()
         );
     }
 
@@ -237,7 +244,7 @@ fn bad_signature_reveals_nothing() {
 fn ranges_and_conditions() {
     let store = support::up();
     let body: Vec<u8> = (0..9 << 20).map(|i: u32| (i ^ (i >> 8)) as u8).collect();
-    let put = store.ask("PUT", KEY, &[], &body);
+    let put = store.send_request("PUT", KEY, &[], &body);
     assert_eq!(
         (put.status, put.json()["chunks"].as_array().unwrap().len()),
         (201, 3)
@@ -255,23 +262,23 @@ fn ranges_and_conditions() {
         ("bytes=1-99999999999".to_string(), 1, all),
     ];
     for (range, first, end) in table {
-        let answer = store.ask("GET", KEY, &[("Range", &range)], b"");
-        assert_eq!(answer.status, 206, "{range}");
+        let response = store.send_request("GET", KEY, &[("Range", &range)], b"");
+        assert_eq!(response.status, 206, "{range}");
         assert_eq!(
-            answer.header("content-range"),
+            response.header("content-range"),
             format!("bytes {first}-{}/{all}", end - 1),
             "{range}"
         );
         assert!(
-            answer.body == body[first..end],
+            response.body == body[first..end],
             "{range}: {} bytes",
-            answer.body.len()
+            response.body.len()
         );
     }
 
     assert_eq!(
         store
-            .ask(
+            .send_request(
                 "GET",
                 KEY,
                 &[("X-KVFS-R", "2"), ("Range", "bytes=5-9")],
@@ -282,25 +289,25 @@ fn ranges_and_conditions() {
     );
     assert_eq!(
         store
-            .ask("GET", KEY, &[("If-None-Match", &etag)], b"")
+            .send_request("GET", KEY, &[("If-None-Match", &etag)], b"")
             .status,
         304
     );
     assert_eq!(
         store
-            .ask("PUT", KEY, &[("If-Match", &etag)], b"next")
+            .send_request("PUT", KEY, &[("If-Match", &etag)], b"next")
             .status,
         201
     );
     assert_eq!(
         store
-            .ask("PUT", KEY, &[("If-Match", &etag)], b"late")
+            .send_request("PUT", KEY, &[("If-Match", &etag)], b"late")
             .status,
         412
     );
     assert_eq!(
         store
-            .ask("PUT", "/v1/o/b/new", &[("If-None-Match", "*")], b"first")
+            .send_request("PUT", "/v1/o/b/new", &[("If-None-Match", "*")], b"first")
             .status,
         201
     );
@@ -321,8 +328,16 @@ fn keys_are_bytes_and_lists_have_pages() {
     ];
     for (raw, bytes) in keys {
         let path = format!("/v1/o/b/{raw}");
-        assert_eq!(store.ask("PUT", &path, &[], bytes).status, 201, "{raw}");
-        assert_eq!(store.ask("GET", &path, &[], b"").body, bytes, "{raw}");
+        assert_eq!(
+            store.send_request("PUT", &path, &[], bytes).status,
+            201,
+            "{raw}"
+        );
+        assert_eq!(
+            store.send_request("GET", &path, &[], b"").body,
+            bytes,
+            "{raw}"
+        );
     }
 
     let mut listed: Vec<Vec<u8>> = Vec::new();
@@ -376,7 +391,9 @@ fn keys_are_bytes_and_lists_have_pages() {
         400
     );
     assert_eq!(
-        store.ask("GET", "/v1/list/unknown", &[], b"").json()["count"],
+        store
+            .send_request("GET", "/v1/list/unknown", &[], b"")
+            .json()["count"],
         0
     );
 }
@@ -384,7 +401,7 @@ fn keys_are_bytes_and_lists_have_pages() {
 #[test]
 fn bodies_cut_short_commit_nothing() {
     let store = support::up();
-    store.ask("PUT", KEY, &[], b"before");
+    store.send_request("PUT", KEY, &[], b"before");
     let target = store.signed("PUT", KEY);
     let head = format!("PUT {target} HTTP/1.1\r\nHost: kvfs\r\n");
     let four = vec![7_u8; 4 << 20];
@@ -404,16 +421,16 @@ fn bodies_cut_short_commit_nothing() {
         format!("{head}Transfer-Encoding: chunked\r\n\r\n5\r\nhel").into_bytes(),
     ];
     for request in cut {
-        let answer = half_closed(&store, &request);
-        assert_ne!(answer, 201);
-        assert_eq!(store.ask("GET", KEY, &[], b"").body, b"before");
+        let response = half_closed(&store, &request);
+        assert_ne!(response, 201);
+        assert_eq!(store.send_request("GET", KEY, &[], b"").body, b"before");
     }
 
     let whole = format!(
         "{head}Connection: close\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n0\r\n\r\n"
     );
     assert_eq!(store.bytes(whole.as_bytes()).status, 201);
-    assert_eq!(store.ask("GET", KEY, &[], b"").body, b"hello");
+    assert_eq!(store.send_request("GET", KEY, &[], b"").body, b"hello");
 }
 
 /// Sends a request, closes the sending half, and gives the status of what comes back (0: nothing).
@@ -422,9 +439,9 @@ fn half_closed(store: &Cluster, request: &[u8]) -> u16 {
     let mut stream = std::net::TcpStream::connect(&store.edge().address).unwrap();
     stream.write_all(request).unwrap();
     stream.shutdown(std::net::Shutdown::Write).unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).ok();
-    answer
+    let mut response = String::new();
+    stream.read_to_string(&mut response).ok();
+    response
         .split(' ')
         .nth(1)
         .and_then(|status| status.parse().ok())
@@ -437,43 +454,49 @@ fn delete_keeps_chunks_that_other_objects_share() {
     for name in ["one", "two"] {
         assert_eq!(
             store
-                .ask("PUT", &format!("/v1/o/b/{name}"), &[], b"the same bytes")
+                .send_request("PUT", &format!("/v1/o/b/{name}"), &[], b"the same bytes")
                 .status,
             201
         );
     }
 
-    assert_eq!(store.ask("DELETE", "/v1/o/b/one", &[], b"").status, 204);
     assert_eq!(
-        store.ask("PUT", "/v1/o/b/two", &[], b"").status,
+        store.send_request("DELETE", "/v1/o/b/one", &[], b"").status,
+        204
+    );
+    assert_eq!(
+        store.send_request("PUT", "/v1/o/b/two", &[], b"").status,
         201,
         "an empty object is an object"
     );
     assert_eq!(
         store
-            .ask("PUT", "/v1/o/b/three", &[], b"the same bytes")
+            .send_request("PUT", "/v1/o/b/three", &[], b"the same bytes")
             .status,
         201
     );
     assert_eq!(
-        store.ask("GET", "/v1/o/b/three", &[], b"").body,
+        store.send_request("GET", "/v1/o/b/three", &[], b"").body,
         b"the same bytes"
     );
     assert_eq!(
         store
-            .ask("GET", "/v1/o/b/two", &[], b"")
+            .send_request("GET", "/v1/o/b/two", &[], b"")
             .header("content-length"),
         "0"
     );
     let store = support::restart(store, true);
     assert_eq!(
-        store.ask("GET", "/v1/o/b/three", &[], b"").body,
+        store.send_request("GET", "/v1/o/b/three", &[], b"").body,
         b"the same bytes"
     );
     let store = support::restart(store, false);
     assert_eq!(
-        store.ask("GET", "/v1/o/b/three", &[], b"").body,
+        store.send_request("GET", "/v1/o/b/three", &[], b"").body,
         b"the same bytes"
     );
-    assert_eq!(store.ask("GET", "/v1/list/b", &[], b"").json()["count"], 2);
+    assert_eq!(
+        store.send_request("GET", "/v1/list/b", &[], b"").json()["count"],
+        2
+    );
 }

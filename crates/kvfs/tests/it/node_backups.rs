@@ -71,17 +71,17 @@ fn offline(cluster: &Cluster, arguments: &[&str]) -> Output {
 }
 
 /// Asks the coordinator for a JSON value.
-fn ask(cluster: &Cluster, arguments: &[&str]) -> Value {
+fn send_request(cluster: &Cluster, arguments: &[&str]) -> Value {
     let more = ["--output", "json", "--coord", host(cluster)];
     json(&offline(cluster, &[arguments, &more].concat()))
 }
 
 /// Waits until all nodes know a backup with everything up to now.
 fn until_backed_up(cluster: &Cluster) {
-    let now = ask(cluster, &["meta", "hash"])["index"].as_u64();
+    let now = send_request(cluster, &["meta", "hash"])["index"].as_u64();
     let mut deadline = harness::Deadline::default();
     loop {
-        let history = ask(cluster, &["meta", "history"]);
+        let history = send_request(cluster, &["meta", "history"]);
         let newest = &history["on_nodes"]["history"][0];
         if newest["index"].as_u64() >= now && newest["nodes"] == 3 {
             return;
@@ -170,10 +170,10 @@ fn lost_coordinator_is_restored_from_the_nodes() {
     assert!(late.status.code() == Some(3) || late.stdout == b"perhaps too late");
 
     // Deletes are allowed again, and nothing is missing.
-    let released = ask(&cluster, &["meta", "release-hold", "--force"]);
+    let released = send_request(&cluster, &["meta", "release-hold", "--force"]);
     assert_eq!(released["objects_hurt"], 0, "{released}");
-    while ask(&cluster, &["status"])["degraded"] != 0 {
-        assert!(deadline.pause(), "{}", ask(&cluster, &["status"]));
+    while send_request(&cluster, &["status"])["degraded"] != 0 {
+        assert!(deadline.pause(), "{}", send_request(&cluster, &["status"]));
     }
     until_backed_up(&cluster);
     wait(cluster.stop_everything());
@@ -259,7 +259,7 @@ fn new_nodes_replace_backups_with_too_few_copies() {
     let until_listed_on = |cluster: &Cluster, expected: &[u64]| {
         let mut deadline = harness::Deadline::default();
         loop {
-            let history = ask(cluster, &["meta", "history"]);
+            let history = send_request(cluster, &["meta", "history"]);
             let listed = history["on_nodes"]["history"]
                 .as_array()
                 .into_iter()
@@ -274,7 +274,7 @@ fn new_nodes_replace_backups_with_too_few_copies() {
 
     let nth = wait(cluster.start_another());
     let address = cluster.node(nth).unwrap().address.clone();
-    ask(&cluster, &["node", "add", &address]);
+    send_request(&cluster, &["node", "add", &address]);
     until_listed_on(&cluster, &[2, 2]);
 }
 
@@ -286,7 +286,8 @@ fn log_on_the_nodes_restores_what_no_full_backup_has() {
     let run = |cluster: &Cluster, arguments: &[&str]| {
         offline(cluster, &[arguments, &["--endpoint", &endpoint]].concat())
     };
-    let history = |cluster: &Cluster| ask(cluster, &["meta", "history"])["on_nodes"].clone();
+    let history =
+        |cluster: &Cluster| send_request(cluster, &["meta", "history"])["on_nodes"].clone();
     let mut deadline = harness::Deadline::default();
     while history(&cluster)["history"][0]["nodes"].as_u64() < Some(1) {
         assert!(deadline.pause(), "there is no first backup");
@@ -373,9 +374,9 @@ fn assert_replaced(lost: fn(&BackupRef) -> ChunkRef) {
     offline(&cluster, &["repair", "check", "--coord", host(&cluster)]);
     let mut deadline = harness::Deadline::default();
     loop {
-        let history = ask(&cluster, &["meta", "history"])["on_nodes"].clone();
+        let history = send_request(&cluster, &["meta", "history"])["on_nodes"].clone();
         let is_replaced = history["history"][1]["index"].as_u64() >= Some(backup.newest().index);
-        let status = ask(&cluster, &["status"]);
+        let status = send_request(&cluster, &["status"]);
         if is_replaced && status["data"]["state"] == "safe" {
             break assert!(
                 !status["warnings"].to_string().contains("backup"),

@@ -219,7 +219,7 @@ fn nodes_and_objects_can_be_inspected() {
     );
 }
 
-fn ask(store: &Cluster, method: &str, path: &str, body: &Value) -> HttpResponse {
+fn send_request(store: &Cluster, method: &str, path: &str, body: &Value) -> HttpResponse {
     let body = if body.is_null() {
         String::new()
     } else {
@@ -233,12 +233,12 @@ fn paths_of_the_go_version_work() {
     let store = support::up();
     let none = Value::Null;
     let hex = "cd".repeat(32);
-    let get = |path: &str| ask(&store, "GET", path, &none).json();
+    let get = |path: &str| send_request(&store, "GET", path, &none).json();
     assert_eq!(
         get("/v1/coord/admin/dns"),
         json!(["node-1", "node-2", "node-3"])
     );
-    let domain = ask(
+    let domain = send_request(
         &store,
         "PUT",
         "/v1/coord/admin/dns/domain?addr=node-1&domain=rack-1",
@@ -248,7 +248,7 @@ fn paths_of_the_go_version_work() {
         (domain.status, domain.json()),
         (200, json!({ "addr": "node-1", "domain": "rack-1" }))
     );
-    let class = ask(
+    let class = send_request(
         &store,
         "PUT",
         "/v1/admin/dns/class?addr=node-1&class=ssd",
@@ -259,7 +259,7 @@ fn paths_of_the_go_version_work() {
         (200, json!({ "addr": "node-1", "class": "ssd" }))
     );
     assert_eq!(
-        ask(
+        send_request(
             &store,
             "PUT",
             "/v1/coord/admin/dns/class?addr=node-9&class=ssd",
@@ -269,7 +269,7 @@ fn paths_of_the_go_version_work() {
         404
     );
     assert_eq!(
-        ask(&store, "PUT", "/v1/coord/admin/dns/class?class=ssd", &none).status,
+        send_request(&store, "PUT", "/v1/coord/admin/dns/class?class=ssd", &none).status,
         400
     );
     assert_eq!(
@@ -278,20 +278,20 @@ fn paths_of_the_go_version_work() {
         "labels do not disturb each other"
     );
     assert_eq!(
-        ask(&store, "DELETE", "/v1/coord/admin/dns?addr=dn9:1", &none).json(),
+        send_request(&store, "DELETE", "/v1/coord/admin/dns?addr=dn9:1", &none).json(),
         json!({ "removed": "dn9:1" })
     );
     assert_eq!(
-        ask(&store, "POST", "/v1/coord/admin/dns?addr=nowhere:1", &none).json(),
+        send_request(&store, "POST", "/v1/coord/admin/dns?addr=nowhere:1", &none).json(),
         json!({ "added": "nowhere:1" })
     );
-    let removed = ask(&store, "DELETE", "/v1/admin/dns?addr=nowhere:1", &none).json();
+    let removed = send_request(&store, "DELETE", "/v1/admin/dns?addr=nowhere:1", &none).json();
     assert_eq!(
         removed,
         json!({ "action": "remove", "addr": "nowhere:1", "dns": ["node-1", "node-2", "node-3"] })
     );
 
-    let quiet = ask(
+    let quiet = send_request(
         &store,
         "POST",
         "/v1/coord/admin/urlkey/rotate",
@@ -301,7 +301,7 @@ fn paths_of_the_go_version_work() {
         (quiet.status, quiet.json()),
         (200, json!({ "kid": "v2", "is_primary": false }))
     );
-    let loud = ask(
+    let loud = send_request(
         &store,
         "POST",
         "/v1/admin/urlkey/rotate",
@@ -319,7 +319,7 @@ fn paths_of_the_go_version_work() {
     );
     assert_eq!(get("/v1/admin/urlkey")["primary"], "v3");
     assert!(!format!("{keys}{}", get("/v1/admin/urlkey")).contains(&hex));
-    let bad = ask(
+    let bad = send_request(
         &store,
         "POST",
         "/v1/admin/urlkey/rotate",
@@ -327,11 +327,11 @@ fn paths_of_the_go_version_work() {
     );
     assert!(bad.status == 400 && bad.error().contains("hex"), "{bad:?}");
     assert_eq!(
-        ask(&store, "DELETE", "/v1/coord/admin/urlkey?kid=v1", &none).json(),
+        send_request(&store, "DELETE", "/v1/coord/admin/urlkey?kid=v1", &none).json(),
         json!({ "removed": "v1" })
     );
     assert_eq!(
-        ask(&store, "DELETE", "/v1/coord/admin/urlkey?kid=v3", &none).status,
+        send_request(&store, "DELETE", "/v1/coord/admin/urlkey?kid=v3", &none).status,
         409
     );
 

@@ -43,7 +43,7 @@ fn children_are_restarted_and_end_with_their_parent() {
     );
     assert_eq!(
         store
-            .ask("PUT", "/v1/o/b/k", &[], b"through five processes")
+            .send_request("PUT", "/v1/o/b/k", &[], b"through five processes")
             .status,
         201
     );
@@ -60,7 +60,7 @@ fn children_are_restarted_and_end_with_their_parent() {
     }
 
     until("the object is there again", || {
-        store.ask("GET", "/v1/o/b/k", &[], b"").body == b"through five processes"
+        store.send_request("GET", "/v1/o/b/k", &[], b"").body == b"through five processes"
     });
 
     let refused = kvfs(&dir)
@@ -97,7 +97,7 @@ fn children_are_restarted_and_end_with_their_parent() {
 
     let store = support::up_in(home, &["--processes"], &[]);
     assert_eq!(
-        store.ask("GET", "/v1/o/b/k", &[], b"").body,
+        store.send_request("GET", "/v1/o/b/k", &[], b"").body,
         b"through five processes"
     );
     let running: Vec<u32> = children(&dir).into_iter().map(|(_, pid)| pid).collect();

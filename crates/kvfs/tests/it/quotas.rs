@@ -27,7 +27,9 @@ fn refused_by_s3(store: &Cluster, bucket: &str, key: &str, body: &'static str) -
     support::wait(async {
         let (s3, key, query) = (store.s3().await?, key.as_bytes(), &[]);
         let target = Target { bucket, key, query };
-        let put = s3.ask(Method::PUT, target, HeaderMap::new(), body).await;
+        let put = s3
+            .send_request(Method::PUT, target, HeaderMap::new(), body)
+            .await;
         Ok(format!("{:?}", put.unwrap_err()))
     })
 }

@@ -15,7 +15,7 @@ fn share(store: &Cluster, condition: &Value) {
         "Effect": "Allow", "Principal": "*", "Action": ["s3:GetObject", "s3:PutObject"],
         "Resource": "arn:aws:s3:::docs/*", "Condition": condition,
     }});
-    let stored = User::admin(store).ask("PUT /docs?policy=", &[], &policy.to_string());
+    let stored = User::admin(store).send_request("PUT /docs?policy=", &[], &policy.to_string());
     expect(&stored, 204, "");
 }
 
@@ -115,15 +115,27 @@ fn signatures_decide_between_buckets_and_own_paths() {
     let store = support::up();
     let admin = User::admin(&store);
     for bucket in ["metrics", "healthz", "minio"] {
-        expect(&admin.ask(&format!("PUT /{bucket}"), &[], ""), 200, "");
         expect(
-            &admin.ask(&format!("GET /{bucket}"), &[], ""),
+            &admin.send_request(&format!("PUT /{bucket}"), &[], ""),
+            200,
+            "",
+        );
+        expect(
+            &admin.send_request(&format!("GET /{bucket}"), &[], ""),
             200,
             "<ListBucketResult",
         );
     }
-    expect(&admin.ask("PUT /minio/health/live", &[], "mine"), 200, "");
-    expect(&admin.ask("GET /minio/health/live", &[], ""), 200, "mine");
+    expect(
+        &admin.send_request("PUT /minio/health/live", &[], "mine"),
+        200,
+        "",
+    );
+    expect(
+        &admin.send_request("GET /minio/health/live", &[], ""),
+        200,
+        "mine",
+    );
 
     expect(&store.raw("GET", "/metrics", &[], b""), 200, "kvfs_");
     for check in ["live", "ready", "cluster", "cluster/read"] {
@@ -140,20 +152,20 @@ fn a_wrong_signature_shows_what_has_arrived_without_cookies() {
     let headers = [("x-forwarded-host", "ignored"), ("cookie", "id=secret")];
     let mut admin = User::admin(&store);
     admin.key.secret = b"another secret".into();
-    let refused = admin.ask("GET /docs", &headers, "");
+    let refused = admin.send_request("GET /docs", &headers, "");
     expect(&refused, 403, "&#10;host:kvfs&#10;");
     assert!(!text(&refused.body).contains("id=secret"));
 
     let mut admin = User::admin(&store);
     admin.key.region = "auto".into();
-    expect(&admin.ask("GET /docs", &[], ""), 200, "");
+    expect(&admin.send_request("GET /docs", &[], ""), 200, "");
 }
 
 #[test]
 fn directories_of_a_file_server_are_skipped() {
     let store = with_bucket();
     expect(
-        &User::admin(&store).ask("PUT /docs/a", &[], "kept"),
+        &User::admin(&store).send_request("PUT /docs/a", &[], "kept"),
         200,
         "",
     );
@@ -171,7 +183,7 @@ fn directories_of_a_file_server_are_skipped() {
     }
     let store = support::restart(store, true);
     expect(
-        &User::admin(&store).ask("GET /docs/a", &[], ""),
+        &User::admin(&store).send_request("GET /docs/a", &[], ""),
         200,
         "kept",
     );
@@ -217,7 +229,7 @@ fn files_get_the_type_of_their_extension() {
         ("page.html", "text/html"),
         ("own", "text/x-own"),
     ] {
-        let found = User::admin(&store).ask(&format!("GET /docs/{key}"), &[], "");
+        let found = User::admin(&store).send_request(&format!("GET /docs/{key}"), &[], "");
         assert_eq!(found.header("content-type"), media, "{key}");
     }
 }

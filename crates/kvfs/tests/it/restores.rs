@@ -31,13 +31,13 @@ fn succeed(cluster: &Cluster, line: &str) -> Value {
 
 fn put(cluster: &Cluster, key: &str) {
     let path = format!("/v1/o/b/{key}");
-    let put = cluster.ask("PUT", &path, &[("X-KVFS-W", "3")], key.as_bytes());
+    let put = cluster.send_request("PUT", &path, &[("X-KVFS-W", "3")], key.as_bytes());
     assert_eq!(put.status, 201, "{}", put.error());
 }
 
 fn get(cluster: &Cluster, key: &str) -> u16 {
     cluster
-        .ask("GET", &format!("/v1/o/b/{key}"), &[], b"")
+        .send_request("GET", &format!("/v1/o/b/{key}"), &[], b"")
         .status
 }
 

@@ -217,12 +217,12 @@ fn gateways_report_read_only_mode_and_lookup_cache() {
         .output()
         .unwrap();
     let signed = String::from_utf8(signed.stdout).unwrap();
-    let answer = exchange(&follower.address, "PUT", signed.trim(), &[], b"four");
+    let response = exchange(&follower.address, "PUT", signed.trim(), &[], b"four");
     assert_eq!(
-        (answer.status, answer.header("x-kvfs-primary")),
+        (response.status, response.header("x-kvfs-primary")),
         (503, url.clone()),
         "{}",
-        answer.error()
+        response.error()
     );
     assert_eq!(get(&primary), "three");
 }
@@ -403,8 +403,8 @@ fn store_without_authentication_refuses_names_of_sites() {
         for (host, status) in [("localhost", 200), ("example.org", 403)] {
             let request =
                 format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
-            let answer = support::send(&edge.address, request.as_bytes());
-            assert_eq!(answer.status, status, "{path} of {host}: {answer:?}");
+            let response = support::send(&edge.address, request.as_bytes());
+            assert_eq!(response.status, status, "{path} of {host}: {response:?}");
         }
     }
 }

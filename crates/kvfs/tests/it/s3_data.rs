@@ -12,9 +12,9 @@ const VERSIONING: &str =
 fn copy_onto_itself_follows_a_new_policy() {
     let store = support::up();
     let admin = User::admin(&store);
-    assert_eq!(admin.ask("PUT /docs", &[], "").status, 200);
+    assert_eq!(admin.send_request("PUT /docs", &[], "").status, 200);
     let body = "long enough for a stripe ".repeat(4_000);
-    assert_eq!(admin.ask("PUT /docs/a", &[], &body).status, 200);
+    assert_eq!(admin.send_request("PUT /docs/a", &[], &body).status, 200);
 
     let policy = store.run(&["bucket", "policy", "docs", "--ec", "2+1"]);
     assert!(policy.status.success(), "{policy:?}");
@@ -22,26 +22,29 @@ fn copy_onto_itself_follows_a_new_policy() {
         ("x-amz-copy-source", "docs/a"),
         ("x-amz-metadata-directive", "REPLACE"),
     ];
-    assert_eq!(admin.ask("PUT /docs/a", &headers, "").status, 200);
+    assert_eq!(admin.send_request("PUT /docs/a", &headers, "").status, 200);
 
     let inspected = store.run(&["inspect", "docs/a", "--output", "json"]);
     let inspected: Value = serde_json::from_slice(&inspected.stdout).unwrap();
     assert_eq!(inspected["ec"]["k"], 2, "{inspected}");
-    assert_eq!(admin.ask("GET /docs/a", &[], "").body, body.as_bytes());
+    assert_eq!(
+        admin.send_request("GET /docs/a", &[], "").body,
+        body.as_bytes()
+    );
 }
 
 #[test]
 fn recover_saves_versions_behind_a_delete_marker() {
     let store = support::up();
     let admin = User::admin(&store);
-    assert_eq!(admin.ask("PUT /docs", &[], "").status, 200);
-    let enabled = admin.ask("PUT /docs?versioning=", &[], VERSIONING);
+    assert_eq!(admin.send_request("PUT /docs", &[], "").status, 200);
+    let enabled = admin.send_request("PUT /docs?versioning=", &[], VERSIONING);
     assert_eq!(enabled.status, 200);
     let versions = ["first", "second"].map(|body| {
-        let put = admin.ask("PUT /docs/a", &[], body);
+        let put = admin.send_request("PUT /docs/a", &[], body);
         (put.header("x-amz-version-id"), body)
     });
-    assert_eq!(admin.ask("DELETE /docs/a", &[], "").status, 204);
+    assert_eq!(admin.send_request("DELETE /docs/a", &[], "").status, 204);
     let backup = store.run(&["meta", "backup", "--out", "backup"]);
     assert!(backup.status.success(), "{backup:?}");
     let (home, up) = support::take_apart(store);

@@ -41,7 +41,7 @@ impl<'a> User<'a> {
     }
 
     /// Sends `METHOD /PATH?QUERY` as a presigned URL that covers all headers.
-    pub fn ask(&self, line: &str, headers: Headers<'_>, body: &str) -> HttpResponse {
+    pub fn send_request(&self, line: &str, headers: Headers<'_>, body: &str) -> HttpResponse {
         let (method, target) = line.split_once(' ').unwrap();
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let query: Vec<String> = query.split_terminator('&').map(String::from).collect();
@@ -72,7 +72,7 @@ impl<'a> User<'a> {
     }
 
     fn status(&self, line: &str) -> u16 {
-        self.ask(line, &[], "").status
+        self.send_request(line, &[], "").status
     }
 }
 
@@ -134,15 +134,19 @@ fn headers_and_query_have_a_limit_that_real_clients_fit() {
     let admin = User::admin(&store);
     let long = "x".repeat(16 << 10);
     for response in [
-        admin.ask("PUT /docs/a", &[("amz-sdk-invocation-id", &long)], ""),
-        admin.ask(&format!("GET /docs?prefix={long}"), &[], ""),
+        admin.send_request("PUT /docs/a", &[("amz-sdk-invocation-id", &long)], ""),
+        admin.send_request(&format!("GET /docs?prefix={long}"), &[], ""),
         store.raw("GET", "/docs/a", &[("referer", &long)], b""),
     ] {
         expect(&response, 400, "RequestHeaderSectionTooLarge");
     }
 
     let path = format!("/docs/{}", "%C3%BC".repeat(511));
-    expect(&admin.ask(&format!("PUT {path}"), &[], "x"), 200, "");
+    expect(
+        &admin.send_request(&format!("PUT {path}"), &[], "x"),
+        200,
+        "",
+    );
     let tags = (0..10).map(|nth| format!("{nth:0128}={nth:0256}"));
     let headers = [
         ("cookie", &*long),
@@ -153,7 +157,7 @@ fn headers_and_query_have_a_limit_that_real_clients_fit() {
         ("x-amz-tagging", &tags.collect::<Vec<_>>().join("&")),
         ("x-amz-tagging-directive", "REPLACE"),
     ];
-    let copied = admin.ask(&format!("PUT {path}2"), &headers, "");
+    let copied = admin.send_request(&format!("PUT {path}2"), &headers, "");
     expect(&copied, 200, "CopyObjectResult");
 }
 
@@ -161,7 +165,7 @@ fn headers_and_query_have_a_limit_that_real_clients_fit() {
 fn session_tokens_are_refused() {
     let store = with_bucket();
     let admin = User::admin(&store);
-    let with = |token| admin.ask("GET /docs", &[("x-amz-security-token", token)], "");
+    let with = |token| admin.send_request("GET /docs", &[("x-amz-security-token", token)], "");
     expect(&with("t"), 403, "AWS_SESSION_TOKEN");
     expect(&with(""), 200, "");
     assert_eq!(admin.status("GET /docs?X-Amz-Security-Token=t"), 403);
@@ -175,7 +179,11 @@ fn a_batch_deletes_exactly_its_keys() {
         assert_eq!(admin.status(&format!("PUT /docs/{key}")), 200);
     }
     let batch = "<Delete><Object><Key>report\t</Key></Object></Delete>";
-    expect(&admin.ask("POST /docs?delete=", &[], batch), 200, "Deleted");
+    expect(
+        &admin.send_request("POST /docs?delete=", &[], batch),
+        200,
+        "Deleted",
+    );
     assert_eq!(admin.status("GET /docs/report"), 200);
     assert_eq!(admin.status("GET /docs/report%09"), 404);
 }
@@ -206,14 +214,18 @@ fn objects_in_a_shared_bucket_belong_to_its_owner() {
         run(&store, &format!("bucket access {bucket} --write bob"));
         let put = format!("PUT /{bucket}/k");
         let get = format!("GET /{bucket}/k");
-        expect(&bob.ask(&put, &[("x-amz-acl", "private")], "x"), 200, "");
+        expect(
+            &bob.send_request(&put, &[("x-amz-acl", "private")], "x"),
+            200,
+            "",
+        );
         assert_eq!([admin.status(&get), bob.status(&get)], [200, 200]);
 
         run(&store, &format!("bucket access {bucket} --remove bob"));
         assert_eq!([admin.status(&get), bob.status(&get)], [200, 403]);
         let publish = |user: &User<'_>| {
             let acl = [("x-amz-acl", "public-read")];
-            user.ask(&format!("{put}?acl="), &acl, "").status
+            user.send_request(&format!("{put}?acl="), &acl, "").status
         };
         assert_eq!([publish(&bob), publish(&admin)], [403, 200]);
         assert_eq!(bob.status(&get), 200);
@@ -227,11 +239,15 @@ fn only_create_bucket_gives_objects_to_their_writers() {
     let bob = User::create(&store, "bob");
     assert_eq!(admin.status("PUT /from-s3"), 200);
     let of_console = [("x-amz-kvfs-owns-objects", "true")];
-    expect(&admin.ask("PUT /console", &of_console, ""), 200, "");
+    expect(
+        &admin.send_request("PUT /console", &of_console, ""),
+        200,
+        "",
+    );
     for (bucket, for_owner) in [("docs", 200), ("console", 200), ("from-s3", 403)] {
         let open = [("x-amz-acl", "public-read-write")];
         expect(
-            &admin.ask(&format!("PUT /{bucket}?acl="), &open, ""),
+            &admin.send_request(&format!("PUT /{bucket}?acl="), &open, ""),
             200,
             "",
         );
@@ -249,7 +265,7 @@ fn bucket_access_shows_the_acl_and_warns() {
         run(&store, "bucket access docs").0,
         "docs: only its owner\n"
     );
-    admin.ask("PUT /docs?acl=", &[("x-amz-acl", "public-read-write")], "");
+    admin.send_request("PUT /docs?acl=", &[("x-amz-acl", "public-read-write")], "");
     let (shown, _) = run(&store, "bucket access docs");
     assert!(shown.contains("WRITE to everybody"), "{shown}");
     assert!(!shown.contains("only its owner"), "{shown}");
@@ -257,7 +273,7 @@ fn bucket_access_shows_the_acl_and_warns() {
     assert_eq!(run(&store, "bucket access docs --write admin").1, "");
     let controls = "<OwnershipControls><Rule><ObjectOwnership>ObjectWriter</ObjectOwnership>\
                     </Rule></OwnershipControls>";
-    admin.ask("PUT /docs?ownershipControls=", &[], controls);
+    admin.send_request("PUT /docs?ownershipControls=", &[], controls);
     let (_, warnings) = run(&store, "bucket access docs --write nobody");
     assert!(warnings.contains("there is no user nobody"), "{warnings}");
     assert!(warnings.contains("let writers own"), "{warnings}");
@@ -271,7 +287,7 @@ fn a_deny_must_name_a_user_when_it_is_written() {
         "Effect": "Deny", "Principal": { "AWS": "arn:aws:iam:::user/bob" },
         "Action": "s3:GetObject", "Resource": "arn:aws:s3:::docs/*",
     }});
-    let put = || admin.ask("PUT /docs?policy=", &[], &policy.to_string());
+    let put = || admin.send_request("PUT /docs?policy=", &[], &policy.to_string());
     expect(&put(), 400, "MalformedPolicy");
 
     // The gateway knows the key once it has accepted a request with it.
@@ -383,8 +399,12 @@ fn every_path_of_a_subdomain_is_a_key() {
         ..User::admin(&store)
     };
     for key in ["metrics", "healthz", "readyz", "v1/b", "v1/admin/keys"] {
-        expect(&admin.ask(&format!("PUT /{key}"), &[], "mine"), 200, "");
-        let found = admin.ask(&format!("GET /{key}"), &[], "");
+        expect(
+            &admin.send_request(&format!("PUT /{key}"), &[], "mine"),
+            200,
+            "",
+        );
+        let found = admin.send_request(&format!("GET /{key}"), &[], "");
         assert_eq!(text(&found.body), "mine", "{key}");
     }
     expect(&store.raw("GET", "/metrics", &[], b""), 200, "kvfs_ready");
@@ -408,7 +428,7 @@ fn a_form_is_no_copy() {
         "Resource": "arn:aws:s3:::docs/*",
         "Condition": { "StringLike": { "s3:x-amz-copy-source": "docs/*" } },
     }});
-    let set = User::admin(&store).ask("PUT /docs?policy=", &[], &policy.to_string());
+    let set = User::admin(&store).send_request("PUT /docs?policy=", &[], &policy.to_string());
     expect(&set, 204, "");
     let fields = [("key", "k"), ("x-amz-copy-source", "docs/a"), ("file", "x")];
     let parts = fields.map(|(name, value)| {
@@ -426,14 +446,14 @@ fn a_download_can_have_any_file_name() {
     let admin = User::admin(&store);
     assert_eq!(admin.status("PUT /docs/k"), 200);
     let line = "GET /docs/k?response-content-disposition=%ED%95%9C%EA%B8%80.txt";
-    let response = admin.ask(line, &[], "");
+    let response = admin.send_request(line, &[], "");
     assert_eq!(response.header("content-disposition"), "한글.txt");
 }
 
 #[test]
 fn both_apis_write_to_one_audit_log() {
     let mut store = start_with(&[("UP_S3_AUDIT_LOG", "requests.jsonl")]);
-    let status = |method, path| store.ask(method, path, &[], b"").status;
+    let status = |method, path| store.send_request(method, path, &[], b"").status;
     assert_eq!(status("PUT", "/v1/o/docs/a%20b"), 201);
     assert_eq!(User::admin(&store).status("GET /docs/a%20b"), 200);
     assert_eq!(

@@ -16,13 +16,13 @@ fn start(variables: &[(&str, &str)]) -> Cluster {
 }
 
 fn put(store: &Cluster, key: &str, headers: &[(&str, &str)], body: &[u8]) -> Value {
-    let answer = store.ask("PUT", &format!("/v1/o/b/{key}"), headers, body);
-    assert_eq!(answer.status, 201, "{}", answer.error());
-    answer.json()
+    let response = store.send_request("PUT", &format!("/v1/o/b/{key}"), headers, body);
+    assert_eq!(response.status, 201, "{}", response.error());
+    response.json()
 }
 
 fn get(store: &Cluster, key: &str) -> HttpResponse {
-    store.ask("GET", &format!("/v1/o/b/{key}"), &[], &[])
+    store.send_request("GET", &format!("/v1/o/b/{key}"), &[], &[])
 }
 
 /// The ids of the shards of stripe `index` of a put's answer, data first.
@@ -130,12 +130,12 @@ fn an_object_in_stripes_from_put_to_delete() {
         ("etag", format!("\"{}\"", done["etag"].as_str().unwrap())),
     ];
     for method in ["GET", "HEAD"] {
-        let answer = store.ask(method, "/v1/o/b/key", &[], &[]);
-        assert_eq!(answer.status, 200);
-        assert!(method == "HEAD" || answer.body == body);
-        expected
-            .iter()
-            .for_each(|(name, value)| assert_eq!(answer.header(name), *value, "{method}: {name}"));
+        let response = store.send_request(method, "/v1/o/b/key", &[], &[]);
+        assert_eq!(response.status, 200);
+        assert!(method == "HEAD" || response.body == body);
+        expected.iter().for_each(|(name, value)| {
+            assert_eq!(response.header(name), *value, "{method}: {name}")
+        });
     }
 
     // Within a shard, across shards, across stripes, all, and the last bytes.
@@ -148,7 +148,7 @@ fn an_object_in_stripes_from_put_to_delete() {
         (131_072, 132_072),
         (0, 132_072),
     ] {
-        let range = store.ask(
+        let range = store.send_request(
             "GET",
             "/v1/o/b/key",
             &[("Range", &format!("bytes={from}-{to}"))],
@@ -174,9 +174,17 @@ fn an_object_in_stripes_from_put_to_delete() {
 
     // Another object of the same bytes shares the stripes, and keeps them when the first one goes.
     put(&store, "twin", &[EC], &body);
-    assert_eq!(store.ask("DELETE", "/v1/o/b/key", &[], &[]).status, 204);
+    assert_eq!(
+        store.send_request("DELETE", "/v1/o/b/key", &[], &[]).status,
+        204
+    );
     assert_eq!(get(&store, "twin").body, body);
-    assert_eq!(store.ask("DELETE", "/v1/o/b/twin", &[], &[]).status, 204);
+    assert_eq!(
+        store
+            .send_request("DELETE", "/v1/o/b/twin", &[], &[])
+            .status,
+        204
+    );
     let mut deadline = harness::Deadline::default();
     let ids: Vec<_> = (0..3).flat_map(|stripe| shards(&done, stripe)).collect();
     while ids.iter().any(|id| !files(&store, id).is_empty()) {
@@ -201,7 +209,8 @@ fn two_lost_shards_are_tolerated_and_three_are_reported() {
         for b in a + 1..6 {
             let _away = Away::take(&store, &[&first[a], &first[b]]);
             assert!(get(&store, "key").body == body, "without {a} and {b}");
-            let range = store.ask("GET", "/v1/o/b/key", &[("Range", "bytes=20000-50000")], &[]);
+            let range =
+                store.send_request("GET", "/v1/o/b/key", &[("Range", "bytes=20000-50000")], &[]);
             assert!(
                 range.status == 206 && range.body == body[20_000..=50_000],
                 "without {a} and {b}"
@@ -216,22 +225,23 @@ fn two_lost_shards_are_tolerated_and_three_are_reported() {
     );
     {
         let _away = Away::take(&store, &[&first[0], &first[4], &first[5]]);
-        let answer = get(&store, "key");
+        let response = get(&store, "key");
         assert_eq!(
-            (answer.status, answer.header("content-type").as_str()),
+            (response.status, response.header("content-type").as_str()),
             (503, "application/json"),
-            "{answer:?}"
+            "{response:?}"
         );
         assert!(
-            answer.error().contains("3 of 4 shards that are needed"),
+            response.error().contains("3 of 4 shards that are needed"),
             "{}",
-            answer.error()
+            response.error()
         );
         assert!(
-            answer.header("x-kvfs-ec").is_empty(),
+            response.header("x-kvfs-ec").is_empty(),
             "nothing of the object goes with a refusal"
         );
-        let whole = store.ask("GET", "/v1/o/b/key", &[("Range", "bytes=65536-95535")], &[]);
+        let whole =
+            store.send_request("GET", "/v1/o/b/key", &[("Range", "bytes=65536-95535")], &[]);
         assert!(
             whole.status == 206 && whole.body == body[65_536..],
             "the other stripe is whole"
@@ -275,13 +285,13 @@ fn bodies_of_every_length_around_the_borders_come_back() {
             let done = put(&store, "key", &[EC], &all[..length]);
             let small = length <= 65_536;
             assert_eq!(done["chunks"].is_array(), small, "{length}");
-            let answer = get(&store, "key");
+            let response = get(&store, "key");
             assert!(
-                answer.status == 200 && answer.body == all[..length],
+                response.status == 200 && response.body == all[..length],
                 "{length}: {}",
-                answer.error()
+                response.error()
             );
-            let tail = store.ask("GET", "/v1/o/b/key", &[("Range", "bytes=-7")], &[]);
+            let tail = store.send_request("GET", "/v1/o/b/key", &[("Range", "bytes=-7")], &[]);
             assert_eq!(tail.body, all[length - 7..length], "{length}");
         }
     }
@@ -329,7 +339,7 @@ fn stripes_can_end_at_content_defined_cuts() {
     );
     assert!(get(&store, "old").body == old && get(&store, "new").body == new);
     let across = first[0].1 as usize - 10;
-    let range = store.ask(
+    let range = store.send_request(
         "GET",
         "/v1/o/b/old",
         &[("Range", &format!("bytes={across}-{}", across + 20))],
@@ -351,10 +361,10 @@ fn impossible_redundancy_is_refused_before_the_upload() {
         ),
     ];
     for (scheme, message) in table {
-        let answer = store.ask("PUT", "/v1/o/b/key", &[("X-KVFS-EC", scheme)], b"hello");
+        let response = store.send_request("PUT", "/v1/o/b/key", &[("X-KVFS-EC", scheme)], b"hello");
         assert!(
-            answer.status == 400 && answer.error().contains(message),
-            "{scheme}: {answer:?}"
+            response.status == 400 && response.error().contains(message),
+            "{scheme}: {response:?}"
         );
     }
 
@@ -411,7 +421,7 @@ fn bucket_policy_provides_defaults_for_requests() {
             .is_some_and(|on| on.len() == 2)
     });
     assert_eq!(get(&store, "two").body, body);
-    let refused = store.ask("PUT", "/v1/o/b/two", &[("X-KVFS-W", "3")], &body);
+    let refused = store.send_request("PUT", "/v1/o/b/two", &[("X-KVFS-W", "3")], &body);
     assert!(
         refused.status == 400 && refused.error().contains("exceeds available replicas 2"),
         "{refused:?}"
@@ -432,12 +442,12 @@ fn bucket_policy_provides_defaults_for_requests() {
     )
     .unwrap();
     assert_eq!(get(&store, "two").status, 502);
-    let one = store.ask("GET", "/v1/o/b/two", &[("X-KVFS-R", "1")], &[]);
+    let one = store.send_request("GET", "/v1/o/b/two", &[("X-KVFS-R", "1")], &[]);
     assert!(one.status == 200 && one.body == body, "{}", one.error());
     assert_eq!(policy(&["--reset"]), serde_json::json!({}));
     let three = || {
         store
-            .ask("PUT", "/v1/o/b/three", &[("X-KVFS-W", "3")], &body)
+            .send_request("PUT", "/v1/o/b/three", &[("X-KVFS-W", "3")], &body)
             .status
     };
 

@@ -136,7 +136,13 @@ pub trait Requests {
     }
 
     /// A signed request.
-    fn ask(&self, method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) -> HttpResponse {
+    fn send_request(
+        &self,
+        method: &str,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: &[u8],
+    ) -> HttpResponse {
         self.raw(method, &self.signed(method, path), headers, body)
     }
 
@@ -199,9 +205,9 @@ pub fn send(address: &str, request: &[u8]) -> HttpResponse {
         .unwrap();
     // A server may answer and close before it has read everything.
     stream.write_all(request).ok();
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer).ok();
-    HttpResponse::parse(answer)
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response).ok();
+    HttpResponse::parse(response)
 }
 
 /// The binary, in a directory, with an empty environment.

@@ -66,7 +66,7 @@ impl Registers {
             ..Target::default()
         };
         servers[0]
-            .ask(Method::PUT, bucket, HeaderMap::new(), "")
+            .send_request(Method::PUT, bucket, HeaderMap::new(), "")
             .await?;
 
         let (mut clients, mut random) = (JoinSet::new(), seed);
@@ -153,7 +153,7 @@ impl Client {
         while !shared.is_over.load(Ordering::Relaxed) {
             let key = split_mix(&mut self.random) % KEYS;
             let (asked, begun) = (self.choose(key), now());
-            let answered = tokio::time::timeout(GIVE_UP, self.ask(key, asked)).await;
+            let answered = tokio::time::timeout(GIVE_UP, self.send_request(key, asked)).await;
             let answered = answered.unwrap_or(Ok(Answered::Unknown))?;
             let operation = Operation {
                 begun,
@@ -191,7 +191,7 @@ impl Client {
         }
     }
 
-    async fn ask(&mut self, key: u64, asked: Asked) -> Result<Answered> {
+    async fn send_request(&mut self, key: u64, asked: Asked) -> Result<Answered> {
         let (method, value, condition) = match asked {
             Asked::Get => (Method::GET, None, None),
             Asked::Delete => (Method::DELETE, None, None),
@@ -216,7 +216,7 @@ impl Client {
         let body = value.map(|it| it.to_string()).unwrap_or_default();
         let response = self
             .s3
-            .ask(method, target, HeaderMap::from_iter(condition), body)
+            .send_request(method, target, HeaderMap::from_iter(condition), body)
             .await;
         let (headers, body) = match response {
             Ok(response) => response,

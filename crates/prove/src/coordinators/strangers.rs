@@ -15,7 +15,7 @@ use api::endpoints::{META_INFO, STATUS, URL_KEYS};
 use api::{Clock, routes};
 use bootstrap::{Process, Secret, SystemClock, peer_layer};
 use bytes::Bytes;
-use client::{Ask, Http, HttpAdmin, TcpConnector};
+use client::{Http, HttpAdmin, HttpRequest, TcpConnector};
 use coord::http::ROUTES;
 use domain::peer_auth::Signed;
 use domain::{ChunkId, Crc32c, codec};
@@ -214,17 +214,17 @@ async fn knock(address: &str, paths: &BTreeSet<String>) -> Result<usize> {
         .flat_map(|path| METHODS.map(|method| (path, method)));
     let each = each.flat_map(|(path, method)| ALL.map(|with| (path, method, with)));
     let asking = stream::iter(each).map(|(path, method, with)| async move {
-        let answer = exchange(address, &ask(method, path, with)?, Then::Waits).await?;
+        let response = exchange(address, &send_request(method, path, with)?, Then::Waits).await?;
         // S3 refuses requests that it does not understand before it looks for a signature.
-        let is_s3 = !path.starts_with("/v1/") && matches!(answer.status, 400 | 501);
-        let refused = matches!(answer.status, 401 | 403 | 404 | 405) || is_s3;
+        let is_s3 = !path.starts_with("/v1/") && matches!(response.status, 400 | 501);
+        let refused = matches!(response.status, 401 | 403 | 404 | 405) || is_s3;
         let open = OPEN.contains(&path.as_str()) && matches!(method, "GET" | "HEAD");
         // Signed for other bytes: a data node says that they are not the chunk's.
-        let mismatch = method == "PUT" && with == Credentials::Replayed && answer.status == 400;
+        let mismatch = method == "PUT" && with == Credentials::Replayed && response.status == 400;
         ensure!(
             refused || open || mismatch,
             "{method} {path} with {with:?} is answered: {}",
-            answer.text
+            response.text
         );
         Ok::<_, anyhow::Error>(())
     });
@@ -234,7 +234,7 @@ async fn knock(address: &str, paths: &BTreeSet<String>) -> Result<usize> {
 }
 
 /// A request with such credentials.
-fn ask(method: &str, path: &str, with: Credentials) -> Result<Vec<u8>> {
+fn send_request(method: &str, path: &str, with: Credentials) -> Result<Vec<u8>> {
     let body = if matches!(method, "POST" | "PUT") {
         BODY
     } else {
@@ -351,7 +351,7 @@ enum Message {
     },
 }
 
-/// Questions among members, in the order of `consensus::wire::Ask`.
+/// Questions among members, in the order of `consensus::wire::HttpRequest`.
 #[derive(Clone, Serialize)]
 enum Question {
     #[expect(dead_code, reason = "it holds the place of the first variant")]
@@ -392,12 +392,12 @@ async fn messages(group: &Cluster) -> Result<()> {
         Some((1_000_000, 1_000_000)),
         false,
     );
-    let member = |cluster: u128, generation: u64, to: u64, ask: &Question| {
+    let member = |cluster: u128, generation: u64, to: u64, request: &Question| {
         codec::encode(&Message::Member {
             key: (cluster, generation),
             from: other,
             to,
-            ask: ask.clone(),
+            request: request.clone(),
         })
     };
 
@@ -405,7 +405,7 @@ async fn messages(group: &Cluster) -> Result<()> {
         let reply = http
             .send(
                 &leader.addr,
-                &Ask::new(Method::POST, routes::COORD_RAFT).body(body),
+                &HttpRequest::new(Method::POST, routes::COORD_RAFT).body(body),
             )
             .await?;
         reply

@@ -404,13 +404,13 @@ mod tests {
             }
         };
 
-        let answer = "5 writev(3<socket>, [{iov_base=\"HTTP/1.1 201 Created..\
+        let response = "5 writev(3<socket>, [{iov_base=\"HTTP/1.1 201 Created..\
                       {\\\"bucket\\\":\\\"b\\\",\\\"key\\\":\\\"k00000\\\"\"}]) = 9\n";
         let log = "6 fdatasync(4</d/meta/log/r1>) = 0\n";
         if !acknowledge_early {
-            format!("{}{}{log}{answer}", put(1), put(2))
+            format!("{}{}{log}{response}", put(1), put(2))
         } else {
-            format!("{}{log}{answer}{}", put(1), put(2))
+            format!("{}{log}{response}{}", put(1), put(2))
         }
     }
 

@@ -82,20 +82,20 @@ pub async fn run() -> Result<()> {
 
 /// Returns the time until `/readyz` reports that the store is ready.
 async fn first_answer(address: &str, begun: Stopwatch) -> Result<Duration> {
-    let answer = eventually("the store is ready", || async {
+    let response = eventually("the store is ready", || async {
         let mut stream = tokio::net::TcpStream::connect(address).await?;
         stream
             .write_all(b"GET /readyz HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
             .await?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await?;
-        ensure!(!answer.starts_with("HTTP/1.1 503"), "{answer}");
-        Ok(answer)
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await?;
+        ensure!(!response.starts_with("HTTP/1.1 503"), "{response}");
+        Ok(response)
     })
     .await?;
     ensure!(
-        answer.starts_with("HTTP/1.1 200"),
-        "expected 503 until the store is ready: {answer}"
+        response.starts_with("HTTP/1.1 200"),
+        "expected 503 until the store is ready: {response}"
     );
     Ok(begun.elapsed())
 }

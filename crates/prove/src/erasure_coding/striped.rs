@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 use api::endpoints::STATUS;
 use api::insight::StripeRecord;
-use client::Ask;
 use client::Download;
-use client::native::PutAnswer;
+use client::HttpRequest;
+use client::native::PutResponse;
 use domain::record::ObjectName;
 use domain::{BucketName, ObjectKey};
 use harness::{Cluster, Role, Shape, eventually};
@@ -58,7 +58,7 @@ pub async fn put(
     key: &str,
     scheme: &str,
     content: Content,
-) -> Result<PutAnswer> {
+) -> Result<PutResponse> {
     let mut headers = HeaderMap::new();
     match scheme {
         "" => headers.insert(api::routes::HEADER_W, HeaderValue::from_static("3")),
@@ -105,8 +105,11 @@ pub async fn read(cluster: &Cluster, key: &str, content: Content) -> Result<()> 
 
 /// The gateway's metrics.
 pub async fn metrics(cluster: &Cluster) -> Result<String> {
-    let ask = Ask::new(Method::GET, "/metrics");
-    let reply = cluster.http().send(&cluster.edge().address, &ask).await?;
+    let request = HttpRequest::new(Method::GET, "/metrics");
+    let reply = cluster
+        .http()
+        .send(&cluster.edge().address, &request)
+        .await?;
     Ok(String::from_utf8_lossy(&reply.body).into_owned())
 }
 
@@ -188,7 +191,7 @@ impl Drop for Away {
 }
 
 /// By stripe: how many of its shards were durable when the put was acknowledged.
-pub fn durable(put: &PutAnswer) -> Vec<usize> {
+pub fn durable(put: &PutResponse) -> Vec<usize> {
     let count = |stripe: &client::native::PutStripe| {
         stripe
             .shards

@@ -334,7 +334,7 @@ impl Model {
                 answered: write.answered | node,
                 ..write
             });
-            let next = self.answer(s, node);
+            let next = self.respond_to(s, node);
             steps.push(("a node stores it", set(next, Writer { write, ..writer })));
         }
         if !write.has_lease {
@@ -408,7 +408,7 @@ impl Model {
         set: impl Fn(ModelState, Writer) -> ModelState,
     ) {
         if write.answered == 0 {
-            let next = self.answer(s, write.late);
+            let next = self.respond_to(s, write.late);
             let write = Some(Write {
                 answered: write.late,
                 ..write
@@ -440,7 +440,7 @@ impl Model {
     }
 
     /// A node has stored the file, and has drawn a new token.
-    fn answer(&self, s: ModelState, node: Nodes) -> ModelState {
+    fn respond_to(&self, s: ModelState, node: Nodes) -> ModelState {
         let mut next = ModelState {
             disk: s.disk | node,
             ..s

@@ -18,7 +18,7 @@ use http::HeaderMap;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
-use super::wire::{RawResponse, answer, request};
+use super::wire::{RawResponse, request, respond_to};
 use crate::content::Content;
 use crate::report::{at_most, number};
 
@@ -58,7 +58,7 @@ pub async fn run() -> Result<()> {
             // The store may have refused the request already.
             stream.write_all(last).await.ok();
             *refusals
-                .entry(code(&answer(&mut stream).await))
+                .entry(code(&respond_to(&mut stream).await))
                 .or_default() += 1;
         }
         number(what, format!("{refusals:?}"));

@@ -59,12 +59,12 @@ pub async fn run(quick: bool) -> Result<()> {
 async fn table(fleet: &Cluster, cases: &[Case]) -> Result<Vec<String>> {
     let mut wrong = Vec::new();
     for case in cases {
-        let answer = exchange(address(fleet, case.to)?, &case.bytes, case.then).await?;
-        if answer.status != case.status || !answer.text.contains(case.says) {
+        let response = exchange(address(fleet, case.to)?, &case.bytes, case.then).await?;
+        if response.status != case.status || !response.text.contains(case.says) {
             let expected = format!("{} {:?}", case.status, case.says);
             wrong.push(format!(
                 "   {}: expected {expected}, got {:?}",
-                case.what, answer.text
+                case.what, response.text
             ));
         }
         fleet
@@ -133,16 +133,16 @@ async fn send(fleet: &Cluster, cases: &[&Case], count: usize) -> Result<()> {
         let case = cases[nth % cases.len()];
         // That a listener is at its bound for a moment is no failure of this section's; a dead
         // process is.
-        let answer = exchange(address(fleet, case.to)?, &case.bytes, case.then).await?;
+        let response = exchange(address(fleet, case.to)?, &case.bytes, case.then).await?;
         // Who closes early may be gone before the answer is.
         let same =
-            answer.status == case.status || (case.then == Then::Closes && answer.status == 0);
+            response.status == case.status || (case.then == Then::Closes && response.status == 0);
         ensure!(
             same,
             "{}: expected {}, got {:?}",
             case.what,
             case.status,
-            answer.text
+            response.text
         );
         Ok(())
     });

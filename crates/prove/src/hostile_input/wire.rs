@@ -48,11 +48,11 @@ pub async fn exchange(address: &str, bytes: &[u8], then: Then) -> Result<RawResp
         Then::Closes if sent.is_ok() => drop(stream.shutdown().await),
         _ => {}
     }
-    Ok(answer(&mut stream).await)
+    Ok(respond_to(&mut stream).await)
 }
 
 /// Returns everything that arrives until the connection ends.
-pub async fn answer(stream: &mut TcpStream) -> RawResponse {
+pub async fn respond_to(stream: &mut TcpStream) -> RawResponse {
     let mut bytes = Vec::new();
     let mut piece = vec![0; 16 << 10];
     // A reset after an answer is an end as well.

@@ -195,14 +195,15 @@ async fn write_keys(s3: &S3, keys: usize) -> Result<()> {
         bucket: LISTED,
         ..Target::default()
     };
-    s3.ask(Method::PUT, bucket, HeaderMap::new(), "").await?;
+    s3.send_request(Method::PUT, bucket, HeaderMap::new(), "")
+        .await?;
     let puts = stream::iter(0..keys).map(|nth| async move {
         let key = format!("d{}/k{nth:05}", nth % 7);
         let target = Target {
             key: key.as_bytes(),
             ..bucket
         };
-        s3.ask(Method::PUT, target, HeaderMap::new(), "x")
+        s3.send_request(Method::PUT, target, HeaderMap::new(), "x")
             .await
             .map(drop)
     });

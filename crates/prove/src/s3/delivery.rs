@@ -235,7 +235,7 @@ async fn put(
     eventually_within(WITHIN, "a put is answered", || async {
         let sending = gateways.retry(|s3| async move {
             Ok(s3
-                .ask(Method::PUT, place, headers.clone(), body.clone())
+                .send_request(Method::PUT, place, headers.clone(), body.clone())
                 .await?)
         });
         match sending.await {

@@ -51,7 +51,7 @@ pub async fn run() -> Result<()> {
                 key: key.as_bytes(),
                 query: &[],
             };
-            let put = writer.ask(Method::PUT, place, HeaderMap::new(), Bytes::new());
+            let put = writer.send_request(Method::PUT, place, HeaderMap::new(), Bytes::new());
             put.await?;
         }
         Ok::<_, anyhow::Error>(())
@@ -133,7 +133,10 @@ async fn page(s3: &S3, token: &str) -> Result<Bytes> {
         query: &[("list-type", "2"), ("continuation-token", token)],
     };
     let headers = HeaderMap::new();
-    Ok(s3.ask(Method::GET, place, headers, Bytes::new()).await?.1)
+    Ok(s3
+        .send_request(Method::GET, place, headers, Bytes::new())
+        .await?
+        .1)
 }
 
 /// Returns the texts of all elements with this name. Our keys need no escapes.

@@ -197,7 +197,12 @@ impl Clients {
         };
         let sent = self.gateways.retry(|s3| {
             let (method, body) = (method.clone(), body.clone());
-            async move { Ok(s3.ask(method, target, HeaderMap::new(), body).await?.1) }
+            async move {
+                Ok(s3
+                    .send_request(method, target, HeaderMap::new(), body)
+                    .await?
+                    .1)
+            }
         });
         sent.await
             .with_context(|| format!("{method} {BUCKET}/{key}"))

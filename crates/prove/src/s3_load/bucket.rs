@@ -221,7 +221,7 @@ impl<'a> Request<'a> {
             key: self.key.as_bytes(),
             query: self.query,
         };
-        let response = s3.ask(method, target, self.headers.clone(), self.body.clone());
+        let response = s3.send_request(method, target, self.headers.clone(), self.body.clone());
         Ok(response.await?)
     }
 }

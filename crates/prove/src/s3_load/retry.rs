@@ -26,7 +26,7 @@ impl Gateways {
         for s3 in &clients {
             let list = || async {
                 Ok(s3
-                    .ask(Method::GET, Target::default(), HeaderMap::new(), "")
+                    .send_request(Method::GET, Target::default(), HeaderMap::new(), "")
                     .await?)
             };
             eventually("the key is accepted", list).await?;

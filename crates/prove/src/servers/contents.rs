@@ -30,7 +30,7 @@ pub async fn put(machine: &Machine, numbers: Range<usize>) -> Result<()> {
         let s3 = machine.s3();
         let create = || async {
             Ok(s3
-                .ask(Method::PUT, target(""), HeaderMap::new(), "")
+                .send_request(Method::PUT, target(""), HeaderMap::new(), "")
                 .await?)
         };
         machine.eventually("the bucket is created", create).await?;
@@ -56,7 +56,7 @@ pub async fn check(machine: &Machine, numbers: Range<usize>) -> Result<()> {
 /// Reads one object, and compares it.
 pub async fn get(s3: &S3, nth: usize) -> Result<()> {
     let found = s3
-        .ask(Method::GET, target(&nth.to_string()), HeaderMap::new(), "")
+        .send_request(Method::GET, target(&nth.to_string()), HeaderMap::new(), "")
         .await;
     let (headers, bytes) = found.with_context(|| format!("object {nth}"))?;
     let note = headers.get("x-amz-meta-note").map(|it| it.len());
@@ -76,7 +76,7 @@ pub async fn put_and_back_up(machine: &Machine, nth: usize) -> Result<()> {
     machine
         .eventually("the disks have all changes", || async {
             // An idle store sends no log.
-            s3.ask(Method::PUT, target("pulse"), HeaderMap::new(), "")
+            s3.send_request(Method::PUT, target("pulse"), HeaderMap::new(), "")
                 .await?;
             let history = machine.admin()?.fetch(&BACKUP_HISTORY).await?.on_nodes;
             ensure!(
@@ -148,7 +148,7 @@ async fn put_with(machine: &Machine, numbers: Range<usize>, mut headers: HeaderM
     // Like every client of S3, this repeats a put that meets an election.
     let put = |nth: usize| {
         machine.eventually("an object is written", move || async move {
-            s3.ask(
+            s3.send_request(
                 Method::PUT,
                 target(&nth.to_string()),
                 headers.clone(),

@@ -25,7 +25,7 @@ pub async fn logs_and_metrics() -> Result<()> {
     };
     entry
         .s3()
-        .ask(Method::PUT, target, headers, "some bytes")
+        .send_request(Method::PUT, target, headers, "some bytes")
         .await?;
 
     for machine in servers.iter() {

@@ -238,7 +238,7 @@ async fn send(gateways: &Gateways, method: Method, key: &str, body: &str) -> Res
         let method = method.clone();
         async move {
             Ok(s3
-                .ask(method, target, HeaderMap::new(), body.to_owned())
+                .send_request(method, target, HeaderMap::new(), body.to_owned())
                 .await?
                 .1)
         }

@@ -10,7 +10,7 @@ use anyhow::{Context, Result, bail, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bootstrap::SystemClock;
-use client::{Ask, Http, TcpConnector};
+use client::{Http, HttpRequest, TcpConnector};
 use harness::eventually;
 use http::Method;
 use serde_json::{Value, json};
@@ -113,13 +113,13 @@ impl Browser {
 
     async fn tell(&self, path: &str, body: &Value) -> Result<Value> {
         let path = format!("{}{path}", self.session);
-        let ask = Ask::new(Method::POST, path.as_str()).body(body.to_string());
-        let ask = ask
+        let request = HttpRequest::new(Method::POST, path.as_str()).body(body.to_string());
+        let request = request
             .header("content-type", "application/json")
             .timeout(TIMEOUT);
-        let reply = self.http.send(&self.address, &ask).await?;
-        let mut answer: Value = serde_json::from_slice(&reply.body)?;
-        let value = answer["value"].take();
+        let reply = self.http.send(&self.address, &request).await?;
+        let mut response: Value = serde_json::from_slice(&reply.body)?;
+        let value = response["value"].take();
         ensure!(reply.status.is_success(), "{path}: {}", value["message"]);
         Ok(value)
     }
@@ -203,10 +203,10 @@ impl Browser {
     /// Saves a picture of the window.
     pub async fn picture(&self, path: &Path) -> Result<()> {
         let url = format!("{}/screenshot", self.session);
-        let ask = Ask::new(Method::GET, url).timeout(TIMEOUT);
-        let reply = self.http.send(&self.address, &ask).await?;
-        let answer: Value = serde_json::from_slice(&reply.body)?;
-        let picture = answer["value"].as_str().context("no picture")?;
+        let request = HttpRequest::new(Method::GET, url).timeout(TIMEOUT);
+        let reply = self.http.send(&self.address, &request).await?;
+        let response: Value = serde_json::from_slice(&reply.body)?;
+        let picture = response["value"].as_str().context("no picture")?;
         std::fs::write(path, STANDARD.decode(picture)?)?;
         Ok(())
     }

@@ -13,7 +13,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use api::Query;
-use api::outside::Outside;
+use api::http_client::HttpClient;
 use bytes::Bytes;
 use domain::BucketName;
 use domain::feed::{Cursor, MAX_CHANGES, PageQuery, Reader, Start, Step, Waiting};
@@ -47,7 +47,7 @@ pub struct Notifier {
     /// The store. The work ends with it.
     pub store: Weak<Cluster>,
     /// The client for the webhooks.
-    pub outside: Arc<dyn Outside>,
+    pub outside: Arc<dyn HttpClient>,
     /// The region in the events.
     pub region: String,
 }

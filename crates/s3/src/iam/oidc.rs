@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::Clock;
-use api::outside::Outside;
+use api::http_client::HttpClient;
 use bytes::Bytes;
 use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{AlgorithmFamily, DecodingKey, Validation};
@@ -43,7 +43,7 @@ const FIRST_PAUSE: Duration = Duration::from_secs(2);
 
 /// The providers that a gateway has contacted.
 pub struct Providers {
-    outside: Arc<dyn Outside>,
+    outside: Arc<dyn HttpClient>,
     pub(super) clock: Arc<dyn Clock>,
     /// By the URL of the issuer. Requests for the same one wait for one fetch.
     known: Mutex<HashMap<String, Arc<tokio::sync::Mutex<Known>>>>,
@@ -76,7 +76,7 @@ struct KeySet {
 
 impl Providers {
     /// Creates an empty set. It contacts a provider when a token needs its keys.
-    pub fn new(outside: Arc<dyn Outside>, clock: Arc<dyn Clock>) -> Self {
+    pub fn new(outside: Arc<dyn HttpClient>, clock: Arc<dyn Clock>) -> Self {
         let known = Mutex::default();
         Self {
             outside,
@@ -194,7 +194,7 @@ impl Providers {
             "{}/.well-known/openid-configuration",
             url.trim_end_matches('/')
         );
-        let mut published: Published = self.ask(url, get(&described)).await?;
+        let mut published: Published = self.send_request(url, get(&described)).await?;
         if !is_same_url(&published.issuer, url) {
             return Err(format!(
                 "{url} calls itself {}; use that URL",
@@ -202,7 +202,7 @@ impl Providers {
             ));
         }
 
-        let set: KeySet = self.ask(url, get(&published.jwks_uri)).await?;
+        let set: KeySet = self.send_request(url, get(&published.jwks_uri)).await?;
         let keys = set.keys.into_iter().filter(|key| key["use"] != "enc");
         let keys = keys.filter_map(|key| {
             let key: Jwk = serde_json::from_value(key).ok()?;
@@ -218,7 +218,7 @@ impl Providers {
     }
 
     /// Sends a request to an address of an issuer. Returns the JSON of its response.
-    pub(super) async fn ask<T: DeserializeOwned>(
+    pub(super) async fn send_request<T: DeserializeOwned>(
         &self,
         issuer: &str,
         request: http::Result<http::Request<Bytes>>,

@@ -74,7 +74,7 @@ impl ConsoleSignOn {
         ]);
         let tokens: Tokens = self
             .providers
-            .ask(&issuer.url, request.body(form.into()))
+            .send_request(&issuer.url, request.body(form.into()))
             .await?;
         Ok((tokens.id_token, client_id))
     }

@@ -54,7 +54,7 @@ pub fn recovery_router(recovery: &Arc<Recovery>) -> Router {
 pub fn calls_router(recovery: &Arc<Recovery>) -> Router {
     let handler = async |recovery: Shared<Recovery>, Json(call): Json<Call>| {
         Json(
-            answer(&recovery, call)
+            respond_to(&recovery, call)
                 .await
                 .map_err(|error| format!("{error:#}")),
         )
@@ -99,7 +99,7 @@ async fn recover(recovery: Shared<Recovery>, body: Bytes) -> Response {
     }
 }
 
-async fn answer(recovery: &Arc<Recovery>, call: Call) -> Result<Value> {
+async fn respond_to(recovery: &Arc<Recovery>, call: Call) -> Result<Value> {
     let state = &recovery.state;
     ensure!(
         call.run == state.book.own().run,

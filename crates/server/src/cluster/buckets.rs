@@ -31,7 +31,7 @@ pub async fn create(
         key.clone(),
     );
     // An unknown key would be taken for one that may not see the bucket.
-    s3.ask(Method::GET, Target::default(), HeaderMap::new(), "")
+    s3.send_request(Method::GET, Target::default(), HeaderMap::new(), "")
         .await
         .context("listing the buckets")?;
     for (bucket, is_public) in buckets {
@@ -41,7 +41,7 @@ pub async fn create(
                 key: b"",
                 query,
             };
-            s3.ask(method, target, HeaderMap::new(), document)
+            s3.send_request(method, target, HeaderMap::new(), document)
         };
         let created = async {
             if is_missing(ask(Method::HEAD, &[], String::new()).await)? {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use api::recovery::RecoveryRequest;
-use client::Ask;
+use client::HttpRequest;
 use domain::NodeId;
 use http::Method;
 use membership::names;
@@ -55,7 +55,7 @@ pub async fn send<T: DeserializeOwned>(state: &State, server: &str, request: Req
         .with_context(|| format!("there is no server {server:?}"))?
         .profile
         .run;
-    let ask = Ask::new(Method::POST, PATH)
+    let ask = HttpRequest::new(Method::POST, PATH)
         .header("content-type", "application/json")
         .body(serde_json::to_vec(&Call { run, request })?)
         .timeout(TIMEOUT);

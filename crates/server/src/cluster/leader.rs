@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use api::MetaError;
-use api::rpc::{self, Carry, MetaReply, MetaRequest};
+use api::rpc::{self, MetaReply, MetaRequest, Transport};
 use async_trait::async_trait;
 use axum::Router;
 use bootstrap::Secret;
@@ -101,8 +101,8 @@ impl ToLeader {
         {
             return None;
         }
-        match timeout(READ_HERE_WITHIN, rpc::answer(own, request.clone())).await {
-            Ok(answer @ (Ok(_) | Err(MetaError::NotFound))) => Some(answer),
+        match timeout(READ_HERE_WITHIN, rpc::respond_to(own, request.clone())).await {
+            Ok(response @ (Ok(_) | Err(MetaError::NotFound))) => Some(response),
             _ => {
                 *self.0.failed_at.lock() = Some(Instant::now());
                 None
@@ -145,15 +145,15 @@ impl ToLeader {
 }
 
 #[async_trait]
-impl Carry for ToLeader {
+impl Transport for ToLeader {
     async fn carry(&self, request: MetaRequest) -> Result<MetaReply, MetaError> {
         if let Some(own) = self.own_leader() {
-            return rpc::answer(own, request).await;
+            return rpc::respond_to(own, request).await;
         }
         if request.is_read()
-            && let Some(answer) = self.read_here(&request).await
+            && let Some(response) = self.read_here(&request).await
         {
-            return answer;
+            return response;
         }
         self.clients().meta.0.carry(request).await
     }

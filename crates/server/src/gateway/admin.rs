@@ -171,7 +171,7 @@ impl Service {
             .into_response(),
             // 403 would mean that the token is wrong.
             Err(error @ ObjectError::Key(_)) => refusal(StatusCode::CONFLICT, &error.to_string()),
-            Err(error) => refusal(error.code().answer().0, &error.to_string()),
+            Err(error) => refusal(error.code().response().0, &error.to_string()),
         }
     }
 }

@@ -255,7 +255,7 @@ impl Job {
         let (target, (subresource, root)) = (&self.transfer.target, Kind::Tags.names());
         let request = |method| self.request(method, key).with(subresource, "");
         let present = match target
-            .ask(&request(Method::GET), b"", root, |it| Kind::Tags.parse(it))
+            .send_request(&request(Method::GET), b"", root, |it| Kind::Tags.parse(it))
             .await
         {
             Err(error) if error.is_unsupported() || error.is_one_of(&[ErrorCode::NoSuchTagSet]) => {

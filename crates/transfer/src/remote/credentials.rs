@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use api::outside::Outside;
+use api::http_client::HttpClient;
 use bytes::Bytes;
 use client::{Endpoint, ExternalClient};
 use reqsign_aws_core::{Credential, DefaultCredentialProvider, SharedConfig};

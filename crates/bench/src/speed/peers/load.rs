@@ -114,14 +114,14 @@ impl Load {
             Operation::Head => (Method::HEAD, Payload::default()),
             Operation::Delete => (Method::DELETE, Payload::default()),
         };
-        let answer = connection.send(method, (&path, &[]), payload).await?;
+        let response = connection.send(method, (&path, &[]), payload).await?;
         if self.operation == Operation::Get {
             ensure!(
-                answer.length == self.size,
+                response.length == self.size,
                 "{path} has {} bytes",
-                answer.length
+                response.length
             );
-            let is_right = self.is_bare || answer.start.starts_with(&mark(object, 0));
+            let is_right = self.is_bare || response.start.starts_with(&mark(object, 0));
             ensure!(is_right, "{path} has other bytes");
         }
         Ok(())
@@ -144,8 +144,8 @@ impl Load {
         for (number, start) in (1..).zip((0..self.size).step_by(PART as usize)) {
             let query = [format!("partNumber={number}"), upload.clone()];
             let part = Payload::of(object, start..start + PART).signed();
-            let answer = connection.send(Method::PUT, (path, &query), part).await?;
-            let tag = answer
+            let response = connection.send(Method::PUT, (path, &query), part).await?;
+            let tag = response
                 .headers
                 .get("etag")
                 .map_or(Ok(""), |it| it.to_str())?;

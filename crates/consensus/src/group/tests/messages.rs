@@ -11,7 +11,8 @@ use serde_json::{from_value, json};
 
 use crate::record::{EntryId, StoredVote};
 use crate::wire::{
-    self, Appended, Ask, ClusterKey, MarkHash, MemberReport, MemberState, Message, PeerResponse,
+    self, Appended, ClusterKey, MarkHash, MemberReport, MemberRequest, MemberState, Message,
+    PeerResponse,
 };
 
 const KEY: ClusterKey = ClusterKey {
@@ -35,7 +36,7 @@ fn envelopes_keep_their_bytes() {
         key: KEY,
         from: 8,
         to: 9,
-        ask: Ask::ReadIndex,
+        ask: MemberRequest::ReadIndex,
     };
     for message in [Message::GetState, Message::Join(KEY, 8), member] {
         let bytes = match message {
@@ -60,31 +61,31 @@ fn requests_keep_their_bytes() {
     let bytes = Bytes::from_static(b"ab");
     #[rustfmt::skip]
     let examples = [
-        Ask::Append(from_value(append).unwrap()),
-        Ask::Vote(from_value(vote.clone()).unwrap()),
-        Ask::PreVote(from_value(vote).unwrap()),
-        Ask::TransferLeader { ballot: BALLOT, to: 8, last: Some(ENTRY) },
-        Ask::RolledBack(ENTRY),
-        Ask::ReadIndex,
-        Ask::Snapshot { ballot: BALLOT, transfer: 8, offset: 9, bytes, last: true },
-        Ask::Report { agreed: Some(MARK) },
-        Ask::Ballot,
-        Ask::ReadIndexWith(BALLOT),
+        MemberRequest::Append(from_value(append).unwrap()),
+        MemberRequest::Vote(from_value(vote.clone()).unwrap()),
+        MemberRequest::PreVote(from_value(vote).unwrap()),
+        MemberRequest::TransferLeader { ballot: BALLOT, to: 8, last: Some(ENTRY) },
+        MemberRequest::RolledBack(ENTRY),
+        MemberRequest::ReadIndex,
+        MemberRequest::Snapshot { ballot: BALLOT, transfer: 8, offset: 9, bytes, last: true },
+        MemberRequest::Report { agreed: Some(MARK) },
+        MemberRequest::Ballot,
+        MemberRequest::ReadIndexWith(BALLOT),
     ];
-    for ask in examples {
-        let bytes = match ask {
-            Ask::Append(_) => "00 030104 010506 01 0507 01 026162 010504",
-            Ask::Vote(_) => "01 030104 010506 00",
-            Ask::PreVote(_) => "02 030104 010506 00",
-            Ask::TransferLeader { .. } => "03 030104 08 010506",
-            Ask::RolledBack(_) => "04 0506",
-            Ask::ReadIndex => "05",
-            Ask::Snapshot { .. } => "06 030104 08 09 026162 01",
-            Ask::Report { .. } => "07 0107 HASH",
-            Ask::Ballot => "08",
-            Ask::ReadIndexWith(_) => "09 030104",
+    for request in examples {
+        let bytes = match request {
+            MemberRequest::Append(_) => "00 030104 010506 01 0507 01 026162 010504",
+            MemberRequest::Vote(_) => "01 030104 010506 00",
+            MemberRequest::PreVote(_) => "02 030104 010506 00",
+            MemberRequest::TransferLeader { .. } => "03 030104 08 010506",
+            MemberRequest::RolledBack(_) => "04 0506",
+            MemberRequest::ReadIndex => "05",
+            MemberRequest::Snapshot { .. } => "06 030104 08 09 026162 01",
+            MemberRequest::Report { .. } => "07 0107 HASH",
+            MemberRequest::Ballot => "08",
+            MemberRequest::ReadIndexWith(_) => "09 030104",
         };
-        check(&ask, bytes);
+        check(&request, bytes);
     }
 }
 

@@ -146,7 +146,7 @@ impl S3Request {
         };
         let headers: HeaderMap = self.headers.iter().map(header).collect();
 
-        let sent = s3.ask(method.parse().unwrap(), target, headers, self.body.clone());
+        let sent = s3.send_request(method.parse().unwrap(), target, headers, self.body.clone());
         match tokio::runtime::Runtime::new().unwrap().block_on(sent) {
             Ok((headers, body)) => {
                 let header = |name: &str| headers.get(name).map_or("", |it| it.to_str().unwrap());

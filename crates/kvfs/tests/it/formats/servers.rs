@@ -260,7 +260,9 @@ impl Store {
 
 async fn read_all(s3: &S3) -> Result<()> {
     for (key, length, is_encrypted) in OBJECTS {
-        let found = s3.ask(Method::GET, target(key), HeaderMap::new(), "").await;
+        let found = s3
+            .send_request(Method::GET, target(key), HeaderMap::new(), "")
+            .await;
         let (headers, bytes) = found.context(key)?;
         ensure!(bytes == content(length), "{key} has other bytes");
         ensure!(
@@ -279,7 +281,7 @@ async fn put(machine: &Machine, key: &str, length: usize, is_encrypted: bool) ->
     }
     let s3 = machine.s3();
     let put = || async {
-        s3.ask(Method::PUT, target(key), headers.clone(), content(length))
+        s3.send_request(Method::PUT, target(key), headers.clone(), content(length))
             .await?;
         Ok(())
     };

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bootstrap::{Process, Secret, SystemClock};
-use client::{Ask, Http};
+use client::{Http, HttpRequest};
 use harness::{RANDOM_SECRET, free_port};
 use membership::trust::derive;
 use membership::{AddressBook, ByName, Profile, names};
@@ -53,7 +53,7 @@ impl Server {
 
     /// Sends a request to the name of its disk. Returns the status and the header `Allow`.
     pub fn ask_disk(&self, method: &str, path: &str) -> (u16, String) {
-        self.ask(&names::of_disk(NAME, 1), &self.secret, method, path)
+        self.send_request(&names::of_disk(NAME, 1), &self.secret, method, path)
     }
 
     /// Does the same for the name of the server.
@@ -63,10 +63,10 @@ impl Server {
         } else {
             &self.coordinator_secret
         };
-        self.ask(&names::of_server(NAME), secret, method, path)
+        self.send_request(&names::of_server(NAME), secret, method, path)
     }
 
-    fn ask(&self, host: &str, secret: &Secret, method: &str, path: &str) -> (u16, String) {
+    fn send_request(&self, host: &str, secret: &Secret, method: &str, path: &str) -> (u16, String) {
         let profile = Profile {
             name: NAME.into(),
             ..Profile::default()
@@ -84,8 +84,8 @@ impl Server {
                 Some(secret.share()),
             );
             let bearer = format!("Bearer {}", text(secret));
-            let ask = Ask::new(method.parse()?, path).header("authorization", &bearer);
-            let reply = http.send(host, &ask).await?;
+            let request = HttpRequest::new(method.parse()?, path).header("authorization", &bearer);
+            let reply = http.send(host, &request).await?;
             let allowed = reply.header("allow");
             Ok((reply.status.as_u16(), allowed.into()))
         })

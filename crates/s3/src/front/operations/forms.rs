@@ -80,7 +80,7 @@ pub(in crate::front) async fn post(call: &RequestContext<'_>) -> Result<Response
     let stored = receive(body, |content| store.put(&name, attributes, content, when)).await?;
     let mut response = stored_response(&bucket, &name, &stored, &tags);
     crate::front::encryption::describe(&mut response, encryption.as_ref());
-    answer(
+    respond_to(
         &mut response,
         &fields,
         &name,
@@ -134,7 +134,7 @@ fn headers(sent: &HeaderMap, fields: &Fields) -> Result<HeaderMap> {
 }
 
 /// Answers as the author of the form wants it. `url` is that of the object.
-fn answer(response: &mut Response, fields: &Fields, name: &ObjectName, etag: &str, url: &str) {
+fn respond_to(response: &mut Response, fields: &Fields, name: &ObjectName, etag: &str, url: &str) {
     set(response, "location", url);
     let page = fields.get("success_action_redirect");
     if let Some(page) = page.or(fields.get("redirect")).filter(|it| !it.is_empty()) {

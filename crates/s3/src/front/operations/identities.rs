@@ -52,7 +52,7 @@ pub(in crate::front) fn is_for(front: &Front, parts: &Parts) -> bool {
     asks && parts.uri.path() == "/" && matches!(address(), Ok(Address::Service))
 }
 
-pub(in crate::front) async fn answer(
+pub(in crate::front) async fn respond_to(
     front: &Front,
     parts: &Parts,
     body: &Mutex<Option<Body>>,

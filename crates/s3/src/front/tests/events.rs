@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::history::{NewTarget, Target};
-use api::outside::Outside;
+use api::http_client::HttpClient;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -96,7 +96,7 @@ struct Event {
 }
 
 #[async_trait]
-impl Outside for Webhook {
+impl HttpClient for Webhook {
     async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, String> {
         sleep(RESPONSE_TIME).await; // waits: on a paused clock
         let mut arrivals = self.0.lock();
@@ -136,8 +136,8 @@ async fn subscribe(gateway: &Gateway) {
     )
     .await
     .unwrap();
-    gateway.ask("PUT /docs", "").await;
-    gateway.ask("PUT /docs?notification", RULES).await;
+    gateway.send_request("PUT /docs", "").await;
+    gateway.send_request("PUT /docs?notification", RULES).await;
 }
 
 fn notify(gateway: &Gateway, webhook: &Arc<Webhook>) -> JoinHandle<()> {
@@ -153,7 +153,7 @@ async fn write(gateway: &Gateway, keys: Range<usize>) {
     join_all(keys.map(async |key| {
         for length in 1..=4 {
             gateway
-                .ask(&format!("PUT /docs/{key}"), &"x".repeat(length))
+                .send_request(&format!("PUT /docs/{key}"), &"x".repeat(length))
                 .await;
         }
         let only_new = format!("PUT /docs/{key} if-none-match:*");

@@ -37,7 +37,7 @@ impl Gateway {
     }
 
     /// Sends a request that must succeed.
-    pub async fn ask(&self, head: &str, body: &str) -> String {
+    pub async fn send_request(&self, head: &str, body: &str) -> String {
         let (status, body) = self.send(head, body).await;
         assert_eq!(status, 200, "{head}: {body}");
         body

@@ -25,7 +25,9 @@ fn writers_fill_a_quota_to_the_byte_while_leaders_are_killed() {
     sim::cluster::on_one_thread(async {
         let cluster = start_cluster(GATEWAYS).await;
         let gateways = join_all((0..GATEWAYS).map(|nth| Gateway::start(&cluster, nth))).await;
-        gateways[0].ask(&format!("PUT /{BUCKET}"), "").await;
+        gateways[0]
+            .send_request(&format!("PUT /{BUCKET}"), "")
+            .await;
         let mut writers = Vec::new();
         for nth in 0..WRITERS {
             let objects = cluster.gateway(nth % GATEWAYS).unwrap();
@@ -97,7 +99,7 @@ impl<'a> Writer<'a> {
             0 => Api::Native(objects),
             1 => {
                 let begun = gateway
-                    .ask(&format!("POST /{BUCKET}/{name}?uploads"), "")
+                    .send_request(&format!("POST /{BUCKET}/{name}?uploads"), "")
                     .await;
                 Api::Parts(element_text(&begun, "UploadId").unwrap())
             }
@@ -160,7 +162,7 @@ impl<'a> Writer<'a> {
             Api::Parts(id) => format!("GET /{BUCKET}/{}?uploadId={id}", self.name),
             _ => format!("GET /{BUCKET}?prefix={}", self.name),
         };
-        let list = self.gateway.ask(&head, "").await;
+        let list = self.gateway.send_request(&head, "").await;
         let sizes = list.split('<').filter_map(|it| it.strip_prefix("Size>"));
         sizes.map(|size| size.parse::<usize>().unwrap()).sum()
     }

@@ -1,6 +1,6 @@
 //! OIDC tokens against a provider in memory, and fuzz tests of all that IAM and STS parse.
 
-use api::outside::Outside;
+use api::http_client::HttpClient;
 use api::sign_on::{Issuer, NewIssuer};
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
 use base64::Engine;
@@ -26,7 +26,7 @@ struct Provider {
 }
 
 #[async_trait::async_trait]
-impl Outside for Provider {
+impl HttpClient for Provider {
     async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, String> {
         self.asked.lock().push(request.uri().to_string());
         if self.is_down.load(Ordering::Relaxed) {

@@ -56,8 +56,8 @@ impl Survey {
         let asked: Vec<_> = stores
             .map(|it| tokio::time::timeout(ANSWER_WITHIN, until_open(it)))
             .collect();
-        for (address, answer) in addresses.into_iter().zip(join_all(asked).await) {
-            match answer {
+        for (address, response) in addresses.into_iter().zip(join_all(asked).await) {
+            match response {
                 Ok(disk) => drop(survey.disks.insert(address, disk)),
                 Err(_) => survey.silent_disks.push(address),
             }

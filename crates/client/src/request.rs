@@ -16,7 +16,7 @@ pub const GATEWAY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A request.
 #[derive(Clone, Debug)]
-pub struct Ask {
+pub struct HttpRequest {
     pub(crate) method: Method,
     pub(crate) target: String,
     pub(crate) headers: HeaderMap,
@@ -27,7 +27,7 @@ pub struct Ask {
     pub(crate) pieces_received: Option<Arc<AtomicU64>>,
 }
 
-impl Ask {
+impl HttpRequest {
     /// Returns a request for `target`, a percent-encoded path with query. By default, its timeout
     /// is 2 s and responses may have up to 32 MiB.
     pub fn new(method: Method, target: impl Into<String>) -> Self {

@@ -16,10 +16,10 @@ pub const MAX_RESPONSE_BYTES: usize = 1 << 20;
 
 /// An HTTP client with a deadline. It follows no redirects.
 #[async_trait]
-pub trait Outside: Send + Sync + 'static {
+pub trait HttpClient: Send + Sync + 'static {
     /// Sends a request. The error says why there is no complete response.
     async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, String>;
 }
 
 /// Creates a client from the file with the authorities that it trusts, and its timeout.
-pub type NewClient = fn(Option<PathBuf>, Duration) -> Arc<dyn Outside>;
+pub type NewClient = fn(Option<PathBuf>, Duration) -> Arc<dyn HttpClient>;

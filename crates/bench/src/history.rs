@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use anyhow::{Result, ensure};
 use client::S3;
-use client::s3::Target;
+use client::s3::S3Path;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use harness::Cluster;
 use http::{HeaderMap, Method};
@@ -90,7 +90,7 @@ async fn put(s3: &S3, bucket: &str, keys: Range<u64>, length: usize) -> Result<f
         let key = format!("{:016x}", split_mix(&mut nth));
         let mut bytes = vec![7; length];
         bytes[..8].copy_from_slice(&api::Entropy::u64(&bootstrap::SystemEntropy).to_le_bytes());
-        let place = Target {
+        let place = S3Path {
             bucket,
             key: key.as_bytes(),
             query: &[],

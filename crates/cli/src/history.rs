@@ -10,7 +10,7 @@ use anyhow::{Context, Result};
 use api::changes::ChangesPage;
 use api::history::CursorInfo;
 use client::S3;
-use client::s3::Target;
+use client::s3::S3Path;
 use domain::BucketName;
 use http::{HeaderMap, Method};
 use serde::de::DeserializeOwned;
@@ -55,7 +55,7 @@ impl Keys {
         query: &[(&str, &str)],
         body: Vec<u8>,
     ) -> Result<T> {
-        let place = Target {
+        let place = S3Path {
             bucket: &self.bucket,
             key: b"",
             query: &[query, &[("prefix", &self.prefix)]].concat(),

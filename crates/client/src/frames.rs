@@ -201,7 +201,7 @@ struct Line<R> {
     unsent: Mutex<Unsent>,
     /// Is notified when there are unsent bytes, and at the end.
     wake: Notify,
-    waiting: Mutex<Waiting<R>>,
+    waiting: Mutex<PendingRequests<R>>,
 }
 
 struct Unsent {
@@ -210,7 +210,7 @@ struct Unsent {
 }
 
 /// The requests without an answer, by number.
-struct Waiting<R> {
+struct PendingRequests<R> {
     last: u32,
     callers: HashMap<u32, oneshot::Sender<R>>,
     /// Number of requests whose answers have not arrived, including those of callers that have
@@ -241,7 +241,7 @@ impl<R: DeserializeOwned> Line<R> {
             silence,
             unsent: Mutex::new(Unsent { frames, bytes }),
             wake: Notify::new(),
-            waiting: Mutex::new(Waiting {
+            waiting: Mutex::new(PendingRequests {
                 last: 0,
                 callers: HashMap::new(),
                 unanswered: 0,

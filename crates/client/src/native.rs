@@ -19,7 +19,7 @@ use crate::connect::Connector;
 use crate::download::Download;
 use crate::error::{NativeError, successful};
 use crate::request::HttpRequest;
-use crate::s3::{GOOD_FOR_S, MAX_RESPONSE_BYTES, PATH, S3, Settings, Target};
+use crate::s3::{GOOD_FOR_S, MAX_RESPONSE_BYTES, PATH, S3, S3Path, Settings};
 use crate::transport::{Payload, Transport};
 
 /// A client for one gateway, which signs requests with a URL key.
@@ -327,7 +327,7 @@ impl Native {
     ) -> Result<Download, NativeError> {
         if let Some(settings) = &self.s3 {
             let s3 = S3::on(self.transport.clone(), self.clock.clone(), settings.clone());
-            let target = Target {
+            let target = S3Path {
                 bucket,
                 key: key.unwrap_or_default(),
                 query: &[],

@@ -61,7 +61,7 @@ pub struct Settings {
 
 /// The address of a request.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Target<'a> {
+pub struct S3Path<'a> {
     /// The bucket. Empty for requests about the whole store.
     pub bucket: &'a str,
     /// The key. Empty for requests about a bucket.
@@ -110,7 +110,7 @@ impl S3 {
     pub async fn send_request(
         &self,
         method: Method,
-        target: Target<'_>,
+        target: S3Path<'_>,
         headers: HeaderMap,
         document: impl Into<Bytes>,
     ) -> Result<(HeaderMap, Bytes), NativeError> {
@@ -125,7 +125,7 @@ impl S3 {
     pub async fn send(
         &self,
         method: Method,
-        target: Target<'_>,
+        target: S3Path<'_>,
         headers: HeaderMap,
         payload: Payload,
     ) -> Result<Download, HttpError> {
@@ -141,7 +141,7 @@ impl S3 {
     fn sign(
         &self,
         method: Method,
-        target: Target<'_>,
+        target: S3Path<'_>,
         mut headers: HeaderMap,
     ) -> Result<HttpRequest, HttpError> {
         let settings = &self.settings;
@@ -207,7 +207,7 @@ impl S3 {
     }
 }
 
-impl Target<'_> {
+impl S3Path<'_> {
     fn path(&self, is_virtual: bool) -> String {
         let bucket = percent_encode(self.bucket.as_bytes(), UNRESERVED);
         let key = percent_encode(self.key, PATH);
@@ -234,7 +234,7 @@ mod tests {
 
     #[test]
     fn addresses_are_encoded() {
-        let target = Target {
+        let target = S3Path {
             bucket: "b",
             key: b"a b/\xff?",
             query: &[("versions", ""), ("prefix", "a/+")],
@@ -242,6 +242,6 @@ mod tests {
         assert_eq!(target.path(false), "/b/a%20b/%FF%3F");
         assert_eq!(target.path(true), "/a%20b/%FF%3F");
         assert_eq!(target.pairs(), ["versions=", "prefix=a%2F%2B"]);
-        assert_eq!(Target::default().path(false), "/");
+        assert_eq!(S3Path::default().path(false), "/");
     }
 }

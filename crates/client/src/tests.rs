@@ -13,7 +13,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep};
 
 use crate::native::tests::Epoch;
-use crate::s3::Target;
+use crate::s3::S3Path;
 use crate::{Connector, Http, HttpError, HttpRequest, Native, NativeError, S3, Stream};
 
 /// A server that sends the same bytes on each connection, and then only reads. Without any, it
@@ -55,7 +55,7 @@ async fn ask_s3(server: Arc<Server>, method: Method) -> NativeError {
         region: "region".into(),
     };
     let s3 = S3::new(server, Arc::new(Epoch), "a:1", key);
-    let asking = s3.send_request(method, Target::default(), HeaderMap::new(), "");
+    let asking = s3.send_request(method, S3Path::default(), HeaderMap::new(), "");
     asking.await.unwrap_err()
 }
 

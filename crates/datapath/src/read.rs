@@ -171,14 +171,14 @@ impl Nodes {
 pub(crate) type Requests<T> = FuturesUnordered<BoxFuture<'static, T>>;
 
 /// An unanswered request.
-pub(crate) struct Waiting {
+pub(crate) struct PendingRead {
     /// Index of the shard; 0 for a chunk.
     pub shard: u8,
     pub node: NodeId,
     pub peer: Arc<Peer>,
 }
 
-impl Waiting {
+impl PendingRead {
     /// Returns the moment at which the node counts as slow, unless something arrives.
     pub fn silent_at(&self) -> Instant {
         self.peer.stats.silent_at(SILENT_AFTER)
@@ -187,9 +187,10 @@ impl Waiting {
 
 /// Removes nodes that did not respond in time from `waiting`, and marks them as slow. Returns
 /// `true` if there were any.
-pub(crate) fn suspect_silent(nodes: &Nodes, waiting: &mut Vec<Waiting>) -> bool {
+pub(crate) fn suspect_silent(nodes: &Nodes, waiting: &mut Vec<PendingRead>) -> bool {
     let now = Instant::now();
-    let is_silent = |waiting: &mut Waiting| now >= waiting.silent_at() && !waiting.peer.has_moved();
+    let is_silent =
+        |waiting: &mut PendingRead| now >= waiting.silent_at() && !waiting.peer.has_moved();
     let silent: Vec<_> = waiting.extract_if(.., is_silent).collect();
     silent
         .iter()
@@ -202,7 +203,7 @@ pub(crate) fn suspect_silent(nodes: &Nodes, waiting: &mut Vec<Waiting>) -> bool 
 pub(crate) fn listen_on<T: Send + 'static>(
     nodes: &Nodes,
     mut asked: Requests<T>,
-    mut waiting: Vec<Waiting>,
+    mut waiting: Vec<PendingRead>,
     asked_of: impl Fn(&T) -> (u8, NodeId) + Send + 'static,
 ) {
     if waiting.is_empty() {
@@ -210,7 +211,7 @@ pub(crate) fn listen_on<T: Send + 'static>(
     }
     let nodes = nodes.clone();
     tokio::spawn(async move {
-        while let Some(silent_at) = waiting.iter().map(Waiting::silent_at).min() {
+        while let Some(silent_at) = waiting.iter().map(PendingRead::silent_at).min() {
             match timeout_at(silent_at, asked.next()).await {
                 Ok(Some(response)) => {
                     waiting.retain(|waiting| (waiting.shard, waiting.node) != asked_of(&response))
@@ -230,7 +231,7 @@ struct Reading<'a> {
     candidates: std::vec::IntoIter<(NodeView, Arc<Peer>)>,
     asked: Requests<(NodeView, Arc<Peer>, Result<Bytes, ChunkError>)>,
     /// Unanswered requests, except those to nodes that are known to be slow.
-    waiting: Vec<Waiting>,
+    waiting: Vec<PendingRead>,
     /// The moment at which the last request takes longer than usual.
     hedge_at: Option<Instant>,
     errors: Vec<(NodeId, ChunkError)>,
@@ -265,7 +266,7 @@ impl<'a> Reading<'a> {
             return false;
         };
         self.hedge_at = Some(Instant::now() + hedge_after(&peer, self.part.bytes(&self.chunk)));
-        self.waiting.push(Waiting {
+        self.waiting.push(PendingRead {
             shard: 0,
             node: node.id,
             peer: peer.clone(),
@@ -286,7 +287,7 @@ impl<'a> Reading<'a> {
             if self.asked.is_empty() && !self.ask_next() {
                 return Err(self.failure(0, 1));
             }
-            let silent_at = self.waiting.iter().map(Waiting::silent_at).min();
+            let silent_at = self.waiting.iter().map(PendingRead::silent_at).min();
             let wake = [self.hedge_at, silent_at]
                 .into_iter()
                 .flatten()

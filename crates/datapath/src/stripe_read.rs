@@ -29,8 +29,8 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::nodes::{Nodes, Peer, doubt};
 use crate::read::{
-    DEADLINE, Part, ReadError, Requests, Waiting, cause_of, hedge_after, listen_on, read_from_node,
-    suspect_silent,
+    DEADLINE, Part, PendingRead, ReadError, Requests, cause_of, hedge_after, listen_on,
+    read_from_node, suspect_silent,
 };
 use crate::stripe;
 
@@ -86,7 +86,7 @@ struct Reading<'a> {
     tried: ShardSet,
     asked: Requests<Fetched>,
     /// Unanswered requests, except those to nodes that did not respond in time.
-    waiting: Vec<Waiting>,
+    waiting: Vec<PendingRead>,
     /// Unanswered requests that do not take longer than usual yet, and the time when they will.
     on_time: Vec<((u8, NodeId), Instant)>,
     have: BTreeMap<u8, Bytes>,
@@ -158,7 +158,7 @@ impl<'a> Reading<'a> {
             if self.asked.is_empty() && !self.widen(self.lacking()) {
                 return Err(self.failure());
             }
-            let silent_at = self.waiting.iter().map(Waiting::silent_at);
+            let silent_at = self.waiting.iter().map(PendingRead::silent_at);
             let times = self
                 .on_time
                 .iter()
@@ -202,7 +202,7 @@ impl<'a> Reading<'a> {
             (index, node.id),
             Instant::now() + hedge_after(&peer, part.bytes(&chunk)),
         ));
-        self.waiting.push(Waiting {
+        self.waiting.push(PendingRead {
             shard: index,
             node: node.id,
             peer: peer.clone(),

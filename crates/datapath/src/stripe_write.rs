@@ -31,7 +31,9 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::nodes::{Nodes, Peer, doubt};
 use crate::stripe::{self, Stripe};
-use crate::write::{KeepAlive, LateAck, Waiting, WriteError, domain_of, failure, put, send_late};
+use crate::write::{
+    KeepAlive, LateAck, WriteError, WriteInterest, domain_of, failure, put, send_late,
+};
 
 /// If a shard is not durable after this time, it is also sent to another node.
 const ASK_MORE_AFTER: Duration = Duration::from_secs(1);
@@ -107,7 +109,7 @@ struct Writing<'a> {
     bad: Vec<(NodeId, ChunkError)>,
     /// The nodes that are not a last resort, if any node has a failure domain.
     labelled: Vec<NodeId>,
-    waiting: Waiting,
+    waiting: WriteInterest,
 }
 
 /// A node that was not asked yet.
@@ -183,7 +185,7 @@ impl<'a> Writing<'a> {
             answers,
             bad: vec![],
             labelled,
-            waiting: Waiting::default(),
+            waiting: WriteInterest::default(),
         }
     }
 

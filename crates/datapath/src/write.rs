@@ -138,9 +138,9 @@ const BUSY_RETRY: Duration = Duration::from_millis(10);
 
 /// Tells the puts of a write whether it still waits for them. It does until this is dropped.
 #[derive(Default)]
-pub(crate) struct Waiting(pub Arc<AtomicBool>);
+pub(crate) struct WriteInterest(pub Arc<AtomicBool>);
 
-impl Drop for Waiting {
+impl Drop for WriteInterest {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
@@ -201,7 +201,7 @@ struct Writing<'a> {
     candidates: Vec<Candidate<'a>>,
     /// All nodes, if any of them has a failure domain.
     labelled: Vec<Candidate<'a>>,
-    waiting: Waiting,
+    waiting: WriteInterest,
     sender: mpsc::Sender<ReplicaAck>,
     answers: mpsc::Receiver<ReplicaAck>,
     pending: Vec<(NodeId, Arc<Peer>)>,
@@ -242,7 +242,7 @@ impl<'a> Writing<'a> {
             } else {
                 Vec::new()
             },
-            waiting: Waiting::default(),
+            waiting: WriteInterest::default(),
             candidates,
             sender,
             answers,

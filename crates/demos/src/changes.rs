@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use api::endpoints::PUT_ACCESS_KEY;
 use api::keys::{NewAccessKey, access_key_id};
-use client::s3::Target;
+use client::s3::S3Path;
 use client::{S3, TcpConnector};
 use domain::sigv4::AccessKey;
 use domain::usage::NATIVE_OWNER;
@@ -159,7 +159,7 @@ impl Stage {
             .await?;
         self.webhook = Some(webhook);
         if ran.code == Some(0) {
-            let place = Target {
+            let place = S3Path {
                 bucket: BUCKET,
                 key: b"",
                 query: &[("notification", "")],

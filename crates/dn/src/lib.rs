@@ -29,6 +29,7 @@ pub mod directory;
 pub mod error;
 mod framed;
 pub mod frames;
+pub mod free_space;
 #[cfg(test)]
 mod fuzz;
 pub mod http;
@@ -36,7 +37,6 @@ mod id_map;
 pub mod layout;
 pub mod node;
 pub mod poison;
-pub mod room;
 pub mod segments;
 pub mod stamp;
 pub mod store;

@@ -37,10 +37,10 @@ use parking_lot::Mutex;
 use crate::blocks::Verified;
 use crate::device::Device;
 use crate::error::{DiskError, OpenError};
+use crate::free_space::FreeSpace;
 use crate::id_map::IdMap;
 use crate::layout::{ChunkRead, Layout};
 use crate::poison::Poison;
-use crate::room::Room;
 use crate::segments::SegmentSizes;
 use crate::stamp::StampFile;
 
@@ -59,7 +59,7 @@ pub struct FilesStore {
     entropy: Arc<dyn Entropy>,
     poison: Poison,
     device: Device,
-    room: Room,
+    room: FreeSpace,
     formatting: Mutex<()>,
     state: Mutex<StoreState>,
     _lock: Box<dyn Send + Sync>,
@@ -93,7 +93,7 @@ impl Default for StoreState {
 impl FilesStore {
     /// Opens `directory` and creates it if it is absent. Syncs it before trusting its chunks.
     ///
-    /// `reserve` is the space that stays free, see [`Room::new`]. With `segments`, new small chunks
+    /// `reserve` is the space that stays free, see [`FreeSpace::new`]. With `segments`, new small chunks
     /// share files of these sizes. If a sync fails, the store opens as poisoned and serves reads.
     pub fn open(
         disk: Arc<dyn Disk>,
@@ -121,7 +121,7 @@ impl FilesStore {
             entropy,
             poison,
             device: Device::default(),
-            room: Room::new(reserve),
+            room: FreeSpace::new(reserve),
             formatting: Mutex::new(()),
             state: Mutex::default(),
             _lock: lock,

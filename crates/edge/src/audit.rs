@@ -3,15 +3,15 @@
 use axum::http::request::Parts;
 use bootstrap::audit::Action;
 
-use crate::path::{self, Target};
+use crate::path::{self, Resource};
 
 /// Returns what the log says about a request, as long as its signature is not checked. Health
 /// checks get no line.
 pub(crate) fn action(request: &Parts) -> Option<Action> {
     let method = request.method.as_str();
     let (operation, bucket, key) = match path::parse(request.uri.path()) {
-        Ok(Target::Health | Target::Ready) => return None,
-        Ok(Target::Object(name)) => {
+        Ok(Resource::Health | Resource::Ready) => return None,
+        Ok(Resource::Object(name)) => {
             let operation = match method {
                 "PUT" => "native.PutObject",
                 "GET" => "native.GetObject",
@@ -21,7 +21,7 @@ pub(crate) fn action(request: &Parts) -> Option<Action> {
             };
             (operation, Some(name.bucket), Some(name.key))
         }
-        Ok(Target::Bucket(bucket)) => {
+        Ok(Resource::Bucket(bucket)) => {
             let operation = match method {
                 "PUT" => "native.CreateBucket",
                 "DELETE" => "native.DeleteBucket",
@@ -29,8 +29,8 @@ pub(crate) fn action(request: &Parts) -> Option<Action> {
             };
             (operation, Some(bucket), None)
         }
-        Ok(Target::List(bucket)) => ("native.ListObjects", Some(bucket), None),
-        Ok(Target::Buckets) => ("native.ListBuckets", None, None),
+        Ok(Resource::List(bucket)) => ("native.ListObjects", Some(bucket), None),
+        Ok(Resource::Buckets) => ("native.ListBuckets", None, None),
         Err(_) => ("", None, None),
     };
     Some(Action {

@@ -7,7 +7,7 @@ use testkit::fuzz::spell;
 use testkit::fuzz_target;
 
 use crate::auth::query_pairs;
-use crate::path::{self, Target};
+use crate::path::{self, Resource};
 
 const NOW: i64 = 1_700_000_000;
 
@@ -104,7 +104,7 @@ fn paths_name_at_most_one_resource() {
 
 fn names_one_thing(raw: &str) {
     match path::parse(raw) {
-        Ok(Target::Object(name)) => {
+        Ok(Resource::Object(name)) => {
             let rest = raw
                 .strip_prefix("/v1/o/")
                 .expect("only this route names objects");
@@ -116,10 +116,12 @@ fn names_one_thing(raw: &str) {
                 "{raw}"
             );
         }
-        Ok(Target::List(bucket) | Target::Bucket(bucket)) => {
+        Ok(Resource::List(bucket) | Resource::Bucket(bucket)) => {
             assert!(!bucket.as_str().contains('/'), "{raw}")
         }
-        Ok(Target::Health | Target::Ready | Target::Buckets) => assert!(raw.len() <= 8, "{raw}"),
+        Ok(Resource::Health | Resource::Ready | Resource::Buckets) => {
+            assert!(raw.len() <= 8, "{raw}")
+        }
         Err(_) => {}
     }
 }

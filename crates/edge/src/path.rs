@@ -7,7 +7,7 @@ use percent_encoding::percent_decode_str;
 
 /// The resource that a path names.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Target {
+pub(crate) enum Resource {
     /// `/healthz`.
     Health,
     /// `/readyz`.
@@ -39,11 +39,11 @@ pub(crate) fn decode(raw: &str) -> Vec<u8> {
 }
 
 /// Parses a raw path, as received and without the query.
-pub(crate) fn parse(raw: &str) -> Result<Target, PathError> {
+pub(crate) fn parse(raw: &str) -> Result<Resource, PathError> {
     match raw {
-        "/healthz" => return Ok(Target::Health),
-        "/readyz" => return Ok(Target::Ready),
-        routes::BUCKETS | routes::BUCKET_PREFIX => return Ok(Target::Buckets),
+        "/healthz" => return Ok(Resource::Health),
+        "/readyz" => return Ok(Resource::Ready),
+        routes::BUCKETS | routes::BUCKET_PREFIX => return Ok(Resource::Buckets),
         _ => {}
     }
 
@@ -53,14 +53,14 @@ pub(crate) fn parse(raw: &str) -> Result<Target, PathError> {
         let bucket = parse_bucket(bucket)?;
         let key =
             ObjectKey::parse(&decode(key)).map_err(|error| PathError::Key(error.to_string()))?;
-        return Ok(Target::Object(ObjectName { bucket, key }));
+        return Ok(Resource::Object(ObjectName { bucket, key }));
     }
 
     if let Some(bucket) = raw.strip_prefix(routes::LIST_PREFIX) {
-        return parse_bucket(bucket).map(Target::List);
+        return parse_bucket(bucket).map(Resource::List);
     }
     match raw.strip_prefix(routes::BUCKET_PREFIX) {
-        Some(bucket) => parse_bucket(bucket).map(Target::Bucket),
+        Some(bucket) => parse_bucket(bucket).map(Resource::Bucket),
         None => Err(PathError::Unknown),
     }
 }
@@ -90,7 +90,7 @@ mod tests {
         ];
         for (raw, key) in table {
             match parse(raw) {
-                Ok(Target::Object(name)) => assert_eq!(name.key.as_bytes(), *key, "{raw}"),
+                Ok(Resource::Object(name)) => assert_eq!(name.key.as_bytes(), *key, "{raw}"),
                 other => panic!("{raw}: {other:?}"),
             }
         }
@@ -112,6 +112,6 @@ mod tests {
         ));
         assert_eq!(parse("/v1/x"), Err(PathError::Unknown));
         assert_eq!(parse("/healthz/"), Err(PathError::Unknown));
-        assert_eq!(parse("/v1/b"), Ok(Target::Buckets));
+        assert_eq!(parse("/v1/b"), Ok(Resource::Buckets));
     }
 }

@@ -11,7 +11,7 @@ use bootstrap::audit::{Action, reserve, to_its_end};
 use bootstrap::rebinding;
 
 use crate::auth::Auth;
-use crate::path::{self, Target};
+use crate::path::{self, Resource};
 use crate::reply::Failure;
 use crate::state::Edge;
 use crate::{audit, buckets, get, list, put};
@@ -77,9 +77,9 @@ async fn dispatch(
 ) -> Result<Response, Failure> {
     let target = path::parse(parts.uri.path());
     match (&target, parts.method.as_str()) {
-        (Ok(Target::Health), "GET" | "HEAD") => return Ok(health(edge)),
-        (Ok(Target::Ready), "GET" | "HEAD") => return ready(edge),
-        (Ok(Target::Health | Target::Ready), _) => return Ok(not_allowed("GET, HEAD")),
+        (Ok(Resource::Health), "GET" | "HEAD") => return Ok(health(edge)),
+        (Ok(Resource::Ready), "GET" | "HEAD") => return ready(edge),
+        (Ok(Resource::Health | Resource::Ready), _) => return Ok(not_allowed("GET, HEAD")),
         _ => {}
     }
 
@@ -94,23 +94,23 @@ async fn dispatch(
     }
     let target = target?;
     let writes = matches!(parts.method.as_str(), "PUT" | "DELETE")
-        && !matches!(target, Target::List(_) | Target::Buckets);
+        && !matches!(target, Resource::List(_) | Resource::Buckets);
     if let (true, Some(primary)) = (writes, &edge.writes_go_to) {
         return Ok(elsewhere(primary));
     }
     match (target, parts.method.as_str()) {
-        (Target::Object(name), "PUT") => put::put(edge, name, parts, body).await,
-        (Target::Object(name), "GET" | "HEAD") => get::get(edge, name, parts).await,
-        (Target::Object(name), "DELETE") => put::delete(edge, name, parts).await,
-        (Target::Object(_), _) => Ok(not_allowed("DELETE, GET, HEAD, PUT")),
-        (Target::List(bucket), "GET") => list::list(edge, bucket, parts).await,
-        (Target::List(_), _) => Ok(not_allowed("GET")),
-        (Target::Bucket(bucket), "PUT") => buckets::create(edge, bucket).await,
-        (Target::Bucket(bucket), "DELETE") => buckets::remove(edge, bucket).await,
-        (Target::Bucket(_), _) => Ok(not_allowed("DELETE, PUT")),
-        (Target::Buckets, "GET") => buckets::list(edge, parts).await,
-        (Target::Buckets, _) => Ok(not_allowed("GET")),
-        (Target::Health | Target::Ready, _) => Ok(not_allowed("GET, HEAD")),
+        (Resource::Object(name), "PUT") => put::put(edge, name, parts, body).await,
+        (Resource::Object(name), "GET" | "HEAD") => get::get(edge, name, parts).await,
+        (Resource::Object(name), "DELETE") => put::delete(edge, name, parts).await,
+        (Resource::Object(_), _) => Ok(not_allowed("DELETE, GET, HEAD, PUT")),
+        (Resource::List(bucket), "GET") => list::list(edge, bucket, parts).await,
+        (Resource::List(_), _) => Ok(not_allowed("GET")),
+        (Resource::Bucket(bucket), "PUT") => buckets::create(edge, bucket).await,
+        (Resource::Bucket(bucket), "DELETE") => buckets::remove(edge, bucket).await,
+        (Resource::Bucket(_), _) => Ok(not_allowed("DELETE, PUT")),
+        (Resource::Buckets, "GET") => buckets::list(edge, parts).await,
+        (Resource::Buckets, _) => Ok(not_allowed("GET")),
+        (Resource::Health | Resource::Ready, _) => Ok(not_allowed("GET, HEAD")),
     }
 }
 

@@ -25,11 +25,11 @@ use simio::sim_disk::SimDisk;
 
 use crate::configs;
 pub use crate::configs::{META, NODE_RESERVE_BYTES, home};
-use crate::coordinator_lines::RaftLines;
+use crate::coordinator_links::RaftLinks;
 use crate::directory::Directory;
 use crate::injected_bug::InjectedBug;
 use crate::network::Network;
-use crate::node_lines::Lines;
+use crate::node_links::Links;
 use crate::options::Options;
 use crate::power::{Power, Process};
 use crate::process_id::ProcessId;
@@ -371,12 +371,12 @@ impl Cluster {
             network: parts.network.clone(),
             ports: parts.ports.clone(),
         });
-        let lines = Lines::new(who, parts.network.clone(), parts.directory.clone());
+        let links = Links::new(who, parts.network.clone(), parts.directory.clone());
         let direct = DirectCalls {
-            nodes: Arc::new(lines.clone()),
-            metadata: Arc::new(Remote(lines.clone())),
-            raft: Arc::new(RaftLines {
-                lines,
+            nodes: Arc::new(links.clone()),
+            metadata: Arc::new(Remote(links.clone())),
+            raft: Arc::new(RaftLinks {
+                links,
                 process: process.clone(),
             }),
         };

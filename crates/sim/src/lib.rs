@@ -17,11 +17,11 @@
 
 pub mod cluster;
 pub mod configs;
-mod coordinator_lines;
+mod coordinator_links;
 pub mod directory;
 pub mod injected_bug;
 pub mod network;
-mod node_lines;
+mod node_links;
 pub mod options;
 pub mod power;
 pub mod process_id;

@@ -90,7 +90,7 @@ pub fn sound<'a>(
 }
 
 /// Checks that nodes store no chunk without a record. Call it after garbage collection.
-pub fn no_strangers(cluster: &Cluster) -> BoxFuture<'_, Result<(), String>> {
+pub fn no_orphans(cluster: &Cluster) -> BoxFuture<'_, Result<(), String>> {
     Box::pin(async move {
         let known = chunks(&tables(cluster).await?)?;
         for nth in 0..cluster.options().nodes {

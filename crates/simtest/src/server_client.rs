@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use client::s3::Target;
+use client::s3::S3Path;
 use client::{Http, HttpAdmin, HttpRequest, NativeError, S3};
 use domain::sigv4::AccessKey;
 use http::{HeaderMap, Method};
@@ -41,7 +41,7 @@ impl ServerClient {
         key: &[u8],
         body: Bytes,
     ) -> Result<Bytes, NativeError> {
-        let target = Target {
+        let target = S3Path {
             bucket: SERVER_BUCKET,
             key,
             query: &[],

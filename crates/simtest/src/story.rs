@@ -534,7 +534,7 @@ impl<'a> Story<'a> {
         self.collect().await?;
         self.sound().await?;
 
-        checks::no_strangers(&self.cluster).await?;
+        checks::no_orphans(&self.cluster).await?;
         let keys: Vec<Key> = self.model.keys().cloned().collect();
         for key in keys {
             let request = Request::delete(key);

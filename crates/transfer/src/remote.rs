@@ -14,7 +14,7 @@ use api::{Clock, Entropy};
 use bootstrap::{SystemClock, SystemEntropy};
 use bytes::Bytes;
 use client::error::{ErrorDocument, MAX_ERROR_BYTES};
-use client::s3::Target;
+use client::s3::S3Path;
 use client::{Connector, Download, Endpoint, ErrorCode, HttpError, Payload, S3, Transport};
 use futures_util::{Stream, TryStreamExt};
 use http::{HeaderMap, StatusCode};
@@ -246,7 +246,7 @@ impl Remote {
         let s3 = S3::on(self.0.transport.clone(), self.0.clock.clone(), settings);
 
         let query: Vec<_> = request.query.iter().map(|it| (it.0, &*it.1)).collect();
-        let target = Target {
+        let target = S3Path {
             bucket: request.bucket,
             key: request.key.as_bytes(),
             query: &query,

@@ -185,7 +185,7 @@ enum Login {
 
 /// An object to link to.
 #[derive(Deserialize)]
-struct Target {
+struct LinkedObject {
     /// Its path for S3, percent-encoded.
     path: String,
     /// Further parameters, percent-encoded.
@@ -280,7 +280,7 @@ impl Server {
             Refusal::new(ErrorCode::Unsigned, why)
         })?;
         let expected = "{\"path\": \"/photos/cat.jpg\", \"seconds\": 60}";
-        let target: Target = read(request, expected).await?;
+        let target: LinkedObject = read(request, expected).await?;
         if !(1..=MOST_SECONDS).contains(&target.seconds) || !target.path.starts_with('/') {
             let why = format!("expected {expected}, with 1 to {MOST_SECONDS} seconds");
             return Err(Refusal::new(ErrorCode::BadRequest, why));

@@ -97,7 +97,7 @@ struct Options<'a> {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-struct Target {
+struct FuzzTarget {
     package: String,
     /// The name of the function.
     name: String,
@@ -137,7 +137,7 @@ impl<'a> Options<'a> {
 }
 
 /// Reads the targets from the source code, so that listing them needs no build.
-fn find_targets(root: &Path) -> Result<Vec<Target>> {
+fn find_targets(root: &Path) -> Result<Vec<FuzzTarget>> {
     let files = tree::files(root)?;
     let found = files
         .iter()
@@ -146,7 +146,7 @@ fn find_targets(root: &Path) -> Result<Vec<Target>> {
 }
 
 /// Returns `None` unless the file is a module of a library.
-fn targets_in(path: &str, text: &str) -> Option<Vec<Target>> {
+fn targets_in(path: &str, text: &str) -> Option<Vec<FuzzTarget>> {
     let (package, file) = path.strip_prefix("crates/")?.split_once("/src/")?;
     let mut module = file.strip_suffix(".rs")?.replace('/', "::");
     let saved = Path::new(path).with_file_name("__fuzz__");
@@ -160,7 +160,7 @@ fn targets_in(path: &str, text: &str) -> Option<Vec<Target>> {
             name = rest.split('(').next()?;
         } else if line.starts_with("fuzz_target!(") {
             let test = format!("{module}::{name}");
-            targets.push(Target {
+            targets.push(FuzzTarget {
                 package: package.into(),
                 name: name.into(),
                 saved: saved.join(test.replace("::", "__")),
@@ -171,7 +171,7 @@ fn targets_in(path: &str, text: &str) -> Option<Vec<Target>> {
     Some(targets)
 }
 
-fn select<'t>(all: &'t [Target], names: &[&str]) -> Result<Vec<&'t Target>> {
+fn select<'t>(all: &'t [FuzzTarget], names: &[&str]) -> Result<Vec<&'t FuzzTarget>> {
     let names = if names.is_empty() {
         &BEFORE_AUTHENTICATION[..]
     } else {
@@ -224,7 +224,7 @@ fn build(
         .collect())
 }
 
-impl Target {
+impl FuzzTarget {
     fn is_default(&self) -> bool {
         BEFORE_AUTHENTICATION.contains(&&*self.name)
     }

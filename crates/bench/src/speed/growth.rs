@@ -13,7 +13,7 @@ use anyhow::{Context, Result, ensure};
 use api::admin::CoordChange;
 use api::endpoints::{BACKUP_HISTORY, CHANGE_MEMBERS, STATUS};
 use client::S3;
-use client::s3::Target;
+use client::s3::S3Path;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use harness::{Cluster, Role, Shape};
 use http::{HeaderMap, Method};
@@ -340,7 +340,7 @@ impl Store {
 
 /// Sends a request about a key, or without one about the bucket.
 async fn send(s3: &S3, method: Method, key: &str, body: Vec<u8>) -> Result<()> {
-    let target = Target {
+    let target = S3Path {
         bucket: BUCKET,
         key: key.as_bytes(),
         query: &[],

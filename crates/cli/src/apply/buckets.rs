@@ -4,7 +4,7 @@ use anyhow::{Context, Result};
 use api::endpoints::SET_QUOTA;
 use api::endpoints::requests::WhichBucket;
 use api::usage::QuotaJson;
-use client::s3::Target;
+use client::s3::S3Path;
 use client::{NativeError, S3};
 use domain::BucketName;
 use domain::encryption::BucketEncryption;
@@ -92,9 +92,9 @@ async fn set_quota(
 }
 
 async fn create(s3: &S3, bucket: &str) -> Result<()> {
-    let place = Target {
+    let place = S3Path {
         bucket,
-        ..Target::default()
+        ..S3Path::default()
     };
     let mut headers = HeaderMap::new();
     headers.insert("x-amz-kvfs-owns-objects", HeaderValue::from_static("true"));

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use bytes::Bytes;
-use client::s3::Target;
+use client::s3::S3Path;
 use client::{ErrorCode, NativeError, S3};
 use domain::encryption::BucketEncryption;
 use http::{HeaderMap, Method, StatusCode};
@@ -114,7 +114,7 @@ impl<'a> Settings<'a> {
         subresource: &str,
         document: String,
     ) -> Result<Bytes, NativeError> {
-        let target = Target {
+        let target = S3Path {
             bucket: self.bucket,
             key: b"",
             query: &[(subresource, "")],

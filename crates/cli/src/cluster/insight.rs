@@ -8,7 +8,7 @@ use clap::Args;
 use domain::record::ObjectName;
 use domain::{BucketName, ObjectKey};
 
-use crate::objects::target::Target;
+use crate::objects::target::RemotePath;
 use crate::output::Column::{Left, Right};
 use crate::output::terminal::OneLine;
 use crate::output::{Table, human};
@@ -125,7 +125,7 @@ pub struct Inspect {
 impl Inspect {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
-        let target = Target::object(&self.object.or(self.object_flag).unwrap_or_default())?;
+        let target = RemotePath::object(&self.object.or(self.object_flag).unwrap_or_default())?;
         let name = ObjectName {
             bucket: BucketName::parse(&target.bucket)?,
             key: ObjectKey::parse(&target.key)?,

@@ -5,7 +5,7 @@ pub(crate) mod rights;
 use std::collections::BTreeMap;
 
 use anyhow::{Context, Result};
-use client::s3::Target;
+use client::s3::S3Path;
 use client::{ErrorCode, NativeError, S3};
 use http::{HeaderMap, Method};
 use s3::wire::query::{decode, encode};
@@ -47,7 +47,7 @@ impl Iam {
         let form = format!("Action={action}{}", pairs.collect::<String>());
         let asked = self
             .s3
-            .send_request(Method::POST, Target::default(), HeaderMap::new(), form);
+            .send_request(Method::POST, S3Path::default(), HeaderMap::new(), form);
         let (_, response) = asked.await?;
         let root = Element::parse(&response, &format!("{action}Response"));
         let root = Node::of(&root.with_context(|| format!("reading the response to {action}"))?);

@@ -28,7 +28,7 @@ use http::{HeaderMap, HeaderValue};
 use serde::Serialize;
 
 use crate::objects::files::{into_file, last_part, pieces, still_has};
-use crate::objects::target::Target;
+use crate::objects::target::RemotePath;
 use crate::output::human;
 use crate::output::progress::Progress;
 use crate::output::terminal::OneLine;
@@ -77,7 +77,8 @@ impl Cp {
         let local = Path::new(source);
 
         let (way, bucket, items, mut report) = if !source.starts_with(REMOTE) && local.exists() {
-            let target = Target::prefix(destination.strip_prefix(REMOTE).unwrap_or(destination))?;
+            let target =
+                RemotePath::prefix(destination.strip_prefix(REMOTE).unwrap_or(destination))?;
             let (items, skipped) = upload_plan(native, local, &target, self.recursive).await?;
             (
                 Direction::Up,
@@ -92,7 +93,7 @@ impl Cp {
             if local.is_absolute() || source.starts_with('.') {
                 bail!("{source} does not exist");
             }
-            let target = Target::prefix(source.strip_prefix(REMOTE).unwrap_or(source))?;
+            let target = RemotePath::prefix(source.strip_prefix(REMOTE).unwrap_or(source))?;
             let (items, report) =
                 download_plan(native, &target, Path::new(destination), self.recursive).await?;
             (Direction::Down, target.bucket, items, report)
@@ -317,7 +318,7 @@ fn tag_of(path: &Path, mode: ChunkMode) -> std::io::Result<String> {
 async fn upload_plan(
     native: &Native,
     local: &Path,
-    target: &Target,
+    target: &RemotePath,
     recursive: bool,
 ) -> Result<(Vec<Item>, u64)> {
     if !local.is_dir() {
@@ -404,7 +405,7 @@ async fn upload_plan(
 /// Returns the objects to download, with the paths of their files.
 async fn download_plan(
     native: &Native,
-    target: &Target,
+    target: &RemotePath,
     destination: &Path,
     recursive: bool,
 ) -> Result<(Vec<Item>, CopyReport)> {
@@ -472,7 +473,7 @@ async fn download_plan(
 /// Returns size and entity tag of all objects below `target`, whose key is read as a directory.
 async fn objects_below(
     native: &Native,
-    target: &Target,
+    target: &RemotePath,
 ) -> Result<BTreeMap<Vec<u8>, (u64, String)>> {
     let prefix = below_prefix(&target.key);
     let mut after = None::<String>;

@@ -9,7 +9,7 @@ use serde_json::json;
 use tokio::io::AsyncWriteExt;
 
 use crate::objects::files::{copy, into_file, last_part};
-use crate::objects::target::Target;
+use crate::objects::target::RemotePath;
 use crate::output::Output;
 use crate::output::progress::Progress;
 use crate::session::Session;
@@ -32,7 +32,7 @@ pub struct Get {
 impl Get {
     /// Returns when the last byte was verified. A file gets its name only when it is complete.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
-        let target = Target::object(&self.object)?;
+        let target = RemotePath::object(&self.object)?;
         let native = session.native()?;
         let download = native
             .get(&target.bucket, &target.key, self.headers()?)

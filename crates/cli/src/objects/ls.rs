@@ -7,7 +7,7 @@ use clap::Args;
 use client::Native;
 use client::native::ListedObject;
 
-use crate::objects::target::Target;
+use crate::objects::target::RemotePath;
 use crate::output::terminal::OneLine;
 use crate::output::{Output, human};
 use crate::session::Session;
@@ -40,7 +40,7 @@ impl Ls {
         } else {
             Layout::Keys
         };
-        objects(session, &native, &Target::prefix(target)?, layout).await
+        objects(session, &native, &RemotePath::prefix(target)?, layout).await
     }
 }
 
@@ -67,7 +67,7 @@ async fn buckets(session: &mut Session<'_>, native: &Native) -> Result<()> {
 async fn objects(
     session: &mut Session<'_>,
     native: &Native,
-    target: &Target,
+    target: &RemotePath,
     layout: Layout,
 ) -> Result<()> {
     let (output, out) = (session.output, &mut *session.out);

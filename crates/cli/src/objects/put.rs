@@ -8,7 +8,7 @@ use client::native::PutResponse;
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 use crate::objects::files::{media_type, pieces, still_has};
-use crate::objects::target::Target;
+use crate::objects::target::RemotePath;
 use crate::output::human;
 use crate::output::progress::Progress;
 use crate::output::terminal::OneLine;
@@ -42,7 +42,7 @@ impl Put {
     /// Returns when the gateway has acknowledged the object.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let native = session.native()?;
-        let target = Target::object(&self.object)?;
+        let target = RemotePath::object(&self.object)?;
         let headers = self.headers(&target.key)?;
         let progress;
         let response = if self.file == Path::new("-") {

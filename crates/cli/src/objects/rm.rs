@@ -4,7 +4,7 @@ use anyhow::Result;
 use clap::Args;
 use serde_json::json;
 
-use crate::objects::target::Target;
+use crate::objects::target::RemotePath;
 use crate::output::terminal::OneLine;
 use crate::session::Session;
 
@@ -18,7 +18,7 @@ pub struct Rm {
 impl Rm {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
-        let target = Target::object(&self.object)?;
+        let target = RemotePath::object(&self.object)?;
         let native = session.native()?;
         native.delete(&target.bucket, &target.key).await?;
         let name = self.object;

@@ -6,7 +6,7 @@ use clap::Args;
 use client::Native;
 use serde_json::json;
 
-use crate::objects::target::Target;
+use crate::objects::target::RemotePath;
 use crate::session::Session;
 
 /// Sign a URL: prints `path?query`, which permits METHOD on PATH without other credentials.
@@ -49,7 +49,7 @@ impl Sign {
         let path = if path.starts_with('/') {
             path
         } else {
-            let target = Target::object(&path)?;
+            let target = RemotePath::object(&path)?;
             Native::object_path(&target.bucket, &target.key)
         };
 

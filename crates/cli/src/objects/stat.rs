@@ -8,7 +8,7 @@ use api::endpoints::META_INFO;
 use clap::Args;
 use serde::Serialize;
 
-use crate::objects::target::Target;
+use crate::objects::target::RemotePath;
 use crate::output::human;
 use crate::output::terminal::OneLine;
 use crate::session::Session;
@@ -25,7 +25,7 @@ impl Stat {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         match self.object {
-            Some(object) => one(session, &Target::object(&object)?).await,
+            Some(object) => one(session, &RemotePath::object(&object)?).await,
             None => totals(session).await,
         }
     }
@@ -44,7 +44,7 @@ struct ObjectStat {
     chunks: u64,
 }
 
-async fn one(session: &mut Session<'_>, target: &Target) -> Result<()> {
+async fn one(session: &mut Session<'_>, target: &RemotePath) -> Result<()> {
     let native = session.native()?;
     let headers = native.head(&target.bucket, &target.key).await?;
     let text = |name: &str| {

@@ -5,14 +5,14 @@ use domain::BucketName;
 
 /// A bucket, and the key or prefix after the first slash.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Target {
+pub struct RemotePath {
     /// Name of the bucket.
     pub bucket: String,
     /// Key or prefix, as bytes. Empty if there is none.
     pub key: Vec<u8>,
 }
 
-impl Target {
+impl RemotePath {
     /// Parses `BUCKET/KEY`. The key must not be empty.
     pub fn object(text: &str) -> Result<Self> {
         let target = Self::prefix(text)?;
@@ -39,14 +39,14 @@ mod tests {
 
     #[test]
     fn targets_split_at_the_first_slash() {
-        let target = Target::object("b/a//b/").unwrap();
+        let target = RemotePath::object("b/a//b/").unwrap();
         assert_eq!(
             (target.bucket.as_str(), target.key.as_slice()),
             ("b", &b"a//b/"[..])
         );
-        assert_eq!(Target::prefix("b").unwrap().key, b"");
+        assert_eq!(RemotePath::prefix("b").unwrap().key, b"");
         for bad in ["b", "b/", "", "/k", "a b/k"] {
-            assert!(Target::object(bad).is_err(), "{bad:?}");
+            assert!(RemotePath::object(bad).is_err(), "{bad:?}");
         }
     }
 }

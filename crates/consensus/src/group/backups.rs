@@ -37,12 +37,12 @@ impl Group {
 
     /// Returns the index of the oldest entry that the log still has.
     pub fn first_entry(&self) -> u64 {
-        self.inner.home.first_index()
+        self.inner.log.first_index()
     }
 
     /// Returns a hold on all entries of the log.
     pub fn hold_log(&self) -> LogHold {
-        self.inner.home.holds.hold()
+        self.inner.log.holds.hold()
     }
 
     /// Returns the applied entries from index `from` on, with at most [`MAX_ENTRY_BYTES`] in all.
@@ -53,7 +53,7 @@ impl Group {
 
     /// Returns the term and the index of the last entry in the log.
     pub fn end_of_log(&self) -> (u64, u64) {
-        let bounds = self.inner.home.bounds();
+        let bounds = self.inner.log.bounds();
         bounds
             .last
             .or(bounds.purged)
@@ -65,7 +65,7 @@ impl Group {
         &self,
         wanted: RangeInclusive<u64>,
     ) -> BoxFuture<'_, io::Result<Vec<LoggedEntry>>> {
-        let log = self.inner.home.clone();
+        let log = self.inner.log.clone();
         let (from, to) = wanted.into_inner();
         let read = move || {
             let entries = log.read(from, to + 1, MAX_ENTRY_BYTES)?;

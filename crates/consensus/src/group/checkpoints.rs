@@ -20,7 +20,7 @@ use crate::tables::{FILE, Store};
 /// The state of the checkpoint task.
 pub(crate) struct Checkpoints {
     pub(crate) store: Arc<Store>,
-    pub(crate) home: Arc<Log>,
+    pub(crate) log: Arc<Log>,
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) raft: Raft,
     pub(crate) sender: Arc<Sender>,
@@ -126,7 +126,7 @@ impl Checkpoints {
     /// size limits, unless they are held. `None` if too few.
     fn purgeable(&mut self) -> Option<u64> {
         let last = self.store.checkpointed().last?.index;
-        let first = self.home.first_index();
+        let first = self.log.first_index();
         let mut old = 0;
         while let Some((at, reached)) = self.past.front()
             && at.elapsed() >= self.settings.log_keep
@@ -136,7 +136,7 @@ impl Checkpoints {
         }
 
         let held = last.saturating_sub(first);
-        let file_bytes = self.home.file_bytes().max(1);
+        let file_bytes = self.log.file_bytes().max(1);
         // Returns the index after which `bytes` and `entries` are left.
         let surplus = |bytes: u64, entries: u64| {
             let fits = bytes.checked_mul(held);
@@ -165,7 +165,7 @@ impl Checkpoints {
         let replication = self.raft.metrics().borrow_watched().replication.clone();
         let matched = |member| Some(replication.as_ref()?.get(&member)?.as_ref()?.index());
         self.sender.follow(last, matched);
-        self.home.holds.first()
+        self.log.holds.first()
     }
 }
 

@@ -33,7 +33,7 @@ impl Group {
     pub(super) async fn confirm(&self, witness: Option<Witness>) -> Option<u64> {
         let inner = &self.inner;
         let (ballot, first_index) = (*inner.confirmed.lock())?;
-        if inner.home.vote() != Some(ballot) || inner.sole_voter.is_closed() {
+        if inner.log.vote() != Some(ballot) || inner.sole_voter.is_closed() {
             return None;
         }
         let seen = inner

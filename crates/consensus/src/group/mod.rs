@@ -75,7 +75,7 @@ pub(crate) struct Inner {
     confirmed: parking_lot::Mutex<Option<(crate::record::StoredVote, u64)>>,
     read_rounds: Arc<ReadRounds>,
     pub(crate) store: Arc<Store>,
-    pub(crate) home: Arc<Log>,
+    pub(crate) log: Arc<Log>,
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) failure: Failure,
     pub(crate) ballast: Ballast,
@@ -281,7 +281,7 @@ impl Group {
 
     /// Returns how commits share syncs of the log.
     pub fn commits(&self) -> Commits {
-        self.inner.home.commits()
+        self.inner.log.commits()
     }
 
     /// Returns the disk of the group.
@@ -395,9 +395,9 @@ impl Group {
                 }),
             };
 
-            let (home, store) = (self.inner.home.clone(), self.inner.store.clone());
+            let (log, store) = (self.inner.log.clone(), self.inner.store.clone());
             let closed = disk::run(&*self.inner.disk, move || {
-                home.close();
+                log.close();
                 store.close();
                 Ok(())
             });

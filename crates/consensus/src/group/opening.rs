@@ -97,7 +97,7 @@ pub(crate) fn open(
     let lock = files.lock(&settings.dir)?;
     refuse_unfinished(&settings.dir, files.as_ref())?;
     refuse_first_format(&settings.dir, files.as_ref(), failure)?;
-    let home = log::open(settings, files).map_err(|error| with_way_back(error, &settings.dir))?;
+    let log = log::open(settings, files).map_err(|error| with_way_back(error, &settings.dir))?;
     let (audit_log, cache) = (settings.audit_log.as_deref(), settings.table_cache_bytes);
     let store = Store::open(
         &settings.dir,
@@ -110,8 +110,8 @@ pub(crate) fn open(
         tracing::info!("verified all of the tables, because their checksums were not up to date");
     }
 
-    whole(home.as_ref(), &store)?;
-    Ok((lock, home, Arc::new(store)))
+    whole(log.as_ref(), &store)?;
+    Ok((lock, log, Arc::new(store)))
 }
 
 /// Adds to the error of a damaged log what an operator can do.

@@ -108,7 +108,7 @@ impl Group {
         // The vote of a member that was rolled back may be an old one.
         let vote = self
             .inner
-            .home
+            .log
             .vote()
             .filter(|_| self.inner.rolled_back.why().is_none());
         let mut response = peer
@@ -138,7 +138,7 @@ impl Group {
         if let Some(why) = self.inner.failure.get() {
             return Err(ReadError::Failed(why));
         }
-        let (raft, ballot) = (&self.inner.raft, self.inner.home.vote());
+        let (raft, ballot) = (&self.inner.raft, self.inner.log.vote());
         let sole_term = SoleVoter::term(raft);
         if sole_term.is_none()
             && let Some(index) = self.confirm(witness).await
@@ -160,7 +160,7 @@ impl Group {
         match asked {
             Ok(at) => {
                 // Votes only rise. So if it is the same, openraft has confirmed this one.
-                if let Some(ballot) = ballot.filter(|it| self.inner.home.vote() == Some(*it)) {
+                if let Some(ballot) = ballot.filter(|it| self.inner.log.vote() == Some(*it)) {
                     *self.inner.confirmed.lock() = Some((ballot, at.index()));
                 }
                 Ok(at.index())

@@ -42,7 +42,7 @@ impl Group {
             MemberRequest::Append(append) => {
                 let follower = Follower {
                     raft,
-                    home: &self.inner.home,
+                    log: &self.inner.log,
                     followers: &self.inner.followers,
                     me: self.inner.member.identity.node,
                     heartbeat: self.inner.settings.timers.heartbeat,
@@ -74,7 +74,7 @@ impl Group {
                 let inner = &self.inner;
                 let answer = inner
                     .rolled_back
-                    .told(had, inner.home.as_ref(), &inner.disk)
+                    .told(had, inner.log.as_ref(), &inner.disk)
                     .await;
                 raft.runtime_config()
                     .elect(inner.rolled_back.why().is_none());
@@ -83,7 +83,7 @@ impl Group {
             MemberRequest::Report { agreed } => {
                 PeerResponse::Report(self.inner.comparison.report(agreed).await)
             }
-            MemberRequest::Ballot => PeerResponse::Ballot(self.inner.home.vote()),
+            MemberRequest::Ballot => PeerResponse::Ballot(self.inner.log.vote()),
             MemberRequest::ReadIndex => index(self.read_index(None).await),
             MemberRequest::ReadIndexWith(vote) => index(self.read_index(Some((from, vote))).await),
             MemberRequest::Snapshot {

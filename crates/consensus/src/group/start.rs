@@ -47,7 +47,7 @@ impl Group {
         let failure = Failure::new(&settings.dir, disk.clone());
         let syncs = Arc::new(AtomicU64::new(0));
         let tracked = FailureTrackingDisk::over(disk.clone(), failure.clone(), syncs.clone());
-        let (lock, home, store) = open(&settings, &member, &tracked, &failure).await?;
+        let (lock, log, store) = open(&settings, &member, &tracked, &failure).await?;
         store.marks.begin(settings.compare_every);
         let applied = Arc::new(Notify::new());
         let applying = Applying::default();
@@ -59,14 +59,14 @@ impl Group {
             applied.clone(),
             applying.clone(),
         );
-        let log_store = LogStore::new(home.clone(), failure.clone());
+        let log_store = LogStore::new(log.clone(), failure.clone());
         let Identity { key, node, .. } = member.identity;
-        let sender = Arc::new(Sender::new(store.clone(), home.clone(), disk.clone()));
+        let sender = Arc::new(Sender::new(store.clone(), log.clone(), disk.clone()));
         let followers = Arc::new(Followers::default());
         let network = Network {
             transport: member.transport.clone(),
             sender: sender.clone(),
-            home: home.clone(),
+            log: log.clone(),
             followers: followers.clone(),
             key,
             me: node,
@@ -107,7 +107,7 @@ impl Group {
             read_rounds: Arc::default(),
             raft,
             store,
-            home,
+            log,
             disk,
             failure,
             settings,
@@ -170,7 +170,7 @@ impl Inner {
 
         let stalls = StallCheck {
             raft: self.raft.clone(),
-            home: self.home.clone(),
+            log: self.log.clone(),
             applying,
             syncs,
             hangs: self.hangs.clone(),
@@ -186,7 +186,7 @@ impl Inner {
     fn spawn_upkeep(&self, sender: Arc<Sender>, applied: Arc<Notify>, tracked: Arc<dyn Disk>) {
         let checkpoints = Checkpoints {
             store: self.store.clone(),
-            home: self.home.clone(),
+            log: self.log.clone(),
             disk: self.disk.clone(),
             raft: self.raft.clone(),
             sender,
@@ -198,7 +198,7 @@ impl Inner {
 
         let compaction = Compaction {
             store: self.store.clone(),
-            log: self.home.clone(),
+            log: self.log.clone(),
             disk: self.disk.clone(),
             tracked,
             settings: self.settings.clone(),

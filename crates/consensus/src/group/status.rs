@@ -26,15 +26,15 @@ pub struct Status {
 impl Group {
     /// Returns the state of the group.
     pub fn status(&self) -> Status {
-        let bounds = self.inner.home.bounds();
-        let term = self.inner.home.vote().map_or(0, |vote| vote.term);
+        let bounds = self.inner.log.bounds();
+        let term = self.inner.log.vote().map_or(0, |vote| vote.term);
         Status {
             term,
             last_log: bounds.last.map_or(0, |last| last.index),
             applied: self.inner.store.applied().index(),
             checkpointed: self.inner.store.checkpointed().index(),
             purged: bounds.purged.map_or(0, |purged| purged.index),
-            file_bytes: self.inner.home.file_bytes(),
+            file_bytes: self.inner.log.file_bytes(),
         }
     }
 

@@ -88,10 +88,10 @@ async fn entries_of_an_earlier_term_are_not_sent_with_a_later_commit() {
         transport: follower.clone(),
         sender: Arc::new(Sender::new(
             inner.store.clone(),
-            inner.home.clone(),
+            inner.log.clone(),
             inner.disk.clone(),
         )),
-        home: inner.home.clone(),
+        log: inner.log.clone(),
         followers: Arc::default(),
         key: KEY,
         me: 1,
@@ -99,7 +99,7 @@ async fn entries_of_an_earlier_term_are_not_sent_with_a_later_commit() {
     let mut connection = network.new_client(3, &Node::new("follower:1")).await;
 
     for (term, is_sent) in [(1, true), (3, false)] {
-        durably(|done| inner.home.save_vote(StoredVote { term, ..LEADER }, done)).unwrap();
+        durably(|done| inner.log.save_vote(StoredVote { term, ..LEADER }, done)).unwrap();
         let option = RPCOption::new(Duration::from_secs(1));
         let sent = connection.append_entries(first_entries(term), option).await;
         assert_eq!(sent.is_ok(), is_sent, "in term {term}");
@@ -120,7 +120,7 @@ async fn a_skipped_snapshot_is_acknowledged_when_its_entries_are_durable() {
         .await;
 
     // The entries are committed by others, and applied here before the log is synced.
-    group.inner.home.pause();
+    group.inner.log.pause();
     let (follower, append) = (group.clone(), Append::of(first_entries(1)));
     tokio::spawn(async move { follower.respond_to(1, MemberRequest::Append(append)).await });
     group.applied().wait_for(|at| *at == 1).await.unwrap();
@@ -140,6 +140,6 @@ async fn a_skipped_snapshot_is_acknowledged_when_its_entries_are_durable() {
     let early = tokio::time::timeout(Duration::from_secs(1), &mut response).await;
     assert!(early.is_err(), "acknowledged before the sync: {early:?}");
 
-    group.inner.home.resume();
+    group.inner.log.resume();
     assert!(matches!(response.await, PeerResponse::Snapshot { .. }));
 }

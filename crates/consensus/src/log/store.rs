@@ -23,21 +23,19 @@ const READ_BYTES: usize = 8 << 20;
 /// The handle that openraft uses.
 #[derive(Clone)]
 pub(crate) struct LogStore {
-    home: Arc<Log>,
+    log: Arc<Log>,
     failure: Failure,
 }
 
 impl LogStore {
-    pub(crate) fn new(home: Arc<Log>, failure: Failure) -> Self {
-        Self { home, failure }
+    pub(crate) fn new(log: Arc<Log>, failure: Failure) -> Self {
+        Self { log, failure }
     }
 
     /// Waits until all earlier writes are durable.
     pub(crate) async fn sync(&self) -> io::Result<()> {
-        self.durable("syncing the log", |home, done| {
-            home.append(Vec::new(), done)
-        })
-        .await
+        self.durable("syncing the log", |log, done| log.append(Vec::new(), done))
+            .await
     }
 
     /// Starts a write and waits until it is durable.
@@ -46,7 +44,7 @@ impl LogStore {
         let done: Done = Box::new(move |result| drop(tell.send(result)));
         let result = match self.failure.check() {
             Ok(()) => {
-                start(&self.home, done);
+                start(&self.log, done);
                 told.await.unwrap_or_else(|_| Err(closed()))
             }
             Err(error) => Err(error),
@@ -62,7 +60,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     {
         let (from, to) = span(&range);
         let read = self
-            .home
+            .log
             .read(from, to, usize::MAX)
             .and_then(|found| found.into_iter().map(LogEntry::into_raft).collect());
         self.failure.noting("reading the log", read)
@@ -70,7 +68,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
 
     /// Returns the entries for one request to a follower. Their size is limited.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        let read = self.home.read(start, end, READ_BYTES);
+        let read = self.log.read(start, end, READ_BYTES);
         let read = read.and_then(|found| found.into_iter().map(LogEntry::into_raft).collect());
         self.failure.noting("reading the log", read)
     }
@@ -92,7 +90,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
                 if ready.len() == 0 && from < to {
                     match log
                         .failure
-                        .noting("reading the log", log.home.read(from, to, READ_BYTES))
+                        .noting("reading the log", log.log.read(from, to, READ_BYTES))
                     {
                         Ok(found) => ready = found.into_iter(),
                         Err(error) => return Some((Err(error), (log, to, to, ready))),
@@ -105,7 +103,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        Ok(self.home.vote().map(StoredVote::to_raft))
+        Ok(self.log.vote().map(StoredVote::to_raft))
     }
 }
 
@@ -113,7 +111,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
-        let bounds = self.home.bounds();
+        let bounds = self.log.bounds();
         Ok(LogState {
             last_purged_log_id: bounds.purged.map(EntryId::to_raft),
             last_log_id: bounds.last.map(EntryId::to_raft),
@@ -126,7 +124,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let vote = StoredVote::of(vote);
-        self.durable("saving the vote", |home, done| home.save_vote(vote, done))
+        self.durable("saving the vote", |log, done| log.save_vote(vote, done))
             .await
     }
 
@@ -144,7 +142,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let done = move |result| {
             callback.io_completed(failure.noting_write("appending to the log", result))
         };
-        self.home.append(
+        self.log.append(
             entries.into_iter().map(LogEntry::of).collect(),
             Box::new(done),
         );
@@ -153,15 +151,15 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn truncate_after(&mut self, last: Option<LogIdOf<TypeConfig>>) -> io::Result<()> {
         let last = last.as_ref().map(EntryId::of);
-        self.durable("truncating the log", |home, done| {
-            home.truncate_after(last, done)
+        self.durable("truncating the log", |log, done| {
+            log.truncate_after(last, done)
         })
         .await
     }
 
     async fn purge(&mut self, upto: LogIdOf<TypeConfig>) -> io::Result<()> {
         let upto = EntryId::of(&upto);
-        self.durable("purging the log", |home, done| home.purge(upto, done))
+        self.durable("purging the log", |log, done| log.purge(upto, done))
             .await
     }
 }

@@ -32,7 +32,7 @@ const RETRY: Duration = Duration::from_millis(100);
 pub(crate) struct Network {
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) sender: Arc<Sender>,
-    pub(crate) home: Arc<Log>,
+    pub(crate) log: Arc<Log>,
     pub(crate) followers: Arc<Followers>,
     pub(crate) key: ClusterKey,
     pub(crate) me: u64,
@@ -42,7 +42,7 @@ pub(crate) struct Network {
 pub(crate) struct Connection {
     peer: Peer,
     sender: Arc<Sender>,
-    home: Arc<Log>,
+    log: Arc<Log>,
     /// Timeout for entries, if it is longer than that of openraft: see [`slow_syncs`].
     timeout: Duration,
 }
@@ -62,7 +62,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
         Connection {
             peer,
             sender: self.sender.clone(),
-            home: self.home.clone(),
+            log: self.log.clone(),
             timeout: Duration::ZERO,
         }
     }
@@ -76,7 +76,7 @@ impl Connection {
     /// later one. A follower would then apply an entry that was never committed. A member saves its
     /// vote before it commits anything in a term, so this later check finds every such request.
     fn check_term(&self, append: &Append) -> Result<(), Unreachable> {
-        match self.home.vote() {
+        match self.log.vote() {
             Some(vote) if vote.term > append.ballot.term => Err(Unreachable {
                 to: self.peer.address.clone(),
                 why: format!(

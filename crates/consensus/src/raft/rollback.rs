@@ -182,13 +182,8 @@ impl RolledBack {
     }
 
     /// Handles the leader's message that this member once acknowledged the entry `had`.
-    pub(crate) async fn told(
-        &self,
-        had: EntryId,
-        home: &Log,
-        disk: &Arc<dyn Disk>,
-    ) -> PeerResponse {
-        let bounds = home.bounds();
+    pub(crate) async fn told(&self, had: EntryId, log: &Log, disk: &Arc<dyn Disk>) -> PeerResponse {
+        let bounds = log.bounds();
         let last = bounds.last.max(bounds.purged);
         if last >= Some(had) {
             return PeerResponse::Refused(format!(

@@ -25,7 +25,7 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(5);
 /// The parts of a member that respond to its leader.
 pub(crate) struct Follower<'a> {
     pub(crate) raft: &'a Raft,
-    pub(crate) home: &'a Log,
+    pub(crate) log: &'a Log,
     /// Contains what this member has acknowledged, under its own id.
     pub(crate) followers: &'a Followers,
     pub(crate) me: u64,
@@ -45,7 +45,7 @@ impl Follower<'_> {
         let is_known = async {
             tokio::time::sleep(self.heartbeat / 4).await;
             let acknowledged = self.followers.acknowledged(self.me, ballot);
-            acknowledged.is_some() && previous <= acknowledged && self.home.vote() == Some(ballot)
+            acknowledged.is_some() && previous <= acknowledged && self.log.vote() == Some(ballot)
         };
         let response = tokio::select! {
             biased;

@@ -41,7 +41,7 @@ pub(crate) const HANGS: &str = "the disk of this coordinator does not respond";
 /// Checks the disk of one member.
 pub(crate) struct StallCheck {
     pub(crate) raft: Raft,
-    pub(crate) home: Arc<Log>,
+    pub(crate) log: Arc<Log>,
     pub(crate) applying: Applying,
     /// Number of syncs that have ended.
     pub(crate) syncs: Arc<AtomicU64>,
@@ -57,7 +57,7 @@ impl StallCheck {
         loop {
             tokio::time::sleep(CHECK_EVERY).await;
             let waited = self
-                .home
+                .log
                 .commits()
                 .oldest_waiting
                 .max(self.applying.elapsed());

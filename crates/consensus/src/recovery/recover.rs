@@ -98,7 +98,7 @@ fn survivor(
     if let Some(problem) = problem {
         return Err(damaged(problem.into()));
     }
-    let (lock, home, store) = match open(settings, disk, failure) {
+    let (lock, log, store) = match open(settings, disk, failure) {
         Err(error) if error.kind() == io::ErrorKind::InvalidData && failure.get().is_none() => {
             let store = salvaged(settings, disk, failure)?.ok_or(error)?;
             return write(&store, disk.as_ref(), stream, now_ms);
@@ -106,8 +106,8 @@ fn survivor(
         opened => opened?,
     };
     let written =
-        replay(home.as_ref(), &store).and_then(|()| write(&store, disk.as_ref(), stream, now_ms));
-    home.close();
+        replay(log.as_ref(), &store).and_then(|()| write(&store, disk.as_ref(), stream, now_ms));
+    log.close();
     store.close();
     drop(lock);
     written
@@ -144,11 +144,11 @@ fn salvaged(
 }
 
 /// Applies the entries that the tables lack.
-fn replay(home: &Log, store: &Store) -> io::Result<()> {
-    let last = home.bounds().last.map_or(0, |last| last.index);
+fn replay(log: &Log, store: &Store) -> io::Result<()> {
+    let last = log.bounds().last.map_or(0, |last| last.index);
     while store.applied().index() < last {
         let next = store.applied().index() + 1;
-        let entries = home.read(next, last + 1, REPLAY_BYTES)?;
+        let entries = log.read(next, last + 1, REPLAY_BYTES)?;
         if entries.is_empty() {
             return Err(damaged(format!(
                 "entry {next} is missing from the log, which ends at {last}"

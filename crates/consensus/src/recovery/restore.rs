@@ -330,9 +330,9 @@ fn begin_log(settings: &Settings, disk: &Arc<dyn Disk>, applied: &Applied) -> io
     let Some(at) = applied.last else {
         return Ok(());
     };
-    let home = log::open(settings, disk)?;
+    let log = log::open(settings, disk)?;
     let begun = durably(|done| {
-        home.save_vote(
+        log.save_vote(
             StoredVote {
                 term: at.term,
                 granted: true,
@@ -341,7 +341,7 @@ fn begin_log(settings: &Settings, disk: &Arc<dyn Disk>, applied: &Applied) -> io
             done,
         )
     })
-    .and_then(|()| durably(|done| home.purge(at, done)));
-    home.close();
+    .and_then(|()| durably(|done| log.purge(at, done)));
+    log.close();
     begun
 }

@@ -1,6 +1,6 @@
 //! Usage and quotas in a real store: the commands, the errors of both APIs, and the metrics.
 
-use client::s3::Target;
+use client::s3::S3Path;
 use harness::Cluster;
 use http::{HeaderMap, Method};
 use serde_json::{Value, json};
@@ -26,7 +26,7 @@ fn refused(store: &Cluster, line: &str) -> String {
 fn refused_by_s3(store: &Cluster, bucket: &str, key: &str, body: &'static str) -> String {
     support::wait(async {
         let (s3, key, query) = (store.s3().await?, key.as_bytes(), &[]);
-        let target = Target { bucket, key, query };
+        let target = S3Path { bucket, key, query };
         let put = s3
             .send_request(Method::PUT, target, HeaderMap::new(), body)
             .await;

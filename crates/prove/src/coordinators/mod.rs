@@ -10,7 +10,7 @@ pub mod proxy;
 pub(crate) mod race;
 mod registers;
 mod restarts;
-mod strangers;
+mod unauthenticated;
 
 use anyhow::Result;
 use needs::Need;
@@ -58,9 +58,9 @@ pub fn sections() -> Vec<Section> {
             run(race::run(quick))
         }),
         Section::test(
-            "strangers",
+            "unauthenticated",
             "every path of every listener, without the right credentials",
-            |quick| run(strangers::run(quick)),
+            |quick| run(unauthenticated::run(quick)),
         ),
         Section::long("lost", "coordinators that lose their disks", |quick| {
             run(lost::run(quick))

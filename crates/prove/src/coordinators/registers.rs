@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use client::s3::Target;
+use client::s3::S3Path;
 use client::{NativeError, S3};
 use harness::{Stopwatch, until_counted};
 use http::{HeaderMap, Method, StatusCode, header};
@@ -61,9 +61,9 @@ impl Registers {
             reads: counters(),
             history: Mutex::default(),
         });
-        let bucket = Target {
+        let bucket = S3Path {
             bucket: &shared.bucket,
-            ..Target::default()
+            ..S3Path::default()
         };
         servers[0]
             .send_request(Method::PUT, bucket, HeaderMap::new(), "")
@@ -208,7 +208,7 @@ impl Client {
             ),
         };
         let name = key.to_string();
-        let target = Target {
+        let target = S3Path {
             bucket: &self.shared.bucket,
             key: name.as_bytes(),
             query: &[],

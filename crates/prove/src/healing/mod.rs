@@ -7,13 +7,13 @@
 mod devices;
 mod fleet;
 mod flips;
-mod honesty;
 mod lost_coordinator;
 mod many_disks;
 mod model;
 mod planted;
 mod rebuild;
 mod scale;
+mod status_matches_fsck;
 
 use crate::report::run;
 use crate::section::Section;
@@ -22,9 +22,9 @@ use crate::section::Section;
 pub fn sections() -> Vec<Section> {
     vec![
         Section::long(
-            "honesty",
+            "status_matches_fsck",
             "random faults, and a status that fsck confirms",
-            |quick| run(honesty::run(quick)),
+            |quick| run(status_matches_fsck::run(quick)),
         ),
         Section::test(
             "devices",

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use client::S3;
-use client::s3::Target;
+use client::s3::S3Path;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use harness::{ROOT_PASSWORD, ROOT_USER, Servers, Stopwatch};
 use http::{HeaderMap, Method};
@@ -191,15 +191,15 @@ fn write_files(files: &Path, big: u64) -> Result<()> {
 }
 
 async fn write_keys(s3: &S3, keys: usize) -> Result<()> {
-    let bucket = Target {
+    let bucket = S3Path {
         bucket: LISTED,
-        ..Target::default()
+        ..S3Path::default()
     };
     s3.send_request(Method::PUT, bucket, HeaderMap::new(), "")
         .await?;
     let puts = stream::iter(0..keys).map(|nth| async move {
         let key = format!("d{}/k{nth:05}", nth % 7);
-        let target = Target {
+        let target = S3Path {
             key: key.as_bytes(),
             ..bucket
         };

@@ -12,7 +12,7 @@ use anyhow::{Context, Result, bail, ensure};
 use api::endpoints::STATUS;
 use axum::{Json, Router};
 use client::NativeError;
-use client::s3::Target;
+use client::s3::S3Path;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use harness::{Cluster, Shape, Stopwatch, eventually_within, free_port};
 use http::{HeaderMap, Method, StatusCode};
@@ -227,7 +227,7 @@ async fn put(
     body: Vec<u8>,
 ) -> Result<()> {
     let (headers, body) = (&headers, &body);
-    let place = Target {
+    let place = S3Path {
         bucket: BUCKET,
         key: key.as_bytes(),
         query,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use client::S3;
-use client::s3::Target;
+use client::s3::S3Path;
 use harness::{Cluster, Stopwatch, USUAL};
 use http::{HeaderMap, Method};
 
@@ -46,7 +46,7 @@ pub async fn run() -> Result<()> {
     let writing = tokio::spawn(async move {
         for nth in 0_u64.. {
             let key = format!("{}/{nth}", ["!", "~"][nth as usize % 2]);
-            let place = Target {
+            let place = S3Path {
                 bucket: BUCKET,
                 key: key.as_bytes(),
                 query: &[],
@@ -127,7 +127,7 @@ async fn list_all(s3: &S3) -> Result<Vec<String>> {
 
 /// Returns the page after `token`, or the first one if that is empty.
 async fn page(s3: &S3, token: &str) -> Result<Bytes> {
-    let place = Target {
+    let place = S3Path {
         bucket: BUCKET,
         key: b"",
         query: &[("list-type", "2"), ("continuation-token", token)],

@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use client::HttpAdmin;
-use client::s3::Target;
+use client::s3::S3Path;
 use consensus::snapshot::{Reader, StateHash};
 use domain::id::hex;
 use harness::{ADMIN_TOKEN, Cluster, Shape, Stopwatch, eventually_within};
@@ -190,7 +190,7 @@ impl Clients {
 
     /// Sends a request with retries, and returns the body of the response.
     async fn send(&self, method: Method, key: &str, body: Bytes) -> Result<Bytes> {
-        let target = Target {
+        let target = S3Path {
             bucket: BUCKET,
             key: key.as_bytes(),
             query: &[],

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
-use client::s3::Target;
+use client::s3::S3Path;
 use http::{HeaderMap, Method, StatusCode, header};
 use s3::wire::xml::{Element, NAMESPACE, XmlWriter};
 
@@ -216,7 +216,7 @@ impl<'a> Request<'a> {
 
     /// Makes one attempt.
     async fn send(&self, s3: client::S3, method: Method) -> Result<(HeaderMap, Bytes)> {
-        let target = Target {
+        let target = S3Path {
             bucket: NAME,
             key: self.key.as_bytes(),
             query: self.query,

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use client::s3::Target;
+use client::s3::S3Path;
 use client::{NativeError, S3};
 use harness::eventually;
 use http::{HeaderMap, Method};
@@ -26,7 +26,7 @@ impl Gateways {
         for s3 in &clients {
             let list = || async {
                 Ok(s3
-                    .send_request(Method::GET, Target::default(), HeaderMap::new(), "")
+                    .send_request(Method::GET, S3Path::default(), HeaderMap::new(), "")
                     .await?)
             };
             eventually("the key is accepted", list).await?;

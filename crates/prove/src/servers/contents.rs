@@ -9,7 +9,7 @@ use api::endpoints::BACKUP_HISTORY;
 use api::warning::WarningCode;
 use bootstrap::SystemClock;
 use client::S3;
-use client::s3::Target;
+use client::s3::S3Path;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use harness::{Machine, Servers};
 use http::{HeaderMap, Method};
@@ -165,8 +165,8 @@ async fn put_with(machine: &Machine, numbers: Range<usize>, mut headers: HeaderM
         .await
 }
 
-fn target(key: &str) -> Target<'_> {
-    Target {
+fn target(key: &str) -> S3Path<'_> {
+    S3Path {
         bucket: BUCKET,
         key: key.as_bytes(),
         query: &[],

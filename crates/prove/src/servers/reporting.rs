@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use client::s3::Target;
+use client::s3::S3Path;
 use harness::{Machine, Servers};
 use http::{HeaderMap, Method};
 
@@ -18,7 +18,7 @@ pub async fn logs_and_metrics() -> Result<()> {
 
     let mut headers = HeaderMap::new();
     headers.insert("x-request-id", "follow-me".parse()?);
-    let target = Target {
+    let target = S3Path {
         bucket: BUCKET,
         key: b"followed",
         query: &[],

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use api::warning::WarningCode;
-use client::s3::Target;
+use client::s3::S3Path;
 use client::{NativeError, S3};
 use futures_util::future::try_join_all;
 use harness::{Machine, Servers, Stopwatch};
@@ -229,7 +229,7 @@ async fn read(gateways: &Gateways, key: &str) -> Result<()> {
 }
 
 async fn send(gateways: &Gateways, method: Method, key: &str, body: &str) -> Result<bytes::Bytes> {
-    let target = Target {
+    let target = S3Path {
         bucket: BUCKET,
         key: key.as_bytes(),
         query: &[],

@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use async_trait::async_trait;
 use axum::Router;
 use bootstrap::server::{ServerOptions, serve_stream};
-use client::s3::Target;
+use client::s3::S3Path;
 use client::{Connector, NativeError, S3, Stream};
 use domain::sigv4::AccessKey;
 use http::{HeaderMap, Method, StatusCode};
@@ -31,12 +31,12 @@ pub async fn create(
         key.clone(),
     );
     // An unknown key would be taken for one that may not see the bucket.
-    s3.send_request(Method::GET, Target::default(), HeaderMap::new(), "")
+    s3.send_request(Method::GET, S3Path::default(), HeaderMap::new(), "")
         .await
         .context("listing the buckets")?;
     for (bucket, is_public) in buckets {
         let ask = |method, query, document: String| {
-            let target = Target {
+            let target = S3Path {
                 bucket,
                 key: b"",
                 query,

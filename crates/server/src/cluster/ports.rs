@@ -18,9 +18,9 @@ use crate::routing::paths::{PathRouter, forward};
 
 /// The reason why a server is not ready yet. Clones share it.
 #[derive(Clone, Default)]
-pub struct Waiting(Arc<Mutex<String>>);
+pub struct UnreadyReason(Arc<Mutex<String>>);
 
-impl Waiting {
+impl UnreadyReason {
     /// Sets the reason, and logs it if it is new.
     pub fn set(&self, reason: impl Into<String>) {
         let reason = reason.into();
@@ -60,7 +60,7 @@ pub struct Routers {
 }
 
 impl Routers {
-    pub fn new(waiting: &Waiting) -> Self {
+    pub fn new(waiting: &UnreadyReason) -> Self {
         Self {
             gateway: waiting.router(),
             readable: waiting.router(),

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use super::keys::Origin;
 use super::layout::Disk;
 use super::part::Part;
-use super::ports::{CAN_READ, Routers, Waiting};
+use super::ports::{CAN_READ, Routers, UnreadyReason};
 use super::state::State;
 use super::{admin, buckets, report, seed};
 use crate::gateway::Gateway;
@@ -35,7 +35,7 @@ const RETRY: Duration = Duration::from_millis(50);
 pub struct Serving {
     pub state: Arc<State>,
 
-    pub waiting: Waiting,
+    pub waiting: UnreadyReason,
     pub routers: Routers,
 }
 

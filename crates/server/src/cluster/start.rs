@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::leader::ToLeader;
 use super::links::Links;
-use super::ports::{self, Routers, Waiting};
+use super::ports::{self, Routers, UnreadyReason};
 use super::recovery::Recovery;
 use super::serving::Serving;
 use super::state::State;
@@ -134,7 +134,7 @@ impl Listening {
         // The first response to another server already has the report.
         report::refresh(&state);
 
-        let waiting = Waiting::default();
+        let waiting = UnreadyReason::default();
         let routers = Routers::new(&waiting);
         sockets.listen(&state, &routers)?;
         Ok(Self {

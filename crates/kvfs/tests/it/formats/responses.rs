@@ -7,7 +7,7 @@ use std::fs;
 use std::sync::Arc;
 
 use bootstrap::SystemClock;
-use client::s3::Target;
+use client::s3::S3Path;
 use client::{NativeError, S3, TcpConnector};
 use domain::ChunkId;
 use domain::sigv4::AccessKey;
@@ -136,7 +136,7 @@ impl S3Request {
         let (bucket, key) = path.split_once('/').unwrap_or((path, ""));
         let query = query.split('&').filter(|pair| !pair.is_empty());
         let query = query.map(|pair| pair.split_once('=').unwrap_or((pair, "")));
-        let target = Target {
+        let target = S3Path {
             bucket,
             key: key.as_bytes(),
             query: &query.collect::<Vec<_>>(),

@@ -13,7 +13,7 @@ use api::repair::DataState;
 use bootstrap::SystemClock;
 use bytes::Bytes;
 use client::S3;
-use client::s3::Target;
+use client::s3::S3Path;
 use futures_util::future::try_join_all;
 use harness::{Machine, ROOT_PASSWORD, ROOT_USER, free_port};
 use http::{HeaderMap, Method};
@@ -288,8 +288,8 @@ async fn put(machine: &Machine, key: &str, length: usize, is_encrypted: bool) ->
     machine.eventually("a put succeeds", put).await
 }
 
-fn target(key: &str) -> Target<'_> {
-    Target {
+fn target(key: &str) -> S3Path<'_> {
+    S3Path {
         bucket: BUCKET,
         key: key.as_bytes(),
         query: &[],

@@ -526,7 +526,7 @@ impl World {
         use meta::{Table, Tables};
 
         checks::sound(&self.cluster, &mut Default::default()).await?;
-        checks::no_strangers(&self.cluster).await?;
+        checks::no_orphans(&self.cluster).await?;
         let tables = checks::tables(&self.cluster).await?;
         for table in [Table::Trash, Table::Garbage, Table::Uploads] {
             if tables.count(table) != Ok(0) {

@@ -23,13 +23,13 @@ use crate::process_id::ProcessId;
 
 /// The connections of one machine to all others.
 #[derive(Clone)]
-pub struct Lines {
+pub struct Links {
     pub(crate) from: ProcessId,
     pub(crate) network: Arc<Network>,
     pub(crate) directory: Arc<Directory>,
 }
 
-impl Lines {
+impl Links {
     /// Returns the connections of `from`.
     pub fn new(from: ProcessId, network: Arc<Network>, directory: Arc<Directory>) -> Self {
         Self {
@@ -40,15 +40,15 @@ impl Lines {
     }
 }
 
-impl Connect for Lines {
+impl Connect for Links {
     fn connect(&self, node: &NodeView) -> Arc<dyn ChunkStore> {
         match self.directory.number_of(&node.name) {
-            Some(nth) => Arc::new(NodeLine {
-                lines: self.clone(),
+            Some(nth) => Arc::new(NodeLink {
+                links: self.clone(),
                 nth,
             }),
-            None => Arc::new(NodeLine {
-                lines: self.clone(),
+            None => Arc::new(NodeLink {
+                links: self.clone(),
                 nth: usize::MAX,
             }),
         }
@@ -57,25 +57,25 @@ impl Connect for Lines {
 
 /// The connection to a data node.
 #[derive(Clone)]
-struct NodeLine {
-    lines: Lines,
+struct NodeLink {
+    links: Links,
     nth: usize,
 }
 
 /// The component at the destination, and its process.
 type There = (Arc<dyn ChunkStore>, Arc<Process>);
 
-impl NodeLine {
+impl NodeLink {
     async fn there(&self, letter: &Letter) -> Result<There, ChunkError> {
         if !self
-            .lines
+            .links
             .network
-            .travel(self.lines.from, ProcessId::Node(self.nth), letter)
+            .travel(self.links.from, ProcessId::Node(self.nth), letter)
             .await
         {
             return Err(no_answer("the request was lost"));
         }
-        match self.lines.directory.node(self.lines.from, self.nth) {
+        match self.links.directory.node(self.links.from, self.nth) {
             Some((store, process)) if !process.is_over() => Ok((store, process)),
             _ => Err(no_answer("connection refused")),
         }
@@ -92,11 +92,11 @@ impl NodeLine {
             return Err(no_answer("the connection broke"));
         }
         if self
-            .lines
+            .links
             .network
             .travel(
                 ProcessId::Node(self.nth),
-                self.lines.from,
+                self.links.from,
                 &letter.response(),
             )
             .await
@@ -113,13 +113,13 @@ impl NodeLine {
         F: Future<Output = ()> + Send,
     {
         let to = ProcessId::Node(self.nth);
-        let Some(after) = self.lines.network.echo(self.lines.from, to) else {
+        let Some(after) = self.links.network.echo(self.links.from, to) else {
             return;
         };
         let line = self.clone();
         tokio::spawn(async move {
             tokio::time::sleep(after).await;
-            if let Some((store, process)) = line.lines.directory.node(line.lines.from, line.nth)
+            if let Some((store, process)) = line.links.directory.node(line.links.from, line.nth)
                 && !process.is_over()
             {
                 again((store, process)).await;
@@ -132,7 +132,7 @@ impl NodeLine {
         self.perhaps_again(move |(store, _)| async move { drop(store.put(id, crc, again).await) });
         let node = ProcessId::Node(self.nth);
         carry!(self, Letter::about("data", id), store => async {
-            self.lines.network.recorder.writing(node, id);
+            self.links.network.recorder.writing(node, id);
             store.put(id, crc, bytes).await
         })
     }
@@ -160,7 +160,7 @@ macro_rules! carry {
 use carry;
 
 #[async_trait]
-impl ChunkStore for NodeLine {
+impl ChunkStore for NodeLink {
     async fn put(&self, id: ChunkId, crc: Crc32c, bytes: Bytes) -> Result<Stored, ChunkError> {
         match self.planted() {
             Some(InjectedBug::EarlyAnswers) => self.answer_early(id, crc, bytes).await,
@@ -180,7 +180,7 @@ impl ChunkStore for NodeLine {
             order.files[usize::from(order.index)].id,
         );
         carry!(self, Letter::about("fetch", id), store => async {
-            self.lines.network.recorder.writing(node, id);
+            self.links.network.recorder.writing(node, id);
             store.fetch(order).await
         })
     }
@@ -288,9 +288,9 @@ impl ChunkStore for NodeLine {
 }
 
 /// Injected bugs of this connection.
-impl NodeLine {
+impl NodeLink {
     fn planted(&self) -> Option<InjectedBug> {
-        self.lines.directory.planted()
+        self.links.directory.planted()
     }
 
     /// Acknowledges the put at once, and stores the chunk later.
@@ -302,8 +302,8 @@ impl NodeLine {
     ) -> Result<Stored, ChunkError> {
         let response = self.answer_only().await?;
         let line = self.clone();
-        let (from, to) = (self.lines.from, ProcessId::Node(self.nth));
-        let pace = self.lines.network.draw(from, to, |random| random.below(20));
+        let (from, to) = (self.links.from, ProcessId::Node(self.nth));
+        let pace = self.links.network.draw(from, to, |random| random.below(20));
         let pace = Duration::from_millis(pace);
         tokio::spawn(async move {
             tokio::time::sleep(pace).await;
@@ -340,7 +340,7 @@ impl NodeLine {
         mut rows: Vec<HoldingRow>,
     ) -> Result<Vec<HoldingRow>, ChunkError> {
         let identity = self.identity().await?;
-        let coordinator = self.lines.directory.coordinator_itself(0);
+        let coordinator = self.links.directory.coordinator_itself(0);
         let coordinator = coordinator.ok_or_else(|| no_answer("no coordinator runs"))?;
         let tables = coordinator.group().stale_read();
         let tables = tables.map_err(|error| no_answer(&error.to_string()))?;

@@ -13,7 +13,7 @@ use consensus::{Transport, Unreachable};
 use tokio::time::timeout;
 
 use crate::network::{Letter, SILENCE};
-use crate::node_lines::Lines;
+use crate::node_links::Links;
 use crate::power::Process;
 use crate::process_id::ProcessId;
 use crate::recorder::What;
@@ -21,7 +21,7 @@ use crate::watching::{self, name_of, text_of};
 
 /// The connection to the coordinators.
 #[async_trait]
-impl rpc::Transport for Lines {
+impl rpc::Transport for Links {
     /// Asks the coordinator that answered last, and the others if it does not lead.
     async fn carry(&self, request: MetaRequest) -> Result<MetaReply, MetaError> {
         let mut asked = BTreeSet::new();
@@ -53,7 +53,7 @@ impl rpc::Transport for Lines {
     }
 }
 
-impl Lines {
+impl Links {
     async fn send_request(&self, nth: usize, request: MetaRequest) -> Result<MetaReply, MetaError> {
         let (changes, to) = (request.changes(), ProcessId::Coordinator(nth));
         let letter = letter_for(&request);
@@ -106,10 +106,10 @@ impl Lines {
         let Some(after) = self.network.echo(self.from, to) else {
             return;
         };
-        let lines = self.clone();
+        let links = self.clone();
         tokio::spawn(async move {
             tokio::time::sleep(after).await;
-            if let Some((meta, process)) = lines.directory.coordinator(nth)
+            if let Some((meta, process)) = links.directory.coordinator(nth)
                 && !process.is_over()
             {
                 tokio::select! {
@@ -156,13 +156,13 @@ fn letter_for(request: &MetaRequest) -> Letter {
 }
 
 /// Messages between coordinators. They end with the process that sends them.
-pub(crate) struct RaftLines {
-    pub lines: Lines,
+pub(crate) struct RaftLinks {
+    pub links: Links,
     pub process: Arc<Process>,
 }
 
 #[async_trait]
-impl Transport for RaftLines {
+impl Transport for RaftLinks {
     async fn call(
         &self,
         address: &str,
@@ -183,13 +183,13 @@ impl Transport for RaftLines {
     }
 }
 
-impl RaftLines {
+impl RaftLinks {
     async fn exchange(&self, address: &str, request: Bytes) -> Result<Bytes, &'static str> {
-        let Lines {
+        let Links {
             from,
             network,
             directory,
-        } = &self.lines;
+        } = &self.links;
         let nth = directory.number_of_coordinator(address);
         let nth = nth.ok_or("there is no such coordinator")?;
         let to = ProcessId::Coordinator(nth);

@@ -32,7 +32,7 @@ const BLOCK_BYTES: u64 = 4096;
 
 /// Decides whether there is space for a put.
 #[derive(Debug)]
-pub struct Room {
+pub struct FreeSpace {
     reserve: Option<u64>,
     gauge: Mutex<Gauge>,
 }
@@ -68,7 +68,7 @@ impl Need {
     }
 }
 
-impl Room {
+impl FreeSpace {
     /// Keeps `reserve` bytes free; by default 1 GiB or 2 % of the file system, whichever is larger,
     /// but at most a tenth of it.
     pub fn new(reserve: Option<u64>) -> Self {
@@ -174,7 +174,7 @@ impl Gauge {
 /// An admitted put. Dropped when the put has ended.
 #[derive(Debug)]
 pub struct Admission<'a> {
-    room: &'a Room,
+    room: &'a FreeSpace,
     cost: Need,
 }
 
@@ -203,7 +203,7 @@ mod tests {
 
     #[test]
     fn free_space_is_cached_while_there_is_plenty() {
-        let room = Room::new(Some(10_000));
+        let room = FreeSpace::new(Some(10_000));
         let (free, questions) = (Cell::new(10_000 + NEAR_BYTES + 4 * 8192), Cell::new(0));
         let request = || {
             questions.set(questions.get() + 1);
@@ -231,7 +231,7 @@ mod tests {
     /// Regression test: while `statvfs` hung, each small put blocked a network thread.
     #[test]
     fn admit_now_does_not_wait_for_the_system() {
-        let room = Room::new(Some(10_000));
+        let room = FreeSpace::new(Some(10_000));
         let request = || {
             assert!(!room.admit_now(1, Duration::ZERO));
             Ok(space(10_000 + NEAR_BYTES + 2 * 8192, 1 << 40))
@@ -245,7 +245,7 @@ mod tests {
 
     #[test]
     fn near_the_limit_no_two_puts_share_the_last_bytes_and_others_count_at_once() {
-        let room = Room::new(Some(10_000));
+        let room = FreeSpace::new(Some(10_000));
         let free = Cell::new(10_000 + 4 * 8192);
         let admit = |now_ms| {
             room.admit(1, Duration::from_millis(now_ms), || {
@@ -269,7 +269,7 @@ mod tests {
 
     #[test]
     fn inodes_run_out_like_bytes() {
-        let room = Room::new(Some(0));
+        let room = FreeSpace::new(Some(0));
         let free = Cell::new(22);
         let admit = || {
             let request = || {
@@ -297,7 +297,7 @@ mod tests {
 
     #[test]
     fn default_reserve_is_a_gibibyte_between_two_and_ten_percent() {
-        let reserve = |total| Room::new(None).reserve(space(0, total));
+        let reserve = |total| FreeSpace::new(None).reserve(space(0, total));
         let reserves = [500 << 20, 20 << 30, 100 << 40].map(reserve);
         assert_eq!(reserves, [50 << 20, 1 << 30, 2 << 40]);
     }

@@ -57,7 +57,7 @@ fn paths() -> BTreeSet<&'static str> {
     paths.extend(dn::http::ENDPOINTS.iter().map(|endpoint| endpoint.path));
 
     // A router can use a constant that is in none of these tables. Prefixes end with a slash.
-    let literals = include_str!("../../../../api/src/routes.rs").split('"');
+    let literals = include_str!("../../../../core/api/src/routes.rs").split('"');
     paths.extend(literals.filter(|text| text.starts_with("/v1/") && !text.ends_with('/')));
     paths
 }

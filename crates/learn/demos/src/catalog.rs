@@ -1,0 +1,117 @@
+//! The list of demos. The scripts are part of the binary, so `kvfs demo` needs no files.
+
+use crate::script::{self, Script, ScriptError};
+
+macro_rules! scripts {
+    ($($name:literal),* $(,)?) => {
+        &[$((
+            concat!("demos/", $name, ".demo"),
+            include_str!(concat!("../../../../demos/", $name, ".demo")),
+        )),*]
+    };
+}
+
+/// Path and text of each script, in the recommended order.
+const SCRIPTS: &[(&str, &str)] = scripts![
+    "replication-survives-a-dead-node",
+    "signed-urls-expire",
+    "a-new-node-takes-its-share",
+    "objects-are-cut-into-chunks",
+    "content-says-where-to-cut",
+    "any-rack-may-be-lost",
+    "any-m-shards-may-be-lost",
+    "any-k-shards-answer-a-read",
+    "content-says-where-stripes-end",
+    "a-request-chooses-w-and-r",
+    "memory-does-not-grow-with-object-size",
+    "a-group-elects-and-forgets-nothing",
+    "without-a-majority-nothing-is-promised",
+    "followers-answer-at-once",
+    "a-lost-coordinator-is-taken-in-anew",
+    "url-keys-rotate",
+    "each-body-has-its-own-key",
+    "a-feed-never-skips",
+    "a-bucket-goes-back-in-time",
+    "events-wait-for-their-receiver",
+    "a-mirror-continues-at-its-cursor",
+    "heartbeats-notice-a-silent-node",
+    "nodes-come-and-go-by-command",
+    "metadata-come-back-from-a-backup",
+    "backups-are-taken-by-themselves",
+    "coordinators-flap",
+    "a-cut-network-makes-no-second-truth",
+    "coordinators-know-where-everything-is",
+    "placement-follows-the-registry",
+    "replicas-follow-the-layout",
+    "a-node-is-drained",
+    "only-surplus-is-deleted",
+    "stripes-move-one-shard",
+    "repair-needs-no-operator",
+    "lost-shards-are-computed",
+    "damage-is-repaired",
+    "an-audit-finds-a-deleted-file",
+    "lost-data-is-named",
+    "repair-keeps-its-limits",
+    "nodes-fail-in-turn",
+    "nodes-and-coordinators-fail",
+];
+
+/// Demos of the suite `chaos`, in which several faults follow each other under load.
+const CHAOS: [&str; 2] = ["nodes-fail-in-turn", "nodes-and-coordinators-fail"];
+
+/// Parses all scripts.
+pub fn all() -> Result<Vec<Script>, ScriptError> {
+    SCRIPTS
+        .iter()
+        .map(|(file, text)| script::parse(file, text))
+        .collect()
+}
+
+/// Returns the demos with this name: `all` of them, those of the suite `chaos`, or the one with
+/// this name or alias. Returns none if the name is unknown.
+pub fn find(name: &str) -> Result<Vec<Script>, ScriptError> {
+    let is_chosen = |header: &script::Header| match name {
+        "all" => true,
+        "chaos" => CHAOS.contains(&header.name.as_str()),
+        _ => header.is_called(name),
+    };
+    let mut scripts = all()?;
+    scripts.retain(|script| is_chosen(&script.header));
+    Ok(scripts)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn scripts_parse_and_match_their_file_names() {
+        let scripts = all().unwrap_or_else(|error| panic!("{error}"));
+        for script in &scripts {
+            assert_eq!(script.file, format!("demos/{}.demo", script.header.name));
+        }
+
+        let called = |header: &script::Header| {
+            let letters = header.letters().map(str::to_string);
+            letters.chain([header.name.clone()]).collect::<Vec<_>>()
+        };
+
+        let mut names: Vec<_> = scripts
+            .iter()
+            .flat_map(|script| called(&script.header))
+            .collect();
+        let all = names.len();
+        names.sort();
+        names.dedup();
+        assert!(
+            names.len() == all && all >= 2 * scripts.len(),
+            "names and aliases must be unique"
+        );
+
+        let found = |name| find(name).unwrap().len();
+        assert_eq!(
+            ["alpha", "nothing", "chaos", "all"].map(found),
+            [1, 0, CHAOS.len(), scripts.len()]
+        );
+    }
+}

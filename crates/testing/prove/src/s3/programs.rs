@@ -1,0 +1,159 @@
+//! Scripts with outside programs, each against three servers of its own.
+//!
+//! The scripts are in the directory `programs`. Each gets the address and an access key as the AWS
+//! tools expect them, and prints what it has found.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use harness::{Servers, free_port};
+use tokio::process::Command;
+
+use super::conformance::install;
+use crate::report::number;
+
+/// Time limit of a script.
+const WITHIN: Duration = Duration::from_secs(1800);
+
+/// Variables that scripts inherit: the places of programs.
+const INHERITED: [&str; 4] = ["PATH", "GARAGE", "MINIO", "TOFU_PLUGINS"];
+
+/// Ports that are reserved for the programs that a script starts.
+const PORTS: usize = 100;
+
+/// Scripts that start their own stores, or test a command and not the cluster. They get one server.
+const WITH_OWN_STORES: [&str; 9] = [
+    "container_users.py",
+    "container_volumes.py",
+    "encryption.py",
+    "helm.py",
+    "identity_speed.py",
+    "import_mock.py",
+    "import_speed.py",
+    "one_server.py",
+    "three_servers.py",
+];
+
+/// Compares the store with the model of S3 in botocore: Debian's, or else the newest.
+pub async fn members(quick: bool) -> Result<()> {
+    let home = tempfile::tempdir()?;
+    let python = if quick {
+        "/usr/bin/python3".into()
+    } else {
+        python_with(home.path(), &["boto3"]).await?
+    };
+    run(&python, "members.py", home.path(), &[]).await
+}
+
+/// Runs the programs that people bring from MinIO and AWS.
+pub async fn applications() -> Result<()> {
+    let home = tempfile::tempdir()?;
+    let python = python_with(home.path(), &["django", "django-storages[s3]"]).await?;
+    let mut npm = Command::new("npm");
+    npm.args(["install", "--ignore-scripts", "--no-audit", "--no-fund"]);
+    npm.args(["--no-update-notifier", "--prefix"])
+        .arg(home.path());
+    npm.args(["minio", "@aws-sdk/client-s3", "@aws-sdk/lib-storage"]);
+    let installed = npm.arg("@aws-sdk/s3-request-presigner").output().await?;
+    ensure!(installed.status.success(), "npm: {installed:?}");
+
+    for (program, script) in [
+        (Path::new("bash"), "mc.sh"),
+        (Path::new("bash"), "opentofu.sh"),
+        (Path::new("bash"), "opentofu_users.sh"),
+        (Path::new("node"), "javascript.mjs"),
+        (&python, "django_static.py"),
+    ] {
+        run(program, script, home.path(), &[]).await?;
+    }
+    Ok(())
+}
+
+/// Uploads from a browser through the proxies of the manual.
+pub async fn proxies() -> Result<()> {
+    let home = tempfile::tempdir()?;
+    let python = python_with(home.path(), &["boto3"]).await?;
+    let trusted = [("KVFS_TRUSTED_PROXIES", "127.0.0.1")];
+    run(&python, "proxies.py", home.path(), &trusted).await
+}
+
+/// Sends the same requests to the store and to MinIO.
+pub async fn differences() -> Result<()> {
+    let home = tempfile::tempdir()?;
+    let python = python_with(home.path(), &["boto3"]).await?;
+    run(&python, "differences.py", home.path(), &[]).await
+}
+
+/// Runs a script that needs no other package than boto3.
+pub async fn script(script: &str) -> Result<()> {
+    let home = tempfile::tempdir()?;
+    run(Path::new("/usr/bin/python3"), script, home.path(), &[]).await
+}
+
+/// Returns a Python with these packages.
+pub(super) async fn python_with(home: &Path, packages: &[&str]) -> Result<PathBuf> {
+    let tools = home.join("python/bin");
+    install(&tools, packages).await?;
+    Ok(tools.join("python"))
+}
+
+/// Runs a script in the directory of the first server, below `home`. The servers have these
+/// settings. Arguments can follow the name of the script.
+pub(super) async fn run(
+    program: &Path,
+    script: &str,
+    home: &Path,
+    settings: &[(&str, &str)],
+) -> Result<()> {
+    let (script, arguments) = script.split_once(' ').unwrap_or((script, ""));
+    let mut servers = Servers::new_in(
+        home,
+        if WITH_OWN_STORES.contains(&script) {
+            1
+        } else {
+            3
+        },
+        1,
+    )?;
+    settings
+        .iter()
+        .for_each(|(name, value)| servers.set(name, value));
+    servers.start().await?;
+    let place = servers[0].dir.clone();
+    let access = servers[0].kvfs(&["keys", "env"]).await?;
+    let access: BTreeMap<String, String> = serde_json::from_value(access)?;
+    let ports = (0..PORTS).map(|_| Ok(free_port()?.to_string()));
+    let ports = ports.collect::<Result<Vec<_>>>()?.join(" ");
+
+    let own = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let inherited = std::env::vars().filter(|(name, _)| INHERITED.contains(&name.as_str()));
+    let running = Command::new(program)
+        .arg(own.join("src/s3/programs").join(script))
+        .args(arguments.split_whitespace())
+        .current_dir(&place)
+        .env_clear()
+        .envs(inherited.chain(access))
+        .env("HOME", &place)
+        .env("KVFS", harness::binary()?)
+        .env("PORTS", ports)
+        .env("MANUAL", own.join("../../../docs"))
+        .env("AWS_EC2_METADATA_DISABLED", "true")
+        .env("PYTHONDONTWRITEBYTECODE", "1")
+        .stdin(Stdio::null())
+        .kill_on_drop(true)
+        .output();
+    let output = tokio::time::timeout(WITHIN, running).await;
+    let output = output.with_context(|| format!("{script} takes too long"))??;
+    let printed = String::from_utf8_lossy(&output.stdout);
+    ensure!(
+        output.status.success(),
+        "{script} failed with {}: {printed}{}",
+        output.status,
+        String::from_utf8_lossy(&output.stderr)
+    );
+    printed.lines().for_each(|line| number(script, line));
+    servers.stop().await
+}

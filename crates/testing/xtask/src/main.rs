@@ -1,0 +1,123 @@
+//! Tasks for developers and CI: `cargo xtask test`, `tidy`, `prove`, `bench` and more.
+//!
+//! It depends on no crate of the product, so it builds in seconds and can check a tree that does
+//! not compile.
+
+mod deb;
+mod dist;
+mod docs;
+mod files;
+mod fuzz;
+mod lint;
+mod markdown;
+mod needs;
+mod nightly;
+mod notices;
+mod prove;
+mod site;
+mod steps;
+mod summary;
+mod test;
+mod tidy;
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use anyhow::{Context, Result, bail};
+
+const USAGE: &str = "\
+usage: cargo xtask COMMAND
+
+  test                  run all checks of CI: format, tidy, linters, clippy, tests
+  nightly [SUITE…]      run the tests and all long forms with a new seed, or only these suites
+  tidy                  check rules that the compiler does not: dependencies between crates, module
+                        comments, leftovers, links
+  lint                  check JavaScript, Python and shell scripts
+  prove SUITE [--quick] [SECTION…]
+                        run the long form of a suite against the release binary; --quick runs the
+                        short form, which the tests include
+  prove --list          list the suites
+  bench [SUITE [SECTION…]]
+                        measure rates and times of the release binary; fail if a goal is missed
+  fuzz [--seconds N] [TARGET…]
+                        fuzz each target, or those of a crate, with coverage guidance; the default
+                        is 300 seconds for each parser that reads a request before authentication
+  fuzz --list           list the fuzz targets
+  docs                  copy source code and the output of commands into the pages of docs
+  docs --check          check the copied code and output, and all links, as CI does
+  docs --site           build a website of the book and all other pages in target/book
+  dist                  pack the binary, manual pages and completions into target/dist, as an
+                        archive and as a Debian package
+  notices               print the licence notices of the dependencies, which each package contains";
+
+fn main() -> ExitCode {
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
+    match run(&words) {
+        Ok(true) => ExitCode::SUCCESS,
+        Ok(false) => ExitCode::FAILURE,
+        Err(error) => {
+            eprintln!("error: {error:#}");
+            ExitCode::from(2)
+        }
+    }
+}
+
+/// Runs the command. Returns whether it succeeded.
+fn run(words: &[&str]) -> Result<bool> {
+    let root = root()?;
+    match words {
+        ["test"] => test::run(&root),
+        ["nightly", suites @ ..] => nightly::run(&root, suites),
+        ["tidy"] => tidy::run(&root),
+        ["lint"] => {
+            let counts = lint::run(&root)?;
+            println!("{counts}");
+            Ok(counts.failed == 0)
+        }
+        ["prove", "--list"] => {
+            println!("{}", prove::SUITES.join("\n"));
+            Ok(true)
+        }
+        ["prove", rest @ ..] => {
+            let names: Vec<&str> = rest
+                .iter()
+                .copied()
+                .filter(|word| *word != "--quick")
+                .collect();
+            let [suite, sections @ ..] = names.as_slice() else {
+                bail!("missing name of a proof suite\n{USAGE}")
+            };
+            prove::run(&root, suite, sections, names.len() < rest.len())
+        }
+        ["bench", selection @ ..] => prove::bench(&root, selection),
+        ["fuzz", rest @ ..] => fuzz::run(&root, rest),
+        ["docs"] => docs::run(&root),
+        ["docs", "--check"] => {
+            let output = docs::check_output(&root, &docs::binaries(&root)?)?;
+            Ok(tidy::run(&root)? && output.failed == 0)
+        }
+        ["docs", "--site"] => site::run(&root),
+        ["dist"] => dist::run(&root),
+        ["notices"] => {
+            print!("{}", notices::text(&root)?);
+            Ok(true)
+        }
+        ["help" | "--help" | "-h"] => {
+            println!("{USAGE}");
+            Ok(true)
+        }
+        _ => bail!("invalid arguments {words:?}\n{USAGE}"),
+    }
+}
+
+/// Returns the root of the repository, which is three levels above this package.
+fn root() -> Result<PathBuf> {
+    // Cargo also sets this variable at run time, so this works after the repository was moved.
+    let own = std::env::var_os("CARGO_MANIFEST_DIR").context("run this as `cargo xtask`")?;
+    let root = Path::new(&own)
+        .ancestors()
+        .nth(3)
+        .context("this package is not in a workspace")?;
+    Ok(root.to_path_buf())
+}

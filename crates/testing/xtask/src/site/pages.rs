@@ -1,0 +1,293 @@
+//! Converts the files of the repository to those of the site.
+//!
+//! | In the repository | In the site |
+//! |---|---|
+//! | `docs/book/log.md`, `docs/s3.md` | `log.md`, `s3.md`; mdBook converts them to HTML |
+//! | `docs/adr/README.md`, `README.md` | `adr/index.md`, `kvfs.md` |
+//! | `crates/storage/dn/src/lib.rs` | `crates/storage/dn/src/lib.rs.html`, which shows the text |
+//! | a link to `kvfs lab` | the recorded story, in the page |
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::docs::Origin;
+use crate::markdown::{replace_links, replace_prose, resolve};
+
+/// Texts of files by their paths.
+pub type Files = BTreeMap<String, String>;
+
+/// Directory of the book.
+const BOOK: &str = "docs/book/";
+
+/// Address of the lab in the links of pages.
+const LAB: &str = "http://127.0.0.1:8010/?";
+
+/// Instruction before such a link, which readers of the site do not need.
+const START: &str = "start `kvfs lab`, and ";
+
+/// Page with a list of all source files.
+const LIST: &str = "files.html";
+
+/// Page with the contents of the book.
+const CONTENTS: &str = "contents.md";
+
+/// A story of the lab.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Story<'a> {
+    pub name: &'a str,
+    /// A planted bug.
+    pub plant: Option<&'a str>,
+}
+
+impl<'a> Story<'a> {
+    /// Parses the target of a link. Returns `None` if it is not a link to the lab.
+    fn parse(link: &'a str) -> Option<Self> {
+        let query = link.strip_prefix(LAB)?;
+        let value = |name| query.split('&').find_map(|pair| pair.strip_prefix(name));
+        Some(Self {
+            name: value("story=")?,
+            plant: value("plant="),
+        })
+    }
+}
+
+/// Returns all stories that the pages link to.
+pub fn stories(files: &Files) -> BTreeSet<Story<'_>> {
+    let pages = files.iter().filter(|(path, _)| path.starts_with(BOOK));
+    pages
+        .flat_map(|(_, text)| text.split("](").skip(1))
+        .filter_map(|after| Story::parse(after.split(')').next()?))
+        .collect()
+}
+
+/// Returns the files of the site.
+pub fn convert(files: &Files) -> Files {
+    let mut site = Files::new();
+    for (path, text) in files {
+        let text = match path.rsplit_once('.') {
+            Some((_, "md")) => page(files, path, text),
+            _ if path.starts_with(BOOK) => text.clone(),
+            _ => html(path, &format!("<h1>{path}</h1><pre>{}</pre>", escape(text))),
+        };
+        site.insert(place(path), text);
+    }
+    site.insert(LIST.into(), list(files));
+    // mdBook does not show its summary as a page, but other pages have links to it.
+    let summary = &site[CONTENTS];
+    let summary = summary.replacen("\n# ", &format!("\n[Contents]({CONTENTS})\n\n# "), 1);
+    let summary = summary.replacen("\n---\n", &format!("{}\n---\n", reference(files)), 1);
+    site.insert("SUMMARY.md".into(), summary);
+    site
+}
+
+/// Returns where a file of the repository is in the site.
+pub fn place(path: &str) -> String {
+    if let Some(file) = path.strip_prefix(BOOK) {
+        return match file {
+            "SUMMARY.md" => CONTENTS.into(),
+            file => file.replace("README", "index"),
+        };
+    }
+    if path.ends_with(".png") {
+        return path.into();
+    }
+    if !path.ends_with(".md") {
+        return format!("{path}.html");
+    }
+    match path.strip_prefix("docs/") {
+        Some(page) => page.replace("README", "index"),
+        None => path.replace("README", "kvfs"),
+    }
+}
+
+/// Converts a page in Markdown.
+fn page(files: &Files, path: &str, text: &str) -> String {
+    let up = "../".repeat(place(path).matches('/').count());
+    let mut player = None;
+    let mut has_player = false;
+    replace_prose(text, |_, line| {
+        if let Some(Origin::Source { file, .. }) = Origin::parse(line) {
+            let link = format!("{up}{}", place(file));
+            return format!("<p class=\"origin\"><a href=\"{link}\">{file}</a></p>\n");
+        }
+        // The player follows the paragraph with the first link to a story.
+        if line.is_empty() {
+            return player.take().unwrap_or_default();
+        }
+        let line = replace_links(&line.replace(START, ""), |link| {
+            let Some(query) = link.strip_prefix(LAB) else {
+                return target(files, path, &up, link);
+            };
+            let link = format!("{up}lab/index.html?{query}");
+            if !has_player {
+                has_player = true;
+                player = Some(format!(
+                    "\n<div class=\"lab\"><iframe src=\"{}\" title=\"Recorded story\" \
+                     loading=\"lazy\"></iframe></div>\n",
+                    escape(&link)
+                ));
+            }
+            link
+        });
+        link_files(files, &up, &line)
+    })
+}
+
+/// Returns the target of a link in the site.
+fn target(files: &Files, from: &str, up: &str, link: &str) -> String {
+    let (to, anchor) = match link.find('#') {
+        Some(at) => link.split_at(at),
+        None => (link, ""),
+    };
+    let Some(path) = resolve(from, to).filter(|_| !to.is_empty() && !to.contains(':')) else {
+        return link.into();
+    };
+    let index = format!("{path}/README.md");
+    if files.contains_key(&path) {
+        format!("{up}{}{anchor}", place(&path))
+    } else if files.contains_key(&index) {
+        format!("{up}{}{anchor}", place(&index))
+    } else {
+        format!("{up}{LIST}#{path}")
+    }
+}
+
+/// Adds links to the names of source files, which are written as code.
+fn link_files(files: &Files, up: &str, line: &str) -> String {
+    let mut parts: Vec<String> = line.split('`').map(String::from).collect();
+    for at in (1..parts.len() - 1).step_by(2) {
+        let path = parts[at].clone();
+        if path.starts_with("crates/") && files.contains_key(&path) && !parts[at - 1].ends_with('[')
+        {
+            parts[at - 1].push('[');
+            parts[at + 1].insert_str(0, &format!("]({up}{})", place(&path)));
+        }
+    }
+    parts.join("`")
+}
+
+/// Returns the part of the summary with the pages that are not in the book, by title.
+fn reference(files: &Files) -> String {
+    let pages = files
+        .iter()
+        .filter(|(path, _)| path.ends_with(".md") && !path.starts_with(BOOK));
+    let mut pages: Vec<_> = pages
+        .map(|(path, text)| {
+            let title = text.lines().find_map(|line| line.strip_prefix("# "));
+            (place(path).replace("/index.md", "/"), title.unwrap_or(path))
+        })
+        .collect();
+    // The first page of a directory is `adr/` here, so it comes before the others.
+    pages.sort();
+    let mut summary = "\n# Reference\n\n".to_string();
+    for (path, title) in pages {
+        let (indentation, path) = match path.split_once('/') {
+            Some((_, "")) => ("", format!("{path}index.md")),
+            Some(_) => ("  ", path),
+            None => ("", path),
+        };
+        let language = if path.ends_with(".ko.md") {
+            " (한국어)"
+        } else {
+            ""
+        };
+        summary += &format!("{indentation}- [{title}{language}]({path})\n");
+    }
+    summary
+}
+
+/// Returns a page with links to all source files.
+fn list(files: &Files) -> String {
+    let mut body = "<h1>Source files</h1>".to_string();
+    let mut last = "";
+    for path in files.keys().filter(|path| !path.ends_with(".md")) {
+        let directory = path.rsplit_once('/').map_or("", |(directory, _)| directory);
+        if directory != last {
+            body += &format!("<h2 id=\"{directory}\">{directory}</h2>");
+            last = directory;
+        }
+        let name = path.rsplit('/').next().unwrap_or(path);
+        body += &format!("<a href=\"{}\">{name}</a><br>\n", place(path));
+    }
+    html("Source files", &body)
+}
+
+/// Returns a page outside of the book.
+fn html(title: &str, body: &str) -> String {
+    format!(
+        "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\">\
+         <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\
+         <title>{title}</title><style>:root {{ color-scheme: light dark; font-family: system-ui }} \
+         body {{ max-width: 110ch; margin: 1rem auto; padding: 0 1rem; overflow-wrap: anywhere }} \
+         h1, h2 {{ font-size: 1.1rem }} \
+         pre {{ overflow-x: auto; line-height: 1.4 }}</style>{body}</html>"
+    )
+}
+
+fn escape(text: &str) -> String {
+    text.replace('&', "&amp;")
+        .replace('<', "&lt;")
+        .replace('"', "&quot;")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tidy::tree;
+
+    #[test]
+    fn links_are_converted() {
+        let page = "\
+[a](../adr/README.md#one), [b](../../README.md), `crates/a.rs`, [c](../../demos)
+<!-- source: crates/a.rs fn a -->
+```rust
+```
+In slow motion: start `kvfs lab`, and open [this](http://127.0.0.1:8010/?story=x&t=1).
+
+End.
+";
+        let expected = "\
+[a](adr/index.md#one), [b](kvfs.md), [`crates/a.rs`](crates/a.rs.html), [c](files.html#demos)
+<p class=\"origin\"><a href=\"crates/a.rs.html\">crates/a.rs</a></p>
+
+```rust
+```
+In slow motion: open [this](lab/index.html?story=x&t=1).
+
+<div class=\"lab\"><iframe src=\"lab/index.html?story=x&amp;t=1\" title=\"Recorded story\" \
+loading=\"lazy\"></iframe></div>
+
+End.
+";
+        let files = [
+            ("README.md", "# kvfs\n"),
+            ("crates/a.rs", "fn a() {}"),
+            ("demos/x.demo", ""),
+            ("docs/adr/README.md", "# One\n"),
+            ("docs/book/SUMMARY.md", "# Contents\n"),
+            ("docs/book/page.md", page),
+        ];
+        let files = files.map(|(path, text)| (path.to_string(), text.to_string()));
+        let files = files.into();
+        assert_eq!(convert(&files)["page.md"], expected);
+        assert_eq!(stories(&files).first().unwrap().name, "x");
+    }
+
+    #[test]
+    fn links_of_all_pages_lead_into_the_site() {
+        let site = convert(&tree::files(&crate::root().unwrap()).unwrap());
+        for (path, text) in site.iter().filter(|(path, _)| path.ends_with(".md")) {
+            replace_prose(text, |_, line| {
+                replace_links(line, |link| {
+                    let target = link.split(['#', '?']).next().unwrap_or_default();
+                    let is_inside = !target.is_empty() && !target.contains(':');
+                    let to = resolve(path, target).filter(|_| is_inside);
+                    // The lab's page is added later.
+                    let works =
+                        to.is_none_or(|to| site.contains_key(&to) || to.starts_with("lab/"));
+                    assert!(works, "{path}: {link}");
+                    String::new()
+                })
+            });
+        }
+    }
+}

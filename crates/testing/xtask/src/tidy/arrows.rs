@@ -9,46 +9,45 @@ use super::tree::Tree;
 /// contains the same table.
 #[rustfmt::skip]
 const TABLE: &[(&str, &[&str])] = &[
-    // Pure.
     ("domain", &[]),
     ("erasure", &[]),
     ("meta", &["domain"]),
-    ("plan", &["domain"]),
-    // Contract.
     ("api", &["domain"]),
-    // Machinery.
+    ("bootstrap", &["api"]),
     ("client", &["bootstrap"]),
+    ("simio", &["api"]),
+    ("dn", &["datapath", "bootstrap"]),
     ("datapath", &["api", "erasure"]),
     ("objects", &["datapath"]),
     ("consensus", &["meta", "api"]),
-    ("fsck", &["consensus", "erasure"]),
-    ("recovery", &["consensus", "bootstrap"]),
-    ("transfer", &["client", "bootstrap", "s3"]),
+    ("coord", &["recovery", "datapath", "client", "bootstrap"]),
     ("membership", &["client", "bootstrap"]),
-    ("cli", &["membership", "transfer", "fsck", "coord", "dn", "simio"]),
-    ("demos", &["client", "bootstrap"]),
-    ("bootstrap", &["api"]),
-    // Processes.
-    ("dn", &["datapath", "bootstrap"]),
-    ("coord", &["recovery", "plan", "datapath", "client", "bootstrap"]),
-    ("edge", &["objects", "client", "bootstrap"]),
+    ("recovery", &["consensus", "bootstrap"]),
+    ("fsck", &["consensus", "erasure"]),
     ("s3", &["objects", "bootstrap"]),
+    ("edge", &["objects", "client", "bootstrap"]),
     ("web", &["api"]),
     ("server", &["dn", "coord", "edge", "s3", "web", "membership"]),
-    // Simulation.
-    ("simio", &["api"]),
-    ("sim", &["server", "fsck", "simio"]),
+    ("cli", &["membership", "transfer", "fsck", "coord", "dn", "simio"]),
+    ("transfer", &["client", "bootstrap", "s3"]),
+    ("demos", &["client", "bootstrap"]),
     ("lab", &["sim", "demos", "edge", "web"]),
-    // Composition.
+    ("sim", &["server", "fsck", "simio"]),
     ("kvfs", &["dn", "coord", "edge", "s3", "web", "cli", "demos", "lab"]),
-    // Proof.
-    ("needs", &[]),
-    ("testkit", &["simio", "meta"]),
-    ("simtest", &["sim"]),
     ("harness", &["demos", "s3", "membership"]),
     ("prove", &["kvfs", "harness", "needs", "testkit", "simtest"]),
-    ("bench", &["prove"]),
     ("xtask", &["needs"]),
+    ("testkit", &["simio", "meta"]),
+    ("simtest", &["sim"]),
+    ("needs", &[]),
+    ("bench", &["prove"]),
+];
+
+/// The folders in `crates`, from the bottom. A crate uses only its own group and lower ones.
+#[rustfmt::skip]
+const GROUPS: [&str; 10] = [
+    "core", "runtime", "storage", "control", "gateway", "server", "tools", "learn", "kvfs",
+    "testing",
 ];
 
 /// Crates that run as separate processes. They must not depend on each other, even if the table
@@ -85,6 +84,7 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
             findings.push(Finding::error(&package.manifest, line, what, remedy));
         }
         findings.extend(process_that_knows_another(tree, name));
+        findings.extend(use_of_a_higher_group(tree, name));
         findings.extend(not_on_the_map(tree, name));
     }
 
@@ -102,6 +102,25 @@ fn process_that_knows_another(tree: &Tree, name: &str) -> Option<Finding> {
     Some(Finding::error(
         manifest,
         tree.line_of(manifest, other),
+        what,
+        remedy,
+    ))
+}
+
+fn use_of_a_higher_group(tree: &Tree, name: &str) -> Option<Finding> {
+    let level = |name: &str| {
+        let folder = tree.packages[name].manifest.split('/').nth(1)?;
+        GROUPS.iter().position(|group| *group == folder)
+    };
+    let own = level(name)?;
+    let higher = ours(tree, name).find(|used| level(used) > Some(own))?;
+
+    let manifest = &tree.packages[name].manifest;
+    let what = format!("`{name}` uses `{higher}`, which is in a higher group");
+    let remedy = format!("Move the code to `{}` or below.", GROUPS[own]);
+    Some(Finding::error(
+        manifest,
+        tree.line_of(manifest, higher),
         what,
         remedy,
     ))
@@ -186,6 +205,19 @@ mod tests {
         assert_eq!(
             (findings[0].line, findings[0].what.as_str()),
             (3, "`domain` may not use `api`")
+        );
+    }
+
+    #[test]
+    fn use_of_a_higher_group_is_found() {
+        let mut tree = planted(&[("api", &["domain"]), ("domain", &[])], &[]);
+        for (name, group) in [("api", "core"), ("domain", "testing")] {
+            tree.packages.get_mut(name).unwrap().manifest =
+                format!("crates/{group}/{name}/Cargo.toml");
+        }
+        assert_eq!(
+            whats(&tree),
+            ["`api` uses `domain`, which is in a higher group"]
         );
     }
 

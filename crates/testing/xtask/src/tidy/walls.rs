@@ -49,12 +49,6 @@ const WALLS: &[Wall] = &[
         remedy: ELSEWHERE,
     },
     Wall {
-        inside: "plan",
-        absent: &["ChunkStore", "Metadata"],
-        why: "plan does not read its views itself",
-        remedy: ELSEWHERE,
-    },
-    Wall {
         inside: "api",
         absent: &["tokio", "hyper", "axum", "reqwest", "std::net", "std::fs"],
         why: "api uses no sockets",

@@ -276,6 +276,7 @@ pub(crate) fn unreachable(
 }
 
 /// Sets the state and its reasons.
+#[expect(clippy::too_many_lines, reason = "a table of all reasons")]
 fn judge(report: &mut DataReport, facts: &Facts, cluster: &ClusterRow, is_planned: bool) {
     let (mut worst, mut reasons, mut codes) = (DataState::Safe, Vec::new(), Vec::new());
     let mut found = |holds: bool, state: DataState, code: Reason, reason: String| {

@@ -108,6 +108,7 @@ fn batch(commands: Vec<Command>) -> Vec<u8> {
     .encode()
 }
 
+#[expect(clippy::too_many_lines, reason = "one arm for each command")]
 fn samples() -> Vec<Command> {
     let lease = LogPosition::new(4, 0);
     let session = Session {

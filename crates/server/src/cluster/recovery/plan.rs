@@ -106,21 +106,7 @@ pub async fn make(
     let is_unchecked = options.entry.is_some()
         || (source.kind == RecoverySource::Restored && !is_own_hold(tables)?);
     if let Some(replaced) = replaced {
-        // During a hold, the operator is still choosing among the backups.
-        let is_in_use =
-            query::cluster(&replaced.tables)?.is_some_and(|it| it.hold_deletes.is_none());
-        if is_in_use && replaced.tables.index() > tables.index() {
-            obstacles.push(
-                "--entry undoes all later changes, including locks and the removal of keys".into(),
-            );
-        }
-        let (count, names) = losses::later_objects(tables, &replaced.tables).await?;
-        obstacles.extend(names.first().map(|first| {
-            format!(
-                "this backup lacks {count} objects of the newest metadata, such as {first}: \
-                copy them first"
-            )
-        }));
+        obstacles.extend(of_older_backup(source, &replaced).await?);
     } else if unknown_chunks > 0
         && (is_unchecked
             || is_far_behind(&state.process.coordinator_config()?.loops, survey, &nodes))
@@ -131,6 +117,28 @@ pub async fn make(
         ));
     }
     Ok(plan)
+}
+
+/// Returns the obstacles to a backup that the operator prefers to the newest metadata.
+async fn of_older_backup(source: &Source, replaced: &Source) -> Result<Vec<String>> {
+    let tables = &source.tables;
+    let mut obstacles = Vec::new();
+
+    // During a hold, the operator is still choosing among the backups.
+    let is_in_use = query::cluster(&replaced.tables)?.is_some_and(|it| it.hold_deletes.is_none());
+    if is_in_use && replaced.tables.index() > tables.index() {
+        obstacles.push(
+            "--entry undoes all later changes, including locks and the removal of keys".into(),
+        );
+    }
+    let (count, names) = losses::later_objects(tables, &replaced.tables).await?;
+    obstacles.extend(names.first().map(|first| {
+        format!(
+            "this backup lacks {count} objects of the newest metadata, such as {first}: \
+            copy them first"
+        )
+    }));
+    Ok(obstacles)
 }
 
 /// Returns the obstacles that come from servers which may have newer metadata.

@@ -184,6 +184,7 @@ async fn replies_match_the_go_version() {
 }
 
 #[tokio::test]
+#[expect(clippy::too_many_lines, reason = "a table of cases")]
 async fn errors_explain_bad_requests() {
     let router = open_router().await;
     let id = ChunkId::of(b"hello").to_hex();

@@ -72,8 +72,8 @@ pub(crate) enum MemberRequest {
     },
     /// From the leader: returns the member's last vote.
     Ballot,
-    /// Like [`MemberRequest::ReadIndex`], with the last vote of the sender, which it has looked up after its
-    /// reads began.
+    /// Like [`MemberRequest::ReadIndex`], with the last vote of the sender, which it has looked up
+    /// after its reads began.
     ReadIndexWith(StoredVote),
 }
 
@@ -326,7 +326,7 @@ mod tests {
             },
             from: 1,
             to: 2,
-            request: MemberRequest::Append(Append::of(append.clone().into_raft().unwrap())),
+            ask: MemberRequest::Append(Append::of(append.clone().into_raft().unwrap())),
         };
 
         let again: Message = decode(&encode(&message)).unwrap();

@@ -202,7 +202,7 @@ mod tests {
         Frames::new(Some(b"sixteen bytes or more"), "opening", "nonce", side)
     }
 
-    fn serve_call(number: u32) -> FrameRequest {
+    fn example_request(number: u32) -> FrameRequest {
         let bytes = Bytes::from(vec![7; 100 * number as usize]);
         let (id, crc) = (ChunkId::of(&bytes), Crc32c::of(&bytes));
         FrameRequest {
@@ -216,7 +216,7 @@ mod tests {
     fn frames_arrive_in_any_pieces() {
         let (mut sender, mut receiver) = (frames(Side::Client), frames(Side::Client));
         let mut sent = Vec::new();
-        (1..4).for_each(|number| sender.encode(&serve_call(number), &mut sent));
+        (1..4).for_each(|number| sender.encode(&example_request(number), &mut sent));
         let (mut input, mut found) = (BytesMut::new(), Vec::new());
         for piece in sent.chunks(37) {
             input.extend_from_slice(piece);
@@ -224,13 +224,13 @@ mod tests {
                 found.push(next);
             }
         }
-        assert_eq!(found, (1..4).map(request).collect::<Vec<_>>());
+        assert_eq!(found, (1..4).map(example_request).collect::<Vec<_>>());
     }
 
     #[test]
     fn other_bytes_end_the_connection() {
         let mut sent = Vec::new();
-        frames(Side::Client).encode(&serve_call(1), &mut sent);
+        frames(Side::Client).encode(&example_request(1), &mut sent);
         for at in 0..sent.len() {
             let mut changed = BytesMut::from(&sent[..]);
             changed[at] ^= 1;

@@ -157,7 +157,7 @@ pub trait Transport: Send + Sync + 'static {
 /// Metadata behind a [`Transport`].
 pub struct Remote<C>(pub C);
 
-macro_rules! ask {
+macro_rules! request {
     ($self:ident, $request:expr, $reply:pat => $value:expr) => {
         match $self.0.carry($request).await? {
             $reply => Ok($value),
@@ -188,7 +188,7 @@ impl<C: Transport> Metadata for Remote<C> {
 
     async fn change(&self, session: Session, change: Change) -> Result<Changed, MetaError> {
         let request = MetaRequest::Change(session, Box::new(change));
-        ask!(self, request, MetaReply::Changed(changed) => changed)
+        request!(self, request, MetaReply::Changed(changed) => changed)
     }
 
     async fn extent(&self, body: LogPosition, extent: u32) -> Result<FoundExtent, MetaError> {
@@ -205,7 +205,7 @@ impl<C: Transport> Metadata for Remote<C> {
         limit: usize,
     ) -> Result<Vec<(BucketName, BucketRow)>, MetaError> {
         let request = MetaRequest::Buckets(after.map(str::to_string), limit);
-        ask!(self, request, MetaReply::Buckets(page) => page)
+        request!(self, request, MetaReply::Buckets(page) => page)
     }
 
     async fn view(&self, known: u64) -> Result<ClusterView, MetaError> {

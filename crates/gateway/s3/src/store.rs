@@ -367,7 +367,7 @@ impl Entry {
             Self::Object { key, .. }
             | Self::Marker { key, .. }
             | Self::Upload { key, .. }
-            | Self::Group(key) => key,
+            | Self::CommonPrefix(key) => key,
         }
     }
 
@@ -378,7 +378,7 @@ impl Entry {
             Self::Object { object, .. } => Some(LogPosition(object.number)),
             Self::Marker { number, .. } => Some(LogPosition(*number)),
             Self::Upload { upload, .. } => upload_place(&upload.id),
-            Self::Group(_) => None,
+            Self::CommonPrefix(_) => None,
         }
     }
 }

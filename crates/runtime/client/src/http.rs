@@ -117,7 +117,8 @@ impl Http {
         self.0.secret.clone()
     }
 
-    /// Returns `request` with the id of the current request, and with a signature if there is a secret.
+    /// Returns `request` with the id of the current request, and with a signature if there is a
+    /// secret.
     fn sign(&self, address: &str, request: &HttpRequest) -> HttpRequest {
         let mut signed = request.clone();
         if let Some(id) = request_id::current() {

@@ -4,7 +4,8 @@
 //! - **Timeouts restart with each piece of a body** that is sent or received. So a large body over
 //!   a slow connection succeeds, but a stopped process is still noticed.
 //! - **A pooled connection may have been closed** since its last use. If a connection breaks, the
-//!   request is sent once more on a new one. [`HttpRequest::once`] disables that for requests that must not
+//!   request is sent once more on a new one. [`HttpRequest::once`] disables that for requests that
+//! must not
 //!   be carried out twice.
 //! - **A response that is read into memory has a size limit.**
 //!

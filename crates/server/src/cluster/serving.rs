@@ -187,7 +187,8 @@ impl Serving {
         }
     }
 
-    /// Fails until all `initial_members` have a disk in the cluster, and as many votes as they can get.
+    /// Fails until all `initial_members` have a disk in the cluster, and as many votes as they can
+    /// get.
     async fn has_formed(
         &self,
         objects: &Objects,

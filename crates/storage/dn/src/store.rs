@@ -93,8 +93,9 @@ impl Default for StoreState {
 impl FilesStore {
     /// Opens `directory` and creates it if it is absent. Syncs it before trusting its chunks.
     ///
-    /// `reserve` is the space that stays free, see [`FreeSpace::new`]. With `segments`, new small chunks
-    /// share files of these sizes. If a sync fails, the store opens as poisoned and serves reads.
+    /// `reserve` is the space that stays free, see [`FreeSpace::new`]. With `segments`, new small
+    /// chunks share files of these sizes. If a sync fails, the store opens as poisoned and serves
+    /// reads.
     pub fn open(
         disk: Arc<dyn Disk>,
         clock: Arc<dyn Clock>,

@@ -301,7 +301,7 @@ mod tests {
             expected_term,
             commands: vec![Command::Barrier; count],
             bytes,
-            response,
+            answer: response,
         };
         assert!(queue.try_send(proposal).is_ok());
         answered

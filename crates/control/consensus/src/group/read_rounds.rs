@@ -41,8 +41,8 @@ struct RoundState {
 }
 
 impl ReadRounds {
-    /// Returns the result of a round that began after this call. `request` carries out a round. It may
-    /// also be called for later reads.
+    /// Returns the result of a round that began after this call. `request` carries out a round. It
+    /// may also be called for later reads.
     pub(crate) async fn next<F>(
         self: &Arc<Self>,
         request: impl Fn() -> F + Send + 'static,

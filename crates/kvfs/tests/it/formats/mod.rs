@@ -56,7 +56,7 @@ fn opens_what_each_format_has_written() {
 
     for stored in fs::read_dir(STORES).unwrap() {
         let name = stored.unwrap().file_name().into_string().unwrap();
-        if name == membership::DIRECTORY {
+        if name == servers::DIRECTORY {
             continue;
         }
         println!("the store {name}");

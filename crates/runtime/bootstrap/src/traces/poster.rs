@@ -9,7 +9,7 @@ use std::time::Duration;
 use api::http_client::{HttpClient, NewClient};
 use async_trait::async_trait;
 use bytes::Bytes;
-use opentelemetry_http::{HttpClient, HttpError, Request, Response};
+use opentelemetry_http::{HttpError, Request, Response};
 
 use crate::tls::{ClientFiles, ClientTls, system_cas};
 
@@ -59,7 +59,7 @@ impl fmt::Debug for Poster {
 }
 
 #[async_trait]
-impl HttpClient for Poster {
+impl opentelemetry_http::HttpClient for Poster {
     async fn send_bytes(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
         let client = self.client.clone();
         let sending = async move { client.send(request).await };

@@ -24,8 +24,8 @@
 //! - *Equal operations are interchangeable.* All values that were never read or named are equal. Of
 //!   several open operations with unknown outcomes and the same effect, only the first is tried.
 //!
-//! The simulator has a simpler checker, `simtest::model`, for short histories. It also checks version
-//! numbers, which every write changes, so the first and the third idea do not apply there.
+//! The simulator has a simpler checker, `simtest::model`, for short histories. It also checks
+//! version numbers, which every write changes, so the first and the third idea do not apply there.
 
 use std::collections::{HashMap, HashSet};
 

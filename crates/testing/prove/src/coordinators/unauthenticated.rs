@@ -397,7 +397,7 @@ async fn messages(group: &Cluster) -> Result<()> {
             key: (cluster, generation),
             from: other,
             to,
-            request: request.clone(),
+            ask: request.clone(),
         })
     };
 

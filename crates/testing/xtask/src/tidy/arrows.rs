@@ -64,7 +64,7 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
     for (name, package) in &tree.packages {
         let Some(allowed) = allowed(name) else {
             let what = format!("crate `{name}` is missing in the table of dependencies");
-            let remedy = "Add it to the table in crates/testing/xtask/src/tidy/arrows.rs and in ARCHITECTURE.md.";
+            let remedy = "Add it to the table in tidy/arrows.rs of xtask, and in ARCHITECTURE.md.";
             findings.push(Finding::error(&package.manifest, 1, what, remedy));
             continue;
         };

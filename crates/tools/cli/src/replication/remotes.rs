@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use bootstrap::client_file::DEFAULT_REGION;
 use bootstrap::text::variable;
 use clap::Args;
-use client::send_request::GATEWAY_TIMEOUT;
+use client::request::GATEWAY_TIMEOUT;
 use client::{Connector, Endpoint, ExternalConnector};
 use transfer::remote::{Credentials, Remote, Settings};
 

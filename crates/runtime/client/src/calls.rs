@@ -1,6 +1,6 @@
 //! Sends requests to coordinators in frames, with one connection to each.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ const MAX_CONNECTIONS: usize = 1024;
 pub struct Calls {
     http: Http,
     path: &'static str,
-    connections: Mutex<HashMap<String, Arc<FrameClient<CallResult>>>>,
+    connections: Mutex<BTreeMap<String, Arc<FrameClient<CallResult>>>>,
 }
 
 impl Calls {

@@ -3,7 +3,7 @@
 //! The connection is opened in the background, at the first request. Until it is open, after it
 //! broke, and while too much waits, requests use HTTP.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -212,7 +212,8 @@ struct Unsent {
 /// The requests without an answer, by number.
 struct PendingRequests<R> {
     last: u32,
-    callers: HashMap<u32, oneshot::Sender<R>>,
+    /// A broken connection wakes them in this order, so that a simulation can be repeated.
+    callers: BTreeMap<u32, oneshot::Sender<R>>,
     /// Number of requests whose answers have not arrived, including those of callers that have
     /// gone.
     unanswered: u64,
@@ -243,7 +244,7 @@ impl<R: DeserializeOwned> Line<R> {
             wake: Notify::new(),
             waiting: Mutex::new(PendingRequests {
                 last: 0,
-                callers: HashMap::new(),
+                callers: BTreeMap::new(),
                 unanswered: 0,
                 silent_since: Instant::now(),
                 is_over: false,

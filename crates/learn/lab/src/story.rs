@@ -364,9 +364,9 @@ impl fmt::Display for Story {
     }
 }
 
-/// Demos that need real processes: they measure memory, run commands, or use files, metrics and
+/// Demos that need real processes: they measure memory, run commands, or use files and
 /// settings that the simulated processes do not have.
-pub const NOT_HERE: [&str; 11] = [
+pub const NOT_HERE: [&str; 10] = [
     "a-bucket-goes-back-in-time",
     "a-feed-never-skips",
     "a-mirror-continues-at-its-cursor",
@@ -377,7 +377,6 @@ pub const NOT_HERE: [&str; 11] = [
     "memory-does-not-grow-with-object-size",
     "metadata-come-back-from-a-backup",
     "nodes-come-and-go-by-command",
-    "repair-needs-no-operator",
 ];
 
 /// A demo in the list of the lab.

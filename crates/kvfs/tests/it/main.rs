@@ -1,6 +1,11 @@
 //! The binary, from outside: raw requests to a real `kvfs up`, and the command line as a person
 //! types it.
 
+#![expect(
+    clippy::too_many_lines,
+    reason = "scenarios and tables are read from top to bottom"
+)]
+
 mod backups;
 mod command_line;
 mod cutting;

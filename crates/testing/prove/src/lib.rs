@@ -4,6 +4,11 @@
 //! with what was acknowledged, and prints its measurements. [`section`] explains the three tiers.
 //! The test runner lists the short forms. The programs `prove` and `bench` run the other tiers.
 
+#![expect(
+    clippy::too_many_lines,
+    reason = "scenarios and tables are read from top to bottom"
+)]
+
 pub mod content;
 pub mod coordinators;
 mod durability;

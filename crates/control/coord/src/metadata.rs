@@ -197,13 +197,13 @@ impl Metadata for Coordinator {
                     None => ReadResponse::Version(found),
                 }
             }
-            Read::ListRequest(bucket, browse) => {
+            Read::List(bucket, browse) => {
                 let limit = browse.limit.min(MAX_LIST);
                 let browse = ListRequest {
                     limit,
                     ..browse.clone()
                 };
-                ReadResponse::ListRequest(query::browse(&tables, bucket, &browse)?)
+                ReadResponse::List(query::browse(&tables, bucket, &browse)?)
             }
             Read::Upload(name, id) => ReadResponse::Upload(query::upload(&tables, name, *id)?),
             Read::Parts(upload) => ReadResponse::Parts(query::parts(&tables, *upload)?),

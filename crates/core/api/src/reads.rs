@@ -38,7 +38,8 @@ pub enum Read {
         known: Option<LogPosition>,
     },
     /// A page of a list, with at most [`MAX_LIST`](crate::metadata::MAX_LIST) entries.
-    ListRequest(BucketName, ListRequest),
+    #[serde(rename = "Browse")]
+    List(BucketName, ListRequest),
     /// A multipart upload.
     Upload(ObjectName, LogPosition),
     /// All parts of an upload.
@@ -89,7 +90,8 @@ pub enum ReadResponse {
     Bucket(Option<FoundBucket>),
     Buckets(Vec<FoundBucket>),
     Version(Box<FoundObject>),
-    ListRequest(Listing),
+    #[serde(rename = "Browse")]
+    List(Listing),
     Upload(Option<UploadRow>),
     Parts(Vec<(u16, PartRow)>),
     PartsOfBody(Vec<PartRef>),

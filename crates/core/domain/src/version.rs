@@ -305,6 +305,7 @@ pub enum Entry {
         row: UploadRow,
     },
     /// A group of keys.
+    #[serde(rename = "Group")]
     CommonPrefix(Vec<u8>),
 }
 

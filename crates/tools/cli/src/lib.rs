@@ -54,7 +54,7 @@ pub enum Command {
     Watch(history::watch::Watch),
     /// Webhooks for event notifications: add, list, remove, skip.
     #[command(subcommand)]
-    RemotePath(history::webhooks::Webhooks),
+    Target(history::webhooks::Webhooks),
     /// List buckets, or a bucket's objects.
     Ls(objects::ls::Ls),
     /// Show an object. Without a name, show the totals of all objects and the space that
@@ -164,7 +164,7 @@ impl Command {
                 Command::Restore(restore) => restore.run(session).await,
                 Command::Snapshot(snapshot) => snapshot.run(session).await,
                 Command::Watch(watch) => watch.run(session).await,
-                Command::RemotePath(webhooks) => webhooks.run(session).await,
+                Command::Target(webhooks) => webhooks.run(session).await,
                 Command::Ls(ls) => ls.run(session).await,
                 Command::Stat(stat) => stat.run(session).await,
                 Command::Rm(rm) => rm.run(session).await,

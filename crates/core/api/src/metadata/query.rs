@@ -87,7 +87,7 @@ queries! {
 
     /// Reads a page of a list.
     browse(bucket: BucketName, browse: ListRequest) -> Listing:
-        Read::ListRequest(bucket, browse), ListRequest(found) => found;
+        Read::List(bucket, browse), List(found) => found;
 
     /// Reads a multipart upload.
     upload(name: ObjectName, id: LogPosition) -> Option<UploadRow>:

@@ -258,7 +258,7 @@ mod tests {
             "kvfs_put_total{mode=\"replication\"} 3",
             "kvfs_dns_runtime 3",
             "unknown -1",
-            "reads_total 3",
+            "reads_total{} 3",
             "kvfs_request_duration_seconds_bucket\
              {le=\"0.005\",operation=\"object.put\",status=\"2xx\"} 1",
             "kvfs_request_duration_seconds_count{operation=\"object.put\",status=\"2xx\"} 1",

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 
-use super::Metrics;
+use super::{Labels, Metrics};
 
 /// The name of a metric, its help text, and its value in a sample `T`.
 pub type Row<T> = (&'static str, &'static str, Value<T>);
@@ -69,7 +69,8 @@ impl<T> EncodeMetric for Sampled<T> {
 
         match self.value {
             Value::Gauge(of) => gauge(encoder, of(sample)),
-            Value::Counter(of) => counter(encoder, of(sample)),
+            // Releases print `name_total{}`, and scripts search for that.
+            Value::Counter(of) => counter(encoder.encode_family(&Labels::new())?, of(sample)),
             Value::Gauges(label, of) => of(sample).into_iter().try_for_each(|(text, number)| {
                 gauge(encoder.encode_family(&[(*label, text)])?, Some(number))
             }),

@@ -43,7 +43,7 @@ use crate::process::{KillOnDrop, Process};
 ///
 /// [`Handle::stop`] stops it in order. Dropping the future ends it at once, like `kill -9`.
 pub fn start(config: Config, platform: Platform) -> (Handle, BoxFuture<'static, Result<Exit>>) {
-    let process = Arc::new(Process::new(config));
+    let process = Process::new(config);
     (Handle(process.clone()), Box::pin(run(process, platform)))
 }
 

@@ -30,12 +30,16 @@ const GATEWAY: &[Row<Objects>] = &[
     ("kvfs_dns_silent",
         "Data nodes that were silent here for too long, and have not answered since",
         Gauge(|it| Some(it.silent_nodes() as u64))),
-    ("kvfs_ready", "1 if the gateway takes writes",
-        Gauge(|it| Some(it.not_ready().is_none().into()))),
     ("kvfs_ec_degraded_read", "Reads of stripes that had to compute missing shards",
         Counter(Objects::degraded_reads)),
     ("kvfs_decryption_failures", "Reads that found changed bytes in an encrypted object",
         Counter(Objects::forged_reads)),
+];
+
+#[rustfmt::skip]
+const START: &[Row<Option<Objects>>] = &[
+    ("kvfs_ready", "1 if the gateway takes writes",
+        Gauge(|it| Some(it.as_ref().is_some_and(|it| it.not_ready().is_none()).into()))),
 ];
 
 #[rustfmt::skip]
@@ -166,6 +170,12 @@ const NODES: &[Row<NodeSample>] = &[
 
 /// The most buckets in the metrics. Each has up to six time series.
 const MAX_MEASURED_BUCKETS: usize = 10_000;
+
+/// Adds the metrics that an alert needs to notice a start that waits. `serving` returns the object
+/// service once the start is complete.
+pub fn start(metrics: &Metrics, serving: impl Fn() -> Option<Objects> + Send + Sync + 'static) {
+    metrics.table(START, move || ready(serving()));
+}
 
 /// Adds the metrics of a gateway.
 pub fn gateway(metrics: &Metrics, objects: &Objects) {

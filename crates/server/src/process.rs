@@ -105,11 +105,19 @@ pub struct Process {
 }
 
 impl Process {
-    pub fn new(config: Config) -> Self {
-        Self {
+    pub fn new(config: Config) -> Arc<Self> {
+        let process = Arc::new(Self {
             config,
             ..Self::default()
+        });
+        if process.config.objects.is_some() {
+            let weak = Arc::downgrade(&process);
+            measure::start(&process.metrics, move || {
+                let process = weak.upgrade().filter(|it| it.ready.initialized())?;
+                process.objects.get().cloned()
+            });
         }
+        process
     }
 
     /// Serves `router` with request ids, the access log, metrics and traces.

@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use api::routes::{COORD_RAFT, HEADER_REQUEST_ID, OperationName};
+use api::routes::{COORD_RAFT, HEADER_LEADER, HEADER_REQUEST_ID, OperationName};
 use api::{Clock, Entropy, request_id};
 use axum::Router;
 use axum::extract::{Request, State};
@@ -16,6 +16,10 @@ use http_body::Body as _;
 use tracing::{Instrument, Span};
 
 use crate::metrics::{Metrics, operation};
+
+/// The operation of a server that sends another one to the leader. Its status is 503, but it counts
+/// as a redirect, so that a healthy cluster shows no errors.
+const REFERRAL: &str = "referral";
 
 /// The source of request ids. It starts at a random number and needs no system call for an id.
 struct Ids(AtomicU64);
@@ -150,7 +154,8 @@ impl AccessLog {
         let operation = found.unwrap_or(operation);
         span.record("status", status);
         let took = self.clock.monotonic().saturating_sub(begun);
-        self.metrics.took(operation, status, took);
+        let counted = if operation == REFERRAL { 307 } else { status };
+        self.metrics.took(operation, counted, took);
         let (ms, id) = (took.as_secs_f64() * 1e3, &*id);
         if is_routine {
             tracing::debug!(target: "access", method, %path, status, bytes, ms, id);
@@ -182,11 +187,19 @@ async fn line(
     }
 
     let outcome = |response: &Response| {
-        let operation = response.extensions().get::<OperationName>();
+        let operation = response
+            .extensions()
+            .get::<OperationName>()
+            .map(|name| name.0);
+        let is_referral = log.verbosity == Verbosity::ForClients
+            && response
+                .headers()
+                .get(HEADER_LEADER)
+                .is_some_and(|it| !it.is_empty());
         LoggedResponse {
             status: response.status().as_u16(),
             bytes: response.body().size_hint().exact().unwrap_or(0),
-            operation: operation.map(|name| name.0),
+            operation: is_referral.then_some(REFERRAL).or(operation),
         }
     };
     let mut response = log.measure(logged, next.run(request), outcome).await;

@@ -184,6 +184,57 @@ fn leader_hands_over_when_it_stops() {
     })
 }
 
+#[test]
+fn metrics_show_a_start_that_waits() {
+    on_one_thread(async {
+        let cluster = Cluster::new(Options::servers(1, 2));
+        let client = ServerClient::new(&cluster, 0);
+        cluster.spawn(Server(0)).unwrap();
+        until_unready(&client, "server2").await;
+        assert!(
+            client
+                .probe("/metrics")
+                .await
+                .unwrap()
+                .contains("\nkvfs_ready 0\n")
+        );
+
+        cluster.boot(Server(1)).await.unwrap();
+        client.until_serving().await.unwrap();
+        assert!(
+            client
+                .probe("/metrics")
+                .await
+                .unwrap()
+                .contains("\nkvfs_ready 1\n")
+        );
+    })
+}
+
+#[test]
+fn idle_servers_count_no_errors() {
+    on_one_thread(async {
+        let (_cluster, clients) = start(3).await;
+        let errors = async || {
+            let mut all = Vec::new();
+            for client in &clients {
+                let metrics = client.probe("/metrics").await.unwrap();
+                all.extend(
+                    metrics
+                        .lines()
+                        .filter(|it| it.contains("5xx"))
+                        .map(String::from),
+                );
+            }
+            all
+        };
+
+        let before = errors().await;
+        pass(12 * SECOND).await;
+        assert_eq!(errors().await, before);
+    })
+}
+
 /// Starts servers that have the objects 0 to 4, with all their copies.
 async fn start(count: usize) -> (Cluster, Vec<ServerClient>) {
     let cluster = Cluster::start(Options::servers(1, count)).await.unwrap();

@@ -21,18 +21,15 @@ pub const LOG_VARIABLE: &str = "KVFS_LOG";
 const QUIET: &str = "openraft=error,raft_log=warn,chunked_wal=warn";
 
 /// Former and present paths of modules. The filters of operators have the former ones.
-const MOVED: &[(&str, &str)] = &[
-    ("kvfs::server", "server::"),
-    ("kvfs::server", "kvfs::commands"),
-    ("kvfs::up", "kvfs::commands::up"),
+const MOVED: [(&str, &str); 4] = [
     ("kvfs::processes", "kvfs::commands::processes"),
     ("kvfs::gateway_admin", "server::gateway"),
-    ("servers", "membership"),
     ("kvfs::tls", "kvfs::settings::tls"),
-    ("kvfs::dn_role", "server::fixed"),
-    ("kvfs::coord_role", "server::fixed"),
-    ("kvfs::edge_role", "server::fixed"),
+    ("servers", "membership"),
 ];
+
+/// The modules that all roles share, in place of one module for each role.
+const OF_ALL_ROLES: [&str; 3] = ["server::", "kvfs::commands", "kvfs::settings"];
 
 /// Starts logging for this process, as text or as JSON. `role` is the name of the service in
 /// traces. Further calls have no effect, so tests may call it too.
@@ -49,7 +46,7 @@ pub fn start(
     let text = filter
         .filter(|text| !text.trim().is_empty())
         .unwrap_or("info");
-    let parsed = EnvFilter::try_new(directives(text)).map_err(|error| {
+    let parsed = EnvFilter::try_new(directives(text, role)).map_err(|error| {
         format!(
             "invalid log filter {LOG_VARIABLE}={text:?}: \
              expected one such as \"info\" or \"info,dn=debug\": {error}"
@@ -109,11 +106,17 @@ impl Logging {
 }
 
 /// Adds the defaults to a filter, and repeats its directives for the modules that have moved.
-fn directives(filter: &str) -> String {
+fn directives(filter: &str, role: &str) -> String {
+    let own = match role {
+        "server" | "up" => format!("kvfs::{role}"),
+        _ => format!("kvfs::{role}_role"),
+    };
+    let of_role = OF_ALL_ROLES.map(|present| (&*own, present));
+
     let mut all = QUIET.to_string();
     for directive in filter.split(',').map(str::trim).filter(|it| !it.is_empty()) {
         let (target, level) = directive.split_once('=').unwrap_or((directive, "trace"));
-        for (former, present) in MOVED {
+        for (former, present) in of_role.into_iter().chain(MOVED) {
             if former.starts_with(target) || target.starts_with(former) {
                 all += &format!(",{present}={level}");
             }
@@ -138,8 +141,11 @@ mod tests {
             ("info,kvfs=debug", true),
             ("kvfs::server::seed=debug", true),
             ("debug,kvfs=warn", false),
+            ("kvfs::server=debug,kvfs::edge_role=warn", true),
+            ("kvfs::dn_role=debug", false),
         ] {
-            let logger = tracing_subscriber::registry().with(EnvFilter::new(directives(filter)));
+            let logger =
+                tracing_subscriber::registry().with(EnvFilter::new(directives(filter, "server")));
             let _guard = subscriber::set_default(logger);
             let is_logged = enabled!(target: "server::cluster::seed", Level::DEBUG);
             assert_eq!(is_logged, expected, "{filter}");

@@ -25,7 +25,7 @@ pub struct Config {
     pub objects: Option<objects::Settings>,
     /// The APIs in front of the object service. Without them, only the handle can use that.
     pub gateway: Option<GatewayConfig>,
-    /// How the other processes are found.
+    /// The way to find the other processes.
     pub peers: Peers,
     /// The secrets that the operator has given.
     pub secrets: Secrets,
@@ -124,7 +124,7 @@ pub struct ClusterConfig {
     pub allows_shared_disk: bool,
     /// The access key of the administrator.
     pub root: Option<NewAccessKey>,
-    /// The buckets to create, and whether everybody can read each.
+    /// The buckets to create, and whether each allows anonymous reads.
     pub buckets: Vec<(String, bool)>,
 }
 
@@ -137,7 +137,7 @@ pub struct Secrets {
     pub old: Option<Secret>,
     /// The token for administration.
     pub admin_token: Option<Secret>,
-    /// Whether administration is open to everybody if there is no token.
+    /// Whether administration needs no credentials if there is no token.
     pub is_admin_open: bool,
     /// The first URL key of a new cluster.
     pub url_key: Option<Secret>,

@@ -70,7 +70,7 @@ struct Parts {
     ports: Arc<Ports>,
     /// The settings for the next start of each machine.
     configs: Mutex<BTreeMap<ProcessId, Config>>,
-    /// How processes have ended on their own, until their next start.
+    /// The exits of processes that were not killed, until their next start.
     exits: Mutex<BTreeMap<ProcessId, Result<Exit, String>>>,
 }
 

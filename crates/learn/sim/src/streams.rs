@@ -194,7 +194,7 @@ fn channel_of(request: &[u8]) -> Channel {
 }
 
 /// The server's end of a connection. The tasks of a process outlive it for a moment, and must not
-/// respond any more.
+/// respond.
 struct FencedSocket {
     socket: DuplexStream,
     process: Arc<Process>,

@@ -23,7 +23,7 @@ const TOTAL_BYTES: usize = 4 * CALLER_BYTES;
 #[derive(Clone, Default)]
 pub(super) struct DocumentBudget(Arc<Mutex<HashMap<String, usize>>>);
 
-/// Room for a document, until this is dropped.
+/// Reserves the memory of a document until it is dropped.
 pub(super) struct DocumentPermit {
     budget: DocumentBudget,
     caller: String,

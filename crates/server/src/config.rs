@@ -146,9 +146,9 @@ pub struct Secrets {
 /// Who may read `/metrics`.
 #[derive(Clone, Debug, Default)]
 pub struct MetricsAccess {
-    /// `false` if nobody may.
+    /// `false` if the path is switched off.
     pub is_served: bool,
-    /// The token that readers must send; `None` if everybody may.
+    /// The token that readers must send; `None` if they need none.
     pub token: Option<Secret>,
 }
 

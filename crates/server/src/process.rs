@@ -60,12 +60,12 @@ impl Exit {
     }
 }
 
-/// What a start has found out for the operator.
+/// The results of a start, for the operator.
 #[derive(Clone, Debug, Default)]
 pub struct Ready {
     /// The name of a server. Empty for the other roles.
     pub name: String,
-    /// What to do about the cluster secret.
+    /// Advice about the cluster secret.
     pub secret_advice: Option<&'static str>,
 }
 

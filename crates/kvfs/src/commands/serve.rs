@@ -34,7 +34,7 @@ pub async fn role(read: Read) -> Result<ExitCode> {
     Ok(exit.code().into())
 }
 
-/// Runs the process until `stop`, and `watch` beside it. If that fails, the process stops too.
+/// Runs the process until `stop`, and runs `watch` meanwhile. Its error stops the process.
 pub async fn run(
     settings: &Settings,
     stop: &CancellationToken,

@@ -392,7 +392,7 @@ pub(crate) mod tests {
         }
     }
 
-    /// A request right after a rejected upload used to fail with "connection closed".
+    /// A request right after a rejected upload must not fail with "connection closed".
     #[tokio::test]
     async fn reads_are_retried_when_the_gateway_closes_the_connection() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

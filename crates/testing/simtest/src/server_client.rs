@@ -1,4 +1,4 @@
-//! A user of one simulated server, who has only its S3 port.
+//! Clients for the S3 port of one simulated server.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What the store does while coordinators or other gateways have a lower [level](domain::level).
+//! Fallbacks for coordinators or other gateways that have a lower [level](domain::level).
 //!
 //! Levels only grow. So after an upgrade, none of these functions sends a request.
 

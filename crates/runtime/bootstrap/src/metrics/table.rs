@@ -13,7 +13,7 @@ use super::{Labels, Metrics};
 /// The name of a metric, its help text, and its value in a sample `T`.
 pub type Row<T> = (&'static str, &'static str, Value<T>);
 
-/// Numbers by the value of a label. Whoever makes them must limit how many there are.
+/// Numbers by the value of a label. Their source must limit how many there are.
 pub type ByLabel = BTreeMap<String, u64>;
 
 /// The type of a metric, and the function that computes it.

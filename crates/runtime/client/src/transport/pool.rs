@@ -35,7 +35,7 @@ const READ_BYTES: usize = 128 << 10;
 /// The most addresses with connections. A further one closes those that are not in use.
 const MAX_ADDRESSES: usize = 1024;
 
-/// How connections are kept.
+/// The limits for idle connections.
 #[derive(Clone, Copy)]
 pub(crate) struct PoolSettings {
     /// An idle connection is closed after this time.

@@ -18,7 +18,7 @@ use super::{Iam, has_code};
 /// The name of the inline policy with the rights for buckets.
 pub(crate) const BUCKETS: &str = "kvfs-buckets";
 
-/// What readers can do. The public can only read objects whose names it knows.
+/// The actions of readers. The public can only read objects whose names it knows.
 pub(crate) const READ: &[&str] = &[
     "s3:GetObject",
     "s3:GetObjectVersion",
@@ -29,7 +29,7 @@ pub(crate) const READ: &[&str] = &[
     "s3:ListBucketVersions",
 ];
 
-/// What writers can do in addition.
+/// The further actions of writers.
 pub(crate) const WRITE: &[&str] = &[
     "s3:PutObject",
     "s3:PutObjectTagging",

@@ -25,6 +25,7 @@ pub mod located;
 pub mod merkle;
 pub mod names;
 pub mod network;
+pub mod outlook;
 pub mod packets;
 pub mod peer_auth;
 pub mod placement;

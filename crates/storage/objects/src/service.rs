@@ -11,6 +11,7 @@ use api::{MetaError, Metadata, Query, pace};
 use datapath::{Connect, LateAck, Nodes};
 use domain::change::{Change, Outcome, Precondition, Refusal};
 use domain::chunking::ChunkMode;
+use domain::outlook::{self, Store};
 use domain::policy::Redundancy;
 use domain::record::{BucketRow, ObjectName};
 use domain::view::{ClusterView, Health, NodeView};
@@ -200,20 +201,20 @@ impl Objects {
         if let Some(reason) = &view.outdated {
             return Some(reason.clone());
         }
-        let takes = |node: &&NodeView| node.incarnation.is_some() && node.health != Health::Down;
-        let takers = view.nodes.iter().filter(takes).count();
-        let wanted = usize::from(
-            self.inner
-                .settings
-                .possible(self.inner.settings.write_quorum, &view.nodes),
-        );
-        if takers < wanted {
-            return Some(format!(
-                "{takers} data nodes are known, formatted and up, {wanted} are needed"
-            ));
-        }
+
+        // The lease shows whether the voters work. A full store stays ready for reads and deletes.
+        let settings = &self.inner.settings;
+        let store = Store {
+            disks: view.nodes.iter().map(outlook::Disk::of).collect(),
+            write_quorum: settings.possible(settings.write_quorum, &view.nodes),
+            ..Store::default()
+        };
         drop(view);
-        self.not_readable()
+        store
+            .without(|_| false)
+            .reasons
+            .pop()
+            .or_else(|| self.not_readable())
     }
 
     /// Returns the reason why this gateway cannot read at present, whichever nodes are up.

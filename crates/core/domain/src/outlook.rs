@@ -1,0 +1,293 @@
+//! Predicts what the loss of some servers does to reads, writes and votes.
+//!
+//! | | Needs |
+//! |---|---|
+//! | votes | more than half of the voters |
+//! | reads | the votes, and one copy or K shards of everything |
+//! | writes | the votes, and W disks with room, in W failure domains or in all that are up |
+//!
+//! Example: two servers have two disks each, and the first has the only vote. Without the second,
+//! the store goes on. Without the first, all copies are still there, but nothing can be read.
+//!
+//! Readiness, the status, `kvfs cluster check` and the choice of voters call [`Store::without`], so
+//! they cannot disagree. A "yes" is never a guess. A "no" for reads can be too careful, if only the
+//! margin of the data is known, because the loss of one disk then counts as that of its domain.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::view::{Health, NodeView};
+use crate::{NodeId, Scheme};
+
+/// The facts that a prediction needs.
+#[derive(Clone, Debug, Default)]
+pub struct Store {
+    /// The disks whose copies count, and that were up when `margin` was computed.
+    pub disks: Vec<Disk>,
+    /// Empty if the caller knows that the metadata work.
+    pub voters: Vec<Voter>,
+    /// The number of copies that a put must make durable.
+    pub write_quorum: u8,
+    /// The fewest failure domains of `disks` whose loss makes something unreadable. `None` if there
+    /// is no data.
+    pub margin: Option<usize>,
+    /// Where all chunks and stripes are, if their records were read. Then `margin` is not used.
+    pub placements: Option<BTreeSet<Placement>>,
+}
+
+/// A disk of a [`Store`].
+#[derive(Clone, Debug)]
+#[expect(missing_docs)]
+pub struct Disk {
+    pub id: NodeId,
+    pub server: String,
+    pub domain: String,
+    /// `false` if it has failed since the margin was computed, or may have.
+    pub answers: bool,
+    /// `false` while it is drained.
+    pub accepts: bool,
+    pub has_room: bool,
+}
+
+/// A server that votes on the metadata.
+#[derive(Clone, Debug)]
+#[expect(missing_docs)]
+pub struct Voter {
+    pub server: String,
+    /// `false` if it is down, is far behind, or has lost its metadata.
+    pub works: bool,
+    /// `false` if it would refuse puts as the leader.
+    pub has_room: bool,
+}
+
+/// The disks of one or more chunks or stripes.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Placement {
+    /// The disks that have each file. A chunk has one file, and a stripe one for each shard.
+    pub files: Vec<BTreeSet<NodeId>>,
+    /// The number of files that a read needs.
+    pub needed: usize,
+}
+
+/// A prediction.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct Outlook {
+    /// Whether every object can be read.
+    pub can_read: bool,
+    /// Whether puts of any size succeed, in every bucket.
+    pub can_write: bool,
+    /// Whether the remaining disks are known to have every object, with or without a majority.
+    pub has_all_data: bool,
+    /// The number of further voters that may fail. `None` without a majority.
+    pub spare_votes: Option<u32>,
+    /// Why reads or writes fail.
+    pub reasons: Vec<String>,
+}
+
+impl Outlook {
+    /// Returns whether clients notice nothing.
+    pub fn goes_on(&self) -> bool {
+        self.can_read && self.can_write
+    }
+}
+
+impl Disk {
+    /// Describes a node as a server of its own, with room.
+    pub fn of(node: &NodeView) -> Self {
+        Self {
+            id: node.id,
+            server: node.addr.clone(),
+            domain: if node.domain.is_empty() {
+                node.addr.clone()
+            } else {
+                node.domain.clone()
+            },
+            answers: node.health != Health::Down,
+            accepts: node.site().is_some(),
+            has_room: true,
+        }
+    }
+}
+
+impl Store {
+    /// Returns what works without the servers for which `is_gone` is true.
+    pub fn without(&self, is_gone: impl Fn(&str) -> bool) -> Outlook {
+        let (left, failed): (Vec<_>, Vec<_>) = self
+            .disks
+            .iter()
+            .partition(|it| it.answers && !is_gone(&it.server));
+        let voters: Vec<_> = self
+            .voters
+            .iter()
+            .filter(|it| it.works && !is_gone(&it.server))
+            .collect();
+        let votes = self.spare_votes(voters.len());
+        let of_reads = self.read_problem(&left, &failed);
+        let of_writes = self.write_problem(&left, &voters);
+
+        Outlook {
+            can_read: votes.is_ok() && of_reads.is_none(),
+            can_write: votes.is_ok() && of_writes.is_none(),
+            has_all_data: of_reads.is_none(),
+            spare_votes: votes.as_ref().ok().copied(),
+            reasons: [votes.err(), of_reads, of_writes]
+                .into_iter()
+                .flatten()
+                .collect(),
+        }
+    }
+
+    fn spare_votes(&self, left: usize) -> Result<u32, String> {
+        let all = self.voters.len();
+        let majority = (all / 2 + 1).min(all);
+
+        match left.checked_sub(majority) {
+            Some(spare) => Ok(spare as u32),
+            None => Err(format!(
+                "the metadata need {majority} of {all} votes, and have {left}"
+            )),
+        }
+    }
+
+    fn read_problem(&self, left: &[&Disk], failed: &[&Disk]) -> Option<String> {
+        let Some(placements) = &self.placements else {
+            return (self.margin? <= count_domains(failed))
+                .then(|| "the remaining disks may lack some objects".into());
+        };
+
+        let left: BTreeSet<_> = left.iter().map(|it| it.id).collect();
+        let is_unreadable = |placement: &Placement| {
+            let readable = placement.files.iter().filter(|it| !it.is_disjoint(&left));
+            readable.count() < placement.needed
+        };
+        placements
+            .iter()
+            .any(is_unreadable)
+            .then(|| "the remaining disks lack some objects".into())
+    }
+
+    fn write_problem(&self, left: &[&Disk], voters: &[&Voter]) -> Option<String> {
+        if !voters.is_empty() && voters.iter().all(|it| !it.has_room) {
+            return Some("no voter has room for more metadata".into());
+        }
+
+        let quorum = usize::from(self.write_quorum);
+        let up: Vec<_> = left.iter().copied().filter(|it| it.accepts).collect();
+        if up.len() < quorum {
+            return Some(format!(
+                "{quorum} disks are needed for a put, with {} up",
+                up.len()
+            ));
+        }
+
+        let with_room: Vec<_> = up.iter().copied().filter(|it| it.has_room).collect();
+        (with_room.len() < quorum || count_domains(&with_room) < count_domains(&up).min(quorum))
+            .then(|| "too few disks have room for a put".into())
+    }
+}
+
+/// Returns the failure domains that can get more shards of a stripe than it may lose. `disks` has
+/// the number of disks in each domain. Placement gives each domain one shard in each round.
+pub fn overloaded_domains<'a>(scheme: Scheme, disks: &BTreeMap<&'a str, usize>) -> Vec<&'a str> {
+    let parity = scheme.parity();
+    let harmless: usize = disks.values().map(|count| parity.min(*count)).sum();
+    let overloaded = disks
+        .iter()
+        .filter(|(_, count)| harmless < scheme.shards() && **count > parity);
+    overloaded.map(|(domain, _)| *domain).collect()
+}
+
+fn count_domains(disks: &[&Disk]) -> usize {
+    disks
+        .iter()
+        .map(|it| &it.domain)
+        .collect::<BTreeSet<_>>()
+        .len()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A disk is its server, its domain, and `F` if it is full or `D` if it is drained.
+    fn store(disks: &str, voters: &str, margin: usize) -> Store {
+        let disk = |(id, word): (_, &str)| Disk {
+            id: NodeId(id),
+            server: word[..1].into(),
+            domain: word[1..2].into(),
+            answers: true,
+            accepts: !word.ends_with('D'),
+            has_room: !word.ends_with('F'),
+        };
+        Store {
+            disks: (0..).zip(disks.split(' ')).map(disk).collect(),
+            voters: voters
+                .chars()
+                .map(|it| Voter {
+                    server: it.into(),
+                    works: it != '?',
+                    has_room: it != 'F',
+                })
+                .collect(),
+            write_quorum: 2,
+            margin: Some(margin),
+            placements: None,
+        }
+    }
+
+    #[test]
+    fn predicts_reads_and_writes() {
+        #[rustfmt::skip]
+        let table = [
+            // case                       disks             voters margin gone  read   write
+            ("one of three",              "a1 b2 c3",       "abc", 3,     "a",  true,  true),
+            ("two of three",              "a1 b2 c3",       "abc", 3,     "ab", false, false),
+            ("a vote is dead already",    "a1 b2 c3",       "ab?", 3,     "a",  false, false),
+            ("the second of two",         "a1 a1 b2 b2",    "a",   2,     "b",  true,  true),
+            ("the first of two",          "a1 a1 b2 b2",    "a",   2,     "a",  false, false),
+            ("one disk is left",          "a1 b2",          "a",   2,     "b",  true,  false),
+            ("the last copy",             "a1 b2 c3",       "abc", 1,     "c",  false, true),
+            ("a rack",                    "a1 b1 c2 d3",    "acd", 2,     "ab", true,  true),
+            ("a rack with two votes",     "a1 b1 c2 d3",    "abc", 2,     "ab", false, false),
+            ("the second domain is full", "a1 a1 b2F c3",   "abc", 3,     "c",  true,  false),
+            ("the other voters are full", "a1 b2 c3",       "aFF", 3,     "a",  true,  false),
+            ("a drained disk",            "a1 b2D c3",      "abc", 3,     "c",  true,  false),
+        ];
+        for (case, disks, voters, margin, gone, can_read, can_write) in table {
+            let found = store(disks, voters, margin).without(|it| gone.contains(it));
+            assert_eq!(
+                (found.can_read, found.can_write),
+                (can_read, can_write),
+                "{case}"
+            );
+            assert_eq!(found.reasons.is_empty(), found.goes_on(), "{case}");
+        }
+    }
+
+    #[test]
+    fn placements_show_which_server_is_needed() {
+        let mut store = store("a1 a1 a1 a1 b2 c3", "abc", 1);
+        let files = (0..6).map(|id| [NodeId(id)].into()).collect();
+        store.placements = Some([Placement { files, needed: 4 }].into());
+        let can_read = ["a", "b", "c"].map(|name| store.without(|it| it == name).can_read);
+        assert_eq!(can_read, [false, true, true]);
+    }
+
+    #[test]
+    fn finds_domains_with_too_many_shards() {
+        for (counts, expected) in [
+            ([2, 2, 2], ""),
+            ([9, 2, 2], ""),
+            ([4, 1, 1], "a"),
+            ([3, 3, 1], "ab"),
+        ] {
+            let disks = ["a", "b", "c"].into_iter().zip(counts).collect();
+            assert_eq!(
+                overloaded_domains("4+2".parse().unwrap(), &disks).concat(),
+                expected
+            );
+        }
+    }
+}

@@ -31,7 +31,8 @@ pub struct NodeView {
     pub addr: String,
     /// The incarnation of its directory. `None` until it is stamped, and after it is lost.
     pub incarnation: Option<Incarnation>,
-    /// The smallest boot counter that this directory can have.
+    /// The smallest boot counter that this directory can have. 0 before it was used, and after an
+    /// operator has given it up.
     pub boot: u64,
     /// `In` if it accepts new chunks.
     pub state: NodeState,
@@ -91,6 +92,12 @@ impl NodeView {
             class: ClassId::default(),
             weight: 1,
         }
+    }
+
+    /// Returns whether a small store keeps its write quorum because of this node. A failure must
+    /// not lower the quorum, so only an operator ends this: by a drain, or by giving the node up.
+    pub fn counts_for_quorum(&self) -> bool {
+        self.state == NodeState::In && (self.incarnation.is_some() || self.boot > 0)
     }
 
     /// The directory that requests to the node are meant for.

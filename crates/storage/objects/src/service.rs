@@ -95,15 +95,12 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// Returns the quorum that a write needs in place of `wanted`. Nodes that are down or lost
-    /// count too: a failure must not lower the quorum. A new node counts once it has a stamp.
+    /// Returns the quorum that a write needs in place of `wanted`.
     pub(crate) fn possible(&self, wanted: u8, nodes: &[NodeView]) -> u8 {
         if !self.begins_small {
             return wanted;
         }
-        let used = nodes
-            .iter()
-            .filter(|it| it.incarnation.is_some() || it.boot > 0);
+        let used = nodes.iter().filter(|it| it.counts_for_quorum());
         used.take(wanted.into()).count().max(1) as u8
     }
 }

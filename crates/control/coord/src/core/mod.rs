@@ -24,7 +24,7 @@ use datapath::Connect;
 use domain::NodeId;
 use domain::layout::Layout;
 use domain::record::ClusterRow;
-use domain::registry::NodeRow;
+use domain::registry::{Loss, LossCause, NodeRow};
 use domain::urlkey::UrlKey;
 use domain::view::{ClusterView, Health, NodeView};
 use meta::{Command, Reply, StorageError, Tables, query};
@@ -344,7 +344,11 @@ impl Core {
                 .unwrap_or(Health::Suspect)
         };
 
-        let view = |(id, row): (NodeId, domain::registry::NodeRow)| {
+        let given_up = given_up(&rows);
+        let view = |(id, mut row): (NodeId, NodeRow)| {
+            if given_up.contains(&id) {
+                row.boot = 0;
+            }
             NodeView::of(id, row, health(&id), cluster.generation)
         };
         let nodes: Vec<_> = rows.into_iter().map(view).collect();
@@ -416,6 +420,21 @@ impl Core {
         let cluster = cluster
             .ok_or_else(|| AdminError::Unavailable("the cluster is not initialized yet".into()))?;
         Ok((cluster, query::nodes(&tables)?))
+    }
+}
+
+/// Returns the lost nodes, if an operator must have given them up. The heartbeat never gives up
+/// half of the nodes.
+fn given_up(nodes: &[(NodeId, NodeRow)]) -> BTreeSet<NodeId> {
+    let is_decided = |loss: Loss| matches!(loss.cause, LossCause::Silent | LossCause::Replaced);
+    let lost = nodes
+        .iter()
+        .filter(|(_, row)| row.lost.is_some_and(is_decided));
+    let lost: BTreeSet<_> = lost.map(|(id, _)| *id).collect();
+    if 2 * lost.len() >= nodes.len() {
+        lost
+    } else {
+        BTreeSet::new()
     }
 }
 

@@ -207,6 +207,11 @@ impl Process {
         let settings = coord::Settings {
             url_key,
             sealer: keys.sealer,
+            begins_small: self
+                .config
+                .objects
+                .as_ref()
+                .is_some_and(|it| it.begins_small),
             backup_key: keys.cluster.map(BackupKey::derive),
             ..loops.clone()
         };

@@ -183,7 +183,7 @@ impl Coordinator {
         find(&nodes, addr)?;
         let command = Command::RemoveNode {
             addr: addr.to_string(),
-            copies: self.core.settings.copies,
+            copies: self.core.settings.fewest_nodes(),
         };
         self.core.decide(command).await?;
         Ok(self.core.refresh_view().await?)
@@ -223,7 +223,7 @@ impl Coordinator {
         let command = Command::DrainNode {
             addr: addr.to_string(),
             drain,
-            copies: self.core.settings.copies,
+            copies: self.core.settings.fewest_nodes(),
         };
         self.core.change_node(command).await
     }

@@ -49,9 +49,10 @@ pub struct Settings {
     pub sealer: Sealer,
     /// A lease that is not renewed for this long is removed.
     pub lease_timeout: Duration,
-    /// Default number of replicas of a chunk. At least this many nodes must remain when one is
-    /// removed.
+    /// Default number of replicas of a chunk.
     pub copies: u8,
+    /// Whether the store works with fewer nodes than `copies`. Then it can also shrink to one.
+    pub begins_small: bool,
     /// Interval between two probes of a node.
     pub probe_every: Duration,
     /// Interval between two witnesses for a node's directory.
@@ -91,6 +92,13 @@ pub struct Settings {
     pub has_bucket_metrics: bool,
 }
 
+impl Settings {
+    /// Returns the number of nodes that must remain when one is drained or removed.
+    pub(crate) fn fewest_nodes(&self) -> u8 {
+        if self.begins_small { 1 } else { self.copies }
+    }
+}
+
 impl Default for Settings {
     fn default() -> Self {
         Self {
@@ -99,6 +107,7 @@ impl Default for Settings {
             sealer: Sealer::default(),
             lease_timeout: Duration::from_secs(60),
             copies: 1,
+            begins_small: false,
             probe_every: Duration::from_secs(1),
             witness_every: Duration::from_secs(10),
             repair_after: Duration::from_secs(15 * 60),

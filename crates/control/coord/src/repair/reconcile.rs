@@ -265,6 +265,8 @@ impl Reconciler {
                 core.repair.lock().moves_from = Some(now + core.settings.rebalance_after);
             }
             let limits = self.limits(&cluster, limit.is_some(), now);
+            // With fewer nodes than copies, all units wait, and a drain must still release them.
+            let is_shrinking = layout.members() < layout.nodes().len();
             let page = query::repair_page(&tables, after.as_deref(), PAGE)?;
             for entry in page.rows {
                 let most_bytes = if is_urgent(Some(entry.rank)) {
@@ -276,8 +278,8 @@ impl Reconciler {
                     || tasks.len() >= BATCH_UNITS
                     || skipped > tasks.len()
                     || surplus.len() >= release_units;
-                let is_over =
-                    entry.rank == Rank::Waiting || entry.rank == Rank::Misplaced && !limits.moves;
+                let is_over = entry.rank == Rank::Waiting && !is_shrinking
+                    || entry.rank >= Rank::Misplaced && !limits.moves;
                 if is_full || is_over {
                     return Ok((tasks, surplus, layout));
                 }

@@ -1,5 +1,7 @@
 //! Problems that do not affect the data yet, but leave less between it and a loss.
 
+use std::fmt::Display;
+
 use serde::{Deserialize, Serialize};
 
 /// The text of [`WarningCode::SecretUnconfirmed`].
@@ -13,11 +15,63 @@ pub const KEEP_THE_SECRET: &str = "keep a copy of the cluster secret on another 
 pub struct Warning {
     /// Its kind.
     pub code: WarningCode,
-    /// The address of the coordinator or node, or the name of the bucket. Empty if it concerns
-    /// none.
+    /// The address of the coordinator or node, or the name of the server or bucket. Empty if it
+    /// concerns none.
     pub subject: String,
-    /// A full sentence for people.
+    /// A full sentence for people. It ends with the text of `next`.
     pub text: String,
+    /// What to do about it, if that is known.
+    #[serde(default)]
+    pub next: Option<Step>,
+}
+
+/// The next step of an operator.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct Step {
+    /// The instruction, with the condition under which the command is right.
+    pub text: String,
+    /// A complete command line for any server. `None` if no command helps.
+    pub command: Option<String>,
+}
+
+impl Step {
+    /// Returns a step without a command, such as mounting a disk.
+    pub fn by_hand(text: impl Into<String>) -> Self {
+        Self {
+            text: text.into(),
+            command: None,
+        }
+    }
+
+    /// Returns a step whose text ends with its command, as in "If it is new, run" and `kvfs …`.
+    pub fn run(text: impl Display, command: impl Display) -> Self {
+        Self {
+            text: format!("{text} `{command}`"),
+            command: Some(command.to_string()),
+        }
+    }
+}
+
+impl Warning {
+    /// Returns a warning without a next step.
+    pub fn new(code: WarningCode, subject: impl Display, problem: impl Into<String>) -> Self {
+        Self {
+            code,
+            subject: subject.to_string(),
+            text: problem.into(),
+            next: None,
+        }
+    }
+
+    /// Adds the next step.
+    pub fn then(self, step: Step) -> Self {
+        Self {
+            text: format!("{}: {}", self.text, step.text),
+            next: Some(step),
+            ..self
+        }
+    }
 }
 
 /// The lines that servers add to the status.
@@ -72,6 +126,18 @@ pub enum WarningCode {
     ServerConflict,
     /// A recovery has given up an encryption key, so its objects cannot be read.
     KeyLost,
+    /// A server does not answer.
+    ServerDown,
+    /// A server answers the others, but serves no clients.
+    ServerUnready,
+    /// A disk of a running server has failed or is missing.
+    DiskFailed,
+    /// A running server has an empty or changed disk that the cluster does not use.
+    DiskUnused,
+    /// The clock of a server differs from those of the others.
+    ClockSkew,
+    /// An erasure coding scheme needs more disks or failure domains than the store has.
+    SchemeMisfit,
     /// A kind that only a later version knows.
     #[serde(other)]
     Unknown,
@@ -79,7 +145,7 @@ pub enum WarningCode {
 
 impl WarningCode {
     /// All kinds that this version reports, with their names in JSON and metrics.
-    pub const ALL: [(Self, &str); 18] = [
+    pub const ALL: [(Self, &str); 24] = [
         (Self::CoordinatorDown, "coordinator-down"),
         (Self::CoordinatorFull, "coordinator-full"),
         (Self::CoordinatorDiffers, "coordinator-differs"),
@@ -98,5 +164,11 @@ impl WarningCode {
         (Self::ServerSettings, "server-settings"),
         (Self::ServerConflict, "server-conflict"),
         (Self::KeyLost, "key-lost"),
+        (Self::ServerDown, "server-down"),
+        (Self::ServerUnready, "server-unready"),
+        (Self::DiskFailed, "disk-failed"),
+        (Self::DiskUnused, "disk-unused"),
+        (Self::ClockSkew, "clock-skew"),
+        (Self::SchemeMisfit, "scheme-misfit"),
     ];
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::{Result, bail};
-use api::warning::{Notices, Warning, WarningCode};
+use api::warning::{Notices, Step, Warning, WarningCode};
 use membership::gossip::{self, Answers};
 use membership::{LogEnd, conflicts, names, secret};
 use tokio::time::MissedTickBehavior;
@@ -195,10 +195,12 @@ fn own_notices(state: &State, has_peers: bool) -> Notices {
                 .into(),
         );
     }
-    let warning = |problem| Warning {
-        code: WarningCode::ServerSettings,
-        subject: name.clone(),
-        text: format!("server {name}: {problem}"),
+    let warning = |problem| {
+        Warning::new(
+            WarningCode::ServerSettings,
+            name,
+            format!("server {name}: {problem}"),
+        )
     };
     Notices {
         warnings: problems.into_iter().map(warning).collect(),
@@ -217,11 +219,8 @@ fn all_notices(state: &State) -> Notices {
         all.warnings.extend(report.notices.warnings);
         all.notes.extend(report.notices.notes);
     }
-    all.warnings.extend(weak_secret(state).map(|text| Warning {
-        code: WarningCode::ServerSettings,
-        subject: String::new(),
-        text: text.into(),
-    }));
+    all.warnings
+        .extend(weak_secret(state).map(|text| Warning::new(WarningCode::ServerSettings, "", text)));
     for (address, other) in state.gossiper.strangers() {
         let name = &other.profile.name;
         let text = if other.profile.is_foreign_to(&state.book.own()) {
@@ -229,15 +228,11 @@ fn all_notices(state: &State) -> Notices {
                 "the server {name} at {address} has this secret, but belongs to another cluster"
             )
         } else {
-            format!(
-                "the machine at {address} is a clone of the server {name}, or has its name: stop it"
-            )
+            format!("the machine at {address} is a clone of the server {name}, or has its name")
         };
-        all.warnings.push(Warning {
-            code: WarningCode::ServerConflict,
-            subject: address,
-            text,
-        });
+        let step = Step::by_hand(format!("stop the server at {address}"));
+        all.warnings
+            .push(Warning::new(WarningCode::ServerConflict, address, text).then(step));
     }
     all
 }

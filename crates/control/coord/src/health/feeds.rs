@@ -65,11 +65,7 @@ pub(crate) fn report(
 ) -> Result<(Vec<CursorInfo>, Vec<Warning>), StorageError> {
     let (mut readers, mut full, mut behind) = (Vec::new(), Vec::new(), Vec::new());
     for (bucket, feed) in feed::all(tables)?.iter().filter(|it| !it.1.is_closed) {
-        let warning = |code, text| Warning {
-            code,
-            subject: bucket.to_string(),
-            text,
-        };
+        let warning = |code, text: String| Warning::new(code, bucket, text);
         let about_limit = of_history(feed).map(|it| format!("the history of bucket {bucket} {it}"));
         full.extend(about_limit.map(|text| warning(WarningCode::HistoryFull, text)));
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use api::MetaError;
 use api::repair::DataReport;
-use api::warning::{Warning, WarningCode as Code};
+use api::warning::{Step, Warning, WarningCode as Code};
 use consensus::MemberStatus;
 use domain::NodeId;
 use domain::record::{ClusterRow, Paused};
@@ -34,28 +34,13 @@ pub(crate) fn all(
         return Ok(Vec::new());
     }
     let mut warnings = core.notices.lock().warnings.clone();
-    let mut warn = |code, subject: &str, text| {
-        let subject = subject.to_string();
-        warnings.push(Warning {
-            code,
-            subject,
-            text,
-        });
-    };
-
     for member in core.group.members() {
-        if let Some((code, problem)) = of_member(core, &member) {
-            let text = match member.address.as_str() {
-                "" => format!("the coordinator {problem}"),
-                address => format!("coordinator {address} {problem}"),
-            };
-            warn(code, &member.address, text);
-        }
+        warnings.extend(of_member(core, &member));
     }
     if let Some(problem) = of_backups(core, tables)? {
-        warn(Code::BackupFails, "", problem);
+        warnings.push(Warning::new(Code::BackupFails, "", problem));
     }
-    of_restores(core, tables, cluster, &mut warn)?;
+    warnings.extend(of_restores(core, tables, cluster)?);
 
     let rows = [
         Table::Objects,
@@ -70,16 +55,19 @@ pub(crate) fn all(
         disks: nodes.len() as u64,
     };
     for text in size.warnings() {
-        warn(Code::NearLimit, "", text);
+        warnings.push(Warning::new(Code::NearLimit, "", text));
     }
     for (host, sharing) in domains::shared_hosts(nodes) {
         let (first, domain) = (&sharing[0].1.addr, domains::domain_of(host, nodes));
         let text = format!(
             "the nodes on {host} can hold several copies of a chunk, so the loss of this machine \
-            can lose data: give them one failure domain, as with `kvfs node relabel {first} \
-            --domain {domain}` or DN_DOMAIN"
+            can lose data"
         );
-        warn(Code::SharedHost, host, text);
+        let step = Step::run(
+            "give them one failure domain, with DN_DOMAIN or as with",
+            format!("kvfs node relabel {first} --domain {domain}"),
+        );
+        warnings.push(Warning::new(Code::SharedHost, host, text).then(step));
     }
 
     let awaited = awaited(core, nodes);
@@ -90,23 +78,27 @@ pub(crate) fn all(
             .and_then(|probe| probe.status)
             .is_some_and(|it| it.is_full())
         {
-            let text =
-                format!("{addr} is full and accepts no chunks: add a node, or make room on it");
-            warn(Code::NodeFull, addr, text);
+            let text = format!("{addr} is full and accepts no chunks");
+            let step = Step::by_hand("add a disk, or make room on it");
+            warnings.push(Warning::new(Code::NodeFull, addr, text).then(step));
         }
         if row.state == NodeState::Draining
             && query::files_on(tables, *id)?.files > 0
-            && let Some(why) = of_moves(cluster, data).or_else(|| awaited.clone())
+            && let Some(why) = of_moves(core, cluster, data).or_else(|| awaited.clone())
         {
-            warn(
+            warnings.push(Warning::new(
                 Code::DrainWaits,
                 addr,
                 format!("the drain of {addr} waits: {why}"),
-            );
+            ));
         }
     }
     if let Some(why) = awaited.filter(|_| data.critical + data.reduced > 0) {
-        warn(Code::RepairWaits, "", format!("repairs wait: {why}"));
+        warnings.push(Warning::new(
+            Code::RepairWaits,
+            "",
+            format!("repairs wait: {why}"),
+        ));
     }
     Ok(warnings)
 }
@@ -129,7 +121,7 @@ pub(crate) fn backup_age(core: &Core, tables: &dyn Tables) -> Result<Option<Dura
 }
 
 /// Returns why a member takes no part, if so.
-fn absence(core: &Core, member: &MemberStatus) -> Option<String> {
+pub(super) fn absence(core: &Core, member: &MemberStatus) -> Option<String> {
     if let Some(why) = &member.rolled_back {
         return Some(format!("takes no part: {why}"));
     }
@@ -146,13 +138,21 @@ fn absence(core: &Core, member: &MemberStatus) -> Option<String> {
     })
 }
 
-fn of_member(core: &Core, member: &MemberStatus) -> Option<(Code, String)> {
+fn of_member(core: &Core, member: &MemberStatus) -> Option<Warning> {
+    let warning = |code, problem: &str| {
+        let text = match member.address.as_str() {
+            "" => format!("the coordinator {problem}"),
+            address => format!("coordinator {address} {problem}"),
+        };
+        Warning::new(code, &member.address, text)
+    };
     if let Some(absence) = absence(core, member) {
-        return Some((Code::CoordinatorDown, absence));
+        return Some(warning(Code::CoordinatorDown, &absence));
     }
     if member.differs {
-        let text = "has other metadata than another coordinator: keep all their directories";
-        return Some((Code::CoordinatorDiffers, text.into()));
+        let text = "has other metadata than another coordinator";
+        let step = Step::by_hand("keep all their directories");
+        return Some(warning(Code::CoordinatorDiffers, text).then(step));
     }
     let text = if member.leader && core.full.load(std::sync::atomic::Ordering::Relaxed) {
         "has a full disk, and refuses puts"
@@ -162,7 +162,8 @@ fn of_member(core: &Core, member: &MemberStatus) -> Option<(Code, String)> {
             .filter(|free| *free < core.settings.reserve_bytes)?;
         "has a full disk, and will stop when nothing is left"
     };
-    Some((Code::CoordinatorFull, text.into()))
+    let step = Step::by_hand("make room for its data directory");
+    Some(warning(Code::CoordinatorFull, text).then(step))
 }
 
 fn of_backups(core: &Core, tables: &dyn Tables) -> Result<Option<String>, MetaError> {
@@ -194,28 +195,31 @@ fn of_restores(
     core: &Core,
     tables: &dyn Tables,
     cluster: &ClusterRow,
-    warn: &mut impl FnMut(Code, &str, String),
-) -> Result<(), MetaError> {
+) -> Result<Vec<Warning>, MetaError> {
+    let mut warnings = Vec::new();
     let dependencies = Dependencies::read(core, tables)?;
     if !core.settings.node_backups.is_zero() && dependencies.have_changed(tables)? {
         let text = "a backup on the disks is from before a change of a secret or key, and is being \
             replaced: keep the old secret until this warning is gone";
-        warn(Code::BackupOutdated, "", text.into());
+        warnings.push(Warning::new(Code::BackupOutdated, "", text));
     }
     if dependencies.is_secret_unconfirmed {
-        warn(
-            Code::SecretUnconfirmed,
-            "",
-            api::warning::KEEP_THE_SECRET.into(),
+        let step = Step::run(
+            "keep the output of `kvfs cluster secret` on another machine, and then run",
+            "kvfs cluster secret --confirm",
         );
+        warnings.push(Warning {
+            next: Some(step),
+            ..Warning::new(Code::SecretUnconfirmed, "", api::warning::KEEP_THE_SECRET)
+        });
     }
     let rehearsal = core.backups.rehearsal.lock().clone();
     if let Some(problem) = rehearsal.problem {
-        warn(
+        warnings.push(Warning::new(
             Code::RestoreFails,
             "",
             format!("the rehearsal of a restore from the disks has failed: {problem}"),
-        );
+        ));
     }
     for backup in rehearsal
         .left_out
@@ -223,13 +227,14 @@ fn of_restores(
         .filter(|_| cluster.hold_deletes.is_some())
     {
         let text = format!(
-            "the last restore has left out changes that the disks still have, up to {}: \
-            `kvfs cluster recover --entry {}` restores them, and so does `kvfs meta restore` with \
-            this option",
-            recovery::describe(backup),
-            backup.newest().index
+            "the last restore has left out changes that the disks still have, up to {}",
+            recovery::describe(backup)
         );
-        warn(Code::ChangesLeftOut, "", text);
+        let step = Step::run(
+            "to restore them, give this option to `kvfs meta restore`, or on a server run",
+            format!("kvfs cluster recover --entry {}", backup.newest().index),
+        );
+        warnings.push(Warning::new(Code::ChangesLeftOut, "", text).then(step));
     }
     for (path, row) in query::plain_config(tables)? {
         let is_locked = row
@@ -241,21 +246,21 @@ fn of_restores(
                 "objects that were encrypted with {path} cannot be read: the store was recovered \
                 without its secret. If you find that, start with it in KVFS_OLD_CLUSTER_SECRET"
             );
-            warn(Code::KeyLost, &path, text);
+            warnings.push(Warning::new(Code::KeyLost, &path, text));
         }
     }
-    Ok(())
+    Ok(warnings)
 }
 
 /// Returns why no chunk is moved at all, if so.
-fn of_moves(cluster: &ClusterRow, data: &DataReport) -> Option<String> {
+fn of_moves(core: &Core, cluster: &ClusterRow, data: &DataReport) -> Option<String> {
     let why = if cluster.hold_deletes.is_some() {
         "deletes are on hold"
     } else if data.paused != Paused::Nothing {
         "repairs are paused"
     } else if data.rate == 0 {
         "repairs are switched off by the settings"
-    } else if data.waiting > 0 {
+    } else if data.waiting > 0 && !core.settings.begins_small {
         "there are fewer nodes than copies"
     } else {
         return None;

@@ -18,6 +18,7 @@ use tokio::task::JoinSet;
 use crate::backups::{log_backups, node_backups, rehearsal};
 use crate::core::{Core, Repair};
 use crate::deletion::{gc, trim};
+use crate::health::margin;
 use crate::nodes::heartbeat;
 use crate::repair::{audit, damaged_objects, reconcile, scan, scrub};
 use crate::{events, leases, usage};
@@ -90,6 +91,7 @@ async fn lead(core: &Arc<Core>, term: u64) {
     loops.spawn(essential("garbage collection", gc::run(core.clone())));
     loops.spawn(essential("placement scan", scan::run(core.clone())));
     loops.spawn(essential("repairs", reconcile::run(core.clone())));
+    loops.spawn(essential("margin", margin::run(core.clone())));
     loops.spawn(essential("audits", audit::run(core.clone())));
     loops.spawn(essential("scrubbing", scrub::run(core.clone())));
     loops.spawn(essential(
@@ -172,6 +174,7 @@ async fn begin(core: &Arc<Core>, term: u64) -> Result<(), MetaError> {
     *core.repair.lock() = Repair::default();
     *core.check.lock() = CheckReport::default();
     *core.damaged.lock() = None;
+    *core.queue_margin.lock() = None;
     heartbeat::round(core).await?;
 
     *core.leads_since.lock() = core.clock.monotonic();

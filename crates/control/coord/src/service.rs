@@ -67,6 +67,7 @@ impl Coordinator {
                 check: Mutex::default(),
                 check_again: AtomicBool::new(false),
                 damaged: Mutex::default(),
+                queue_margin: Mutex::default(),
                 audits: Mutex::default(),
                 audit_now: Notify::new(),
                 known_layout: Mutex::default(),

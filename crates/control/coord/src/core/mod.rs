@@ -185,6 +185,8 @@ pub(crate) struct Core {
     pub damaged: Mutex<Option<Damaged>>,
     /// Whether an operator has asked for another check while one was running.
     pub check_again: AtomicBool,
+    /// See `health::margin`.
+    pub queue_margin: Mutex<Option<QueueMargin>>,
     /// The inventory audits.
     pub audits: Mutex<Audits>,
     /// Notified when a node should be audited at once.
@@ -445,6 +447,14 @@ fn given_up(nodes: &[(NodeId, NodeRow)]) -> BTreeSet<NodeId> {
     } else {
         BTreeSet::new()
     }
+}
+
+/// The smallest margin in the queue of repairs, without the nodes that were away.
+#[derive(Clone)]
+pub(crate) struct QueueMargin {
+    pub away: BTreeSet<NodeId>,
+    pub epoch: u64,
+    pub margin: u8,
 }
 
 /// The state of the repair.

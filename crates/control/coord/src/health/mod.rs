@@ -20,13 +20,13 @@
 //! was read.
 //!
 //! **How many disks may fail**: a chunk can be read until all failure domains with a replica have
-//! failed. The state machine counts units by this number, and the smallest one decides. Domains
-//! that are down already are subtracted. Nodes on one device fail together, whatever their
+//! failed. The smallest such [`margin`] decides. Nodes on one device fail together, whatever their
 //! labels say.
 
 pub(crate) mod backlog;
 pub(crate) mod feeds;
 mod limits;
+pub(crate) mod margin;
 pub(crate) mod warnings;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,6 +54,8 @@ struct Facts {
     unreachable: u64,
     /// Nodes with files that do not answer, and their failure domains.
     away: BTreeMap<NodeId, String>,
+    /// See [`margin::smallest`].
+    margin: Option<usize>,
     /// Whether so many nodes do not answer that lost copies are not created again.
     too_many_away: bool,
     /// Nodes that were not compared since their last start.
@@ -192,6 +194,7 @@ fn facts(
         totals: totals::totals(tables)?,
         unreachable: 0,
         away: BTreeMap::new(),
+        margin: None,
         too_many_away: core.too_many_nodes_are_away(nodes),
         unaudited: Vec::new(),
         audit_problems: Vec::new(),
@@ -234,27 +237,26 @@ fn facts(
             }
         }
     }
+    drop(audits);
+
+    facts.margin = margin::smallest(core, tables, &facts.totals, facts.domains_away().len())?;
     Ok(facts)
 }
 
 impl Facts {
-    /// Returns the smallest number of failure domains whose loss makes a chunk unreadable, among
-    /// those that can be read. `None` if there are none.
-    fn margin(&self) -> Option<usize> {
-        let readable = self.totals.units.keys();
-        let readable = readable.filter(|standing| standing.rank != Some(Rank::Unreadable));
-        readable.map(|standing| usize::from(standing.margin)).min()
+    /// Returns the margin, or 0 if a unit cannot be read already.
+    fn margin_of_all(&self) -> Option<usize> {
+        let is_unreadable = self
+            .totals
+            .units
+            .keys()
+            .any(|it| it.rank == Some(Rank::Unreadable));
+        if is_unreadable { Some(0) } else { self.margin }
     }
 
     /// Returns the failure domains that are away.
     fn domains_away(&self) -> BTreeSet<&String> {
         self.away.values().collect()
-    }
-
-    /// Returns whether all replicas of a chunk may be on nodes that do not answer.
-    fn may_hide_chunks(&self) -> bool {
-        let away = self.domains_away().len();
-        away > 0 && self.margin().is_some_and(|margin| away >= margin)
     }
 }
 
@@ -262,8 +264,8 @@ impl Facts {
 pub(crate) fn has_copies_to_spare(core: &Core, tables: &dyn Tables) -> Result<bool, MetaError> {
     let facts = facts(core, tables, &query::nodes(tables)?)?;
     let epoch = query::cluster(tables)?.map_or(0, |row| row.epoch);
-    let failed = facts.domains_away().len() + 1;
-    Ok(facts.placement.is_complete(epoch) && facts.margin().is_none_or(|margin| margin > failed))
+
+    Ok(facts.placement.is_complete(epoch) && facts.margin.is_none_or(|margin| margin > 1))
 }
 
 /// Returns the number of files on nodes that do not answer.
@@ -295,7 +297,7 @@ fn judge(report: &mut DataReport, facts: &Facts, cluster: &ClusterRow, is_planne
         format!("{} cannot be read at present", units(unreadable)),
     );
     found(
-        facts.may_hide_chunks(),
+        facts.margin == Some(0),
         DataState::Unreadable,
         Reason::MayBeUnreadable,
         "so many nodes do not answer that all copies of a chunk can be on them".into(),
@@ -395,16 +397,14 @@ fn units(count: u64) -> String {
 
 /// Returns how many disks may fail at the same time without loss. `None` if there is no data.
 fn disks_may_fail(core: &Core, facts: &Facts, nodes: &[(NodeId, NodeRow)]) -> Option<u32> {
-    let margins = facts.totals.units.keys().map(|standing| standing.margin);
-    let margin = usize::from(margins.min()?);
-    let down = facts.domains_away();
+    let margin = facts.margin_of_all()?;
 
     // The failure domains on each disk, those with most of them first.
     let probes = core.probes.lock();
     let mut disks: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for (id, row) in nodes {
         let domain = domain_of(*id, row);
-        if row.incarnation.is_none() || down.contains(&domain) {
+        if row.incarnation.is_none() || facts.away.contains_key(id) {
             continue;
         }
         let device = probes.get(id).and_then(|probe| probe.status.as_ref());
@@ -415,7 +415,8 @@ fn disks_may_fail(core: &Core, facts: &Facts, nodes: &[(NodeId, NodeRow)]) -> Op
     sizes.sort_unstable_by(|a, b| b.cmp(a));
 
     // The data is lost when `margin` domains have failed.
-    let (mut failed, mut disks) = (down.len(), 0);
+    let mut failed = 0;
+    let mut disks = 0;
     for size in sizes {
         failed += size;
         if failed >= margin {

@@ -1,0 +1,142 @@
+//! Finds how many more failure domains may fail, while some nodes do not answer.
+//!
+//! The state machine counts units by their margin, which includes copies on such nodes. A complete
+//! unit loses one for each domain that is away. A unit that was written meanwhile has no copy
+//! there, and loses nothing. All of those are in the queue of repairs, so their records are read.
+//!
+//! A long queue is read in the background. Its result stays valid while the same nodes are away,
+//! because later puts do not reach them.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::MetaError;
+use domain::NodeId;
+use domain::record::TotalsRow;
+use domain::repair::{self, Rank};
+use meta::{Table, Tables, query};
+
+use crate::core::{Core, QueueMargin};
+use crate::repair::audit;
+
+/// Entries of the queue that are read at once. A report reads no more.
+const PAGE: usize = 512;
+
+/// Shortest pause between two passes.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+
+/// Returns the smallest margin of the readable units on the nodes that answer. `None` if there are
+/// no such units.
+pub(super) fn smallest(
+    core: &Core,
+    tables: &dyn Tables,
+    totals: &TotalsRow,
+    domains_away: usize,
+) -> Result<Option<usize>, MetaError> {
+    let of_queue = if domains_away == 0 {
+        None
+    } else {
+        of_queue(core, tables)?
+    };
+    let readable = totals
+        .units
+        .keys()
+        .filter(|it| it.rank != Some(Rank::Unreadable));
+    let margins = readable.map(|standing| {
+        let recorded = usize::from(standing.margin);
+        match of_queue.filter(|_| standing.rank.is_some()) {
+            Some(found) => recorded.min(found.into()),
+            None => recorded.saturating_sub(domains_away),
+        }
+    });
+    Ok(margins.min())
+}
+
+/// Reads the queue again and again while nodes are away, until it is dropped.
+pub(crate) async fn run(core: Arc<Core>) {
+    loop {
+        let begun = core.clock.monotonic();
+        let away = away(&core);
+        // Without a result, reports use the careful estimate.
+        let found = if away.is_empty() {
+            None
+        } else {
+            pass(&core, &away).await.ok()
+        };
+        *core.queue_margin.lock() = found;
+
+        // Use at most a tenth of a processor, unless other nodes are away by now.
+        let ended = core.clock.monotonic();
+        let next = ended + 10 * ended.saturating_sub(begun);
+        tokio::time::sleep(LOOK_EVERY).await;
+        while core.clock.monotonic() < next && self::away(&core) == away {
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    }
+}
+
+fn of_queue(core: &Core, tables: &dyn Tables) -> Result<Option<u8>, MetaError> {
+    let away = away(core);
+    if tables.count(Table::Repair)? <= PAGE as u64 {
+        return Ok(Some(read_page(core, tables, &away, None)?.0));
+    }
+    let known = core.queue_margin.lock().clone();
+    let epoch = core.layout(tables)?.epoch;
+    Ok(known
+        .filter(|it| it.away == away && it.epoch == epoch)
+        .map(|it| it.margin))
+}
+
+async fn pass(core: &Core, away: &BTreeSet<NodeId>) -> Result<QueueMargin, MetaError> {
+    // One snapshot, because units move within the queue.
+    let tables = core.read().await?;
+    let epoch = core.layout(&tables)?.epoch;
+    let (mut margin, mut after) = read_page(core, &tables, away, None)?;
+    while after.is_some() {
+        tokio::task::yield_now().await;
+        let (of_page, next) = read_page(core, &tables, away, after.as_deref())?;
+        margin = margin.min(of_page);
+        after = next;
+    }
+    Ok(QueueMargin {
+        away: away.clone(),
+        epoch,
+        margin,
+    })
+}
+
+/// Returns the smallest margin in a page of the queue, and where the next page begins.
+fn read_page(
+    core: &Core,
+    tables: &dyn Tables,
+    away: &BTreeSet<NodeId>,
+    after: Option<&[u8]>,
+) -> Result<(u8, Option<Vec<u8>>), MetaError> {
+    // Without nodes that accept files, a plan computes no placement.
+    let mut reachable = core.layout(tables)?.without(|_| true);
+    for node in reachable.nodes_mut() {
+        node.incarnation = node.incarnation.filter(|_| !away.contains(&node.id));
+    }
+
+    let page = query::repair_page(tables, after, PAGE)?;
+    let mut margin = u8::MAX;
+    for queued in page.rows.iter().filter(|it| it.rank != Rank::Unreadable) {
+        if let Some(row) = query::unit(tables, queued.at)? {
+            let (class, unit) = queued.at;
+            margin = margin.min(repair::plan(class, &unit, &row, &reachable).margin);
+        }
+    }
+    Ok((margin, page.next))
+}
+
+/// Returns the nodes whose copies count, and that do not answer.
+fn away(core: &Core) -> BTreeSet<NodeId> {
+    let present: BTreeSet<_> = audit::present(core).into_iter().map(|(id, _)| id).collect();
+    let view = core.view.borrow();
+    let counted = view.nodes.iter().filter(|it| it.incarnation.is_some());
+    counted
+        .map(|it| it.id)
+        .filter(|id| !present.contains(id))
+        .collect()
+}

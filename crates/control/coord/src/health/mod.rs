@@ -124,6 +124,10 @@ pub(crate) fn report(
         report.arriving = arriving(core, tables, report.reduced)?;
         report.reduced -= report.arriving;
     }
+    // Two disks are a size of their own: each has everything, and either may fail.
+    if core.settings.begins_small && nodes.len() == 2 && facts.margin == Some(2) {
+        report.waiting = 0;
+    }
     report.coordinators_may_fail = Some(warnings::coordinators_may_fail(core));
     {
         let now = core.clock.monotonic();

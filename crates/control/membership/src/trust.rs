@@ -38,7 +38,8 @@ pub fn derive(secret: &Secret, purpose: &str) -> Secret {
         .unwrap_or_else(|_| unreachable!("64 digits are long enough"))
 }
 
-/// Creates a certificate for the server `name`. It does not expire, so a wrong clock does no harm.
+/// Creates a certificate for the server `name`. It is valid from 1970 on and does not expire, so a
+/// wrong clock does no harm.
 pub fn certificates(secret: &Secret, name: &str) -> Result<Certificates, rcgen::Error> {
     let seed = bytes(secret, "certificate authority");
     let authority_key = KeyPair::try_from([ED25519_HEAD, &seed].concat())?;
@@ -46,11 +47,13 @@ pub fn certificates(secret: &Secret, name: &str) -> Result<Certificates, rcgen::
     authority
         .distinguished_name
         .push(DnType::CommonName, "kvfs cluster");
+    authority.not_before = rcgen::date_time_ymd(1970, 1, 1);
     authority.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
 
     let host = |address: &str| address.split(':').next().unwrap_or_default().to_string();
     let mut own = CertificateParams::new([host(&names::of_server(name)), host(names::ANY)])?;
     own.distinguished_name.push(DnType::CommonName, name);
+    own.not_before = authority.not_before;
     own.extended_key_usages = vec![ServerAuth, ClientAuth];
     let key = KeyPair::generate()?;
     Ok(Certificates {
@@ -66,6 +69,14 @@ pub fn certificates(secret: &Secret, name: &str) -> Result<Certificates, rcgen::
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn certificates_are_valid_for_a_clock_that_was_never_set() {
+        let made = certificates(&Secret::new("0123456789abcdef").unwrap(), "a").unwrap();
+        for der in [made.authority, made.certificate] {
+            assert!(der.windows(13).any(|it| it == b"700101000000Z"));
+        }
+    }
 
     /// Servers of different releases must derive the same values.
     #[test]

@@ -41,5 +41,6 @@ mod verify;
 
 pub use crate::core::{BackupSchedule, Leader, Settings};
 pub use bootstrap::seal;
+pub use health::survey::{Depth, Survey};
 pub use service::Coordinator;
 pub use transport::HttpTransport;

@@ -1,13 +1,15 @@
 //! The coordinator as others use it, and how its loops start and stop.
 
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 
+use api::admin::ClusterStatus;
 use api::background::essential;
 use api::repair::GcReport;
 use api::{Clock, Entropy, MetaError};
 use consensus::Group;
 use datapath::Connect;
+use domain::registry::NodeRow;
 use domain::view::ClusterView;
 use futures_util::future::BoxFuture;
 use meta::query;
@@ -19,6 +21,7 @@ use crate::backups::{node_backups, scheduled_backups};
 use crate::core::gateway_reports::GatewayReports;
 use crate::core::{Backups, Core, Leader, Settings};
 use crate::deletion::gc;
+use crate::health::survey::Survey;
 use crate::leader;
 use crate::repair::audit;
 
@@ -26,8 +29,12 @@ use crate::repair::audit;
 #[derive(Clone)]
 pub struct Coordinator {
     pub(crate) core: Arc<Core>,
+    pub(crate) describe: Arc<OnceLock<Box<Describe>>>,
     _loops: Arc<JoinSet<()>>,
 }
+
+/// Adds what only servers know to a status.
+type Describe = dyn Fn(Survey) -> ClusterStatus + Send + Sync;
 
 impl Coordinator {
     /// Starts a coordinator over a group. Whenever it leads, it initializes the cluster if that is
@@ -73,7 +80,7 @@ impl Coordinator {
                 known_layout: Mutex::default(),
                 backups: Backups::default(),
                 full: AtomicBool::new(false),
-                notices: Mutex::default(),
+
                 gateway_reports: GatewayReports::default(),
             });
 
@@ -89,6 +96,7 @@ impl Coordinator {
             ));
             Ok(Self {
                 core,
+                describe: Arc::default(),
                 _loops: Arc::new(loops),
             })
         })
@@ -116,10 +124,10 @@ impl Coordinator {
         query::cluster(&tables).ok()??.outdated
     }
 
-    /// Returns the addresses of the registered nodes.
-    pub async fn node_addresses(&self) -> Result<Vec<String>, MetaError> {
+    /// Returns the registered nodes.
+    pub async fn nodes(&self) -> Result<Vec<NodeRow>, MetaError> {
         let nodes = query::nodes(&self.core.read().await?)?;
-        Ok(nodes.into_iter().map(|(_, row)| row.addr).collect())
+        Ok(nodes.into_iter().map(|(_, row)| row).collect())
     }
 
     /// Writes all changes to the backups on the data nodes now. Only the leader can.
@@ -135,9 +143,9 @@ impl Coordinator {
         Box::pin(crate::health::backlog::of(&self.core, nodes))
     }
 
-    /// Sets the part of the status that only the servers know.
-    pub fn set_notices(&self, notices: api::warning::Notices) {
-        *self.core.notices.lock() = notices;
+    /// Lets a server complete each status of the leader. Only the first call has an effect.
+    pub fn describe_with(&self, describe: Box<Describe>) {
+        self.describe.get_or_init(|| describe);
     }
 
     /// Collects garbage now, and returns what was done.

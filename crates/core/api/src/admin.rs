@@ -6,6 +6,8 @@ use domain::view::Health;
 use serde::{Deserialize, Serialize};
 
 use crate::repair::{DataReport, GcReport};
+use crate::servers::{Loss, ServerState};
+use crate::verdict::Verdict;
 use crate::warning::Warning;
 
 /// A node, as an operator sees it.
@@ -18,6 +20,9 @@ pub struct NodeInfo {
     pub name: String,
     /// Where it is reached.
     pub addr: String,
+    /// Its server and mount point, as in `a:/mnt/d1`. `None` for the separate roles.
+    #[serde(default)]
+    pub disk: Option<String>,
     /// Whether the node accepts new chunks.
     pub state: NodeState,
     /// Result of the recent probes.
@@ -77,6 +82,15 @@ pub struct ClusterStatus {
     pub cluster_id: String,
     /// The layout's number.
     pub epoch: u64,
+    /// The state in one line, and the next step. `None` if the leader is older.
+    #[serde(default)]
+    pub verdict: Option<Verdict>,
+    /// The servers, if the store consists of `kvfs server`.
+    #[serde(default)]
+    pub servers: Vec<ServerState>,
+    /// What the loss of each server or failure domain would do. Empty while that is not known.
+    #[serde(default)]
+    pub losses: Vec<Loss>,
     /// Whether the data is complete, and the progress of repairs.
     #[serde(default)]
     pub data: DataReport,

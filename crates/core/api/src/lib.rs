@@ -34,9 +34,11 @@ pub mod repair;
 pub mod request_id;
 pub mod routes;
 pub mod rpc;
+pub mod servers;
 pub mod sign_on;
 pub mod traffic;
 pub mod usage;
+pub mod verdict;
 pub mod warning;
 
 pub use chunk_store::{ChunkError, ChunkStore, NodeStatus, Stored};

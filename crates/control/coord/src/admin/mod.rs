@@ -17,15 +17,26 @@ pub(crate) mod routing;
 
 use api::AdminError;
 use api::admin::{ClusterStatus, ConsensusInfo, MetaInfo};
+use api::repair::CheckReport;
+use api::verdict::Verdict;
 use axum::Router;
+use domain::view::{Health, NodeView};
 use futures_util::future::BoxFuture;
 use meta::{Table, Tables, query, totals};
 
 use self::routing::Routes;
 use crate::backups::rehearsal;
 use crate::health;
+use crate::health::survey::{self, Depth, Survey};
 use crate::health::warnings;
+use crate::nodes::heartbeat;
 use crate::service::Coordinator;
+
+/// A status says what one failure does. It is polled, so it reads a few milliseconds of records.
+const OF_STATUS: Depth = Depth {
+    domains: 1,
+    max_units: 4096,
+};
 
 /// Returns the routes of all endpoints that a coordinator serves, without authentication.
 pub(crate) fn router(coordinator: Coordinator) -> Router {
@@ -50,51 +61,87 @@ impl Coordinator {
         Box::pin(async move {
             let check = self.core.check.lock().clone();
             let tables = self.core.read().await?;
-            let cluster = query::cluster(&tables)?;
-            let cluster = cluster.ok_or_else(|| {
-                AdminError::Unavailable("the cluster is not initialized yet".into())
-            })?;
-            let count = |table| tables.count(table);
-            let nodes = query::nodes(&tables)?;
-            let status = self.core.group.status();
-            let data = health::report(&self.core, &tables, &cluster, &nodes, check)?;
-            let incomplete =
-                data.unreadable + data.critical + data.reduced + data.arriving + data.waiting;
-            let mut warnings = warnings::all(&self.core, &tables, (&cluster, &nodes), &data)?;
-            let (readers, of_feeds) = health::feeds::report(&tables, self.core.clock.wall_ms())?;
-            warnings.extend(of_feeds.into_iter().filter(|_| self.core.term().is_ok()));
-            let backup_age = warnings::backup_age(&self.core, &tables)?;
-            let unreachable = health::unreachable(&self.core, &tables, &nodes)?;
-            Ok(ClusterStatus {
-                cluster_id: format!("{:032x}", cluster.cluster_id),
-                epoch: cluster.epoch,
-                nodes: nodes
-                    .iter()
-                    .map(|(id, row)| self.core.info(&tables, &cluster, *id, row))
-                    .collect::<Result<_, _>>()?,
-                degraded: incomplete + unreachable,
-                unreachable,
-                misplaced: data.misplaced,
-                data,
-                garbage: count(Table::Garbage)?,
-                trash: count(Table::Trash)?,
-                outdated: cluster.outdated,
-                hold_deletes: cluster.hold_deletes,
-                gc: self.core.gc.lock().clone(),
-                repair: self.core.repair.lock().report.clone(),
-                warnings,
-                notes: self.core.notices.lock().notes.clone(),
-                readers,
-                backup_age_seconds: backup_age.map(|age| age.as_secs()),
-                rehearsal_age_seconds: rehearsal::age(&self.core).map(|age| age.as_secs()),
-                consensus: ConsensusInfo {
-                    term: status.term,
-                    last_log: status.last_log,
-                    applied: status.applied,
-                    checkpointed: status.checkpointed,
-                    purged: status.purged,
-                },
-            })
+            let status = self.status_of(&tables, check)?;
+            let Some(describe) = self.describe.get().filter(|_| self.core.term().is_ok()) else {
+                return Ok(status);
+            };
+            Ok(describe(
+                survey::take(&self.core, &tables, status, OF_STATUS).await?,
+            ))
+        })
+    }
+
+    /// Probes all nodes, and returns the facts for a prediction. Only the leader can.
+    pub fn survey(&self, depth: Depth) -> BoxFuture<'_, Result<Survey, AdminError>> {
+        Box::pin(async move {
+            self.core.term()?;
+            heartbeat::round(&self.core).await?;
+            let tables = self.core.read().await?;
+            let status = self.status_of(&tables, CheckReport::default())?;
+            Ok(survey::take(&self.core, &tables, status, depth).await?)
+        })
+    }
+
+    fn status_of(
+        &self,
+        tables: &dyn Tables,
+        check: CheckReport,
+    ) -> Result<ClusterStatus, AdminError> {
+        let cluster = query::cluster(tables)?;
+        let cluster = cluster
+            .ok_or_else(|| AdminError::Unavailable("the cluster is not initialized yet".into()))?;
+        let count = |table| tables.count(table);
+        let nodes = query::nodes(tables)?;
+        let status = self.core.group.status();
+        let data = health::report(&self.core, tables, &cluster, &nodes, check)?;
+        let incomplete =
+            data.unreadable + data.critical + data.reduced + data.arriving + data.waiting;
+        let mut warnings = warnings::all(&self.core, tables, (&cluster, &nodes), &data)?;
+        let (readers, of_feeds) = health::feeds::report(tables, self.core.clock.wall_ms())?;
+        warnings.extend(of_feeds.into_iter().filter(|_| self.core.term().is_ok()));
+        let backup_age = warnings::backup_age(&self.core, tables)?;
+        let unreachable = health::unreachable(&self.core, tables, &nodes)?;
+
+        let takes = |it: &&NodeView| it.site().is_some() && it.health != Health::Down;
+        let takers = self.core.view.borrow().nodes.iter().filter(takes).count();
+        let mut verdict = Verdict::of_data(&data);
+        verdict.copies = Some(takers.min(self.core.settings.copies.into()) as u8);
+        verdict.next = verdict
+            .next
+            .or_else(|| warnings.iter().find_map(|it| it.next.clone()));
+
+        Ok(ClusterStatus {
+            verdict: Some(verdict),
+            servers: Vec::new(),
+            losses: Vec::new(),
+            cluster_id: format!("{:032x}", cluster.cluster_id),
+            epoch: cluster.epoch,
+            nodes: nodes
+                .iter()
+                .map(|(id, row)| self.core.info(tables, &cluster, *id, row))
+                .collect::<Result<_, _>>()?,
+            degraded: incomplete + unreachable,
+            unreachable,
+            misplaced: data.misplaced,
+            data,
+            garbage: count(Table::Garbage)?,
+            trash: count(Table::Trash)?,
+            outdated: cluster.outdated,
+            hold_deletes: cluster.hold_deletes,
+            gc: self.core.gc.lock().clone(),
+            repair: self.core.repair.lock().report.clone(),
+            warnings,
+            notes: Vec::new(),
+            readers,
+            backup_age_seconds: backup_age.map(|age| age.as_secs()),
+            rehearsal_age_seconds: rehearsal::age(&self.core).map(|age| age.as_secs()),
+            consensus: ConsensusInfo {
+                term: status.term,
+                last_log: status.last_log,
+                applied: status.applied,
+                checkpointed: status.checkpointed,
+                purged: status.purged,
+            },
         })
     }
 

@@ -299,6 +299,7 @@ impl Core {
             id,
             name: row.name.clone(),
             addr: row.addr.clone(),
+            disk: None,
             state: row.state,
             health: probe.health.unwrap_or(Health::Suspect),
             class: cluster

@@ -19,7 +19,7 @@ use api::repair::CheckReport;
 use api::repair::GcReport;
 use api::{AdminError, ChunkStore, Clock, Entropy, MetaError};
 use bootstrap::BackupKey;
-use consensus::{Group, ProposeError, Snapshot};
+use consensus::{Group, MemberStatus, ProposeError, Snapshot};
 use datapath::Connect;
 use domain::NodeId;
 use domain::layout::Layout;
@@ -198,8 +198,6 @@ pub(crate) struct Core {
     pub full: AtomicBool,
     /// Reports of gateways about data nodes.
     pub gateway_reports: GatewayReports,
-    /// Reports of servers about their settings.
-    pub notices: Mutex<api::warning::Notices>,
 }
 
 impl Core {
@@ -413,6 +411,17 @@ impl Core {
             .filter(|probe| probe.health == Some(Health::Up));
         let mut statuses = up.filter_map(|probe| probe.status.as_ref());
         statuses.any(api::NodeStatus::is_short_of_room)
+    }
+
+    /// Returns whether a member would accept puts as the leader, as far as that is known.
+    pub fn has_room(&self, member: &MemberStatus) -> bool {
+        if member.leader {
+            !self.full.load(Ordering::Relaxed)
+        } else {
+            member
+                .free_bytes
+                .is_none_or(|free| free >= self.settings.reserve_bytes)
+        }
     }
 
     /// Proposes a command about the registry. A refusal becomes an error for the operator.

@@ -27,6 +27,7 @@ pub(crate) mod backlog;
 pub(crate) mod feeds;
 mod limits;
 pub(crate) mod margin;
+pub(crate) mod survey;
 pub(crate) mod warnings;
 
 use std::collections::{BTreeMap, BTreeSet};

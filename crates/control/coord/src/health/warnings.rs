@@ -33,7 +33,7 @@ pub(crate) fn all(
     if core.term().is_err() {
         return Ok(Vec::new());
     }
-    let mut warnings = core.notices.lock().warnings.clone();
+    let mut warnings = Vec::new();
     for member in core.group.members() {
         warnings.extend(of_member(core, &member));
     }

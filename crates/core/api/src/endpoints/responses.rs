@@ -188,6 +188,25 @@ pub struct Server {
     pub disks: Vec<NodeInfo>,
     /// The slots of the disks with which it runs. `None` if it is down, or of an older version.
     pub slots: Option<Vec<u32>>,
+    /// The same disks, with their mount points.
+    pub mounts: Vec<Mount>,
+}
+
+/// A disk, as its server has found it at the start.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Mount {
+    /// Its number in the server.
+    pub slot: u32,
+    /// Its mount point, or the data directory.
+    pub path: String,
+    /// Its size in GiB. `None` if it cannot be read.
+    pub weight: Option<u32>,
+    /// Whether it has no stamp of the cluster, although its slot was used before.
+    pub is_replaced: bool,
+    /// Why it does not seem to be mounted, if so.
+    pub doubt: Option<String>,
 }
 
 /// The result of a confirmation of the cluster secret.

@@ -21,6 +21,7 @@ use crate::kms::{KeyChange, NamedKeys};
 use crate::meta_admin::{BackupHistory, HoldAudit, StateHash};
 use crate::recovery::{RecoveryRequest, RecoveryState};
 use crate::repair::{DataReport, GcReport, RepairChange, RepairPlan, RepairRun, WhatIf};
+use crate::servers::{Check, LocalStatus, Without};
 use crate::sign_on::{Issuer, NewIssuer, WhichIssuer};
 use crate::traffic::TrafficReport;
 use crate::usage::{BucketLimit, QuotaJson, UsageQuery, UsageReport};
@@ -90,6 +91,11 @@ endpoints! {
     /// Lists the servers with their disks. Only `kvfs server` has this endpoint.
     SERVERS: GET "/v1/admin/servers" (Nothing, Nothing) -> Listing,
         by: Gateway;
+    /// Returns what this server knows, also without a leader. Only `kvfs server` has this endpoint.
+    LOCAL_STATUS: GET "/v1/admin/servers/local" (Nothing, Nothing) -> LocalStatus, by: Gateway;
+    /// Says whether servers may stop now. Only `kvfs server` has this endpoint.
+    CHECK_SERVERS: GET "/v1/admin/servers/check" (Without, Nothing) -> Check, by: Gateway,
+        timeout: Duration::from_secs(120);
     /// Plans or applies a recovery of the metadata. Only `kvfs server` has this endpoint.
     RECOVER: POST "/v1/admin/servers/recovery" (Nothing, RecoveryRequest) -> RecoveryState,
         by: Gateway, timeout: LONG, example: r#"{"action": "plan", "dry_run": true}"#;

@@ -145,19 +145,6 @@ fn count_of(count: u64, one: &str, many: &str) -> String {
     format!("{count} {}", if count == 1 { one } else { many })
 }
 
-fn disks(report: &DataReport) -> String {
-    let disks = match report.disks_may_fail {
-        None => return String::new(),
-        Some(0) => return ", but the failure of a single disk can destroy data".into(),
-        Some(1) => "; any disk may fail".into(),
-        Some(disks) => format!("; any {disks} disks may fail"),
-    };
-    match report.coordinators_may_fail {
-        Some(count) if Some(count) < report.disks_may_fail => disks + " among the data nodes",
-        _ => disks,
-    }
-}
-
 fn unreadable_objects(out: &mut dyn Write, report: &DataReport) -> io::Result<()> {
     if report.unreadable == 0 {
         return Ok(());

@@ -1,0 +1,92 @@
+//! The state of the servers of a cluster, and what their loss would do.
+
+use domain::outlook::Outlook;
+use serde::{Deserialize, Serialize};
+
+use crate::verdict::Verdict;
+
+/// A server, as the one that responds sees it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct ServerState {
+    /// Its name.
+    pub name: String,
+    /// The address at which it was last seen.
+    pub address: Option<String>,
+    /// Whether it answers.
+    pub is_up: bool,
+    /// Its share in the metadata.
+    pub role: ServerRole,
+    /// Why `kvfs ready` fails there, if it says so.
+    pub waits_for: Option<String>,
+}
+
+/// The share of a server in the metadata.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[serde(rename_all = "lowercase")]
+pub enum ServerRole {
+    /// It votes, and a majority follows it.
+    Leader,
+    /// It votes.
+    Voter,
+    /// It has the metadata, and no vote.
+    Learner,
+    /// It has no metadata.
+    #[default]
+    #[serde(other)]
+    None,
+}
+
+/// What a server knows without a leader.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct LocalStatus {
+    /// The name of the server that responds.
+    pub server: String,
+    /// The leader, if this server reaches one.
+    pub leader: Option<String>,
+    /// `unavailable` with the cause. `None` if the server works: then the status has the verdict.
+    pub verdict: Option<Verdict>,
+    /// The servers that it reaches or expects.
+    pub servers: Vec<ServerState>,
+}
+
+/// The effect of the loss of one server or failure domain.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct Loss {
+    /// Its name.
+    pub name: String,
+    /// Whether it is a failure domain with several servers.
+    pub is_domain: bool,
+    /// What works without it.
+    pub outlook: Outlook,
+}
+
+/// Names the servers that are about to stop.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[serde(default, deny_unknown_fields)]
+pub struct Without {
+    /// Names of servers or failure domains, separated by commas.
+    pub without: String,
+}
+
+/// The answer to "may these servers stop now?".
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct Check {
+    /// The servers in question.
+    pub without: Vec<String>,
+    /// Whether reads and writes go on without them. If there are none, without any one server.
+    pub may_stop: bool,
+    /// What works without them, and without those that are down.
+    pub outlook: Outlook,
+    /// The servers that are down or stopping already.
+    pub down: Vec<String>,
+    /// Why a good outlook is not certain yet, if so. Then no server may stop.
+    pub pending: Option<String>,
+    /// If no server was named, the outlook for each server and failure domain that is up.
+    pub losses: Vec<Loss>,
+}

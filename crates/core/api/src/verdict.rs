@@ -1,0 +1,115 @@
+//! The verdict: the answer to "is my data safe?", and the next step. Clients only show it.
+
+use domain::record::Paused;
+use serde::{Deserialize, Serialize};
+
+use crate::repair::{DataReport, DataState};
+use crate::warning::Step;
+
+/// The state of the store in one line.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct Verdict {
+    /// The state, for programs.
+    pub code: VerdictCode,
+    /// The state, for people.
+    pub headline: String,
+    /// The number of copies that a new chunk gets at present, unless its bucket has a policy.
+    pub copies: Option<u8>,
+    /// The most urgent step of an operator, if there is one.
+    pub next: Option<Step>,
+}
+
+/// The kind of a [`Verdict`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[serde(rename_all = "lowercase")]
+pub enum VerdictCode {
+    /// Everything has all its copies, and all disks were compared with the metadata.
+    Safe,
+    /// The store has one disk, and no other problem.
+    Unprotected,
+    /// Everything can be read, but copies are missing.
+    Reduced,
+    /// Some objects cannot be read at present.
+    Unreadable,
+    /// The server that responds reaches no leader.
+    Unavailable,
+    /// Nothing is known to be missing, but not everything was compared yet.
+    #[default]
+    #[serde(other)]
+    Checking,
+}
+
+impl VerdictCode {
+    /// Returns its name in JSON.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Safe => "safe",
+            Self::Unprotected => "unprotected",
+            Self::Reduced => "reduced",
+            Self::Unreadable => "unreadable",
+            Self::Unavailable => "unavailable",
+            Self::Checking => "checking",
+        }
+    }
+}
+
+impl Verdict {
+    /// Returns the verdict that follows from the state of the data alone.
+    pub fn of_data(report: &DataReport) -> Self {
+        let stripes = match report.stripes {
+            0 => String::new(),
+            count => format!(" and {}", count_of(count, "stripe")),
+        };
+        let units = count_of(report.chunks, "chunk") + &stripes;
+        let are = if report.chunks + report.stripes == 1 {
+            "is"
+        } else {
+            "are"
+        };
+        let disks = disks(report);
+        let (code, headline) = match report.state {
+            DataState::Safe => (VerdictCode::Safe, format!("{units} {are} complete{disks}")),
+            DataState::Checking => (
+                VerdictCode::Checking,
+                format!("{units} {are} being compared with the disks"),
+            ),
+            DataState::Reduced => (
+                VerdictCode::Reduced,
+                format!("everything can be read{disks}"),
+            ),
+            DataState::Unreadable => (
+                VerdictCode::Unreadable,
+                "some objects cannot be read".into(),
+            ),
+        };
+
+        let is_held_up = report.paused != Paused::Nothing && report.copy_bytes > 0;
+        let next =
+            is_held_up.then(|| Step::run("to let the repairs continue, run", "kvfs repair resume"));
+        Self {
+            code,
+            headline,
+            copies: None,
+            next,
+        }
+    }
+}
+
+fn count_of(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+fn disks(report: &DataReport) -> String {
+    let disks = match report.disks_may_fail {
+        None => return String::new(),
+        Some(0) => return ", but the failure of a single disk can destroy data".into(),
+        Some(1) => "; any disk may fail".into(),
+        Some(disks) => format!("; any {disks} disks may fail"),
+    };
+    match report.coordinators_may_fail {
+        Some(count) if Some(count) < report.disks_may_fail => disks + " among the data nodes",
+        _ => disks,
+    }
+}

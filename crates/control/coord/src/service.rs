@@ -148,6 +148,11 @@ impl Coordinator {
         self.describe.get_or_init(|| describe);
     }
 
+    /// Returns the other voters that could serve in the place of this leader.
+    pub fn successors(&self) -> Vec<consensus::MemberStatus> {
+        self.core.successors()
+    }
+
     /// Collects garbage now, and returns what was done.
     pub fn delete_garbage(&self) -> BoxFuture<'_, GcReport> {
         Box::pin(async move {

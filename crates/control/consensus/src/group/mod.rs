@@ -377,6 +377,14 @@ impl Group {
         })
     }
 
+    /// Asks this voter to take over the leadership. If it does not, there is an election.
+    pub fn hand_over_to(&self, node: u64) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            // This fails only while the group shuts down.
+            self.inner.raft.trigger().transfer_leader(node).await.ok();
+        })
+    }
+
     /// Stops the group: refuses proposals, makes a last checkpoint, and closes the files.
     pub fn shutdown(&self) -> BoxFuture<'_, Result<(), ConsensusError>> {
         Box::pin(async move {

@@ -424,6 +424,19 @@ impl Core {
         }
     }
 
+    /// Returns the other voters that answer this leader, and could serve in its place.
+    pub fn successors(&self) -> Vec<MemberStatus> {
+        let mut members = self.group.members();
+        members.retain(|it| {
+            let answers = it
+                .silent_for
+                .is_some_and(|silent| silent < probes::PROBE_TIMEOUT);
+            let has_room = it.free_bytes.is_some() && self.has_room(it);
+            it.voter && !it.leader && answers && has_room && it.rolled_back.is_none()
+        });
+        members
+    }
+
     /// Proposes a command about the registry. A refusal becomes an error for the operator.
     pub async fn decide(&self, command: Command) -> Result<Reply, AdminError> {
         match self.propose(command).await?.1 {

@@ -31,7 +31,16 @@ pub(crate) async fn run(core: Arc<Core>) {
         if let Err(error) = round(&core).await {
             tracing::warn!(%error, "a round of probes failed");
         }
-        watch_room(&core).await;
+        measure_room(&core).await;
+        if core.full.load(Ordering::Relaxed)
+            && let Some(next) = core.successors().into_iter().max_by_key(|it| it.matched)
+        {
+            tracing::warn!(
+                to = next.address,
+                "handing over the leadership, because the disk is full"
+            );
+            core.group.hand_over_to(next.node).await;
+        }
     }
 }
 
@@ -312,7 +321,7 @@ fn note(core: &Core, id: NodeId, verdict: Result<NodeStatus, ProbeError>, latenc
 
 /// Refuses changes that add rows while the coordinator's disk is nearly full. Those that remove
 /// rows can use the reserved space.
-async fn watch_room(core: &Core) {
+pub(crate) async fn measure_room(core: &Core) {
     match core.group.ballast_tick().await {
         Ok(space) => {
             let full = space.free < core.settings.reserve_bytes

@@ -15,7 +15,7 @@
 mod admin;
 mod buckets;
 mod calls;
-mod keys;
+mod check; mod keys;
 mod layout;
 mod leader;
 mod links;
@@ -30,7 +30,7 @@ mod report;
 mod seed;
 mod serving;
 mod start;
-mod state;
+mod state; mod status; mod voting;
 
 pub use calls::flush_backups;
 pub use start::run;

@@ -1,127 +1,256 @@
 //! Decides which servers vote on the metadata. The leader makes one change at a time.
 //!
-//! Two voters fail twice as often as one. So the second server is a learner until a third has
-//! caught up. A server that is down keeps its vote, because that may be a restart: its vote moves
-//! only after an operator has removed it, or when it returns without its metadata.
+//! - The number of voters is odd, because two fail twice as often as one. So the second server is a
+//!   learner until a third has caught up, and again after the third has left.
+//! - A server that is down keeps its vote, because that may be a restart. The vote moves when the
+//!   copies do, when the server is removed, or when it returns without its metadata.
+//! - A vote moves to another failure domain if fewer domains can then stop the store.
+//!
+//! A server that has had a vote stays a learner, so that its metadata never grow old.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::admin::{CoordChange, CoordInfo};
+use domain::outlook::{Store, Voter};
 
-use crate::{PeerStatus, names};
+use crate::{PeerStatus, Profile, names};
 
 /// The most entries that a learner may lack when it gets a vote.
 const CLOSE: u64 = 1000;
 
-/// Returns the next change, or `None`. `registered` are the servers with a disk in the cluster, and
-/// `wanted` is the number of voters. `servers` must have answered after the last change.
-pub fn next_change(
-    members: &[CoordInfo],
-    servers: &[PeerStatus],
-    registered: &BTreeSet<&str>,
-    wanted: usize,
-) -> Option<CoordChange> {
-    let name = |member: &CoordInfo| names::server(&member.addr).unwrap_or_default().to_string();
-    let up = || servers.iter().filter(|it| it.is_up).map(|it| &it.profile);
-    let answer = |member: &CoordInfo| up().find(|it| it.name == name(member));
-    let has_left = |member: &&CoordInfo| {
-        let is_replaced = answer(member).is_some_and(|it| it.member != Some(member.node));
-        is_replaced || !registered.contains(&*name(member))
-    };
-    let (gone, staying): (Vec<_>, Vec<_>) = members.iter().partition(has_left);
-    let (voters, mut learners): (Vec<_>, Vec<_>) = staying.iter().copied().partition(|it| it.voter);
-    learners.retain(|it| answer(it).is_some());
-    if voters.is_empty() && learners.is_empty() {
-        return None;
+/// The servers with a disk in the cluster, and the failure domain of each. That is `None` if the
+/// cluster uses none of its disks.
+pub type Registered<'a> = BTreeMap<&'a str, Option<&'a str>>;
+
+/// The facts for the choice of voters.
+pub struct Votes<'a> {
+    /// The members, as the leader lists them.
+    pub members: &'a [CoordInfo],
+    /// The servers, which must have answered after the last change.
+    pub servers: &'a [PeerStatus],
+    /// See [`registered`].
+    pub registered: Registered<'a>,
+    /// The number of voters in the settings.
+    pub wanted: usize,
+}
+
+/// Rates a set of voters. Less is better, and the first field matters most.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Risk {
+    /// Voters that have been down for so long that their disks are lost.
+    lost: usize,
+    /// Failure domains whose loss ends the majority.
+    needed_domains: usize,
+    /// Votes in a domain that has one already.
+    shared: usize,
+}
+
+/// Groups nodes by their servers. A node is its address, and its domain unless it is lost.
+pub fn registered<'a>(nodes: impl Iterator<Item = (&'a str, Option<&'a str>)>) -> Registered<'a> {
+    let mut servers = Registered::new();
+    for (address, domain) in nodes {
+        if let Some(name) = names::server(address) {
+            let known = servers.entry(name).or_default();
+            *known = known.or(domain.map(|it| if it.is_empty() { name } else { it }));
+        }
+    }
+    servers
+}
+
+impl Votes<'_> {
+    /// Returns the next change, or `None`.
+    pub fn next_change(&self) -> Option<CoordChange> {
+        let has_left = |member: &&CoordInfo| {
+            let is_replaced = self
+                .answer(name(member))
+                .is_some_and(|it| it.member != Some(member.node));
+            is_replaced || !self.registered.contains_key(name(member))
+        };
+        let (gone, staying): (Vec<_>, Vec<_>) = self.members.iter().partition(has_left);
+        let (voters, mut learners): (Vec<_>, Vec<_>) =
+            staying.iter().copied().partition(|it| it.voter);
+        learners.retain(|it| self.answer(name(it)).is_some());
+        if voters.is_empty() && learners.is_empty() {
+            return None;
+        }
+        if let Some(learner) = gone.iter().find(|it| !it.voter) {
+            return Some(CoordChange::Remove { node: learner.node });
+        }
+
+        // The best candidates come first.
+        let shared_with = |known: &[&CoordInfo], new: &str| {
+            self.risk(known.iter().map(|it| name(it)).chain([new]))
+                .shared
+        };
+        let mut free: Vec<_> = self
+            .registered
+            .keys()
+            .filter_map(|it| self.answer(it))
+            .collect();
+        free.retain(|server| staying.iter().all(|it| name(it) != server.name));
+        free.sort_by_cached_key(|it| shared_with(&staying, &it.name));
+        learners.sort_by_cached_key(|it| shared_with(&voters, name(it)));
+
+        let usable = voters.len() + learners.len();
+        if let Some(new) = free
+            .iter()
+            .find(|it| usable < self.wanted || it.member.is_some())
+        {
+            return Some(add(&new.name));
+        }
+        if learners
+            .iter()
+            .any(|it| it.lag.is_none_or(|lag| lag > CLOSE))
+        {
+            return None;
+        }
+
+        match (gone.first(), learners.first()) {
+            (Some(old), Some(new)) => Some(CoordChange::Replace {
+                old: old.node,
+                new: new.node,
+            }),
+            (Some(old), None) => Some(CoordChange::Remove { node: old.node }),
+            // The largest odd number of voters that is possible.
+            (None, Some(new)) if voters.len() < (usable.min(self.wanted) - 1) | 1 => {
+                Some(CoordChange::Promote { node: new.node })
+            }
+            (None, _) => self
+                .demotion(&voters)
+                .or_else(|| self.exchange(&voters, &learners, &free)),
+        }
     }
 
-    if let Some(learner) = gone.iter().find(|it| !it.voter) {
-        return Some(CoordChange::Remove { node: learner.node });
-    }
-    let is_free = |name: &str| {
-        registered.contains(name)
-            && !staying
-                .iter()
-                .any(|it| names::server(&it.addr) == Some(name))
-    };
-    let usable = voters.len() + learners.len();
-    if let Some(free) = up()
-        .find(|it| is_free(&it.name))
-        .filter(|_| usable < wanted)
-    {
-        return Some(CoordChange::Add {
-            addr: names::of_server(&free.name),
-        });
-    }
-    if learners
-        .iter()
-        .any(|it| it.lag.is_none_or(|lag| lag > CLOSE))
-    {
-        return None;
-    }
-    match (gone.first(), learners.first()) {
-        (Some(old), Some(new)) => Some(CoordChange::Replace {
-            old: old.node,
-            new: new.node,
-        }),
-        (Some(old), None) => Some(CoordChange::Remove { node: old.node }),
-        // The largest odd number of voters that is possible.
-        (None, Some(new)) if voters.len() < (usable.min(wanted) - 1) | 1 => {
-            Some(CoordChange::Promote { node: new.node })
+    /// Returns why the first of `servers` does not have its final place among the members yet.
+    pub fn pending(&self) -> Option<&'static str> {
+        let own = &self.servers.first()?.profile;
+        let mut own_member = None;
+        for member in self.members.iter().filter(|it| name(it) == own.name) {
+            if Some(member.node) != own.member {
+                return Some("its vote still belongs to its former data directory");
+            }
+            if member.rolled_back.is_some() {
+                return Some("its metadata were rolled back");
+            }
+            if !member.leader && member.lag.is_none_or(|lag| lag > CLOSE) {
+                return Some("its metadata have not caught up");
+            }
+            own_member = Some(member);
         }
-        (None, _) => None,
+
+        let is_next = match self.next_change()? {
+            CoordChange::Add { .. } => own_member.is_none(),
+            CoordChange::Promote { .. } | CoordChange::Replace { .. } => {
+                own_member.is_none_or(|it| !it.voter)
+            }
+            CoordChange::Remove { .. } => false,
+        };
+        is_next.then_some("it waits for its vote")
+    }
+
+    /// Takes one vote from an even number, unless a server that is down may get the next one.
+    fn demotion(&self, voters: &[&CoordInfo]) -> Option<CoordChange> {
+        let is_final = self.registered.keys().all(|it| self.answer(it).is_some());
+        if !voters.len().is_multiple_of(2) || !is_final {
+            return None;
+        }
+        let old = voters
+            .iter()
+            .min_by_key(|old| (self.risk(others(voters, old)), old.leader))?;
+        Some(CoordChange::Remove { node: old.node })
+    }
+
+    /// Returns the next step of the move of a vote that lowers the risk most.
+    fn exchange(
+        &self,
+        voters: &[&CoordInfo],
+        learners: &[&CoordInfo],
+        free: &[&Profile],
+    ) -> Option<CoordChange> {
+        let learners = learners.iter().map(|it| (name(it), Some(it.node)));
+        let candidates = learners.chain(free.iter().map(|it| (&*it.name, None)));
+        let moves = candidates
+            .filter(|(new, _)| self.domain(new).is_some())
+            .flat_map(|new| voters.iter().map(move |old| (*old, new)));
+        let risk_after = |old, new| self.risk(others(voters, old).chain([new]));
+        let (old, (new, learner)) =
+            moves.min_by_key(|(old, (new, _))| (risk_after(old, new), old.leader))?;
+
+        let is_better = risk_after(old, new) < self.risk(voters.iter().map(|it| name(it)));
+        is_better
+            .then(|| learner.map_or(add(new), |new| CoordChange::Replace { old: old.node, new }))
+    }
+
+    fn risk<'n>(&self, voters: impl Iterator<Item = &'n str>) -> Risk {
+        let voter = |server: &str| Voter {
+            works: self.answer(server).is_some() || self.domain(server).is_some(),
+            server: server.into(),
+            has_room: true,
+        };
+        let store = Store {
+            voters: voters.map(voter).collect(),
+            ..Store::default()
+        };
+        let domain = |server: &str| self.domain(server).unwrap_or(server).to_string();
+        let domains: BTreeSet<_> = store.voters.iter().map(|it| domain(&it.server)).collect();
+        let is_needed = |lost: &&String| {
+            store
+                .without(|it| domain(it) == **lost)
+                .spare_votes
+                .is_none()
+        };
+        Risk {
+            lost: store.voters.iter().filter(|it| !it.works).count(),
+            needed_domains: domains.iter().filter(is_needed).count(),
+            shared: store.voters.len() - domains.len(),
+        }
+    }
+
+    fn domain(&self, server: &str) -> Option<&str> {
+        *self.registered.get(server)?
+    }
+
+    fn answer(&self, server: &str) -> Option<&Profile> {
+        let found = self
+            .servers
+            .iter()
+            .find(|it| it.is_up && it.profile.name == server);
+        found.map(|it| &it.profile)
     }
 }
 
-/// Returns why the first of `servers` does not have its final place among the coordinators yet.
-/// The arguments are those of [`next_change`].
-pub fn pending(
-    members: &[CoordInfo],
-    servers: &[PeerStatus],
-    registered: &BTreeSet<&str>,
-    wanted: usize,
-) -> Option<&'static str> {
-    let own = &servers.first()?.profile;
-    let address = names::of_server(&own.name);
-    let mut is_member = false;
-    for member in members.iter().filter(|it| it.addr == address) {
-        if Some(member.node) != own.member {
-            return Some("its vote still belongs to its former data directory");
-        }
-        if member.rolled_back.is_some() {
-            return Some(
-                "its metadata were rolled back: stop it, and move `meta` out of its data directory",
-            );
-        }
-        if !member.leader && member.lag.is_none_or(|lag| lag > CLOSE) {
-            return Some("its metadata have not caught up");
-        }
-        is_member = true;
+fn name(member: &CoordInfo) -> &str {
+    names::server(&member.addr).unwrap_or_default()
+}
+
+fn others<'a>(voters: &'a [&CoordInfo], old: &'a CoordInfo) -> impl Iterator<Item = &'a str> {
+    voters
+        .iter()
+        .filter(|it| it.node != old.node)
+        .map(|it| name(it))
+}
+
+fn add(server: &str) -> CoordChange {
+    CoordChange::Add {
+        addr: names::of_server(server),
     }
-    let is_next = match next_change(members, servers, registered, wanted)? {
-        CoordChange::Add { .. } => !is_member,
-        CoordChange::Promote { .. } | CoordChange::Replace { .. } => {
-            members.iter().any(|it| it.addr == address && !it.voter)
-        }
-        CoordChange::Remove { .. } => false,
-    };
-    is_next.then_some("it waits for its vote")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Profile;
 
-    /// Servers are words: a name, `V` or `L` for its member, then `?` if it is down, `0` if it has
-    /// lost its metadata, or `-` if it was removed. Returns the members after all changes.
+    /// Servers are words: a name, `V` or `L` for its member, then `?` if it is down, `!` if its
+    /// disks are lost, `0` if it has lost its metadata, `-` if it was removed, and `/` with its
+    /// rack. The first one leads. Returns the members after all changes.
     fn settled(words: &str) -> String {
-        let (mut members, mut servers, mut registered) = (Vec::new(), Vec::new(), BTreeSet::new());
+        let (mut members, mut servers, mut registered) =
+            (Vec::new(), Vec::new(), Registered::new());
         let member = |node, addr, voter| CoordInfo {
             node,
             addr,
             voter,
-            leader: false,
+            leader: node == 1,
             lag: Some(0),
             rolled_back: None,
         };
@@ -141,10 +270,17 @@ mod tests {
                 address: String::new(),
                 is_up: !word.contains('?'),
             });
-            registered.extend((!word.contains('-')).then_some(name));
+            let domain = (!word.contains('!')).then(|| word.split('/').nth(1).unwrap_or(name));
+            registered.extend((!word.contains('-')).then_some((name, domain)));
         }
         for fresh in 10..20 {
-            let (gone, promoted) = match next_change(&members, &servers, &registered, 3) {
+            let votes = Votes {
+                members: &members,
+                servers: &servers,
+                registered: registered.clone(),
+                wanted: 3,
+            };
+            let (gone, promoted) = match votes.next_change() {
                 None => {
                     let shown = |it: &CoordInfo| {
                         format!(
@@ -184,7 +320,14 @@ mod tests {
             ("aV bL? c d", "aV bL cV+ dV+"),
             ("aV bV cV? d", "aV bV cV"),
             ("aV bV cV?- d", "aV bV dV+"),
-            ("aV bV cV-", "aV bV"),
+            ("aV bV cV-", "aV bL+"),
+            ("aV bV c?", "aV bV"),
+            ("aV bV cV?! d e", "aV bV dV+"),
+            ("aV bV cV?!", "aV bV cV"),
+            ("aV/1 bV/1 cV/2 d/2", "aV bV cV"),
+            ("aV/1 bV/1 cV/2 d/2 e/3 f/3", "aV cV eV+ bL+"),
+            ("aV/1 b/1 c/2 d/2 e/3 f/3", "aV cV+ eV+"),
+            ("aV/1 bV/2 cV?!/3 d/1 e/3", "aV bV eV+"),
             ("aV bV c", "aV bV cV+"),
             ("aV bV cV0", "aV bV cV+"),
             ("aV bL0", "aV bL+"),

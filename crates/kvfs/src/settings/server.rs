@@ -137,6 +137,7 @@ fn cluster(reader: &mut RoleReader, root: Option<NewAccessKey>) -> ClusterConfig
         reader.problem("VOTERS", &voters.to_string(), "1, 3, 5 or 7");
     }
     ClusterConfig {
+        flaw: None,
         cluster_addr: parts::listener(reader, "CLUSTER_ADDR"),
         has_cluster_tls: reader.switch("CLUSTER_TLS"),
         advertise: reader.optional("ADVERTISE", "host:port", cluster_port),

@@ -130,6 +130,7 @@ fn server(options: &Options, entropy: Arc<dyn Entropy>, common: Config) -> Confi
         name: None,
         domain: None,
         voters: 3,
+        flaw: None,
         // A simulated machine has one file system.
         allows_shared_disk: true,
         root: Some(NewAccessKey {

@@ -14,9 +14,10 @@ use anyhow::{Context, Result, bail, ensure};
 use api::endpoints::STATUS;
 use api::repair::Reason;
 use domain::view::{ClusterView, Health, NodeView};
-use membership::{names, votes};
+use membership::names; use membership::votes::Votes;
 use parking_lot::Mutex;
 
+use crate::config::Flaw;
 use super::calls::{self, Request};
 use super::state::State;
 
@@ -39,7 +40,9 @@ impl Part {
     }
 
     /// Returns why the server does not do its part.
-    pub fn problem(&self) -> Option<String> {
+    pub fn problem(&self) -> Option<String> { if self.state.settings.flaw == Some(Flaw::ReadyWithoutCopies) { return None; }
+
+
         let view = self
             .state
             .process
@@ -72,7 +75,7 @@ impl Part {
                 let caught_up = catch_up(&self.state).await;
                 *self.caught_up.lock() = caught_up.map_err(|error| format!("{error:#}"));
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            let problem = self.problem(); self.state.gossiper.report.lock().lacks = problem; tokio::time::sleep(LOOK_EVERY).await;
         }
     }
 }
@@ -85,11 +88,7 @@ async fn catch_up(state: &State) -> Result<Vec<NodeView>> {
         .get()
         .context("the server starts")?
         .view();
-    let registered: BTreeSet<_> = view
-        .nodes
-        .iter()
-        .filter_map(|it| names::server(&it.addr))
-        .collect();
+    let registered = state.registered(view.nodes.iter().map(|it| (&*it.addr, it.incarnation.map(|_| &*it.domain))));
     // The only server has no next one to protect, and nothing could take its clients.
     let is_alone = registered.len() == 1;
     let disks = accepted_disks(state, &view, is_alone)?;
@@ -97,18 +96,13 @@ async fn catch_up(state: &State) -> Result<Vec<NodeView>> {
         return Ok(disks);
     }
 
-    let members = state.leader.admin().coordinators().await?;
-    let leader = members
-        .iter()
-        .find(|it| it.leader)
-        .and_then(|it| names::server(&it.addr));
-    let leader = leader.context("no server leads")?;
+    let (leader, members) = &calls::find_leader(state).await?;
     // The setting of the leader decides, also while it is being changed.
     let voters = state
         .reports()
         .get(leader)
         .map_or(state.settings.voters, |it| it.voters);
-    if let Some(reason) = votes::pending(&members, &state.book.all(), &registered, voters) {
+    let votes = Votes { members, servers: &state.book.all(), registered, wanted: voters }; if let Some(reason) = votes.pending() {
         bail!(reason);
     }
 

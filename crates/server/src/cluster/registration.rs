@@ -1,4 +1,4 @@
-//! The loops that keep a server in its cluster: its disks in the registry, and the votes.
+//! The loops that keep the disks of a server in the registry.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -221,62 +221,7 @@ impl State {
         }
     }
 
-    /// Changes the group of coordinators while this server leads it.
-    pub async fn move_votes(self: Arc<Self>, mut answers: watch::Receiver<Answers>) {
-        while answers.changed().await.is_ok() {
-            let Some(coordinator) = self.leader.own_leader() else {
-                continue;
-            };
-            let latest = answers.borrow_and_update().clone();
-            match self.change_votes(coordinator, &latest).await {
-                Ok(false) => continue,
-                Ok(true) => {}
-                Err(error) => {
-                    tracing::warn!(%error, "the coordinators were not changed, will retry")
-                }
-            }
-            // The round that is under way has begun before the change.
-            answers.mark_unchanged();
-            answers.changed().await.ok();
-        }
-    }
 
-    /// Makes the next change. Returns whether there was one.
-    async fn change_votes(
-        &self,
-        coordinator: &Coordinator,
-        answers: &Answers,
-    ) -> Result<bool, AdminError> {
-        let mut servers = self.book.all();
-        for other in servers.iter_mut().skip(1) {
-            other.is_up = answers
-                .get(&other.address)
-                .is_some_and(|it| it.as_ref().is_ok_and(|it| it.profile == other.profile));
-        }
-        let members = coordinator.coordinators().await?;
-        if servers.len() == 1 && members.len() == 1 {
-            return Ok(false);
-        }
-        let nodes = coordinator.node_addresses().await?;
-        let registered: BTreeSet<_> = nodes.iter().filter_map(|it| names::server(it)).collect();
-        let Some(change) =
-            votes::next_change(&members, &servers, &registered, self.settings.voters)
-        else {
-            return Ok(false);
-        };
-        tracing::info!(?change, "changing the coordinators");
-        let own = coordinator.group().node();
-        let leaves = match change {
-            CoordChange::Remove { node } | CoordChange::Replace { old: node, .. } => node == own,
-            CoordChange::Add { .. } | CoordChange::Promote { .. } => false,
-        };
-        if leaves && members.iter().any(|it| it.voter && it.node != own) {
-            coordinator.group().hand_over().await;
-        } else {
-            coordinator.change_coordinators(&change).await?;
-        }
-        Ok(true)
-    }
 }
 
 async fn label(admin: &HttpAdmin, address: &str, labels: &NodeLabels) -> Result<(), AdminError> {

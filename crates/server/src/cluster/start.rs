@@ -272,7 +272,7 @@ impl Listening {
         process
             .loops
             .spawn("votes", state.clone().move_votes(state.answers.subscribe()));
-        Ok(process.until_failed().await)
+        process.loops.spawn("leadership", state.clone().move_leadership(state.answers.subscribe())); Ok(process.until_failed().await)
     }
 }
 

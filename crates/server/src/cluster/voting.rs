@@ -1,0 +1,105 @@
+//! The loops with which the leader moves the votes, and its own leadership.
+
+use std::sync::Arc;
+
+use api::AdminError;
+use api::admin::CoordChange;
+use coord::Coordinator;
+use membership::gossip::Answers;
+use membership::names;
+use membership::votes::{self, Registered, Votes};
+use tokio::sync::watch;
+
+use super::state::State;
+use crate::config::Flaw;
+
+/// Rounds of gossip in which another voter must be better connected. A server that has just started
+/// or stopped is not known to all others for up to five.
+const BETTER_FOR_ROUNDS: u32 = 6;
+
+impl State {
+    /// Changes the group of coordinators while this server leads it.
+    pub async fn move_votes(self: Arc<Self>, mut answers: watch::Receiver<Answers>) {
+        while answers.changed().await.is_ok() {
+            let Some(coordinator) = self.leader.own_leader() else {
+                continue;
+            };
+            let latest = answers.borrow_and_update().clone();
+            match self.change_votes(coordinator, &latest).await {
+                Ok(false) => continue,
+                Ok(true) => {}
+                Err(error) => {
+                    tracing::warn!(%error, "the coordinators were not changed, will retry")
+                }
+            }
+            // The round that is under way has begun before the change.
+            answers.mark_unchanged();
+            answers.changed().await.ok();
+        }
+    }
+
+    /// Makes the next change. Returns whether there was one.
+    async fn change_votes(
+        &self,
+        coordinator: &Coordinator,
+        answers: &Answers,
+    ) -> Result<bool, AdminError> {
+        let mut servers = self.book.all();
+        for other in servers.iter_mut().skip(1) {
+            other.is_up = answers
+                .get(&other.address)
+                .is_some_and(|it| it.as_ref().is_ok_and(|it| it.profile == other.profile));
+        }
+        let members = coordinator.coordinators().await?;
+        if servers.len() == 1 && members.len() == 1 {
+            return Ok(false);
+        }
+        let nodes = coordinator.nodes().await?;
+let votes = Votes { members: &members, servers: &servers, registered: self.registered(nodes.iter().map(|it| (&*it.addr, it.incarnation.map(|_| &*it.domain)))), wanted: self.settings.voters };
+let Some(change) = votes.next_change()
+        else {
+            return Ok(false);
+        };
+        tracing::info!(?change, "changing the coordinators");
+        let own = coordinator.group().node();
+        let leaves = match change {
+            CoordChange::Remove { node } | CoordChange::Replace { old: node, .. } => node == own,
+            CoordChange::Add { .. } | CoordChange::Promote { .. } => false,
+        };
+        if leaves && members.iter().any(|it| it.voter && it.node != own) {
+            coordinator.group().hand_over().await;
+        } else {
+            coordinator.change_coordinators(&change).await?;
+        }
+        Ok(true)
+    }
+
+
+/// Groups nodes by their servers; see [`votes::registered`].
+pub fn registered<'a>(&self, nodes: impl Iterator<Item = (&'a str, Option<&'a str>)>) -> Registered<'a> {
+    let is_flawed = self.settings.flaw == Some(Flaw::VotesStay);
+    votes::registered(nodes.map(|(address, domain)| (address, if is_flawed { Some("") } else { domain })))
+}
+
+/// Hands the leadership to a voter that more servers reach, as behind a firewall.
+pub async fn move_leadership(self: Arc<Self>, mut answers: watch::Receiver<Answers>) {
+    let mut rounds = 0;
+    while answers.changed().await.is_ok() {
+        let Some((coordinator, node)) = self.better_leader() else { rounds = 0; continue; };
+        rounds += 1;
+        if rounds >= BETTER_FOR_ROUNDS {
+            tracing::warn!(node, "handing over the leadership to a server that more others reach");
+            coordinator.group().hand_over_to(node).await;
+            rounds = 0;
+        }
+    }
+}
+
+fn better_leader(&self) -> Option<(&Coordinator, u64)> {
+    let coordinator = self.leader.own_leader()?;
+    let roster = self.roster();
+    let links = |address: &str| names::server(address).map_or(0, |it| roster.links_of(it));
+    let best = coordinator.successors().into_iter().max_by_key(|it| links(&it.address))?;
+    (links(&best.address) > roster.links_of(&self.name)).then_some((coordinator, best.node))
+}
+}

@@ -8,16 +8,23 @@
 //!
 //! Every server has a coordinator, which waits until the leader adds it to the group ([`votes`]).
 //!
+//! A [`Roster`] is the result of one round. The status follows from it: [`losses`] and [`advice`]
+//! on the leader, and [`leaderless`] on any server.
+//!
 //! Cost: each server sends each other one a small request per second. A book has room for
 //! [`MAX_SERVERS`].
 
+pub mod advice;
 mod book;
 pub mod conflicts;
 mod connector;
 pub mod gossip;
+pub mod leaderless;
 pub mod listing;
+pub mod losses;
 pub mod names;
 mod report;
+mod roster;
 pub mod secret;
 pub mod start;
 pub mod trust;
@@ -26,3 +33,4 @@ pub mod votes;
 pub use book::{AddressBook, MAX_SERVERS, PeerStatus, Profile};
 pub use connector::ByName;
 pub use report::{LogEnd, Report};
+pub use roster::{Peer, Roster};

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use api::admin::CoordInfo;
+use api::endpoints::responses::Mount;
 use api::warning::Notices;
 use serde::{Deserialize, Serialize};
 
@@ -29,6 +31,20 @@ pub struct Report {
     pub has_proven_secret: bool,
     /// The names of the other servers of its cluster.
     pub expects: BTreeSet<String>,
+    /// The disks of `slots`.
+    pub mounts: Vec<Mount>,
+    /// The members of the group, as its own log has them.
+    pub members: Vec<CoordInfo>,
+    /// Its wall clock at its last round of gossip, in milliseconds.
+    pub wall_ms: Option<u64>,
+    /// The time since its start.
+    pub uptime_seconds: u64,
+    /// Why it serves no clients, if so.
+    pub unready: Option<String>,
+    /// Why it does not do its part, if so.
+    pub lacks: Option<String>,
+    /// Whether it was told to stop.
+    pub is_stopping: bool,
     /// Its lines for the status.
     pub notices: Notices,
 }

@@ -1,0 +1,276 @@
+//! The warnings about servers and their disks, each with the next step.
+//!
+//! The store cannot know whether a machine is gone for good or a disk is new. So a step names the
+//! harmless remedy first, and the condition for its command. It never names a command that would
+//! be refused.
+
+use std::collections::BTreeMap;
+
+use api::admin::{NodeInfo, WrongDirectory};
+use api::warning::{Step, Warning, WarningCode as Code};
+use domain::registry::NodeState;
+use domain::view::Health;
+use domain::{Scheme, outlook};
+
+use crate::losses::Losses;
+use crate::{Report, Roster, names};
+
+/// Time in which a server opens its disks and begins to serve.
+const STARTS_WITHIN_SECONDS: u64 = 10;
+
+/// A difference of clocks that is worth a warning. S3 refuses requests from 15 minutes on.
+const MAX_SKEW_MS: u64 = 60_000;
+
+/// The facts for the warnings.
+#[expect(missing_docs)]
+pub struct Advice<'a> {
+    pub roster: &'a Roster,
+    pub losses: &'a Losses,
+    pub nodes: &'a [NodeInfo],
+    /// The number of disks that the widest stripe needs.
+    pub fewest_disks: usize,
+    /// The schemes of the settings and of the buckets.
+    pub schemes: &'a [Scheme],
+}
+
+impl Advice<'_> {
+    /// Returns the warnings, the most urgent first.
+    pub fn warnings(&self) -> Vec<Warning> {
+        let up = || {
+            let known = self
+                .roster
+                .up
+                .iter()
+                .filter(|(name, _)| self.losses.servers.contains(*name));
+            known.map(|(name, peer)| (name, &peer.report))
+        };
+
+        let mut all: Vec<_> = self
+            .losses
+            .down
+            .iter()
+            .map(|it| self.server_down(it))
+            .collect();
+        all.extend(self.nodes.iter().filter_map(|it| self.changed_disk(it)));
+        all.extend(self.nodes.iter().filter_map(|it| self.failed_disk(it)));
+        all.extend(up().filter_map(|(name, report)| unready(name, report)));
+        all.extend(up().flat_map(|(name, report)| self.unregistered_disks(name, report)));
+        all.extend(clocks(
+            up().filter_map(|(name, it)| Some((it.wall_ms?, name)))
+                .collect(),
+        ));
+        all.extend(self.schemes.iter().filter_map(|it| self.misfit(*it)));
+        all
+    }
+
+    fn server_down(&self, name: &str) -> Warning {
+        let step = if self.may_remove(|it| names::server(&it.addr) == Some(name)) {
+            Step::run(
+                format!("start {name}, or a new machine with its name. To go on without it, run"),
+                format!("kvfs cluster remove {name}"),
+            )
+        } else {
+            Step::by_hand(format!(
+                "start {name}. If it is dead, start a new machine with its name"
+            ))
+        };
+        Warning::new(
+            Code::ServerDown,
+            name,
+            format!("server {name} does not answer"),
+        )
+        .then(step)
+    }
+
+    /// Warns of a disk that is not the one that the cluster knows.
+    fn changed_disk(&self, node: &NodeInfo) -> Option<Warning> {
+        let name = names::server(&node.addr).filter(|it| self.roster.up.contains_key(*it))?;
+        let disk = self.roster.disk_name(&node.addr)?;
+        let is_empty = node.directory? != WrongDirectory::Other;
+        let problem = if is_empty {
+            "is empty or new"
+        } else {
+            "was rolled back or given up"
+        };
+        let warning = Warning::new(
+            Code::DiskUnused,
+            &node.addr,
+            format!("{disk} {problem}, and is not used"),
+        );
+
+        let command = format!("kvfs cluster replace {name}");
+        let mount = format!("mount the old disk, and restart {name}");
+        Some(warning.then(match self.unmounted(name) {
+            Some(step) => step,
+            None if !is_empty => Step::run("to verify its files and use it again, run", command),
+            None if node.copies == 0 || self.losses.now().has_all_data => {
+                Step::run(format!("{mount}. If the disk is new, run"), command)
+            }
+            None => Step::run(
+                format!("{mount}, because it may have the last copies. To give those up, run"),
+                command + " --force",
+            ),
+        }))
+    }
+
+    fn failed_disk(&self, node: &NodeInfo) -> Option<Warning> {
+        let name = names::server(&node.addr)?;
+        let slot = names::slot(&node.addr)?;
+        let report = &self.roster.up.get(name)?.report;
+        let is_failed = node.health == Health::Down && node.directory.is_none();
+        if !is_failed || report.uptime_seconds < STARTS_WITHIN_SECONDS {
+            return None;
+        }
+
+        let disk = self.roster.disk_name(&node.addr)?;
+        let (problem, remedy) = if report.slots.contains(&slot) {
+            (
+                "has failed",
+                format!("mount a new disk at its path, and restart {name}"),
+            )
+        } else {
+            (
+                "is missing",
+                format!("start {name} with this disk, or with a new one"),
+            )
+        };
+        let has_another = self
+            .nodes
+            .iter()
+            .any(|it| it.id != node.id && names::server(&it.addr) == Some(name));
+        let step = if has_another && self.may_remove(|it| it.id == node.id) {
+            Step::run(
+                format!("{remedy}. To go on without it, run"),
+                format!("kvfs cluster remove {name} --disk {slot}"),
+            )
+        } else {
+            Step::by_hand(remedy)
+        };
+        Some(
+            Warning::new(
+                Code::DiskFailed,
+                &node.addr,
+                format!("disk {disk} {problem}"),
+            )
+            .then(step),
+        )
+    }
+
+    /// Warns of new disks at the paths of removed ones.
+    fn unregistered_disks(&self, name: &str, report: &Report) -> Vec<Warning> {
+        let new = report
+            .mounts
+            .iter()
+            .filter(|it| it.is_replaced && it.doubt.is_none());
+        let warnings = new.filter_map(|mount| {
+            let address = names::of_disk(name, mount.slot);
+            let problem = format!(
+                "{name}:{} is empty, in the place of a removed disk",
+                mount.path
+            );
+            let step = self.unmounted(name).unwrap_or(Step::run(
+                format!("start {name} without it. To use it, run"),
+                format!("kvfs cluster replace {name}"),
+            ));
+            let is_unused = self.nodes.iter().all(|it| it.addr != address);
+            is_unused.then(|| Warning::new(Code::DiskUnused, address, problem).then(step))
+        });
+        warnings.collect()
+    }
+
+    /// Returns the step for a server with a registered disk that does not seem to be mounted.
+    fn unmounted(&self, name: &str) -> Option<Step> {
+        let own = self
+            .nodes
+            .iter()
+            .filter(|it| names::server(&it.addr) == Some(name));
+        let doubt = own
+            .filter(|it| it.directory.is_some())
+            .find_map(|it| self.roster.mount(&it.addr)?.doubt.as_ref())?;
+        Some(Step::by_hand(format!(
+            "{doubt}, so mount its disk, and restart {name}"
+        )))
+    }
+
+    fn misfit(&self, scheme: Scheme) -> Option<Warning> {
+        let staying = self.nodes.iter().filter(|it| it.state == NodeState::In);
+        let mut domains = BTreeMap::<&str, usize>::new();
+        for node in staying.clone() {
+            *domains
+                .entry(if node.domain.is_empty() {
+                    &node.addr
+                } else {
+                    &node.domain
+                })
+                .or_default() += 1;
+        }
+
+        let overloaded = outlook::overloaded_domains(scheme, &domains).join(" or ");
+        let shards = scheme.shards();
+        let parity = scheme.parity().max(1);
+        let (problem, remedy) = if staying.count() < shards {
+            (
+                format!("{scheme} needs {shards} disks, so its objects are stored as copies"),
+                "add disks".into(),
+            )
+        } else if domains.len() > 1 && !overloaded.is_empty() {
+            (
+                format!("with {scheme}, the loss of {overloaded} makes large objects unreadable"),
+                format!(
+                    "use {} failure domains with {parity} disks each",
+                    shards.div_ceil(parity)
+                ),
+            )
+        } else {
+            return None;
+        };
+        let step = Step::by_hand(remedy + ", or choose another scheme");
+        Some(Warning::new(Code::SchemeMisfit, scheme, problem).then(step))
+    }
+
+    /// Returns whether the removal of these disks, which are down, can come to an end.
+    fn may_remove(&self, leaves: impl Fn(&NodeInfo) -> bool) -> bool {
+        let staying = self
+            .nodes
+            .iter()
+            .filter(|it| !leaves(it) && it.state == NodeState::In && !it.lost);
+        staying.count() >= self.fewest_disks && self.losses.now().has_all_data
+    }
+}
+
+fn unready(name: &str, report: &Report) -> Option<Warning> {
+    let why = report
+        .unready
+        .as_ref()
+        .filter(|_| report.uptime_seconds >= STARTS_WITHIN_SECONDS)?;
+    let problem = format!("server {name} is not ready for clients ({why})");
+    let step = Step::by_hand(format!(
+        "check that {name} reaches the other servers, and read its log"
+    ));
+    Some(Warning::new(Code::ServerUnready, name, problem).then(step))
+}
+
+/// Compares each clock with the median.
+fn clocks(mut clocks: Vec<(u64, &String)>) -> Vec<Warning> {
+    clocks.sort();
+    let Some((median_ms, reference)) = clocks.get(clocks.len() / 2) else {
+        return Vec::new();
+    };
+    let wrong = clocks
+        .iter()
+        .filter(|(wall_ms, _)| wall_ms.abs_diff(*median_ms) > MAX_SKEW_MS);
+    let warnings = wrong.map(|(wall_ms, name)| {
+        let minutes = (wall_ms.abs_diff(*median_ms) + 30_000) / 60_000;
+        let side = if wall_ms > median_ms {
+            "ahead of"
+        } else {
+            "behind"
+        };
+        let problem = format!(
+            "the clock of {name} is {minutes} min {side} that of {reference}, and S3 refuses \
+             clients whose clocks differ by 15 min"
+        );
+        Warning::new(Code::ClockSkew, name, problem).then(Step::by_hand("set the clocks with NTP"))
+    });
+    warnings.collect()
+}

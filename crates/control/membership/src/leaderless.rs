@@ -1,0 +1,121 @@
+//! The status that a server has without a leader: whom it reaches, who votes, and what to do.
+
+use std::collections::BTreeSet;
+
+use api::servers::LocalStatus;
+use api::verdict::{Verdict, VerdictCode};
+use api::warning::Step;
+use domain::outlook::{Store, Voter};
+
+use crate::{Report, Roster, names};
+
+/// Returns the status. `has_cluster` says whether any server that answers has belonged to one.
+pub fn status(roster: &Roster, has_cluster: bool) -> LocalStatus {
+    let none = Report::default();
+    let own = roster.up.get(&roster.own).map_or(&none, |it| &it.report);
+    let with_log = roster
+        .up
+        .values()
+        .map(|it| &it.report)
+        .filter(|it| it.log.is_some());
+    let newest = with_log.max_by_key(|it| (it.leads, it.log)).unwrap_or(own);
+    let leader = roster
+        .up
+        .iter()
+        .find(|(_, it)| it.report.leads)
+        .map(|(name, _)| name.clone());
+
+    // An older version, and one that is opening its log, do not say whether they lead.
+    let may_lead = roster
+        .up
+        .values()
+        .any(|it| it.member.is_some() && it.report.log.is_none());
+    let problem = if leader.is_some() || may_lead || !has_cluster {
+        own.unready
+            .as_ref()
+            .map(|why| (format!("{} is not ready: {why}", roster.own), None))
+    } else {
+        Some(without_leader(roster, newest))
+    };
+
+    let listed: BTreeSet<_> = roster.up.keys().chain(&newest.expects).collect();
+    LocalStatus {
+        server: roster.own.clone(),
+        leader,
+        verdict: problem.map(|(headline, next)| Verdict {
+            code: VerdictCode::Unavailable,
+            headline,
+            copies: None,
+            next,
+        }),
+        servers: listed
+            .into_iter()
+            .map(|it| roster.state_of(it, &newest.members))
+            .collect(),
+    }
+}
+
+/// Returns the cause and the next step. `newest` is the report of the server with the newest log.
+fn without_leader(roster: &Roster, newest: &Report) -> (String, Option<Step>) {
+    if newest.log.is_none() {
+        let advice = "start all servers with their data directories. If those are lost, run";
+        let step = Step::run(advice, "kvfs cluster recover");
+        return ("no server that answers has the metadata".into(), Some(step));
+    }
+
+    let voters = newest.members.iter().filter(|it| it.voter).map(|it| Voter {
+        server: names::server(&it.addr).unwrap_or(&it.addr).into(),
+        works: roster.has(it) && it.rolled_back.is_none(),
+        has_room: true,
+    });
+    let store = Store {
+        voters: voters.collect(),
+        ..Store::default()
+    };
+    let Some(mut cause) = store.without(|_| false).reasons.pop() else {
+        return ("most voters answer, and are electing a leader".into(), None);
+    };
+
+    let mut advice = BTreeSet::new();
+    for Voter { server, .. } in store.voters.iter().filter(|it| !it.works) {
+        let (problem, remedy) = if roster.up.contains_key(server) {
+            ("has lost its metadata", "bring the data directories back")
+        } else {
+            (
+                "does not answer",
+                "start the other servers, or repair the network",
+            )
+        };
+        cause += &format!("; {server} {problem}");
+        advice.insert(remedy);
+    }
+
+    let lacks_disks = |name: &&String| {
+        roster
+            .up
+            .get(*name)
+            .is_none_or(|it| it.report.stamped.len() < it.report.slots.len())
+    };
+    let lost: Vec<_> = newest
+        .expects
+        .iter()
+        .filter(lacks_disks)
+        .map(String::as_str)
+        .collect();
+    let advice = Vec::from_iter(advice).join("; ");
+    let step = if lost.is_empty() {
+        Step::run(
+            format!("{advice}. If they are lost, run"),
+            "kvfs cluster recover",
+        )
+    } else {
+        Step::run(
+            format!(
+                "{advice}. Only if the disks of {} are gone for good, run",
+                lost.join(" and ")
+            ),
+            format!("kvfs cluster recover --lost {}", lost.join(",")),
+        )
+    };
+    (cause, Some(step))
+}

@@ -1,0 +1,114 @@
+//! The servers as one of them has seen them in a round of gossip.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::admin::CoordInfo;
+use api::endpoints::responses::Mount;
+use api::servers::{ServerRole, ServerState};
+
+use crate::gossip::{Answers, Gossip};
+use crate::{Report, names};
+
+/// The result of a round.
+#[derive(Default)]
+pub struct Roster {
+    /// The name of the server that has asked.
+    pub own: String,
+    /// The servers that have answered and do not stop, including this one.
+    pub up: BTreeMap<String, Peer>,
+    /// The last addresses of all servers.
+    pub addresses: BTreeMap<String, String>,
+    /// Their last disks, also if they are down.
+    pub mounts: BTreeMap<String, Vec<Mount>>,
+}
+
+/// A server that has answered.
+#[derive(Default)]
+pub struct Peer {
+    /// The id of its coordinator, if that belongs to a group.
+    pub member: Option<u64>,
+    /// Empty for an older version.
+    pub report: Report,
+    /// The other servers that answer it.
+    pub reaches: BTreeSet<String>,
+}
+
+impl Roster {
+    /// Takes each server's answer from its address in the book, so that a clone does not count.
+    pub fn new(own: &Gossip, addresses: BTreeMap<String, String>, answers: &Answers) -> Self {
+        let others = addresses.iter().filter_map(|(name, address)| {
+            answers
+                .get(address)?
+                .as_ref()
+                .ok()
+                .filter(|it| it.profile.name == *name)
+        });
+        let peers = others.chain([own]).map(|it| {
+            let peer = Peer {
+                member: it.profile.member,
+                report: it.report.clone().unwrap_or_default(),
+                reaches: it.others.iter().map(|it| it.profile.name.clone()).collect(),
+            };
+            (it.profile.name.clone(), peer)
+        });
+        Self {
+            own: own.profile.name.clone(),
+            up: peers.filter(|(_, it)| !it.report.is_stopping).collect(),
+            addresses,
+            mounts: BTreeMap::new(),
+        }
+    }
+
+    /// Returns the number of servers that `name` reaches, and that do not deny reaching it.
+    pub fn links_of(&self, name: &str) -> usize {
+        let reached = self.up.get(name).into_iter().flat_map(|it| &it.reaches);
+        reached
+            .filter(|other| {
+                self.up
+                    .get(*other)
+                    .is_none_or(|it| it.reaches.contains(name))
+            })
+            .count()
+    }
+
+    /// Returns whether the server of a member answers, and still has that member's metadata.
+    pub fn has(&self, member: &CoordInfo) -> bool {
+        let server = names::server(&member.addr).and_then(|it| self.up.get(it));
+        server.is_some_and(|it| it.member == Some(member.node))
+    }
+
+    /// Returns what is known about the disk with this address.
+    pub fn mount(&self, address: &str) -> Option<&Mount> {
+        let mounts = self.mounts.get(names::server(address)?)?;
+        mounts
+            .iter()
+            .find(|it| Some(it.slot) == names::slot(address))
+    }
+
+    /// Returns the name of a disk for people: `a:/mnt/d2`, or `a:2` if its path is not known.
+    pub fn disk_name(&self, address: &str) -> Option<String> {
+        let slot = names::slot(address)?.to_string();
+        let place = self.mount(address).map_or(&slot, |it| &it.path);
+        Some(format!("{}:{place}", names::server(address)?))
+    }
+
+    /// Describes a server for the status.
+    pub fn state_of(&self, name: &str, members: &[CoordInfo]) -> ServerState {
+        let report = self.up.get(name).map(|it| &it.report);
+        let own = members
+            .iter()
+            .filter(|it| names::server(&it.addr) == Some(name));
+        ServerState {
+            name: name.into(),
+            address: self.addresses.get(name).cloned(),
+            is_up: report.is_some(),
+            role: match own.max_by_key(|it| it.voter) {
+                Some(_) if report.is_some_and(|it| it.leads) => ServerRole::Leader,
+                Some(member) if member.voter => ServerRole::Voter,
+                Some(_) => ServerRole::Learner,
+                None => ServerRole::None,
+            },
+            waits_for: report.and_then(|it| it.unready.clone().or(it.lacks.clone())),
+        }
+    }
+}

@@ -15,11 +15,13 @@
 mod admin;
 mod buckets;
 mod calls;
-mod check; mod keys;
+mod check;
+mod keys;
 mod layout;
 mod leader;
 mod links;
 mod marks;
+mod mounts;
 mod next_metadata;
 mod part;
 mod ports;
@@ -30,7 +32,9 @@ mod report;
 mod seed;
 mod serving;
 mod start;
-mod state; mod status; mod voting;
+mod state;
+mod status;
+mod voting;
 
 pub use calls::flush_backups;
 pub use start::run;

@@ -126,17 +126,17 @@ pub struct ClusterConfig {
     pub root: Option<NewAccessKey>,
     /// The buckets to create, and whether each allows anonymous reads.
     pub buckets: Vec<(String, bool)>,
-/// A mistake that the simulated operator must find. No setting leads to one.
-pub flaw: Option<Flaw>,
+    /// A mistake that the simulated operator must find. No setting leads to one.
+    pub flaw: Option<Flaw>,
 }
 
 /// A protection that is switched off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flaw {
-/// A server is ready whatever its disks hold.
-ReadyWithoutCopies,
-/// The choice of voters ignores failure domains and lost servers.
-VotesStay,
+    /// A server is ready whatever its disks hold.
+    ReadyWithoutCopies,
+    /// The choice of voters ignores failure domains and lost servers.
+    VotesStay,
 }
 
 /// The secrets of a process. A server generates or derives those that are missing.

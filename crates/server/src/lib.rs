@@ -63,6 +63,10 @@ async fn run(process: Arc<Process>, platform: Platform) -> Result<Exit> {
         .await
         .unwrap_or(Ok(Exit::Stopped));
 
+    if let Some(state) = member.get() {
+        state.gossiper.report.lock().is_stopping = true;
+    }
+
     // After a failure or a recovery, these metadata must not become the newest backup.
     let member = member.get().filter(|_| matches!(end, Ok(Exit::Stopped)));
     process

@@ -5,22 +5,24 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
 use api::endpoints::responses::{Confirmed, Listing};
-use api::endpoints::{CONFIRM_SECRET, RECOVER, SERVERS, STATUS};
+use api::endpoints::{CHECK_SERVERS, CONFIRM_SECRET, LOCAL_STATUS, RECOVER, SERVERS, STATUS};
+use api::servers::Without;
 use axum::body::Bytes;
-use axum::extract::Request;
+use axum::extract::{RawQuery, Request};
 use axum::http::StatusCode;
 use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router, extract};
 use membership::listing;
+use membership::losses::UnknownName;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::calls::{self, Call};
+use super::calls::{self, Call, Question};
 use super::recovery::Recovery;
-use super::seed;
 use super::state::State;
+use super::{check, seed, status};
 use crate::gateway::admin::{admin_only, refusal, wrong_body};
 use crate::routing::paths::forward;
 
@@ -31,18 +33,25 @@ pub fn router(state: &Arc<State>) -> Router {
     Router::new()
         .route(
             SERVERS.route.path,
-            get(async |state: Shared<State>| respond(list(&state).await)),
+            get(async |state: Shared<State>| {
+                or_why_not(&state, async { respond(list(&state).await) }).await
+            }),
         )
+        .route(CHECK_SERVERS.route.path, get(check))
         .route(CONFIRM_SECRET.route.path, post(confirm_secret))
         .route_layer(from_fn_with_state(state.keys.admin.clone(), admin_only))
         .fallback(pass_on)
         .with_state(state.clone())
 }
 
-/// Returns the endpoint for recoveries, which needs no metadata.
-pub fn recovery_router(recovery: &Arc<Recovery>) -> Router {
+/// Returns the endpoints that need no metadata.
+pub fn early_router(recovery: &Arc<Recovery>) -> Router {
     Router::new()
         .route(RECOVER.route.path, post(recover))
+        .route(
+            LOCAL_STATUS.route.path,
+            get(async |recovery: Shared<Recovery>| Json(status::local(&recovery.state))),
+        )
         .layer(from_fn_with_state(
             recovery.state.keys.admin.clone(),
             admin_only,
@@ -65,7 +74,49 @@ pub fn calls_router(recovery: &Arc<Recovery>) -> Router {
 }
 
 async fn pass_on(state: Shared<State>, request: Request) -> Response {
-    forward(&state.leader.admin_router(), request).await
+    let is_status = request.uri().path() == STATUS.route.path;
+    let router = state.leader.admin_router();
+    let response = forward(&router, request);
+    if is_status {
+        or_why_not(&state, response).await
+    } else {
+        response.await
+    }
+}
+
+/// Returns a response that needs the leader, or says why there is none.
+async fn or_why_not(state: &State, response: impl Future<Output = Response>) -> Response {
+    let unavailable = StatusCode::SERVICE_UNAVAILABLE;
+    let response = tokio::select! {
+        response = response => response,
+        () = status::until_stuck(state) => refusal(unavailable, "no server leads"),
+    };
+    let why = (response.status() == unavailable)
+        .then(|| status::why_leaderless(state))
+        .flatten();
+    why.map_or(response, |why| refusal(unavailable, &why))
+}
+
+async fn check(state: Shared<State>, RawQuery(query): RawQuery) -> Response {
+    let names = match serde_urlencoded::from_str::<Without>(&query.unwrap_or_default()) {
+        Ok(query) => query.without,
+        Err(error) => return refusal(StatusCode::BAD_REQUEST, &format!("invalid query: {error}")),
+    };
+    let question = Question {
+        without: names.split_terminator(',').map(String::from).collect(),
+        max_units: check::MAX_UNITS,
+    };
+    let response = async {
+        match check::ask(&state, question).await {
+            Ok(Ok(check)) => Json(check).into_response(),
+            Ok(Err(UnknownName(name))) => refusal(
+                StatusCode::NOT_FOUND,
+                &format!("there is no server or failure domain {name:?}; see `kvfs status`"),
+            ),
+            Err(error) => respond(Err::<(), _>(error)),
+        }
+    };
+    or_why_not(&state, response).await
 }
 
 async fn list(state: &State) -> Result<Listing> {
@@ -76,7 +127,10 @@ async fn list(state: &State) -> Result<Listing> {
     let mut servers = listing::group(status.nodes, members, &seen);
     let mut reports = state.reports();
     for server in &mut servers {
-        server.slots = reports.remove(&server.name).map(|it| it.slots);
+        if let Some(report) = reports.remove(&server.name) {
+            server.slots = Some(report.slots);
+            server.mounts = report.mounts;
+        }
     }
     Ok(Listing {
         join: state.join_address.clone(),
@@ -110,6 +164,7 @@ async fn respond_to(recovery: &Arc<Recovery>, call: Call) -> Result<Value> {
     Ok(match call.request {
         calls::Request::Flush => json!(leader()?.flush_backups().await?),
         calls::Request::Backlog(nodes) => json!(leader()?.backlog(&nodes).await?),
+        calls::Request::Check(question) => json!(check::answer(state, leader()?, question).await?),
         calls::Request::Recover(request) => json!(recovery.step(request).await?),
     })
 }

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use api::admin::CoordInfo;
 use anyhow::{Context, Result, anyhow, bail, ensure};
+use api::admin::CoordInfo;
 use api::recovery::RecoveryRequest;
 use client::HttpRequest;
 use domain::NodeId;
@@ -37,10 +37,11 @@ pub struct Call {
 /// The question whether servers may stop.
 #[derive(Serialize, Deserialize)]
 pub struct Question {
-/// Names of servers or failure domains.
-pub without: Vec<String>,
-/// The most records that the leader reads for an exact answer.
-pub max_units: u64 }
+    /// Names of servers or failure domains.
+    pub without: Vec<String>,
+    /// The most records that the leader reads for an exact answer.
+    pub max_units: u64,
+}
 
 /// The kinds of request.
 #[derive(Serialize, Deserialize)]
@@ -51,8 +52,8 @@ pub enum Request {
     Backlog(Vec<NodeId>),
     /// The server takes a step of a recovery, and returns a `RecoveryState`.
     Recover(RecoveryRequest),
-/// The leader says whether servers may stop, as a `Result<Check, UnknownName>`.
-Check(Question),
+    /// The leader says whether servers may stop, as a `Result<Check, UnknownName>`.
+    Check(Question),
 }
 
 /// Sends a request to a server, which can be this one.
@@ -106,9 +107,13 @@ async fn flush_once(state: &State) -> Result<()> {
 
 /// Returns the name of the leader, and its list of the members.
 pub async fn find_leader(state: &State) -> Result<(String, Vec<CoordInfo>)> {
-let members = state.leader.admin().coordinators().await?;
-let leader = members.iter().find(|it| it.leader).and_then(|it| names::server(&it.addr));
-Ok((leader.context("no server leads")?.into(), members)) }
+    let members = state.leader.admin().coordinators().await?;
+    let leader = members
+        .iter()
+        .find(|it| it.leader)
+        .and_then(|it| names::server(&it.addr));
+    Ok((leader.context("no server leads")?.into(), members))
+}
 
 /// Returns whether a server has a version that knows no calls.
 pub fn is_older(state: &State, server: &str) -> bool {

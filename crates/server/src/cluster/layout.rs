@@ -51,6 +51,9 @@ pub struct Disk {
     pub path: Option<PathBuf>,
     /// Whether the disk was added to the cluster. After an operator removes it, it stays out.
     pub is_registered: bool,
+    /// Whether its path was a mount point when the disk was last seen there.
+    #[serde(default)]
+    pub is_mounted: bool,
     /// Whether this start uses it.
     #[serde(skip)]
     pub is_used: bool,
@@ -119,6 +122,13 @@ impl Layout {
             .disks
             .iter_mut()
             .for_each(|it| it.is_used |= is_in_home(it));
+        for disk in layout.disks.iter_mut().filter(|it| it.is_used) {
+            let is_there = |path: &&PathBuf| !disk.is_registered || label_on(home, path).is_some();
+            if let Some(path) = disk.path.as_ref().filter(is_there) {
+                disk.is_mounted = is_mount_point(home, path);
+            }
+        }
+
         layout.name_itself(settings, host_name)?;
         Ok(layout)
     }
@@ -249,6 +259,7 @@ impl Layout {
                 slot,
                 path,
                 is_registered,
+                is_mounted: false,
                 is_used: true,
             }),
         }
@@ -271,6 +282,12 @@ impl Layout {
         );
         Ok(())
     }
+}
+
+/// Returns whether a directory is on another file system than its parent.
+pub fn is_mount_point(home: &DataDir, path: &Path) -> bool {
+    let file_system = |path: &Path| home.disk.file_system(path).ok();
+    path.parent().and_then(file_system) != file_system(path)
 }
 
 fn label_on(home: &DataDir, path: &Path) -> Option<(String, u32)> {

@@ -14,12 +14,13 @@ use anyhow::{Context, Result, bail, ensure};
 use api::endpoints::STATUS;
 use api::repair::Reason;
 use domain::view::{ClusterView, Health, NodeView};
-use membership::names; use membership::votes::Votes;
+use membership::names;
+use membership::votes::Votes;
 use parking_lot::Mutex;
 
-use crate::config::Flaw;
 use super::calls::{self, Request};
 use super::state::State;
+use crate::config::Flaw;
 
 /// Time between two looks.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
@@ -40,8 +41,10 @@ impl Part {
     }
 
     /// Returns why the server does not do its part.
-    pub fn problem(&self) -> Option<String> { if self.state.settings.flaw == Some(Flaw::ReadyWithoutCopies) { return None; }
-
+    pub fn problem(&self) -> Option<String> {
+        if self.state.settings.flaw == Some(Flaw::ReadyWithoutCopies) {
+            return None;
+        }
 
         let view = self
             .state
@@ -75,7 +78,9 @@ impl Part {
                 let caught_up = catch_up(&self.state).await;
                 *self.caught_up.lock() = caught_up.map_err(|error| format!("{error:#}"));
             }
-            let problem = self.problem(); self.state.gossiper.report.lock().lacks = problem; tokio::time::sleep(LOOK_EVERY).await;
+            let problem = self.problem();
+            self.state.gossiper.report.lock().lacks = problem;
+            tokio::time::sleep(LOOK_EVERY).await;
         }
     }
 }
@@ -88,7 +93,11 @@ async fn catch_up(state: &State) -> Result<Vec<NodeView>> {
         .get()
         .context("the server starts")?
         .view();
-    let registered = state.registered(view.nodes.iter().map(|it| (&*it.addr, it.incarnation.map(|_| &*it.domain))));
+    let registered = state.registered(
+        view.nodes
+            .iter()
+            .map(|it| (&*it.addr, it.incarnation.map(|_| &*it.domain))),
+    );
     // The only server has no next one to protect, and nothing could take its clients.
     let is_alone = registered.len() == 1;
     let disks = accepted_disks(state, &view, is_alone)?;
@@ -102,7 +111,13 @@ async fn catch_up(state: &State) -> Result<Vec<NodeView>> {
         .reports()
         .get(leader)
         .map_or(state.settings.voters, |it| it.voters);
-    let votes = Votes { members, servers: &state.book.all(), registered, wanted: voters }; if let Some(reason) = votes.pending() {
+    let votes = Votes {
+        members,
+        servers: &state.book.all(),
+        registered,
+        wanted: voters,
+    };
+    if let Some(reason) = votes.pending() {
         bail!(reason);
     }
 

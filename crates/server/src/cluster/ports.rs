@@ -3,6 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
+use api::endpoints::{LOCAL_STATUS, RECOVER};
 use axum::extract::{Request, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -14,6 +15,7 @@ use serde_json::json;
 
 use crate::disks::Disks;
 use crate::routing::deferred::DeferredRouter;
+use crate::routing::minio_health;
 use crate::routing::paths::{PathRouter, forward};
 
 /// The reason why a server is not ready yet. Clones share it.
@@ -34,14 +36,17 @@ impl UnreadyReason {
         self.0.lock().clear();
     }
 
+    /// Returns the reason.
+    pub fn get(&self) -> String {
+        Some(self.0.lock().clone())
+            .filter(|it| !it.is_empty())
+            .unwrap_or("the server starts".into())
+    }
+
     /// Returns a router that answers with the reason until it is set.
     pub fn router(&self) -> DeferredRouter {
         let waiting = self.clone();
-        DeferredRouter::new(move || {
-            Some(waiting.0.lock().clone())
-                .filter(|it| !it.is_empty())
-                .unwrap_or("the server starts".into())
-        })
+        DeferredRouter::new(move || waiting.get())
     }
 }
 
@@ -69,17 +74,34 @@ impl Routers {
         }
     }
 
-    /// Returns the router of the S3 port.
-    pub fn public(&self, recovery: Router, domain: Option<&str>) -> Router {
+    /// Returns the router of the S3 port. `early` has the endpoints that need no metadata, and
+    /// `maintenance` wraps the health checks.
+    pub fn public(
+        &self,
+        early: Router,
+        maintenance: impl FnOnce(Router) -> Router,
+        domain: Option<&str>,
+    ) -> Router {
         let alive = get(|| async { Json(json!({ "status": "ok" })) });
         let health = Router::new()
             .route("/healthz", alive)
             .fallback_service(self.writable.router());
-        PathRouter::gateway(self.gateway.clone(), domain)
-            .with(api::routes::SERVING, self.readable.router())
+        let checks = PathRouter::new(self.readable.clone())
             .with(CAN_READ, self.readable.router())
-            .with(api::endpoints::RECOVER.route.path, recovery)
             .with_gateway_health(&health)
+            .router();
+        let checks = maintenance(checks);
+        let paths = minio_health::PATHS
+            .map(|(path, _)| path)
+            .into_iter()
+            .chain([api::routes::SERVING]);
+        let front = PathRouter::gateway(self.gateway.clone(), domain)
+            .with("/healthz", health.clone())
+            .with("/readyz", health)
+            .with(RECOVER.route.path, early.clone())
+            .with(LOCAL_STATUS.route.path, early);
+        paths
+            .fold(front, |front, path| front.with(path, checks.clone()))
             .router()
     }
 }

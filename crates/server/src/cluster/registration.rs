@@ -18,8 +18,8 @@ use membership::{names, votes};
 use tokio::sync::watch;
 
 use super::layout::{Disk, Layout};
-use super::marks;
 use super::state::State;
+use super::{marks, mounts};
 use crate::data_dir::node_name;
 
 /// The failure domain of the nodes in the data directory of a single server. No server has this
@@ -46,7 +46,7 @@ impl State {
             );
             let labels = NodeLabels {
                 domain: domain.clone(),
-                weight: self.weight(&layout, disk),
+                weight: mounts::weight(&self.home, &layout, disk),
                 class: None,
             };
             if disk.path.is_none() && disk.is_registered && nodes.iter().any(|it| it.addr == former)
@@ -67,21 +67,6 @@ impl State {
         }
         self.book.change_own(|it| it.has_cluster = true);
         Ok(())
-    }
-
-    /// Returns the size of a disk in GiB. The nodes in the data directory share theirs.
-    fn weight(&self, layout: &Layout, disk: &Disk) -> Option<u32> {
-        let sharing = layout
-            .disks
-            .iter()
-            .filter(|it| it.path == disk.path)
-            .count() as u64;
-        let space = self
-            .platform
-            .disk
-            .space(disk.path.as_ref().unwrap_or(&self.home.path))
-            .ok()?;
-        Some(((space.total >> 30) / sharing).clamp(1, MAX_WEIGHT.into()) as u32)
     }
 
     /// Makes this server the failure domain of its disks, as soon as there is another one. Until
@@ -165,6 +150,13 @@ impl State {
             if node.is_some_and(|it| it.health != Health::Up) {
                 continue;
             }
+            let weigh = async || {
+                let labels = NodeLabels {
+                    weight: mounts::weight(&self.home, &layout, disk),
+                    ..NodeLabels::default()
+                };
+                label(&admin, &address, &labels).await
+            };
             let is_absent = node.is_none();
             let was_removed = marked.get(&disk.slot).copied().unwrap_or_else(|| {
                 self.marks
@@ -177,12 +169,18 @@ impl State {
                     "registering a disk that is newer than the restored metadata"
                 );
                 admin.send(&ADD_NODE, &WhichNode::new(&address)).await?;
-                let labels = NodeLabels {
-                    weight: self.weight(&layout, disk),
-                    ..NodeLabels::default()
-                };
-                label(&admin, &address, &labels).await?;
-            } else if marked.insert(disk.slot, is_absent) != Some(is_absent) {
+                weigh().await?;
+            } else if marked.get(&disk.slot) != Some(&is_absent) {
+                // A disk that has replaced another one can have another size.
+                if !is_absent
+                    && self
+                        .mounts
+                        .iter()
+                        .any(|it| it.slot == disk.slot && it.is_replaced)
+                {
+                    weigh().await?;
+                }
+                marked.insert(disk.slot, is_absent);
                 self.mark(disk.clone(), is_absent).await;
             }
         }
@@ -220,8 +218,6 @@ impl State {
             tracing::warn!(slot, %error, "a disk could not be labelled");
         }
     }
-
-
 }
 
 async fn label(admin: &HttpAdmin, address: &str, labels: &NodeLabels) -> Result<(), AdminError> {

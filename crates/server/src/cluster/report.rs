@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use anyhow::{Result, bail};
+use api::endpoints::responses::Mount;
 use api::warning::{Notices, Step, Warning, WarningCode};
+use coord::Coordinator;
 use membership::gossip::{self, Answers};
 use membership::{LogEnd, conflicts, names, secret};
 use tokio::time::MissedTickBehavior;
@@ -48,9 +50,7 @@ pub async fn greet(state: Arc<State>) -> Result<()> {
         if has_started && let Err(error) = save_peers(&state) {
             tracing::warn!("the addresses of the other servers were not saved: {error:#}");
         }
-        if let Some(coordinator) = state.leader.own() {
-            coordinator.set_notices(all_notices(&state));
-        }
+        remember_mounts(&state);
     }
 }
 
@@ -66,6 +66,12 @@ pub fn refresh(state: &State) {
         stamp.filter(|_| marks.is_none_or(|it| !it.is_removed))
     };
     let group = state.leader.own().map(|it| it.group());
+
+    let unready = match state.process.objects.get() {
+        Some(objects) if state.process.ready.initialized() => objects.not_readable(),
+        _ => Some(state.waiting.get()),
+    };
+    let nodes = node_addresses(state);
 
     let mut report = state.gossiper.report.lock();
     report.log = group.map(|group| {
@@ -90,21 +96,62 @@ pub fn refresh(state: &State) {
         .max()
         .unwrap_or(0);
     report.slots = slots;
+    report.mounts = state
+        .mounts
+        .iter()
+        .map(|it| {
+            if stamp(&it.slot).is_some() {
+                Mount {
+                    is_replaced: false,
+                    doubt: None,
+                    ..it.clone()
+                }
+            } else {
+                it.clone()
+            }
+        })
+        .collect();
+    report.members = state
+        .leader
+        .own()
+        .map(Coordinator::members)
+        .unwrap_or_default();
+    report.wall_ms = Some(state.platform.clock.wall_ms());
+    report.uptime_seconds = state.started.elapsed().as_secs();
+    report.unready = unready;
+
     // The book also keeps the servers that were removed.
-    if let Some(view) = state
-        .process
-        .objects
-        .get()
-        .map(|it| it.view())
-        .filter(|it| it.cluster_id != 0)
-    {
-        let servers = view.nodes.iter().filter_map(|it| names::server(&it.addr));
+    if let Some(nodes) = nodes {
+        let servers = nodes.iter().filter_map(|it| names::server(it));
         report.expects = servers
             .filter(|it| *it != state.name)
             .map(String::from)
             .collect();
     }
     report.notices = own_notices(state, !report.expects.is_empty());
+}
+
+/// Returns the registered disks: from the view, or without a leader from this server's tables.
+fn node_addresses(state: &State) -> Option<Vec<String>> {
+    let view = state.process.objects.get().map(|it| it.view());
+    if let Some(view) = view.filter(|it| it.cluster_id != 0) {
+        return Some(view.nodes.iter().map(|it| it.addr.clone()).collect());
+    }
+    let nodes = meta::query::nodes(&state.leader.own()?.group().stale_read().ok()?).ok()?;
+    (!nodes.is_empty()).then(|| nodes.into_iter().map(|(_, row)| row.addr).collect())
+}
+
+/// Keeps the mount points of each server, so that the status has them while it is down.
+fn remember_mounts(state: &State) {
+    let roster = state.roster();
+    let mut known = state.known_mounts.lock();
+    known.extend(
+        roster
+            .up
+            .into_iter()
+            .map(|(name, it)| (name, it.report.mounts)),
+    );
+    known.retain(|name, _| roster.addresses.contains_key(name));
 }
 
 /// Returns the problem of a secret that a person may have chosen.
@@ -213,7 +260,7 @@ fn own_notices(state: &State, has_peers: bool) -> Notices {
 }
 
 /// Returns the notices of all servers, and those about the cluster.
-fn all_notices(state: &State) -> Notices {
+pub fn all_notices(state: &State) -> Notices {
     let mut all = Notices::default();
     for report in state.reports().into_values() {
         all.warnings.extend(report.notices.warnings);

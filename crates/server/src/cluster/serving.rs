@@ -35,7 +35,6 @@ const RETRY: Duration = Duration::from_millis(50);
 pub struct Serving {
     pub state: Arc<State>,
 
-    pub waiting: UnreadyReason,
     pub routers: Routers,
 }
 
@@ -180,7 +179,7 @@ impl Serving {
                 Ok(done) => return done,
                 Err(_) if begun.elapsed() < STEP_TIMEOUT => tokio::time::sleep(RETRY).await,
                 Err(error) => {
-                    self.waiting.set(format!("{name}: {error:#}"));
+                    self.state.waiting.set(format!("{name}: {error:#}"));
                     tokio::time::sleep(10 * RETRY).await;
                 }
             }
@@ -219,14 +218,13 @@ fn read_checks(objects: &Objects, part: Arc<Part>) -> Router {
     let objects = objects.clone();
     let check = get(async move |uri: Uri| -> Response {
         let of_part = || part.problem().filter(|_| uri.path() != CAN_READ);
-        let verdict = match objects.not_readable().or_else(of_part) {
+        match objects.not_readable().or_else(of_part) {
             None => Json(serde_json::json!({ "status": "ready" })).into_response(),
             Some(reason) => refusal(
                 StatusCode::SERVICE_UNAVAILABLE,
                 &format!("not ready: {reason}"),
             ),
-        };
-        minio_health::refuse_maintenance(&uri).unwrap_or(verdict)
+        }
     });
     Router::new()
         .route(api::routes::SERVING, check.clone())

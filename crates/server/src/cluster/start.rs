@@ -21,7 +21,7 @@ use super::ports::{self, Routers, UnreadyReason};
 use super::recovery::Recovery;
 use super::serving::Serving;
 use super::state::State;
-use super::{admin, calls, keys, next_metadata, preflight, report};
+use super::{admin, calls, check, keys, mounts, next_metadata, preflight, report, status};
 use crate::config::{ClusterConfig, Member};
 use crate::coordinator_mode::{self, CoordinatorMode};
 use crate::data_dir::DataDir;
@@ -111,6 +111,15 @@ impl Listening {
             command_address: ports::local(
                 sockets.plain.as_ref().unwrap_or(&sockets.public).address(),
             ),
+            mounts: mounts::describe(
+                &home,
+                &checked.layout,
+                &checked.marks,
+                settings.allows_shared_disk,
+            ),
+            known_mounts: Mutex::default(),
+            started: Instant::now(),
+            waiting: UnreadyReason::default(),
             layout: Mutex::new(checked.layout),
             answers: Default::default(),
             notices: config
@@ -134,16 +143,11 @@ impl Listening {
         // The first response to another server already has the report.
         report::refresh(&state);
 
-        let waiting = UnreadyReason::default();
-        let routers = Routers::new(&waiting);
+        let routers = Routers::new(&state.waiting);
         sockets.listen(&state, &routers)?;
         Ok(Self {
             state: state.clone(),
-            serving: Serving {
-                state,
-                routers,
-                waiting,
-            },
+            serving: Serving { state, routers },
             creates_from: checked.creates_from,
         })
     }
@@ -152,7 +156,7 @@ impl Listening {
     async fn start(&self) -> Result<Exit> {
         let state = &self.state;
         let (start, initial_members) = self.find_cluster().await?;
-        self.serving.waiting.clear();
+        state.waiting.clear();
         // The secret must be durable before the metadata seal a key with it.
         state.settle()?;
         state.gossiper.report.lock().has_started = true;
@@ -201,12 +205,12 @@ impl Listening {
             let is_clone = state.gossiper.report.lock().is_clone;
             match start::decide(&own, join, &answers) {
                 // The other one may only be restarting, so this lasts until an operator acts.
-                _ if is_clone => self.serving.waiting.set(format!(
+                _ if is_clone => state.waiting.set(format!(
                     "another server has the name {}, and has had it first. Set KVFS_NAME on an \
                     empty machine, or start this one again when the other is gone for good",
                     own.name
                 )),
-                Start::Wait(reason) => self.serving.waiting.set(reason),
+                Start::Wait(reason) => state.waiting.set(reason),
                 Start::Recover(reason) => {
                     if !std::mem::replace(&mut offers_disks, true) {
                         state.home.create()?;
@@ -217,7 +221,7 @@ impl Listening {
                             })
                             .await;
                     }
-                    self.serving.waiting.set(reason);
+                    state.waiting.set(reason);
                 }
                 Start::Create if Instant::now() < self.creates_from => {}
                 start if own.has_cluster => return Ok((start, BTreeSet::new())),
@@ -266,13 +270,18 @@ impl Listening {
             auth,
             Some(&token),
         ));
+        status::attach(state, coordinator);
         state.leader.set_own(coordinator.clone());
         report::refresh(state);
 
         process
             .loops
             .spawn("votes", state.clone().move_votes(state.answers.subscribe()));
-        process.loops.spawn("leadership", state.clone().move_leadership(state.answers.subscribe())); Ok(process.until_failed().await)
+        process.loops.spawn(
+            "leadership",
+            state.clone().move_leadership(state.answers.subscribe()),
+        );
+        Ok(process.until_failed().await)
     }
 }
 
@@ -314,7 +323,8 @@ impl Sockets {
         process.address.set(ports::local(self.public.address()))?;
 
         let router = routers.public(
-            admin::recovery_router(&recovery),
+            admin::early_router(&recovery),
+            |checks| check::with_maintenance(state.clone(), checks),
             state.gateway.front.domain.as_deref(),
         );
         let mut access = process.config.metrics.clone();

@@ -1,16 +1,19 @@
 //! The state that the loops and the requests of a server share.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anyhow::Result;
 use api::Metadata;
+use api::endpoints::responses::Mount;
 use api::rpc::Remote;
 use bootstrap::client_file::secret_text;
 use bootstrap::client_file::{ClientFile, FIRST_KID};
+use tokio::time::Instant;
 
 use membership::gossip::{Answers, Gossiper};
 use membership::secret::fingerprint;
-use membership::{AddressBook, Report};
+use membership::{AddressBook, Report, Roster};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -19,6 +22,7 @@ use super::keys::Keys;
 use super::layout::Layout;
 use super::leader::ToLeader;
 use super::marks::Marks;
+use super::ports::UnreadyReason;
 use crate::config::{ClusterConfig, GatewayConfig};
 use crate::data_dir::DataDir;
 use crate::disks::Disks;
@@ -40,6 +44,13 @@ pub struct State {
     pub layout: Mutex<Layout>,
     /// The marks of the disks, as the start has found them.
     pub marks: Vec<Marks>,
+    /// The disks, as the start has found them.
+    pub mounts: Vec<Mount>,
+    /// The last disks of each server that has answered since.
+    pub known_mounts: Mutex<BTreeMap<String, Vec<Mount>>>,
+    pub started: Instant,
+    /// The step in which the start waits.
+    pub waiting: UnreadyReason,
     pub disks: Arc<Disks>,
     pub book: Arc<AddressBook>,
     pub gossiper: Gossiper,
@@ -114,8 +125,23 @@ impl State {
         self.home.write(&path, file.to_text()?.as_bytes())
     }
 
+    /// Returns the servers of the last round.
+    pub fn roster(&self) -> Roster {
+        self.roster_of(&self.answers.borrow())
+    }
+
+    /// Returns the servers of a round.
+    pub fn roster_of(&self, answers: &Answers) -> Roster {
+        let mut roster = Roster::new(&self.gossiper.greeting(), self.book.addresses(), answers);
+        roster
+            .addresses
+            .insert(self.name.clone(), self.join_address.clone());
+        roster.mounts = self.known_mounts.lock().clone();
+        roster
+    }
+
     /// Returns the reports of this server and of those in the last round, by their names.
-    pub fn reports(&self) -> std::collections::BTreeMap<String, Report> {
+    pub fn reports(&self) -> BTreeMap<String, Report> {
         let answers = self.answers.borrow();
         let others = answers
             .values()

@@ -50,14 +50,22 @@ impl State {
                 .get(&other.address)
                 .is_some_and(|it| it.as_ref().is_ok_and(|it| it.profile == other.profile));
         }
-        let members = coordinator.coordinators().await?;
+        let members = coordinator.members();
         if servers.len() == 1 && members.len() == 1 {
             return Ok(false);
         }
         let nodes = coordinator.nodes().await?;
-let votes = Votes { members: &members, servers: &servers, registered: self.registered(nodes.iter().map(|it| (&*it.addr, it.incarnation.map(|_| &*it.domain)))), wanted: self.settings.voters };
-let Some(change) = votes.next_change()
-        else {
+        let votes = Votes {
+            members: &members,
+            servers: &servers,
+            registered: self.registered(
+                nodes
+                    .iter()
+                    .map(|it| (&*it.addr, it.incarnation.map(|_| &*it.domain))),
+            ),
+            wanted: self.settings.voters,
+        };
+        let Some(change) = votes.next_change() else {
             return Ok(false);
         };
         tracing::info!(?change, "changing the coordinators");
@@ -74,32 +82,45 @@ let Some(change) = votes.next_change()
         Ok(true)
     }
 
+    /// Groups nodes by their servers; see [`votes::registered`].
+    pub fn registered<'a>(
+        &self,
+        nodes: impl Iterator<Item = (&'a str, Option<&'a str>)>,
+    ) -> Registered<'a> {
+        let is_flawed = self.settings.flaw == Some(Flaw::VotesStay);
+        votes::registered(
+            nodes.map(|(address, domain)| (address, if is_flawed { Some("") } else { domain })),
+        )
+    }
 
-/// Groups nodes by their servers; see [`votes::registered`].
-pub fn registered<'a>(&self, nodes: impl Iterator<Item = (&'a str, Option<&'a str>)>) -> Registered<'a> {
-    let is_flawed = self.settings.flaw == Some(Flaw::VotesStay);
-    votes::registered(nodes.map(|(address, domain)| (address, if is_flawed { Some("") } else { domain })))
-}
-
-/// Hands the leadership to a voter that more servers reach, as behind a firewall.
-pub async fn move_leadership(self: Arc<Self>, mut answers: watch::Receiver<Answers>) {
-    let mut rounds = 0;
-    while answers.changed().await.is_ok() {
-        let Some((coordinator, node)) = self.better_leader() else { rounds = 0; continue; };
-        rounds += 1;
-        if rounds >= BETTER_FOR_ROUNDS {
-            tracing::warn!(node, "handing over the leadership to a server that more others reach");
-            coordinator.group().hand_over_to(node).await;
-            rounds = 0;
+    /// Hands the leadership to a voter that more servers reach, as behind a firewall.
+    pub async fn move_leadership(self: Arc<Self>, mut answers: watch::Receiver<Answers>) {
+        let mut rounds = 0;
+        while answers.changed().await.is_ok() {
+            let Some((coordinator, node)) = self.better_leader() else {
+                rounds = 0;
+                continue;
+            };
+            rounds += 1;
+            if rounds >= BETTER_FOR_ROUNDS {
+                tracing::warn!(
+                    node,
+                    "handing over the leadership to a server that more others reach"
+                );
+                coordinator.group().hand_over_to(node).await;
+                rounds = 0;
+            }
         }
     }
-}
 
-fn better_leader(&self) -> Option<(&Coordinator, u64)> {
-    let coordinator = self.leader.own_leader()?;
-    let roster = self.roster();
-    let links = |address: &str| names::server(address).map_or(0, |it| roster.links_of(it));
-    let best = coordinator.successors().into_iter().max_by_key(|it| links(&it.address))?;
-    (links(&best.address) > roster.links_of(&self.name)).then_some((coordinator, best.node))
-}
+    fn better_leader(&self) -> Option<(&Coordinator, u64)> {
+        let coordinator = self.leader.own_leader()?;
+        let roster = self.roster();
+        let links = |address: &str| names::server(address).map_or(0, |it| roster.links_of(it));
+        let best = coordinator
+            .successors()
+            .into_iter()
+            .max_by_key(|it| links(&it.address))?;
+        (links(&best.address) > roster.links_of(&self.name)).then_some((coordinator, best.node))
+    }
 }

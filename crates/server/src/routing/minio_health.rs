@@ -19,20 +19,16 @@ pub fn router(edge: Router) -> Router {
     Router::new().fallback(check).with_state(edge)
 }
 
-/// Refuses `maintenance=true`. The caller would take 200 for the promise that this process can
-/// stop.
-pub fn refuse_maintenance(uri: &Uri) -> Option<Response> {
-    let is_asked = |pair: &str| pair.starts_with("maintenance") && pair != "maintenance=false";
-    let text = "maintenance=true is not supported; `kvfs status` shows what may fail\n";
-    uri.query()?
-        .split('&')
-        .any(is_asked)
-        .then(|| (StatusCode::NOT_IMPLEMENTED, text).into_response())
+/// Returns whether the caller will take 200 for the promise that this process can stop.
+pub fn asks_to_stop(uri: &Uri) -> bool {
+    let mut pairs = uri.query().unwrap_or_default().split('&');
+    pairs.any(|pair| pair.starts_with("maintenance") && pair != "maintenance=false")
 }
 
 async fn check(State(edge): State<Router>, mut request: Request) -> Response {
-    if let Some(refusal) = refuse_maintenance(request.uri()) {
-        return refusal;
+    if asks_to_stop(request.uri()) {
+        let text = "maintenance=true needs `kvfs server`; `kvfs status` shows what may fail\n";
+        return (StatusCode::NOT_IMPLEMENTED, text).into_response();
     }
     let Some((_, own)) = PATHS.iter().find(|it| it.0 == request.uri().path()) else {
         return StatusCode::NOT_FOUND.into_response();

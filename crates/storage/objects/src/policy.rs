@@ -40,6 +40,33 @@ impl Objects {
         self.view().policy(bucket)
     }
 
+    /// Returns the redundancy of the settings, and that of each bucket with a policy.
+    pub fn all_policies(&self) -> Vec<ResolvedPolicy> {
+        let view = self.view();
+        let policies = view
+            .policies
+            .iter()
+            .map(|(_, it)| *it)
+            .chain([StoragePolicy::default()]);
+        policies
+            .filter_map(|it| self.resolve(it, Redundancy::AsConfigured, None).ok())
+            .collect()
+    }
+
+    /// Returns the most durable copies that a put into any bucket needs.
+    pub fn largest_quorum(&self) -> u8 {
+        let quorums = self
+            .all_policies()
+            .into_iter()
+            .map(|policy| match policy.scheme {
+                Some(scheme) => self
+                    .settings()
+                    .possible(scheme.small_quorum(), &self.view().nodes),
+                None => policy.quorum,
+            });
+        quorums.max().unwrap_or(1)
+    }
+
     /// Returns the redundancy of a new object in `bucket` whose request contains `keep` and
     /// `write_quorum`.
     pub fn resolve_policy(
@@ -48,7 +75,16 @@ impl Objects {
         keep: Redundancy,
         write_quorum: Option<u8>,
     ) -> Result<ResolvedPolicy, ObjectError> {
-        let (policy, settings) = (self.policy(bucket), self.settings());
+        self.resolve(self.policy(bucket), keep, write_quorum)
+    }
+
+    fn resolve(
+        &self,
+        policy: StoragePolicy,
+        keep: Redundancy,
+        write_quorum: Option<u8>,
+    ) -> Result<ResolvedPolicy, ObjectError> {
+        let settings = self.settings();
         let mut choices = [keep, policy.keep, settings.keep].into_iter();
         let keep = choices
             .find(|it| *it != Redundancy::AsConfigured)

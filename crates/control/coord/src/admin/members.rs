@@ -13,7 +13,7 @@ use crate::service::Coordinator;
 pub(super) fn add_to(routes: Routes) -> Routes {
     routes
         .serve(&endpoints::MEMBERS, |coordinator, _, _| async move {
-            coordinator.coordinators().await
+            Ok(coordinator.members())
         })
         .serve(
             &endpoints::CHANGE_MEMBERS,
@@ -23,8 +23,8 @@ pub(super) fn add_to(routes: Routes) -> Routes {
 
 impl Coordinator {
     /// Lists the coordinators.
-    pub async fn coordinators(&self) -> Result<Vec<CoordInfo>, AdminError> {
-        Ok(list(&self.core.group))
+    pub fn members(&self) -> Vec<CoordInfo> {
+        list(&self.core.group)
     }
 
     /// Changes the group and returns its new members.

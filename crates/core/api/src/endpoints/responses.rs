@@ -201,8 +201,6 @@ pub struct Mount {
     pub slot: u32,
     /// Its mount point, or the data directory.
     pub path: String,
-    /// Its size in GiB. `None` if it cannot be read.
-    pub weight: Option<u32>,
     /// Whether it has no stamp of the cluster, although its slot was used before.
     pub is_replaced: bool,
     /// Why it does not seem to be mounted, if so.

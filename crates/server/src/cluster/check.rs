@@ -1,0 +1,127 @@
+//! Answers "may these servers stop now?", for `kvfs cluster check` and MinIO's `maintenance=true`.
+//!
+//! The leader greets all servers and probes all disks for each answer, so one that was stopped a
+//! moment ago counts as down. An answer reserves nothing: two callers can both get a yes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use api::servers::Check;
+use axum::Router;
+use axum::extract::Request;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use coord::{Coordinator, Depth};
+use futures_util::future::BoxFuture;
+use membership::losses::UnknownName;
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+use super::calls::{self, Question};
+use super::state::State;
+use super::status;
+use crate::routing::minio_health;
+use crate::routing::paths::Respond;
+
+/// The most records that are read for an operator. That takes a few seconds.
+pub const MAX_UNITS: u64 = 2_000_000;
+
+/// The same for a caller without credentials.
+const MAX_PUBLIC_UNITS: u64 = 4096;
+
+/// The shortest time between two checks for such callers.
+const PUBLIC_EVERY: Duration = Duration::from_millis(500);
+
+/// Time in which they get an answer.
+const PUBLIC_WITHIN: Duration = Duration::from_secs(10);
+
+/// Asks the leader.
+pub async fn ask(state: &State, question: Question) -> Result<Result<Check, UnknownName>> {
+    let (leader, _) = calls::find_leader(state).await?;
+    ensure!(
+        !calls::is_older(state, &leader),
+        "the leader {leader} has an older version; use `kvfs ready` until it is upgraded"
+    );
+    calls::send(state, &leader, calls::Request::Check(question)).await
+}
+
+/// Answers on the leader.
+pub async fn answer(
+    state: &State,
+    leader: &Coordinator,
+    question: Question,
+) -> Result<Result<Check, UnknownName>> {
+    let roster = state.roster_of(&state.gossiper.round().await);
+    let stopping = roster.addresses.len().saturating_sub(roster.up.len());
+    let depth = Depth {
+        domains: question.without.len().max(1) + stopping,
+        max_units: question.max_units,
+    };
+    let mut survey = leader.survey(depth).await?;
+    Ok(status::losses(state, &mut survey, &roster).check(&question.without))
+}
+
+/// Lets the health checks answer `maintenance=true`: 200 if this server may stop, and else 412.
+pub fn with_maintenance(state: Arc<State>, checks: Router) -> Router {
+    Maintenance {
+        state,
+        checks,
+        turn: Semaphore::new(1),
+        last: Mutex::default(),
+    }
+    .into_router()
+}
+
+struct Maintenance {
+    state: Arc<State>,
+    checks: Router,
+    turn: Semaphore,
+    /// When the last check has begun, and its result. That is `None` if its caller has hung up.
+    last: Mutex<Option<(Instant, Option<bool>)>>,
+}
+
+impl Maintenance {
+    /// Callers that wait at the same time share one check, so they cannot keep the leader busy.
+    async fn may_stop(&self) -> bool {
+        let asked = Instant::now();
+        let _turn = self.turn.acquire().await;
+        let last = *self.last.lock();
+        match last {
+            Some((begun, Some(may_stop))) if begun > asked => return may_stop,
+            Some((begun, _)) => tokio::time::sleep_until(begun + PUBLIC_EVERY).await,
+            None => {}
+        }
+
+        let begun = Instant::now();
+        *self.last.lock() = Some((begun, None));
+        let question = Question {
+            without: vec![self.state.name.clone()],
+            max_units: MAX_PUBLIC_UNITS,
+        };
+        let may_stop = match tokio::time::timeout(PUBLIC_WITHIN, ask(&self.state, question)).await {
+            Ok(Ok(Ok(check))) => check.may_stop,
+            // The cluster has neither a disk nor a vote here.
+            Ok(Ok(Err(UnknownName(_)))) => true,
+            _ => false,
+        };
+        *self.last.lock() = Some((begun, Some(may_stop)));
+        may_stop
+    }
+}
+
+impl Respond for Maintenance {
+    fn respond(&self, request: Request) -> BoxFuture<'_, Response> {
+        if !minio_health::asks_to_stop(request.uri()) {
+            return self.checks.respond(request);
+        }
+        Box::pin(async {
+            if self.may_stop().await {
+                return "this server may stop\n".into_response();
+            }
+            let text = "this server must not stop; `kvfs cluster check` says why\n";
+            (StatusCode::PRECONDITION_FAILED, text).into_response()
+        })
+    }
+}

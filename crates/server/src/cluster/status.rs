@@ -1,0 +1,213 @@
+//! Completes the status of the leader with what the servers know, and answers without a leader.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::admin::ClusterStatus;
+use api::repair::{DataState, Reason};
+use api::servers::LocalStatus;
+use api::verdict::{Verdict, VerdictCode};
+use api::warning::{Step, WarningCode};
+use coord::{Coordinator, Survey};
+use domain::Scheme;
+use membership::advice::Advice;
+use membership::losses::Losses;
+use membership::{Roster, gossip, leaderless, names};
+
+use super::report;
+use super::state::State;
+
+/// Time for which a request waits for a leader, even if most voters seem to be down.
+const LEADER_WITHIN: Duration = Duration::from_secs(3);
+
+/// Lets each status of this coordinator speak of servers.
+pub fn attach(state: &Arc<State>, coordinator: &Coordinator) {
+    let state = Arc::downgrade(state);
+    coordinator.describe_with(Box::new(move |survey| match state.upgrade() {
+        Some(state) => describe(&state, survey),
+        None => survey.status,
+    }));
+}
+
+/// Returns what this server knows by itself.
+pub fn local(state: &State) -> LocalStatus {
+    let has_cluster = state
+        .book
+        .all()
+        .iter()
+        .any(|it| it.is_up && it.profile.has_cluster);
+    leaderless::status(&state.roster(), has_cluster)
+}
+
+/// Returns why this server has no leader, with the next step.
+pub fn why_leaderless(state: &State) -> Option<String> {
+    let local = local(state);
+    let verdict = local.verdict.filter(|_| local.leader.is_none())?;
+    let next = verdict
+        .next
+        .map_or(String::new(), |it| format!(". Next: {}", it.text));
+    Some(verdict.headline + &next)
+}
+
+/// Waits until it is clear that no leader will answer without an operator.
+pub async fn until_stuck(state: &State) {
+    tokio::time::sleep(LEADER_WITHIN).await;
+    while local(state).verdict.is_none_or(|it| it.next.is_none()) {
+        tokio::time::sleep(gossip::EVERY).await;
+    }
+}
+
+/// Combines the facts of the leader with a round of gossip. The status gets the names of disks.
+pub fn losses(state: &State, survey: &mut Survey, roster: &Roster) -> Losses {
+    rename(&mut survey.status, roster);
+    let objects = state.process.objects.get();
+    let mut store = std::mem::take(&mut survey.store);
+    store.write_quorum = objects.map_or(1, |it| it.largest_quorum());
+    let members = state
+        .leader
+        .own()
+        .map(Coordinator::members)
+        .unwrap_or_default();
+    let mut losses = Losses::new(store, &survey.status, &members, roster);
+
+    let has_older = roster.up.values().any(|it| it.report.wall_ms.is_none());
+    if objects.is_none_or(|it| it.view().cluster_id == 0) {
+        losses.pending = Some("the leader is starting".into());
+    } else if has_older && !schemes(state).is_empty() {
+        losses.pending = Some("older servers cannot store copies in place of stripes".into());
+    }
+    losses
+}
+
+fn describe(state: &State, mut survey: Survey) -> ClusterStatus {
+    let mut roster = state.roster();
+    for (name, peer) in &mut roster.up {
+        // The reports can be from before the election.
+        peer.report.leads = *name == state.name;
+    }
+    let losses = losses(state, &mut survey, &roster);
+    let mut status = survey.status;
+    let advice = Advice {
+        roster: &roster,
+        losses: &losses,
+        nodes: &status.nodes,
+        fewest_disks: survey.fewest_disks,
+        schemes: &schemes(state),
+    };
+
+    let notices = report::all_notices(state);
+    status.warnings = [advice.warnings(), notices.warnings, status.warnings].concat();
+    status.warnings.sort_by_key(|it| match it.code {
+        WarningCode::ServerConflict | WarningCode::ChangesLeftOut => 0,
+        WarningCode::SchemeMisfit | WarningCode::SecretUnconfirmed => 2,
+        _ => 1,
+    });
+    status.notes = notices.notes;
+
+    let members = state
+        .leader
+        .own()
+        .map(Coordinator::members)
+        .unwrap_or_default();
+    status.servers = losses
+        .servers
+        .iter()
+        .map(|it| roster.state_of(it, &members))
+        .collect();
+    status.data.coordinators_may_fail = Some(losses.now().spare_votes.unwrap_or(0));
+    if losses.pending.is_none() {
+        status.losses = losses.each();
+    }
+    status.verdict = Some(verdict(&status, &losses));
+    status
+}
+
+fn verdict(status: &ClusterStatus, losses: &Losses) -> Verdict {
+    let data = &status.data;
+    let mut verdict = Verdict::of_data(data);
+    verdict.copies = status.verdict.as_ref().and_then(|it| it.copies);
+    let of_warning = status.warnings.iter().find_map(|it| it.next.clone());
+    verdict.next = recovery(status).or(verdict.next).or(of_warning);
+
+    let is_expected = |it: &Reason| matches!(it, Reason::Critical | Reason::TooFewNodes);
+    let now = losses.now();
+    if status.nodes.len() == 1
+        && data.state != DataState::Unreadable
+        && data.reason_codes.iter().all(is_expected)
+    {
+        verdict.code = VerdictCode::Unprotected;
+        verdict.headline = "one disk. Add a disk or a server".into();
+    }
+    if let Some(reason) = now
+        .reasons
+        .last()
+        .filter(|_| now.spare_votes.is_some() && !now.can_write)
+    {
+        verdict.headline += &format!(". Puts fail: {reason}");
+    }
+    verdict
+}
+
+/// Returns the step for metadata that are outdated, or were restored and not compared yet.
+fn recovery(status: &ClusterStatus) -> Option<Step> {
+    let is_restored = |hold: &String| hold.starts_with("restored") || hold.starts_with("recovered");
+    let has_choice = status
+        .warnings
+        .iter()
+        .any(|it| it.code == WarningCode::ChangesLeftOut);
+    let advice = if status.outdated.is_some() {
+        "mount the newest data directory. If that is lost, run"
+    } else if status.hold_deletes.as_ref().is_some_and(is_restored) && !has_choice {
+        "to complete the restore, run"
+    } else {
+        return None;
+    };
+    Some(Step::run(advice, "kvfs cluster recover"))
+}
+
+/// Replaces addresses by servers and mount points, and drops the advice for the separate roles.
+fn rename(status: &mut ClusterStatus, roster: &Roster) {
+    let renamed = |text: &str| {
+        let words = text.split(' ').map(|word| {
+            let address = word.trim_end_matches([',', ':', ';']);
+            let name = roster
+                .disk_name(address)
+                .or(names::server(address).map(String::from));
+            name.map_or(word.into(), |name| name + &word[address.len()..])
+        });
+        words.collect::<Vec<_>>().join(" ")
+    };
+    let without_advice = |text: &str, separator: &str| {
+        let parts = text
+            .split(separator)
+            .filter(|it| !it.contains("`kvfs node "));
+        renamed(&parts.collect::<Vec<_>>().join(separator))
+    };
+
+    for node in &mut status.nodes {
+        node.disk = roster.disk_name(&node.addr);
+        node.problem = node.problem.as_ref().map(|it| without_advice(it, "; "));
+    }
+    for reason in &mut status.data.reasons {
+        *reason = without_advice(reason, ": ");
+    }
+    for warning in &mut status.warnings {
+        warning.text = renamed(&warning.text);
+    }
+    if let Some(reason) = &mut status.outdated {
+        *reason = renamed(reason.split(". ").next().unwrap_or(reason));
+    }
+}
+
+fn schemes(state: &State) -> Vec<Scheme> {
+    let policies = state
+        .process
+        .objects
+        .get()
+        .map(|it| it.all_policies())
+        .unwrap_or_default();
+    let mut schemes: Vec<_> = policies.iter().filter_map(|it| it.scheme).collect();
+    schemes.sort_by_key(|it| (it.data(), it.parity()));
+    schemes.dedup();
+    schemes
+}

@@ -183,9 +183,14 @@ mod tests {
             Request::Flush,
             Request::Backlog(vec![NodeId(3)]),
             Request::Recover(plan),
+            Request::Check(Question {
+                without: vec!["b".into()],
+                max_units: 9,
+            }),
         ] {
             let expected = match request {
                 Request::Flush => json!("Flush"),
+                Request::Check(_) => json!({"Check": {"without": ["b"], "max_units": 9}}),
                 Request::Backlog(_) => json!({"Backlog": [3]}),
                 Request::Recover(_) => json!({"Recover": {
                     "action": "plan", "dry_run": false, "force": false, "entry": null, "lost": []

@@ -6,7 +6,6 @@
 //!
 //! Nothing waits for this: joining, repair and administration work on a server that is not ready.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,23 +1,21 @@
 //! The loops that keep the disks of a server in the registry.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anyhow::Result;
 use api::AdminError;
-use api::admin::CoordChange;
 use api::endpoints::requests::{NodeMove, WhichNode};
 use api::endpoints::{ADD_NODE, LABEL_NODE, MOVE_NODE, REMOVE_NODE, STATUS};
 use client::HttpAdmin;
-use coord::Coordinator;
-use domain::registry::{MAX_WEIGHT, NodeLabels, NodeState};
+use domain::registry::{NodeLabels, NodeState};
 use domain::view::{ClusterView, Health};
-use membership::gossip::{self, Answers};
+use membership::gossip;
+use membership::names;
 use membership::secret::fingerprint;
-use membership::{names, votes};
 use tokio::sync::watch;
 
-use super::layout::{Disk, Layout};
+use super::layout::Disk;
 use super::state::State;
 use super::{marks, mounts};
 use crate::data_dir::node_name;

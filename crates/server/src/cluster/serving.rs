@@ -20,13 +20,12 @@ use tokio::time::Instant;
 use super::keys::Origin;
 use super::layout::Disk;
 use super::part::Part;
-use super::ports::{CAN_READ, Routers, UnreadyReason};
+use super::ports::{CAN_READ, Routers};
 use super::state::State;
 use super::{admin, buckets, report, seed};
 use crate::gateway::Gateway;
 use crate::gateway::admin::refusal;
 use crate::process::{Ready, STEP_TIMEOUT};
-use crate::routing::minio_health;
 
 /// Pause before a step of the start is repeated.
 const RETRY: Duration = Duration::from_millis(50);

@@ -116,11 +116,24 @@ impl NotSafe {
     }
 }
 
+/// The reason why servers must not stop. Its number is the exit code.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+pub(crate) enum MustNotStop {
+    #[error("writes would fail")]
+    Writes = 10,
+    #[error("reads would fail")]
+    Reads = 11,
+    #[error("not everything was compared yet")]
+    Unknown = 12,
+}
+
 /// Returns advice for an error, if there is any.
 pub fn hint(error: &anyhow::Error) -> Option<String> {
     if error.is::<NoStore>() {
         return Some(
-            "start one here with `kvfs up`, or name one with --endpoint HOST:PORT or --client FILE"
+            "start one here with `kvfs server` or `kvfs up`, or name one with --endpoint HOST:PORT \
+             or --client FILE. If a new server waits for its cluster, `kvfs ready --endpoint \
+             127.0.0.1:9000` says why"
                 .into(),
         );
     }
@@ -161,6 +174,9 @@ pub fn exit_code(error: &anyhow::Error) -> u8 {
     if let Some(failed) = error.downcast_ref::<transfer::TransferError>() {
         let other = failed.status().map_or(1, of_status);
         return if failed.is_transient() { 5 } else { other };
+    }
+    if let Some(objection) = error.downcast_ref::<MustNotStop>() {
+        return *objection as u8;
     }
     if let Some(not_safe) = error.downcast_ref::<NotSafe>() {
         return not_safe.exit_code();

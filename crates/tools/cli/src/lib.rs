@@ -30,7 +30,7 @@ pub use identities::kms::read_master_keys;
 pub use objects::target::RemotePath;
 pub use output::{Output, progress, terminal};
 pub use recovery::migrate;
-pub use session::{ClientOptions, Session};
+pub use session::{ClientOptions, GivenAdmin, Session};
 
 /// The commands for a running store.
 #[derive(Subcommand)]
@@ -68,7 +68,7 @@ pub enum Command {
     Rb(bucket::Rb),
     /// Sign a URL: prints `path?query`, which permits METHOD on PATH without other credentials.
     Sign(objects::sign::Sign),
-    /// Servers: list, token, replace, remove.
+    /// Servers: list, check, token, replace, remove, recover.
     #[command(subcommand)]
     Cluster(cluster::Cluster),
     /// Check whether the store accepts writes. The exit code is 0 if it does, and 5 if not.

@@ -62,6 +62,19 @@ pub struct ClientOptions {
     /// The same as `--output json`.
     #[arg(long, global = true, hide = true)]
     pub json: bool,
+    /// The client for administration, if the caller has one, as in the simulator.
+    #[arg(skip)]
+    pub admin: Option<GivenAdmin>,
+}
+
+/// A client that takes the place of an address and a token.
+#[derive(Clone)]
+pub struct GivenAdmin(pub HttpAdmin);
+
+impl std::fmt::Debug for GivenAdmin {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("GivenAdmin").finish_non_exhaustive()
+    }
 }
 
 impl ClientOptions {
@@ -206,6 +219,10 @@ impl Session<'_> {
 
     /// Returns a client for the admin API.
     pub fn admin(&self) -> Result<HttpAdmin> {
+        if let Some(GivenAdmin(admin)) = &self.store.admin {
+            return Ok(admin.clone());
+        }
+
         let file = self.store.client_file()?;
         let named = self.store.coord.clone().or(self.store.endpoint.clone());
         let known = file

@@ -87,7 +87,7 @@ pub async fn until_safe(cluster: &Cluster) {
 /// Waits until each coordinator has the whole log.
 pub async fn until_caught_up(cluster: &Cluster) {
     until("no coordinator lags", async || {
-        let members = leader(cluster).await.coordinators().await.unwrap();
+        let members = leader(cluster).await.members();
         members.iter().all(|member| member.lag == Some(0))
     })
     .await;
@@ -112,7 +112,7 @@ pub async fn status(cluster: &Cluster) -> ClusterStatus {
 }
 
 pub async fn voters(cluster: &Cluster) -> usize {
-    let members = leader(cluster).await.coordinators().await.unwrap();
+    let members = leader(cluster).await.members();
     members.iter().filter(|member| member.voter).count()
 }
 

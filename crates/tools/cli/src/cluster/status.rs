@@ -1,14 +1,18 @@
 //! `kvfs status`.
 
+use std::fmt::Display;
 use std::io::{self, Write};
 
 use anyhow::Result;
 use api::admin::{ClusterStatus, NodeInfo};
 use api::endpoints::STATUS;
-use api::repair::{DataReport, DataState, Reason};
+use api::repair::{DataReport, DataState};
+use api::verdict::{Verdict, VerdictCode};
+use api::warning::WarningCode;
 use clap::Args;
 use domain::record::Paused;
 
+use super::servers;
 use crate::errors::NotSafe;
 use crate::output::Column::{Left, Right};
 use crate::output::terminal::OneLine;
@@ -27,6 +31,7 @@ The first line answers the question \"is my data safe?\":
   unprotected the store has one disk, so each chunk has one copy; --check calls this reduced
   unreadable  some objects cannot be read at present
   checking    nothing is known to be missing, but not everything was compared yet
+  unavailable the server reaches no leader, and shows what it knows; the exit code is 5
 
 With --check, the exit code says the same: 0 safe, 10 reduced, 11 unreadable, 12 checking.
 Lines with \"warning\" need attention, even if the data is safe.
@@ -35,26 +40,34 @@ pub struct Status {
     /// Exit with a code that says whether the data is safe.
     #[arg(long)]
     check: bool,
+    /// Let --check pass in this state too.
+    #[arg(long, requires = "check", value_name = "STATE", value_parser = ["unprotected"])]
+    accept: Option<String>,
 }
 
 impl Status {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
-        let mut status = session.admin()?.fetch(&STATUS).await?;
+        let status = session.admin()?.fetch(&STATUS).await;
+        let mut status = servers::or_local_status(session, status).await?;
         let keys = crate::identities::kms::if_any(session).await;
         // Coordinators have no master key, so only a gateway knows this.
         for reason in keys.iter().flat_map(crate::identities::kms::locked) {
             status.data.state = DataState::Unreadable;
             status.data.reasons.push(reason);
+            status.verdict = None;
         }
+        let verdict = status
+            .verdict
+            .get_or_insert_with(|| Verdict::of_data(&status.data))
+            .clone();
         session.show(&status, |out, status| {
-            if has_one_disk(status) {
-                writeln!(
-                    out,
-                    "data      unprotected: one disk. Add a disk or a server"
-                )?;
-            } else {
-                data(out, &status.data)?;
+            servers::headline(out, &verdict)?;
+            if verdict.code != VerdictCode::Unprotected {
+                details(out, &status.data)?;
+            }
+            if status.servers.len() > 1 {
+                servers::summary(out, &status.servers, &status.losses)?;
             }
             metadata(out, status)?;
             if let Some(roots) = keys.as_ref().and_then(crate::identities::kms::about_roots) {
@@ -71,59 +84,47 @@ impl Status {
             for note in &status.notes {
                 writeln!(out, "note      {}", OneLine(note))?;
             }
-            for warning in &status.warnings {
-                writeln!(out, "warning   {}", OneLine(&warning.text))?;
+            warnings(out, status, &verdict)?;
+            if status.servers.len() > 1 {
+                writeln!(out)?;
+                servers::table(out, &status.servers)?;
             }
             writeln!(out)?;
             node_table(out, &status.nodes)
         })?;
-        if self.check && status.data.state != DataState::Safe {
+        let is_accepted = self.accept.as_deref() == Some(verdict.code.name());
+        if self.check && status.data.state != DataState::Safe && !is_accepted {
             return Err(NotSafe(status.data.state).into());
         }
         Ok(())
     }
 }
 
-/// Returns whether the store is one server with one disk, and has no other problem.
-fn has_one_disk(status: &ClusterStatus) -> bool {
-    let is_expected = |it: &Reason| matches!(it, Reason::Critical | Reason::TooFewNodes);
-    let is_server =
-        matches!(&status.nodes[..], [only] if membership::names::server(&only.addr).is_some());
-    is_server
-        && status.data.state != DataState::Unreadable
-        && status.data.reason_codes.iter().all(is_expected)
-}
-
 /// Writes whether the data is safe, and what is done about it.
 pub(crate) fn data(out: &mut dyn Write, report: &DataReport) -> io::Result<()> {
-    let stripes = match report.stripes {
-        0 => String::new(),
-        count => format!(" and {}", count_of(count, "stripe", "stripes")),
-    };
-    let units = count_of(report.chunks, "chunk", "chunks") + &stripes;
-    let are = if report.chunks + report.stripes == 1 {
-        "is"
-    } else {
-        "are"
-    };
-    match report.state {
-        DataState::Safe => {
-            writeln!(
-                out,
-                "data      safe: {units} {are} complete{}",
-                disks(report)
-            )?;
-        }
-        DataState::Checking => writeln!(out, "data      checking: {units}")?,
-        DataState::Reduced => writeln!(
-            out,
-            "data      reduced: everything can be read{}",
-            disks(report)
-        )?,
-        DataState::Unreadable => {
-            writeln!(out, "data      unreadable: some objects cannot be read")?
+    servers::headline(out, &Verdict::of_data(report))?;
+    details(out, report)
+}
+
+/// Writes the warnings, and then the next step, which its warning does not repeat.
+fn warnings(out: &mut dyn Write, status: &ClusterStatus, verdict: &Verdict) -> io::Result<()> {
+    let next = verdict
+        .next
+        .as_ref()
+        .map_or(String::new(), |it| format!(": {}", it.text));
+    let is_down = |name| status.servers.iter().any(|it| it.name == name && !it.is_up);
+    for warning in &status.warnings {
+        let is_implied = warning.code == WarningCode::CoordinatorDown
+            && membership::names::server(&warning.subject).is_some_and(is_down);
+        if !is_implied {
+            let text = warning.text.strip_suffix(&next).unwrap_or(&warning.text);
+            writeln!(out, "warning   {}", OneLine(text))?;
         }
     }
+    servers::next(out, verdict)
+}
+
+fn details(out: &mut dyn Write, report: &DataReport) -> io::Result<()> {
     for reason in &report.reasons {
         writeln!(out, "          {reason}")?;
     }
@@ -266,7 +267,7 @@ fn metadata(out: &mut dyn Write, status: &ClusterStatus) -> io::Result<()> {
 }
 
 pub(crate) fn node_table(out: &mut dyn Write, nodes: &[NodeInfo]) -> io::Result<()> {
-    let mut table = Table::new(&[
+    let columns = [
         Left("NODE"),
         Left("ADDRESS"),
         Left("STATE"),
@@ -277,7 +278,11 @@ pub(crate) fn node_table(out: &mut dyn Write, nodes: &[NodeInfo]) -> io::Result<
         Left("CLASS"),
         Left("DOMAIN"),
         Right("WEIGHT"),
-    ]);
+        Left("DISK"),
+    ];
+    // Only servers have mount points.
+    let shown = columns.len() - usize::from(nodes.iter().all(|it| it.disk.is_none()));
+    let mut table = Table::new(&columns[..shown]);
     let size = |bytes: Option<u64>| bytes.map_or("?".to_string(), human);
     for node in nodes {
         let state = format!("{:?}", node.state);
@@ -291,7 +296,7 @@ pub(crate) fn node_table(out: &mut dyn Write, nodes: &[NodeInfo]) -> io::Result<
             health
         };
 
-        table.row(&[
+        let cells: &[&dyn Display] = &[
             &node.id,
             &node.addr,
             &state,
@@ -302,7 +307,9 @@ pub(crate) fn node_table(out: &mut dyn Write, nodes: &[NodeInfo]) -> io::Result<
             &or_dash(&node.class),
             &or_dash(&node.domain),
             &node.weight,
-        ]);
+            &servers::disk_name(node),
+        ];
+        table.row(&cells[..shown]);
         if let Some(problem) = &node.problem {
             table.note(problem);
         }

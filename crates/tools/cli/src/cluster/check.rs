@@ -1,0 +1,146 @@
+//! `kvfs cluster check`.
+
+use std::io::{self, Write};
+use std::time::Duration;
+
+use anyhow::Result;
+use api::AdminError;
+use api::endpoints::{CHECK_SERVERS, STATUS};
+use api::repair::DataState;
+use api::servers::{Check, Without};
+use bootstrap::durations;
+use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+use client::HttpAdmin;
+use domain::outlook::Outlook;
+
+use super::{list, servers};
+use crate::errors::MustNotStop;
+use crate::output::Column::Left;
+use crate::output::Table;
+use crate::output::progress::Progress;
+use crate::output::terminal::OneLine;
+use crate::session::Session;
+
+/// Pause between two checks of `--wait`.
+const ASK_EVERY: Duration = Duration::from_secs(1);
+
+/// The arguments.
+#[derive(Args)]
+#[command(after_help = "\
+Example: kvfs cluster check --without b --wait 10m && ssh b systemctl restart kvfs@server
+
+The exit code is 0 if reads and writes go on, 10 if writes would fail, 11 if reads would, and 12 \
+if that is not known yet. Without --without, it says whether any one server may stop.")]
+pub struct CheckArgs {
+    /// The servers or failure domains that would stop together.
+    #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    without: Vec<String>,
+    /// Ask again for up to this time, until they may stop.
+    #[arg(long, default_value = "0s", value_name = "DURATION", value_parser = durations::parse)]
+    wait: Duration,
+}
+
+impl CheckArgs {
+    /// Runs the command.
+    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        let check = self.ask(&session.admin()?).await;
+        let check = servers::or_local_status(session, check).await?;
+        session.show(&check, |out, it| show(out, it))?;
+        objection(&check).map_or(Ok(()), |it| Err(it.into()))
+    }
+
+    async fn ask(&self, admin: &HttpAdmin) -> Result<Check, AdminError> {
+        let query = Without {
+            without: self.without.join(","),
+        };
+        let progress = Progress::of_text().delayed();
+        let begun = tokio::time::Instant::now();
+        loop {
+            let check = admin.query(&CHECK_SERVERS, &query).await;
+            let reason = match &check {
+                Ok(check) => objection(check).map(|it| it.to_string()),
+                Err(AdminError::Unavailable(reason)) => Some(reason.clone()),
+                // This tells an unknown name from a store without servers.
+                Err(_) => list(admin).await.map(|_| None)?,
+            };
+            match reason.filter(|_| begun.elapsed() < self.wait) {
+                Some(reason) => progress.show(format!("waiting   {reason}")),
+                None => return check,
+            }
+            tokio::time::sleep(ASK_EVERY).await;
+        }
+    }
+}
+
+/// Returns whether the disks that are up are known to have every object.
+pub(super) async fn has_all_data(admin: &HttpAdmin) -> Result<bool, AdminError> {
+    match admin.query(&CHECK_SERVERS, &Without::default()).await {
+        Ok(check) => Ok(check.outlook.has_all_data),
+        // An older leader has no check.
+        Err(_) => Ok(admin.fetch(&STATUS).await?.data.state != DataState::Unreadable),
+    }
+}
+
+fn objection(check: &Check) -> Option<MustNotStop> {
+    let servers = check.losses.iter().filter(|it| !it.is_domain);
+    let outlooks = || {
+        servers
+            .clone()
+            .map(|it| &it.outlook)
+            .chain([&check.outlook])
+    };
+    if outlooks().any(|it| !it.can_read) {
+        Some(MustNotStop::Reads)
+    } else if outlooks().any(|it| !it.can_write) {
+        Some(MustNotStop::Writes)
+    } else {
+        (!check.may_stop).then_some(MustNotStop::Unknown)
+    }
+}
+
+fn show(out: &mut dyn Write, check: &Check) -> io::Result<()> {
+    let named = check.without.join(", ");
+    match (named.is_empty(), check.may_stop) {
+        (true, true) => writeln!(out, "any one server may stop")?,
+        (true, false) => writeln!(out, "not every server may stop now")?,
+        (false, true) => writeln!(out, "{named} may stop")?,
+        (false, false) => writeln!(out, "{named} must not stop now")?,
+    }
+    if !check.down.is_empty() {
+        writeln!(out, "down already: {}", check.down.join(", "))?;
+    }
+    if let Some(reason) = &check.pending {
+        writeln!(out, "not certain yet: {}", OneLine(reason))?;
+    }
+    writeln!(out)?;
+
+    let mut table = Table::new(&[
+        Left("WITHOUT"),
+        Left("READS"),
+        Left("WRITES"),
+        Left("VOTES"),
+    ]);
+    row(
+        &mut table,
+        if named.is_empty() { "-" } else { &named },
+        &check.outlook,
+    );
+    for loss in &check.losses {
+        row(&mut table, &servers::loss_name(loss), &loss.outlook);
+    }
+    table.write(out)
+}
+
+fn row(table: &mut Table, name: &str, outlook: &Outlook) {
+    let [reads, writes] =
+        [outlook.can_read, outlook.can_write].map(|it| if it { "work" } else { "fail" });
+    let votes = outlook
+        .spare_votes
+        .map_or("no majority".into(), |it| format!("{it} to spare"));
+    table.row(&[&name, &reads, &writes, &votes]);
+    for reason in &outlook.reasons {
+        table.note(reason);
+    }
+}

@@ -1,0 +1,190 @@
+//! `kvfs cluster remove`.
+
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+use api::AdminError;
+use api::admin::NodeInfo;
+use api::endpoints::requests::{NodeDrain, NodeLoss, WhichNode};
+use api::endpoints::responses::Server;
+use api::endpoints::{COLLECT_GARBAGE, DRAIN_NODE, LOSE_NODE, REMOVE_NODE, STATUS};
+use api::warning::WarningCode;
+use clap::Args;
+use client::HttpAdmin;
+use domain::view::Health;
+use membership::names;
+use serde_json::json;
+
+use super::check::has_all_data;
+use super::servers::disk_name;
+use super::{list, named};
+use crate::output::human;
+use crate::output::progress::Progress;
+use crate::session::Session;
+
+/// Time between two looks at a server that is being removed.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// The arguments.
+#[derive(Args)]
+#[command(
+    after_help = "Waits until that is done, and can be interrupted and repeated. \
+With fewer than three disks left, each chunk has as many copies as there are disks. \
+Chunks of deleted objects are collected at once, if the server has any."
+)]
+pub struct Remove {
+    /// The name of the server.
+    name: String,
+    /// Remove only this disk: its mount point, or its slot.
+    #[arg(long, value_name = "PATH")]
+    disk: Option<String>,
+}
+
+impl Remove {
+    /// Runs the command.
+    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        let admin = session.admin()?;
+        let listing = list(&admin).await?;
+        let all: usize = listing.servers.iter().map(|it| it.disks.len()).sum();
+        let disks = self.choose(named(listing, &self.name)?)?;
+        if disks
+            .iter()
+            .any(|it| it.health == Health::Down && it.copies > 0)
+            && !has_all_data(&admin).await?
+        {
+            bail!(AdminError::Conflict(format!(
+                "{} may have the last copies of some objects, so nothing was changed: start all \
+                 servers with their disks, or delete the objects that `kvfs status` names",
+                self.name
+            )));
+        }
+
+        drain(&admin, &disks).await?;
+        self.wait(&admin, &disks).await?;
+
+        let (removed, advice) = match self.disk {
+            Some(_) => (disk_name(&disks[0]), "leave it out at the next start"),
+            None => (&*self.name, "it can be switched off"),
+        };
+        session.show(&json!({ "removed": removed }), |out, _| {
+            writeln!(out, "removed {removed}; {advice}")?;
+            match all - disks.len() {
+                1 => writeln!(out, "one disk is left, so its failure destroys the data"),
+                2 => writeln!(out, "two disks are left, so each chunk has two copies"),
+                _ => Ok(()),
+            }
+        })
+    }
+
+    fn choose(&self, server: Server) -> Result<Vec<NodeInfo>, AdminError> {
+        let Some(wanted) = &self.disk else {
+            return Ok(server.disks);
+        };
+        let full = format!("{}:{}", self.name, wanted.trim_end_matches('/'));
+        let is_wanted = |it: &&NodeInfo| {
+            disk_name(it).trim_end_matches('/') == full
+                || names::slot(&it.addr) == wanted.parse().ok()
+        };
+        let found = server.disks.iter().find(is_wanted).ok_or_else(|| {
+            let known: Vec<_> = server.disks.iter().map(disk_name).collect();
+            AdminError::NotFound(format!(
+                "there is no disk {full:?}, only {}",
+                known.join(", ")
+            ))
+        })?;
+        if server.disks.len() == 1 {
+            let text = "this is the only disk of its server; leave out --disk to remove that";
+            return Err(AdminError::Conflict(text.into()));
+        }
+        Ok(vec![found.clone()])
+    }
+
+    async fn wait(&self, admin: &HttpAdmin, disks: &[NodeInfo]) -> Result<()> {
+        let progress = Progress::of_text();
+        let is_left =
+            |it: Server| self.disk.is_none() || it.disks.iter().any(|it| it.id == disks[0].id);
+        let is_done = async || {
+            step(admin, disks, &progress).await?;
+            Ok(!named(list(admin).await?, &self.name).is_ok_and(is_left))
+        };
+        loop {
+            match is_done().await {
+                Ok(true) => break,
+                Ok(false) => {}
+                // The vote that moves can be that of the leader.
+                Err(AdminError::Unavailable(reason)) => {
+                    progress.show(format!("waiting   {reason}"))
+                }
+                Err(error) => return Err(error.into()),
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+        progress.finish("draining  done");
+        Ok(())
+    }
+}
+
+/// Drains all of the disks, or none.
+async fn drain(admin: &HttpAdmin, disks: &[NodeInfo]) -> Result<(), AdminError> {
+    for (done, disk) in disks.iter().enumerate() {
+        if let Err(error) = admin
+            .send(&DRAIN_NODE, &NodeDrain::new(&disk.addr, true))
+            .await
+        {
+            for earlier in &disks[..done] {
+                admin
+                    .send(&DRAIN_NODE, &NodeDrain::new(&earlier.addr, false))
+                    .await?;
+            }
+            return Err(error);
+        }
+    }
+    Ok(())
+}
+
+/// Removes the disks that are empty.
+async fn step(
+    admin: &HttpAdmin,
+    disks: &[NodeInfo],
+    progress: &Progress,
+) -> Result<(), AdminError> {
+    let status = admin.fetch(&STATUS).await?;
+    let is_own = |it: &&NodeInfo| disks.iter().any(|disk| disk.id == it.id);
+    let mut files = 0;
+    let mut bytes = 0;
+    for disk in status.nodes.iter().filter(is_own) {
+        let done = if disk.copies == 0 {
+            admin
+                .query(&REMOVE_NODE, &WhichNode::new(&disk.addr))
+                .await
+                .map(drop)
+        } else if disk.health == Health::Down && !disk.lost {
+            admin
+                .send(&LOSE_NODE, &NodeLoss::new(&disk.addr, false))
+                .await
+                .map(drop)
+        } else {
+            Ok(())
+        };
+        // A file can arrive, or the disk can return, in the meantime.
+        if !matches!(done, Err(AdminError::Conflict(_) | AdminError::NotFound(_))) {
+            done?;
+        }
+        files += disk.copies;
+        bytes += disk.copy_bytes;
+    }
+    if files > 0 && status.garbage > 0 && status.data.copy_bytes == 0 {
+        admin.fetch(&COLLECT_GARBAGE).await?;
+    }
+    let waits = status
+        .warnings
+        .iter()
+        .find(|it| it.code == WarningCode::DrainWaits);
+    let note = waits.map(|it| &it.text).or(status.data.reasons.first());
+    let note = note.map_or(String::new(), |it| format!("; {it}"));
+    progress.show(format!(
+        "draining  {files} files left, {}{note}",
+        human(bytes)
+    ));
+    Ok(())
+}

@@ -1,0 +1,129 @@
+//! `kvfs cluster replace`.
+
+use anyhow::{Result, bail};
+use api::AdminError;
+use api::admin::{NodeInfo, WrongDirectory};
+use api::endpoints::requests::{NodeDrain, NodeLoss, WhichNode};
+use api::endpoints::responses::Server;
+use api::endpoints::{ADD_NODE, DRAIN_NODE, LOSE_NODE, REPLACE_NODE};
+use clap::Args;
+use client::HttpAdmin;
+use membership::names;
+use serde_json::json;
+
+use super::check::has_all_data;
+use super::{list, named};
+use crate::session::Session;
+
+/// The arguments.
+#[derive(Args)]
+#[command(after_help = "Start the server first, with the same name.")]
+pub struct Replace {
+    /// The name of the server.
+    name: String,
+    /// Accept a directory that does not seem to be a mounted disk, and the loss of last copies.
+    #[arg(long)]
+    force: bool,
+}
+
+impl Replace {
+    /// Runs the command.
+    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        let admin = session.admin()?;
+        // This probes the disks, so the list shows a server that has only just started.
+        let has_all_data = has_all_data(&admin).await?;
+        let server = named(list(&admin).await?, &self.name)?;
+        if let Some(obstacle) = obstacle(&server, has_all_data).filter(|_| !self.force) {
+            bail!(AdminError::Conflict(format!(
+                "{obstacle}. Nothing was changed: mount the disks and restart {}, or accept this \
+                 with --force",
+                self.name
+            )));
+        }
+        replace(session, &admin, server).await
+    }
+}
+
+fn obstacle(server: &Server, has_all_data: bool) -> Option<String> {
+    let changed = || server.disks.iter().filter(|it| it.directory.is_some());
+    let doubt = changed().find_map(|disk| {
+        let mount = server
+            .mounts
+            .iter()
+            .find(|it| Some(it.slot) == names::slot(&disk.addr));
+        mount?.doubt.clone()
+    });
+
+    // The files of a disk that was rolled back are used again.
+    let drops_copies =
+        changed().any(|it| it.copies > 0 && it.directory != Some(WrongDirectory::Other));
+    doubt.or((drops_copies && !has_all_data)
+        .then(|| "the old disks may have the last copies of some objects".into()))
+}
+
+async fn replace(session: &mut Session<'_>, admin: &HttpAdmin, server: Server) -> Result<()> {
+    let mut replaced = Vec::new();
+    let has_new_disk = server.disks.iter().any(|it| it.directory.is_some());
+    let is_missing = |disk: &&NodeInfo| {
+        let slots = server.slots.as_ref().zip(names::slot(&disk.addr));
+        slots.is_some_and(|(slots, slot)| !slots.contains(&slot))
+    };
+    let (missing, present): (Vec<_>, Vec<_>) = server.disks.iter().partition(is_missing);
+    for disk in present {
+        match admin.send(&REPLACE_NODE, &WhichNode::new(&disk.addr)).await {
+            Ok(_) => replaced.push(disk.addr.clone()),
+            // It is the disk that the cluster knows.
+            Err(AdminError::Conflict(_)) if disk.directory.is_none() && !disk.lost => {}
+            // A second disk has failed, and the status says so.
+            Err(AdminError::Unavailable(_)) if disk.directory.is_none() && has_new_disk => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+
+    // A new disk can also be at the path of one that was removed.
+    for mount in server
+        .mounts
+        .iter()
+        .filter(|it| it.is_replaced && it.doubt.is_none())
+    {
+        let address = names::of_disk(&server.name, mount.slot);
+        if server.disks.iter().all(|it| it.addr != address) {
+            admin.send(&ADD_NODE, &WhichNode::new(&address)).await?;
+            replaced.push(address);
+        }
+    }
+
+    let given_up: Vec<_> = missing.iter().map(|it| &it.addr).collect();
+    for address in &given_up {
+        give_up(admin, address).await?;
+    }
+    session.show(
+        &json!({ "replaced": replaced, "given_up": given_up }),
+        |out, _| {
+            for address in &given_up {
+                writeln!(out, "gave up {address}, because the server runs without it")?;
+            }
+            match replaced.len() {
+                0 => writeln!(out, "{} has no new disk", server.name),
+                count => writeln!(
+                    out,
+                    "accepted {count} of {} disks as new; `kvfs status` shows the repair",
+                    server.disks.len().max(server.mounts.len())
+                ),
+            }
+        },
+    )
+}
+
+/// Lets repair create the copies of a disk elsewhere. Its server then removes it from the list.
+async fn give_up(admin: &HttpAdmin, address: &str) -> Result<(), AdminError> {
+    admin
+        .send(&LOSE_NODE, &NodeLoss::new(address, false))
+        .await?;
+    let drain = NodeDrain::new(address, true);
+    match admin.send(&DRAIN_NODE, &drain).await {
+        // With too few other disks, it stays in the list as lost.
+        Ok(_) | Err(AdminError::Conflict(_)) => Ok(()),
+        Err(error) => Err(error),
+    }
+}

@@ -1,0 +1,124 @@
+//! The lines about servers in `kvfs status`, and the status of a server without a leader.
+
+use std::io::{self, Write};
+
+use anyhow::Result;
+use api::AdminError;
+use api::admin::NodeInfo;
+use api::endpoints::LOCAL_STATUS;
+use api::servers::{Loss, ServerRole, ServerState};
+use api::verdict::Verdict;
+
+use crate::output::Column::Left;
+use crate::output::Table;
+use crate::output::terminal::OneLine;
+use crate::session::Session;
+
+/// Returns the response of the leader. If there is none, shows what the server knows, and fails.
+pub(super) async fn or_local_status<T>(
+    session: &mut Session<'_>,
+    response: Result<T, AdminError>,
+) -> Result<T> {
+    if let Err(AdminError::Unavailable(_)) = &response
+        && let Ok(local) = session.admin()?.fetch(&LOCAL_STATUS).await
+        && let Some(verdict) = &local.verdict
+    {
+        session.show(&local, |out, local| {
+            headline(out, verdict)?;
+            next(out, verdict)?;
+            writeln!(out)?;
+            table(out, &local.servers)
+        })?;
+        return Err(AdminError::Unavailable(format!(
+            "the store is not available on {}",
+            local.server
+        ))
+        .into());
+    }
+    Ok(response?)
+}
+
+/// Writes the first line of a status.
+pub(super) fn headline(out: &mut dyn Write, verdict: &Verdict) -> io::Result<()> {
+    writeln!(
+        out,
+        "data      {}: {}",
+        verdict.code.name(),
+        OneLine(&verdict.headline)
+    )
+}
+
+/// Writes the next step, if there is one.
+pub(super) fn next(out: &mut dyn Write, verdict: &Verdict) -> io::Result<()> {
+    verdict
+        .next
+        .iter()
+        .try_for_each(|it| writeln!(out, "next      {}", OneLine(&it.text)))
+}
+
+/// Writes how many servers are up, and which of them may fail.
+pub(super) fn summary(
+    out: &mut dyn Write,
+    servers: &[ServerState],
+    losses: &[Loss],
+) -> io::Result<()> {
+    let up = servers.iter().filter(|it| it.is_up).count();
+    let needed: Vec<_> = losses
+        .iter()
+        .filter(|it| !it.outlook.goes_on())
+        .map(loss_name)
+        .collect();
+    let outlook = if losses.is_empty() {
+        "it is not known yet which may fail".into()
+    } else if needed.len() == losses.len() {
+        "none may fail".into()
+    } else if !needed.is_empty() {
+        format!("{} must not fail", needed.join(", "))
+    } else if losses.iter().any(|it| it.is_domain) {
+        "any one server or domain may fail".into()
+    } else {
+        "any one server may fail".into()
+    };
+    writeln!(out, "servers   {up} of {} up; {outlook}", servers.len())
+}
+
+/// Writes a row for each server.
+pub(super) fn table(out: &mut dyn Write, servers: &[ServerState]) -> io::Result<()> {
+    let mut table = Table::new(&[
+        Left("SERVER"),
+        Left("ADDRESS"),
+        Left("STATE"),
+        Left("METADATA"),
+    ]);
+    for server in servers {
+        let role = match server.role {
+            ServerRole::Leader => "leader",
+            ServerRole::Voter => "voter",
+            ServerRole::Learner => "learner",
+            ServerRole::None => "-",
+        };
+        let state = if server.is_up { "up" } else { "down" };
+        table.row(&[
+            &server.name,
+            &server.address.as_deref().unwrap_or("?"),
+            &state,
+            &role,
+        ]);
+        if let Some(reason) = &server.waits_for {
+            table.note(format!("not ready: {reason}"));
+        }
+    }
+    table.write(out)
+}
+
+pub(super) fn loss_name(loss: &Loss) -> String {
+    format!(
+        "{}{}",
+        if loss.is_domain { "domain " } else { "" },
+        loss.name
+    )
+}
+
+pub(super) fn disk_name(node: &NodeInfo) -> &str {
+    node.disk.as_ref().unwrap_or(&node.addr)
+}

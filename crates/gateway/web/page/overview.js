@@ -25,56 +25,44 @@ export async function load() {
 
 export const { follow } = activity;
 
-/** Returns the answer in two short sentences. Only a safe store is called safe. */
-export function answer({ data, nodes, unreachable }) {
-  const lacking = data.critical + data.reduced;
-  const disks = data.disks_may_fail;
-  switch (data.state) {
-    case 'safe':
-      if (data.chunks + data.stripes === 0) return ['The store is ready.', 'It contains no data yet.'];
-      if (areOnOneDisk(nodes)) {
-        return ['Every chunk is complete.', nodes.some(isAway)
-          ? 'But a node needs your attention.'
-          : 'But all copies are on one machine.'];
-      }
-      if (!disks) return ['Every chunk is complete.', 'But the failure of one disk can destroy data.'];
-      return ['Your data is safe.', `Any ${disks === 1 ? 'disk' : `${disks} disks`}${
-        data.coordinators_may_fail < disks ? ' of the data nodes' : ''} may fail, and nothing is lost.`];
-    case 'reduced':
-      return ['Everything can be read.', lacking
-        ? `${count(lacking, 'chunk lacks', 'chunks lack')} a copy.`
-        : unreachable && nodes.some(hasNewDisk)
-          ? `But ${count(unreachable, 'copy is', 'copies are')} missing.`
-          : 'Some copies are on nodes that do not answer.'];
-    case 'unreadable':
-      return ['Some objects cannot be read.',
-        `${count(data.unreadable, 'chunk has', 'chunks have')} no copy that answers.`];
-    default:
-      return ['Nothing is known to be missing.', 'The check is not complete yet.'];
-  }
+const TITLES = {
+  safe: 'Every chunk is complete.',
+  unprotected: 'Your data is unprotected.',
+  reduced: 'Copies are missing.',
+  unreadable: 'Your data needs attention.',
+};
+
+/** Returns a title for the verdict of the server, and its headline. An older leader sends no verdict. */
+export function answer({ data, verdict }) {
+  const code = verdict?.code ?? data.state;
+  if (code === 'safe' && data.chunks + data.stripes === 0) return ['The store is ready.', 'It contains no data yet.'];
+  const title = code === 'safe' && data.disks_may_fail > 0 ? 'Your data is safe.' : TITLES[code];
+  return [title ?? 'Nothing is known to be missing.', verdict ? sentence(verdict.headline) : ''];
 }
 
 /** Returns the mark of the store: fewer squares are filled if chunks lack copies. */
 export function mark(status) {
-  const filled = { safe: 3, reduced: status?.data.critical ? 1 : 2, unreadable: 0 };
+  const most = Math.min(status?.verdict?.copies || 3, 3);
+  const filled = { safe: most, reduced: status?.data.critical ? 1 : Math.min(most, 2), unreadable: 0 };
   return level(filled[status?.data.state], 11);
 }
 
 /** Returns paragraphs with the reasons for the answer. */
-function causes({ data, nodes, warnings }) {
+function causes({ data, nodes, warnings, verdict }) {
   const replaced = nodes.filter(hasNewDisk);
   const away = nodes.filter(node => (node.lost || node.health === 'Down') && !hasNewDisk(node));
   const isCopied = data.state === 'safe';
   const isWhole = replaced.length + away.length === 0;
   const link = ({ addr }, text) => html`<a href=${`#/nodes/${encodeURIComponent(addr)}`}>${text}</a>`;
   return [
-    ...replaced.map(node => html`${node.addr} answers without its old data: the disk is new, or the old one is not
+    ...replaced.map(node => html`${node.disk ?? node.addr} answers without its old data: the disk is new, or the old one is not
       mounted. ${link(node, 'Use the new disk')}`),
-    ...away.map(node => html`${node.addr} ${hasOtherDisk(node) ? 'has another disk than before' : 'does not answer'}.
+    ...away.map(node => html`${node.disk ?? node.addr} ${hasOtherDisk(node) ? 'has another disk than before' : 'does not answer'}.
       ${link(node, 'Show what to do')}`),
     isCopied && !isWhole && 'All copies are on other nodes now.',
     ...data.reasons.filter((_, nth) => !SAID.includes(data.reason_codes[nth])).map(sentence),
     ...warnings.map(({ text }) => sentence(text)),
+    verdict?.next && !warnings.some(({ next }) => next?.text === verdict.next.text) && sentence(verdict.next.text),
     // While something is wrong, this advice would distract from the repair.
     isCopied && isWhole && areOnOneDisk(nodes) && data.chunks + data.stripes > 0 && html`If this machine fails,
       everything can be lost. Add nodes on other machines, and the store spreads the copies by itself.`,
@@ -95,15 +83,18 @@ function verdict(status) {
 }
 
 /** Returns the chunks and stripes by what the next failure means for them. */
-function ladder({ data, nodes, unreachable }) {
-  const present = data.chunks + data.stripes - data.unreadable - data.critical - data.reduced;
+function ladder({ data, nodes, unreachable, verdict }) {
+  const copies = Math.min(verdict?.copies || 3, 3);
+  const critical = data.critical + (copies === 1 ? data.waiting : 0);
+  const reduced = data.reduced + (copies === 1 ? 0 : data.waiting);
+  const present = data.chunks + data.stripes - data.unreadable - critical - reduced;
   // The report counts copies on nodes that do not answer as present for a while. Each can belong to another chunk.
   const away = Math.min(unreachable, present);
   const isSafe = data.state === 'safe' && data.disks_may_fail > 0;
   const rows = [
     [3, 'complete', present - away, isSafe ? 'nothing is lost' : ''],
-    [2, 'reduced', data.reduced + away, away ? '' : 'nothing is lost'],
-    [1, 'at risk', data.critical, 'data can be lost'],
+    [2, 'reduced', reduced + away, away ? '' : 'nothing is lost'],
+    [1, 'at risk', critical, 'data can be lost'],
     [0, 'unreadable', data.unreadable, 'cannot be read now'],
   ];
   // If all nodes share a disk, its failure affects all rows in the same way.
@@ -113,7 +104,7 @@ function ladder({ data, nodes, unreachable }) {
     <thead><tr><th>Copies</th><th class="number">Chunks</th>${
       hasForecast ? html`<th>If a disk fails</th>` : nothing}</tr></thead>
     <tbody>${rows.map(([filled, name, chunks, next]) => html`<tr class=${kind(filled, chunks)}>
-      <td>${level(filled, 15)}<span class="name">${name}</span></td>
+      <td>${level(Math.min(filled, copies), 15)}<span class="name">${name}</span></td>
       <td class="number">${number(chunks)}</td>
       ${hasForecast ? html`<td class="small">${chunks ? next : ''}</td>` : nothing}
     </tr>`)}</tbody></table>`;
@@ -126,7 +117,7 @@ function detail(node) {
 }
 
 const named = node => html`<li class=${isAway(node) ? 'node away' : 'node'}>
-  <strong>${node.addr}</strong>${bar(node)}<span class="small">${detail(node)}</span></li>`;
+  <strong>${node.disk ?? node.addr}</strong>${bar(node)}<span class="small">${detail(node)}</span></li>`;
 
 const column = node => html`<li class=${isAway(node) ? 'cell away' : 'cell'} title=${`${node.addr}: ${detail(node)}`}>
   <i .style=${`height:${isAway(node) ? 0 : (used(node) * 100).toFixed(1)}%`}></i>
@@ -171,12 +162,12 @@ function evidence({ data }) {
   const isChecking = ['comparing', 'reading', 'repairing'].includes(data.check.state);
   const progress = control.problem ?? checkProgress(data.check);
   const voters = known.coordinators.filter(one => one.voter);
-  const spare = Math.floor((voters.length - 1) / 2);
+  const spare = data.coordinators_may_fail;
   const leader = voters.find(one => one.leader)?.addr ?? 'none';
   const backup = known.backups?.on_nodes?.history.at(0)?.time ?? known.backups?.last_run;
   const rows = [
     ['Coordinators', voters.length > 1 ? `${voters.length}, ${leader} leads` : 'one',
-      spare > 0 ? `any ${spare} may fail` : 'it must not fail'],
+      spare > 0 ? `any ${spare} may fail` : 'none may fail'],
     ['File lists', compared === null ? 'not compared yet' : `compared ${span(compared)} ago`],
     ['Contents', verified ? `${verified} % read again` : 'not read again yet'],
     ['Metadata backup', backup ? moment(backup) : 'none', backup ? '' : 'see kvfs meta backup'],

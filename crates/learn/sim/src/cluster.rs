@@ -66,6 +66,8 @@ struct Parts {
     clock: Arc<dyn Clock>,
     /// The same clock, to set it wrong.
     settable_clock: Arc<SimClock>,
+    /// The machines whose clocks differ from it.
+    own_clocks: Mutex<BTreeMap<ProcessId, Arc<dyn Clock>>>,
     entropy: Arc<dyn Entropy>,
     ports: Arc<Ports>,
     /// The settings for the next start of each machine.
@@ -106,6 +108,7 @@ impl Cluster {
             options,
             clock,
             settable_clock,
+            own_clocks: Mutex::default(),
             entropy,
             ports,
             configs: Mutex::new(configs),
@@ -191,6 +194,14 @@ impl Cluster {
     /// Sets the wall clock of all machines ahead of the right time, or behind it.
     pub fn set_skew_ms(&self, skew_ms: i64) {
         self.0.settable_clock.set_skew_ms(skew_ms);
+    }
+
+    /// Gives one machine a clock that shows `wall_ms` now, from its next start on.
+    pub fn set_clock(&self, who: ProcessId, wall_ms: u64) {
+        self.0
+            .own_clocks
+            .lock()
+            .insert(who, Arc::new(SimClock::new(wall_ms)));
     }
 
     /// Returns the metadata as gateway `nth` reaches them.
@@ -383,7 +394,12 @@ impl Cluster {
 
         Platform {
             disk,
-            clock: parts.clock.clone(),
+            clock: parts
+                .own_clocks
+                .lock()
+                .get(&who)
+                .unwrap_or(&parts.clock)
+                .clone(),
             entropy: parts.entropy.clone(),
             host_name: who.to_string(),
             listeners: streams.clone(),
@@ -458,7 +474,10 @@ impl Cluster {
             }
         }
         let mut missing = config.disks.iter().filter(|it| !disk.exists(it));
-        missing.try_for_each(|path| api::disk::make_dir(disk, path))
+        missing.try_for_each(|path| {
+            disk.mount(path, None);
+            api::disk::make_dir(disk, path)
+        })
     }
 }
 

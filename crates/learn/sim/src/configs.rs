@@ -131,8 +131,7 @@ fn server(options: &Options, entropy: Arc<dyn Entropy>, common: Config) -> Confi
         domain: None,
         voters: 3,
         flaw: None,
-        // A simulated machine has one file system.
-        allows_shared_disk: true,
+        allows_shared_disk: false,
         root: Some(NewAccessKey {
             id: ROOT_USER.into(),
             secret: ROOT_PASSWORD.into(),

@@ -41,6 +41,8 @@ pub struct Message {
     pub to: ProcessId,
     /// The kind of its connection.
     pub channel: Channel,
+    /// Whether it belongs to a stream that its receiver has opened.
+    pub is_response: bool,
 }
 
 /// A kind of connection. All but the first need [`streams`](crate::options::Options::streams).
@@ -255,8 +257,15 @@ impl Network {
             return false;
         }
         let channel = Channel::Call;
-        self.wait_while(|| self.holds(Message { from, to, channel }))
-            .await;
+        self.wait_while(|| {
+            self.holds(Message {
+                from,
+                to,
+                channel,
+                is_response: false,
+            })
+        })
+        .await;
         self.until_runs(from).await && self.until_runs(to).await
     }
 

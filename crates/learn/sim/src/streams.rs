@@ -143,10 +143,12 @@ impl Link {
             from: self.from,
             to: self.to,
             channel: channel_of(&first),
+            is_response: false,
         };
         let response = Message {
             from: self.to,
             to: self.from,
+            is_response: true,
             ..request
         };
 

@@ -132,6 +132,25 @@ impl SimDisk {
         Self(Arc::new(Mutex::new(state.image(state.random))))
     }
 
+    /// Replaces all files by those of an [`image`](Self::image). No process may have one open.
+    pub fn restore(&self, image: &Self) {
+        let mut state = self.0.lock();
+        *state = DiskState {
+            device: state.device,
+            ..image.0.lock().image(state.random)
+        };
+    }
+
+    /// Lets a directory report a file system of its own, and this size. It shares all faults.
+    pub fn mount(&self, path: &Path, size: Option<u64>) {
+        self.0.lock().mounts.insert(path.into(), size);
+    }
+
+    /// Undoes [`mount`](Self::mount). The files stay.
+    pub fn unmount(&self, path: &Path) {
+        self.0.lock().mounts.remove(path);
+    }
+
     /// Starts to record the state before each change.
     pub fn record_states(&self) {
         self.0.lock().recorded = Some(Vec::new());
@@ -306,16 +325,26 @@ impl Disk for SimDisk {
         }))
     }
 
-    fn space(&self, _: &Path) -> io::Result<Space> {
+    fn space(&self, path: &Path) -> io::Result<Space> {
         let state = self.up()?;
+        let mount = state
+            .mounts
+            .iter()
+            .find(|(point, _)| path.starts_with(point));
+        let total = mount.and_then(|(_, size)| *size).unwrap_or(state.capacity);
+        let name = mount
+            .iter()
+            .flat_map(|(point, _)| point.as_os_str().as_encoded_bytes());
         Ok(Space {
-            free: state.capacity.saturating_sub(state.used()),
-            total: state.capacity,
+            free: total.saturating_sub(state.used()),
+            total,
             free_inodes: state
                 .inodes
                 .saturating_sub(state.named_files().len() as u64),
             total_inodes: state.inodes,
-            device: state.device,
+            device: name.fold(state.device, |hash, byte| {
+                hash.wrapping_mul(257).wrapping_add((*byte).into())
+            }),
         })
     }
 

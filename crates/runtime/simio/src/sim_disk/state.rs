@@ -20,6 +20,8 @@ pub(super) struct DiskState {
     pub(super) condition: Device,
     pub(super) capacity: u64,
     pub(super) inodes: u64,
+    /// The mount points, and the sizes that they report in place of the capacity.
+    pub(super) mounts: BTreeMap<PathBuf, Option<u64>>,
     pub(super) random: u64,
     /// Identifies the disk.
     pub(super) device: u64,
@@ -92,6 +94,7 @@ impl DiskState {
             condition: Device::Healthy,
             capacity: 1 << 40,
             inodes: 1 << 32,
+            mounts: BTreeMap::new(),
             random: seed,
             device: seed,
             counters: Counters::default(),
@@ -116,6 +119,7 @@ impl DiskState {
         };
         Self {
             dirs: self.dirs.clone(),
+            mounts: self.mounts.clone(),
             files: self.files.iter().enumerate().map(copy).collect(),
             ..Self::new(seed)
         }

@@ -7,6 +7,7 @@
 //! | Module | Contents |
 //! |---|---|
 //! | [`run_seed`] | Runs one simulation: of servers with S3 clients, or of the separate roles |
+//! | [`operator`], [`site`] | An operator who changes machines and runs the real commands |
 //! | [`model`] | The correct responses |
 //! | [`contents`], [`requests`], [`faults`] | Random objects, requests and faults |
 //! | [`checks`] | Checks of the disks and tables |
@@ -20,6 +21,7 @@ pub mod disk_run;
 pub mod faults;
 pub mod model;
 pub mod notes;
+pub mod operator;
 mod panics;
 pub mod rebuild_run;
 pub mod repair_run;
@@ -27,4 +29,5 @@ pub mod requests;
 pub mod run_seed;
 pub mod server_client;
 mod server_story;
+pub mod site;
 mod story;

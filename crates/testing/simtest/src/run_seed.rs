@@ -4,6 +4,7 @@ use sim::cluster::on_one_thread;
 use sim::injected_bug::InjectedBug;
 
 use crate::notes::{Counts, Notes};
+use crate::operator::{self, SwitchedOff};
 use crate::panics;
 use crate::server_story::ServerStory;
 use crate::story::Story;
@@ -59,6 +60,17 @@ pub fn run_servers(
         ServerStory::new(seed, servers, notes)
             .run(faults, plant)
             .await
+    })
+}
+
+/// Lets the simulated [`operator`] do this number of tasks.
+pub fn run_operator(
+    seed: u64,
+    tasks: u64,
+    off: Option<SwitchedOff>,
+) -> Result<RunSummary, Box<Finding>> {
+    report(seed, async |notes| {
+        Box::pin(operator::run(seed, tasks, off, notes)).await
     })
 }
 

@@ -48,6 +48,11 @@ pub fn sections() -> Vec<Section> {
             "simulated servers with S3 clients, under random faults",
             simulated::servers,
         ),
+        Section::long(
+            "operator",
+            "a simulated operator changes servers and disks, and follows the advice",
+            simulated::operator,
+        ),
         Section::test("full", "a full disk, deletes, and on", |quick| {
             run(full_disk::run(quick))
         })

@@ -10,7 +10,7 @@ use anyhow::{Context, Result, anyhow, bail};
 use harness::Stopwatch;
 use sim::injected_bug::InjectedBug;
 use simtest::notes::Counts;
-use simtest::run_seed::{Finding, run_seed, run_servers};
+use simtest::run_seed::{Finding, run_operator, run_seed, run_servers};
 use testkit::entropy::first_seed;
 
 use crate::report::number;
@@ -65,6 +65,37 @@ pub fn servers(quick: bool) -> Result<()> {
     number("operations", counts.operations);
     number("faults", counts.faults);
     number("requests with an unknown outcome", counts.unknown);
+    Ok(())
+}
+
+/// Runs 1,000 seeds of the simulated operator, or as many as `KVFS_SEEDS` says.
+pub fn operator(quick: bool) -> Result<()> {
+    let seeds = match std::env::var("KVFS_SEEDS") {
+        Ok(count) => count.parse().context("KVFS_SEEDS")?,
+        Err(_) if quick => 16,
+        Err(_) => 1000,
+    };
+    let mut counts = Counts::default();
+    let mut failed = Vec::new();
+    for seed in (first_seed()..).take(seeds) {
+        match run_operator(seed, 3, None) {
+            Ok(summary) => {
+                eprintln!("seed {seed} has passed");
+                counts += summary.counts;
+            }
+            Err(finding) => {
+                eprintln!("{finding}");
+                failed.push(seed);
+            }
+        }
+    }
+
+    number("tasks", counts.faults);
+    number("acknowledged writes", counts.acknowledged);
+    number("objects read back", counts.verified);
+    if !failed.is_empty() {
+        bail!("the seeds {failed:?} have failed; KVFS_SEED=N KVFS_SEEDS=1 repeats one");
+    }
     Ok(())
 }
 

@@ -3,6 +3,7 @@
 
 mod leaders;
 mod one_thread;
+mod operator;
 mod planted;
 mod servers;
 mod several;

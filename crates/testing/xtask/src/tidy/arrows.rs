@@ -38,7 +38,7 @@ const TABLE: &[(&str, &[&str])] = &[
     ("prove", &["kvfs", "harness", "needs", "testkit", "simtest"]),
     ("xtask", &["needs"]),
     ("testkit", &["simio", "meta"]),
-    ("simtest", &["sim"]),
+    ("simtest", &["sim", "cli"]),
     ("needs", &[]),
     ("bench", &["prove"]),
 ];

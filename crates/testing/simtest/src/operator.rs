@@ -1,0 +1,191 @@
+//! A simulated operator, who changes a cluster under S3 load, and knows only what the store prints.
+//!
+//! A seed chooses the hardware and some tasks. The operator asks the store before each one, and
+//! follows its advice afterwards, with the real commands as they are printed. A run fails if:
+//!
+//! - an acknowledged object is lost, although the store has allowed each failure
+//! - a "can read" or "can write" is not true
+//! - a printed command is refused, or the advice does not lead to the best possible state
+//!
+//! Limits: disks are emptied, unmounted and rolled back only while their server is off, and the
+//! network has only delays. `server_story` has the faults of devices and links.
+
+mod advice;
+mod load;
+mod tasks;
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bootstrap::Secret;
+use domain::outlook::Outlook;
+use server::config::Flaw;
+use sim::injected_bug::InjectedBug;
+use sim::random::Random;
+
+use self::load::Load;
+use crate::notes::Notes;
+use crate::site::{Shape, Site};
+
+/// Seeds take turns among these.
+const SHAPES: [Shape; 8] = [
+    Shape::of(&[1, 1, 1]),
+    Shape {
+        scheme: Some("4+2"),
+        ..Shape::of(&[2, 2, 2])
+    },
+    Shape {
+        has_racks: true,
+        ..Shape::of(&[1; 6])
+    },
+    Shape::of(&[2, 2, 2]),
+    Shape::of(&[2, 2]),
+    Shape::of(&[2]),
+    Shape::of(&[1, 2, 1, 1]),
+    Shape::of(&[1]),
+];
+
+/// A fix that is switched off, so that the operator must find its fault.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SwitchedOff {
+    /// A server is ready without its copies.
+    Readiness,
+    /// Stripes do not fall back to copies.
+    Fallback,
+    /// Votes do not move.
+    Votes,
+}
+
+struct Operator<'a> {
+    site: Site,
+    shape: Shape,
+    load: Rc<Load>,
+    random: Random,
+    notes: &'a mut Notes,
+    /// The machines that are gone for good.
+    dead: BTreeSet<usize>,
+    /// A machine with a disk that is not mounted, and where that is.
+    unmounted: Option<(usize, PathBuf)>,
+    /// The machine on which a clone runs.
+    clone: Option<usize>,
+    /// Whether the metadata of most voters are lost.
+    needs_recovery: bool,
+}
+
+/// Runs a seed with this number of tasks. Returns a description of the first error.
+pub(crate) async fn run(
+    seed: u64,
+    tasks: u64,
+    off: Option<SwitchedOff>,
+    notes: &mut Notes,
+) -> Result<(), String> {
+    let flaw = match off {
+        Some(SwitchedOff::Readiness) => Some(Flaw::ReadyWithoutCopies),
+        Some(SwitchedOff::Votes) => Some(Flaw::VotesStay),
+        Some(SwitchedOff::Fallback) | None => None,
+    };
+    let shape = Shape {
+        flaw,
+        ..SHAPES[seed as usize % SHAPES.len()]
+    };
+    notes.add(format!("{shape:?}"));
+    let site = Site::start(seed, shape).await?;
+    site.cluster
+        .plant((off == Some(SwitchedOff::Fallback)).then_some(InjectedBug::NoFallback));
+
+    let mut random = Random::new(seed);
+    site.cluster.network().set_jitter(*random.pick(&[0, 3, 20]));
+    let load = Rc::new(Load::fill(&site.cluster).await?);
+    let writing = load.write_forever(random.fork());
+    let mut operator = Operator {
+        site,
+        shape,
+        load: load.clone(),
+        random,
+        notes,
+        dead: BTreeSet::new(),
+        unmounted: None,
+        clone: None,
+        needs_recovery: false,
+    };
+
+    let result = tokio::select! {
+        result = operator.work(tasks) => result,
+        never = writing => never,
+    };
+    if result.is_err()
+        && let Some(nth) = operator.site.running().pop()
+    {
+        let status = operator.site.run(nth, "kvfs status").await;
+        operator.note(format!("$ kvfs status\n{}{}", status.text, status.error));
+    }
+    operator.notes.counts += load.counts();
+    result
+}
+
+impl Operator<'_> {
+    async fn work(&mut self, tasks: u64) -> Result<(), String> {
+        self.follow_advice().await?;
+        for _ in 0..tasks {
+            self.do_task().await?;
+            // Sometimes the next server stops as soon as the check allows it.
+            if !self.needs_recovery && self.random.chance(400) {
+                pass(self.random.below(8)).await;
+                self.stop_another().await?;
+            }
+            self.follow_advice().await?;
+        }
+        Ok(())
+    }
+
+    /// Fails unless the clients of each running server see what was promised.
+    async fn verify(&mut self, promised: &Outlook) -> Result<(), String> {
+        let reader = self.any_running()?;
+        if promised.can_read {
+            self.load
+                .read_all(reader)
+                .await
+                .map_err(|it| format!("\"can read\" is not true: {it}"))?;
+        }
+        for nth in self
+            .site
+            .running()
+            .into_iter()
+            .filter(|_| promised.can_write)
+        {
+            self.load
+                .write_each_size(nth)
+                .await
+                .map_err(|it| format!("\"can write\" is not true: {it}"))?;
+        }
+        Ok(())
+    }
+
+    fn any_running(&mut self) -> Result<usize, String> {
+        let running = self.site.running();
+        if running.is_empty() {
+            return Err("no server runs".into());
+        }
+        Ok(*self.random.pick(&running))
+    }
+
+    fn draw_secret(&mut self) -> Option<Secret> {
+        Secret::new(
+            &[(); 4]
+                .map(|()| format!("{:016x}", self.random.number()))
+                .concat(),
+        )
+        .ok()
+    }
+
+    fn note(&mut self, what: String) {
+        let seconds = self.site.cluster.clock().monotonic().as_secs_f32();
+        self.notes.add(format!("{seconds:.1} s: {what}"));
+    }
+}
+
+async fn pass(seconds: u64) {
+    tokio::time::sleep(Duration::from_secs(seconds)).await;
+}

@@ -1,0 +1,234 @@
+//! Follows the next step of `kvfs status`, until the store is as good as its hardware allows.
+//!
+//! The operator knows what has happened to the machines, and so can answer the conditions in a
+//! step, such as "if the disk is new". Everything else comes from the output.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use api::admin::ClusterStatus;
+use api::servers::{LocalStatus, ServerRole};
+use api::verdict::VerdictCode;
+use api::warning::{Step, Warning, WarningCode};
+use sim::process_id::ProcessId::Server;
+use tokio::time::Instant;
+
+use super::{Operator, pass};
+
+/// Time in which the advice must lead to the best state.
+const BEST_WITHIN: Duration = Duration::from_secs(400);
+
+impl Operator<'_> {
+    /// Returns when the store is in its best state, and has all objects.
+    pub(super) async fn follow_advice(&mut self) -> Result<(), String> {
+        let begun = Instant::now();
+        while let Some(problem) = self.take_step().await? {
+            if begun.elapsed() > BEST_WITHIN {
+                return Err(format!(
+                    "the advice does not lead to the best state: {problem}"
+                ));
+            }
+        }
+
+        self.note("the store is in its best state".into());
+        let nth = self.any_running()?;
+        self.load.read_all(nth).await?;
+        self.load.write_each_size(nth).await
+    }
+
+    /// Reads the status after a pause, and takes its step. Returns what is not good yet.
+    pub(super) async fn take_step(&mut self) -> Result<Option<String>, String> {
+        pass(2).await;
+        let Ok(nth) = self.any_running() else {
+            self.start_the_living();
+            return Ok(Some("no server runs".into()));
+        };
+
+        let output = self.site.run(nth, "kvfs status --json").await;
+        if output.code != 0 {
+            let step = output
+                .json::<LocalStatus>()
+                .ok()
+                .and_then(|it| it.verdict?.next);
+            if let Some(step) = step {
+                self.without_leader(nth, &step).await?;
+            }
+            return Ok(Some(format!("{output:?}")));
+        }
+
+        let status: ClusterStatus = output.json()?;
+        let step = status.verdict.as_ref().and_then(|it| it.next.as_ref());
+        let warning = status.warnings.iter().find(|it| it.next.as_ref() == step);
+        match (step, warning) {
+            (Some(step), Some(warning)) => self.act(nth, warning, step).await?,
+            (Some(step), None) => self.without_leader(nth, step).await?,
+            (None, _) => {}
+        }
+        Ok(self.shortfall(&status))
+    }
+
+    /// Runs a command as it is. Returns `false` if it says "try again".
+    pub(super) async fn command(&mut self, nth: usize, line: &str) -> Result<bool, String> {
+        self.note(format!("{}$ {line}", Server(nth)));
+        let output = self.site.run(nth, line).await;
+        match output.code {
+            0 => Ok(true),
+            5 => {
+                self.note(output.error);
+                Ok(false)
+            }
+            _ => Err(format!(
+                "`{line}` has failed: {}{}",
+                output.text, output.error
+            )),
+        }
+    }
+
+    async fn without_leader(&mut self, nth: usize, step: &Step) -> Result<(), String> {
+        if !self.start_the_living()
+            && self.needs_recovery
+            && let Some(line) = &step.command
+        {
+            self.needs_recovery = !self.command(nth, line).await?;
+        }
+        Ok(())
+    }
+
+    async fn act(&mut self, nth: usize, warning: &Warning, step: &Step) -> Result<(), String> {
+        let is_named = |it: &usize| {
+            warning
+                .subject
+                .split('.')
+                .any(|word| word == Server(*it).to_string())
+        };
+        let subject = self.site.machines.keys().copied().find(is_named);
+        let command = step.command.as_deref();
+        match (warning.code, subject) {
+            (WarningCode::ServerConflict, _) => {
+                self.clone.take().inspect(|it| self.site.wipe(*it));
+            }
+            (WarningCode::ServerDown, Some(down)) if self.dead.contains(&down) => {
+                if let Some(line) = command.filter(|_| self.random.chance(500)) {
+                    while !self.command(nth, line).await? {
+                        self.start_the_living();
+                        pass(2).await;
+                    }
+                    self.site.machines.remove(&down);
+                }
+                self.dead.remove(&down);
+            }
+            (WarningCode::ServerDown, Some(down)) if !self.site.runs(down) => {
+                self.note(format!("starts {}", Server(down)));
+                self.site.switch_on(down);
+            }
+            (WarningCode::DiskUnused, Some(owner)) => match (self.unmounted.take(), command) {
+                (Some(_), Some(_)) => {
+                    return Err(format!("a disk is not mounted, but: {}", warning.text));
+                }
+                (Some((_, away)), None) => {
+                    self.note(format!("mounts the disk of {}", Server(owner)));
+                    self.site.bring_back(owner, &away);
+                    self.site.files(owner).mount(&away.with_extension(""), None);
+                    self.site.switch_on(owner);
+                }
+                // The store has allowed each loss, so no last copy may have to be given up.
+                (None, Some(line)) if !line.contains("--force") => {
+                    drop(self.command(nth, line).await?)
+                }
+                (None, _) => {}
+            },
+            (WarningCode::DiskFailed, Some(_)) if warning.text.contains("is missing") => {
+                if let Some(line) = command {
+                    self.command(nth, line).await?;
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Starts the machines that are off. Returns whether there was one.
+    pub(super) fn start_the_living(&mut self) -> bool {
+        let mut off: Vec<_> = self.site.machines.keys().copied().collect();
+        off.retain(|it| !self.site.runs(*it) && !self.dead.contains(it));
+        for nth in &off {
+            self.note(format!(
+                "starts {} after {:?}",
+                Server(*nth),
+                self.site.cluster.exit(Server(*nth))
+            ));
+            self.site.switch_on(*nth);
+        }
+        !off.is_empty()
+    }
+
+    /// Compares a status with what the hardware allows.
+    fn shortfall(&self, status: &ClusterStatus) -> Option<String> {
+        let machines = &self.site.machines;
+        let disks: usize = machines.values().map(|it| it.disks.len()).sum();
+        let verdict = status.verdict.clone().unwrap_or_default();
+        let best = if disks == 1 {
+            VerdictCode::Unprotected
+        } else {
+            VerdictCode::Safe
+        };
+        let voters = status
+            .servers
+            .iter()
+            .filter(|it| matches!(it.role, ServerRole::Leader | ServerRole::Voter))
+            .count();
+        let warning = status
+            .warnings
+            .iter()
+            .find(|it| it.code != WarningCode::SchemeMisfit);
+        let unready = status
+            .servers
+            .iter()
+            .find(|it| !it.is_up || it.waits_for.is_some());
+
+        #[rustfmt::skip]
+        let table = [
+            (verdict.code != best, verdict.headline),
+            (warning.is_some(), format!("{warning:?}")),
+            (unready.is_some(), format!("{unready:?}")),
+            (self.site.running().len() != status.servers.len(), "it has other servers".into()),
+            (status.nodes.len() != disks, format!("it does not use {disks} disks")),
+            (voters != if machines.len() < 3 { 1 } else { 3 }, format!("{voters} servers vote")),
+            (self.clone.is_some(), "a clone runs unnoticed".into()),
+            (status.data.misplaced > 0, "chunks are on the wrong disks".into()),
+        ];
+        let found = table.into_iter().find(|(holds, _)| *holds);
+        found
+            .map(|(_, problem)| problem)
+            .or_else(|| self.weak_point(status))
+    }
+
+    /// Returns a server or rack that must not fail, although three failure domains run.
+    pub(super) fn weak_point(&self, status: &ClusterStatus) -> Option<String> {
+        let domain = |nth: usize| {
+            self.site.machines[&nth]
+                .rack
+                .clone()
+                .unwrap_or(nth.to_string())
+        };
+        let domains: BTreeSet<_> = self.site.running().into_iter().map(domain).collect();
+        if domains.len() < 3
+            || status
+                .warnings
+                .iter()
+                .any(|it| it.code == WarningCode::SchemeMisfit)
+        {
+            return None;
+        }
+        match status.losses.iter().find(|it| !it.outlook.goes_on()) {
+            Some(loss) => Some(format!(
+                "{} must not fail: {:?}",
+                loss.name, loss.outlook.reasons
+            )),
+            None => status
+                .losses
+                .is_empty()
+                .then(|| "it is not known what may fail".into()),
+        }
+    }
+}

@@ -1,0 +1,377 @@
+//! What the operator does to the machines. Each task begins with the store in its best state.
+
+use std::path::{Path, PathBuf};
+
+use api::routes::SERVING;
+use api::warning::WarningCode;
+use sim::configs::SERVER_DIR;
+use sim::process_id::ProcessId::Server;
+
+use super::{Operator, pass};
+use crate::site::{MACHINES, Machine, REPAIR_AFTER};
+
+/// The most steps of two seconds until something that a task waits for.
+const MAX_STEPS: usize = 150;
+
+#[derive(Clone, Copy, Debug)]
+enum Task {
+    Stop,
+    StopRack,
+    LongOutage,
+    LoseServer,
+    LoseDataDirectory,
+    ReplaceDisk,
+    LoseDisk,
+    Unmount,
+    RollBack,
+    ExchangeAll,
+    AddServer,
+    AddDisk,
+    RemoveServer,
+    RemoveDisk,
+    Clone,
+    ChangeSecret,
+    Mistype,
+    LoseMetadata,
+}
+
+const TASKS: [Task; 18] = {
+    use Task::*;
+    [
+        Stop,
+        StopRack,
+        LongOutage,
+        LoseServer,
+        LoseDataDirectory,
+        ReplaceDisk,
+        LoseDisk,
+        Unmount,
+        RollBack,
+        ExchangeAll,
+        AddServer,
+        AddDisk,
+        RemoveServer,
+        RemoveDisk,
+        Clone,
+        ChangeSecret,
+        Mistype,
+        LoseMetadata,
+    ]
+};
+
+impl Operator<'_> {
+    /// Draws tasks until the store and the hardware allow one.
+    pub(super) async fn do_task(&mut self) -> Result<(), String> {
+        loop {
+            let task = *self.random.pick(&TASKS);
+            let nth = self.any_running()?;
+            self.note(format!("{task:?} {}", Server(nth)));
+            if Box::pin(self.attempt(task, nth)).await? {
+                self.notes.counts.faults += 1;
+                return Ok(());
+            }
+        }
+    }
+
+    /// Stops any server, if the check allows that in the present state.
+    pub(super) async fn stop_another(&mut self) -> Result<(), String> {
+        if let Ok(nth) = self.any_running() {
+            self.stop_if_allowed(&[nth]).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether the task was possible.
+    async fn attempt(&mut self, task: Task, nth: usize) -> Result<bool, String> {
+        let machine = self.site.machines[&nth].clone();
+        let disk = self.random.pick(&machine.disks).clone();
+        let may_shrink = machine.disks.len() > 1 && self.keeps_stripes(1);
+        match task {
+            Task::Stop => return self.stop_if_allowed(&[nth]).await,
+            Task::StopRack if machine.rack.is_some() => {
+                let mut rack = self.site.running();
+                rack.retain(|it| self.site.machines[it].rack == machine.rack);
+                return self.stop_if_allowed(&rack).await;
+            }
+            Task::LongOutage if self.stop_if_allowed(&[nth]).await? => {
+                self.stay_without_a_server().await?
+            }
+            Task::LoseServer if self.stop_if_allowed(&[nth]).await? => {
+                self.site.wipe(nth);
+                self.dead.insert(nth);
+            }
+            Task::LoseDataDirectory if self.stop_if_allowed(&[nth]).await? => {
+                self.restart_without(nth, SERVER_DIR.as_ref())
+            }
+            Task::ReplaceDisk if self.may_disk_fail(nth).await => self.restart_without(nth, &disk),
+            Task::LoseDisk if may_shrink && self.may_disk_fail(nth).await => {
+                self.disks_of(nth).retain(|it| *it != disk);
+                self.restart_without(nth, &disk);
+            }
+            Task::Unmount => {
+                self.unmounted = Some((nth, self.site.take_away(nth, &disk)));
+                self.site.files(nth).unmount(&disk);
+                self.site.switch_on(nth);
+            }
+            Task::RollBack => return self.roll_back(nth).await,
+            Task::ExchangeAll if self.site.check(nth, &[]).await.is_ok_and(|it| it.may_stop) => {
+                self.exchange_all().await?
+            }
+            Task::AddServer if self.site.machines.len() < MACHINES - 2 => {
+                let new = self.empty_machine();
+                self.site.machines.insert(
+                    new,
+                    Machine::new(1 + self.random.below(2) as usize, machine.rack),
+                );
+                self.site.switch_on(new);
+            }
+            Task::AddDisk => {
+                let path = format!("/mnt/new{}", self.notes.counts.faults);
+                self.disks_of(nth).push(path.into());
+                self.site.cluster.stop(Server(nth)).await;
+                self.site.switch_on(nth);
+            }
+            Task::RemoveServer
+                if self.site.machines.len() > 1 && self.keeps_stripes(machine.disks.len()) =>
+            {
+                self.remove(&Server(nth).to_string()).await?;
+                self.site.wipe(nth);
+                self.site.machines.remove(&nth);
+            }
+            Task::RemoveDisk if may_shrink => {
+                self.remove(&format!("{} --disk {}", Server(nth), disk.display()))
+                    .await?;
+                self.disks_of(nth).retain(|it| *it != disk);
+                self.restart_without(nth, &disk);
+            }
+            Task::Clone => self.start_clone(nth, &machine).await,
+            Task::ChangeSecret => self.change_secret().await?,
+            Task::Mistype => self.mistype(nth, machine).await,
+            Task::LoseMetadata => self.lose_metadata(nth).await,
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    /// Ends these servers if `kvfs cluster check` allows it, and verifies its prediction.
+    async fn stop_if_allowed(&mut self, machines: &[usize]) -> Result<bool, String> {
+        let asked = self.any_running()?;
+        let Some(check) = self
+            .site
+            .check(asked, machines)
+            .await
+            .ok()
+            .filter(|it| it.may_stop)
+        else {
+            return Ok(false);
+        };
+
+        let who: Vec<_> = machines.iter().map(|it| Server(*it)).collect();
+        let how = *self.random.pick(&["stops", "kills", "cuts the power of"]);
+        self.note(format!("{how} {}", check.without.join(" and ")));
+        match how {
+            "stops" => drop(
+                futures_util::future::join_all(who.iter().map(|it| self.site.cluster.stop(*it)))
+                    .await,
+            ),
+            "kills" => who.iter().for_each(|it| self.site.cluster.kill(*it)),
+            _ => self.site.cluster.cut(&who),
+        }
+        self.verify(&check.outlook).await?;
+        Ok(true)
+    }
+
+    async fn may_disk_fail(&self, nth: usize) -> bool {
+        self.site
+            .status(nth)
+            .await
+            .is_ok_and(|it| it.data.disks_may_fail > Some(0))
+    }
+
+    /// Returns whether stripes still have their disks if this many leave.
+    fn keeps_stripes(&self, leaving: usize) -> bool {
+        let disks: usize = self.site.machines.values().map(|it| it.disks.len()).sum();
+        self.shape.scheme.is_none() || disks - leaving >= 6
+    }
+
+    /// After the repair delay, the others must survive another failure, if they are enough.
+    async fn stay_without_a_server(&mut self) -> Result<(), String> {
+        pass(REPAIR_AFTER.as_secs() + 20).await;
+        let nth = self.any_running()?;
+        let status = self.site.status(nth).await?;
+        let is_repaired =
+            status.data.state == api::repair::DataState::Safe && self.shape.scheme.is_none();
+        self.weak_point(&status)
+            .filter(|_| is_repaired)
+            .map_or(Ok(()), Err)
+    }
+
+    fn restart_without(&self, nth: usize, directory: &Path) {
+        self.site.take_away(nth, directory);
+        self.site.switch_on(nth);
+    }
+
+    async fn roll_back(&mut self, nth: usize) -> Result<bool, String> {
+        if !self
+            .site
+            .check(nth, &[nth])
+            .await
+            .is_ok_and(|it| it.may_stop)
+        {
+            return Ok(false);
+        }
+        let image = self.site.files(nth).image();
+        pass(*self.random.pick(&[3, 25])).await;
+        if self.stop_if_allowed(&[nth]).await? {
+            self.site.files(nth).restore(&image);
+            self.site.switch_on(nth);
+        }
+        Ok(true)
+    }
+
+    /// Works like the upgrade of a node pool: the next machine goes when the last one is ready.
+    async fn exchange_all(&mut self) -> Result<(), String> {
+        for nth in self.site.running().into_iter().take(3) {
+            self.note(format!("exchanges {}", Server(nth)));
+            self.site.wipe(nth);
+            self.site.switch_on(nth);
+            pass(10).await;
+
+            let mut steps = 0..MAX_STEPS;
+            while let Err(reason) = self.site.clients[nth]
+                .probe("/readyz")
+                .await
+                .and(self.site.clients[nth].probe(SERVING).await)
+            {
+                steps
+                    .next()
+                    .ok_or(format!("{} does not become ready: {reason}", Server(nth)))?;
+                self.take_step().await?;
+            }
+        }
+        let nth = self.any_running()?;
+        self.load
+            .read_all(nth)
+            .await
+            .map_err(|it| format!("the roll has destroyed data: {it}"))
+    }
+
+    async fn remove(&mut self, what: &str) -> Result<(), String> {
+        let nth = self.any_running()?;
+        let is_done = self
+            .command(nth, &format!("kvfs cluster remove {what}"))
+            .await?;
+        is_done
+            .then_some(())
+            .ok_or(format!("{what} was not removed"))
+    }
+
+    async fn start_clone(&mut self, nth: usize, machine: &Machine) {
+        let clone = self.empty_machine();
+        self.site.files(clone).restore(self.site.files(nth));
+        pass(self.random.below(15)).await;
+        self.site.switch_on_with(clone, machine, |_| {});
+        self.clone = Some(clone);
+        pass(6).await;
+    }
+
+    /// Takes the four steps of the manual.
+    async fn change_secret(&mut self) -> Result<(), String> {
+        self.stop_all().await;
+        let new = self.draw_secret();
+        for nth in 0..MACHINES {
+            self.site.cluster.configure(Server(nth), |it| {
+                it.secrets.old = std::mem::replace(&mut it.secrets.cluster, new.clone())
+            });
+        }
+        self.site.switch_all_on();
+
+        for _ in 0..MAX_STEPS {
+            pass(2).await;
+            let nth = self.any_running()?;
+            if let Ok(status) = self.site.status(nth).await
+                && status.rehearsal_age_seconds.is_some()
+                && status
+                    .warnings
+                    .iter()
+                    .all(|it| it.code != WarningCode::BackupOutdated)
+            {
+                (0..MACHINES).for_each(|nth| {
+                    self.site
+                        .cluster
+                        .configure(Server(nth), |it| it.secrets.old = None)
+                });
+                return Ok(());
+            }
+        }
+        Err("no restore is rehearsed with the new secret".into())
+    }
+
+    /// Runs a server for a while with a wrong setting, and then with the right one.
+    async fn mistype(&mut self, nth: usize, mut machine: Machine) {
+        let setting = *self
+            .random
+            .pick(&["secret", "name", "join", "voters", "domain", "disks"]);
+        self.note(format!("mistypes the {setting}"));
+        let mut secret = self.draw_secret();
+        let mut swap_secret = || {
+            self.site.cluster.configure(Server(nth), |it| {
+                if setting == "secret" {
+                    std::mem::swap(&mut it.secrets.cluster, &mut secret);
+                }
+            })
+        };
+        if setting == "disks" {
+            machine.disks.remove(0);
+        }
+
+        self.site.cluster.stop(Server(nth)).await;
+        swap_secret();
+        self.site.switch_on_with(nth, &machine, |it| match setting {
+            "name" => it.name = Some("typo".into()),
+            "join" => it.join = vec!["nowhere:9002".into()],
+            "voters" => it.voters = 1,
+            "domain" => it.domain = Some("typo".into()),
+            _ => {}
+        });
+        swap_secret();
+        pass(10).await;
+        self.site.cluster.stop(Server(nth)).await;
+        self.site.switch_on(nth);
+    }
+
+    /// Moves the disks into new machines. Sometimes one of three or more keeps its data directory.
+    async fn lose_metadata(&mut self, nth: usize) {
+        let mut machines = self.site.running();
+        if machines.len() >= 3 && self.random.chance(500) {
+            machines.retain(|it| *it != nth);
+        }
+        self.stop_all().await;
+        for nth in machines {
+            self.site.take_away(nth, SERVER_DIR.as_ref());
+        }
+        self.site.switch_all_on();
+        self.needs_recovery = true;
+    }
+
+    async fn stop_all(&self) {
+        for nth in self.site.running() {
+            self.site.cluster.stop(Server(nth)).await;
+        }
+    }
+
+    fn disks_of(&mut self, nth: usize) -> &mut Vec<PathBuf> {
+        &mut self
+            .site
+            .machines
+            .get_mut(&nth)
+            .expect("the machine is in use")
+            .disks
+    }
+
+    fn empty_machine(&self) -> usize {
+        (0..MACHINES)
+            .find(|it| !self.site.machines.contains_key(it))
+            .expect("two machines stay free")
+    }
+}

@@ -1,0 +1,311 @@
+//! The machines of an operator: their disks, their settings, and the real commands on each of them.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use api::Disk;
+use api::admin::ClusterStatus;
+use api::servers::Check;
+use clap::Parser;
+use domain::policy::Redundancy;
+use serde::de::DeserializeOwned;
+use server::Peers;
+use server::config::{ClusterConfig, Flaw};
+use sim::cluster::Cluster;
+use sim::options::Options;
+use sim::process_id::ProcessId::Server;
+use simio::sim_disk::SimDisk;
+
+use crate::server_client::ServerClient;
+
+/// The number of machines, including those that are not in use.
+pub const MACHINES: usize = 9;
+
+/// The repair delay. The default would cost a quarter of an hour of simulated gossip.
+pub const REPAIR_AFTER: Duration = Duration::from_secs(50);
+
+/// Time after which a command counts as hanging.
+const COMMAND_WITHIN: Duration = Duration::from_secs(400);
+
+/// The hardware with which a store begins.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Shape {
+    /// The number of disks in each server.
+    pub disks: &'static [usize],
+    /// Whether each two servers share a rack. They then join one after the other.
+    pub has_racks: bool,
+    /// The value of `KVFS_REDUNDANCY`.
+    pub scheme: Option<&'static str>,
+    /// A protection that is switched off.
+    pub flaw: Option<Flaw>,
+}
+
+/// A machine that belongs to the cluster.
+#[derive(Clone, Debug)]
+pub struct Machine {
+    /// The mount points in its arguments.
+    pub disks: Vec<PathBuf>,
+    /// Its `--domain`.
+    pub rack: Option<String>,
+}
+
+/// The result of a command.
+#[derive(Debug)]
+pub struct Output {
+    /// The exit code.
+    pub code: u8,
+    /// Standard output.
+    pub text: String,
+    /// The error, or nothing.
+    pub error: String,
+}
+
+/// All machines.
+pub struct Site {
+    /// The simulation.
+    pub cluster: Cluster,
+    /// The machines that are in use, by their numbers. Changes apply to their next start.
+    pub machines: BTreeMap<usize, Machine>,
+    /// A client for each machine.
+    pub clients: Vec<ServerClient>,
+}
+
+#[derive(Parser)]
+struct CommandLine {
+    #[command(subcommand)]
+    command: cli::Command,
+    #[arg(long, global = true)]
+    json: bool,
+}
+
+impl Shape {
+    /// Returns servers with these numbers of disks, and the default settings.
+    pub const fn of(disks: &'static [usize]) -> Self {
+        Self {
+            disks,
+            has_racks: false,
+            scheme: None,
+            flaw: None,
+        }
+    }
+}
+
+impl Machine {
+    /// Returns a machine with the disks `/mnt/d1` and so on.
+    pub fn new(disks: usize, rack: Option<String>) -> Self {
+        Self {
+            disks: (1..=disks).map(|it| format!("/mnt/d{it}").into()).collect(),
+            rack,
+        }
+    }
+}
+
+impl Output {
+    /// Returns the JSON value on standard output.
+    pub fn json<T: DeserializeOwned>(&self) -> Result<T, String> {
+        serde_json::from_str(&self.text).map_err(|error| format!("{error}: {self:?}"))
+    }
+}
+
+impl Site {
+    /// Starts the servers of `shape`, and waits until all are ready.
+    pub async fn start(seed: u64, shape: Shape) -> Result<Self, String> {
+        let mut options = Options::servers(seed, MACHINES);
+        options.coord.repair_after = REPAIR_AFTER;
+        options.coord.rebalance_after = Duration::from_secs(5);
+        if let Some(scheme) = shape.scheme {
+            options.objects.keep = Redundancy::Stripes(scheme.parse().map_err(|_| scheme)?);
+        }
+
+        let cluster = Cluster::new(options);
+        let clients = (0..MACHINES)
+            .map(|nth| ServerClient::new(&cluster, nth))
+            .collect();
+        let mut site = Self {
+            cluster,
+            clients,
+            machines: BTreeMap::new(),
+        };
+        for nth in 0..MACHINES {
+            site.configure(nth, |it| it.flaw = shape.flaw);
+        }
+        for (nth, disks) in shape.disks.iter().enumerate() {
+            let rack = shape.has_racks.then(|| format!("rack{}", nth / 2 + 1));
+            site.machines.insert(nth, Machine::new(*disks, rack));
+            if shape.has_racks {
+                site.switch_on(nth);
+                site.clients[nth].until_serving().await?;
+            }
+        }
+
+        site.switch_all_on();
+        for nth in site.machines.keys() {
+            site.clients[*nth].until_serving().await?;
+        }
+        Ok(site)
+    }
+
+    /// Starts the server of a machine, with all machines in `--join`.
+    pub fn switch_on(&self, nth: usize) {
+        self.switch_on_with(nth, &self.machines[&nth], |_| {});
+    }
+
+    /// Starts all servers that do not run.
+    pub fn switch_all_on(&self) {
+        self.machines
+            .keys()
+            .filter(|it| !self.runs(**it))
+            .for_each(|it| self.switch_on(*it));
+    }
+
+    /// Starts a server with the settings of `machine`, after `change` has changed them.
+    ///
+    /// # Panics
+    /// If its disks cannot be mounted.
+    pub fn switch_on_with(
+        &self,
+        nth: usize,
+        machine: &Machine,
+        change: impl FnOnce(&mut ClusterConfig),
+    ) {
+        self.cluster
+            .configure(Server(nth), |it| it.disks.clone_from(&machine.disks));
+        self.configure(nth, |it| {
+            it.join = self
+                .machines
+                .keys()
+                .map(|it| format!("{}:9002", Server(*it)))
+                .collect();
+            it.domain.clone_from(&machine.rack);
+            it.name = None;
+            it.voters = 3;
+            change(it);
+        });
+        self.cluster
+            .spawn(Server(nth))
+            .expect("the disks can be mounted");
+    }
+
+    /// Returns whether a machine has a process.
+    pub fn runs(&self, nth: usize) -> bool {
+        self.cluster.handle(Server(nth)).is_some()
+    }
+
+    /// Returns the machines in use that have a process.
+    pub fn running(&self) -> Vec<usize> {
+        self.machines
+            .keys()
+            .copied()
+            .filter(|it| self.runs(*it))
+            .collect()
+    }
+
+    /// Returns the files of a machine.
+    pub fn files(&self, nth: usize) -> &SimDisk {
+        self.cluster.power().disk(Server(nth))
+    }
+
+    /// Exchanges a machine for an empty one, which is off.
+    pub fn wipe(&self, nth: usize) {
+        self.cluster.kill(Server(nth));
+        self.files(nth).wipe();
+    }
+
+    /// Kills a server, and leaves an empty directory at `path`. Returns where the contents are now.
+    pub fn take_away(&self, nth: usize, path: &Path) -> PathBuf {
+        let away = self.move_aside(nth, path);
+        api::disk::make_dir(self.files(nth), path).expect("the parent exists");
+        away
+    }
+
+    /// Undoes [`Self::take_away`].
+    pub fn bring_back(&self, nth: usize, away: &Path) {
+        let path = away.with_extension("");
+        self.move_aside(nth, &path);
+        self.rename(nth, away, &path);
+    }
+
+    /// Runs a command line on a machine. It begins with `kvfs`, and has no quotes.
+    pub async fn run(&self, nth: usize, line: &str) -> Output {
+        let failure = |code, error| Output {
+            code,
+            text: String::new(),
+            error,
+        };
+        let parsed = match CommandLine::try_parse_from(line.split(' ')) {
+            Ok(parsed) => parsed,
+            Err(error) => return failure(2, error.to_string()),
+        };
+
+        let store = cli::ClientOptions {
+            json: parsed.json,
+            admin: Some(cli::GivenAdmin(self.clients[nth].admin())),
+            ..Default::default()
+        };
+        let mut out = Vec::new();
+        let mut session = cli::Session {
+            store: &store,
+            output: store.output(),
+            out: &mut out,
+        };
+        let output =
+            match tokio::time::timeout(COMMAND_WITHIN, parsed.command.run(&mut session)).await {
+                Ok(Ok(())) => failure(0, String::new()),
+                Ok(Err(error)) => failure(cli::exit_code(&error), format!("{error:#}")),
+                Err(_) => failure(130, "it does not end".into()),
+            };
+        Output {
+            text: String::from_utf8_lossy(&out).into(),
+            ..output
+        }
+    }
+
+    /// Returns the output of `kvfs status` on a machine.
+    pub async fn status(&self, nth: usize) -> Result<ClusterStatus, String> {
+        self.run(nth, "kvfs status --json").await.json()
+    }
+
+    /// Returns the output of `kvfs cluster check` for these machines.
+    pub async fn check(&self, nth: usize, without: &[usize]) -> Result<Check, String> {
+        let names = without
+            .iter()
+            .map(|it| format!(" --without {}", Server(*it)));
+        let line = names.fold("kvfs cluster check --json".to_string(), |line, it| {
+            line + &it
+        });
+        let output = self.run(nth, &line).await;
+        let check: Check = output.json()?;
+        assert_eq!(check.may_stop, output.code == 0, "{output:?}");
+        Ok(check)
+    }
+
+    fn configure(&self, nth: usize, change: impl FnOnce(&mut ClusterConfig)) {
+        self.cluster.configure(Server(nth), |config| {
+            if let Peers::Gossip(settings) = &mut config.peers {
+                change(settings);
+            }
+        });
+    }
+
+    fn move_aside(&self, nth: usize, path: &Path) -> PathBuf {
+        self.cluster.kill(Server(nth));
+        if self.files(nth).is_down() {
+            self.files(nth).restart();
+        }
+        let mut places = (0..u32::MAX).map(|it| path.with_extension(it.to_string()));
+        let away = places
+            .find(|it| !self.files(nth).exists(it))
+            .expect("a name is free");
+        self.rename(nth, path, &away);
+        away
+    }
+
+    fn rename(&self, nth: usize, from: &Path, to: &Path) {
+        let files = self.files(nth);
+        let renamed = files
+            .rename(from, to)
+            .and_then(|()| files.sync_dir(to.parent().unwrap_or(to)));
+        renamed.expect("the directory exists");
+    }
+}

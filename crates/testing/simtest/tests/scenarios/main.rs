@@ -11,6 +11,7 @@ mod keys;
 mod late_messages;
 mod lost_coordinators;
 mod moves;
+mod operations;
 mod overheads;
 mod overwrites;
 mod races;

@@ -1,0 +1,106 @@
+//! What an operator sees and does when servers and disks fail. The commands are the real ones.
+
+mod advice;
+mod status;
+mod votes;
+
+use std::ops::Range;
+
+use api::admin::ClusterStatus;
+use api::servers::ServerRole;
+use api::verdict::VerdictCode;
+use api::warning::{Warning, WarningCode};
+use http::Method;
+use simtest::site::{Shape, Site};
+
+use crate::support::{SECOND, content, pass};
+
+const THREE: Shape = Shape::of(&[1, 1, 1]);
+
+/// Starts servers that have the objects 0 to 4, with all their copies.
+async fn start(shape: Shape) -> Site {
+    let site = Site::start(1, shape).await.unwrap();
+    put(&site, 0, 0..5).await;
+    pass(10 * SECOND).await;
+    site
+}
+
+async fn put(site: &Site, server: usize, numbers: Range<u64>) {
+    for nth in numbers {
+        site.clients[server]
+            .send(Method::PUT, nth.to_string().as_bytes(), body(nth).into())
+            .await
+            .unwrap();
+    }
+}
+
+async fn read(site: &Site, server: usize, numbers: Range<u64>) {
+    for nth in numbers {
+        let found = site.clients[server]
+            .send(Method::GET, nth.to_string().as_bytes(), "".into())
+            .await;
+        assert!(found.unwrap() == body(nth), "object {nth} has other bytes");
+    }
+}
+
+/// The first object is large enough for a stripe.
+fn body(nth: u64) -> Vec<u8> {
+    content(nth, if nth == 0 { 70_000 } else { 100 })
+}
+
+async fn until(
+    site: &Site,
+    server: usize,
+    holds: impl Fn(&ClusterStatus) -> bool,
+) -> ClusterStatus {
+    for _ in 0..150 {
+        pass(SECOND).await;
+        if let Some(status) = site.status(server).await.ok().filter(&holds) {
+            return status;
+        }
+    }
+    let status = site.run(server, "kvfs status").await;
+    panic!("timed out:\n{}{}", status.text, status.error);
+}
+
+async fn until_verdict(site: &Site, server: usize, code: VerdictCode) -> ClusterStatus {
+    until(site, server, |it| {
+        it.verdict.as_ref().is_some_and(|it| it.code == code)
+    })
+    .await
+}
+
+async fn until_warning(site: &Site, server: usize, code: WarningCode) -> Warning {
+    let find = |status: &ClusterStatus| status.warnings.iter().find(|it| it.code == code).cloned();
+    find(&until(site, server, |it| find(it).is_some()).await).unwrap()
+}
+
+/// Waits for a warning, and runs its command as it is printed.
+async fn follow(site: &Site, server: usize, code: WarningCode) {
+    let command = until_warning(site, server, code)
+        .await
+        .next
+        .unwrap()
+        .command
+        .unwrap();
+    expect(site, server, "kvfs status", 0, &format!("`{command}`")).await;
+    expect(site, server, &command, 0, "").await;
+}
+
+/// Runs a command, which must have this exit code and print `part`.
+async fn expect(site: &Site, server: usize, line: &str, code: u8, part: &str) {
+    let output = site.run(server, line).await;
+    let printed = output.text + &output.error;
+    assert!(
+        output.code == code && printed.contains(part),
+        "`{line}` has ended with {}, and should print {part:?}:\n{printed}",
+        output.code
+    );
+}
+
+/// Returns the positions of the servers with a role.
+fn with_role(status: &ClusterStatus, role: ServerRole) -> Vec<usize> {
+    (0..status.servers.len())
+        .filter(|it| status.servers[*it].role == role)
+        .collect()
+}

@@ -1,0 +1,114 @@
+//! Votes and the leadership go where they keep the store running.
+
+use sim::cluster::on_one_thread;
+use sim::configs::SERVER_DIR;
+use sim::process_id::ProcessId::Server;
+
+use super::*;
+
+#[test]
+fn each_rack_may_fail_after_a_join_rack_by_rack() {
+    on_one_thread(async {
+        let site = start(Shape {
+            has_racks: true,
+            ..Shape::of(&[1; 6])
+        })
+        .await;
+        for rack in 0..3 {
+            let other = (2 * rack + 2) % 6;
+            expect(
+                &site,
+                other,
+                &format!("kvfs cluster check --without rack{} --wait 1m", rack + 1),
+                0,
+                "may stop",
+            )
+            .await;
+            site.cluster.cut(&[Server(2 * rack), Server(2 * rack + 1)]);
+            pass(3 * SECOND).await;
+            put(&site, other, 5..6).await;
+            read(&site, other, 0..6).await;
+            site.switch_all_on();
+        }
+    })
+}
+
+#[test]
+fn vote_leaves_a_lost_server_with_its_copies() {
+    on_one_thread(async {
+        let site = start(Shape::of(&[1; 5])).await;
+        let status = site.status(0).await.unwrap();
+        let leader = with_role(&status, ServerRole::Leader)[0];
+        let voters = with_role(&status, ServerRole::Voter);
+        site.cluster.kill(Server(voters[0]));
+
+        let check = format!("kvfs cluster check --without {}", Server(leader));
+        expect(&site, leader, &check, 11, "need 2 of 3 votes").await;
+        expect(&site, leader, &(check + " --wait 2m"), 0, "may stop").await;
+        site.cluster.kill(Server(leader));
+        pass(3 * SECOND).await;
+        put(&site, voters[1], 5..6).await;
+
+        // The first one returns without a vote.
+        site.switch_all_on();
+        until(&site, voters[0], |it| {
+            with_role(it, ServerRole::Learner) == [voters[0]]
+        })
+        .await;
+        read(&site, voters[0], 0..6).await;
+    })
+}
+
+#[test]
+fn two_remaining_servers_have_one_voter() {
+    on_one_thread(async {
+        let site = start(Shape::of(&[2, 2, 2])).await;
+        expect(&site, 0, "kvfs cluster remove server3", 0, "").await;
+        site.wipe(2);
+        let status = until(&site, 0, |it| with_role(it, ServerRole::Learner).len() == 1).await;
+        let learner = with_role(&status, ServerRole::Learner)[0];
+        site.cluster.kill(Server(learner));
+        put(&site, 1 - learner, 5..6).await;
+        read(&site, 1 - learner, 0..6).await;
+    })
+}
+
+#[test]
+fn leader_with_a_full_system_disk_hands_over() {
+    on_one_thread(async {
+        let site = start(THREE).await;
+        let full = with_role(&site.status(0).await.unwrap(), ServerRole::Leader)[0];
+        site.files(full).mount(SERVER_DIR.as_ref(), Some(60 << 20));
+        pass(5 * SECOND).await;
+        for server in 0..3 {
+            put(&site, server, 5..6).await;
+        }
+
+        let term = site.status(0).await.unwrap().consensus.term;
+        let warning = until_warning(&site, 0, WarningCode::CoordinatorFull).await;
+        assert!(
+            warning
+                .text
+                .contains(&format!("{} has a full disk", Server(full))),
+            "{warning:?}"
+        );
+        pass(20 * SECOND).await;
+        assert_eq!(site.status(0).await.unwrap().consensus.term, term);
+    })
+}
+
+#[test]
+fn leader_behind_a_firewall_hands_over() {
+    on_one_thread(async {
+        let site = start(THREE).await;
+        let closed = with_role(&site.status(0).await.unwrap(), ServerRole::Leader)[0];
+        site.cluster
+            .network()
+            .hold(move |it| it.to == Server(closed) && it.from != it.to && !it.is_response);
+        pass(25 * SECOND).await;
+        for server in [(closed + 1) % 3, (closed + 2) % 3] {
+            put(&site, server, 5..6).await;
+            read(&site, server, 0..6).await;
+        }
+    })
+}

@@ -61,6 +61,9 @@ pub fn main_with(usual: impl FnOnce(&[&str]) -> Result<ExitCode>) -> ExitCode {
     let outcome = match words.as_slice() {
         ["hold", _, ..] => done(report::run(hostile_input::helper(&arguments[1..]))),
         ["inside", "slow_names", rest @ ..] => done(faults::inside(rest == ["--quick"])),
+        ["inside", "predictions", rest @ ..] => done(report::run(servers::predictions::inside(
+            rest == ["--quick"],
+        ))),
         ["inside", name, rest @ ..] => done(coordinators::inside(name, rest == ["--quick"])),
         words => usual(words),
     };

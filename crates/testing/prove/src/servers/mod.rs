@@ -4,6 +4,7 @@
 //! changes nothing, and a roll stops before it destroys data.
 
 mod contents;
+pub mod predictions;
 mod recoveries;
 mod reporting;
 mod rolls;
@@ -16,6 +17,7 @@ use std::path::PathBuf;
 use needs::Need;
 
 use self::table::{ONE, Procedure, SIX, THREE};
+use crate::namespace::run_inside;
 use crate::report::run;
 use crate::section::Section;
 
@@ -107,6 +109,12 @@ pub fn sections() -> Vec<Section> {
             "three machines are exchanged one by one",
             |_| run(rolls::exchange()),
         ),
+        Section::test(
+            "predictions",
+            "each server stops in turn, and clients see what the check has said",
+            |quick| run_inside("predictions", quick),
+        )
+        .needs(&[Need::Namespaces]),
         Section::long(
             "cold_starts",
             "one, two and five servers become ready, also with single copies",

@@ -62,7 +62,11 @@ pub async fn cold_starts() -> Result<()> {
         let mut lost = servers.remove(0);
         servers.start().await?;
         lost.exchange()?;
-        replace(&mut lost).await?;
+        lost.spawn()?;
+        let command = ["cluster", "replace", "a", "--force"];
+        lost.eventually("its last copies are given up", || lost.kvfs(&command))
+            .await?;
+        lost.until_ready().await?;
         check(&lost, 0..10).await
     };
     try_join_all([1, 2, 5].map(run)).await.map(drop)

@@ -207,6 +207,16 @@ groups:
           description: With one more, the store may stop. `kvfs status` names it.
           runbook_url: docs/operations/repair.md#warnings
 
+      - alert: KvfsServerNeedsAttention
+        expr: max by (code) (kvfs_warnings{code=~"server-down|server-unready|disk-failed|disk-unused|clock-skew|scheme-misfit"}) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The status has the warning {{ $labels.code }}"
+          description: "`kvfs status` names the server, and the next step."
+          runbook_url: docs/operations/repair.md#warnings
+
       - alert: KvfsCoordinatorFull
         expr: max(kvfs_warnings{code="coordinator-full"}) > 0
         for: 1m

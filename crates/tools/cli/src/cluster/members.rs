@@ -53,9 +53,9 @@ pub enum Members {
 The price: what was acknowledged and did not reach this survivor is gone. If any of the lost ones \
 may come back, wait for it instead; if several
 survive, take the one with the highest last log entry. Stop all coordinators, run this on the \
-survivor's directory, start it, empty the others' directories,
+survivor's directory, start it, move the others' metadata directories away,
 and take them in with `members add --promote`. Deletes stay on hold until `kvfs meta release-hold` \
-has looked for every copy.
+has looked for every copy. For `kvfs server`, use `kvfs cluster recover`.
 
 Example: kvfs coord members recover --data-dir coord-data --self-url a:9000 --accept-loss")]
     Recover {

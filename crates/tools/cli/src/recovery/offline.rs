@@ -211,11 +211,16 @@ pub fn recover(
         if let Some(kept) = &recovered.kept {
             writeln!(out, "what was there before is in {}", kept.display())?;
         }
-        if own.is_some() {
+        if own.as_deref().and_then(membership::names::server).is_some() {
             writeln!(
                 out,
-                "next: start it, empty the others' directories, and take them in: kvfs coord \
-                members add ADDR --promote"
+                "next: start all servers as they are, and run `kvfs cluster recover`"
+            )?;
+        } else if own.is_some() {
+            writeln!(
+                out,
+                "next: start it, move the others' metadata directories away, and take them in: \
+                kvfs coord members add ADDR --promote"
             )?;
         }
         writeln!(

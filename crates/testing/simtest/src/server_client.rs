@@ -21,10 +21,15 @@ pub struct ServerClient {
 impl ServerClient {
     /// Returns the clients of server `nth`, with the root key.
     pub fn new(cluster: &Cluster, nth: usize) -> Self {
+        Self::with_key(cluster, nth, ROOT_USER, ROOT_PASSWORD)
+    }
+
+    /// Returns clients that sign S3 requests with another access key.
+    pub fn with_key(cluster: &Cluster, nth: usize, id: &str, secret: &str) -> Self {
         let address = ProcessId::Server(nth).address();
         let key = AccessKey {
-            id: ROOT_USER.into(),
-            secret: ROOT_PASSWORD.into(),
+            id: id.into(),
+            secret: secret.into(),
             region: "us-east-1".into(),
         };
         Self {
@@ -51,6 +56,11 @@ impl ServerClient {
             .send_request(method, target, HeaderMap::new(), body)
             .await?
             .1)
+    }
+
+    /// Returns the client for other S3 requests.
+    pub fn s3(&self) -> &S3 {
+        &self.s3
     }
 
     /// Returns a client for administration.

@@ -20,7 +20,7 @@ use crate::core::{Core, Repair};
 use crate::deletion::{gc, trim};
 use crate::health::margin;
 use crate::nodes::heartbeat;
-use crate::repair::{audit, damaged_objects, reconcile, scan, scrub};
+use crate::repair::{audit, convert, damaged_objects, reconcile, scan, scrub};
 use crate::{events, leases, usage};
 
 /// Delay before a leader that could not begin tries again. A guess: much shorter than an election.
@@ -92,6 +92,7 @@ async fn lead(core: &Arc<Core>, term: u64) {
     loops.spawn(essential("placement scan", scan::run(core.clone())));
     loops.spawn(essential("repairs", reconcile::run(core.clone())));
     loops.spawn(essential("margin", margin::run(core.clone())));
+    loops.spawn(essential("conversions", convert::run(core.clone())));
     loops.spawn(essential("audits", audit::run(core.clone())));
     loops.spawn(essential("scrubbing", scrub::run(core.clone())));
     loops.spawn(essential(

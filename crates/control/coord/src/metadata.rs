@@ -1,5 +1,6 @@
 //! Implements the metadata seam: changes become commands, and queries become linearizable reads.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 use api::metadata::{
@@ -13,7 +14,7 @@ use domain::change::{Change, FeedChange, Renewal, Session};
 use domain::config::Value;
 use domain::feed::Step;
 use domain::level::MAX_HOLDER_CHARS;
-use domain::record::BucketRow;
+use domain::record::{BodyKind, BucketRow};
 use domain::urlkey::UrlKey;
 use domain::version::ListRequest;
 use domain::view::ClusterView;
@@ -258,17 +259,29 @@ fn parts_of_body(tables: &dyn Tables, id: LogPosition) -> Result<ReadResponse, M
     Ok(ReadResponse::EncryptedParts(encrypted))
 }
 
+/// Returns how a body is stored. Copies that wait for their conversion count as stripes.
 fn redundancy(tables: &dyn Tables, body: LogPosition) -> Result<reads::BodyRedundancy, MetaError> {
     let mut found = reads::BodyRedundancy::default();
-    for at in query::units_of_body(tables, body)? {
-        let row = query::unit(tables, at)?.ok_or(MetaError::NotFound)?;
-        match row.scheme {
-            Some(scheme) if found.schemes.contains(&scheme) => {}
-            Some(scheme) => found.schemes.push(scheme),
-            None => {
-                let fewest = found.fewest_copies.get_or_insert(row.copies);
-                *fewest = row.copies.min(*fewest);
-                found.longest_chunk = row.file_bytes.max(found.longest_chunk);
+    // A part is older than its body. So if the newest comes first, each is read once.
+    let mut open = BTreeSet::from([body]);
+    while let Some(id) = open.pop_last() {
+        let Some(body) = query::body(tables, id)? else {
+            continue;
+        };
+        match body.kind {
+            BodyKind::Parts => {
+                let parts = query::parts_of_body(tables, id, &body)?;
+                open.extend(parts.iter().map(|part| part.body));
+            }
+            BodyKind::Stripes(scheme) if found.schemes.contains(&scheme) => {}
+            BodyKind::Stripes(scheme) => found.schemes.push(scheme),
+            BodyKind::Chunks => {
+                for at in query::units_of_body(tables, id)? {
+                    let row = query::unit(tables, at)?.ok_or(MetaError::NotFound)?;
+                    let fewest = found.fewest_copies.get_or_insert(row.copies);
+                    *fewest = row.copies.min(*fewest);
+                    found.longest_chunk = row.file_bytes.max(found.longest_chunk);
+                }
             }
         }
     }

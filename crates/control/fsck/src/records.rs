@@ -8,9 +8,8 @@ use consensus::snapshot::{Block, Reader};
 use domain::codec;
 use domain::config::ConfigRow;
 use domain::encryption::Envelope;
-use domain::record::{
-    BodyKind, BodyRow, ChunkRow, Extent, ObjectName, ObjectRow, StripeExtent, StripeRow,
-};
+use domain::fallback::CodedExtent;
+use domain::record::{BodyKind, BodyRow, ChunkRow, Extent, ObjectName, ObjectRow, StripeRow};
 use domain::registry::NodeRow;
 use domain::stripe::Unit;
 use domain::version::{PartExtent, PartRow, VersionId, VersionRow};
@@ -290,11 +289,16 @@ impl Records {
                 let units = chunks.map(|chunk| (Unit::Chunk(chunk.id), chunk.length));
                 body.units.extend(units);
             }
-            BodyKind::Stripes(_) => {
-                let stripes = decode::<StripeExtent>(value)?.stripes.into_iter();
-                let units = stripes.map(|stripe| (Unit::Stripe(stripe.id), stripe.length));
-                body.units.extend(units);
-            }
+            BodyKind::Stripes(_) => match CodedExtent::decode(value).ok()? {
+                CodedExtent::Stripes(stripes) => {
+                    let units = stripes.iter().map(|it| (Unit::Stripe(it.id), it.length));
+                    body.units.extend(units);
+                }
+                CodedExtent::Copies(chunks) => {
+                    let units = chunks.iter().map(|it| (Unit::Chunk(it.id), it.length));
+                    body.units.extend(units);
+                }
+            },
             BodyKind::Parts => {
                 let parts = decode::<PartExtent>(value)?.parts;
                 body.parts.extend(parts.iter().map(|part| part.body));

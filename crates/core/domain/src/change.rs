@@ -19,7 +19,8 @@ use crate::backup::{BackupInfo, LogPiece};
 pub use crate::condition::Precondition;
 use crate::feed;
 use crate::level::{
-    ENCRYPTION_LEVEL, ENFORCING_LEVEL, FEED_LEVEL, LOWEST_LEVEL, SCALE_LEVEL, VERSIONS_LEVEL,
+    ENCRYPTION_LEVEL, ENFORCING_LEVEL, FALLBACK_LEVEL, FEED_LEVEL, LOWEST_LEVEL, SCALE_LEVEL,
+    VERSIONS_LEVEL,
 };
 use crate::record::{BodyKind, ChunkRef, ObjectName, RepairCause};
 use crate::stripe::{StripeRef, Unit, rows_of};
@@ -102,6 +103,8 @@ pub enum WrittenUnits {
     Chunks(Vec<WrittenChunk>),
     /// Stripes of one scheme.
     Stripes(Scheme, Vec<WrittenStripe>),
+    /// Chunks [in place of](crate::fallback) stripes of this scheme.
+    Copies(Scheme, Vec<WrittenChunk>),
 }
 
 impl WrittenUnits {
@@ -109,14 +112,14 @@ impl WrittenUnits {
     pub fn kind(&self) -> BodyKind {
         match self {
             Self::Chunks(_) => BodyKind::Chunks,
-            Self::Stripes(scheme, _) => BodyKind::Stripes(*scheme),
+            Self::Stripes(scheme, _) | Self::Copies(scheme, _) => BodyKind::Stripes(*scheme),
         }
     }
 
     /// Returns whether there are none.
     pub fn is_empty(&self) -> bool {
         match self {
-            Self::Chunks(chunks) => chunks.is_empty(),
+            Self::Chunks(chunks) | Self::Copies(_, chunks) => chunks.is_empty(),
             Self::Stripes(_, stripes) => stripes.is_empty(),
         }
     }
@@ -124,7 +127,9 @@ impl WrittenUnits {
     /// Returns how many bytes of the body they contain.
     pub fn bytes(&self) -> u64 {
         match self {
-            Self::Chunks(chunks) => chunks.iter().map(|it| u64::from(it.chunk.length)).sum(),
+            Self::Chunks(chunks) | Self::Copies(_, chunks) => {
+                chunks.iter().map(|it| u64::from(it.chunk.length)).sum()
+            }
             Self::Stripes(_, stripes) => {
                 let lengths = stripes.iter().map(|it| u64::from(it.stripe.length));
                 lengths.sum()
@@ -383,6 +388,15 @@ pub enum Change {
     Rewrite(Rewrite),
     /// A change that concerns the [feed] of a bucket.
     Feed(FeedChange),
+    /// Replaces the [copies](crate::fallback) in an extent. Only the leader does this.
+    Convert {
+        /// The body.
+        body: LogPosition,
+        /// Index of the extent.
+        extent: u32,
+        /// One stripe for each chunk, with the same bytes.
+        stripes: Vec<WrittenStripe>,
+    },
 }
 
 impl Change {
@@ -431,6 +445,7 @@ impl Change {
                 ..
             } => Some(&put.body),
             Change::PutBackup(put) => Some(&put.body),
+            Change::Feed(FeedChange::Put(_, put)) => Some(&put.put.body),
             _ => None,
         }
     }
@@ -438,6 +453,12 @@ impl Change {
     /// Returns the level that a coordinator must have to apply the change.
     pub fn level(&self) -> u32 {
         match self {
+            Change::Convert { .. }
+            | Change::Append {
+                units: WrittenUnits::Copies(..),
+                ..
+            } => FALLBACK_LEVEL,
+            _ if self.body().is_some_and(NewBody::has_copies) => FALLBACK_LEVEL,
             Change::Feed(_) => FEED_LEVEL,
             _ if matches!(self.body(), Some(NewBody::Encrypted { .. })) => ENCRYPTION_LEVEL,
             Change::CreateBucket { .. }

@@ -13,7 +13,7 @@
 
 /// The highest level that this version knows. A new command raises it. So does a change of what an
 /// existing command does, and a feature that older gateways would ignore.
-pub const LEVEL: u32 = 8;
+pub const LEVEL: u32 = 9;
 
 /// The level that every version with this record format knows.
 pub const LOWEST_LEVEL: u32 = 1;
@@ -50,6 +50,9 @@ pub const SCALE_LEVEL: u32 = 7;
 /// From this level on, a bucket can have a [feed](crate::feed) of its changes. Gateways need it
 /// too, as soon as there is a feed or a target.
 pub const FEED_LEVEL: u32 = 8;
+
+/// From this level on, a put [falls back](crate::fallback) to copies while it cannot write stripes.
+pub const FALLBACK_LEVEL: u32 = 9;
 
 /// The longest name of a lease's holder, in characters, including its level.
 pub const MAX_HOLDER_CHARS: usize = 128;

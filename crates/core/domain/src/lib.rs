@@ -16,6 +16,7 @@ pub mod config;
 pub mod encryption;
 pub mod etag;
 pub mod event;
+pub mod fallback;
 pub mod feed;
 pub mod id;
 mod joined_crc;

@@ -49,13 +49,13 @@ pub struct ObjectRow {
 pub enum BodyKind {
     /// Chunks with replicas.
     Chunks,
-    /// Stripes, all of the same scheme.
+    /// Stripes, all of the same scheme. Some extents may [still have copies](crate::fallback).
     Stripes(Scheme),
     /// Other bodies, from a multipart upload (see [`crate::version::PartExtent`]).
     Parts,
 }
 
-/// A body: the content of object versions. It does not change once it is complete.
+/// A body: the content of object versions. Its bytes do not change once it is complete.
 ///
 /// From [`SCALE_LEVEL`](crate::level::SCALE_LEVEL) on, a body that was written with one command has
 /// its only extent in the same row, behind this record.

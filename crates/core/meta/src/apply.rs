@@ -256,6 +256,7 @@ impl Machine<'_> {
             Command::SetRewrite { bucket, is_on } => self.set_rewrite(bucket, *is_on),
             Command::SetFeed { bucket, action } => self.set_feed(bucket, action),
             Command::TrimFeed { bucket, feed } => self.trim_feed(bucket, *feed),
+            Command::DropCopies { until } => self.drop_copies(*until),
         }
     }
 

@@ -16,7 +16,7 @@ use crate::machine::{
 };
 use crate::tables::{StorageError, Table, Tables};
 use crate::units::shards;
-use crate::{backups, keys, query, totals};
+use crate::{backups, conversions, keys, query, totals};
 
 /// Records that are read at once.
 const PAGE: usize = 1024;
@@ -31,6 +31,7 @@ pub fn audit(tables: &dyn Tables) -> Result<Vec<String>, StorageError> {
     for (_, unit) in references.keys() {
         problems.push(format!("{unit} is referenced and has no record"));
     }
+    conversions::audit(tables, &bodies, &mut problems)?;
     audit_policies(tables, &mut problems)?;
     audit_usage(tables, &mut problems)?;
     for (key, _) in tables.scan(Table::Envelopes, &[], &[], usize::MAX)? {
@@ -85,6 +86,9 @@ fn audit_uses(
     }
 
     let kept = crate::feed::audit::audit(tables, problems)?;
+    let kept = conversions::kept_copies(tables, usize::MAX)?
+        .into_iter()
+        .chain(kept);
     for body in backups::bodies(tables)?.into_iter().chain(kept) {
         *uses.entry(body).or_default() += 1;
     }

@@ -5,8 +5,8 @@ use domain::codec::{self, CodecError};
 use domain::config::{IDENTITIES, SealedValue, TARGETS};
 use domain::event::Event;
 use domain::level::{
-    ENCRYPTION_LEVEL, EVENTS_LEVEL, FEED_LEVEL, IDENTITY_LEVEL, LOWEST_LEVEL, NAMED_LEVEL,
-    SCALE_LEVEL, USAGE_LEVEL,
+    ENCRYPTION_LEVEL, EVENTS_LEVEL, FALLBACK_LEVEL, FEED_LEVEL, IDENTITY_LEVEL, LOWEST_LEVEL,
+    NAMED_LEVEL, SCALE_LEVEL, USAGE_LEVEL,
 };
 use domain::policy::StoragePolicy;
 use domain::record::{RepairSettings, ScanRow};
@@ -373,6 +373,11 @@ pub enum Command {
         /// The id of the feed, which may be switched off.
         feed: LogPosition,
     },
+    /// Gives up the oldest copies that [conversions](crate::conversions) have replaced.
+    DropCopies {
+        /// The log index up to which a restore would have the conversions.
+        until: u64,
+    },
 }
 
 impl Command {
@@ -402,6 +407,7 @@ impl Command {
             }
             Self::ConfirmBackupLog { .. } | Self::SetRewrite { .. } => SCALE_LEVEL,
             Self::SetFeed { .. } | Self::TrimFeed { .. } => FEED_LEVEL,
+            Self::DropCopies { .. } => FALLBACK_LEVEL,
             _ => LOWEST_LEVEL,
         }
     }

@@ -10,6 +10,7 @@ use domain::record::{BodyKind, BodyRow, RepairCause};
 use domain::stripe::ClassUnit;
 
 use crate::command::Reply;
+use crate::conversions::Mark;
 use crate::keys;
 use crate::machine::{self, CommandError, Machine, contradiction};
 use crate::reads::Readers;
@@ -62,8 +63,13 @@ impl Machine<'_> {
                 body.extents
             )));
         }
-        if body.kind == BodyKind::Parts {
-            self.release_parts(id, body.extents)?;
+        match body.kind {
+            BodyKind::Parts => self.release_parts(id, body.extents)?,
+            BodyKind::Stripes(_) => self.unmark(Mark {
+                body: id,
+                extent: body.extents,
+            })?,
+            BodyKind::Chunks => {}
         }
         for unit in machine::units(&*self.tables, id, body.extents)? {
             self.dereference((body.class, unit))?;

@@ -53,6 +53,15 @@ pub const LOG_PIECES: &[u8] = b"backup-log/";
 pub const CHANGED_NODES: &[u8] = b"changed-nodes";
 /// The prefix of the rewrites of buckets, in the same table.
 pub const REWRITES: &[u8] = b"rewrite/";
+
+/// The prefix of the extents that wait for their conversion, by body and index, in the same table.
+pub const UNCONVERTED: &[u8] = b"unconverted/";
+
+/// The key of their sum.
+pub const UNCONVERTED_SUM: &[u8] = b"unconverted";
+
+/// The prefix of the bodies that keep the copies of converted extents, in the same table.
+pub const KEPT_COPIES: &[u8] = b"kept-copies/";
 /// The key of the number of the newest event in the same table.
 pub const EVENTS: &[u8] = b"events";
 

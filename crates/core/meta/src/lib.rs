@@ -33,6 +33,7 @@ pub mod browse;
 pub mod bucket_settings;
 pub mod command;
 mod config;
+pub mod conversions;
 mod encryption;
 pub mod events;
 pub mod feed;

@@ -1,11 +1,12 @@
 //! Typed access to the rows, within the transaction of one log entry.
 
 use domain::change::Refusal;
+use domain::fallback::CodedExtent;
 use domain::layout::Layout;
 use domain::level::SCALE_LEVEL;
 use domain::record::{
-    BodyKind, BodyRow, ChunkRow, ClusterRow, Extent, LeaseRow, ObjectName, StripeExtent, StripeRow,
-    TotalsRow, UnitRow,
+    BodyKind, BodyRow, ChunkRow, ClusterRow, Extent, LeaseRow, ObjectName, StripeRow, TotalsRow,
+    UnitRow,
 };
 use domain::registry::NodeRow;
 use domain::stripe::{ClassUnit, Unit};
@@ -82,16 +83,17 @@ pub fn decode_units(kind: BodyKind, value: &[u8]) -> Result<Vec<Unit>, StorageEr
                 .map(|chunk| Unit::Chunk(chunk.id))
                 .collect()
         }
-        BodyKind::Stripes(_) => {
-            let extent: StripeExtent = decode(Table::Extents, value)?;
-            extent
-                .stripes
-                .iter()
-                .map(|stripe| Unit::Stripe(stripe.id))
-                .collect()
-        }
+        BodyKind::Stripes(_) => match decode_coded(value)? {
+            CodedExtent::Stripes(stripes) => stripes.iter().map(|it| Unit::Stripe(it.id)).collect(),
+            CodedExtent::Copies(chunks) => chunks.iter().map(|it| Unit::Chunk(it.id)).collect(),
+        },
         BodyKind::Parts => Vec::new(),
     })
+}
+
+/// Decodes an extent of a body of stripes.
+pub fn decode_coded(value: &[u8]) -> Result<CodedExtent, StorageError> {
+    CodedExtent::decode(value).map_err(|error| StorageError(format!("table extents: {error}")))
 }
 
 /// Returns at most `limit` rows whose keys begin with `prefix`.
@@ -373,6 +375,17 @@ impl<'a> Machine<'a> {
 
     pub fn body(&self, id: LogPosition) -> Result<Option<BodyRow>, CommandError> {
         Ok(body(&*self.tables, id)?)
+    }
+
+    /// Writes a body with its only extent, which is encoded, in one row.
+    pub fn put_whole_body(
+        &mut self,
+        id: LogPosition,
+        row: &BodyRow,
+        extent: Vec<u8>,
+    ) -> Result<(), CommandError> {
+        let value = [codec::encode(row), extent].concat();
+        self.put_bytes(Table::Bodies, &keys::position(id), &value)
     }
 
     /// Writes the record of a body. An extent in its row stays there.

@@ -8,15 +8,17 @@ use std::fmt::Display;
 use domain::change::{Change, NewBody, Outcome, Precondition, PutObject, Refusal, WrittenUnits};
 use domain::encryption::Envelope;
 use domain::event::EventKind;
+use domain::fallback::{self, CodedExtent};
 use domain::feed::ChangeKind;
 use domain::level::SCALE_LEVEL;
 use domain::record::{
-    BodyKind, BodyRow, BucketRow, Extent, MAX_EXTENT_CHUNKS, ObjectName, ObjectRow, StripeExtent,
+    BodyKind, BodyRow, BucketRow, Extent, MAX_EXTENT_CHUNKS, ObjectName, ObjectRow,
 };
 use domain::stripe::MAX_EXTENT_ROWS;
 use domain::version::{MAX_OBJECT_BYTES, VersionId, VersionInfo, VersionRow};
 use domain::{BucketName, ClassId, LogPosition, codec};
 
+use crate::conversions::Mark;
 use crate::feed::Label;
 use crate::keys;
 use crate::limits::within;
@@ -50,6 +52,17 @@ impl Machine<'_> {
             Change::PutObject(put) => return self.put_object(lease, put),
             Change::PutBackup(put) => return self.put_backup(lease, put),
             Change::PutBackupLog { piece, body } => return self.put_log_piece(lease, piece, body),
+            Change::Convert {
+                body,
+                extent,
+                stripes,
+            } => self.convert(
+                Mark {
+                    body: *body,
+                    extent: *extent,
+                },
+                stripes,
+            )?,
             Change::Rewrite(rewrite) => return self.rewrite(lease, rewrite),
             Change::DeleteObject { name, when } => self.delete_object(name, when)?,
             Change::SetBucket {
@@ -323,10 +336,9 @@ impl Machine<'_> {
         let is_whole = matches!(body, NewBody::Whole { .. }) && !last.is_empty();
         if is_whole && self.has_level(SCALE_LEVEL)? {
             // One row instead of two.
-            let extent = self.reference_extent(&mut row, last)?;
+            let extent = self.reference_extent(id, &mut row, last)?;
             row.uses = 1;
-            let value = [codec::encode(&row), extent].concat();
-            self.put_bytes(Table::Bodies, &keys::position(id), &value)?;
+            self.put_whole_body(id, &row, extent)?;
             return Ok(id);
         }
         if !last.is_empty() {
@@ -341,7 +353,7 @@ impl Machine<'_> {
     }
 
     /// Checks that `units` may become the next extent of a body.
-    fn check_extent(
+    pub(crate) fn check_extent(
         &mut self,
         id: LogPosition,
         body: &BodyRow,
@@ -360,6 +372,10 @@ impl Machine<'_> {
                 within("chunks", chunks.len(), MAX_EXTENT_CHUNKS)?;
                 self.check_chunks(class, chunks)
             }
+            WrittenUnits::Copies(scheme, chunks) => {
+                within("chunks", chunks.len(), fallback::max_chunks(*scheme))?;
+                self.check_chunks(class, chunks)
+            }
             WrittenUnits::Stripes(scheme, stripes) => {
                 within("rows of stripes", units.stripe_rows(), MAX_EXTENT_ROWS)?;
                 self.check_stripes(class, *scheme, stripes)
@@ -375,13 +391,14 @@ impl Machine<'_> {
         units: &WrittenUnits,
     ) -> Result<(), CommandError> {
         let key = keys::pair(id, u64::from(body.extents));
-        let extent = self.reference_extent(body, units)?;
+        let extent = self.reference_extent(id, body, units)?;
         self.put_bytes(Table::Extents, &key, &extent)
     }
 
     /// Adds the references of the next extent, and counts it in `body`. Returns it encoded.
     fn reference_extent(
         &mut self,
+        id: LogPosition,
         body: &mut BodyRow,
         units: &WrittenUnits,
     ) -> Result<Vec<u8>, CommandError> {
@@ -395,7 +412,12 @@ impl Machine<'_> {
             }
             WrittenUnits::Stripes(_, written) => {
                 let stripes = written.iter().map(|write| write.stripe).collect();
-                codec::encode(&StripeExtent { stripes })
+                CodedExtent::Stripes(stripes).encode()
+            }
+            WrittenUnits::Copies(_, written) => {
+                let extent = body.extents - 1;
+                self.mark(Mark { body: id, extent }, units.bytes())?;
+                CodedExtent::Copies(written.iter().map(|write| write.chunk).collect()).encode()
             }
         })
     }

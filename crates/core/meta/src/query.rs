@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 
 use domain::change::ShardAt;
 use domain::clock_history::ClockHistory;
+use domain::fallback::CodedExtent;
 use domain::layout::Layout;
 use domain::level::LOWEST_LEVEL;
 use domain::located::{LocatedChunk, LocatedExtent, LocatedShard, LocatedStripe};
 use domain::policy::StoragePolicy;
 use domain::record::{
     BodyKind, BucketRow, ChunkRef, ChunkRow, ClusterRow, Extent, HoldingRow, MAX_EXTENT_CHUNKS,
-    ObjectName, ObjectRow, RepairRow, Replica, ScanRow, ShardRow, StripeExtent, StripeRow, UnitRow,
+    ObjectName, ObjectRow, RepairRow, Replica, ScanRow, ShardRow, StripeRow, UnitRow,
 };
 use domain::repair::{self, Rank};
 use domain::secret::{CredentialRow, UrlKeyRow};
@@ -245,21 +246,23 @@ pub fn extent(
     let Some((body, value)) = machine::extent(tables, id, index)? else {
         return Ok(None);
     };
-    Ok(Some(match body.kind {
-        BodyKind::Chunks => {
-            let extent: Extent = decode(Table::Extents, &value)?;
-            let chunks = extent.chunks.into_iter();
+    let extent = match body.kind {
+        BodyKind::Chunks => CodedExtent::Copies(decode::<Extent>(Table::Extents, &value)?.chunks),
+        BodyKind::Stripes(_) => machine::decode_coded(&value)?,
+        // Readers get the bodies of the parts, and ask for their extents.
+        BodyKind::Parts => return Ok(None),
+    };
+    Ok(Some(match extent {
+        CodedExtent::Copies(chunks) => {
+            let chunks = chunks.into_iter();
             let located = chunks.map(|chunk| locate_chunk(tables, layout, body.class, chunk));
             LocatedExtent::Chunks(located.collect::<Result<_, _>>()?)
         }
-        BodyKind::Stripes(_) => {
-            let extent: StripeExtent = decode(Table::Extents, &value)?;
-            let stripes = extent.stripes.into_iter();
+        CodedExtent::Stripes(stripes) => {
+            let stripes = stripes.into_iter();
             let located = stripes.map(|stripe| locate_stripe(tables, layout, body.class, stripe));
             LocatedExtent::Stripes(located.collect::<Result<_, _>>()?)
         }
-        // Readers get the bodies of the parts, and ask for their extents.
-        BodyKind::Parts => return Ok(None),
     }))
 }
 

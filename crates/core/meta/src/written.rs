@@ -158,7 +158,9 @@ impl Machine<'_> {
     fn writes(&self, written: &WrittenUnits) -> Vec<(Unit, Write)> {
         let at = self.at;
         match written {
-            WrittenUnits::Chunks(chunks) => chunks.iter().map(|it| of_chunk(it, at)).collect(),
+            WrittenUnits::Chunks(chunks) | WrittenUnits::Copies(_, chunks) => {
+                chunks.iter().map(|it| of_chunk(it, at)).collect()
+            }
             WrittenUnits::Stripes(scheme, stripes) => stripes
                 .iter()
                 .map(|it| of_stripe(*scheme, it, at))

@@ -157,7 +157,7 @@ fn render(edge: &Edge, name: &ObjectName, done: PutDone) -> Response {
     });
 
     match &done.units {
-        WrittenUnits::Chunks(chunks) => {
+        WrittenUnits::Chunks(chunks) | WrittenUnits::Copies(_, chunks) => {
             body["chunk_size"] = edge.objects.settings().chunk_bytes.into();
             body["chunks"] = chunks
                 .iter()

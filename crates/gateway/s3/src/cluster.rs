@@ -22,7 +22,7 @@ mod objects;
 mod uploads;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use ::objects::encryption::KeyError;
 use ::objects::{ObjectError, Objects};
@@ -50,8 +50,6 @@ pub struct Cluster {
     buckets: RecentBuckets,
     /// The revision of the keys when `buckets` was last emptied.
     keys_revision: AtomicU64,
-    /// The level that the metadata is known to have.
-    level: AtomicU32,
     /// Whether all gateways were seen to have [`domain::level::ENFORCING_LEVEL`].
     are_gateways_new: AtomicBool,
     clock: Arc<dyn Clock>,
@@ -77,7 +75,6 @@ impl Cluster {
             directory,
             buckets: RecentBuckets::default(),
             keys_revision: AtomicU64::new(0),
-            level: AtomicU32::new(0),
             are_gateways_new: AtomicBool::new(false),
             clock,
             entropy,

@@ -77,7 +77,7 @@ fn stored(directory: &Directory, units: &WrittenUnits) -> Vec<StoredUnit> {
             .collect(),
     };
     match units {
-        WrittenUnits::Chunks(chunks) => chunks
+        WrittenUnits::Chunks(chunks) | WrittenUnits::Copies(_, chunks) => chunks
             .iter()
             .map(|written| StoredUnit {
                 needed: 1,
@@ -110,6 +110,7 @@ pub fn name_of(change: &Change) -> Cow<'static, str> {
         Change::Confirm { .. } => "more copies".into(),
         Change::Report { .. } => "a copy is bad".into(),
         Change::PutBackup(_) | Change::PutBackupLog { .. } => "a backup".into(),
+        Change::Convert { .. } => "convert to stripes".into(),
         Change::Rewrite(_) => "a rewrite".into(),
         Change::Feed(_) => "a change with its feed".into(),
         Change::SetBucket { .. } => "set up a bucket".into(),

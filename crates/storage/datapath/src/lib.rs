@@ -13,6 +13,7 @@ mod nodes;
 mod read;
 mod stats;
 mod stripe;
+mod stripe_places;
 mod stripe_read;
 mod stripe_write;
 mod write;

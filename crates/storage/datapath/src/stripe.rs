@@ -51,6 +51,8 @@ pub struct Stripe {
     pub scheme: Scheme,
     /// Length of each shard in bytes.
     pub shard_bytes: u32,
+    /// The bytes of the body. They share their memory with the data shards.
+    pub payload: Bytes,
     pub(crate) shards: Vec<Shard>,
 }
 
@@ -105,6 +107,7 @@ pub(crate) async fn cut(
         },
         scheme,
         shard_bytes,
+        payload: whole.slice(..length),
         shards,
     })
 }

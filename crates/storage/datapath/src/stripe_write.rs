@@ -11,10 +11,12 @@
 //! not failed allow that. Then no domain gets more than M shards, and the write waits for slow
 //! nodes.
 //!
+//! If they do not, [`StripeWrite::limits_domains`] decides between a failure and a stripe that the
+//! loss of one domain destroys.
+//!
 //! Each node is asked at most once for a stripe, so that all shards are on different nodes. Late
 //! answers go to the caller's channel.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,9 +33,8 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::nodes::{Nodes, Peer, doubt};
 use crate::stripe::{self, Stripe};
-use crate::write::{
-    KeepAlive, LateAck, WriteError, WriteInterest, domain_of, failure, put, send_late,
-};
+use crate::stripe_places::{domain_limit, domain_sizes};
+use crate::write::{KeepAlive, LateAck, WriteError, WriteInterest, failure, put, send_late};
 
 /// If a shard is not durable after this time, it is also sent to another node.
 const ASK_MORE_AFTER: Duration = Duration::from_secs(1);
@@ -44,6 +45,9 @@ pub struct StripeWrite {
     pub stripe: Stripe,
     /// Storage class, for late answers.
     pub class: ClassId,
+    /// Whether the write rather fails than gives a failure domain more than M shards. It has no
+    /// effect if placement does that even while all nodes are up.
+    pub limits_domains: bool,
     /// Kept until the last put of this stripe has ended. It reserves the memory of the bytes.
     pub room: KeepAlive,
     /// Kept until each late answer is confirmed.
@@ -109,6 +113,8 @@ struct Writing<'a> {
     bad: Vec<(NodeId, ChunkError)>,
     /// The nodes that are not a last resort, if any node has a failure domain.
     labelled: Vec<NodeId>,
+    /// The most shards in one domain, whichever nodes fail.
+    domain_limit: Option<usize>,
     waiting: WriteInterest,
 }
 
@@ -164,6 +170,8 @@ impl<'a> Writing<'a> {
         };
 
         let order = view.place_stripe(&request.stripe.stripe.id, placement);
+        let domain_limit =
+            domain_limit(&order, request.stripe.scheme).filter(|_| request.limits_domains);
         let has_domains = order.iter().any(|(node, _)| !node.domain.is_empty());
         let preferred = order.iter().filter(|(_, last)| has_domains && !last);
         let labelled = preferred.map(|(node, _)| node.id).collect();
@@ -185,6 +193,7 @@ impl<'a> Writing<'a> {
             answers,
             bad: vec![],
             labelled,
+            domain_limit,
             waiting: WriteInterest::default(),
         }
     }
@@ -195,11 +204,8 @@ impl<'a> Writing<'a> {
         let has_failed = |id: &NodeId| self.bad.iter().any(|(bad, _)| bad == id);
         let usable = self.labelled.iter().filter(|id| !has_failed(id));
         let usable = usable.filter_map(|id| view.node(*id));
-        let mut sizes = BTreeMap::<_, usize>::new();
-        for node in usable.filter(|node| node.health != Health::Down) {
-            *sizes.entry(domain_of(node)).or_default() += 1;
-        }
-        let places = sizes.values().map(|nodes| scheme.parity().min(*nodes));
+        let sizes = domain_sizes(usable.filter(|node| node.health != Health::Down));
+        let places = sizes.map(|nodes| scheme.parity().min(nodes));
         places.sum::<usize>() >= scheme.shards()
     }
 
@@ -228,7 +234,8 @@ impl<'a> Writing<'a> {
         let taken: Vec<_> = taken.map(|(_, domain)| domain.as_str()).collect();
         let most = self
             .can_spread()
-            .then(|| self.request.stripe.scheme.parity());
+            .then(|| self.request.stripe.scheme.parity())
+            .or(self.domain_limit);
         let has_room = |spare: &Spare| {
             let same = taken
                 .iter()

@@ -51,7 +51,9 @@ impl LateAnswers {
         // Each answer for a stripe is a row, and a command can only change a limited number.
         for _ in units.stripe_rows()..MAX_EXTENT_ROWS {
             match arrived.try_recv() {
-                Ok(late) => add_answer(units, &late.replica),
+                Ok(late) if add_answer(units, &late.replica) => {}
+                // An earlier extent has it. If the queue is full, the chunk stays degraded.
+                Ok(late) => drop(confirm.try_send(late)),
                 // All nodes have answered, which is the usual case.
                 Err(mpsc::error::TryRecvError::Disconnected) => return Committing { _ended: None },
                 Err(mpsc::error::TryRecvError::Empty) => break,
@@ -75,10 +77,10 @@ impl LateAnswers {
     }
 }
 
-/// Adds a replica of one of these chunks or shards.
-fn add_answer(units: &mut WrittenUnits, late: &LateReplica) {
+/// Adds a replica of one of these chunks or shards. Returns `false` if it belongs to none.
+fn add_answer(units: &mut WrittenUnits, late: &LateReplica) -> bool {
     let answers = match (units, late.shard.unit) {
-        (WrittenUnits::Chunks(chunks), Unit::Chunk(id)) => chunks
+        (WrittenUnits::Chunks(chunks) | WrittenUnits::Copies(_, chunks), Unit::Chunk(id)) => chunks
             .iter_mut()
             .find(|written| written.chunk.id == id)
             .map(|written| &mut written.answers),
@@ -90,13 +92,16 @@ fn add_answer(units: &mut WrittenUnits, late: &LateReplica) {
         _ => None,
     };
 
+    let Some(answers) = answers else {
+        return false;
+    };
+
     // If a body contains a chunk twice, its nodes answer twice.
     let response = (late.node, late.incarnation);
-    if let Some(answers) = answers
-        && !answers.contains(&response)
-    {
+    if !answers.contains(&response) {
         answers.push(response);
     }
+    true
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ pub mod encryption;
 mod error;
 #[cfg(test)]
 mod fake_metadata;
+mod fallback;
 mod follow;
 mod full_buckets;
 mod get;

@@ -129,6 +129,28 @@ impl WantedPart {
             .collect()
     }
 
+    /// Returns the same bytes as parts of a stripe, if a new lookup has one in place of the chunk.
+    pub fn converted(&self, again: &FoundExtent) -> Option<Vec<Self>> {
+        let (Wanted::Chunk(chunk, part), LocatedExtent::Stripes(stripes)) =
+            (&self.wanted, &again.located)
+        else {
+            return None;
+        };
+        let stripe = Arc::new(stripes.get(self.place.index)?.clone());
+        let within = match part {
+            Part::Whole => 0..chunk.chunk.length,
+            Part::Range(range) => range.clone(),
+        };
+
+        let parts = stripe_parts(stripe.shard_bytes, stripe.stripe.length, within);
+        let of_stripe = |(part, bytes)| Self {
+            wanted: Wanted::Stripe(stripe.clone(), part, bytes),
+            place: self.place,
+            seen: again.index,
+        };
+        Some(parts.into_iter().map(of_stripe).collect())
+    }
+
     /// Returns the same part with the nodes of a new lookup.
     pub fn located(self, again: &FoundExtent) -> Self {
         let index = self.place.index;

@@ -18,12 +18,11 @@ use api::request_id;
 use bytes::Bytes;
 use datapath::{KeepAlive, Reservation, WriteError, WriteRequest};
 use domain::cdc::{Cutter, Profile};
-use domain::change::{
-    Change, NewBody, Outcome, Precondition, PutObject, WrittenChunk, WrittenStripe, WrittenUnits,
-};
+use domain::change::{Change, NewBody, Outcome, Precondition, PutObject, WrittenUnits};
 use domain::chunking::{ChunkMode, MAX_CHUNK_BYTES};
 use domain::encryption::{Encryption, Envelope};
 use domain::etag::EtagHasher;
+use domain::fallback::max_chunks;
 use domain::policy::Redundancy;
 use domain::record::{ChunkRef, MAX_EXTENT_CHUNKS, ObjectName};
 use domain::stripe::{MAX_EXTENT_ROWS, rows_of};
@@ -37,6 +36,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::encryption::{BodyKey, encrypt};
 use crate::error::{BodyError, ObjectError};
+use crate::fallback::{Fallback, WrittenUnit};
 use crate::incoming::{Frames, Incoming};
 use crate::late::LateAnswers;
 use crate::lease::FloorGuard;
@@ -95,18 +95,13 @@ pub struct PutDone {
 fn fills_extent(written: &WrittenUnits, in_flight: usize) -> bool {
     match written {
         WrittenUnits::Chunks(chunks) => chunks.len() + in_flight >= MAX_EXTENT_CHUNKS,
+        WrittenUnits::Copies(scheme, chunks) => chunks.len() + in_flight >= max_chunks(*scheme),
         WrittenUnits::Stripes(scheme, _) => {
             // A shard may have two answers if its first node was slow.
             let further = (in_flight + 1) * rows_of(2 * scheme.shards());
             written.stripe_rows() + further > MAX_EXTENT_ROWS
         }
     }
-}
-
-/// A chunk or a stripe.
-pub(crate) enum WrittenUnit {
-    Chunk(WrittenChunk),
-    Stripe(WrittenStripe),
 }
 
 /// A body to store.
@@ -229,12 +224,15 @@ impl Objects {
             // All that can refuse the put comes before the first byte is read.
             let policy =
                 self.resolve_policy(&request.bucket, request.keep, request.write_quorum)?;
-            if let Some(scheme) = policy.scheme {
-                let mode = request.chunk_mode.unwrap_or(self.settings().chunk_mode);
-                self.check_scheme(scheme, mode).await?;
-            }
+            let fallback = match policy.scheme {
+                Some(scheme) => {
+                    self.prepare_stripes(&request, scheme, policy.quorum)
+                        .await?
+                }
+                None => Fallback::default(),
+            };
 
-            let mut upload = Upload::begin(self, &request, policy)?;
+            let mut upload = Upload::begin(self, &request, policy, fallback)?;
             match envelope {
                 None => upload.receive(body).await?,
                 Some((envelope, parent)) => {
@@ -265,11 +263,12 @@ pub(crate) struct Upload<'a> {
     /// Number of copies of each chunk, and how many of them must be durable.
     pub copies: (u8, u8),
     scheme: Option<Scheme>,
+    pub fallback: Fallback,
     pub announced: Option<u64>,
     pub received: u64,
     pub etag: EtagHasher,
     in_flight: VecDeque<JoinHandle<Result<WrittenUnit, WriteError>>>,
-    pub written: WrittenUnits,
+    written: WrittenUnits,
     pub late: LateAnswers,
     uncommitted_since: Option<Instant>,
     /// The unpublished body, if the upload is long.
@@ -290,6 +289,7 @@ impl<'a> Upload<'a> {
         objects: &'a Objects,
         request: &BodyRequest,
         policy: ResolvedPolicy,
+        fallback: Fallback,
     ) -> Result<Self, ObjectError> {
         let guard = Arc::new(objects.begin()?);
         // Nothing is written yet.
@@ -301,6 +301,7 @@ impl<'a> Upload<'a> {
             chunk_mode: request.chunk_mode.unwrap_or(objects.settings().chunk_mode),
             copies: (policy.copies, policy.quorum),
             scheme: policy.scheme,
+            fallback,
             announced: request.length,
             received: 0,
             etag: EtagHasher::default(),
@@ -492,20 +493,42 @@ impl<'a> Upload<'a> {
         let unit = oldest
             .await
             .map_err(|error| ObjectError::NotReady(format!("a write was cut short: {error}")))??;
-        match (&mut self.written, unit) {
-            (WrittenUnits::Chunks(chunks), WrittenUnit::Chunk(written)) => chunks.push(written),
-            (WrittenUnits::Stripes(_, stripes), WrittenUnit::Stripe(written)) => {
+        match unit {
+            WrittenUnit::Chunk(written) => self.add(WrittenUnits::Chunks(vec![written])).await?,
+            WrittenUnit::Stripe(scheme, written) => {
                 self.etag.add_stripe(&written.stripe);
-                stripes.push(written);
+                self.add(WrittenUnits::Stripes(scheme, vec![written]))
+                    .await?;
             }
-            _ => {
-                return Err(ObjectError::NotReady(
-                    "a body was cut into chunks and stripes".into(),
-                ));
+            WrittenUnit::Copies(scheme, stripe, chunks) => {
+                self.etag.add_stripe(&stripe);
+                self.fallback.has_begun = true;
+                for chunk in chunks {
+                    self.add(WrittenUnits::Copies(scheme, vec![chunk])).await?;
+                }
             }
         }
-
         Ok(true)
+    }
+
+    /// Adds one unit to the present extent. If it does not fit, commits that and begins the next.
+    async fn add(&mut self, unit: WrittenUnits) -> Result<(), ObjectError> {
+        use WrittenUnits::{Chunks, Copies, Stripes};
+        match (&mut self.written, unit) {
+            (Chunks(all), Chunks(new)) => all.extend(new),
+            (Stripes(_, all), Stripes(_, new)) => all.extend(new),
+            (Copies(_, all), Copies(scheme, new)) if all.len() < max_chunks(scheme) => {
+                all.extend(new)
+            }
+            (present, unit) => {
+                // The floor and the late answers stay, because the new unit has no record yet.
+                let full = std::mem::replace(present, unit);
+                if !full.is_empty() {
+                    self.append(full).await?;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Commits the references if they fill an extent or are 30 s old.
@@ -518,15 +541,24 @@ impl<'a> Upload<'a> {
             return Ok(());
         }
         while self.next_written().await? {}
-        let (body, extent) = match &self.body {
-            Some(long) => (long.id, long.extents),
-            None => (self.begin_body().await?, 0),
-        };
 
         let mut units = self.take_written();
         let _committing = self
             .late
             .add_late_answers(&mut units, &self.objects.inner.late);
+        self.append(units).await?;
+        self.uncommitted_since = None;
+        // The committed chunks have references now, and no other chunk was written.
+        self.guard.release_floor();
+        Ok(())
+    }
+
+    /// Commits the next extent of the unpublished body.
+    async fn append(&mut self, units: WrittenUnits) -> Result<(), ObjectError> {
+        let (body, extent) = match &self.body {
+            Some(long) => (long.id, long.extents),
+            None => (self.begin_body().await?, 0),
+        };
         let append = Change::Append {
             body,
             extent,
@@ -536,9 +568,6 @@ impl<'a> Upload<'a> {
         if let Some(long) = &mut self.body {
             long.extents += 1;
         }
-        self.uncommitted_since = None;
-        // The committed chunks have references now, and no other chunk was written.
-        self.guard.release_floor();
         Ok(())
     }
 
@@ -547,6 +576,7 @@ impl<'a> Upload<'a> {
         let empty = match self.written {
             WrittenUnits::Chunks(_) => WrittenUnits::Chunks(Vec::new()),
             WrittenUnits::Stripes(scheme, _) => WrittenUnits::Stripes(scheme, Vec::new()),
+            WrittenUnits::Copies(scheme, _) => WrittenUnits::Copies(scheme, Vec::new()),
         };
         std::mem::replace(&mut self.written, empty)
     }

@@ -6,13 +6,15 @@
 //! which can lose the same number of nodes.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use api::pages::Gathered;
 use datapath::{Reservation, StripeWrite};
 use domain::cdc::Profile;
-use domain::change::WrittenUnits;
 use domain::chunking::{ChunkMode, MAX_CHUNK_BYTES};
+use domain::level::FALLBACK_LEVEL;
+use domain::policy::Redundancy;
 use domain::record::ChunkRef;
 use domain::registry::NodeState;
 use domain::stripe::{DEFAULT_PAYLOAD_BYTES, SMALL_BODY_BYTES};
@@ -21,9 +23,13 @@ use domain::{ChunkId, Crc32c, Scheme};
 use tokio::sync::watch;
 
 use crate::error::ObjectError;
+use crate::fallback::Fallback;
 use crate::incoming::Incoming;
-use crate::put::{Upload, WrittenUnit};
+use crate::put::{BodyRequest, Upload};
 use crate::service::Objects;
+
+/// The time in which a new node gets its stamp: two probes of the leader.
+const STAMPED_WITHIN: Duration = Duration::from_secs(2);
 
 /// The sizes of a body's stripes.
 #[derive(Clone, Copy)]
@@ -102,14 +108,30 @@ impl Objects {
         }
     }
 
-    /// Fails if there are fewer nodes than shards, or if the byte budget has no room for two
-    /// stripes.
-    pub(crate) async fn check_scheme(
+    /// Returns the fallback of a body. `quorum` is that of replicated writes. Fails if the byte
+    /// budget has no room for two stripes, or without a fallback if there are too few nodes.
+    pub(crate) async fn prepare_stripes(
         &self,
+        request: &BodyRequest,
         scheme: Scheme,
-        mode: ChunkMode,
-    ) -> Result<(), ObjectError> {
-        wait_for_nodes(self.views(), scheme, self.settings().deadline).await?;
+        quorum: u8,
+    ) -> Result<Fallback, ObjectError> {
+        let settings = self.settings();
+        let has_level = self.has_level(FALLBACK_LEVEL).await?;
+        let falls_back = has_level
+            && request.keep == Redundancy::AsConfigured
+            && !settings.is_fallback_off.load(Ordering::Relaxed);
+        let is_lost = |node: &NodeView| node.incarnation.is_none() && node.boot > 0;
+        if !falls_back {
+            wait_for_nodes(self.views(), scheme, settings.deadline).await?;
+        } else if !self.view().nodes.iter().any(is_lost) {
+            // The wait only spares a conversion, so its result does not matter.
+            wait_for_nodes(self.views(), scheme, STAMPED_WITHIN)
+                .await
+                .ok();
+        }
+
+        let mode = request.chunk_mode.unwrap_or(settings.chunk_mode);
 
         let (room, budget) = (
             2 * self.shape(scheme, mode).room(),
@@ -122,8 +144,12 @@ impl Objects {
                  budget or shorter shards (KVFS_CHUNK_SIZE, or EDGE_CHUNK_SIZE)"
             )));
         }
-
-        Ok(())
+        Ok(Fallback {
+            // The limit would stop puts during the rolling upgrade that brings the fallback.
+            limits_domains: has_level,
+            quorum: falls_back.then_some(quorum.min(scheme.small_copies())),
+            has_begun: false,
+        })
     }
 }
 
@@ -180,7 +206,17 @@ impl Upload<'_> {
         let ends = self.announced == Some(length) || length < longest;
         // Only the last content-defined piece can be this short.
         if begins && ends && length <= SMALL_BODY_BYTES {
-            self.copies = (scheme.small_copies(), scheme.small_quorum());
+            let nodes = &self.objects.inner.nodes;
+            let quorum = match self.fallback.quorum {
+                Some(quorum)
+                    if quorum < scheme.small_quorum()
+                        && !nodes.has_stripe_quorum(scheme, self.class) =>
+                {
+                    quorum
+                }
+                _ => scheme.small_quorum(),
+            };
+            self.copies = (scheme.small_copies(), quorum);
             let bytes = payload.finish();
             reservation.shrink_to(bytes.len());
             let chunk = ChunkRef {
@@ -192,9 +228,6 @@ impl Upload<'_> {
             return self.send_chunk(chunk, bytes, reservation);
         }
 
-        if begins {
-            self.written = WrittenUnits::Stripes(scheme, Vec::new());
-        }
         let shard_bytes = scheme.last_shard(length, full_shard) as u32;
         let whole = shard_bytes as usize * scheme.shards();
         reservation.shrink_to(whole);
@@ -202,20 +235,17 @@ impl Upload<'_> {
         let room = Arc::new(reservation);
         let nodes = self.objects.inner.nodes.clone();
         let late = self.late.sender();
+        let fallback = self.fallback;
         self.spawn_write(async move {
             let stripe = nodes.cut_stripe(scheme, payload, shard_bytes).await?;
-            nodes
-                .write_stripe(
-                    StripeWrite {
-                        stripe,
-                        class,
-                        room,
-                        hold,
-                    },
-                    &late,
-                )
-                .await
-                .map(WrittenUnit::Stripe)
+            let request = StripeWrite {
+                stripe,
+                class,
+                limits_domains: fallback.limits_domains,
+                room,
+                hold,
+            };
+            fallback.write(&nodes, request, &late).await
         });
 
         Ok(())

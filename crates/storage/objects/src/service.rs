@@ -1,7 +1,7 @@
 //! The object service: its settings, its background tasks, and requests without a body.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use api::background::essential;
@@ -71,6 +71,8 @@ pub struct Settings {
     pub lookup_ttl: Duration,
     /// What encryption needs. Without it, requests that need a key fail.
     pub keys: Option<KeySettings>,
+    /// Makes puts fail in place of their [fallback](domain::fallback). Only a simulation sets it.
+    pub is_fallback_off: Arc<AtomicBool>,
 }
 
 impl Default for Settings {
@@ -90,6 +92,7 @@ impl Default for Settings {
             stall_timeout: Duration::from_secs(30),
             lookup_ttl: Duration::ZERO,
             keys: None,
+            is_fallback_off: Arc::default(),
         }
     }
 }
@@ -127,6 +130,8 @@ pub(crate) struct Inner {
     pub degraded: AtomicU64,
     /// Number of packets whose tags were wrong.
     pub forged: AtomicU64,
+    /// The level that the metadata is known to have.
+    level: AtomicU32,
     pub keys: parking_lot::Mutex<Option<KnownKeys>>,
     view: watch::Receiver<Arc<ClusterView>>,
     _background: JoinSet<()>,
@@ -182,6 +187,7 @@ impl Objects {
             unfinished,
             degraded,
             forged: AtomicU64::new(0),
+            level: AtomicU32::new(0),
             keys: parking_lot::Mutex::default(),
             view,
             _background: background,
@@ -387,6 +393,19 @@ impl Objects {
     pub async fn query<T>(&self, query: Query<T>) -> Result<T, ObjectError> {
         let response = self.read_metadata(query.request()).await?;
         Ok(query.result(response)?)
+    }
+
+    /// Returns whether all coordinators know this level. Once they do, it sends no request.
+    pub fn has_level(&self, level: u32) -> BoxFuture<'_, Result<bool, ObjectError>> {
+        Box::pin(async move {
+            let known = &self.inner.level;
+            if known.load(Ordering::Relaxed) < level {
+                let query = Query::cluster();
+                let facts = self.retrying(|| query.send(&*self.inner.meta)).await?;
+                known.fetch_max(facts.level, Ordering::Relaxed);
+            }
+            Ok(known.load(Ordering::Relaxed) >= level)
+        })
     }
 
     /// Sends a read with retries. It is not generic, so that they are compiled once.

@@ -99,6 +99,14 @@ impl Source {
         let extent = self.extent(part.place.span, part.place.extent).await;
         let extent =
             extent.inspect_err(|_| tracing::warn!(%error, "failed to read from the nodes"))?;
+        if let Some(parts) = part.converted(&extent) {
+            let mut buffers = Vec::new();
+            for part in &parts {
+                buffers.extend(self.read(part).await?);
+            }
+            return Ok(buffers);
+        }
+
         let again = part.clone().located(&extent);
         if again.wanted == part.wanted {
             let nodes = &self.objects.inner.nodes;

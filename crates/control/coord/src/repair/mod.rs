@@ -2,6 +2,7 @@
 
 pub(crate) mod audit;
 pub(crate) mod check;
+pub(crate) mod convert;
 pub(crate) mod copy;
 pub(crate) mod damaged_objects;
 pub(crate) mod reconcile;

@@ -107,4 +107,18 @@ impl NewBody {
             Self::Encrypted { content, .. } => Self::from(content).into_units(),
         }
     }
+
+    /// Returns whether the command has chunks in place of stripes.
+    pub(super) fn has_copies(&self) -> bool {
+        let units = match self {
+            Self::Whole { units, .. } | Self::Finish { last: units, .. } => units,
+            Self::Encrypted { content, .. } => match content {
+                EncryptedContent::Whole { units, .. } => units,
+                EncryptedContent::Finish { last, .. } => last,
+                EncryptedContent::Parts { .. } => return false,
+            },
+            Self::Share(_) | Self::Parts { .. } => return false,
+        };
+        matches!(units, WrittenUnits::Copies(..))
+    }
 }

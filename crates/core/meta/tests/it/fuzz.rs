@@ -34,6 +34,7 @@ fn rows() {
         drop(codec::decode::<BodyRow>(&bytes));
         drop(codec::decode::<StripeRow>(&bytes));
         drop(codec::decode::<StripeExtent>(&bytes));
+        drop(domain::fallback::CodedExtent::decode(&bytes));
         drop(codec::decode::<ChunkRow>(&bytes));
         drop(codec::decode::<NodeRow>(&bytes));
         drop(codec::decode::<LeaseRow>(&bytes));
@@ -210,6 +211,21 @@ fn samples() -> Vec<Command> {
         read_quorum: None,
     };
 
+    let copies = NewBody::Whole {
+        class,
+        units: WrittenUnits::Copies(scheme, vec![written.clone()]),
+    };
+    let convert = Command::Change {
+        session: Session {
+            request: 2,
+            ..session
+        },
+        change: Change::Convert {
+            body: LogPosition::new(5, 0),
+            extent: 0,
+            stripes: vec![stripe.clone()],
+        },
+    };
     let change = |change| Command::Change { session, change };
     vec![
         Command::InitCluster { cluster_id: 1 },
@@ -373,5 +389,8 @@ fn samples() -> Vec<Command> {
             body: LogPosition::new(5, 0),
             nodes: 2,
         },
+        change(crate::state_machine::put("k", copies, 5)),
+        convert,
+        Command::DropCopies { until: 9 },
     ]
 }

@@ -3,6 +3,7 @@
 mod backups;
 mod classes;
 mod contradictions;
+mod conversions;
 mod enforced;
 mod events;
 mod fuzz;

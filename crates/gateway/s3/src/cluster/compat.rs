@@ -8,18 +8,14 @@ use api::Query;
 use domain::BucketName;
 use domain::level::ENFORCING_LEVEL;
 
-use super::Cluster;
+use super::{Cluster, refused};
 use crate::store::{Attributes, DecidedAt};
 use crate::wire::error::{Code, Result};
 
 impl Cluster {
     /// Returns whether all coordinators know this level.
     pub(super) async fn has_level(&self, level: u32) -> Result<bool> {
-        if self.level.load(Ordering::Relaxed) < level {
-            self.level
-                .fetch_max(self.query(Query::cluster()).await?.level, Ordering::Relaxed);
-        }
-        Ok(self.level.load(Ordering::Relaxed) >= level)
+        self.objects.has_level(level).await.map_err(refused)
     }
 
     /// Returns whether all gateways know upload ids with a secret.

@@ -29,6 +29,7 @@ pub fn store(to: &Path) {
         requests.extend(write_identities(&store));
         requests.extend(write_rewritten(&store));
         requests.extend(write_feeds(&store));
+        requests.extend(write_fallback(&store));
         requests.extend(write_quota(&store));
         requests.push(command(&format!("meta replay {AUDIT_LOG}")));
         requests.push(command("meta hash kvfs-data/backup"));
@@ -325,6 +326,21 @@ fn write_rewritten(store: &Cluster) -> Vec<Request> {
         command("bucket rewrite rewritten --status"),
         owner.later("GET rewritten/whole"),
         owner.later("GET rewritten/parts"),
+    ]
+}
+
+/// Writes copies in place of stripes, with one extent and with two. The store has too few nodes to
+/// convert them.
+fn write_fallback(store: &Cluster) -> Vec<Request> {
+    run(&store.dir, &["mb", "fallback"]);
+    run(&store.dir, &["bucket", "policy", "fallback", "--ec", "4+2"]);
+    let admin = User::create(store, "admin");
+    admin.send("PUT fallback/short", &[], &"s".repeat(70_000));
+    admin.send("PUT fallback/long", &[], &"l".repeat(540_000));
+    let range = [("range", "bytes=524280-524300")];
+    vec![
+        admin.later("GET fallback/short"),
+        Request::S3(admin.request("GET fallback/long", &range, "")),
     ]
 }
 

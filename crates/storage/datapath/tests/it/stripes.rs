@@ -107,6 +107,7 @@ impl Cluster {
         let request = StripeWrite {
             stripe,
             class: ClassId(0),
+            limits_domains: false,
             room: Arc::new(()),
             hold: Arc::new(()),
         };
@@ -534,6 +535,7 @@ async fn when_all_nodes_seem_slow_no_stripe_is_written_twice() {
     let request = StripeWrite {
         stripe,
         class: ClassId(0),
+        limits_domains: false,
         room: Arc::new(()),
         hold: Arc::new(()),
     };

@@ -113,6 +113,12 @@ pub async fn program(seed: u64) -> Result<(), Violation> {
         disk_time: Duration::from_millis(1),
         ..Options::new(seed)
     };
+    if seed % 6 == 5 {
+        // Bodies of more than 1 KiB get stripes. These need all four nodes, so a fault makes a put
+        // fall back to copies, which are converted during the next steps.
+        options.objects.keep = domain::policy::Redundancy::Stripes("3+1".parse().unwrap());
+        options.objects.shard_bytes = Some(384);
+    }
     options.objects.keys = Some(crate::front::tests::key_settings(seed));
     let cluster = sim::cluster::Cluster::start(options).await.unwrap();
     add_users(&cluster).await;

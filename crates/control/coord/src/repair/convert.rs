@@ -1,0 +1,263 @@
+//! Turns the copies of a [fallback](domain::fallback) into stripes, when the nodes can take them.
+//!
+//! The leader reads the chunks of a marked extent, writes a stripe for each, and replaces the
+//! extent with one command. It does that only with all K + M shards, so that a conversion never
+//! leaves work for a repair. The marks are the whole progress, and the next leader continues.
+//!
+//! Nothing is missing here. So conversions stop whenever moves do, and keep to the rate of repairs.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use api::pages::Gathered;
+use api::{ChunkStore, MetaError};
+use datapath::{Connect, Nodes, Part, StripeWrite};
+use domain::change::{Change, Renewal, WrittenStripe};
+use domain::level::FALLBACK_LEVEL;
+use domain::located::{LocatedChunk, LocatedExtent};
+use domain::record::{BodyKind, Paused};
+use domain::view::{Health, NodeView};
+use domain::{ClassId, LogPosition, Scheme};
+use futures_util::future::join_all;
+use meta::conversions::{self, Mark};
+use meta::{Command, Tables, query};
+use tokio::sync::{mpsc, watch};
+use tokio::time::sleep;
+
+use crate::backups::node_backups;
+use crate::core::Core;
+use crate::lease::{change_and_close, open_lease};
+
+/// Time between two passes over the marks.
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+
+/// The pause after failures doubles up to this. A full disk makes each attempt fail.
+const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+
+/// Marks that are read at once.
+const PAGE: usize = 1024;
+
+/// The pause after a page with nothing to convert. A store with too few disks has only such pages.
+const IDLE_PAGE: Duration = Duration::from_millis(250);
+
+/// Converts marked extents until it is dropped.
+pub(crate) async fn run(core: Arc<Core>) {
+    let mut after = None;
+    let mut backoff = LOOK_EVERY;
+    loop {
+        let pause = match step(&core, &mut after).await {
+            Ok(pause) if pause.is_zero() => {
+                backoff = LOOK_EVERY;
+                pause
+            }
+            Ok(pause) => pause,
+            Err(error) => {
+                tracing::warn!(%error, "failed to convert copies to stripes, will retry");
+                backoff = LONGEST_PAUSE.min(2 * backoff);
+                backoff
+            }
+        };
+        sleep(pause).await;
+    }
+}
+
+/// Converts the next extents behind `after`, and advances it even if they fail. Returns the time
+/// until the next step, which is 0 if it has converted any.
+async fn step(core: &Core, after: &mut Option<Mark>) -> Result<Duration, MetaError> {
+    drop_copies(core).await?;
+
+    // The state machine checks each conversion, so the tables need not be the newest.
+    let tables = core.group.stale_read().map_err(unavailable)?;
+    let marks = conversions::marks(&tables, after.take(), PAGE)?;
+    if marks.is_empty() {
+        return Ok(LOOK_EVERY);
+    }
+    let Some(rate) = allowed_rate(core, &tables)? else {
+        return Ok(LOOK_EVERY);
+    };
+
+    let (_sender, view) = watch::channel(Arc::new(core.view.borrow().clone()));
+    let nodes = Nodes::new(view, Arc::new(InBackground(core.connect.clone())));
+    let mut jobs = Vec::new();
+    for mark in marks {
+        *after = Some(mark);
+        jobs.extend(Job::plan(core, &nodes, &tables, mark)?);
+        if jobs.len() >= core.settings.rebalance_concurrency {
+            break;
+        }
+    }
+    drop(tables);
+    if jobs.is_empty() {
+        return Ok(IDLE_PAGE);
+    }
+
+    let chunks = jobs.iter().flat_map(|job| &job.chunks);
+    let bytes: u64 = chunks.map(|it| u64::from(it.chunk.length)).sum();
+    let paced = sleep(Duration::from_millis(bytes * 1000 / rate));
+    for result in join_all(jobs.iter().map(Job::run)).await {
+        result?;
+    }
+    paced.await;
+    Ok(Duration::ZERO)
+}
+
+/// Gives up the copies of the conversions that the backup on the data nodes contains.
+async fn drop_copies(core: &Core) -> Result<(), MetaError> {
+    let oldest = conversions::kept_copies(&core.group.stale_read().map_err(unavailable)?, 1)?;
+    let Some(oldest) = oldest.first() else {
+        return Ok(());
+    };
+    let until = node_backups::limit_garbage(core, u64::MAX);
+    if oldest.index() <= until {
+        core.propose_in_term(Command::DropCopies { until }).await?;
+    }
+    Ok(())
+}
+
+/// Returns the bytes that may be converted in a second. `None` if conversions must wait.
+fn allowed_rate(core: &Core, tables: &dyn Tables) -> Result<Option<u64>, MetaError> {
+    let Some(cluster) = query::cluster(tables)? else {
+        return Ok(None);
+    };
+    let may_run = core.settings.repair_rate > 0
+        && cluster.repair.paused == Paused::Nothing
+        && cluster.hold_deletes.is_none()
+        && !core.full.load(Ordering::Relaxed)
+        // An older gateway cannot continue a download whose chunks have become stripes.
+        && query::level_of_leases(tables)? >= FALLBACK_LEVEL;
+    let rate = cluster.repair.rate.unwrap_or(core.settings.repair_rate);
+    Ok(may_run.then_some(rate.max(1)))
+}
+
+/// The conversion of one extent. It has one chunk and its stripe in memory.
+struct Job<'a> {
+    core: &'a Core,
+    nodes: &'a Nodes,
+    mark: Mark,
+    scheme: Scheme,
+    class: ClassId,
+    chunks: Vec<LocatedChunk>,
+}
+
+impl<'a> Job<'a> {
+    /// Returns `None` if the body is not in use, or if too few nodes are up.
+    fn plan(
+        core: &'a Core,
+        nodes: &'a Nodes,
+        tables: &dyn Tables,
+        mark: Mark,
+    ) -> Result<Option<Self>, MetaError> {
+        let is_up = |node: &NodeView| node.health == Health::Up;
+        if let Some(body) = query::body(tables, mark.body)?
+            && let BodyKind::Stripes(scheme) = body.kind
+            && body.uses > 0
+            && nodes.stripe_places(scheme, body.class, is_up) >= scheme.shards()
+            && let Some(LocatedExtent::Chunks(chunks)) =
+                query::extent(tables, &*core.layout(tables)?, mark.body, mark.extent)?
+        {
+            return Ok(Some(Self {
+                core,
+                nodes,
+                mark,
+                scheme,
+                class: body.class,
+                chunks,
+            }));
+        }
+        Ok(None)
+    }
+
+    async fn run(&self) -> Result<(), MetaError> {
+        // The floor of the lease protects the shards until they have records.
+        let lease = open_lease(self.core).await?;
+        match self.write_stripes(lease).await {
+            Ok(stripes) => {
+                let Mark { body, extent } = self.mark;
+                let convert = Change::Convert {
+                    body,
+                    extent,
+                    stripes,
+                };
+                change_and_close(self.core, lease, vec![convert]).await
+            }
+            Err(error) => change_and_close(self.core, lease, Vec::new())
+                .await
+                .and(Err(error)),
+        }
+    }
+
+    async fn write_stripes(&self, lease: LogPosition) -> Result<Vec<WrittenStripe>, MetaError> {
+        let mut stripes = Vec::new();
+        for (number, chunk) in (0..).zip(&self.chunks) {
+            if number > 0 {
+                // Slow disks must not let the lease expire. Its floor stays where it is.
+                let renewal = Renewal {
+                    number,
+                    ..Renewal::default()
+                };
+                self.core
+                    .propose_in_term(Command::RenewLease { lease, renewal })
+                    .await?;
+            }
+            stripes.push(self.write_stripe(chunk).await?);
+        }
+        Ok(stripes)
+    }
+
+    async fn write_stripe(&self, of: &LocatedChunk) -> Result<WrittenStripe, MetaError> {
+        // Bad copies are not reported, because the stripe replaces them.
+        let read = self
+            .nodes
+            .read(&of.chunk, &of.nodes, &Part::Whole, &mut Vec::new())
+            .await;
+        let shard_bytes = self.scheme.last_shard(of.chunk.length.into(), u64::MAX);
+        let mut payload = Gathered::new(shard_bytes as usize * self.scheme.shards());
+        payload.push(&read.map_err(unavailable)?);
+        let stripe = self
+            .nodes
+            .cut_stripe(self.scheme, payload, shard_bytes as u32);
+
+        let request = StripeWrite {
+            stripe: stripe.await.map_err(unavailable)?,
+            class: self.class,
+            limits_domains: true,
+            room: Arc::new(()),
+            hold: Arc::new(()),
+        };
+        let (sender, mut late) = mpsc::channel(self.scheme.shards());
+        let mut written = self
+            .nodes
+            .write_stripe(request, &sender)
+            .await
+            .map_err(unavailable)?;
+
+        // The channel ends with the last unfinished put.
+        drop(sender);
+        while written.shards.iter().any(|it| it.answers.is_empty()) {
+            let answer = late
+                .recv()
+                .await
+                .ok_or_else(|| unavailable("a node has not stored its shard"))?
+                .replica;
+            let shard = &mut written.shards[usize::from(answer.shard.index)];
+            shard.answers.push((answer.node, answer.incarnation));
+        }
+        Ok(written)
+    }
+}
+
+/// Gives the requests of clients priority on each node.
+struct InBackground(Arc<dyn Connect>);
+
+impl Connect for InBackground {
+    fn connect(&self, node: &NodeView) -> Arc<dyn ChunkStore> {
+        self.0.connect_in_background(node)
+    }
+}
+
+fn unavailable(reason: impl ToString) -> MetaError {
+    MetaError::Unavailable {
+        reason: reason.to_string(),
+    }
+}

@@ -1,0 +1,59 @@
+//! Fallback: a body of stripes has copies where its stripes could not be written.
+//!
+//! With 4+2 on three servers, a stripe has no quorum while one of them is down. The gateway then
+//! stores its bytes as a chunk with M + 1 copies. An extent has either stripes or such chunks, so a
+//! body can fall back in its middle. Later the leader *converts* the extent: each chunk becomes one
+//! stripe with the same bytes.
+//!
+//! The invariant: a conversion changes neither the id of the body, nor the position or length of a
+//! piece in it. So nothing that points at the body changes, and a reader can continue at the same
+//! place. See `docs/adr/152-stripes-fall-back-to-copies.md`.
+
+use crate::Scheme;
+use crate::codec::{self, CodecError};
+use crate::record::{ChunkRef, Extent, StripeExtent};
+use crate::stripe::{MAX_EXTENT_ROWS, StripeRef, rows_of};
+
+/// Deletes wait for the conversion of an extent. By default this is 256 MiB, which take seconds.
+const MAX_CHUNKS: usize = 32;
+
+/// An extent of a body of stripes, as it is stored.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CodedExtent {
+    /// Stored as a [`StripeExtent`].
+    Stripes(Vec<StripeRef>),
+    /// Chunks that wait for their conversion. Stored as an empty [`StripeExtent`], with an
+    /// [`Extent`] behind it.
+    Copies(Vec<ChunkRef>),
+}
+
+impl CodedExtent {
+    /// Returns the value of its row.
+    pub fn encode(self) -> Vec<u8> {
+        match self {
+            Self::Stripes(stripes) => codec::encode(&StripeExtent { stripes }),
+            Self::Copies(chunks) => {
+                let mut bytes = codec::encode(&StripeExtent::default());
+                codec::append(&Extent { chunks }, &mut bytes);
+                bytes
+            }
+        }
+    }
+
+    /// Decodes the value of a row of any level.
+    pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
+        match codec::decode_first(bytes)? {
+            (StripeExtent { stripes }, []) => Ok(Self::Stripes(stripes)),
+            (StripeExtent { stripes }, rest) if stripes.is_empty() => {
+                Ok(Self::Copies(codec::decode::<Extent>(rest)?.chunks))
+            }
+            _ => Err(CodecError::Damaged("bytes follow its stripes".into())),
+        }
+    }
+}
+
+/// Returns the most chunks in an extent of copies. One command can record all their stripes, even
+/// if two nodes have confirmed each shard.
+pub fn max_chunks(scheme: Scheme) -> usize {
+    MAX_CHUNKS.min(MAX_EXTENT_ROWS / rows_of(2 * scheme.shards()))
+}

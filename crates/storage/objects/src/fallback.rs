@@ -1,0 +1,84 @@
+//! Writes a stripe, or its bytes as copies if it gets no quorum (see [`domain::fallback`]).
+//!
+//! The stripe is computed in both cases. So the entity tag does not depend on which nodes were up.
+//! The shards of a failed attempt have no record. An audit deletes them.
+
+use datapath::{LateAck, Nodes, StripeWrite, WriteError, WriteRequest};
+use domain::change::{WrittenChunk, WrittenStripe};
+use domain::chunking::MAX_CHUNK_BYTES;
+use domain::record::ChunkRef;
+use domain::stripe::StripeRef;
+use domain::{ChunkId, Crc32c, Scheme};
+use tokio::sync::mpsc;
+
+/// A piece of a body that is durable.
+pub(crate) enum WrittenUnit {
+    Chunk(WrittenChunk),
+    Stripe(Scheme, WrittenStripe),
+    /// The bytes of this stripe, in one chunk unless they are too long for that.
+    Copies(Scheme, StripeRef, Vec<WrittenChunk>),
+}
+
+/// How a body of stripes is written while nodes are missing.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Fallback {
+    /// See [`StripeWrite::limits_domains`].
+    pub limits_domains: bool,
+    /// The write quorum of copies. `None` if the body must not have any.
+    pub quorum: Option<u8>,
+    /// Whether a stripe of the body has fallen back. The later ones do not wait for the same nodes.
+    pub has_begun: bool,
+}
+
+impl Fallback {
+    /// Makes the bytes of a stripe durable.
+    pub async fn write(
+        self,
+        nodes: &Nodes,
+        request: StripeWrite,
+        late: &mpsc::Sender<LateAck>,
+    ) -> Result<WrittenUnit, WriteError> {
+        let scheme = request.stripe.scheme;
+        let Some(quorum) = self.quorum else {
+            let written = nodes.write_stripe(request, late).await?;
+            return Ok(WrittenUnit::Stripe(scheme, written));
+        };
+
+        let class = request.class;
+        let stripe = request.stripe.stripe;
+        let mut payload = request.stripe.payload.clone();
+        let room = request.room.clone();
+        let hold = request.hold.clone();
+        if !self.has_begun && nodes.has_stripe_quorum(scheme, class) {
+            tokio::select! {
+                biased;
+                written = nodes.write_stripe(request, late) => match written {
+                    Ok(written) => return Ok(WrittenUnit::Stripe(scheme, written)),
+                    Err(error) => tracing::debug!(%error, "a stripe failed, will write copies"),
+                },
+                () = nodes.until_no_stripe_quorum(scheme, class) => {}
+            }
+        }
+
+        let mut chunks = Vec::new();
+        while !payload.is_empty() {
+            let bytes = payload.split_to(payload.len().min(MAX_CHUNK_BYTES as usize));
+            let chunk = ChunkRef {
+                id: ChunkId::of(&bytes),
+                length: bytes.len() as u32,
+                crc: Crc32c::of(&bytes),
+            };
+            let request = WriteRequest {
+                chunk,
+                class,
+                bytes,
+                copies: scheme.small_copies(),
+                quorum,
+                room: room.clone(),
+                hold: hold.clone(),
+            };
+            chunks.push(nodes.write(request, late).await?);
+        }
+        Ok(WrittenUnit::Copies(scheme, stripe, chunks))
+    }
+}

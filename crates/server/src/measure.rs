@@ -103,6 +103,8 @@ const CLUSTER: &[Row<ClusterSample>] = &[
         Gauge(|it| Some(it.data()?.copy_bytes))),
     ("kvfs_repair_bytes_per_second", "Bytes that repairs copy in a second",
         Gauge(|it| Some(it.data()?.bytes_per_second))),
+    ("kvfs_unconverted_bytes", "Bytes that are stored as copies until they can become stripes",
+        Gauge(|it| Some(it.data()?.unconverted_bytes))),
     ("kvfs_repair_units", "Chunks and stripes that need work, by urgency",
         Gauges("rank", ClusterSample::repair_units)),
     ("kvfs_warnings", "Warnings of the status, by their code; only the leader has any",

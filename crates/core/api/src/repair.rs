@@ -91,6 +91,12 @@ pub struct DataReport {
     pub waiting: u64,
     /// Complete ones with a file on the wrong node.
     pub misplaced: u64,
+    /// Objects and parts that have copies in place of stripes, until enough nodes are up.
+    #[serde(default)]
+    pub unconverted: u64,
+    /// Their bytes that wait for the conversion, each counted once.
+    #[serde(default)]
+    pub unconverted_bytes: u64,
     /// Bytes that must be copied to complete and to move everything.
     pub copy_bytes: u64,
     /// Bytes that were copied in the last second, on average over 30 seconds.

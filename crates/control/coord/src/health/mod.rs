@@ -102,6 +102,7 @@ pub(crate) fn report(
         )
     });
 
+    let unconverted = meta::conversions::unconverted(tables)?;
     let mut report = DataReport {
         chunks,
         stripes,
@@ -110,6 +111,8 @@ pub(crate) fn report(
         reduced: number(Rank::Reduced),
         waiting: number(Rank::Waiting),
         misplaced: number(Rank::Misplaced),
+        unconverted: unconverted.bodies,
+        unconverted_bytes: unconverted.bytes,
         copy_bytes,
         audit_age_seconds: facts.audit_age.map(|age| age.as_secs()),
         verified_percent: verified_percent(core, tables, facts.totals.stored_bytes)?,

@@ -167,6 +167,14 @@ fn unreadable_objects(out: &mut dyn Write, report: &DataReport) -> io::Result<()
 }
 
 fn repairs(out: &mut dyn Write, report: &DataReport) -> io::Result<()> {
+    if report.unconverted > 0 {
+        let bodies = count_of(report.unconverted, "object or part", "objects or parts");
+        let bytes = human(report.unconverted_bytes);
+        writeln!(
+            out,
+            "convert   {bytes} in {bodies} are copies until all shards can be written"
+        )?;
+    }
     if report.copy_bytes > 0 || report.misplaced > 0 {
         let left = match report.seconds_left {
             Some(seconds) => format!(

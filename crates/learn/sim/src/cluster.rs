@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use api::poison::Marker;
@@ -237,6 +238,12 @@ impl Cluster {
     /// Injects a bug, or removes it.
     pub fn plant(&self, plant: Option<InjectedBug>) {
         self.0.directory.plant(plant);
+        let is_off = plant == Some(InjectedBug::NoFallback);
+        self.0
+            .options
+            .objects
+            .is_fallback_off
+            .store(is_off, Ordering::Relaxed);
         for nth in 0..self.0.options.coordinators {
             let disk = self.0.power.disk(ProcessId::Coordinator(nth));
             disk.lie_about_sync(plant == Some(InjectedBug::CoordinatorForgetsSyncs));

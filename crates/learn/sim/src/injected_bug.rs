@@ -24,6 +24,8 @@ pub enum InjectedBug {
     RestartsAreNotNoticed,
     /// Files are not read when they are verified.
     VerificationsReadNothing,
+    /// A put fails if its stripes get no quorum, and does not fall back to copies.
+    NoFallback,
 }
 
 impl InjectedBug {

@@ -5,6 +5,7 @@
 mod connections;
 mod deletes;
 mod elections;
+mod fallback;
 mod front;
 mod hanging_nodes;
 mod keys;

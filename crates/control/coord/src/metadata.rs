@@ -13,6 +13,7 @@ use consensus::Snapshot;
 use domain::change::{Change, FeedChange, Renewal, Session};
 use domain::config::Value;
 use domain::feed::Step;
+use domain::keys_version::KeysVersion;
 use domain::level::MAX_HOLDER_CHARS;
 use domain::record::{BodyKind, BucketRow};
 use domain::urlkey::UrlKey;
@@ -64,31 +65,21 @@ impl Metadata for Coordinator {
     }
 
     async fn change(&self, session: Session, change: Change) -> Result<Changed, MetaError> {
-        if adds_rows(&change) && self.core.full.load(Ordering::Relaxed) {
-            let reason = format!(
-                "less than {} MiB or 2 % of the inodes are free",
-                self.core.settings.reserve_bytes >> 20
-            );
-            return Err(MetaError::Full { reason });
-        }
+        self.commit(Command::Change { session, change }).await
+    }
 
-        // A new leader first asks the nodes whether they were used with newer metadata. If it leads
-        // again in the next term, its metadata still are the newest.
-        self.core.term()?;
-        let is_setting = matches!(change, Change::SetBucket { .. });
-        let proposed = self
-            .core
-            .propose(Command::Change { session, change })
-            .await?;
-        if is_setting {
-            // Gateways learn of a default encryption at once. Otherwise the next probe tells them.
-            self.core.refresh_view().await.ok();
-        }
-        match proposed {
-            (index, Reply::Changed(outcome)) => Ok(Changed { index, outcome }),
-            (_, Reply::Refused(reason)) => Err(MetaError::Outdated { reason }),
-            (_, other) => Err(unexpected(&other)),
-        }
+    async fn keyed_change(
+        &self,
+        keys: KeysVersion,
+        session: Session,
+        change: Change,
+    ) -> Result<Changed, MetaError> {
+        self.commit(Command::KeyedChange {
+            keys,
+            session,
+            change,
+        })
+        .await
     }
 
     async fn extent(&self, body: LogPosition, extent: u32) -> Result<FoundExtent, MetaError> {
@@ -178,20 +169,58 @@ impl Metadata for Coordinator {
 
     async fn read(&self, read: &Read) -> Result<ReadResponse, MetaError> {
         let tables = self.core.read().await?;
+        self.answer(&tables, read)
+    }
+
+    async fn keyed_read(&self, read: &Read) -> Result<(KeysVersion, ReadResponse), MetaError> {
+        let tables = self.core.read().await?;
+        let keys = query::cluster(&tables)?.as_ref().map(KeysVersion::from);
+        Ok((keys.unwrap_or_default(), self.answer(&tables, read)?))
+    }
+}
+
+impl Coordinator {
+    /// Proposes the change of a gateway.
+    async fn commit(&self, command: Command) -> Result<Changed, MetaError> {
+        if command.change().is_some_and(adds_rows) && self.core.full.load(Ordering::Relaxed) {
+            let reason = format!(
+                "less than {} MiB or 2 % of the inodes are free",
+                self.core.settings.reserve_bytes >> 20
+            );
+            return Err(MetaError::Full { reason });
+        }
+
+        // A new leader first asks the nodes whether they were used with newer metadata. If it leads
+        // again in the next term, its metadata still are the newest.
+        self.core.term()?;
+        let is_setting = matches!(command.change(), Some(Change::SetBucket { .. }));
+        let proposed = self.core.propose(command).await?;
+        if is_setting {
+            // Gateways learn of a default encryption at once. Otherwise the next probe tells them.
+            self.core.refresh_view().await.ok();
+        }
+        match proposed {
+            (index, Reply::Changed(outcome)) => Ok(Changed { index, outcome }),
+            (_, Reply::Refused(reason)) => Err(MetaError::Outdated { reason }),
+            (_, other) => Err(unexpected(&other)),
+        }
+    }
+
+    fn answer(&self, tables: &Snapshot, read: &Read) -> Result<ReadResponse, MetaError> {
         Ok(match read {
-            Read::Bucket(name) => ReadResponse::Bucket(find_bucket(&tables, name, None)?),
+            Read::Bucket(name) => ReadResponse::Bucket(find_bucket(tables, name, None)?),
             Read::Buckets { after, limit } => {
                 let limit = (*limit).min(reads::MAX_BUCKETS);
-                let buckets = query::buckets(&tables, after.as_deref(), limit)?.into_iter();
-                let buckets = buckets.map(|(name, row)| with_settings(&tables, name, row, None));
+                let buckets = query::buckets(tables, after.as_deref(), limit)?.into_iter();
+                let buckets = buckets.map(|(name, row)| with_settings(tables, name, row, None));
                 ReadResponse::Buckets(buckets.collect::<Result<_, _>>()?)
             }
             Read::Version { name, id, known } => {
-                let found = query::version(&tables, name, *id)?;
-                let version = found.map(|found| self.core.locate(&tables, found));
+                let found = query::version(tables, name, *id)?;
+                let version = found.map(|found| self.core.locate(tables, found));
                 let mut version = version.transpose()?;
                 let envelope = version.as_mut().and_then(|it| it.envelope.take());
-                let bucket = find_bucket(&tables, &name.bucket, *known)?;
+                let bucket = find_bucket(tables, &name.bucket, *known)?;
                 let found = Box::new(FoundObject { bucket, version });
                 match envelope {
                     Some(envelope) => ReadResponse::EncryptedVersion(found, envelope),
@@ -204,43 +233,43 @@ impl Metadata for Coordinator {
                     limit,
                     ..browse.clone()
                 };
-                ReadResponse::List(query::browse(&tables, bucket, &browse)?)
+                ReadResponse::List(query::browse(tables, bucket, &browse)?)
             }
-            Read::Upload(name, id) => ReadResponse::Upload(query::upload(&tables, name, *id)?),
-            Read::Parts(upload) => ReadResponse::Parts(query::parts(&tables, *upload)?),
-            Read::PartsOfBody(id) => parts_of_body(&tables, *id)?,
-            Read::Config => ReadResponse::Config(self.core.open_config(&tables)?),
+            Read::Upload(name, id) => ReadResponse::Upload(query::upload(tables, name, *id)?),
+            Read::Parts(upload) => ReadResponse::Parts(query::parts(tables, *upload)?),
+            Read::PartsOfBody(id) => parts_of_body(tables, *id)?,
+            Read::Config => ReadResponse::Config(self.core.open_config(tables)?),
             Read::Identities(known) => {
-                ReadResponse::Identities(self.core.open_identities(&tables, *known)?)
+                ReadResponse::Identities(self.core.open_identities(tables, *known)?)
             }
             Read::BucketEncryption(name) => {
-                let encryption = query::bucket_encryption(&tables, name)?;
-                ReadResponse::BucketEncryption(query::bucket(&tables, name)?.map(|_| encryption))
+                let encryption = query::bucket_encryption(tables, name)?;
+                ReadResponse::BucketEncryption(query::bucket(tables, name)?.map(|_| encryption))
             }
-            Read::Admission(to, size) => ReadResponse::Admission(usage::check(&tables, to, *size)?),
+            Read::Admission(to, size) => ReadResponse::Admission(usage::check(tables, to, *size)?),
             Read::Usage(after) => {
-                ReadResponse::Usage(usage::page(&tables, after.as_deref(), MAX_BUCKETS)?)
+                ReadResponse::Usage(usage::page(tables, after.as_deref(), MAX_BUCKETS)?)
             }
             Read::Cluster => ReadResponse::Cluster(reads::ClusterFacts {
-                level: query::level(&tables)?,
-                gateway_level: query::level_of_leases(&tables)?,
-                clock: query::clock_history(&tables)?,
+                level: query::level(tables)?,
+                gateway_level: query::level_of_leases(tables)?,
+                clock: query::clock_history(tables)?,
             }),
-            Read::Redundancy(body) => ReadResponse::Redundancy(redundancy(&tables, *body)?),
+            Read::Redundancy(body) => ReadResponse::Redundancy(redundancy(tables, *body)?),
             Read::Rewrites => {
-                let mut rewrites = meta::rewrites::all(&tables)?;
+                let mut rewrites = meta::rewrites::all(tables)?;
                 rewrites.retain(|(_, row)| !row.progress.is_done);
                 ReadResponse::Rewrites(rewrites)
             }
             Read::Changes(bucket, wanted) => {
                 let now_ms = self.core.clock.wall_ms();
-                ReadResponse::Changes(meta::feed::page(&tables, bucket, wanted, now_ms)?)
+                ReadResponse::Changes(meta::feed::page(tables, bucket, wanted, now_ms)?)
             }
             Read::Kept(bucket, places) => {
-                ReadResponse::Kept(meta::feed::rows_before(&tables, bucket, places)?)
+                ReadResponse::Kept(meta::feed::rows_before(tables, bucket, places)?)
             }
-            Read::Waiting => ReadResponse::Waiting(meta::feed::waiting(&tables)?),
-            Read::Credentials => ReadResponse::Credentials(self.core.open_credentials(&tables)?),
+            Read::Waiting => ReadResponse::Waiting(meta::feed::waiting(tables)?),
+            Read::Credentials => ReadResponse::Credentials(self.core.open_credentials(tables)?),
         })
     }
 }

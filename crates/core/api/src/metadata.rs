@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use domain::change::{Change, Outcome, Refusal, Renewal, Session};
 use domain::config::Value;
 use domain::encryption::Envelope;
+use domain::keys_version::KeysVersion;
 use domain::located::LocatedExtent;
 use domain::record::{BucketRow, ObjectName, ObjectRow, StorageError};
 use domain::urlkey::UrlKey;
@@ -16,7 +17,7 @@ use domain::{BucketName, ClassId, LogPosition, NodeId};
 use serde::{Deserialize, Serialize};
 
 pub use self::query::Query;
-use crate::reads::{FoundVersion, NO_SETTINGS, Read, ReadResponse};
+use crate::reads::{FoundObject, FoundVersion, NO_SETTINGS, Read, ReadResponse};
 
 /// A new lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -76,6 +77,15 @@ impl From<FoundVersion> for LookupResult {
             first: found.first,
             envelope: found.envelope,
         }
+    }
+}
+
+impl TryFrom<FoundObject> for LookupResult {
+    type Error = MetaError;
+
+    fn try_from(found: FoundObject) -> Result<Self, MetaError> {
+        let version = found.version.filter(|it| !it.row.info.is_marker);
+        Ok(version.ok_or(MetaError::NotFound)?.into())
     }
 }
 
@@ -193,9 +203,7 @@ pub trait Metadata: Send + Sync + 'static {
     /// Returns the current version of an object, without the settings of its bucket.
     async fn lookup(&self, name: &ObjectName) -> Result<LookupResult, MetaError> {
         let query = Query::version(name.clone(), None, Some(NO_SETTINGS));
-        let found = query.send(self).await?.version;
-        let found = found.filter(|found| !found.row.info.is_marker);
-        Ok(found.ok_or(MetaError::NotFound)?.into())
+        query.send(self).await?.try_into()
     }
     /// Returns extent `extent` of a body.
     async fn extent(&self, body: LogPosition, extent: u32) -> Result<FoundExtent, MetaError>;
@@ -223,6 +231,18 @@ pub trait Metadata: Send + Sync + 'static {
     async fn read(&self, read: &Read) -> Result<ReadResponse, MetaError>;
     /// Writes rows of the configuration. Returns `false` if its revision is no longer `seen`.
     async fn set_config(&self, seen: u64, rows: Vec<(String, Value)>) -> Result<bool, MetaError>;
+
+    /// Does the same as [`Self::read`], and returns the version of the keys at the same moment.
+    /// Coordinators know it from [`domain::level::KEYED_LEVEL`] on.
+    async fn keyed_read(&self, read: &Read) -> Result<(KeysVersion, ReadResponse), MetaError>;
+
+    /// Does the same as [`Self::change`], unless there are newer keys. It needs the same level.
+    async fn keyed_change(
+        &self,
+        keys: KeysVersion,
+        session: Session,
+        change: Change,
+    ) -> Result<Changed, MetaError>;
 }
 
 /// The state of a node, as seen by a gateway that used it recently.

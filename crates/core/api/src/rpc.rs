@@ -6,6 +6,7 @@
 use async_trait::async_trait;
 use domain::change::{Change, Renewal, Session};
 use domain::config::Value;
+use domain::keys_version::KeysVersion;
 use domain::record::{BucketRow, ObjectName};
 use domain::urlkey::UrlKey;
 use domain::view::ClusterView;
@@ -46,6 +47,10 @@ pub enum MetaRequest {
     Read(Read),
     /// [`Metadata::set_config`].
     SetConfig(u64, Vec<(String, Value)>),
+    /// [`Metadata::keyed_read`].
+    KeyedRead(Read),
+    /// [`Metadata::keyed_change`].
+    KeyedChange(KeysVersion, Session, Box<Change>),
 }
 
 impl MetaRequest {
@@ -57,6 +62,7 @@ impl MetaRequest {
                 | Self::RenewLease(..)
                 | Self::CloseLease(_)
                 | Self::Change(..)
+                | Self::KeyedChange(..)
                 | Self::SetConfig(..)
         )
     }
@@ -65,7 +71,11 @@ impl MetaRequest {
     pub fn is_read(&self) -> bool {
         matches!(
             self,
-            Self::Read(_) | Self::Extent(..) | Self::List(_) | Self::Buckets(..)
+            Self::Read(_)
+                | Self::KeyedRead(_)
+                | Self::Extent(..)
+                | Self::List(_)
+                | Self::Buckets(..)
         )
     }
 
@@ -105,6 +115,8 @@ pub enum MetaReply {
     Answer(ReadResponse),
     /// To [`MetaRequest::SetConfig`].
     ConfigSet(bool),
+    /// To [`MetaRequest::KeyedRead`].
+    KeyedAnswer(KeysVersion, ReadResponse),
 }
 
 /// Calls `meta` with a request.
@@ -143,6 +155,13 @@ pub async fn respond_to(meta: &dyn Metadata, request: MetaRequest) -> Result<Met
             MetaReply::Noted
         }
         Request::Read(read) => MetaReply::Answer(meta.read(&read).await?),
+        Request::KeyedRead(read) => {
+            let (keys, response) = meta.keyed_read(&read).await?;
+            MetaReply::KeyedAnswer(keys, response)
+        }
+        Request::KeyedChange(keys, session, change) => {
+            MetaReply::Changed(meta.keyed_change(keys, session, *change).await?)
+        }
     })
 }
 
@@ -230,5 +249,20 @@ impl<C: Transport> Metadata for Remote<C> {
 
     async fn set_config(&self, seen: u64, rows: Vec<(String, Value)>) -> Result<bool, MetaError> {
         request!(self, MetaRequest::SetConfig(seen, rows), MetaReply::ConfigSet(is_set) => is_set)
+    }
+
+    async fn keyed_read(&self, read: &Read) -> Result<(KeysVersion, ReadResponse), MetaError> {
+        let request = MetaRequest::KeyedRead(read.clone());
+        request!(self, request, MetaReply::KeyedAnswer(keys, response) => (keys, response))
+    }
+
+    async fn keyed_change(
+        &self,
+        keys: KeysVersion,
+        session: Session,
+        change: Change,
+    ) -> Result<Changed, MetaError> {
+        let request = MetaRequest::KeyedChange(keys, session, Box::new(change));
+        request!(self, request, MetaReply::Changed(changed) => changed)
     }
 }

@@ -18,6 +18,7 @@ use self::rewrite::Rewrite;
 use crate::backup::{BackupInfo, LogPiece};
 pub use crate::condition::Precondition;
 use crate::feed;
+use crate::keys_version::KeysVersion;
 use crate::level::{
     ENCRYPTION_LEVEL, ENFORCING_LEVEL, FALLBACK_LEVEL, FEED_LEVEL, LOWEST_LEVEL, SCALE_LEVEL,
     VERSIONS_LEVEL,
@@ -436,7 +437,7 @@ impl Change {
     }
 
     /// Returns the content that the change writes.
-    fn body(&self) -> Option<&NewBody> {
+    pub fn body(&self) -> Option<&NewBody> {
         match self {
             Change::PutObject(put) | Change::PutVersion(PutVersion { put, .. }) => Some(&put.body),
             Change::PutPart(put)
@@ -699,6 +700,10 @@ pub enum Refusal {
         /// The reason, and what to do.
         why: String,
     },
+    /// The request was checked with older keys than these. This reply is not recorded, so the
+    /// gateway can check again, and send the change with the same number.
+    #[error("the keys have changed in the meantime")]
+    OldKeys(KeysVersion),
 }
 
 fn current(etag: Option<&str>) -> String {

@@ -54,6 +54,9 @@ pub const FEED_LEVEL: u32 = 8;
 /// From this level on, a put [falls back](crate::fallback) to copies while it cannot write stripes.
 pub const FALLBACK_LEVEL: u32 = 9;
 
+/// From this level on, lookups and commits carry the [version of the keys](crate::keys_version).
+pub const KEYED_LEVEL: u32 = 9;
+
 /// The longest name of a lease's holder, in characters, including its level.
 pub const MAX_HOLDER_CHARS: usize = 128;
 

@@ -20,6 +20,7 @@ pub mod fallback;
 pub mod feed;
 pub mod id;
 mod joined_crc;
+pub mod keys_version;
 pub mod layout;
 pub mod level;
 pub mod located;

@@ -3,6 +3,7 @@
 
 use domain::change::{Change, MAX_NAMED_BODIES, Outcome, Refusal, Renewal, Session};
 use domain::event::{Event, EventKind};
+use domain::keys_version::KeysVersion;
 use domain::record::{ClusterRow, LeaseRow, RepairSettings, TotalsRow};
 use domain::{LogPosition, clock_history};
 
@@ -167,12 +168,19 @@ impl Machine<'_> {
     }
 
     fn step(&mut self, command: &Command) -> Result<Reply, CommandError> {
-        if let (Some(reason), Command::Change { .. }) = (&self.cluster.outdated, command) {
+        if let (Some(reason), Some(_)) = (&self.cluster.outdated, command.change()) {
             return Ok(Reply::Refused(reason.clone()));
         }
         match command {
             Command::InitCluster { cluster_id } => self.init_cluster(*cluster_id),
-            Command::Change { session, change } => self.once(*session, change).map(Reply::Changed),
+            Command::Change { session, change } => {
+                self.once(*session, change, None).map(Reply::Changed)
+            }
+            Command::KeyedChange {
+                keys,
+                session,
+                change,
+            } => self.once(*session, change, Some(*keys)).map(Reply::Changed),
             Command::OpenLease { holder, known } => self.open_lease(holder, *known),
             Command::RenewLease { lease, renewal } => self.renew_lease(*lease, renewal),
             Command::CloseLease { lease } => self.close_lease(*lease),
@@ -273,6 +281,7 @@ impl Machine<'_> {
         &mut self,
         session: Session,
         change: &Change,
+        checked_with: Option<KeysVersion>,
     ) -> Result<Result<Outcome, Refusal>, CommandError> {
         let mut lease = self.lease(session.lease)?.ok_or(Refusal::LeaseGone)?;
         let key = keys::pair(session.lease, session.request);
@@ -284,6 +293,11 @@ impl Machine<'_> {
                 request: session.request,
             }
             .into());
+        }
+
+        let present = KeysVersion::from(&self.cluster);
+        if checked_with.is_some_and(|keys| keys < present) {
+            return Err(Refusal::OldKeys(present).into());
         }
 
         let outcome = match self.change(session.lease, change) {

@@ -4,9 +4,10 @@ use domain::change::{Change, Outcome, Refusal, Renewal, Session};
 use domain::codec::{self, CodecError};
 use domain::config::{IDENTITIES, SealedValue, TARGETS};
 use domain::event::Event;
+use domain::keys_version::KeysVersion;
 use domain::level::{
-    ENCRYPTION_LEVEL, EVENTS_LEVEL, FALLBACK_LEVEL, FEED_LEVEL, IDENTITY_LEVEL, LOWEST_LEVEL,
-    NAMED_LEVEL, SCALE_LEVEL, USAGE_LEVEL,
+    ENCRYPTION_LEVEL, EVENTS_LEVEL, FALLBACK_LEVEL, FEED_LEVEL, IDENTITY_LEVEL, KEYED_LEVEL,
+    LOWEST_LEVEL, NAMED_LEVEL, SCALE_LEVEL, USAGE_LEVEL,
 };
 use domain::policy::StoragePolicy;
 use domain::record::{RepairSettings, ScanRow};
@@ -378,9 +379,26 @@ pub enum Command {
         /// The log index up to which a restore would have the conversions.
         until: u64,
     },
+    /// A [`Command::Change`] that is refused if there are newer keys.
+    KeyedChange {
+        /// The keys with which the gateway has checked the request.
+        keys: KeysVersion,
+        /// The lease and the number of the request.
+        session: Session,
+        /// The change.
+        change: Change,
+    },
 }
 
 impl Command {
+    /// Returns the change, if a gateway has requested this command.
+    pub fn change(&self) -> Option<&Change> {
+        match self {
+            Self::Change { change, .. } | Self::KeyedChange { change, .. } => Some(change),
+            _ => None,
+        }
+    }
+
     /// Returns the command that records `level`, which is at least [`EVENTS_LEVEL`].
     pub fn raise_level_to(level: u32) -> Self {
         if level < NAMED_LEVEL {
@@ -395,6 +413,7 @@ impl Command {
     pub fn level(&self) -> u32 {
         match self {
             Self::Change { change, .. } => change.level(),
+            Self::KeyedChange { change, .. } => change.level().max(KEYED_LEVEL),
             Self::Record { .. } | Self::RaiseLevel => EVENTS_LEVEL,
             // The leader needs leases, too. So all voters must know the level of the gateways.
             Self::RaiseLevelTo { level } | Self::RequireGateways { level } => {

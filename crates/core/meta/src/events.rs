@@ -98,15 +98,14 @@ impl Machine<'_> {
             Command::RemoveUrlKey { kid } => Event::new(Kind::KeyRemoved, kid),
             Command::PutCredential { access_key, .. } => Event::new(Kind::KeyChanged, access_key),
             Command::RemoveCredential { access_key } => Event::new(Kind::KeyRemoved, access_key),
-            Command::Change {
-                change:
-                    Change::SetBucket {
-                        bucket,
-                        seen: Some(_),
-                        ..
-                    },
+            _ if let Some(Change::SetBucket {
+                bucket,
+                seen: Some(_),
                 ..
-            } => Event::new(Kind::BucketChanged, bucket),
+            }) = command.change() =>
+            {
+                Event::new(Kind::BucketChanged, bucket)
+            }
             _ => return Ok(None),
         }))
     }

@@ -2,38 +2,50 @@
 //! learn which paths exist.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use api::{Clock, Metadata};
+use api::{Clock, MetaError, Metadata};
 use axum::http::request::Parts;
+use axum::http::{Method, Uri};
+use domain::keys_version::KeysVersion;
 use domain::urlkey::{self, Presented, UrlKey, UrlKeyError};
 use domain::view::ClusterView;
+use futures_util::future::BoxFuture;
+use objects::{Credentials, FollowedKeys, KeyCheck, ObjectError, Objects};
 use percent_encoding::percent_decode_str;
 use tokio::sync::watch;
 
 use crate::path;
 
+/// The longest wait for newer keys, before a wrong signature is refused.
+const NEWS_WITHIN: Duration = Duration::from_secs(1);
+
 /// The current URL keys.
 #[derive(Clone)]
-pub struct UrlKeys(watch::Receiver<Arc<Vec<UrlKey>>>);
+pub struct UrlKeys(Arc<FollowedKeys<UrlKey>>);
 
 impl UrlKeys {
     /// Keeps the keys up to date until the last clone is dropped.
     pub fn follow(meta: Arc<dyn Metadata>, view: watch::Receiver<Arc<ClusterView>>) -> Self {
-        Self(objects::follow_keys(view, true, move || {
+        Self(FollowedKeys::start(view, true, move || {
             let meta = meta.clone();
-            async move { meta.url_keys().await }
+            Box::pin(async move { meta.url_keys().await })
         }))
     }
 
     /// Returns whether there is a key. Without one, all requests are rejected.
     pub fn ready(&self) -> bool {
-        !self.0.borrow().is_empty()
+        !self.0.current().is_empty()
     }
 
     /// Waits for the first key.
     pub async fn until_ready(&self) {
-        // This cannot fail, because the sender exists as long as there is a receiver.
-        self.0.clone().wait_for(|keys| !keys.is_empty()).await.ok();
+        // This cannot fail, because `self` owns the sender.
+        self.0
+            .subscribe()
+            .wait_for(|keys| !keys.is_empty())
+            .await
+            .ok();
     }
 }
 
@@ -55,13 +67,60 @@ impl Auth {
         }
     }
 
-    /// Checks the signature of a request.
-    pub(crate) fn check(&self, parts: &Parts, clock: &dyn Clock) -> Result<(), UrlKeyError> {
-        let Auth::UrlKey(keys) = self else {
-            return Ok(());
+    /// Checks the signature of a request. Returns `None` if none is needed.
+    pub(crate) async fn check(
+        &self,
+        parts: &Parts,
+        clock: &dyn Clock,
+        objects: &Objects,
+    ) -> Result<Option<KeyCheck>, UrlKeyError> {
+        let Auth::UrlKey(UrlKeys(keys)) = self else {
+            return Ok(None);
         };
+        let version = keys.version();
+        let signed = SignedUrl {
+            keys: keys.clone(),
+            method: parts.method.clone(),
+            uri: parts.uri.clone(),
+            begun_s: (clock.wall_ms() / 1000) as i64,
+        };
+        match signed.verify() {
+            Err(UrlKeyError::UnknownKid | UrlKeyError::Mismatch) => {
+                // The key may be new. If the keys cannot be read, the known ones decide.
+                let news = async {
+                    Ok::<_, ObjectError>(keys.catch_up(objects.keys_version().await?).await?)
+                };
+                tokio::time::timeout(NEWS_WITHIN, news).await.ok();
+                signed.verify()?;
+            }
+            verified => verified?,
+        }
+        Ok(Some(KeyCheck::new(version, signed)))
+    }
+}
+
+/// The signed parts of a request.
+struct SignedUrl {
+    keys: Arc<FollowedKeys<UrlKey>>,
+    method: Method,
+    uri: Uri,
+    /// Wall clock at the start of the request. A URL may expire during a long upload.
+    begun_s: i64,
+}
+
+impl Credentials for SignedUrl {
+    fn recheck(&self, version: KeysVersion) -> BoxFuture<'_, Result<bool, MetaError>> {
+        Box::pin(async move {
+            self.keys.catch_up(version).await?;
+            Ok(self.verify().is_ok())
+        })
+    }
+}
+
+impl SignedUrl {
+    fn verify(&self) -> Result<(), UrlKeyError> {
         let pairs: Vec<(String, String)> =
-            query_pairs(parts.uri.query().unwrap_or_default()).collect();
+            query_pairs(self.uri.query().unwrap_or_default()).collect();
         let first = |name: &str| {
             pairs
                 .iter()
@@ -75,14 +134,13 @@ impl Auth {
             kid: first("kid"),
         };
 
-        let path = path::decode(parts.uri.path());
-        let now = (clock.wall_ms() / 1000) as i64;
+        let path = path::decode(self.uri.path());
         urlkey::verify(
-            &keys.0.borrow(),
-            parts.method.as_str(),
+            &self.keys.current(),
+            self.method.as_str(),
             &path,
             &presented,
-            now,
+            self.begun_s,
         )
     }
 }

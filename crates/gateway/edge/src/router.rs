@@ -86,13 +86,27 @@ async fn dispatch(
     if matches!(edge.auth, Auth::Skip) && rebinding::is_suspicious(&parts.headers) {
         return Err(Failure::new(ErrorCode::Forbidden, rebinding::REFUSAL));
     }
-    edge.auth
-        .check(parts, &*edge.clock)
+    let check = edge
+        .auth
+        .check(parts, &*edge.clock, &edge.objects)
+        .await
         .map_err(|error| Failure::new(ErrorCode::Unsigned, error.to_string()))?;
-    if !matches!(edge.auth, Auth::Skip) {
+    if check.is_some() {
         *signature = "native";
     }
-    let target = target?;
+    let response = std::pin::pin!(carry_out(edge, target?, parts, body));
+    match check {
+        Some(check) => check.scope(response).await,
+        None => response.await,
+    }
+}
+
+async fn carry_out(
+    edge: &Edge,
+    target: Resource,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, Failure> {
     let writes = matches!(parts.method.as_str(), "PUT" | "DELETE")
         && !matches!(target, Resource::List(_) | Resource::Buckets);
     if let (true, Some(primary)) = (writes, &edge.writes_go_to) {

@@ -25,7 +25,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use ::objects::encryption::KeyError;
-use ::objects::{ObjectError, Objects};
+use ::objects::{FollowedKeys, ObjectError, Objects};
 use api::reads::Credential;
 use api::{Clock, Entropy, ErrorCode, Metadata, Query};
 use domain::change::guarded::BucketChange;
@@ -45,7 +45,7 @@ pub use crate::iam::ADMIN;
 /// The buckets and objects of a cluster.
 pub struct Cluster {
     objects: Objects,
-    keys: watch::Receiver<Arc<Vec<Credential>>>,
+    keys: Arc<FollowedKeys<Credential>>,
     directory: Arc<identities::Followed>,
     buckets: RecentBuckets,
     /// The revision of the keys when `buckets` was last emptied.
@@ -65,9 +65,9 @@ impl Cluster {
         entropy: Arc<dyn Entropy>,
     ) -> Self {
         let directory = identities::Followed::start(meta.clone(), objects.views());
-        let keys = ::objects::follow_keys(objects.views(), false, move || {
+        let keys = FollowedKeys::start(objects.views(), false, move || {
             let meta = meta.clone();
-            async move { Query::credentials().send(&*meta).await }
+            Box::pin(async move { Query::credentials().send(&*meta).await })
         });
         Self {
             objects,
@@ -83,14 +83,14 @@ impl Cluster {
 
     /// Returns the access keys, and later changes of them.
     pub fn access_keys(&self) -> watch::Receiver<Arc<Vec<Credential>>> {
-        self.keys.clone()
+        self.keys.subscribe()
     }
 
     /// Waits until there is an access key.
     pub async fn until_keyed(&self) {
-        // This cannot fail, because the sender exists as long as there is a receiver.
+        // This cannot fail, because `self` owns the sender.
         self.keys
-            .clone()
+            .subscribe()
             .wait_for(|keys| !keys.is_empty())
             .await
             .ok();
@@ -128,6 +128,7 @@ fn refused(error: ObjectError) -> S3Error {
     error.log();
     let code = match &error {
         ObjectError::Refused(Refusal::Changed) => Code::OperationAborted,
+        ObjectError::Revoked => Code::ServiceUnavailable,
         ObjectError::Refused(Refusal::NotEncrypted) => Code::InvalidRequest,
         ObjectError::Key(KeyError::Disabled(_)) => {
             return S3Error::new(Code::AccessDenied, error.to_string());

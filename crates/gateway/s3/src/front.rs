@@ -26,6 +26,7 @@ mod tests;
 
 use std::sync::Arc;
 
+use ::objects::KeyCheck;
 use api::routes::OperationName;
 use api::{Clock, request_id};
 use axum::Router;
@@ -38,7 +39,6 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use crate::cluster::Cluster;
-use crate::iam::Identities;
 use crate::iam::oidc::Providers;
 use crate::wire::address::Address;
 use crate::wire::cors;
@@ -52,6 +52,7 @@ use operations::{
     revert, uploads,
 };
 use refusal::{drain, refusal};
+use signer::{RequestCredentials, with_new_keys};
 
 /// The settings of an S3 listener.
 #[derive(Clone, Debug)]
@@ -185,6 +186,7 @@ async fn handle(listener: Arc<Listener>, request: Request) -> Response {
     }
 }
 
+/// Answers with keys that are as new as the metadata that the request reads or changes.
 async fn respond_to(
     listener: &Listener,
     parts: &axum::http::request::Parts,
@@ -192,14 +194,55 @@ async fn respond_to(
     seen: &Seen,
     is_allowed_site: bool,
 ) -> Result<Response> {
-    let headers = headers::with_query(&parts.headers, parts.uri.query().unwrap_or_default())?;
-    let call = match RequestContext::begin(listener, parts, &headers, body, seen) {
-        Err(error) if signer::may_be_new(&error) => {
-            listener.front.store.until_keys_change().await;
-            RequestContext::begin(listener, parts, &headers, body, seen)?
+    let store = &listener.front.store;
+    for _ in 0..ATTEMPTS {
+        let credentials = RequestCredentials {
+            store: store.clone(),
+            signer: seen.signer.clone(),
+        };
+        let check = KeyCheck::new(store.keys_version(), credentials);
+        let mut response = check
+            .scope(verify_and_answer(
+                listener,
+                parts,
+                body,
+                seen,
+                is_allowed_site,
+            ))
+            .await;
+
+        // The caller's policies alone can decide a request, without any lookup.
+        let is_decided = response
+            .as_ref()
+            .err()
+            .is_none_or(|it| it.code == Code::AccessDenied);
+        if is_decided && seen.signer.lock().is_some() {
+            response = check.scope(store.confirm_keys()).await.and(response);
         }
-        call => call?,
-    };
+        if !check.is_revoked() {
+            return response;
+        }
+
+        let signer = seen.signer.lock().take();
+        signer.map(|it| it.current_caller()).transpose()?;
+        // The caller has other policies now. Without its body, only the client can repeat it.
+        if body.lock().is_none() {
+            break;
+        }
+    }
+    Err(signer::policies_changed())
+}
+
+async fn verify_and_answer(
+    listener: &Listener,
+    parts: &axum::http::request::Parts,
+    body: &Mutex<Option<Body>>,
+    seen: &Seen,
+    is_allowed_site: bool,
+) -> Result<Response> {
+    let headers = headers::with_query(&parts.headers, parts.uri.query().unwrap_or_default())?;
+    let begin = || RequestContext::begin(listener, parts, &headers, body, seen);
+    let call = with_new_keys(&listener.front, begin).await?;
 
     let (mut attempt, mut turn) = (1, None);
     loop {

@@ -7,8 +7,8 @@
 //!
 //! Temporary credentials are not stored: see [`credentials`].
 //!
-//! **Guarantee:** the gateway that acknowledges a change applies it to all later requests. The
-//! others follow within a second.
+//! **Guarantee:** each gateway applies a change to all requests that are sent after it was
+//! acknowledged (see [`objects::KeyCheck`]).
 
 pub mod actions;
 mod attachments;
@@ -64,7 +64,7 @@ pub trait Identities: Send + Sync + 'static {
     async fn until_keys_change(&self);
     /// Returns the directory as it was a moment ago, without a request.
     fn directory(&self) -> Arc<Directory>;
-    /// Returns a directory with all changes that were acknowledged.
+    /// Returns a directory with all changes that were acknowledged. The access keys get them too.
     async fn fresh_directory(&self) -> Result<Arc<Directory>>;
     /// Writes all rows or none. Returns `false` if there was a change since `seen`.
     async fn write_rows(&self, seen: &Directory, rows: Vec<Row>) -> Result<bool>;

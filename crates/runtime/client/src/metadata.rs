@@ -292,14 +292,14 @@ impl Coordinators {
 /// renewal must be able to overtake a change that is delayed, to have it refused.
 fn uses_frames(request: &MetaRequest) -> bool {
     use Read::{Admission, Bucket, PartsOfBody, Upload, Version};
-    matches!(
-        request,
-        MetaRequest::Change(..)
-            | MetaRequest::Extent(..)
-            | MetaRequest::Read(
-                Version { .. } | Bucket(_) | Admission(..) | Upload(..) | PartsOfBody(_)
-            )
-    )
+    match request {
+        MetaRequest::Change(..) | MetaRequest::KeyedChange(..) | MetaRequest::Extent(..) => true,
+        MetaRequest::Read(read) | MetaRequest::KeyedRead(read) => matches!(
+            read,
+            Version { .. } | Bucket(_) | Admission(..) | Upload(..) | PartsOfBody(_)
+        ),
+        _ => false,
+    }
 }
 
 fn decode(address: &str, body: &[u8]) -> Result<MetaReply, MetaError> {

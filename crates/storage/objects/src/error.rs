@@ -107,6 +107,9 @@ pub enum ObjectError {
     /// Encrypted bytes match their checksum, but not their tag.
     #[error("the object cannot be decrypted: its stored bytes or its envelope were changed")]
     Forged,
+    /// Newer keys give the request other rights than those with which it began.
+    #[error("the key of the request was removed or changed")]
+    Revoked,
 }
 
 impl From<MetaError> for ObjectError {
@@ -164,6 +167,7 @@ impl ObjectError {
             Self::Key(KeyError::Disabled(_)) => ErrorCode::Forbidden,
             Self::Key(_) => ErrorCode::BadArgument,
             Self::Forged => ErrorCode::Internal,
+            Self::Revoked => ErrorCode::Unsigned,
         }
     }
 }
@@ -187,6 +191,7 @@ fn code_of_refusal(refusal: &Refusal) -> ErrorCode {
         },
         Refusal::LeaseGone
         | Refusal::NotEncrypted
+        | Refusal::OldKeys(_)
         | Refusal::CannotEncrypt { .. }
         | Refusal::Forgotten { .. }
         | Refusal::BodyGone { .. }

@@ -9,6 +9,7 @@ use api::{ChunkStore, MetaError, Metadata};
 use async_trait::async_trait;
 use datapath::Connect;
 use domain::change::{Change, Outcome, Renewal, Session};
+use domain::keys_version::KeysVersion;
 use domain::record::{BucketRow, ObjectName};
 use domain::urlkey::UrlKey;
 use domain::view::{ClusterView, NodeView};
@@ -145,6 +146,19 @@ impl Metadata for FakeMetadata {
 
     async fn read(&self, _: &Read) -> Result<ReadResponse, MetaError> {
         Err(unavailable())
+    }
+
+    async fn keyed_read(&self, read: &Read) -> Result<(KeysVersion, ReadResponse), MetaError> {
+        Ok((KeysVersion::default(), self.read(read).await?))
+    }
+
+    async fn keyed_change(
+        &self,
+        _: KeysVersion,
+        session: Session,
+        change: Change,
+    ) -> Result<Changed, MetaError> {
+        self.change(session, change).await
     }
 }
 

@@ -20,7 +20,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use api::metadata::{FoundExtent, LookupResult};
-use api::reads::{FoundBucket, FoundObject};
+use api::reads::{FoundBucket, FoundObject, NO_SETTINGS};
 use api::{Query, request_id};
 use bytes::Bytes;
 use domain::encryption::{ClientKey, Encryption, Envelope};
@@ -37,6 +37,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::encryption::{BodyKey, decrypt, plan};
 use crate::error::ObjectError;
+use crate::key_check::KeyCheck;
 use crate::lease::FloorGuard;
 use crate::memory::{FAST_READ_WITHIN, PIECE_BYTES, SHORT_PIECE_BYTES, SMALL_BYTES};
 use crate::parts::{BodySpan, Wanted, WantedPart, parts_of, spans_of};
@@ -172,7 +173,12 @@ impl Objects {
         }
         // A change between this moment and the response keeps that out of the cache.
         let begun = self.inner.lookups.begin();
-        let found = self.retrying(|| self.inner.meta.lookup(name)).await?;
+        let found = if KeyCheck::current().is_some() {
+            let query = Query::version(name.clone(), None, Some(NO_SETTINGS));
+            self.query(query).await?.try_into()?
+        } else {
+            self.retrying(|| self.inner.meta.lookup(name)).await?
+        };
         self.inner.keeper.learn(found.index);
         self.inner.lookups.put(name, &found, begun);
         Ok(found)

@@ -4,7 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::MetaError;
+use domain::keys_version::KeysVersion;
 use domain::view::ClusterView;
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 /// Interval between requests for the keys, if the view reports no change.
@@ -13,41 +16,99 @@ const POLL_EVERY: Duration = Duration::from_secs(30);
 /// Interval after an error, and until there is a first key that is needed.
 const RETRY_EVERY: Duration = Duration::from_millis(200);
 
-/// Fetches keys whenever `view` reports a change, and at regular intervals, until the last receiver
-/// is dropped. If `needs_one`, an empty answer is replaced soon, and never used.
-pub fn follow_keys<T, A>(
-    mut view: watch::Receiver<Arc<ClusterView>>,
+/// A gateway's copy of some keys.
+pub struct FollowedKeys<T> {
+    keys: watch::Sender<Arc<Vec<T>>>,
+    /// It was known before the keys were read, so they are at least as new.
+    version: Mutex<KeysVersion>,
+    /// Held during a read, so that no older keys replace newer ones.
+    turn: tokio::sync::Mutex<()>,
     needs_one: bool,
-    fetch: impl Fn() -> A + Send + 'static,
-) -> watch::Receiver<Arc<Vec<T>>>
-where
-    T: Send + Sync + 'static,
-    A: Future<Output = Result<Vec<T>, MetaError>> + Send,
-{
-    let (sender, receiver) = watch::channel(Arc::new(Vec::new()));
-    let follow = async move {
-        while !sender.is_closed() {
-            let asked_at = view.borrow().keys_revision;
-            let wait = match fetch().await {
-                Ok(keys) if keys.is_empty() && needs_one => RETRY_EVERY,
-                Ok(keys) => {
-                    sender.send_replace(Arc::new(keys));
-                    POLL_EVERY
-                }
-                Err(error) => {
-                    tracing::debug!(%error, "failed to fetch the keys, will retry");
-                    RETRY_EVERY
-                }
-            };
+    fetch: Box<dyn Fn() -> Fetching<T> + Send + Sync>,
+}
 
-            let changed = view.wait_for(|view| view.keys_revision != asked_at);
-            // If the sender of the view is gone, there are no more changes. Wait for the next poll.
-            let no_sender = matches!(tokio::time::timeout(wait, changed).await, Ok(Err(_)));
-            if no_sender {
-                tokio::time::sleep(wait).await;
+type Fetching<T> = BoxFuture<'static, Result<Vec<T>, MetaError>>;
+
+impl<T: Send + Sync + 'static> FollowedKeys<T> {
+    /// Fetches keys whenever `view` reports a change, and at regular intervals, until the result is
+    /// dropped. If `needs_one`, an empty answer is replaced soon, and never used.
+    pub fn start(
+        mut view: watch::Receiver<Arc<ClusterView>>,
+        needs_one: bool,
+        fetch: impl Fn() -> Fetching<T> + Send + Sync + 'static,
+    ) -> Arc<Self> {
+        let followed = Arc::new(Self {
+            keys: watch::Sender::default(),
+            version: Mutex::default(),
+            turn: tokio::sync::Mutex::default(),
+            needs_one,
+            fetch: Box::new(fetch),
+        });
+        let weak = Arc::downgrade(&followed);
+        let follow = async move {
+            while let Some(followed) = weak.upgrade() {
+                let asked_at = KeysVersion::from(&**view.borrow());
+                let wait = followed.poll(asked_at).await;
+                drop(followed);
+
+                let changed = view.wait_for(|view| KeysVersion::from(&**view) != asked_at);
+                // Without the sender of the view, there are no more changes until the next poll.
+                let no_sender = matches!(tokio::time::timeout(wait, changed).await, Ok(Err(_)));
+                if no_sender {
+                    tokio::time::sleep(wait).await;
+                }
+            }
+        };
+        tokio::spawn(api::background::essential("keys", follow));
+        followed
+    }
+
+    /// Returns the keys without a request.
+    pub fn current(&self) -> Arc<Vec<T>> {
+        self.keys.borrow().clone()
+    }
+
+    /// Returns the keys, and later changes of them.
+    pub fn subscribe(&self) -> watch::Receiver<Arc<Vec<T>>> {
+        self.keys.subscribe()
+    }
+
+    /// Returns a version that the keys have at least, from now on.
+    pub fn version(&self) -> KeysVersion {
+        *self.version.lock()
+    }
+
+    /// Fetches the keys if they are older than `version`. Concurrent callers share one read.
+    pub async fn catch_up(&self, version: KeysVersion) -> Result<(), MetaError> {
+        if self.version() < version {
+            let _turn = self.turn.lock().await;
+            if self.version() < version {
+                self.read(version).await?;
             }
         }
-    };
-    tokio::spawn(api::background::essential("keys", follow));
-    receiver
+        Ok(())
+    }
+
+    /// Returns the time until the next poll.
+    async fn poll(&self, version: KeysVersion) -> Duration {
+        let _turn = self.turn.lock().await;
+        match self.read(version.max(self.version())).await {
+            Ok(()) => POLL_EVERY,
+            Err(error) => {
+                tracing::debug!(%error, "failed to fetch the keys, will retry");
+                RETRY_EVERY
+            }
+        }
+    }
+
+    async fn read(&self, version: KeysVersion) -> Result<(), MetaError> {
+        let keys = (self.fetch)().await?;
+        if keys.is_empty() && self.needs_one {
+            let reason = "the coordinator has no key that it can open".into();
+            return Err(MetaError::Unavailable { reason });
+        }
+        self.keys.send_replace(Arc::new(keys));
+        *self.version.lock() = version;
+        Ok(())
+    }
 }

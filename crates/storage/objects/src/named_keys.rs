@@ -34,8 +34,8 @@ impl Objects {
     /// Returns the named keys. With `is_fresh`, they contain all changes that were acknowledged.
     pub fn keyring(&self, is_fresh: bool) -> BoxFuture<'_, Result<Arc<Keyring>, ObjectError>> {
         Box::pin(async move {
-            let view = self.view();
-            let view = (view.generation, view.keys_revision);
+            let newest = self.newest_keys();
+            let view = (newest.generation, newest.revision);
             let known = self.inner.keys.lock().clone();
             if let Some(known) = known.filter(|it| !is_fresh && it.is_current(view)) {
                 return Ok(known.keyring);

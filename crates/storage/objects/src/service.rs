@@ -5,12 +5,13 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use api::background::essential;
-use api::metadata::{ListPage, ListQuery};
+use api::metadata::{Changed, ListPage, ListQuery};
 use api::reads::{Read, ReadResponse};
 use api::{MetaError, Metadata, Query, pace};
 use datapath::{Connect, LateAck, Nodes};
 use domain::change::{Change, Outcome, Precondition, Refusal};
 use domain::chunking::ChunkMode;
+use domain::keys_version::KeysVersion;
 use domain::outlook::{self, Store};
 use domain::policy::Redundancy;
 use domain::record::{BucketRow, ObjectName};
@@ -133,6 +134,8 @@ pub(crate) struct Inner {
     /// The level that the metadata is known to have.
     level: AtomicU32,
     pub keys: parking_lot::Mutex<Option<KnownKeys>>,
+    /// The newest version of the keys in a reply. The view can be older.
+    pub newest_keys: parking_lot::Mutex<KeysVersion>,
     view: watch::Receiver<Arc<ClusterView>>,
     _background: JoinSet<()>,
 }
@@ -189,6 +192,7 @@ impl Objects {
             forged: AtomicU64::new(0),
             level: AtomicU32::new(0),
             keys: parking_lot::Mutex::default(),
+            newest_keys: parking_lot::Mutex::default(),
             view,
             _background: background,
         };
@@ -413,7 +417,7 @@ impl Objects {
         &'a self,
         read: &'a Read,
     ) -> BoxFuture<'a, Result<ReadResponse, ObjectError>> {
-        Box::pin(async move { self.retrying(|| self.inner.meta.read(read)).await })
+        Box::pin(self.checked_read(read))
     }
 
     /// Returns a page of a bucket's objects.
@@ -421,7 +425,11 @@ impl Objects {
         &'a self,
         query: &'a ListQuery,
     ) -> BoxFuture<'a, Result<ListPage, ObjectError>> {
-        Box::pin(async move { self.retrying(|| self.inner.meta.list(query)).await })
+        Box::pin(async move {
+            let page = self.retrying(|| self.inner.meta.list(query)).await?;
+            self.confirm_keys().await?;
+            Ok(page)
+        })
     }
 
     /// Returns up to `limit` buckets after `after`.
@@ -431,8 +439,11 @@ impl Objects {
         limit: usize,
     ) -> BoxFuture<'a, Result<Vec<(BucketName, BucketRow)>, ObjectError>> {
         Box::pin(async move {
-            self.retrying(|| self.inner.meta.buckets(after, limit))
-                .await
+            let page = self
+                .retrying(|| self.inner.meta.buckets(after, limit))
+                .await?;
+            self.confirm_keys().await?;
+            Ok(page)
         })
     }
 
@@ -470,9 +481,26 @@ impl Objects {
         change: Change,
     ) -> Result<Outcome, ObjectError> {
         let _forget = self.inner.lookups.forget_after(|| change.objects());
+        let changed = self.checked_change(request, &change).await?;
+        Ok(changed.outcome?)
+    }
+
+    /// Repeats a change until it has a reply. With `keys`, it is refused if there are newer ones.
+    pub(crate) async fn send_change(
+        &self,
+        request: &ChangeNumber,
+        change: &Change,
+        keys: Option<KeysVersion>,
+    ) -> Result<Changed, ObjectError> {
         let (meta, doubtful) = (&self.inner.meta, AtomicBool::new(false));
         let attempt = || async {
-            let response = meta.change(request.session(), change.clone()).await;
+            let response = match keys {
+                Some(keys) => {
+                    meta.keyed_change(keys, request.session(), change.clone())
+                        .await
+                }
+                None => meta.change(request.session(), change.clone()).await,
+            };
             doubtful.fetch_or(
                 matches!(response, Err(MetaError::OutcomeUnknown { .. })),
                 Ordering::Relaxed,
@@ -495,7 +523,7 @@ impl Objects {
                     reason: format!("an earlier try was not answered, and then {gone}"),
                 })?
             }
-            outcome => Ok(outcome?),
+            _ => Ok(changed),
         }
     }
 

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use api::{MetaError, Metadata, Query};
 use async_trait::async_trait;
+use domain::keys_version::KeysVersion;
 use domain::level::IDENTITY_LEVEL;
 use domain::view::ClusterView;
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
-use super::Cluster;
+use super::{Cluster, refused};
 use crate::iam::rows::Row;
 use crate::iam::{AccessKey, Directory, Identities};
 use crate::wire::error::{Code, Result, S3Error};
@@ -77,14 +78,14 @@ impl Followed {
     }
 
     /// Returns the newest directory. Callers that wait at the same time share one read.
-    async fn refresh(&self) -> Result<Arc<Directory>> {
+    async fn refresh(&self) -> std::result::Result<Arc<Directory>, MetaError> {
         let before = self.begun.load(Ordering::SeqCst);
         let mut last = self.turn.lock().await;
         if *last <= before {
             let number = self.begun.fetch_add(1, Ordering::SeqCst) + 1;
             let known = self.current();
             let query = Query::identities(known.version);
-            if let Some((generation, rows)) = query.send(&*self.meta).await.map_err(failed)? {
+            if let Some((generation, rows)) = query.send(&*self.meta).await? {
                 let next = Arc::new(known.updated(generation, rows));
                 *self.directory.write() = next;
             }
@@ -94,10 +95,45 @@ impl Followed {
     }
 }
 
+impl Cluster {
+    /// Returns a version that the access keys and the directory have at least.
+    pub(crate) fn keys_version(&self) -> KeysVersion {
+        self.keys
+            .version()
+            .min(version_of(&self.directory.current()))
+    }
+
+    /// Reads those of the two that are older than `version`.
+    pub(crate) async fn catch_up(
+        &self,
+        version: KeysVersion,
+    ) -> std::result::Result<(), MetaError> {
+        if version_of(&self.directory.current()) < version {
+            self.directory.refresh().await?;
+        }
+        self.keys.catch_up(version).await
+    }
+
+    /// Compares the keys of a request that has neither read nor changed anything.
+    pub(crate) async fn confirm_keys(&self) -> Result<()> {
+        self.objects.confirm_keys().await.map_err(refused)
+    }
+
+    /// Returns the newest directory, and brings the access keys to its version.
+    async fn refresh_keys(&self) -> Result<Arc<Directory>> {
+        let directory = self.directory.refresh().await.map_err(failed)?;
+        self.keys
+            .catch_up(version_of(&directory))
+            .await
+            .map_err(failed)?;
+        Ok(directory)
+    }
+}
+
 #[async_trait]
 impl Identities for Cluster {
     fn access_key(&self, id: &str) -> Option<AccessKey> {
-        let keys = self.keys.borrow();
+        let keys = self.keys.current();
         let key = keys.iter().find(|key| key.id == id)?;
         Some(AccessKey {
             secret: key.secret.clone(),
@@ -106,17 +142,16 @@ impl Identities for Cluster {
     }
 
     fn find_account(&self, fits: &dyn Fn(&str) -> bool) -> Option<String> {
-        let keys = self.keys.borrow();
+        let keys = self.keys.current();
         let key = keys.iter().find(|key| fits(&key.user))?;
         Some(key.user.clone())
     }
 
     async fn until_keys_change(&self) {
-        let mut keys = self.keys.clone();
-        keys.mark_unchanged();
+        let mut keys = self.keys.subscribe();
         // If there is no news, the key does not exist.
         let news = tokio::time::timeout(NEWS_WITHIN, keys.changed());
-        let read = tokio::time::timeout(READ_WITHIN, self.directory.refresh());
+        let read = tokio::time::timeout(READ_WITHIN, self.refresh_keys());
         drop(tokio::join!(news, read));
     }
 
@@ -127,7 +162,7 @@ impl Identities for Cluster {
     async fn fresh_directory(&self) -> Result<Arc<Directory>> {
         let deadline = tokio::time::Instant::now() + READ_WITHIN;
         loop {
-            match tokio::time::timeout_at(deadline, self.directory.refresh()).await {
+            match tokio::time::timeout_at(deadline, self.refresh_keys()).await {
                 Ok(Ok(directory)) => return Ok(directory),
                 Ok(Err(_)) if tokio::time::Instant::now() + PAUSE < deadline => {
                     tokio::time::sleep(PAUSE).await;
@@ -165,6 +200,14 @@ impl Identities for Cluster {
         let mut bytes = [0; 32];
         self.entropy.fill(&mut bytes);
         bytes
+    }
+}
+
+fn version_of(directory: &Directory) -> KeysVersion {
+    let (generation, revision) = directory.version.unwrap_or_default();
+    KeysVersion {
+        generation,
+        revision,
     }
 }
 

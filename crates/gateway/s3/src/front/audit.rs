@@ -8,7 +8,7 @@ use bootstrap::audit::{Action, NamedKey};
 use parking_lot::Mutex;
 
 use super::Front;
-use super::signer::Signer;
+use super::signer::{Signer, SignerSlot};
 use crate::access::Caller;
 use crate::wire::address::{Address, parse_source};
 use crate::wire::error::Code;
@@ -25,6 +25,8 @@ pub(super) struct Seen {
     pub resource: OnceLock<String>,
     /// The caller, the id of its key, and how the request was signed.
     pub caller: OnceLock<(Caller, String, &'static str)>,
+    /// The signer in the present attempt.
+    pub signer: SignerSlot,
     /// The key of a form, which is not in the path.
     pub form_key: OnceLock<String>,
     /// The keys of DeleteObjects.
@@ -33,6 +35,7 @@ pub(super) struct Seen {
 
 impl Seen {
     pub fn note_signer(&self, signer: &Signer, signature: &'static str) {
+        *self.signer.lock() = Some(signer.clone());
         // A request has only one signature.
         self.caller
             .set((signer.caller.clone(), signer.id.clone(), signature))

@@ -1,18 +1,29 @@
 //! The credentials that have signed a request.
 
 use std::sync::Arc;
+use std::time::Duration;
+
+use api::MetaError;
+use domain::keys_version::KeysVersion;
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 
 use super::Front;
 use crate::access::Caller;
 use crate::cluster::Cluster;
+use crate::iam::Identities;
 use crate::iam::credentials::identify;
 use crate::wire::error::{Code, Result, S3Error};
+
+/// The longest wait for newer keys, before a wrong signature is refused.
+const SECRET_WITHIN: Duration = Duration::from_secs(1);
 
 /// The access key id of a request, and its caller.
 #[derive(Clone)]
 pub(super) struct Signer {
     store: Arc<Cluster>,
     pub id: String,
+    secret: Vec<u8>,
     token: Option<String>,
     pub caller: Caller,
     /// Wall clock at the start of the request. Credentials may expire during a long upload.
@@ -33,6 +44,7 @@ impl Signer {
         let signer = Self {
             store: front.store.clone(),
             id: id.into(),
+            secret: credential.secret,
             token,
             caller: credential.caller,
             begun_ms,
@@ -42,9 +54,11 @@ impl Signer {
 
     /// Returns the caller with its present policies, if the credentials still exist.
     pub fn current_caller(&self) -> Result<Caller> {
-        let now = identify(&*self.store, &self.id, self.token.as_deref(), self.begun_ms)?.caller;
-        // The id may have been given to another user.
-        let is_same = now.account() == self.caller.account()
+        let credential = identify(&*self.store, &self.id, self.token.as_deref(), self.begun_ms)?;
+        let now = credential.caller;
+        // The id may have got another secret, or have been given to another user.
+        let is_same = credential.secret == self.secret
+            && now.account() == self.caller.account()
             && now.member().map(|it| &it.id) == self.caller.member().map(|it| &it.id);
         is_same
             .then_some(now)
@@ -60,14 +74,60 @@ impl Signer {
     /// end of the body, for the same caller with the same policies.
     pub fn check_still_valid(&self) -> Result<()> {
         if self.current_caller()? != self.caller {
-            let message = "The policies of the caller have changed in the meantime. Try again.";
-            return Err(S3Error::new(Code::ServiceUnavailable, message));
+            return Err(policies_changed());
         }
         Ok(())
     }
 }
 
+/// The signer of a request, as soon as it is known. That of a form is in the body.
+pub(super) type SignerSlot = Arc<Mutex<Option<Signer>>>;
+
+/// The credentials that are checked again when a request meets newer keys.
+pub(super) struct RequestCredentials {
+    pub store: Arc<Cluster>,
+    pub signer: SignerSlot,
+}
+
+impl objects::Credentials for RequestCredentials {
+    fn recheck(&self, version: KeysVersion) -> BoxFuture<'_, std::result::Result<bool, MetaError>> {
+        Box::pin(async move {
+            self.store.catch_up(version).await?;
+            Ok(self
+                .signer
+                .lock()
+                .as_ref()
+                .is_none_or(|it| it.check_still_valid().is_ok()))
+        })
+    }
+}
+
+/// Verifies a signature. If newer keys could make it valid, reads them and tries again.
+pub(super) async fn with_new_keys<T>(front: &Front, verify: impl Fn() -> Result<T>) -> Result<T> {
+    let error = match verify() {
+        Ok(verified) => return Ok(verified),
+        Err(error) => error,
+    };
+    if may_be_new(&error) {
+        front.store.until_keys_change().await;
+    } else if error.code == Code::SignatureDoesNotMatch {
+        // If the keys cannot be read, the known secret decides.
+        tokio::time::timeout(SECRET_WITHIN, front.store.fresh_directory())
+            .await
+            .ok();
+    } else {
+        return Err(error);
+    }
+    verify()
+}
+
 /// Returns whether an error can mean that the credentials are newer than this gateway's copy.
 pub(super) fn may_be_new(error: &S3Error) -> bool {
     matches!(error.code, Code::InvalidAccessKeyId | Code::InvalidToken)
+}
+
+/// Returns the error for a request that was allowed by earlier policies, and cannot be repeated.
+pub(super) fn policies_changed() -> S3Error {
+    let message = "The policies of the caller have changed in the meantime. Try again.";
+    S3Error::new(Code::ServiceUnavailable, message)
 }

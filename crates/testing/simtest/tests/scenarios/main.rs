@@ -12,6 +12,7 @@ mod keys;
 mod late_messages;
 mod lost_coordinators;
 mod moves;
+mod old_keys;
 mod operations;
 mod overheads;
 mod overwrites;

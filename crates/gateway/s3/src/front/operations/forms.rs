@@ -13,7 +13,7 @@ use crate::front::attributes::attributes;
 use crate::front::body::CheckedBody;
 use crate::front::context::RequestContext;
 use crate::front::headers::{MAX_TAGS, SESSION_TOKEN, STORED, admit};
-use crate::front::signer::Signer;
+use crate::front::signer::{Signer, with_new_keys};
 use crate::front::{checksums, document, set};
 use crate::iam::credentials::stray_token;
 use crate::wire::digests::Digests;
@@ -56,7 +56,7 @@ pub(in crate::front) async fn post(call: &RequestContext<'_>) -> Result<Response
     };
 
     fields.fill_in_file_name()?;
-    let (signer, lengths) = check(call, &fields)?;
+    let (signer, lengths) = with_new_keys(call.front, || check(call, &fields)).await?;
     let key = fields.get("key").filter(|key| !key.is_empty());
     let key = key.ok_or(Code::UserKeyMustBeSpecified)?;
     let key = ObjectKey::parse(key.as_bytes()).map_err(|_| Code::KeyTooLongError)?;

@@ -18,7 +18,7 @@ use crate::access::{AccessRequest, Caller};
 use crate::front::audit::Seen;
 use crate::front::authorization::{Verdict, decide};
 use crate::front::origin::Origin;
-use crate::front::signer::{Signer, may_be_new};
+use crate::front::signer::{Signer, may_be_new, with_new_keys};
 use crate::front::{Front, headers};
 use crate::iam::actions::Action;
 use crate::iam::parameters::{Parameters, invalid, shown};
@@ -193,13 +193,7 @@ async fn authenticate(front: &Front, parts: &Parts, body: &Bytes, seen: &Seen) -
         let verify = |secret: &[u8], now| signature.verify(&request, secret, None, now);
         Signer::verify(front, signature.access_key(), token, verify)
     };
-    let (signer, _) = match verify() {
-        Err(error) if may_be_new(&error) => {
-            front.store.until_keys_change().await;
-            verify()?
-        }
-        verified => verified?,
-    };
+    let (signer, _) = with_new_keys(front, verify).await?;
     seen.note_signer(
         &signer,
         if signature.is_presigned() {

@@ -205,8 +205,6 @@ fn all_gateways_follow_and_temporary_credentials_write_nothing() {
         first
             .line(&format!("alice POST / | Action=Detach{policy} -> 200"))
             .await;
-        // waits: in simulated time, for the second that the manual promises.
-        tokio::time::sleep(Duration::from_secs(1)).await;
         second
             .line("$id/$secret/$token GET /docs -> 403 AccessDenied")
             .await;

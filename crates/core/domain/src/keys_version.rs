@@ -1,0 +1,34 @@
+//! The version of all that gateways keep to check requests: access keys, URL keys, identities and
+//! named keys.
+
+use serde::{Deserialize, Serialize};
+
+use crate::record::ClusterRow;
+use crate::view::ClusterView;
+
+/// A state of the keys. A later one is greater.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct KeysVersion {
+    /// Generation of the metadata. It comes first, because a restore can lower the revision.
+    pub generation: u64,
+    /// Grows with each change of the keys.
+    pub revision: u64,
+}
+
+impl From<&ClusterRow> for KeysVersion {
+    fn from(row: &ClusterRow) -> Self {
+        Self {
+            generation: row.generation,
+            revision: row.keys_revision,
+        }
+    }
+}
+
+impl From<&ClusterView> for KeysVersion {
+    fn from(view: &ClusterView) -> Self {
+        Self {
+            generation: view.generation,
+            revision: view.keys_revision,
+        }
+    }
+}

@@ -1,0 +1,214 @@
+//! Checks a request against keys that are as new as the metadata that it reads or changes.
+//!
+//! A gateway checks signatures with its own copy of the keys, which is old if it was paused or cut
+//! off. So each lookup of a request returns the present version of the keys, and each commit names
+//! the version of the check. If there is a newer one, the gateway fetches those keys and checks the
+//! request again. This is optimistic concurrency control.
+//!
+//! Example: a put is checked at version 7, and its commit is refused with version 8. If that change
+//! has removed its key, the put fails. Otherwise the same commit is sent with version 8, and the
+//! client notices nothing.
+//!
+//! **Guarantee:** a request that is sent after the removal of its key was acknowledged reads and
+//! changes nothing. **Cost:** no message while the keys stay the same. **Limits:** a put writes its
+//! chunks before it is refused, and a response that has begun is not stopped.
+
+use std::sync::Arc;
+
+use api::MetaError;
+use api::metadata::Changed;
+use api::reads::{Read, ReadResponse};
+use domain::change::{Change, NewBody, Refusal};
+use domain::encryption::Parent;
+use domain::keys_version::KeysVersion;
+use domain::level::KEYED_LEVEL;
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+
+use crate::error::ObjectError;
+use crate::lease::ChangeNumber;
+use crate::service::Objects;
+
+/// After this many new checks, a commit names no version, so that constant changes of other keys
+/// cannot starve it. Each of these checks has used keys that are newer than the request.
+const RECHECKS: usize = 3;
+
+tokio::task_local! {
+    static CURRENT: KeyCheck;
+}
+
+/// The credentials of a request.
+pub trait Credentials: Send + Sync + 'static {
+    /// Returns whether they give the same rights with keys of at least this version.
+    fn recheck(&self, version: KeysVersion) -> BoxFuture<'_, Result<bool, MetaError>>;
+}
+
+/// The keys with which one request was checked. Clones share their state.
+#[derive(Clone)]
+pub struct KeyCheck(Arc<Shared<dyn Credentials>>);
+
+struct Shared<C: ?Sized> {
+    state: Mutex<State>,
+    credentials: C,
+}
+
+#[derive(Clone, Copy, Default)]
+struct State {
+    version: KeysVersion,
+    /// Whether a lookup or commit has compared the version.
+    is_compared: bool,
+    /// Whether a change was carried out. A later lookup must not turn that into a refusal.
+    has_committed: bool,
+    is_revoked: bool,
+}
+
+impl KeyCheck {
+    /// Begins a check. Read `version` before the credentials are verified.
+    pub fn new(version: KeysVersion, credentials: impl Credentials) -> Self {
+        let state = Mutex::new(State {
+            version,
+            ..State::default()
+        });
+        Self(Arc::new(Shared { state, credentials }))
+    }
+
+    /// Applies the check to the lookups and commits of `work`, but not of tasks that it spawns.
+    pub fn scope<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
+        CURRENT.scope(self.clone(), work)
+    }
+
+    /// Returns whether newer keys have changed the rights of the request.
+    pub fn is_revoked(&self) -> bool {
+        self.state().is_revoked
+    }
+
+    pub(crate) fn current() -> Option<Self> {
+        CURRENT.try_with(Self::clone).ok()
+    }
+
+    fn state(&self) -> State {
+        *self.0.state.lock()
+    }
+}
+
+impl Objects {
+    /// Compares the keys of the present request, unless one of its lookups or commits has.
+    pub fn confirm_keys(&self) -> BoxFuture<'_, Result<(), ObjectError>> {
+        Box::pin(async move {
+            if KeyCheck::current().is_some_and(|it| !it.state().is_compared) {
+                self.checked_read(&Read::Cluster).await?;
+            }
+            Ok(())
+        })
+    }
+
+    /// Reads the present version of the keys. Older coordinators have it only in the view.
+    pub fn keys_version(&self) -> BoxFuture<'_, Result<KeysVersion, ObjectError>> {
+        Box::pin(async move {
+            if self.has_level(KEYED_LEVEL).await? {
+                let (version, _) = self
+                    .retrying(|| self.inner.meta.keyed_read(&Read::Cluster))
+                    .await?;
+                self.note_keys(version);
+            }
+            Ok(self.newest_keys())
+        })
+    }
+
+    /// Returns the newest version that the view, a reply or the present request has shown.
+    pub(crate) fn newest_keys(&self) -> KeysVersion {
+        let of_request = KeyCheck::current().map(|it| it.state().version);
+        KeysVersion::from(&*self.view())
+            .max(*self.inner.newest_keys.lock())
+            .max(of_request.unwrap_or_default())
+    }
+
+    /// Sends a read with retries, and checks the present request with the keys of that moment.
+    pub(crate) async fn checked_read(&self, read: &Read) -> Result<ReadResponse, ObjectError> {
+        let meta = &self.inner.meta;
+        let Some(check) = self
+            .key_check()
+            .await?
+            .filter(|it| !it.state().has_committed)
+        else {
+            return self.retrying(|| meta.read(read)).await;
+        };
+        let (version, response) = self.retrying(|| meta.keyed_read(read)).await?;
+        self.recheck(&check, version).await?;
+        Ok(response)
+    }
+
+    /// Sends a change, which is carried out only if the keys still allow the present request.
+    pub(crate) async fn checked_change(
+        &self,
+        request: &ChangeNumber,
+        change: &Change,
+    ) -> Result<Changed, ObjectError> {
+        let check = self.key_check().await?;
+        let mut rechecks = 0;
+        loop {
+            let keys = check
+                .as_ref()
+                .filter(|_| rechecks < RECHECKS)
+                .map(|it| it.state().version);
+            let changed = self.send_change(request, change, keys).await?;
+            let Some(check) = &check else {
+                return Ok(changed);
+            };
+            let Err(Refusal::OldKeys(version)) = changed.outcome else {
+                let mut state = check.0.state.lock();
+                state.is_compared = true;
+                state.has_committed |= changed.outcome.is_ok();
+                return Ok(changed);
+            };
+
+            rechecks += 1;
+            self.recheck(check, version).await?;
+            // The change of the keys may have disabled that of the body.
+            if let Some(NewBody::Encrypted { envelope, .. }) = change.body()
+                && matches!(envelope.parent, Parent::Named { .. })
+            {
+                self.parent_key(envelope, None).await?;
+            }
+        }
+    }
+
+    /// Returns the check of the present request. `None` for background work, and during an upgrade.
+    async fn key_check(&self) -> Result<Option<KeyCheck>, ObjectError> {
+        let Some(check) = KeyCheck::current() else {
+            return Ok(None);
+        };
+        if check.is_revoked() {
+            return Err(ObjectError::Revoked);
+        }
+        if !self.has_level(KEYED_LEVEL).await? {
+            check.0.state.lock().is_compared = true;
+            return Ok(None);
+        }
+
+        Ok(Some(check))
+    }
+
+    /// Checks the credentials again if `version` is newer than their last check.
+    async fn recheck(&self, check: &KeyCheck, version: KeysVersion) -> Result<(), ObjectError> {
+        if version > check.state().version {
+            self.note_keys(version);
+            if !self
+                .retrying(|| check.0.credentials.recheck(version))
+                .await?
+            {
+                check.0.state.lock().is_revoked = true;
+                return Err(ObjectError::Revoked);
+            }
+        }
+        let mut state = check.0.state.lock();
+        state.version = state.version.max(version);
+        state.is_compared = true;
+        Ok(())
+    }
+
+    fn note_keys(&self, version: KeysVersion) {
+        let mut newest = self.inner.newest_keys.lock();
+        *newest = version.max(*newest);
+    }
+}

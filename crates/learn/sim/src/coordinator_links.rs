@@ -97,7 +97,7 @@ impl Links {
     fn perhaps_again(&self, nth: usize, request: MetaRequest) {
         if !matches!(
             request,
-            MetaRequest::Change(..) | MetaRequest::RenewLease(..)
+            MetaRequest::Change(..) | MetaRequest::KeyedChange(..) | MetaRequest::RenewLease(..)
         ) {
             return;
         }
@@ -132,7 +132,10 @@ impl Links {
             (_, Ok(MetaReply::View(view))) => {
                 watching::record_view(&self.directory, view, recorder)
             }
-            (MetaRequest::Change(_, change), Ok(MetaReply::Changed(changed))) => {
+            (
+                MetaRequest::Change(_, change) | MetaRequest::KeyedChange(_, _, change),
+                Ok(MetaReply::Changed(changed)),
+            ) => {
                 recorder.note(What::Entry {
                     index: changed.index,
                     what: name_of(change).into_owned(),
@@ -149,7 +152,9 @@ impl Links {
 /// Returns a request as people see it who watch the simulation.
 fn letter_for(request: &MetaRequest) -> Letter {
     match request {
-        MetaRequest::Change(_, change) => Letter::new(name_of(change)),
+        MetaRequest::Change(_, change) | MetaRequest::KeyedChange(_, _, change) => {
+            Letter::new(name_of(change))
+        }
         MetaRequest::Lookup(name) => Letter::new(format!("where is {}?", text_of(name))),
         _ => Letter::routine("metadata"),
     }

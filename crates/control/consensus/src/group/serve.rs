@@ -5,7 +5,7 @@ use openraft::raft::TransferLeaderRequest;
 use crate::error::ReadError;
 use crate::group::Group;
 use crate::raft::peer::Peer;
-use crate::raft::slow_syncs::Follower;
+use crate::raft::slow_syncs::{ELECTING, Follower, awaits_election};
 use crate::raft::stall::HANGS;
 use crate::record::EntryId;
 use crate::wire::{MemberRequest, PeerResponse};
@@ -58,6 +58,7 @@ impl Group {
                 Err(error) => refused(&error),
             },
             MemberRequest::PreVote(candidacy) => match raft.pre_vote(candidacy.to_raft()).await {
+                Ok(_) if awaits_election(&self.inner.log) => refused(&ELECTING),
                 Ok(response) => PeerResponse::vote(&response),
                 Err(error) => refused(&error),
             },

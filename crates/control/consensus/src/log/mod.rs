@@ -78,6 +78,8 @@ pub(crate) struct Log {
     /// Locked while a job writes. If both locks are needed, this one is locked first.
     files: Mutex<Files>,
     pub(crate) holds: holds::Holds,
+    /// When the last vote became durable, and how long that took.
+    pub(crate) vote_sync: Mutex<Option<(Instant, Duration)>>,
 }
 
 #[derive(Default)]
@@ -179,6 +181,7 @@ impl Log {
             state: Mutex::new(state),
             files: Mutex::new(files),
             holds: Default::default(),
+            vote_sync: Mutex::default(),
         }))
     }
 

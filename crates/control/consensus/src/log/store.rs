@@ -11,6 +11,7 @@ use futures_util::stream;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::type_config::alias::LogIdOf;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use super::{Done, Log, closed};
 use crate::failure::Failure;
@@ -124,8 +125,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let vote = StoredVote::of(vote);
+        let begun = Instant::now();
         self.durable("saving the vote", |log, done| log.save_vote(vote, done))
-            .await
+            .await?;
+        *self.log.vote_sync.lock() = Some((Instant::now(), begun.elapsed()));
+        Ok(())
     }
 
     // The committed index is not saved. After a restart, the leader commits an entry of its own

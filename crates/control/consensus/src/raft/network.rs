@@ -21,6 +21,7 @@ use crate::raft::slow_syncs;
 use crate::raft::transfer::{self, Sender};
 use crate::raft::transport::{Transport, Unreachable};
 use crate::record::{EntryId, StoredVote};
+use crate::runtime::without_timeout;
 use crate::types::{Node, TypeConfig, Vote};
 use crate::wire::{Append, ClusterKey, MemberRequest, PeerResponse, VoteMessage};
 
@@ -211,11 +212,9 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.candidacy(
-            MemberRequest::Vote(VoteMessage::of(&request)),
-            option.hard_ttl(),
-        )
-        .await
+        let request = MemberRequest::Vote(VoteMessage::of(&request));
+        let timeout = option.hard_ttl().max(slow_syncs::MAX_TIMEOUT);
+        without_timeout(self.candidacy(request, timeout)).await
     }
 
     /// Asks the member. Openraft's default grants every pre-vote.
@@ -224,6 +223,12 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        if slow_syncs::awaits_election(&self.log) {
+            return Err(unreachable(Unreachable {
+                to: self.peer.address.clone(),
+                why: slow_syncs::ELECTING.into(),
+            }));
+        }
         self.candidacy(
             MemberRequest::PreVote(VoteMessage::of(&request)),
             option.hard_ttl(),

@@ -10,7 +10,13 @@
 //!   second holds if it has acknowledged that entry to this leader before.
 //! - **The leader waits longer for entries**, as long as the follower answers heartbeats.
 //!
-//! Limit: an election needs a sync within the election timeout.
+//! An election needs three syncs in a row before the first heartbeat: the candidate's vote, a
+//! voter's, and the winner's. Two more rules let it take longer than the election timeout:
+//!
+//! - **A candidate waits for votes** for up to [`MAX_TIMEOUT`].
+//! - **A member that has saved a vote lets that election end.** For three times as long as its
+//!   sync took, it neither requests nor grants a pre-vote. On a fast disk, this pause is over long
+//!   before the election timeout.
 
 use std::time::Duration;
 
@@ -20,7 +26,10 @@ use crate::raft::rollback::{Asked, Followers};
 use crate::wire::{Append, Appended};
 
 /// The longest timeout for entries. They can wait for two syncs, and a longer one counts as a hang.
-const MAX_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const MAX_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The reason why a pre-vote fails while [`awaits_election`] holds.
+pub(crate) const ELECTING: &str = "the last election may still wait for slow disks";
 
 /// The parts of a member that respond to its leader.
 pub(crate) struct Follower<'a> {
@@ -68,4 +77,11 @@ pub(crate) fn next_timeout(took: Duration, is_alive: bool) -> Duration {
     } else {
         Duration::ZERO
     }
+}
+
+/// Returns whether the election in which this member has last voted needs more time.
+pub(crate) fn awaits_election(log: &Log) -> bool {
+    log.vote_sync
+        .lock()
+        .is_some_and(|(ended, took)| ended.elapsed() < (took * 3).min(MAX_TIMEOUT))
 }

@@ -19,6 +19,7 @@ mod overwrites;
 mod races;
 mod servers;
 mod slow_clients;
+mod slow_elections;
 mod slow_syncs;
 mod stalled_clients;
 mod support;

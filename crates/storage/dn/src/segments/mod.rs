@@ -67,7 +67,7 @@ pub struct SegmentSizes {
     /// Size of the first one after a start. Each further one is twice as large as the one before.
     /// So a node that restarts often does not prepare much space each time.
     pub first: u64,
-    /// The largest size.
+    /// The largest size. Small disks and nodes with few chunks stay below it.
     pub largest: u64,
 }
 
@@ -105,6 +105,8 @@ pub struct Segments {
     is_full: AtomicBool,
     /// Bytes that a spare segment must leave free.
     reserve_bytes: AtomicU64,
+    /// The largest size of a segment that suits the size of the disk.
+    disk_limit: AtomicU64,
 }
 
 /// The position of the next batch.
@@ -154,6 +156,7 @@ impl Segments {
             has_failed: AtomicBool::new(false),
             is_full: AtomicBool::new(false),
             reserve_bytes: AtomicU64::new(0),
+            disk_limit: AtomicU64::new(u64::MAX),
         }
     }
 
@@ -173,6 +176,7 @@ impl Segments {
         let (disk, dir) = (&*self.disk, &self.dir);
         disk::make_dir(disk, dir).map_err(DiskError::Io)?;
         remove(disk, &dir.join(SPARE)).map_err(DiskError::Io)?;
+        self.measure_disk().map_err(DiskError::Io)?;
         let numbers = numbers(disk, dir).map_err(DiskError::Io)?;
         let is_open = |number: &&u32| disk.len(&index_path(dir, **number)).is_err();
         let open: Vec<u32> = numbers.iter().filter(is_open).copied().collect();
@@ -584,7 +588,7 @@ impl Segments {
             return self.size_while_full();
         }
         let doublings = self.begun.load(Ordering::Relaxed).min(32);
-        (self.sizes.first << doublings).min(self.sizes.largest)
+        (self.sizes().first << doublings).min(self.sizes().largest)
     }
 
     /// Starts a job that prepares the next segment or compacts one, if either is due.

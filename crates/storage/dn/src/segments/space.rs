@@ -14,7 +14,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::{SPARE, Segments, Writer, close, remove};
+use super::{SPARE, SegmentSizes, Segments, Writer, close, remove};
 use crate::error::DiskError;
 
 const BALLAST: &str = "ballast";
@@ -25,6 +25,10 @@ const MIN_SIZE: u64 = 64 << 10;
 
 /// The ballast is shortened by multiples of this: two blocks.
 const STEP: u64 = 8 << 10;
+
+/// A segment takes at most this part of its disk. Then the default reserve has room for the ballast
+/// twice, which it needs in order to grow.
+const SEGMENTS_PER_DISK: u64 = 64;
 
 impl Segments {
     /// Sets the bytes that a spare segment must leave free.
@@ -51,6 +55,23 @@ impl Segments {
         }
         if missing > 0 || self.is_full.load(Ordering::Relaxed) {
             self.begin_maintenance();
+        }
+    }
+
+    /// Limits the size of further segments by that of the disk.
+    pub(super) fn measure_disk(&self) -> io::Result<()> {
+        let share = self.disk.space(&self.dir)?.total / SEGMENTS_PER_DISK;
+        self.disk_limit
+            .store(1 << share.max(MIN_SIZE).ilog2(), Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Returns the sizes of segments on this disk.
+    pub(super) fn sizes(&self) -> SegmentSizes {
+        let limit = self.disk_limit.load(Ordering::Relaxed);
+        SegmentSizes {
+            first: self.sizes.first.min(limit),
+            largest: self.sizes.largest.min(limit),
         }
     }
 
@@ -97,10 +118,8 @@ impl Segments {
 
     /// Gives the ballast its size. It only grows if as much stays free.
     pub(super) fn restore_ballast(&self) -> io::Result<()> {
-        let wanted = self.wanted_ballast();
-        if self.ballast() > 2 * wanted.max(4 * self.size_while_full()) {
-            let file = self.disk.open(&self.dir.join(BALLAST))?;
-            file.set_len(wanted.max(4 * self.size_while_full()))?;
+        if let Some(length) = self.shorter_ballast() {
+            self.disk.open(&self.dir.join(BALLAST))?.set_len(length)?;
         }
         let (free, missing) = self.free_and_missing()?;
         if free < 2 * missing + self.size_while_full() {
@@ -110,6 +129,15 @@ impl Segments {
             tracing::info!("the disk has room again");
         }
         self.extend_ballast(missing)
+    }
+
+    /// Returns the length that is enough for the ballast, if it has more than twice as much.
+    fn shorter_ballast(&self) -> Option<u64> {
+        // Segments of an earlier version can be larger than the disk's limit.
+        let enough = self
+            .ballast_for(self.sizes.largest)
+            .max(4 * self.size_while_full());
+        (self.ballast() > 2 * enough).then_some(enough)
     }
 
     fn extend_ballast(&self, bytes: u64) -> io::Result<()> {
@@ -144,7 +172,7 @@ impl Segments {
 
     /// Returns the size of a segment while the disk is full: 1 MiB by default.
     pub(super) fn size_while_full(&self) -> u64 {
-        (self.sizes.first / 8).max(MIN_SIZE)
+        (self.sizes().first / 8).max(MIN_SIZE)
     }
 
     /// Returns whether a spare segment of this size leaves the reserve free.
@@ -162,11 +190,15 @@ impl Segments {
 
     /// Returns the size of the ballast: room for the needed bytes of a segment, and for deletes.
     fn wanted_ballast(&self) -> u64 {
+        self.ballast_for(self.sizes().largest)
+    }
+
+    fn ballast_for(&self, segment_bytes: u64) -> u64 {
         let written = self.index().map_or(0, |index| index.written());
         let small = self.size_while_full();
         if written < small {
             return 0;
         }
-        written.next_multiple_of(small).min(self.sizes.largest) + 4 * small
+        written.next_multiple_of(small).min(segment_bytes) + 4 * small
     }
 }

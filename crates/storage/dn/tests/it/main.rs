@@ -8,5 +8,6 @@ mod devices;
 mod faults;
 mod frames;
 mod generations;
+mod space;
 mod support;
 mod wire;

@@ -188,6 +188,16 @@ impl Index {
         (share(usage) * 6 >= 1000).then_some(*id)
     }
 
+    /// Returns the number of the last segment with a batch.
+    pub fn newest(&self) -> Option<u32> {
+        self.segments.keys().next_back().copied()
+    }
+
+    /// Returns the bytes of the records that count.
+    pub fn needed(&self) -> u64 {
+        self.total.needed
+    }
+
     /// Returns the bytes of all batches.
     pub fn written(&self) -> u64 {
         self.total.written

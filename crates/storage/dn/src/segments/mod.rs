@@ -570,7 +570,11 @@ impl Segments {
             names.sync().map_err(DiskError::Sync)?;
         }
 
-        let size = self.next_size();
+        // The limit may have changed since the spare segment was filled.
+        let size = match file.len() {
+            Ok(filled) if filled > 0 && !self.is_full.load(Ordering::Relaxed) => filled,
+            _ => self.next_size(),
+        };
         self.begun.fetch_add(1, Ordering::Relaxed);
         Ok(Open {
             number,
@@ -588,7 +592,7 @@ impl Segments {
             return self.size_while_full();
         }
         let doublings = self.begun.load(Ordering::Relaxed).min(32);
-        (self.sizes().first << doublings).min(self.sizes().largest)
+        (self.sizes().first << doublings).min(self.size_limit())
     }
 
     /// Starts a job that prepares the next segment or compacts one, if either is due.
@@ -626,6 +630,7 @@ impl Segments {
             Ok(())
         };
         let done = prepared
+            .and_then(|()| self.shrink())
             .and_then(|()| self.compact_all())
             .and_then(|()| self.restore_ballast().map_err(DiskError::Io));
         if let Err(DiskError::Sync(error)) = &done {

@@ -2,7 +2,7 @@
 //!
 //! A delete appends a record, and compaction writes before it removes. So both need room, and
 //! another program may have used the node's reserve. For this case there is a **ballast**: a file
-//! of zeros with room for one compaction. It grows with the segments, up to the largest one.
+//! of zeros with room for one compaction. It follows the live bytes, up to the largest one.
 //!
 //! That program may still write, and take whatever becomes free. So the ballast is only shortened
 //! when a write has failed, by little more than that write needs, and it takes back what a
@@ -14,7 +14,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::{SPARE, SegmentSizes, Segments, Writer, close, remove};
+use super::{SPARE, SegmentSizes, Segments, Writer, close, path, remove};
 use crate::error::DiskError;
 
 const BALLAST: &str = "ballast";
@@ -53,8 +53,12 @@ impl Segments {
                 tracing::warn!(%error, "failed to begin a segment on the full disk");
             }
         }
-        if missing > 0 || self.is_full.load(Ordering::Relaxed) {
+        let can_shrink = self.is_oversized() || self.shorter_ballast().is_some();
+        if missing > 0 || can_shrink || self.is_full.load(Ordering::Relaxed) {
             self.begin_maintenance();
+        } else {
+            // The last delete may have come while a job was ending.
+            self.maintain();
         }
     }
 
@@ -73,6 +77,43 @@ impl Segments {
             first: self.sizes.first.min(limit),
             largest: self.sizes.largest.min(limit),
         }
+    }
+
+    /// Returns the largest size of a segment for the present chunks: two to four times their bytes.
+    pub(super) fn size_limit(&self) -> u64 {
+        let needed = self.index().map_or(0, |index| index.needed());
+        let sizes = self.sizes();
+        (2 * needed)
+            .next_power_of_two()
+            .max(sizes.first)
+            .min(sizes.largest)
+    }
+
+    /// Returns whether the newest or the spare segment has at least twice the size of the limit.
+    fn is_oversized(&self) -> bool {
+        let limit = self.size_limit().max(self.size_while_full());
+        if limit >= self.sizes().largest || self.is_full.load(Ordering::Relaxed) {
+            return false;
+        }
+        let newest = self.index().ok().and_then(|index| index.newest());
+        let newest = newest.map(|number| path(&self.dir, number));
+        let mut files = newest.into_iter().chain([self.dir.join(SPARE)]);
+        files.any(|file| self.disk.len(&file).is_ok_and(|bytes| bytes >= 2 * limit))
+    }
+
+    /// Continues in a smaller segment after many deletes, so that the large one can be compacted.
+    pub(super) fn shrink(&self) -> Result<(), DiskError> {
+        if !self.is_oversized() {
+            return Ok(());
+        }
+        remove(&*self.disk, &self.dir.join(SPARE)).map_err(DiskError::Io)?;
+        self.prepare_spare()?;
+
+        let mut writer = self.writer.lock();
+        if let Some(open) = &mut writer.open {
+            open.size = open.end;
+        }
+        self.write_batch(&mut writer, &[])
     }
 
     /// Removes the spare segment, and closes the open one. Returns `false` if that was done before.
@@ -199,6 +240,7 @@ impl Segments {
         if written < small {
             return 0;
         }
-        written.next_multiple_of(small).min(segment_bytes) + 4 * small
+        let needed = self.index().map_or(0, |index| index.needed());
+        needed.next_multiple_of(small).min(segment_bytes) + 4 * small
     }
 }

@@ -37,6 +37,30 @@ async fn deletes_free_space_on_small_disks_without_a_reserve() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn emptied_node_returns_its_space() {
+    // A sixteenth of the default sizes.
+    let sizes = SegmentSizes {
+        first: 512 << 10,
+        largest: 8 << 20,
+    };
+    let disk = SimDisk::new(1);
+    let node = node_on(&disk, with_segments(sizes)).await;
+    let stored = fill(&node, 220).await;
+    idle(&node).await;
+    assert!(used(&disk) > 3 * sizes.largest);
+
+    for (id, token) in stored {
+        node.delete(id, token).await.unwrap();
+    }
+    idle(&node).await;
+    assert!(used(&disk) < 4 * sizes.first, "{} bytes", used(&disk));
+
+    let changes = disk.counters().changes;
+    idle(&node).await;
+    assert_eq!(disk.counters().changes, changes, "an idle node writes");
+}
+
 fn with_segments(sizes: SegmentSizes) -> Options {
     Options {
         segments: Some(sizes),

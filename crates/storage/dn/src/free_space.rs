@@ -8,6 +8,7 @@
 //! Each file also needs an inode, and many file systems have a fixed number of them. Free inodes
 //! are handled like free bytes.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use api::ChunkError;
@@ -35,6 +36,8 @@ const BLOCK_BYTES: u64 = 4096;
 pub struct FreeSpace {
     reserve: Option<u64>,
     gauge: Mutex<Gauge>,
+    /// The bytes that the last refused put needed; 0 once they are free.
+    refused_bytes: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -75,6 +78,7 @@ impl FreeSpace {
         Self {
             reserve,
             gauge: Mutex::default(),
+            refused_bytes: AtomicU64::new(0),
         }
     }
 
@@ -82,6 +86,17 @@ impl FreeSpace {
     pub fn reserve(&self, space: Space) -> u64 {
         self.reserve
             .unwrap_or_else(|| LEAST_RESERVE_BYTES.clamp(space.total / 50, space.total / 10))
+    }
+
+    /// Returns the reserve for the status. Puts stop up to one chunk above the reserve. While
+    /// the last refused one would not fit, that rest counts as reserved, so the node shows as full.
+    pub fn reported_reserve(&self, space: Space) -> u64 {
+        let reserve = self.reserve(space);
+        if space.free.saturating_sub(reserve) < self.refused_bytes.load(Ordering::Relaxed) {
+            return reserve.max(space.free);
+        }
+        self.refused_bytes.store(0, Ordering::Relaxed);
+        reserve
     }
 
     /// Returns the error for a file system with this free space.
@@ -110,6 +125,7 @@ impl FreeSpace {
         };
 
         if !self.fits(space, gauge.promised.and(cost)) {
+            self.refused_bytes.store(cost.bytes, Ordering::Relaxed);
             let free = space.free.saturating_sub(gauge.promised.bytes);
             let free_inodes = space.free_inodes.saturating_sub(gauge.promised.inodes);
             return Err(self.full(Space {

@@ -567,7 +567,7 @@ impl FilesStore {
             identity,
             free_bytes: space.free,
             total_bytes: space.total,
-            reserve_bytes: self.room.reserve(space),
+            reserve_bytes: self.room.reported_reserve(space),
             free_inodes: space.free_inodes,
             reserve_inodes: space.reserved_inodes(),
             chunks,

@@ -61,6 +61,27 @@ async fn emptied_node_returns_its_space() {
     assert_eq!(disk.counters().changes, changes, "an idle node writes");
 }
 
+#[tokio::test(start_paused = true)]
+async fn node_is_full_while_it_refuses_puts() {
+    let disk = SimDisk::new(1);
+    disk.set_capacity(1 << 20);
+    let node = node_on(
+        &disk,
+        Options {
+            segments: None,
+            ..Options::default()
+        },
+    )
+    .await;
+    let stored = fill(&node, u32::MAX).await;
+    assert!(node.status().await.unwrap().is_full());
+
+    for (id, token) in &stored[..2] {
+        node.delete(*id, *token).await.unwrap();
+    }
+    assert!(!node.status().await.unwrap().is_full());
+}
+
 fn with_segments(sizes: SegmentSizes) -> Options {
     Options {
         segments: Some(sizes),

@@ -85,7 +85,7 @@ pub use growth::grow;
 pub use identity::Identity;
 pub use log::Commits;
 pub use log::holds::LogHold;
-pub use raft::{Alone, Leadership, Transport, Unreachable};
+pub use raft::{Alone, LOST_CHANGES, Leadership, Transport, Unreachable};
 pub use recovery::{
     Merge, Replayed, Restore, RestoreError, Restored, recover, replay, restore, restore_with,
     temporary_backup,

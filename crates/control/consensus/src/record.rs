@@ -160,6 +160,11 @@ impl Members {
         }
     }
 
+    /// Returns the number of voters and learners.
+    pub(crate) fn count(&self) -> usize {
+        self.addresses.len()
+    }
+
     /// Returns all members: id, address, and `true` if it votes.
     pub(crate) fn list(&self) -> Vec<(u64, String, bool)> {
         let votes = |id| self.voters.iter().any(|voters| voters.contains(id));

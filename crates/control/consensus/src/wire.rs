@@ -75,6 +75,11 @@ pub(crate) enum MemberRequest {
     /// Like [`MemberRequest::ReadIndex`], with the last vote of the sender, which it has looked up
     /// after its reads began.
     ReadIndexWith(StoredVote),
+    /// From the leader, before a snapshot: the first entries of the terms that it has purged.
+    TermStarts {
+        ballot: StoredVote,
+        starts: Vec<EntryId>,
+    },
 }
 
 /// The hash of all rows after a log entry.
@@ -122,7 +127,7 @@ pub(crate) struct VoteMessage {
 pub(crate) enum PeerResponse {
     /// To [`Message::GetState`].
     State(MemberState),
-    /// To [`Message::Join`].
+    /// To [`Message::Join`] and [`MemberRequest::TermStarts`].
     Member,
     Append {
         appended: Appended,
@@ -187,6 +192,15 @@ impl Append {
     /// Returns `true` if there are no entries, as in a heartbeat.
     pub(crate) fn is_empty(&self) -> bool {
         self.entries.is_empty()
+    }
+
+    /// Returns all entries of the leader's log that this request names.
+    pub(crate) fn named(&self) -> impl Iterator<Item = EntryId> {
+        self.entries
+            .iter()
+            .map(|(at, ..)| *at)
+            .chain(self.previous)
+            .chain(self.commit)
     }
 
     /// Returns the last entry that a follower has after accepting this request.
@@ -282,6 +296,7 @@ pub fn name_of(request: &[u8]) -> &'static str {
             MemberRequest::Ballot => "do I lead?",
             MemberRequest::Snapshot { .. } => "snapshot",
             MemberRequest::Report { .. } => "compare",
+            MemberRequest::TermStarts { .. } => "terms",
         },
         Err(_) => "unknown",
     }

@@ -100,6 +100,7 @@ impl Checkpoints {
         let Some(upto) = self.purgeable() else {
             return Ok(());
         };
+        self.sender.prepare_purge(upto).await;
         let built = self.raft.trigger().snapshot().await;
         built.map_err(ConsensusError::raft("building a snapshot"))?;
         let covered = |metrics: &openraft::RaftMetrics<_>| {

@@ -462,6 +462,12 @@ impl Group {
             .or_else(|| self.hangs().then(|| HANGS.into()))
     }
 
+    /// Returns `true` if a rollback has ended this member's part for good. If it has changes that
+    /// the group has lost, they are in [`LOST_CHANGES`](crate::LOST_CHANGES) by then.
+    pub fn must_be_replaced(&self) -> bool {
+        self.inner.rolled_back.is_recorded()
+    }
+
     /// Waits for `work`; returns `None` as soon as the disk hangs.
     pub(crate) async fn unless_it_hangs<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let mut hangs = self.inner.hangs.subscribe();

@@ -105,12 +105,11 @@ impl Group {
         }
         let peer = self.peer(leader, address);
         let left = || deadline.saturating_duration_since(Instant::now());
-        // The vote of a member that was rolled back may be an old one.
-        let vote = self
-            .inner
-            .log
-            .vote()
-            .filter(|_| self.inner.rolled_back.why().is_none());
+        // After a rollback, its vote may be an old one, and its tables not those of the leader.
+        if let Some(why) = self.inner.rolled_back.why() {
+            return Err(ReadError::Unavailable(why));
+        }
+        let vote = self.inner.log.vote();
         let mut response = peer
             .send_request(
                 vote.map_or(MemberRequest::ReadIndex, MemberRequest::ReadIndexWith),

@@ -4,10 +4,11 @@ use openraft::raft::TransferLeaderRequest;
 
 use crate::error::ReadError;
 use crate::group::Group;
+use crate::raft::divergence::contradicts;
 use crate::raft::peer::Peer;
 use crate::raft::slow_syncs::{ELECTING, Follower, awaits_election};
 use crate::raft::stall::HANGS;
-use crate::record::EntryId;
+use crate::record::{EntryId, StoredVote};
 use crate::wire::{MemberRequest, PeerResponse};
 
 impl Group {
@@ -39,6 +40,16 @@ impl Group {
             found.map_or_else(|error| refused(&error), PeerResponse::ReadIndex)
         };
         match ask {
+            MemberRequest::Append(append) if self.has_diverged(append.ballot, append.named()) => {
+                self.withdraw().await
+            }
+            MemberRequest::TermStarts { ballot, starts } => {
+                if self.has_diverged(ballot, starts.into_iter()) {
+                    self.withdraw().await
+                } else {
+                    PeerResponse::Member
+                }
+            }
             MemberRequest::Append(append) => {
                 let follower = Follower {
                     raft,
@@ -73,10 +84,7 @@ impl Group {
             }
             MemberRequest::RolledBack(had) => {
                 let inner = &self.inner;
-                let answer = inner
-                    .rolled_back
-                    .told(had, inner.log.as_ref(), &inner.disk)
-                    .await;
+                let answer = inner.rolled_back.told(had, inner.log.as_ref()).await;
                 raft.runtime_config()
                     .elect(inner.rolled_back.why().is_none());
                 answer
@@ -107,6 +115,37 @@ impl Group {
                 }
             }
         }
+    }
+
+    /// Returns whether the leader with `ballot`, whose log has `entries`, lacks an entry that this
+    /// member has applied: see [`divergence`](crate::raft::divergence).
+    fn has_diverged(&self, ballot: StoredVote, mut entries: impl Iterator<Item = EntryId>) -> bool {
+        // The vote is read last, so it is not older than the term that has committed the entry.
+        let Some((applied, vote)) = self.inner.store.last_shared().zip(self.inner.log.vote())
+        else {
+            return false;
+        };
+        // A former leader may lack entries.
+        if ballot.term < vote.term {
+            return false;
+        }
+
+        // A lost vote can give a term two leaders, whose entries have the same ids. Only a member
+        // that returns gives way, so that the two sides cannot stop each other.
+        let is_second_leader = applied.term == ballot.term
+            && vote.node != ballot.node
+            && !self.leadership().mine
+            && self
+                .inner
+                .followers
+                .acknowledged(self.node(), vote)
+                .is_none();
+        is_second_leader || entries.any(|entry| contradicts(applied, entry))
+    }
+
+    async fn withdraw(&self) -> PeerResponse {
+        self.inner.raft.runtime_config().elect(false);
+        self.inner.rolled_back.diverged(&self.inner.store).await
     }
 
     /// Returns a connection to another member.

@@ -26,6 +26,7 @@ use crate::failure_tracking_disk::FailureTrackingDisk;
 use crate::identity::Identity;
 use crate::log::Log;
 use crate::log::store::LogStore;
+use crate::raft::divergence::Evidence;
 use crate::raft::leadership::{Leadership, Ticks, follow};
 use crate::raft::machine::{Applying, Machine, Raft};
 use crate::raft::network::Network;
@@ -49,6 +50,7 @@ impl Group {
         let tracked = FailureTrackingDisk::over(disk.clone(), failure.clone(), syncs.clone());
         let (lock, log, store) = open(&settings, &member, &tracked, &failure).await?;
         store.marks.begin(settings.compare_every);
+        let evidence = Arc::new(Evidence::new(&settings.dir, member.identity.key));
         let applied = Arc::new(Notify::new());
         let applying = Applying::default();
         let machine = Machine::new(
@@ -58,10 +60,16 @@ impl Group {
             failure.clone(),
             applied.clone(),
             applying.clone(),
+            evidence.clone(),
         );
         let log_store = LogStore::new(log.clone(), failure.clone());
         let Identity { key, node, .. } = member.identity;
-        let sender = Arc::new(Sender::new(store.clone(), log.clone(), disk.clone()));
+        let sender = Arc::new(Sender::new(
+            store.clone(),
+            log.clone(),
+            disk.clone(),
+            evidence,
+        ));
         let followers = Arc::new(Followers::default());
         let network = Network {
             transport: member.transport.clone(),
@@ -72,7 +80,7 @@ impl Group {
             me: node,
         };
 
-        let rolled_back = RolledBack::read(disk.as_ref(), &settings.dir);
+        let rolled_back = RolledBack::read(disk.clone(), clock.clone(), &settings.dir);
         let config = opening::config(&settings, rolled_back.why().is_none())?;
         let raft = Raft::new(node, Arc::new(config), network, log_store.clone(), machine).await;
         let raft = raft.map_err(ConsensusError::raft("starting"))?;
@@ -136,10 +144,21 @@ async fn open(
     failure.check_damage_marker()?;
 
     let files = open_files(settings, disk, failure).await;
-    let files = files.and_then(|files| match member.identity.key.cluster {
-        0 => opening::refuse_member(&files.2, ALONE).map(|()| files),
-        _ => Ok(files),
-    });
+    let files = match files {
+        Ok(files) if member.identity.key.cluster == 0 => {
+            opening::refuse_member(&files.2, ALONE).map(|()| files)
+        }
+        Ok((lock, log, store)) => {
+            let evidence = Evidence::new(&settings.dir, member.identity.key);
+            let files = disk.clone();
+            api::disk::run(&**disk, move || {
+                evidence.replay(&log, &store, &*files)?;
+                Ok((lock, log, store))
+            })
+            .await
+        }
+        Err(error) => Err(error),
+    };
     files.or_else(|error| {
         // If a sync failed, that error explains more than the present one.
         failure.check_poisoned()?;

@@ -15,6 +15,7 @@ use testkit::sim_disk::SimDisk;
 
 use super::*;
 use crate::log::durably;
+use crate::raft::divergence::Evidence;
 use crate::raft::network::Network;
 use crate::raft::transfer::Sender;
 use crate::raft::transport::Unreachable;
@@ -90,6 +91,7 @@ async fn entries_of_an_earlier_term_are_not_sent_with_a_later_commit() {
             inner.store.clone(),
             inner.log.clone(),
             inner.disk.clone(),
+            Arc::new(Evidence::new(group.dir(), group.key())),
         )),
         log: inner.log.clone(),
         followers: Arc::default(),

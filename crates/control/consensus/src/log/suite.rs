@@ -12,10 +12,12 @@ use tokio::sync::Notify;
 
 use super::store::LogStore;
 use crate::failure::Failure;
+use crate::raft::divergence::Evidence;
 use crate::raft::machine::{Applying, Machine};
 use crate::settings::Settings;
 use crate::tables::Store;
 use crate::types::TypeConfig;
+use crate::wire::ClusterKey;
 
 struct Builder {
     is_real: bool,
@@ -44,6 +46,13 @@ impl StoreBuilder<TypeConfig, LogStore, Machine, Option<tempfile::TempDir>> for 
         let log = super::open(&settings, &disk).unwrap();
         let store =
             Arc::new(Store::open(dir, None, 1 << 20, disk.as_ref(), failure.clone()).unwrap());
+        let evidence = Arc::new(Evidence::new(
+            dir,
+            ClusterKey {
+                cluster: 1,
+                generation: 1,
+            },
+        ));
         let machine = Machine::new(
             store,
             disk,
@@ -51,6 +60,7 @@ impl StoreBuilder<TypeConfig, LogStore, Machine, Option<tempfile::TempDir>> for 
             failure.clone(),
             Arc::new(Notify::new()),
             Applying::default(),
+            evidence,
         );
         Ok((home, LogStore::new(log, failure), machine))
     }

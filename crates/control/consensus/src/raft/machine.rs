@@ -14,6 +14,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::failure::Failure;
+use crate::raft::divergence::Evidence;
 use crate::record::{Applied, EntryId, LogEntry, RaftLogId};
 use crate::settings::Settings;
 use crate::tables::{Ready, Store};
@@ -82,6 +83,7 @@ pub(crate) struct Machine {
     /// Notified after every apply.
     applied: Arc<Notify>,
     applying: Applying,
+    evidence: Arc<Evidence>,
 }
 
 impl Machine {
@@ -92,6 +94,7 @@ impl Machine {
         failure: Failure,
         applied: Arc<Notify>,
         applying: Applying,
+        evidence: Arc<Evidence>,
     ) -> Self {
         Self {
             store,
@@ -100,6 +103,7 @@ impl Machine {
             failure,
             applied,
             applying,
+            evidence,
         }
     }
 
@@ -113,8 +117,15 @@ impl Machine {
             return Ok(());
         }
         let store = self.store.clone();
+        let files = self.disk.clone();
+        let evidence = self.evidence.clone();
         let applying = self.applying.begin();
-        let replies = disk::run(&*self.disk, move || store.apply(&entries)).await;
+        let replies = disk::run(&*self.disk, move || {
+            let replies = store.apply(&entries)?;
+            evidence.note_applied(&store, &*files);
+            Ok(replies)
+        })
+        .await;
         drop(applying);
         let replies = self.failure.noting("applying entries", replies)?;
         self.applied.notify_one();

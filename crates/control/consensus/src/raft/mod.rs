@@ -1,6 +1,7 @@
 //! The state machine and the network for openraft, and the detection of faults that openraft does
 //! not notice.
 
+pub(crate) mod divergence;
 pub(crate) mod leadership;
 pub(crate) mod machine;
 pub(crate) mod network;
@@ -13,4 +14,5 @@ pub(crate) mod transfer;
 pub(crate) mod transport;
 
 pub use leadership::Leadership;
+pub use rollback::LOST_CHANGES;
 pub use transport::{Alone, Transport, Unreachable};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::raft::rollback::Followers;
 use crate::raft::transport::{self, Transport, Unreachable};
-use crate::wire::{ClusterKey, MemberRequest, Message, PeerResponse};
+use crate::wire::{self, ClusterKey, MemberRequest, Message, PeerResponse};
 
 /// Another member.
 #[derive(Clone)]
@@ -26,17 +26,9 @@ impl Peer {
         ask: MemberRequest,
         timeout: Duration,
     ) -> Result<PeerResponse, Unreachable> {
-        let message = Message::Member {
-            key: self.key,
-            from: self.me,
-            to: self.id,
-            ask,
-        };
-
-        let found = self.transport.address_of(self.id);
-        let address = found.as_ref().unwrap_or(&self.address);
+        let (address, message) = self.envelope(ask);
         let response =
-            transport::send_request(&*self.transport, address, &message, timeout).await?;
+            transport::send_request(&*self.transport, &address, &message, timeout).await?;
         if let PeerResponse::RolledBack(why) = response {
             self.followers.lost(self.id, why.clone());
             return Err(Unreachable {
@@ -46,6 +38,31 @@ impl Peer {
         }
 
         Ok(response)
+    }
+
+    /// Sends a request that older versions refuse. Fails only if there is no response.
+    pub(crate) async fn notify(
+        &self,
+        ask: MemberRequest,
+        timeout: Duration,
+    ) -> Result<(), Unreachable> {
+        let (address, message) = self.envelope(ask);
+        self.transport
+            .call(&address, wire::encode(&message), timeout)
+            .await
+            .map(drop)
+    }
+
+    /// Returns the present address of the member, and the message for a request.
+    fn envelope(&self, ask: MemberRequest) -> (String, Message) {
+        let message = Message::Member {
+            key: self.key,
+            from: self.me,
+            to: self.id,
+            ask,
+        };
+        let found = self.transport.address_of(self.id);
+        (found.unwrap_or_else(|| self.address.clone()), message)
     }
 
     pub(crate) fn address(&self) -> &str {

@@ -12,12 +12,16 @@
 //!
 //! Limit: a leader only knows what was acknowledged to itself. If the leadership changed while the
 //! member was down, the new leader sends it the missing entries, and nothing is reported.
+//! If committed entries are lost in this way, [`divergence`](super::divergence) detects it.
 
 use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use api::clock::Clock;
 use api::disk::{self, Disk};
 use api::poison::Marker;
 use parking_lot::Mutex;
@@ -25,7 +29,12 @@ use tokio::sync::watch;
 
 use crate::log::Log;
 use crate::record::{EntryId, StoredVote};
+use crate::snapshot::Writer;
+use crate::tables::Store;
 use crate::wire::{Append, Appended, PeerResponse};
+
+/// Name of the backup that a member writes into its directory if the group has lost changes.
+pub const LOST_CHANGES: &str = "lost-changes.kvfs";
 
 /// Name of the marker file.
 const MARKER: &str = "rolled-back";
@@ -164,16 +173,24 @@ impl Asked {
 
 /// The state of this member: complete, or rolled back.
 pub(crate) struct RolledBack {
-    marker: Marker,
+    disk: Arc<dyn Disk>,
+    clock: Arc<dyn Clock>,
+    dir: PathBuf,
+    is_recorded: AtomicBool,
     why: watch::Sender<Option<String>>,
 }
 
 impl RolledBack {
     /// Reads the marker in `dir`.
-    pub(crate) fn read(disk: &dyn Disk, dir: &std::path::Path) -> Self {
-        let marker = Marker::named(dir, MARKER);
-        let why = watch::Sender::new(marker.read(disk));
-        Self { marker, why }
+    pub(crate) fn read(disk: Arc<dyn Disk>, clock: Arc<dyn Clock>, dir: &Path) -> Self {
+        let why = Marker::named(dir, MARKER).read(&*disk);
+        Self {
+            disk,
+            clock,
+            dir: dir.to_owned(),
+            is_recorded: AtomicBool::new(why.is_some()),
+            why: watch::Sender::new(why),
+        }
     }
 
     /// Returns the reason if this member was rolled back.
@@ -182,7 +199,7 @@ impl RolledBack {
     }
 
     /// Handles the leader's message that this member once acknowledged the entry `had`.
-    pub(crate) async fn told(&self, had: EntryId, log: &Log, disk: &Arc<dyn Disk>) -> PeerResponse {
+    pub(crate) async fn told(&self, had: EntryId, log: &Log) -> PeerResponse {
         let bounds = log.bounds();
         let last = bounds.last.max(bounds.purged);
         if last >= Some(had) {
@@ -199,19 +216,57 @@ impl RolledBack {
             had.index,
             last.map_or(0, |last| last.index)
         );
+        self.withdraw(why, |_| Ok(())).await
+    }
+
+    /// Saves the tables of this member, because the leader lacks some of their entries.
+    pub(crate) async fn diverged(&self, store: &Arc<Store>) -> PeerResponse {
+        let path = self.dir.join(LOST_CHANGES);
+        let why = format!(
+            "the group has lost changes up to log entry {}, because another coordinator was set \
+            back to an old copy. This one saves them in the backup {}. Keep its directory, and \
+            restore that file, or accept the loss with `kvfs coord members replace`",
+            store.applied().index(),
+            path.display()
+        );
+        let store = store.clone();
+        let now_ms = self.clock.wall_ms();
+        self.withdraw(why, move |disk| {
+            let new = path.with_added_extension("new");
+            if disk.exists(&new) {
+                disk.remove(&new)?;
+            }
+            Writer::new(store.lasting_snapshot()?, now_ms)?.save(disk, &new)?;
+            disk.rename(&new, &path)?;
+            disk.sync_dir(path.parent().unwrap_or(&path))
+        })
+        .await
+    }
+
+    /// Stops taking part at once. Writes the marker after `save` has succeeded.
+    async fn withdraw(
+        &self,
+        why: String,
+        save: impl FnOnce(&dyn Disk) -> io::Result<()> + Send + 'static,
+    ) -> PeerResponse {
         if self.why.send_replace(Some(why.clone())).is_none() {
             tracing::error!(why, "this coordinator takes no part any more");
-            let (marker, disk_of_marker, text) = (self.marker.clone(), disk.clone(), why.clone());
-            let left = disk::run(&**disk, move || {
-                marker.leave(disk_of_marker.as_ref(), &text)
-            })
-            .await;
-            if let Err(error) = left {
-                // After a restart, the leader notices it again.
-                tracing::error!(%error, "failed to write the marker");
+            let marker = Marker::named(&self.dir, MARKER);
+            let files = self.disk.clone();
+            let text = why.clone();
+            let record = move || save(&*files).and_then(|()| marker.leave(&*files, &text));
+            match disk::run(&*self.disk, record).await {
+                Ok(()) => self.is_recorded.store(true, Ordering::Release),
+                Err(error) => {
+                    tracing::error!(%error, "failed to record the rollback; a restart retries it")
+                }
             }
         }
-
         PeerResponse::RolledBack(why)
+    }
+
+    /// Returns whether the marker is durable.
+    pub(crate) fn is_recorded(&self) -> bool {
+        self.is_recorded.load(Ordering::Acquire)
     }
 }

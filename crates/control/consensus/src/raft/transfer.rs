@@ -26,6 +26,7 @@ use crate::failure::Failure;
 use crate::log::Log;
 use crate::log::holds::LogHold;
 use crate::log::store::LogStore;
+use crate::raft::divergence::Evidence;
 use crate::raft::machine::{Raft, Snapshot, SnapshotSource};
 use crate::raft::peer::Peer;
 use crate::record::{EntryId, StoredVote};
@@ -50,6 +51,7 @@ const GIVE_UP_AFTER: Duration = Duration::from_secs(300);
 pub(crate) struct Sender {
     store: Arc<Store>,
     disk: Arc<dyn Disk>,
+    evidence: Arc<Evidence>,
     transfers: AtomicU64,
     turn: tokio::sync::Mutex<()>,
     log: Arc<Log>,
@@ -64,8 +66,14 @@ struct Behind {
 }
 
 impl Sender {
-    pub(crate) fn new(store: Arc<Store>, log: Arc<Log>, disk: Arc<dyn Disk>) -> Self {
+    pub(crate) fn new(
+        store: Arc<Store>,
+        log: Arc<Log>,
+        disk: Arc<dyn Disk>,
+        evidence: Arc<Evidence>,
+    ) -> Self {
         Self {
+            evidence,
             store,
             log,
             behind: Mutex::default(),
@@ -89,6 +97,30 @@ impl Sender {
                 None => since.elapsed() < GIVE_UP_AFTER,
             }
         });
+    }
+
+    /// Keeps what later snapshots must tell about the entries up to `upto`.
+    pub(crate) async fn prepare_purge(self: &Arc<Self>, upto: u64) {
+        if self.store.last_shared().is_none() {
+            return;
+        }
+        let sender = self.clone();
+        let note = move || sender.evidence.note_terms(&sender.log, upto, &*sender.disk);
+        // The purge must go on, because it may be what frees the disk.
+        if let Err(error) = disk::run(&*self.disk, note).await {
+            tracing::warn!(%error, "failed to record the terms of purged entries");
+        }
+    }
+
+    /// Lets `peer` check that a snapshot will contain all that it has applied.
+    async fn announce(&self, peer: &Peer, ballot: StoredVote) -> io::Result<()> {
+        let evidence = self.evidence.clone();
+        let files = self.disk.clone();
+        let starts = disk::run(&*self.disk, move || Ok(evidence.term_starts(&*files))).await?;
+        let request = MemberRequest::TermStarts { ballot, starts };
+        peer.notify(request, PART_TIMEOUT)
+            .await
+            .map_err(io::Error::other)
     }
 
     /// Returns the next part of the stream; empty at its end.
@@ -123,6 +155,10 @@ pub(crate) async fn send(
     };
 
     let broken = |error: io::Error| unreachable(&error);
+    sender
+        .announce(peer, StoredVote::of(&vote))
+        .await
+        .map_err(broken)?;
     let transfer = sender.transfers.fetch_add(1, Ordering::Relaxed);
     let store = sender.store.clone();
     let rows = disk::run(&*sender.disk, move || store.lasting_snapshot()).await;

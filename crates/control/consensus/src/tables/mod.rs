@@ -34,7 +34,7 @@ use redb::{Database, Durability, ReadableDatabase, ReadableTable, WriteTransacti
 use tokio::sync::watch;
 
 use crate::failure::Failure;
-use crate::record::{Applied, Kind, LogEntry, Members, damaged, decode};
+use crate::record::{Applied, EntryId, Kind, LogEntry, Members, damaged, decode};
 use audit_log::AuditLog;
 use file::create;
 pub(crate) use file::{
@@ -384,6 +384,12 @@ impl Store {
     /// Returns the log position of the tables.
     pub(crate) fn applied(&self) -> Applied {
         self.state.lock().applied.clone()
+    }
+
+    /// Returns the last applied entry, unless this is the only member.
+    pub(crate) fn last_shared(&self) -> Option<EntryId> {
+        let applied = &self.state.lock().applied;
+        applied.last.filter(|_| applied.members.count() > 1)
     }
 
     /// Returns the smallest log position that the tables can have after a crash.

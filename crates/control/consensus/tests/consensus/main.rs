@@ -6,6 +6,7 @@ mod common;
 mod crashes;
 mod damage;
 mod disk_full;
+mod divergence;
 mod faults;
 mod group_commit;
 mod hangs;

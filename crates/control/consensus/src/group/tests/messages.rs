@@ -71,6 +71,7 @@ fn requests_keep_their_bytes() {
         MemberRequest::Report { agreed: Some(MARK) },
         MemberRequest::Ballot,
         MemberRequest::ReadIndexWith(BALLOT),
+        MemberRequest::TermStarts { ballot: BALLOT, starts: vec![ENTRY] },
     ];
     for request in examples {
         let bytes = match request {
@@ -84,6 +85,7 @@ fn requests_keep_their_bytes() {
             MemberRequest::Report { .. } => "07 0107 HASH",
             MemberRequest::Ballot => "08",
             MemberRequest::ReadIndexWith(_) => "09 030104",
+            MemberRequest::TermStarts { .. } => "0a 030104 01 0506",
         };
         check(&request, bytes);
     }

@@ -1,0 +1,154 @@
+//! Detects that the group has lost entries which this member has applied.
+//!
+//! Example: `c` is off, and `a` and `b` commit entry 9 in term 1. Both crash. `b` returns from an
+//! older disk image, and elects a leader with `c`, whose entry 9 is of term 2. Raft cannot prevent
+//! this, and only `a` can notice it.
+//!
+//! Each leader has all committed entries (Raft, §5.4), and terms never fall along a log. So an
+//! entry of the present leader that is out of order with the last applied one proves a loss. The
+//! member then saves its tables, and takes no more part (see [`rollback`](super::rollback)).
+//!
+//! Two small files keep the evidence. If one is missing or damaged, less is detected.
+//!
+//! | File | Contents | Needed because |
+//! |---|---|---|
+//! | `applied` | the last applied entry, unsynced | a crash sets the tables back to a checkpoint |
+//! | `terms` | the first entry of each purged term | a snapshot does not show its history |
+//!
+//! Limit: after a power failure, a member may not know what it applied since its last checkpoint.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use api::disk::{self, Disk, DiskFile};
+use domain::{Crc32c, codec};
+use parking_lot::Mutex;
+
+use crate::MAX_ENTRY_BYTES;
+use crate::log::Log;
+use crate::record::{EntryId, damaged};
+use crate::tables::Store;
+use crate::wire::ClusterKey;
+
+const APPLIED: &str = "applied";
+const TERMS: &str = "terms";
+
+/// The number of terms that are remembered. A guess: a stable group has a few in a month.
+const MAX_TERMS: usize = 1000;
+
+/// Returns whether no log can contain both entries.
+pub(crate) fn contradicts(one: EntryId, other: EntryId) -> bool {
+    one.term != other.term && one.term.cmp(&other.term) != one.index.cmp(&other.index)
+}
+
+/// The two files of a member. All functions block.
+pub(crate) struct Evidence {
+    dir: PathBuf,
+    key: ClusterKey,
+    applied: Mutex<Option<Box<dyn DiskFile>>>,
+}
+
+impl Evidence {
+    pub(crate) fn new(dir: &Path, key: ClusterKey) -> Self {
+        Self {
+            dir: dir.to_owned(),
+            key,
+            applied: Mutex::default(),
+        }
+    }
+
+    /// Records the position of the tables, if the group has other members.
+    pub(crate) fn note_applied(&self, store: &Store, disk: &dyn Disk) {
+        let Some(last) = store.last_shared() else {
+            return;
+        };
+        let mut file = self.applied.lock();
+        // Errors are ignored: an older position is still true, and the log reports a bad disk.
+        if file.is_none() {
+            let path = self.dir.join(APPLIED);
+            *file = disk.open(&path).or_else(|_| disk.create(&path)).ok();
+        }
+        if let Some(file) = &*file {
+            file.write_at(&self.encode(&[last]), 0).ok();
+        }
+    }
+
+    /// Applies the entries again that the tables have lost in a crash.
+    pub(crate) fn replay(&self, log: &Log, store: &Store, disk: &dyn Disk) -> io::Result<()> {
+        let Some(last) = self.read(disk, APPLIED).pop() else {
+            return Ok(());
+        };
+        // An entry can be applied before this member's own log has synced it.
+        if last.index <= store.applied().index() || entry_at(log, last.index).ok() != Some(last) {
+            return Ok(());
+        }
+        loop {
+            let next = store.applied().last.map_or(0, |it| it.index + 1);
+            let entries = log.read(next, last.index + 1, MAX_ENTRY_BYTES)?;
+            if entries.is_empty() {
+                return store.checkpoint().map(drop);
+            }
+            store.apply(&entries)?;
+        }
+    }
+
+    /// Records the terms that begin in the entries up to `upto`, before these are purged.
+    pub(crate) fn note_terms(&self, log: &Log, upto: u64, disk: &dyn Disk) -> io::Result<()> {
+        let mut known = log.bounds().purged.map_or_else(|| entry_at(log, 0), Ok)?;
+        let last = entry_at(log, upto)?;
+        if known.term == last.term {
+            return Ok(());
+        }
+
+        let mut starts = self.term_starts(disk);
+        starts.retain(|start| *start <= known);
+        while known.term < last.term {
+            // Bisect for the first entry of a later term.
+            let mut later = last;
+            while known.index + 1 < later.index {
+                let middle = entry_at(log, known.index.midpoint(later.index))?;
+                if middle.term == known.term {
+                    known = middle;
+                } else {
+                    later = middle;
+                }
+            }
+            starts.push(later);
+            known = later;
+        }
+        let newest = &starts[starts.len().saturating_sub(MAX_TERMS)..];
+        disk::replace(disk, &self.dir.join(TERMS), &self.encode(newest))
+    }
+
+    /// Returns the first entry of each term whose beginning this member has purged.
+    pub(crate) fn term_starts(&self, disk: &dyn Disk) -> Vec<EntryId> {
+        self.read(disk, TERMS)
+    }
+
+    /// Returns a checksum, a length and a record. Bytes of an earlier record may follow in a file.
+    fn encode(&self, entries: &[EntryId]) -> Vec<u8> {
+        let record = codec::encode(&(self.key, entries));
+        let head = [Crc32c::of(&record).0, record.len() as u32].map(u32::to_le_bytes);
+        [head.as_flattened(), &record].concat()
+    }
+
+    /// Returns no entries for a file that is missing, damaged, or from before a restore.
+    fn read(&self, disk: &dyn Disk, name: &str) -> Vec<EntryId> {
+        let decode = |bytes: Vec<u8>| {
+            let (crc, rest) = bytes.split_first_chunk()?;
+            let (length, rest) = rest.split_first_chunk()?;
+            let record = rest.get(..u32::from_le_bytes(*length) as usize)?;
+            let (key, entries): (ClusterKey, Vec<EntryId>) = codec::decode(record).ok()?;
+            (Crc32c::of(record).0 == u32::from_le_bytes(*crc) && key == self.key).then_some(entries)
+        };
+        disk::read(disk, &self.dir.join(name))
+            .ok()
+            .and_then(decode)
+            .unwrap_or_default()
+    }
+}
+
+fn entry_at(log: &Log, index: u64) -> io::Result<EntryId> {
+    let found = log.read(index, index + 1, 0)?.first().map(|entry| entry.at);
+    found.ok_or_else(|| damaged(format!("the log has no entry {index}")))
+}

@@ -1,0 +1,103 @@
+//! A majority that has lost committed entries, and the member that still has them.
+
+use std::path::Path;
+
+use consensus::snapshot::Reader;
+use consensus::{Group, LOST_CHANGES};
+use testkit::sim_disk::SimDisk;
+
+use crate::common::*;
+use crate::several::groups;
+use crate::test_cluster::*;
+
+#[test]
+fn member_saves_what_a_shorter_log_lacks() {
+    life(lose_entries(1, false));
+}
+
+#[test]
+fn member_saves_what_a_longer_log_lacks() {
+    life(lose_entries(8, false));
+}
+
+#[test]
+fn member_saves_what_a_snapshot_lacks() {
+    life(lose_entries(200, false));
+}
+
+#[test]
+fn member_saves_what_a_second_leader_of_its_term_lacks() {
+    life(lose_entries(8, true));
+}
+
+/// Sets two members back by five entries, and optionally by an election. They commit `later`
+/// others before the former leader returns.
+async fn lose_entries(later: usize, loses_election: bool) {
+    consensus::seed_elections(1);
+    let cluster = TestCluster::default();
+    let formations = cluster.initialized().await;
+    let groups = groups(&formations).await;
+    let all: Vec<&Group> = groups.iter().collect();
+    insist(&all, "before").await;
+    let mut images: Vec<_> = formations.iter().map(|(disk, _)| disk.image()).collect();
+
+    if loses_election {
+        let first = all[leader(&all).await];
+        first.hand_over().await;
+        until("it has handed over", || !first.leadership().mine).await;
+    }
+    for nth in 0..5 {
+        insist(&all, &format!("lost {nth}")).await;
+    }
+    // Its process is killed before a checkpoint.
+    let witness = leader(&all).await;
+    let status = all[witness].status();
+    assert!(status.checkpointed < status.applied);
+    images[witness] = formations[witness].0.image();
+    for (nth, (disk, _)) in (1..).zip(&formations) {
+        cluster.kill(nth, disk).await;
+    }
+
+    let start = async |nth: usize| {
+        let formation = cluster
+            .start(nth as u32 + 1, &images[nth], &[1, 2, 3])
+            .await;
+        formation.unwrap().joined().await.unwrap()
+    };
+    let others = [
+        &start((witness + 1) % 3).await,
+        &start((witness + 2) % 3).await,
+    ];
+    for nth in 0..later {
+        insist(&others, &format!("later {nth}")).await;
+    }
+    let leading = others[leader(&others).await];
+    until("only a long log is purged", || {
+        (leading.status().purged > status.applied) == (later > 100)
+    })
+    .await;
+
+    for _ in 0..2 {
+        let returned = start(witness).await;
+        until("it has saved its tables", || returned.must_be_replaced()).await;
+        until("the leader names the file", || {
+            leading.members()[witness]
+                .rolled_back
+                .as_ref()
+                .is_some_and(|why| why.contains(LOST_CHANGES))
+        })
+        .await;
+        assert!(returned.read().await.is_err());
+        cluster.kill(witness as u32 + 1, &images[witness]).await;
+        assert_eq!(saved_index(&images[witness]), status.applied);
+    }
+    insist(&others, "last").await;
+}
+
+/// Verifies the backup, and returns its last entry.
+fn saved_index(disk: &SimDisk) -> u64 {
+    let bytes = api::disk::read(disk, &Path::new(HOME).join(LOST_CHANGES)).unwrap();
+    let mut reader = Reader::new();
+    reader.push(&bytes, &mut |_| Ok(())).unwrap();
+    reader.finish().unwrap().header.index()
+}

@@ -32,7 +32,7 @@ oidcCaConfigMap: ""
 # and AWS_SECRET_ACCESS_KEY for the target.
 mirrors: []
 
-# An empty storageClass means the default one.
+# An empty storageClass means the default one. Later changes need the steps in kubernetes.md.
 metadata:
   size: 10Gi
   storageClass: ""
@@ -48,6 +48,26 @@ resources:
 onePerHost: true
 nodeSelector: {}
 tolerations: []
+# Spreads the servers over zones, and makes each zone a failure domain. It needs Kubernetes 1.35.
+zones: false
+# Seconds for which a stopping server still serves, until the Service has dropped it. It needs
+# Kubernetes 1.30.
+preStopSeconds: 5
+
+# Replaces the security context of all pods, which runs them as user and group 10001. OpenShift
+# chooses the user itself, and needs { runAsNonRoot: true }.
+podSecurityContext: {}
+# Further volumes of the servers, such as a Secret for KVFS_MASTER_KEY_FILE.
+extraVolumes: []
+extraVolumeMounts: []
+
+tls:
+  # A Secret with tls.crt and tls.key. The S3 port then serves only HTTPS.
+  existingSecret: ""
+  # The key of that Secret by which the Job, mirrors and Prometheus verify the certificate.
+  caKey: ca.crt
+  # A name in the certificate that leads to the Service. Default: the name of the release.
+  host: ""
 
 service:
   type: ClusterIP

@@ -24,6 +24,29 @@ storageClassName: {{ . | quote }}
 {{- end }}
 {{- end }}
 
+{{/* Helm reads numbers as floats, and would print 134217728 with an exponent. */}}
+{{- define "kvfs.text" -}}
+{{- if and (kindIs "float64" .) (eq (floor .) .) }}{{ int64 . | quote }}{{ else }}{{ quote . }}{{ end }}
+{{- end }}
+
+{{- define "kvfs.podSecurityContext" -}}
+{{- $usual := dict "runAsNonRoot" true "runAsUser" 10001 "runAsGroup" 10001 "fsGroup" 10001 }}
+{{- $always := dict "fsGroupChangePolicy" "OnRootMismatch" "seccompProfile" (dict "type" "RuntimeDefault") }}
+{{- mergeOverwrite $always (.Values.podSecurityContext | default $usual) | toJson }}
+{{- end }}
+
+{{- define "kvfs.endpoint" -}}
+{{ (.Values.tls).host | default .Release.Name }}:{{ .Values.service.port }}
+{{- end }}
+
+{{/* Clients get the CA, and not the private key. */}}
+{{- define "kvfs.caVolume" -}}
+name: ca
+secret:
+  secretName: {{ .Values.tls.existingSecret | quote }}
+  items: [{ key: {{ .Values.tls.caKey | default "ca.crt" | quote }}, path: ca.crt }]
+{{- end }}
+
 {{/* A container that runs a command as the administrator. */}}
 {{- define "kvfs.client" -}}
 image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
@@ -33,6 +56,9 @@ envFrom:
       name: {{ include "kvfs.secret" . }}
 env:
   - { name: KVFS_CLIENT, value: /apply/client.toml }
+  {{- if (.Values.tls).existingSecret }}
+  - { name: KVFS_TLS_CA, value: /ca/ca.crt }
+  {{- end }}
   - name: KVFS_ACCESS_KEY_ID
     valueFrom:
       secretKeyRef: { name: {{ include "kvfs.secret" . }}, key: KVFS_ROOT_USER }
@@ -48,4 +74,7 @@ securityContext:
     drop: [ALL]
 volumeMounts:
   - { name: apply, mountPath: /apply, readOnly: true }
+  {{- if (.Values.tls).existingSecret }}
+  - { name: ca, mountPath: /ca, readOnly: true }
+  {{- end }}
 {{- end }}

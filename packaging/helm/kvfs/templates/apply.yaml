@@ -7,7 +7,7 @@ data:
   store.toml: {{ .Values.apply | quote }}
   # Only a client file can name the region. It must have a URL key, which these commands do not use.
   client.toml: |
-    endpoint = "{{ .Release.Name }}:{{ .Values.service.port }}"
+    endpoint = "{{ include "kvfs.endpoint" . }}"
     region = {{ (.Values.env).KVFS_S3_REGION | default "us-east-1" | quote }}
     kid = "unused"
     secret = "unused"
@@ -33,12 +33,7 @@ spec:
       # A Service named kvfs would set variables that begin with KVFS_.
       enableServiceLinks: false
       automountServiceAccountToken: false
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 10001
-        runAsGroup: 10001
-        seccompProfile:
-          type: RuntimeDefault
+      securityContext: {{ include "kvfs.podSecurityContext" $ }}
       imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
       nodeSelector: {{ toJson .Values.nodeSelector }}
       tolerations: {{ toJson .Values.tolerations }}
@@ -55,4 +50,7 @@ spec:
         - name: apply
           configMap:
             name: {{ .Release.Name }}-apply
+        {{- if (.Values.tls).existingSecret }}
+        - {{- include "kvfs.caVolume" . | nindent 10 }}
+        {{- end }}
 {{- end }}

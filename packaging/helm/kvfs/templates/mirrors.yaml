@@ -22,7 +22,7 @@ spec:
       terminationGracePeriodSeconds: 1
       enableServiceLinks: false
       automountServiceAccountToken: false
-      securityContext: { runAsNonRoot: true, runAsUser: 10001, runAsGroup: 10001, seccompProfile: { type: RuntimeDefault } }
+      securityContext: {{ include "kvfs.podSecurityContext" $ }}
       imagePullSecrets: {{ toJson $.Values.imagePullSecrets }}
       nodeSelector: {{ toJson $.Values.nodeSelector }}
       tolerations: {{ toJson $.Values.tolerations }}
@@ -32,11 +32,20 @@ spec:
           imagePullPolicy: {{ $.Values.image.pullPolicy }}
           args: {{ toJson (concat (list "mirror" "--from" (required "each mirror needs `from`" .from) "--to" (required "each mirror needs `to`" .to)) (.args | default list)) }}
           env:
-            - { name: KVFS_ENDPOINT, value: "{{ $.Release.Name }}:{{ $.Values.service.port }}" }
+            - { name: KVFS_ENDPOINT, value: {{ include "kvfs.endpoint" $ | quote }} }
+            {{- if ($.Values.tls).existingSecret }}
+            - { name: KVFS_TLS_CA, value: /ca/ca.crt }
+            {{- end }}
           envFrom:
             - secretRef:
                 name: {{ required "each mirror needs an existingSecret" .existingSecret }}
           resources:
             requests: { cpu: 50m, memory: 128Mi }
           securityContext: { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: { drop: [ALL] } }
+      {{- if ($.Values.tls).existingSecret }}
+          volumeMounts:
+            - { name: ca, mountPath: /ca, readOnly: true }
+      volumes:
+        - {{- include "kvfs.caVolume" $ | nindent 10 }}
+      {{- end }}
 {{- end }}

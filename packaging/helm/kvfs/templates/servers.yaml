@@ -1,3 +1,6 @@
+{{- $tls := (.Values.tls).existingSecret }}
+{{- $scheme := empty $tls | ternary "HTTP" "HTTPS" }}
+{{- $preStop := hasKey .Values "preStopSeconds" | ternary .Values.preStopSeconds 5 | int }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -19,14 +22,8 @@ spec:
       # A Service named kvfs would set variables that begin with KVFS_.
       enableServiceLinks: false
       automountServiceAccountToken: false
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 10001
-        runAsGroup: 10001
-        fsGroup: 10001
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile:
-          type: RuntimeDefault
+      securityContext: {{ include "kvfs.podSecurityContext" $ }}
+      terminationGracePeriodSeconds: {{ add 30 $preStop }}
       imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
       nodeSelector: {{ toJson .Values.nodeSelector }}
       tolerations: {{ toJson .Values.tolerations }}
@@ -37,6 +34,17 @@ spec:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
                 matchLabels: {{- include "kvfs.selector" . | nindent 18 }}
+      {{- end }}
+      {{- if .Values.zones }}
+      {{- if semverCompare "<1.35-0" .Capabilities.KubeVersion.Version }}
+      {{- fail "zones needs Kubernetes 1.35, which tells a pod its zone" }}
+      {{- end }}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: DoNotSchedule
+          labelSelector:
+            matchLabels: {{- include "kvfs.selector" . | nindent 14 }}
       {{- end }}
       containers:
         - name: kvfs
@@ -61,22 +69,35 @@ spec:
             {{- if .Values.oidcCaConfigMap }}
             - { name: KVFS_OIDC_CA_FILE, value: /oidc/ca.crt }
             {{- end }}
+            {{- if $tls }}
+            - { name: KVFS_TLS_DIR, value: /tls }
+            {{- end }}
+            {{- if .Values.zones }}
+            - name: KVFS_DOMAIN
+              valueFrom:
+                fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" }
+            {{- end }}
             {{- range $name, $value := .Values.env }}
             - name: {{ $name }}
-              value: {{ $value | quote }}
+              value: {{ include "kvfs.text" $value }}
             {{- end }}
           ports:
             - { name: s3, containerPort: 9000 }
             - { name: cluster, containerPort: 9002 }
+          {{- if and $preStop (semverCompare ">=1.30-0" .Capabilities.KubeVersion.Version) }}
+          lifecycle:
+            preStop:
+              sleep: { seconds: {{ $preStop }} }
+          {{- end }}
           startupProbe:
-            httpGet: { path: /healthz, port: s3 }
+            httpGet: { path: /healthz, port: s3, scheme: {{ $scheme }} }
             periodSeconds: 2
             failureThreshold: 300
           livenessProbe:
-            httpGet: { path: /healthz, port: s3 }
+            httpGet: { path: /healthz, port: s3, scheme: {{ $scheme }} }
             timeoutSeconds: 5
           readinessProbe:
-            httpGet: { path: /v1/health/serving, port: s3 }
+            httpGet: { path: /v1/health/serving, port: s3, scheme: {{ $scheme }} }
             periodSeconds: 3
           resources: {{ toJson .Values.resources }}
           securityContext:
@@ -89,13 +110,28 @@ spec:
             {{- range until (int .Values.disks.count) }}
             - { name: disk-{{ . }}, mountPath: /disks/{{ . }} }
             {{- end }}
-      {{- with .Values.oidcCaConfigMap }}
+            - { name: tmp, mountPath: /tmp }
+            {{- if .Values.oidcCaConfigMap }}
             - { name: oidc, mountPath: /oidc, readOnly: true }
+            {{- end }}
+            {{- if $tls }}
+            - { name: tls, mountPath: /tls, readOnly: true }
+            {{- end }}
+            {{- range .Values.extraVolumeMounts }}
+            - {{ toJson . }}
+            {{- end }}
       volumes:
-        - name: oidc
-          configMap:
-            name: {{ . | quote }}
-      {{- end }}
+        # `kvfs fsck` unpacks a backup there.
+        - { name: tmp, emptyDir: {} }
+        {{- with .Values.oidcCaConfigMap }}
+        - { name: oidc, configMap: { name: {{ quote . }} } }
+        {{- end }}
+        {{- with $tls }}
+        - { name: tls, secret: { secretName: {{ quote . }} } }
+        {{- end }}
+        {{- range .Values.extraVolumes }}
+        - {{ toJson . }}
+        {{- end }}
   volumeClaimTemplates:
     - metadata:
         name: metadata

@@ -26,7 +26,12 @@ apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
   name: {{ .Release.Name }}
-  annotations: {{ toJson .Values.ingress.annotations }}
+  {{- /* By default, ingress-nginx refuses bodies above 1 MiB, and buffers the others. */}}
+  {{- $usual := dict "nginx.ingress.kubernetes.io/proxy-body-size" "0" "nginx.ingress.kubernetes.io/proxy-request-buffering" "off" }}
+  {{- if (.Values.tls).existingSecret }}
+  {{- $_ := set $usual "nginx.ingress.kubernetes.io/backend-protocol" "HTTPS" }}
+  {{- end }}
+  annotations: {{ mergeOverwrite $usual (.Values.ingress.annotations | default dict) | toJson }}
 spec:
   {{- with .Values.ingress.className }}
   ingressClassName: {{ . | quote }}
@@ -58,6 +63,13 @@ spec:
     matchLabels: {{- include "kvfs.selector" . | nindent 6 }}
   endpoints:
     - port: s3
+      {{- if (.Values.tls).existingSecret }}
+      scheme: https
+      tlsConfig:
+        serverName: {{ .Values.tls.host | default .Release.Name | quote }}
+        ca:
+          secret: { name: {{ quote .Values.tls.existingSecret }}, key: {{ .Values.tls.caKey | default "ca.crt" | quote }} }
+      {{- end }}
       authorization:
         credentials:
           name: {{ include "kvfs.secret" . }}

@@ -214,6 +214,10 @@ pub fn sections() -> Vec<Section> {
             |_| run(programs::script("three_servers.py namespaces")),
         )
         .needs(&[Need::Python("boto3"), Need::Namespaces, Need::Program("ip")]),
+        Section::long("chart", "what the values of the chart render", |_| {
+            run(programs::script("chart.py"))
+        })
+        .needs(&[Need::Program("helm")]),
         Section::long(
             "helm",
             "the chart in an API server, and its pods as processes, as root",

@@ -25,7 +25,8 @@ const INHERITED: [&str; 4] = ["PATH", "GARAGE", "MINIO", "TOFU_PLUGINS"];
 const PORTS: usize = 100;
 
 /// Scripts that start their own stores, or test a command and not the cluster. They get one server.
-const WITH_OWN_STORES: [&str; 9] = [
+const WITH_OWN_STORES: [&str; 10] = [
+    "chart.py",
     "container_users.py",
     "container_volumes.py",
     "encryption.py",

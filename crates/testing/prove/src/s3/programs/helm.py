@@ -48,7 +48,7 @@ def ask(path, document=None, method=None):
 def prepare(pod, container):
     """Returns the arguments and variables of a container. Its ConfigMaps become directories below this one."""
     places = {}
-    for volume in pod.get("volumes", []):
+    for volume in (it for it in pod.get("volumes", []) if "configMap" in it):
         (mount,) = (it["mountPath"] for it in container["volumeMounts"] if it["name"] == volume["name"])
         places[mount] = pathlib.Path(f"volume-{volume['name']}").absolute()
         places[mount].mkdir(exist_ok=True)

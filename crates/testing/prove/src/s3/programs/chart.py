@@ -1,0 +1,40 @@
+"""Renders the chart with several values, and checks the manifests."""
+import json
+import os
+import subprocess
+
+CHART = os.path.join(os.environ["MANUAL"], "../packaging/helm/kvfs")
+EVERYTHING = {
+    "existingSecret": "secret",
+    "apply": "[buckets.logs]",
+    "mirrors": [{"name": "a", "from": "s3://a", "to": "https://s3.test/a", "existingSecret": "mirror"}],
+    "ingress": {"enabled": True, "host": "s3.test"},
+    "serviceMonitor": {"enabled": True},
+}
+TLS = {"tls": {"existingSecret": "certificate"}}
+MASTER_KEY = {"extraVolumes": [{"name": "master", "secret": {"secretName": "key"}}], "extraVolumeMounts": [{"name": "master", "mountPath": "/key"}]}
+
+
+def render(values, version):
+    command = ["helm", "template", "kvfs", CHART, "--kube-version", version, "--values", "-"]
+    return subprocess.run(command, input=json.dumps(EVERYTHING | values), capture_output=True, text=True, check=False)
+
+
+for values, version, counts in [
+    ({}, "1.30.0", {"preStop": 1, "mountPath: /tmp": 1, 'proxy-body-size":"0"': 1, '"runAsUser":10001': 3, "HTTPS": 0}),
+    ({}, "1.29.0", {"preStop": 0}),
+    ({"env": {"A": 134217728, "B": 0.5, "C": False, "D": "4+2"}}, "1.35.0", {'"134217728"': 1, '"0.5"': 1, '"false"': 1, '"4+2"': 1}),
+    ({"podSecurityContext": {"runAsNonRoot": True}}, "1.35.0", {"10001": 0, "RuntimeDefault": 3}),
+    (TLS, "1.35.0", {"scheme: HTTPS": 3, "KVFS_TLS_DIR": 1, "KVFS_TLS_CA": 3, "backend-protocol": 1, "tlsConfig": 1}),
+    (MASTER_KEY, "1.35.0", {'"name":"master"': 2}),
+    ({"zones": True}, "1.35.0", {"topologySpreadConstraints": 1, "KVFS_DOMAIN": 1}),
+]:
+    done = render(values, version)
+    assert done.returncode == 0, done.stderr
+    found = {text: done.stdout.count(text) for text in counts}
+    assert found == counts, (values, found)
+
+for values, word in [({"replica": 5}, "replica"), ({"disks": {"count": "two"}}, "count"), ({"zones": True}, "1.35")]:
+    done = render(values, "1.34.0")
+    assert done.returncode != 0 and word in done.stderr, done
+print("the chart renders its values, and refuses wrong ones")

@@ -29,6 +29,7 @@ mod preflight;
 mod recovery;
 mod registration;
 mod report;
+mod rollback;
 mod seed;
 mod serving;
 mod start;

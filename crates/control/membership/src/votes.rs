@@ -130,7 +130,9 @@ impl Votes<'_> {
                 return Some("its vote still belongs to its former data directory");
             }
             if member.rolled_back.is_some() {
-                return Some("its metadata were rolled back");
+                return Some(
+                    "its metadata differ after a rollback, and it is about to replace them",
+                );
             }
             if !member.leader && member.lag.is_none_or(|lag| lag > CLOSE) {
                 return Some("its metadata have not caught up");

@@ -35,7 +35,7 @@ pub fn install(home: &DataDir, clock: &dyn Clock) -> Result<()> {
             let time = domain::timestamp::stamp(clock.wall_ms());
             let kept = meta.with_extension(format!("before-{time}"));
             home.disk.rename(&meta, &kept)?;
-            tracing::warn!(path = %kept.display(), "kept the metadata from before the recovery");
+            tracing::warn!(path = %kept.display(), "kept the former metadata");
         }
         home.disk.rename(&next, &meta)?;
         home.disk.sync_dir(&home.path)
@@ -57,8 +57,8 @@ pub fn notes(home: &DataDir) -> impl Iterator<Item = String> {
         .filter(|it| it.starts_with("meta.before-"))
         .map(|name| {
             format!(
-                "a recovery has replaced its metadata; changes that only this server had are \
-                left in {}",
+                "a recovery or a rollback has replaced its metadata; changes that only this \
+                server had are left in {}",
                 home.path.join(name).display()
             )
         })

@@ -21,7 +21,9 @@ use super::ports::{self, Routers, UnreadyReason};
 use super::recovery::Recovery;
 use super::serving::Serving;
 use super::state::State;
-use super::{admin, calls, check, keys, mounts, next_metadata, preflight, report, status};
+use super::{
+    admin, calls, check, keys, mounts, next_metadata, preflight, report, rollback, status,
+};
 use crate::config::{ClusterConfig, Member};
 use crate::coordinator_mode::{self, CoordinatorMode};
 use crate::data_dir::DataDir;
@@ -281,6 +283,8 @@ impl Listening {
             "leadership",
             state.clone().move_leadership(state.answers.subscribe()),
         );
+        let rejoin = rollback::rejoin(state.clone(), coordinator.group().clone());
+        process.loops.spawn("rollback", rejoin);
         Ok(process.until_failed().await)
     }
 }

@@ -17,6 +17,7 @@ mod operations;
 mod overheads;
 mod overwrites;
 mod races;
+mod rollbacks;
 mod servers;
 mod slow_clients;
 mod slow_elections;

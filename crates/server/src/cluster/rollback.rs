@@ -1,0 +1,56 @@
+//! Gives a server its vote back after a rollback has ended the part of its coordinator.
+//!
+//! That coordinator must never vote again under its id. So the server moves its metadata aside and
+//! starts again. The leader then replaces the member, as after the loss of a data directory.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::endpoints::STATUS;
+use consensus::Group;
+
+use super::next_metadata;
+use super::state::State;
+
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// The cluster must work for this many looks in a row. Meanwhile its leader probes the disks of
+/// this server, which may prove that the cluster's metadata are the outdated ones.
+const LOOKS: u32 = 5;
+
+/// Waits until `group` must be replaced and the other servers work without it. Then restarts.
+pub async fn rejoin(state: Arc<State>, group: Group) {
+    let mut looks = 0;
+    loop {
+        tokio::time::sleep(LOOK_EVERY).await;
+        looks = if group.must_be_replaced() && others_work(&state).await {
+            looks + 1
+        } else {
+            0
+        };
+        if looks < LOOKS {
+            continue;
+        }
+
+        tracing::warn!("joining the cluster again with empty metadata, after a rollback");
+        match next_metadata::prepare(&state.home, None) {
+            Ok(()) => return state.restart.cancel(),
+            Err(error) => tracing::warn!("failed to prepare empty metadata, will retry: {error:#}"),
+        }
+    }
+}
+
+/// Returns `false` if `kvfs cluster recover` may need the metadata of this server.
+async fn others_work(state: &State) -> bool {
+    let has_leader = state
+        .reports()
+        .iter()
+        .any(|(name, report)| *name != state.name && report.leads);
+    has_leader
+        && state
+            .leader
+            .admin()
+            .fetch(&STATUS)
+            .await
+            .is_ok_and(|it| it.outdated.is_none())
+}

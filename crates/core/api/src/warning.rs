@@ -138,6 +138,8 @@ pub enum WarningCode {
     ClockSkew,
     /// An erasure coding scheme needs more disks or failure domains than the store has.
     SchemeMisfit,
+    /// A server has a backup with acknowledged changes that the cluster has lost in a rollback.
+    ChangesLost,
     /// A kind that only a later version knows.
     #[serde(other)]
     Unknown,
@@ -145,7 +147,7 @@ pub enum WarningCode {
 
 impl WarningCode {
     /// All kinds that this version reports, with their names in JSON and metrics.
-    pub const ALL: [(Self, &str); 24] = [
+    pub const ALL: [(Self, &str); 25] = [
         (Self::CoordinatorDown, "coordinator-down"),
         (Self::CoordinatorFull, "coordinator-full"),
         (Self::CoordinatorDiffers, "coordinator-differs"),
@@ -170,5 +172,6 @@ impl WarningCode {
         (Self::DiskUnused, "disk-unused"),
         (Self::ClockSkew, "clock-skew"),
         (Self::SchemeMisfit, "scheme-misfit"),
+        (Self::ChangesLost, "changes-lost"),
     ];
 }

@@ -12,7 +12,7 @@ use tokio::time::MissedTickBehavior;
 
 use super::links::{self, Links};
 use super::state::State;
-use super::{next_metadata, preflight};
+use super::{next_metadata, preflight, rollback};
 
 /// Greets the other servers every second. Returns when the server must start again, and fails if it
 /// must not serve.
@@ -250,7 +250,11 @@ fn own_notices(state: &State, has_peers: bool) -> Notices {
         )
     };
     Notices {
-        warnings: problems.into_iter().map(warning).collect(),
+        warnings: problems
+            .into_iter()
+            .map(warning)
+            .chain(rollback::warnings(state))
+            .collect(),
         notes: state
             .notices
             .iter()

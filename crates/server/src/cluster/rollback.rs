@@ -3,14 +3,17 @@
 //! That coordinator must never vote again under its id. So the server moves its metadata aside and
 //! starts again. The leader then replaces the member, as after the loss of a data directory.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use api::endpoints::STATUS;
-use consensus::Group;
+use api::warning::{Step, Warning, WarningCode};
+use consensus::{Group, LOST_CHANGES};
 
 use super::next_metadata;
 use super::state::State;
+use crate::data_dir::DataDir;
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
@@ -38,6 +41,30 @@ pub async fn rejoin(state: Arc<State>, group: Group) {
             Err(error) => tracing::warn!("failed to prepare empty metadata, will retry: {error:#}"),
         }
     }
+}
+
+/// Returns the backups in which former coordinators of this server have saved lost changes.
+pub fn lost_changes(home: &DataDir) -> Vec<PathBuf> {
+    // A new server has no data directory yet.
+    let names = home.disk.list(&home.path).unwrap_or_default().into_iter();
+    names
+        .filter(|name| name.starts_with("meta.before-"))
+        .map(|name| home.path.join(name).join(LOST_CHANGES))
+        .filter(|path| home.disk.exists(path))
+        .collect()
+}
+
+/// Returns a warning for each of those backups, until an operator removes it.
+pub fn warnings(state: &State) -> impl Iterator<Item = Warning> {
+    let kept = state
+        .lost_changes
+        .iter()
+        .filter(|path| state.home.disk.exists(path));
+    kept.map(|path| {
+let problem = "the cluster has lost acknowledged changes, because a server was set back \
+                       to an old copy";
+let step = Step::by_hand(format!("{} has them in the backup {}. Restore it, or remove it to accept the loss", state.name, path.display()));
+Warning::new(WarningCode::ChangesLost, &state.name, problem).then(step) })
 }
 
 /// Returns `false` if `kvfs cluster recover` may need the metadata of this server.

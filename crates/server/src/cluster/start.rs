@@ -131,6 +131,7 @@ impl Listening {
                 .chain(next_metadata::notes(&home))
                 .collect(),
             warnings: Mutex::new(config.warnings.clone()),
+            lost_changes: rollback::lost_changes(&home),
             restart: CancellationToken::new(),
             settings: settings.clone(),
             gateway: config.gateway.clone().context("a server needs a gateway")?,

@@ -66,6 +66,8 @@ pub struct State {
     pub notices: Vec<String>,
     /// Problems that the start has found, for the status.
     pub warnings: Mutex<Vec<String>>,
+    /// The backups with lost changes that the start has found.
+    pub lost_changes: Vec<std::path::PathBuf>,
     /// Cancelled when the server must start again.
     pub restart: CancellationToken,
 }

@@ -3,7 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use api::Disk;
-use consensus::Group;
+use api::endpoints::STATUS;
+use api::warning::WarningCode;
+use consensus::{Group, LOST_CHANGES};
 use http::Method;
 use sim::cluster::{Cluster, on_one_thread};
 use sim::configs::SERVER_DIR;
@@ -37,6 +39,42 @@ fn server_with_old_metadata_gets_its_vote_back() {
                 .is_ok()
         })
         .await;
+    });
+}
+
+#[test]
+fn status_warns_of_lost_changes_until_their_backup_is_removed() {
+    on_one_thread(async {
+        let (cluster, [witness, old, off]) = start().await;
+        let member = group(&cluster, witness).node();
+        cluster.kill(Server(off));
+        let copy = copy_metadata(&cluster, old);
+        put(&cluster, witness, "lost").await;
+
+        cluster.kill(Server(witness));
+        cluster.kill(Server(old));
+        set_back(&cluster, old, copy);
+        cluster.boot_all(&[old, off].map(Server)).await.unwrap();
+        cluster.spawn(Server(witness)).unwrap();
+        until_replaced(&cluster, off, member).await;
+
+        let disk = cluster.power().disk(Server(witness));
+        let file = disk
+            .files()
+            .into_iter()
+            .find(|it| it.ends_with(LOST_CHANGES))
+            .unwrap();
+        let client = ServerClient::new(&cluster, off);
+        let status = async || client.admin().fetch(&STATUS).await.unwrap();
+        let warns = async || {
+            status().await.warnings.iter().any(|it| {
+                it.code == WarningCode::ChangesLost && it.text.contains(file.to_str().unwrap())
+            })
+        };
+        until("the status warns", &warns).await;
+
+        disk.remove(&file).unwrap();
+        until("the warning ends", async || !warns().await).await;
     });
 }
 

@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 
 use crate::backups::{log_backups, node_backups, rehearsal};
 use crate::core::{Core, Repair};
-use crate::deletion::{gc, trim};
+use crate::deletion::{gc, lost_changes, trim};
 use crate::health::margin;
 use crate::nodes::heartbeat;
 use crate::repair::{audit, convert, damaged_objects, reconcile, scan, scrub};
@@ -109,6 +109,7 @@ async fn lead(core: &Arc<Core>, term: u64) {
     ));
     loops.spawn(essential("rehearsals", rehearsal::run(core.clone())));
     loops.spawn(essential("trimming feeds", trim::run(core.clone())));
+    loops.spawn(essential("lost changes", lost_changes::run(core.clone())));
     loops.spawn(essential("level", raise_level(core.clone())));
     loops.spawn(essential("events", events::run(core.clone())));
     loops.spawn(essential("usage", usage::run(core.clone())));

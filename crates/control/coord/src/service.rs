@@ -1,6 +1,6 @@
 //! The coordinator as others use it, and how its loops start and stop.
 
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use api::admin::ClusterStatus;
@@ -80,6 +80,7 @@ impl Coordinator {
                 known_layout: Mutex::default(),
                 backups: Backups::default(),
                 full: AtomicBool::new(false),
+                has_lost_changes: AtomicBool::new(false),
 
                 gateway_reports: GatewayReports::default(),
             });
@@ -151,6 +152,11 @@ impl Coordinator {
     /// Returns the other voters that could serve in the place of this leader.
     pub fn successors(&self) -> Vec<consensus::MemberStatus> {
         self.core.successors()
+    }
+
+    /// Says whether a server has a backup with lost changes. Then the leader holds deletes.
+    pub fn set_lost_changes(&self, exist: bool) {
+        self.core.has_lost_changes.store(exist, Ordering::Relaxed);
     }
 
     /// Collects garbage now, and returns what was done.

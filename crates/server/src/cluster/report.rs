@@ -51,6 +51,14 @@ pub async fn greet(state: Arc<State>) -> Result<()> {
             tracing::warn!("the addresses of the other servers were not saved: {error:#}");
         }
         remember_mounts(&state);
+        if let Some(coordinator) = state.leader.own() {
+            let warnings = all_notices(&state).warnings;
+            coordinator.set_lost_changes(
+                warnings
+                    .iter()
+                    .any(|it| it.code == WarningCode::ChangesLost),
+            );
+        }
     }
 }
 

@@ -61,10 +61,15 @@ pub fn warnings(state: &State) -> impl Iterator<Item = Warning> {
         .iter()
         .filter(|path| state.home.disk.exists(path));
     kept.map(|path| {
-let problem = "the cluster has lost acknowledged changes, because a server was set back \
+        let problem = "the cluster has lost acknowledged changes, because a server was set back \
                        to an old copy";
-let step = Step::by_hand(format!("{} has them in the backup {}. Restore it, or remove it to accept the loss", state.name, path.display()));
-Warning::new(WarningCode::ChangesLost, &state.name, problem).then(step) })
+        let step = Step::by_hand(format!(
+            "{} has them in the backup {}. Restore it, or remove it to accept the loss",
+            state.name,
+            path.display()
+        ));
+        Warning::new(WarningCode::ChangesLost, &state.name, problem).then(step)
+    })
 }
 
 /// Returns `false` if `kvfs cluster recover` may need the metadata of this server.

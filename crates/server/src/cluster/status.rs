@@ -98,7 +98,7 @@ fn describe(state: &State, mut survey: Survey) -> ClusterStatus {
     let notices = report::all_notices(state);
     status.warnings = [advice.warnings(), notices.warnings, status.warnings].concat();
     status.warnings.sort_by_key(|it| match it.code {
-        WarningCode::ServerConflict | WarningCode::ChangesLeftOut => 0,
+        WarningCode::ServerConflict | WarningCode::ChangesLeftOut | WarningCode::ChangesLost => 0,
         WarningCode::SchemeMisfit | WarningCode::SecretUnconfirmed => 2,
         _ => 1,
     });

@@ -196,6 +196,8 @@ pub(crate) struct Core {
     pub backups: Backups,
     /// Whether the disk is nearly full. Then changes that add rows are refused.
     pub full: AtomicBool,
+    /// Whether a server has a backup with changes that a rollback has lost.
+    pub has_lost_changes: AtomicBool,
     /// Reports of gateways about data nodes.
     pub gateway_reports: GatewayReports,
 }

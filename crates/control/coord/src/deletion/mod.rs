@@ -2,6 +2,7 @@
 
 pub(crate) mod delete_protocol;
 pub(crate) mod gc;
+pub(crate) mod lost_changes;
 pub(crate) mod references;
 pub(crate) mod release;
 pub(crate) mod trim;

@@ -72,6 +72,7 @@ fn status_warns_of_lost_changes_until_their_backup_is_removed() {
             })
         };
         until("the status warns", &warns).await;
+        assert!(status().await.hold_deletes.is_some());
 
         disk.remove(&file).unwrap();
         until("the warning ends", async || !warns().await).await;

@@ -1,0 +1,49 @@
+//! Holds deletes while a coordinator has a backup with changes that the group has lost.
+//!
+//! The chunks of those changes have no records here. An audit would delete them, and the backup
+//! could then restore only their names.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use api::MetaError;
+
+use meta::{Command, query};
+
+use crate::core::Core;
+
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// Runs until it is dropped.
+pub(crate) async fn run(core: Arc<Core>) {
+    loop {
+        tokio::time::sleep(LOOK_EVERY).await;
+        if has_backup(&core)
+            && let Err(error) = hold_deletes(&core).await
+        {
+            tracing::warn!(%error, "failed to hold deletes after a rollback, will retry");
+        }
+    }
+}
+
+/// A member names its backup until it is replaced. From then on, its server does.
+fn has_backup(core: &Core) -> bool {
+    let mut reasons = core
+        .group
+        .members()
+        .into_iter()
+        .filter_map(|it| it.rolled_back);
+    reasons.any(|why| why.contains(consensus::LOST_CHANGES))
+        || core.has_lost_changes.load(Ordering::Relaxed)
+}
+
+async fn hold_deletes(core: &Core) -> Result<(), MetaError> {
+    let cluster = query::cluster(&core.read().await?)?;
+    if cluster.is_some_and(|it| it.hold_deletes.is_none()) {
+        let reason = Some("a rollback has lost changes, whose backup needs their chunks".into());
+        core.propose_in_term(Command::HoldDeletes { reason })
+            .await?;
+    }
+    Ok(())
+}

@@ -6,6 +6,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use bootstrap::settings::Reader;
@@ -13,6 +14,9 @@ use bootstrap::tls::{ClientFiles, ServerFiles, ServerTls};
 use cli::link::{Link, pair};
 use server::Platform;
 use tokio::signal::unix::{SignalKind, signal};
+
+/// Time between two looks at the files. A kubelet replaces them without a signal.
+const LOOK_EVERY: Duration = Duration::from_secs(5);
 
 /// The TLS files of a process.
 #[derive(Clone, Debug, Default)]
@@ -44,8 +48,8 @@ pub struct Links {
 }
 
 impl Tls {
-    /// Loads the files, and loads them again at each SIGHUP. New connections then use the new
-    /// files. Invalid files are ignored with an error.
+    /// Loads the files, and loads them again when they change and at each SIGHUP. New connections
+    /// then use the new files. Invalid files are ignored with an error.
     pub fn open(files: &TlsFiles) -> Result<Self> {
         let server = files.server.clone().map(ServerTls::open).transpose();
         let server = server
@@ -59,7 +63,7 @@ impl Tls {
             server,
             links: Links { nodes, coords },
         };
-        tls.clone().reload_on_hangup()?;
+        tls.clone().keep_current()?;
         Ok(tls)
     }
 
@@ -73,15 +77,31 @@ impl Tls {
         }
     }
 
-    fn reload_on_hangup(self) -> Result<()> {
+    fn keep_current(self) -> Result<()> {
         // Also without files: a supervisor sends the signal without knowing the settings.
         let mut hangup = signal(SignalKind::hangup())?;
         tokio::spawn(async move {
-            while hangup.recv().await.is_some() {
-                self.reload();
+            loop {
+                let is_asked = tokio::select! {
+                                    Some(()) = hangup.recv() => true,
+                                    () = tokio::time::sleep(LOOK_EVERY) => false,
+                };
+                let tls = self.clone();
+                let look = move || {
+                    if is_asked || tls.has_changed() {
+                        tls.reload();
+                    }
+                };
+                // It only fails when the runtime shuts down.
+                tokio::task::spawn_blocking(look).await.ok();
             }
         });
         Ok(())
+    }
+
+    fn has_changed(&self) -> bool {
+        let mut links = self.links.nodes.0.iter().chain(&self.links.coords.0);
+        self.server.iter().any(|it| it.has_changed()) || links.any(|it| it.has_changed())
     }
 
     fn reload(&self) {

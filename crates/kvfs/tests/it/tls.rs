@@ -396,3 +396,22 @@ fn a_hangup_brings_the_new_certificate_and_keeps_the_old_one_if_that_is_broken()
     let status = run(dir, &["status", "--coord", &coord.address], &links);
     assert!(status.status.success(), "{status:?}");
 }
+
+#[test]
+fn replaced_certificate_is_used_without_a_signal() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    make_certificates(dir, "certs");
+    make_certificates(dir, "new");
+    let coord = start(dir, "coord", "coord", &[("COORD_ADDR", "127.0.0.1:0")]);
+    let first = fingerprint(dir, &coord.address);
+    assert!(!first.is_empty());
+
+    for name in ["server.pem", "server.key"] {
+        std::fs::rename(dir.join("new").join(name), dir.join("certs").join(name)).unwrap();
+    }
+    until("the new certificate is shown", || {
+        let now = fingerprint(dir, &coord.address);
+        !now.is_empty() && now != first
+    });
+}

@@ -16,9 +16,11 @@
 
 mod pinned;
 
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::RwLock;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
@@ -91,6 +93,8 @@ pub struct Reloadable<F, C> {
     /// `None` if the configuration was made in memory.
     files: Option<F>,
     current: RwLock<Arc<C>>,
+    /// Hash of the files, from just before they were last loaded.
+    loaded: AtomicU64,
 }
 
 /// TLS configuration of a server.
@@ -103,13 +107,18 @@ pub type ClientTls = Reloadable<ClientFiles, ClientConfig>;
 pub trait Files<C> {
     /// Reads the files and creates the configuration.
     fn load(&self) -> Result<C, TlsError>;
+
+    /// Returns the files that [`Files::load`] reads.
+    fn paths(&self) -> Vec<&PathBuf>;
 }
 
 impl<C, F: Files<C>> Reloadable<F, C> {
     /// Reads `files` for the first time.
     pub fn open(files: F) -> Result<Self, TlsError> {
+        let loaded = AtomicU64::new(hash_of(&files.paths()));
         let current = RwLock::new(Arc::new(files.load()?));
         Ok(Self {
+            loaded,
             files: Some(files),
             current,
         })
@@ -119,6 +128,7 @@ impl<C, F: Files<C>> Reloadable<F, C> {
     pub fn fixed(config: C) -> Self {
         Self {
             files: None,
+            loaded: AtomicU64::new(0),
             current: RwLock::new(Arc::new(config)),
         }
     }
@@ -128,9 +138,18 @@ impl<C, F: Files<C>> Reloadable<F, C> {
         self.current.read().clone()
     }
 
+    /// Returns whether the files differ from those that were last loaded or refused. Blocks.
+    pub fn has_changed(&self) -> bool {
+        self.files
+            .as_ref()
+            .is_some_and(|files| hash_of(&files.paths()) != self.loaded.load(Ordering::Relaxed))
+    }
+
     /// Reads the files again. After an error, the old configuration stays in use.
     pub fn reload(&self) -> Result<(), TlsError> {
         if let Some(files) = &self.files {
+            self.loaded
+                .store(hash_of(&files.paths()), Ordering::Relaxed);
             let fresh = Arc::new(files.load()?);
             *self.current.write() = fresh;
         }
@@ -139,6 +158,13 @@ impl<C, F: Files<C>> Reloadable<F, C> {
 }
 
 impl Files<ServerConfig> for ServerFiles {
+    fn paths(&self) -> Vec<&PathBuf> {
+        [&self.pair.cert, &self.pair.key]
+            .into_iter()
+            .chain(&self.client_ca)
+            .collect()
+    }
+
     fn load(&self) -> Result<ServerConfig, TlsError> {
         let (certs, key) = self.pair.read()?;
         let builder = ServerConfig::builder_with_provider(provider());
@@ -164,6 +190,11 @@ impl Files<ServerConfig> for ServerFiles {
 }
 
 impl Files<ClientConfig> for ClientFiles {
+    fn paths(&self) -> Vec<&PathBuf> {
+        let pair = self.pair.iter().flat_map(|it| [&it.cert, &it.key]);
+        pair.chain([&self.ca]).collect()
+    }
+
     fn load(&self) -> Result<ClientConfig, TlsError> {
         let builder = ClientConfig::builder_with_provider(provider());
         let builder = builder
@@ -261,6 +292,16 @@ pub fn system_cas() -> Option<PathBuf> {
     ];
     let named = crate::text::variable("SSL_CERT_FILE").map(PathBuf::from);
     named.or_else(|| usual.into_iter().map(PathBuf::from).find(|it| it.exists()))
+}
+
+/// Hashes the contents, because a copy can keep the size and the time of a file.
+fn hash_of(paths: &[&PathBuf]) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    for path in paths {
+        // The load reports a file that cannot be read.
+        std::fs::read(path).ok().hash(&mut hasher);
+    }
+    hasher.finish()
 }
 
 fn provider() -> Arc<CryptoProvider> {

@@ -45,3 +45,20 @@ pub fn on_signals() -> io::Result<CancellationToken> {
 
     Ok(token)
 }
+
+/// Keeps SIGHUP from ending this process. Must be called inside a runtime.
+pub fn ignore_hangup() -> io::Result<()> {
+    // Tokio never removes a handler.
+    signal(SignalKind::hangup()).map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::process::{Signal, getpid, kill_process};
+
+    #[tokio::test]
+    async fn process_survives_an_ignored_hangup() {
+        super::ignore_hangup().unwrap();
+        kill_process(getpid(), Signal::HUP).unwrap();
+    }
+}

@@ -1,6 +1,6 @@
 //! `kvfs mirror`: a continuous copy of a bucket in another S3 store. `transfer` does the work.
 
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -77,6 +77,10 @@ pub struct Mirror {
 impl Mirror {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        // `systemctl reload` sends SIGHUP to each role. A closed terminal still ends the mirror.
+        if !self.once && !io::stdin().is_terminal() {
+            bootstrap::shutdown::ignore_hangup()?;
+        }
         let mut mirror = self.connect(session).await?;
         let (mut left_out, mut has_begun, mut was_caught_up) = (0, false, false);
         loop {

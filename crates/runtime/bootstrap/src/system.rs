@@ -1,5 +1,6 @@
 //! The system's clock and random numbers. Simulations replace both.
 
+use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use api::{Clock, Entropy};
@@ -86,14 +87,39 @@ pub fn resident_bytes() -> Option<u64> {
     Some(kib << 10)
 }
 
-/// Returns the memory limit of this process's container in bytes, if it has one.
+/// Returns the memory limit of this process's container or service in bytes, if it has one.
 pub fn memory_limit() -> Option<u64> {
-    let files = [
-        "/sys/fs/cgroup/memory.max",
-        "/sys/fs/cgroup/memory/memory.limit_in_bytes",
-    ];
-    let read = |path| std::fs::read_to_string(path).ok()?.trim().parse().ok();
-    files.into_iter().find_map(read)
+    // Without this file, the top cgroup is still read.
+    let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    lowest_limit(Path::new("/sys/fs/cgroup"), &groups)
+}
+
+/// Returns the lowest limit of the cgroups in `groups` and of their parents, in version 1 or 2.
+fn lowest_limit(mount: &Path, groups: &str) -> Option<u64> {
+    let of_version = |(controller, file): (&str, &str)| {
+        let own = groups.lines().find_map(|line| {
+            let (controllers, path) = line.split_once(':')?.1.split_once(":/")?;
+            controllers
+                .split(',')
+                .any(|it| it == controller)
+                .then_some(path)
+        });
+        let read = |group: &Path| {
+            let path = mount.join(controller).join(group).join(file);
+            std::fs::read_to_string(path)
+                .ok()?
+                .trim()
+                .parse::<u64>()
+                .ok()
+        };
+        Path::new(own.unwrap_or_default())
+            .ancestors()
+            .filter_map(read)
+            .min()
+    };
+    [("", "memory.max"), ("memory", "memory.limit_in_bytes")]
+        .into_iter()
+        .find_map(of_version)
 }
 
 /// Returns the name of this machine.
@@ -117,5 +143,33 @@ impl Entropy for SystemEntropy {
     fn fill(&self, out: &mut [u8]) {
         getrandom::fill(out)
             .unwrap_or_else(|error| panic!("failed to get random bytes from the kernel: {error}"));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn memory_limit_is_the_lowest_above_the_process() {
+        #[rustfmt::skip]
+        let cases = [
+            ("0::/",                  "memory.max=5",                       Some(5)),
+            ("",                      "memory.max=5",                       Some(5)),
+            ("0::/a/b",               "a/memory.max=max a/b/memory.max=5",  Some(5)),
+            ("0::/a/b",               "a/memory.max=3 a/b/memory.max=5",    Some(3)),
+            ("0::/a",                 "a/memory.max=max b/memory.max=5",    None),
+            ("5:cpu:/b\n4:memory:/a", "memory/a/memory.limit_in_bytes=5",   Some(5)),
+            ("4:memory:/docker/a",    "memory/memory.limit_in_bytes=5",     Some(5)),
+        ];
+        for (groups, files, limit) in cases {
+            let mount = tempfile::tempdir().unwrap();
+            for (name, value) in files.split(' ').filter_map(|it| it.split_once('=')) {
+                let path = mount.path().join(name);
+                std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+                std::fs::write(path, format!("{value}\n")).unwrap();
+            }
+            assert_eq!(lowest_limit(mount.path(), groups), limit, "{files}");
+        }
     }
 }

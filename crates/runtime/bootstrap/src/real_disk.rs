@@ -25,6 +25,13 @@ use rustix::io::Errno;
 
 use crate::devices;
 
+/// On NFS, the lock of a directory excludes only processes of one machine. That of a file reaches
+/// the server. [`Disk::list`] leaves this file out, so that it is never moved or taken for data.
+const LOCK_FILE: &str = ".kvfs-lock";
+
+/// The types of NFS, CIFS, SMB2 and CephFS in `linux/magic.h`.
+const NETWORK_FILE_SYSTEMS: [u32; 4] = [0x6969, 0xff53_4d42, 0xfe53_4d42, 0x00c3_6400];
+
 /// The file system of this machine.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RealDisk;
@@ -92,7 +99,8 @@ impl Disk for RealDisk {
             let entry = entry?;
             let name = entry.file_name().to_string_lossy().into_owned();
             // File servers add directories such as `.snapshot`, `@eaDir` and `#recycle`.
-            if !(name.starts_with(['.', '@', '#']) && entry.path().is_dir()) {
+            let is_hidden = name.starts_with(['.', '@', '#']) && entry.path().is_dir();
+            if !is_hidden && name != LOCK_FILE {
                 names.push(name);
             }
         }
@@ -147,27 +155,9 @@ impl Disk for RealDisk {
 
     /// Locks a directory, or a file in it, which is created if it does not exist.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Send + Sync>> {
-        let file = if path.is_dir() {
-            File::open(path)?
-        } else {
-            OpenOptions::new()
-                .write(true)
-                .create(true)
-                .truncate(false)
-                .open(path)?
-        };
-
-        match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
-            Ok(()) => Ok(Box::new(file)),
-            Err(Errno::WOULDBLOCK) => {
-                let message = format!(
-                    "{} is in use by another process; stop that process first",
-                    path.display()
-                );
-                Err(io::Error::new(io::ErrorKind::ResourceBusy, message))
-            }
-            Err(error) => Err(error.into()),
-        }
+        let is_shared = rustix::fs::statfs(path)
+            .is_ok_and(|it| NETWORK_FILE_SYSTEMS.contains(&(it.f_type as u32)));
+        Ok(Box::new(lock_all(path, is_shared)?))
     }
 
     /// Runs the job on tokio's threads for blocking work, or directly if there is no runtime.
@@ -348,6 +338,44 @@ impl DiskFile for RealFile {
     }
 }
 
+/// Locks `path`, and in a directory that other machines can mount also [`LOCK_FILE`]. Older
+/// versions only lock the directory.
+fn lock_all(path: &Path, is_shared: bool) -> io::Result<Vec<File>> {
+    let mut locks = vec![lock_one(path)?];
+    if is_shared && path.is_dir() {
+        match lock_one(&path.join(LOCK_FILE)) {
+            // `kvfs fsck` also reads snapshots, where no process writes.
+            Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem => {}
+            locked => locks.push(locked?),
+        }
+    }
+    Ok(locks)
+}
+
+fn lock_one(path: &Path) -> io::Result<File> {
+    let file = if path.is_dir() {
+        File::open(path)?
+    } else {
+        OpenOptions::new()
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(path)?
+    };
+
+    match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
+        Ok(()) => Ok(file),
+        Err(Errno::WOULDBLOCK) => {
+            let message = format!(
+                "{} is in use by another process; stop that process first",
+                path.display()
+            );
+            Err(io::Error::new(io::ErrorKind::ResourceBusy, message))
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -424,6 +452,22 @@ mod tests {
         }
         let past_the_end = file.read_uncached_at(&mut [0; 10], 3 * BLOCK as u64);
         assert!(past_the_end.is_err());
+        Ok(())
+    }
+
+    #[test]
+    fn shared_directory_excludes_other_machines_and_older_versions() -> io::Result<()> {
+        let home = tempfile::tempdir()?;
+        // Another machine sees only the lock of the file, and an older version only the other.
+        for seen in [home.path().join(LOCK_FILE), home.path().to_path_buf()] {
+            let theirs = lock_one(&seen)?;
+            assert!(lock_all(home.path(), true).is_err());
+            drop(theirs);
+
+            let _ours = lock_all(home.path(), true)?;
+            assert!(lock_one(&seen).is_err());
+        }
+        assert!(RealDisk.list(home.path())?.is_empty());
         Ok(())
     }
 

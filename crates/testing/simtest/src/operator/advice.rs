@@ -133,7 +133,7 @@ impl Operator<'_> {
                 }
                 // The store has allowed each loss, so no last copy may have to be given up.
                 (None, Some(line)) if !line.contains("--force") => {
-                    drop(self.command(nth, line).await?)
+                    self.command(nth, line).await?;
                 }
                 (None, _) => {}
             },
@@ -195,6 +195,7 @@ impl Operator<'_> {
             (status.nodes.len() != disks, format!("it does not use {disks} disks")),
             (voters != if machines.len() < 3 { 1 } else { 3 }, format!("{voters} servers vote")),
             (self.clone.is_some(), "a clone runs unnoticed".into()),
+            (status.data.unconverted > 0, "copies wait to become stripes".into()),
             (status.data.misplaced > 0, "chunks are on the wrong disks".into()),
         ];
         let found = table.into_iter().find(|(holds, _)| *holds);

@@ -2,7 +2,6 @@
 
 use api::servers::LocalStatus;
 use sim::cluster::on_one_thread;
-use sim::configs::SERVER_DIR;
 use sim::process_id::ProcessId::Server;
 
 use super::*;

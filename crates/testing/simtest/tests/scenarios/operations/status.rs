@@ -1,7 +1,6 @@
 //! The status says what clients see.
 
 use sim::cluster::on_one_thread;
-use sim::configs::SERVER_DIR;
 use sim::process_id::ProcessId::Server;
 
 use super::*;

@@ -208,7 +208,7 @@ groups:
           runbook_url: docs/operations/repair.md#warnings
 
       - alert: KvfsServerNeedsAttention
-        expr: max by (code) (kvfs_warnings{code=~"server-down|server-unready|disk-failed|disk-unused|clock-skew|scheme-misfit"}) > 0
+        expr: max by (code) (kvfs_warnings{code=~"server-down|server-unready|disk-failed|disk-unused|clock-skew|scheme-misfit|changes-lost"}) > 0
         for: 10m
         labels:
           severity: warning

@@ -108,8 +108,12 @@ fn greetings_keep_their_json() {
     let report = concat!(
         r#","report":{"log":{"generation":1,"term":2,"index":3},"leads":true,"voters":3,"#,
         r#""slots":[1,2],"stamped":[1],"witness":4,"has_started":true,"is_clone":true,"#,
-        r#""has_proven_secret":true,"expects":["b"],"notices":{"warnings":[{"#,
-        r#""code":"server-settings","subject":"a","text":"a warning"}],"notes":["a note"]}}"#,
+        r#""has_proven_secret":true,"expects":["b"],"mounts":[{"slot":1,"path":"/d","#,
+        r#""is_replaced":true,"doubt":"why"}],"members":[{"node":2,"addr":"a.kvfs:9002","#,
+        r#""voter":true,"leader":true,"lag":0,"rolled_back":null}],"wall_ms":5,"#,
+        r#""uptime_seconds":6,"unready":"why","lacks":"what","is_stopping":true,"#,
+        r#""notices":{"warnings":[{"code":"server-settings","subject":"a","text":"a warning","#,
+        r#""next":{"text":"run it","command":"kvfs status"}}],"notes":["a note"]}}"#,
     );
     // The release 9fb3279 sends no report.
     for report in ["", report] {

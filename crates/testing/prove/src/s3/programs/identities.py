@@ -103,8 +103,8 @@ def no_administration():
         paths = json.load(file)["paths"]
     routes = [(method.upper(), path) for path, methods in paths.items() for method in methods]
     for method, path in routes:
-        # A recovery must work without the metadata, so it knows no session.
-        refused = 401 if path.endswith("/servers/recovery") else 403
+        # These must work without the metadata, so they know no session.
+        refused = 401 if path.endswith(("/servers/recovery", "/servers/local")) else 403
         assert status(root.url + path, method=method, headers={"Authorization": f"Bearer {session}"}) == refused, path
         signature = base64.b64encode(hmac.digest(key["secret"].encode(), f"{method}\n\n\n4102444800\n{path}".encode(), hashlib.sha1))
         query = urllib.parse.urlencode(dict(AWSAccessKeyId=key["id"], Expires=4102444800, Signature=signature))

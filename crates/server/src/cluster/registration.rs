@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Result;
 use api::AdminError;
@@ -14,6 +15,7 @@ use membership::gossip;
 use membership::names;
 use membership::secret::fingerprint;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::layout::Disk;
 use super::state::State;
@@ -23,6 +25,9 @@ use crate::data_dir::node_name;
 /// The failure domain of the nodes in the data directory of a single server. No server has this
 /// name.
 const DATA_DIRECTORY: &str = "data_directory";
+
+/// Time without another server after which each disk is a failure domain again.
+const ALONE_FOR: Duration = Duration::from_secs(2);
 
 impl State {
     /// Adds the new disks to the cluster, and gives the nodes of `kvfs up` their addresses.
@@ -67,8 +72,8 @@ impl State {
         Ok(())
     }
 
-    /// Makes this server the failure domain of its disks, as soon as there is another one. Until
-    /// then, the nodes of a former `kvfs up` share one, because they are lost with the data
+    /// Makes this server the failure domain of its disks, as long as there is another one. Without
+    /// one, the nodes of a former `kvfs up` share one, because they are lost with the data
     /// directory.
     pub async fn label_disks(self: Arc<Self>, views: watch::Receiver<Arc<ClusterView>>) {
         let name = self.name.clone();
@@ -80,20 +85,28 @@ impl State {
                     .iter()
                     .any(|it| Some(it.slot) == names::slot(address))
         };
+        let mut alone_since = Instant::now();
         loop {
             let view = views.borrow().clone();
             let (own, others): (Vec<_>, Vec<_>) = view
                 .nodes
                 .iter()
                 .partition(|it| names::server(&it.addr) == Some(&name));
+            if !others.is_empty() || own.is_empty() {
+                alone_since = Instant::now();
+            }
             for node in own {
-                let usual = if others.is_empty() {
-                    shares_home(&node.addr).then(|| DATA_DIRECTORY.into())
+                let usual = if !others.is_empty() {
+                    &name
+                } else if shares_home(&node.addr) {
+                    DATA_DIRECTORY
                 } else {
-                    Some(name.clone())
+                    ""
                 };
-                // A label of an operator stays.
-                let usual = usual.filter(|_| ["", DATA_DIRECTORY].contains(&&*node.domain));
+                // A label of an operator stays. A view without other servers can be a moment old.
+                let is_own_label = ["", DATA_DIRECTORY].contains(&&*node.domain)
+                    || (node.domain == name && alone_since.elapsed() > ALONE_FOR);
+                let usual = is_own_label.then(|| usual.to_string());
                 let domain = self
                     .settings
                     .domain

@@ -128,8 +128,9 @@ pub(crate) fn report(
         report.arriving = arriving(core, tables, report.reduced)?;
         report.reduced -= report.arriving;
     }
-    // Two disks are a size of their own: each has everything, and either may fail.
-    if core.settings.begins_small && nodes.len() == 2 && facts.margin == Some(2) {
+    // Two disks are a size of their own: a chunk that waits has a copy on both.
+    let are_in_use = nodes.iter().all(|(_, row)| row.site().is_some());
+    if core.settings.begins_small && nodes.len() == 2 && are_in_use {
         report.waiting = 0;
     }
     report.coordinators_may_fail = Some(warnings::coordinators_may_fail(core));
@@ -141,7 +142,11 @@ pub(crate) fn report(
             report.moves_begin_seconds = wait.map(|wait| wait.as_secs()).filter(|wait| *wait > 0);
         }
         report.bytes_per_second = repair.speed(now);
-        report.seconds_left = copy_bytes.checked_div(report.bytes_per_second);
+        // Copies that wait for a node take as long as that is away.
+        let waits = repair.awaited.iter().any(|it| facts.away.contains_key(it));
+        report.seconds_left = copy_bytes
+            .checked_div(report.bytes_per_second)
+            .filter(|_| !waits);
     }
     let searched = report.unreadable.min(damaged_objects::MAX_UNITS as u64);
     let damaged = core.damaged.lock();
@@ -320,7 +325,11 @@ fn judge(report: &mut DataReport, facts: &Facts, cluster: &ClusterRow, is_planne
         reduced > 0,
         DataState::Reduced,
         Reason::Reduced,
-        format!("{} have fewer replicas than wanted", units(reduced)),
+        format!(
+            "{} {} fewer replicas than wanted",
+            units(reduced),
+            if reduced == 1 { "has" } else { "have" }
+        ),
     );
     found(
         waiting > 0,

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use openraft::ReadPolicy;
+use openraft::errors::LinearizableReadError;
 use openraft::errors::{Fatal, RaftError};
 use tokio::time::Instant;
 
@@ -164,7 +165,13 @@ impl Group {
                 }
                 Ok(at.index())
             }
-            Err(RaftError::APIError(error)) => Err(ReadError::Unavailable(error.to_string())),
+            Err(RaftError::APIError(error)) => {
+                let why = match error {
+                    LinearizableReadError::ForwardToLeader(_) => "this coordinator does not lead",
+                    LinearizableReadError::QuorumNotEnough(_) => "most voters do not answer",
+                };
+                Err(ReadError::Unavailable(why.into()))
+            }
             Err(RaftError::Fatal(Fatal::Stopped)) => {
                 Err(ReadError::Unavailable("the group is shut down".into()))
             }

@@ -21,6 +21,8 @@ pub struct Losses {
     domains: BTreeMap<String, BTreeSet<String>>,
     /// Why the records may promise more copies than there are.
     pub pending: Option<String>,
+    /// Whether the metadata lack changes, and refuse further ones.
+    is_outdated: bool,
 }
 
 /// A name that is neither a server nor a failure domain.
@@ -61,7 +63,7 @@ impl Losses {
         let is_doubt = |code: &Reason| {
             matches!(
                 code,
-                Reason::Unplanned | Reason::Unaudited | Reason::AuditFailed | Reason::Outdated
+                Reason::Unplanned | Reason::Unaudited | Reason::AuditFailed
             )
         };
         let doubt = status.data.reason_codes.iter().position(is_doubt);
@@ -72,6 +74,7 @@ impl Losses {
                 .cloned()
                 .collect(),
             pending: doubt.map(|nth| status.data.reasons[nth].clone()),
+            is_outdated: status.outdated.is_some(),
             store,
             servers,
             domains,
@@ -137,7 +140,16 @@ impl Losses {
     }
 
     fn without(&self, servers: &BTreeSet<String>) -> Outlook {
-        self.store
-            .without(|it| servers.contains(it) || self.down.contains(it))
+        let mut outlook = self
+            .store
+            .without(|it| servers.contains(it) || self.down.contains(it));
+        if self.is_outdated {
+            outlook.can_read = false;
+            outlook.can_write = false;
+            outlook
+                .reasons
+                .push("the disks have seen newer metadata".into());
+        }
+        outlook
     }
 }

@@ -85,9 +85,9 @@ impl Roster {
             .find(|it| Some(it.slot) == names::slot(address))
     }
 
-    /// Returns the name of a disk for people: `a:/mnt/d2`, or `a:2` if its path is not known.
+    /// Returns the name of a disk for people: `a:/mnt/d2`, or `a:disk2` without its path.
     pub fn disk_name(&self, address: &str) -> Option<String> {
-        let slot = names::slot(address)?.to_string();
+        let slot = format!("disk{}", names::slot(address)?);
         let place = self.mount(address).map_or(&slot, |it| &it.path);
         Some(format!("{}:{place}", names::server(address)?))
     }

@@ -126,7 +126,19 @@ pub fn refresh(state: &State) {
         .unwrap_or_default();
     report.wall_ms = Some(state.platform.clock.wall_ms());
     report.uptime_seconds = state.started.elapsed().as_secs();
-    report.unready = unready;
+    // The status has the next step, and the long reason advises the separate roles.
+    let is_outdated = state
+        .process
+        .objects
+        .get()
+        .is_some_and(|it| it.view().outdated.is_some());
+    report.unready = unready.map(|why| {
+        if is_outdated {
+            "the disks have seen newer metadata".into()
+        } else {
+            why
+        }
+    });
 
     // The book also keeps the servers that were removed.
     if let Some(nodes) = nodes {

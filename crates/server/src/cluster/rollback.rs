@@ -56,15 +56,23 @@ pub fn lost_changes(home: &DataDir) -> Vec<PathBuf> {
 
 /// Returns a warning for each of those backups, until an operator removes it.
 pub fn warnings(state: &State) -> impl Iterator<Item = Warning> {
+    // A coordinator that was not replaced yet still has its backup in `meta`.
+    let is_withdrawn = state
+        .leader
+        .own()
+        .is_some_and(|it| it.group().must_be_replaced());
+    let own = is_withdrawn.then(|| state.home.meta().join(LOST_CHANGES));
     let kept = state
         .lost_changes
         .iter()
+        .cloned()
+        .chain(own)
         .filter(|path| state.home.disk.exists(path));
     kept.map(|path| {
         let problem = "the cluster has lost acknowledged changes, because a server was set back \
                        to an old copy";
         let step = Step::by_hand(format!(
-            "{} has them in the backup {}. Restore it, or remove it to accept the loss",
+            "{} has them in the backup {}. Restore it, or move it away to accept the loss",
             state.name,
             path.display()
         ));

@@ -10,6 +10,7 @@ use api::verdict::{Verdict, VerdictCode};
 use api::warning::{Step, WarningCode};
 use coord::{Coordinator, Survey};
 use domain::Scheme;
+use domain::registry::NodeState;
 use membership::advice::Advice;
 use membership::losses::Losses;
 use membership::{Roster, gossip, leaderless, names};
@@ -97,11 +98,12 @@ fn describe(state: &State, mut survey: Survey) -> ClusterStatus {
 
     let notices = report::all_notices(state);
     status.warnings = [advice.warnings(), notices.warnings, status.warnings].concat();
-    status.warnings.sort_by_key(|it| match it.code {
-        WarningCode::ServerConflict | WarningCode::ChangesLeftOut | WarningCode::ChangesLost => 0,
-        WarningCode::SchemeMisfit | WarningCode::SecretUnconfirmed => 2,
-        _ => 1,
-    });
+    status.warnings.sort_by_key(|it| urgency(it.code));
+    if status.outdated.is_some() {
+        status
+            .warnings
+            .retain(|it| it.code != WarningCode::ServerUnready);
+    }
     status.notes = notices.notes;
 
     let members = state
@@ -126,8 +128,24 @@ fn verdict(status: &ClusterStatus, losses: &Losses) -> Verdict {
     let data = &status.data;
     let mut verdict = Verdict::of_data(data);
     verdict.copies = status.verdict.as_ref().and_then(|it| it.copies);
-    let of_warning = status.warnings.iter().find_map(|it| it.next.clone());
-    verdict.next = recovery(status).or(verdict.next).or(of_warning);
+    let step_of = |is_wanted: fn(WarningCode) -> bool| {
+        let mut wanted = status.warnings.iter().filter(|it| is_wanted(it.code));
+        wanted.find_map(|it| it.next.clone())
+    };
+    // Outdated metadata refuse the commands of all other steps, and a hold endangers nothing.
+    let outdated = status.outdated.as_ref().map(|_| {
+        Step::run(
+            "if there is no newer data directory to mount, run",
+            "kvfs cluster recover",
+        )
+    });
+    verdict.next = step_of(|it| urgency(it) == 0)
+        .or(outdated)
+        .or(verdict.next)
+        .or(step_of(|it| urgency(it) == 1))
+        .or(end_of_hold(status))
+        .or(end_of_removal(status))
+        .or(step_of(|_| true));
 
     let is_expected = |it: &Reason| matches!(it, Reason::Critical | Reason::TooFewNodes);
     let now = losses.now();
@@ -148,21 +166,54 @@ fn verdict(status: &ClusterStatus, losses: &Losses) -> Verdict {
     verdict
 }
 
-/// Returns the step for metadata that are outdated, or were restored and not compared yet.
-fn recovery(status: &ClusterStatus) -> Option<Step> {
-    let is_restored = |hold: &String| hold.starts_with("restored") || hold.starts_with("recovered");
-    let has_choice = status
-        .warnings
+/// Returns 0 for a choice that must come before any command, and 2 for what can wait.
+fn urgency(code: WarningCode) -> u8 {
+    match code {
+        WarningCode::ServerConflict | WarningCode::ChangesLeftOut | WarningCode::ChangesLost => 0,
+        WarningCode::SchemeMisfit | WarningCode::SecretUnconfirmed => 2,
+        _ => 1,
+    }
+}
+
+/// Returns the step that allows deletes again, after a recovery, a restore or a rollback.
+fn end_of_hold(status: &ClusterStatus) -> Option<Step> {
+    let hold = status.hold_deletes.as_ref()?;
+    if hold.contains("kvfs cluster recover") {
+        return Some(Step::run(
+            "to complete the recovery, run",
+            "kvfs cluster recover",
+        ));
+    }
+    let is_loss = ["restored", "recovered", "a rollback"]
         .iter()
-        .any(|it| it.code == WarningCode::ChangesLeftOut);
-    let advice = if status.outdated.is_some() {
-        "mount the newest data directory. If that is lost, run"
-    } else if status.hold_deletes.as_ref().is_some_and(is_restored) && !has_choice {
-        "to complete the restore, run"
-    } else {
-        return None;
-    };
-    Some(Step::run(advice, "kvfs cluster recover"))
+        .any(|it| hold.starts_with(it));
+    is_loss.then(|| {
+        Step::run(
+            "deletes are on hold, and `kvfs cluster recover --dry-run` shows what these metadata \
+             lack. To give that up, run",
+            "kvfs cluster recover --force",
+        )
+    })
+}
+
+/// Returns the step that completes a removal whose command was interrupted.
+fn end_of_removal(status: &ClusterStatus) -> Option<Step> {
+    let drained = status
+        .nodes
+        .iter()
+        .find(|it| it.state == NodeState::Draining)?;
+    let name = names::server(&drained.addr)?;
+    let stays = status
+        .nodes
+        .iter()
+        .any(|it| it.state == NodeState::In && names::server(&it.addr) == Some(name));
+    let disk = names::slot(&drained.addr)
+        .filter(|_| stays)
+        .map_or(String::new(), |it| format!(" --disk {it}"));
+    Some(Step::run(
+        "to complete the removal, run",
+        format!("kvfs cluster remove {name}{disk}"),
+    ))
 }
 
 /// Replaces addresses by servers and mount points, and drops the advice for the separate roles.
@@ -178,21 +229,33 @@ fn rename(status: &mut ClusterStatus, roster: &Roster) {
         words.collect::<Vec<_>>().join(" ")
     };
     let without_advice = |text: &str, separator: &str| {
-        let parts = text
-            .split(separator)
-            .filter(|it| !it.contains("`kvfs node "));
+        let parts = text.split(separator).filter(|it| {
+            !["`kvfs node ", "`kvfs coord ", "add a node"]
+                .iter()
+                .any(|advice| it.contains(advice))
+        });
         renamed(&parts.collect::<Vec<_>>().join(separator))
     };
 
     for node in &mut status.nodes {
         node.disk = roster.disk_name(&node.addr);
-        node.problem = node.problem.as_ref().map(|it| without_advice(it, "; "));
+        let is_up = names::server(&node.addr).is_some_and(|it| roster.up.contains_key(it));
+        node.problem = node.problem.as_ref().map(|it| {
+            if is_up {
+                without_advice(it, "; ")
+            } else {
+                "its server does not answer".into()
+            }
+        });
     }
     for reason in &mut status.data.reasons {
         *reason = without_advice(reason, ": ");
     }
     for warning in &mut status.warnings {
-        warning.text = renamed(&warning.text);
+        warning.text = match warning.code {
+            WarningCode::CoordinatorDown => without_advice(&warning.text, ". "),
+            _ => renamed(&warning.text),
+        };
     }
     if let Some(reason) = &mut status.outdated {
         *reason = renamed(reason.split(". ").next().unwrap_or(reason));

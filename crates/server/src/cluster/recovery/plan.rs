@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
 use api::recovery::{RecoveryOptions, RecoveryPlan, RecoverySource};
+use api::warning::WarningCode;
 use domain::registry::{NodeRow, Witness};
 use membership::names;
 use meta::{Table, Tables, query};
@@ -155,6 +156,17 @@ fn of_servers(
             .silent_disks
             .iter()
             .map(|it| format!("the disk {it} does not answer; see the log of its server")),
+    );
+
+    let reports = survey
+        .servers
+        .values()
+        .filter_map(|(_, report)| report.as_ref());
+    let warnings = reports.flat_map(|it| &it.notices.warnings);
+    obstacles.extend(
+        warnings
+            .filter(|it| it.code == WarningCode::ChangesLost)
+            .map(|it| it.text.clone()),
     );
 
     let own_log = survey.servers[&state.name].1.as_ref().and_then(|it| it.log);

@@ -33,6 +33,12 @@ impl Replace {
         // This probes the disks, so the list shows a server that has only just started.
         let has_all_data = has_all_data(&admin).await?;
         let server = named(list(&admin).await?, &self.name)?;
+        if !server.is_up {
+            bail!(AdminError::Unavailable(format!(
+                "{} does not answer; start it, or a new machine with its name",
+                self.name
+            )));
+        }
         if let Some(obstacle) = obstacle(&server, has_all_data).filter(|_| !self.force) {
             bail!(AdminError::Conflict(format!(
                 "{obstacle}. Nothing was changed: mount the disks and restart {}, or accept this \

@@ -1,5 +1,6 @@
 //! The commands in the status work as they are printed.
 
+use api::Disk;
 use api::servers::LocalStatus;
 use sim::cluster::on_one_thread;
 use sim::process_id::ProcessId::Server;
@@ -16,6 +17,7 @@ fn printed_recovery_brings_back_a_lost_majority() {
         pass(10 * SECOND).await;
         expect(&site, 0, "kvfs status", 5, "server1 has lost its metadata").await;
         recover(&site, 0).await;
+        site.clients[0].until_serving().await.unwrap();
         until_verdict(&site, 0, VerdictCode::Safe).await;
         read(&site, 0, 0..5).await;
     })
@@ -78,6 +80,15 @@ fn two_servers_shrink_to_one_disk() {
     on_one_thread(async {
         let site = start(Shape::of(&[2, 2])).await;
         site.wipe(1);
+        pass(5 * SECOND).await;
+        expect(
+            &site,
+            0,
+            "kvfs cluster replace server2",
+            5,
+            "server2 does not answer",
+        )
+        .await;
         follow(&site, 0, WarningCode::ServerDown).await;
         until_verdict(&site, 0, VerdictCode::Safe).await;
 
@@ -193,6 +204,87 @@ fn server_that_was_set_back_to_a_snapshot_needs_one_command() {
         pass(3 * SECOND).await;
         read(&site, 2, 0..10).await;
     })
+}
+
+#[test]
+fn lost_changes_need_a_choice_and_then_the_advice_works() {
+    on_one_thread(async {
+        // After the longer time, the disks of the first server prove the loss as well.
+        for seconds in [0, 25] {
+            let site = start(THREE).await;
+            site.cluster.kill(Server(2));
+            let image = site.files(1).image();
+            put(&site, 0, 5..8).await;
+            pass(seconds * SECOND).await;
+            site.cluster.kill(Server(0));
+            site.cluster.kill(Server(1));
+            site.files(1).restore(&image);
+            site.switch_on(1);
+            site.switch_on(2);
+            pass(10 * SECOND).await;
+            site.switch_on(0);
+            pass(15 * SECOND).await;
+
+            let warning = until_warning(&site, 1, WarningCode::ChangesLost).await;
+            let status = site.status(1).await.unwrap();
+            assert_eq!(status.verdict.unwrap().next, warning.next);
+            assert_eq!(status.outdated.is_some(), seconds > 0);
+            assert_eq!(
+                site.check(1, &[]).await.unwrap().outlook.can_write,
+                seconds == 0
+            );
+            expect(
+                &site,
+                1,
+                "kvfs cluster recover",
+                4,
+                "has lost acknowledged changes",
+            )
+            .await;
+
+            let file = site
+                .files(0)
+                .files()
+                .into_iter()
+                .find(|it| it.ends_with(consensus::LOST_CHANGES));
+            site.files(0).remove(&file.unwrap()).unwrap();
+            follow_next(&site, 1).await;
+            site.clients[0].until_serving().await.unwrap();
+            put(&site, 0, 8..9).await;
+            read(&site, 0, 0..5).await;
+        }
+    })
+}
+
+#[test]
+fn interrupted_removal_is_the_next_step() {
+    on_one_thread(async {
+        let site = start(Shape::of(&[4])).await;
+        expect(&site, 0, "kvfs node drain 2.server1.kvfs:9002", 0, "").await;
+        follow_next(&site, 0).await;
+        assert_eq!(site.status(0).await.unwrap().nodes.len(), 3);
+    })
+}
+
+/// Runs the command of each next step, until the store is safe and has none.
+async fn follow_next(site: &Site, server: usize) {
+    let command = |status: &ClusterStatus| status.verdict.clone()?.next?.command;
+    let is_safe = |status: &ClusterStatus| {
+        status
+            .verdict
+            .as_ref()
+            .is_some_and(|it| it.code == VerdictCode::Safe && it.next.is_none())
+    };
+    for _ in 0..5 {
+        pass(10 * SECOND).await;
+        let Some(line) =
+            command(&until(site, server, |it| is_safe(it) || command(it).is_some()).await)
+        else {
+            return;
+        };
+        expect(site, server, &line, 0, "").await;
+    }
+    panic!("the steps do not end");
 }
 
 /// Runs the next step of a server without a leader.

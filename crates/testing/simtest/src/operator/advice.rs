@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::{Operator, pass};
 
 /// Time in which the advice must lead to the best state.
-const BEST_WITHIN: Duration = Duration::from_secs(400);
+const BEST_WITHIN: Duration = Duration::from_secs(200);
 
 impl Operator<'_> {
     /// Returns when the store is in its best state, and has all objects.

@@ -236,6 +236,14 @@ impl Operator<'_> {
             self.site.wipe(nth);
             self.site.switch_on(nth);
             pass(10).await;
+            if self
+                .site
+                .check(nth, &[])
+                .await
+                .is_ok_and(|it| !it.outlook.has_all_data)
+            {
+                break;
+            }
 
             let mut steps = 0..MAX_STEPS;
             while let Err(reason) = self.site.clients[nth]

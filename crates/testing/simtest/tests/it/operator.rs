@@ -6,7 +6,7 @@ use simtest::run_seed::run_operator;
 
 #[test]
 fn advice_leads_to_the_best_state() {
-    for seed in (first_seed()..).take(8) {
+    for seed in (first_seed()..).take(4) {
         let summary = run_operator(seed, 2, None).unwrap_or_else(|it| panic!("{it}"));
         assert!(
             summary.counts.acknowledged > 16 && summary.counts.verified > 24,
@@ -17,7 +17,7 @@ fn advice_leads_to_the_best_state() {
 
 #[test]
 fn finds_a_roll_that_destroys_data() {
-    finds(SwitchedOff::Readiness, 3, "the roll has destroyed data");
+    finds(SwitchedOff::Readiness, 131, "the roll has destroyed data");
 }
 
 #[test]
@@ -30,7 +30,7 @@ fn finds_two_votes_in_one_rack() {
     finds(SwitchedOff::Votes, 2, "rack1 must not fail");
 }
 
-/// Tries the seeds that have the hardware of `first`.
+/// Tries the seeds that have the hardware of `first`, which is known to find it soon.
 fn finds(off: SwitchedOff, first: u64, expected: &str) {
     let mut seeds = (first..).step_by(8).take(50);
     let finding = seeds

@@ -92,7 +92,22 @@ pub fn sound<'a>(
 /// Checks that nodes store no chunk without a record. Call it after garbage collection.
 pub fn no_orphans(cluster: &Cluster) -> BoxFuture<'_, Result<(), String>> {
     Box::pin(async move {
-        let known = chunks(&tables(cluster).await?)?;
+        let tables = tables(cluster).await?;
+        let mut known = BTreeSet::new();
+        let mut after = Some(Vec::new());
+        while after.is_some() {
+            let page = meta::query::unit_page(&tables, after.as_deref(), 1024)
+                .map_err(|error| error.to_string())?;
+            known.extend(
+                page.rows
+                    .iter()
+                    .flat_map(|(_, row)| &row.files)
+                    .map(|file| file.id),
+            );
+            after = page.next;
+        }
+        drop(tables);
+
         for nth in 0..cluster.options().nodes {
             let node = cluster.node(nth).ok_or("a node is down")?;
             let held = node
@@ -115,7 +130,7 @@ pub fn no_orphans(cluster: &Cluster) -> BoxFuture<'_, Result<(), String>> {
                     ));
                 }
             }
-            if let Some(stranger) = held.iter().find(|chunk| !known.contains_key(chunk)) {
+            if let Some(stranger) = held.iter().find(|chunk| !known.contains(chunk)) {
                 return Err(format!("node {nth} stores {stranger}, which has no record"));
             }
         }

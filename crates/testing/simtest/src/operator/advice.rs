@@ -10,6 +10,7 @@ use api::admin::ClusterStatus;
 use api::servers::{LocalStatus, ServerRole};
 use api::verdict::VerdictCode;
 use api::warning::{Step, Warning, WarningCode};
+use server::Exit;
 use sim::process_id::ProcessId::Server;
 use tokio::time::Instant;
 
@@ -39,6 +40,17 @@ impl Operator<'_> {
     /// Reads the status after a pause, and takes its step. Returns what is not good yet.
     pub(super) async fn take_step(&mut self) -> Result<Option<String>, String> {
         pass(2).await;
+        for who in self.site.machines.keys().map(|it| Server(*it)) {
+            if let Some(exit) = self
+                .site
+                .cluster
+                .exit(who)
+                .filter(|it| *it != Ok(Exit::Stopped))
+            {
+                return Err(format!("{who} has ended with the right settings: {exit:?}"));
+            }
+        }
+
         let Ok(nth) = self.any_running() else {
             self.start_the_living();
             return Ok(Some("no server runs".into()));
@@ -152,11 +164,7 @@ impl Operator<'_> {
         let mut off: Vec<_> = self.site.machines.keys().copied().collect();
         off.retain(|it| !self.site.runs(*it) && !self.dead.contains(it));
         for nth in &off {
-            self.note(format!(
-                "starts {} after {:?}",
-                Server(*nth),
-                self.site.cluster.exit(Server(*nth))
-            ));
+            self.note(format!("starts {}", Server(*nth)));
             self.site.switch_on(*nth);
         }
         !off.is_empty()

@@ -32,12 +32,12 @@ const TITLES = {
   unreadable: 'Your data needs attention.',
 };
 
-/** Returns a title for the verdict of the server, and its headline. An older leader sends no verdict. */
+/** Returns a title for the verdict of the server, and its first sentence. An older leader sends no verdict. */
 export function answer({ data, verdict }) {
   const code = verdict?.code ?? data.state;
   if (code === 'safe' && data.chunks + data.stripes === 0) return ['The store is ready.', 'It contains no data yet.'];
   const title = code === 'safe' && data.disks_may_fail > 0 ? 'Your data is safe.' : TITLES[code];
-  return [title ?? 'Nothing is known to be missing.', verdict ? sentence(verdict.headline) : ''];
+  return [title ?? 'Nothing is known to be missing.', verdict ? sentence(verdict.headline.split('. ')[0]) : ''];
 }
 
 /** Returns the mark of the store: fewer squares are filled if chunks lack copies. */
@@ -55,6 +55,7 @@ function causes({ data, nodes, warnings, verdict }) {
   const isWhole = replaced.length + away.length === 0;
   const link = ({ addr }, text) => html`<a href=${`#/nodes/${encodeURIComponent(addr)}`}>${text}</a>`;
   return [
+    ...(verdict?.headline.split('. ').slice(1).map(sentence) ?? []),
     ...replaced.map(node => html`${node.disk ?? node.addr} answers without its old data: the disk is new, or the old one is not
       mounted. ${link(node, 'Use the new disk')}`),
     ...away.map(node => html`${node.disk ?? node.addr} ${hasOtherDisk(node) ? 'has another disk than before' : 'does not answer'}.
@@ -85,9 +86,10 @@ function verdict(status) {
 /** Returns the chunks and stripes by what the next failure means for them. */
 function ladder({ data, nodes, unreachable, verdict }) {
   const copies = Math.min(verdict?.copies || 3, 3);
-  const critical = data.critical + (copies === 1 ? data.waiting : 0);
-  const reduced = data.reduced + (copies === 1 ? 0 : data.waiting);
-  const present = data.chunks + data.stripes - data.unreadable - critical - reduced;
+  const readable = data.chunks + data.stripes - data.unreadable;
+  const critical = copies === 1 ? readable : data.critical;
+  const reduced = copies === 1 ? 0 : data.reduced + data.waiting;
+  const present = readable - critical - reduced;
   // The report counts copies on nodes that do not answer as present for a while. Each can belong to another chunk.
   const away = Math.min(unreachable, present);
   const isSafe = data.state === 'safe' && data.disks_may_fail > 0;

@@ -66,7 +66,9 @@ impl Advice<'_> {
     fn server_down(&self, name: &str) -> Warning {
         let step = if self.may_remove(|it| names::server(&it.addr) == Some(name)) {
             Step::run(
-                format!("start {name}, or a new machine with its name. To go on without it, run"),
+                format!(
+                    "start {name}, or a new machine with its name. To continue without it, run"
+                ),
                 format!("kvfs cluster remove {name}"),
             )
         } else {
@@ -140,7 +142,7 @@ impl Advice<'_> {
             .any(|it| it.id != node.id && names::server(&it.addr) == Some(name));
         let step = if has_another && self.may_remove(|it| it.id == node.id) {
             Step::run(
-                format!("{remedy}. To go on without it, run"),
+                format!("{remedy}. To continue without it, run"),
                 format!("kvfs cluster remove {name} --disk {slot}"),
             )
         } else {

@@ -1,4 +1,4 @@
-//! The status that a server has without a leader: whom it reaches, who votes, and what to do.
+//! The status that a server has without a leader: its peers, the voters, and the next step.
 
 use std::collections::BTreeSet;
 

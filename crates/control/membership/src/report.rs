@@ -43,7 +43,7 @@ pub struct Report {
     pub unready: Option<String>,
     /// Why it does not do its part, if so.
     pub lacks: Option<String>,
-    /// Whether it was told to stop.
+    /// Whether the server was told to stop.
     pub is_stopping: bool,
     /// Its lines for the status.
     pub notices: Notices,

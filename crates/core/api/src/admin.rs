@@ -88,7 +88,7 @@ pub struct ClusterStatus {
     /// The servers, if the store consists of `kvfs server`.
     #[serde(default)]
     pub servers: Vec<ServerState>,
-    /// What the loss of each server or failure domain would do. Empty while that is not known.
+    /// The effect of the loss of each server or failure domain. Empty while that is not known.
     #[serde(default)]
     pub losses: Vec<Loss>,
     /// Whether the data is complete, and the progress of repairs.

@@ -38,7 +38,7 @@ pub enum ServerRole {
     None,
 }
 
-/// What a server knows without a leader.
+/// The status that a server has without a leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct LocalStatus {
@@ -60,7 +60,7 @@ pub struct Loss {
     pub name: String,
     /// Whether it is a failure domain with several servers.
     pub is_domain: bool,
-    /// What works without it.
+    /// The outlook without it.
     pub outlook: Outlook,
 }
 
@@ -81,7 +81,7 @@ pub struct Check {
     pub without: Vec<String>,
     /// Whether reads and writes go on without them. If there are none, without any one server.
     pub may_stop: bool,
-    /// What works without them, and without those that are down.
+    /// The outlook without them, and without those that are down.
     pub outlook: Outlook,
     /// The servers that are down or stopping already.
     pub down: Vec<String>,

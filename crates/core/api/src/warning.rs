@@ -20,7 +20,7 @@ pub struct Warning {
     pub subject: String,
     /// A full sentence for people. It ends with the text of `next`.
     pub text: String,
-    /// What to do about it, if that is known.
+    /// The next step, if one is known.
     #[serde(default)]
     pub next: Option<Step>,
 }

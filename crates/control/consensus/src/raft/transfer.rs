@@ -106,7 +106,7 @@ impl Sender {
         }
         let sender = self.clone();
         let note = move || sender.evidence.note_terms(&sender.log, upto, &*sender.disk);
-        // The purge must go on, because it may be what frees the disk.
+        // The purge must continue, because it may be what frees the disk.
         if let Err(error) = disk::run(&*self.disk, note).await {
             tracing::warn!(%error, "failed to record the terms of purged entries");
         }

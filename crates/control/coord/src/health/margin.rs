@@ -20,7 +20,7 @@ use meta::{Table, Tables, query};
 use crate::core::{Core, QueueMargin};
 use crate::repair::audit;
 
-/// Entries of the queue that are read at once. A report reads no more.
+/// Entries of the queue that are read at once. A report reads at most one page.
 const PAGE: usize = 512;
 
 /// Shortest pause between two passes.

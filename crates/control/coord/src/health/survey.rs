@@ -22,7 +22,7 @@ const MAX_PLACEMENTS: usize = 1 << 15;
 /// The most entries that a voter may lack. It gets them in a fraction of a second.
 const MAX_LAG: u64 = 2000;
 
-/// What the leader knows about the store.
+/// The leader's facts about the store.
 pub struct Survey {
     /// The status.
     pub status: ClusterStatus,

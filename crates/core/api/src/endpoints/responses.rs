@@ -201,7 +201,7 @@ pub struct Mount {
     pub slot: u32,
     /// Its mount point, or the data directory.
     pub path: String,
-    /// Whether it has no stamp of the cluster, although its slot was used before.
+    /// Whether the disk has no stamp of the cluster, although its slot was used before.
     pub is_replaced: bool,
     /// Why it does not seem to be mounted, if so.
     pub doubt: Option<String>,

@@ -29,6 +29,8 @@ pub struct Advice<'a> {
     pub nodes: &'a [NodeInfo],
     /// The number of disks that the widest stripe needs.
     pub fewest_disks: usize,
+    /// The most copies that a bucket wants.
+    pub copies: usize,
     /// The schemes of the settings and of the buckets.
     pub schemes: &'a [Scheme],
 }
@@ -235,8 +237,18 @@ impl Advice<'_> {
         let staying = self
             .nodes
             .iter()
-            .filter(|it| !leaves(it) && it.state == NodeState::In && !it.lost);
-        staying.count() >= self.fewest_disks && self.losses.now().has_all_data
+            .filter(|it| !leaves(it) && it.state == NodeState::In);
+        let is_up = |it: &&NodeInfo| {
+            it.health == Health::Up
+                && names::server(&it.addr).is_some_and(|name| self.roster.up.contains_key(name))
+        };
+        // The copies must find their disks without waiting for another server that is down.
+        let needed = staying
+            .clone()
+            .count()
+            .min(self.copies)
+            .max(self.fewest_disks);
+        staying.filter(is_up).count() >= needed && self.losses.now().has_all_data
     }
 }
 

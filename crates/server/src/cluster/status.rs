@@ -93,6 +93,11 @@ fn describe(state: &State, mut survey: Survey) -> ClusterStatus {
         losses: &losses,
         nodes: &status.nodes,
         fewest_disks: survey.fewest_disks,
+        copies: policies(state)
+            .iter()
+            .map(|it| usize::from(it.copies))
+            .max()
+            .unwrap_or(1),
         schemes: &schemes(state),
     };
 
@@ -262,14 +267,17 @@ fn rename(status: &mut ClusterStatus, roster: &Roster) {
     }
 }
 
-fn schemes(state: &State) -> Vec<Scheme> {
-    let policies = state
+fn policies(state: &State) -> Vec<objects::ResolvedPolicy> {
+    state
         .process
         .objects
         .get()
         .map(|it| it.all_policies())
-        .unwrap_or_default();
-    let mut schemes: Vec<_> = policies.iter().filter_map(|it| it.scheme).collect();
+        .unwrap_or_default()
+}
+
+fn schemes(state: &State) -> Vec<Scheme> {
+    let mut schemes: Vec<_> = policies(state).iter().filter_map(|it| it.scheme).collect();
     schemes.sort_by_key(|it| (it.data(), it.parity()));
     schemes.dedup();
     schemes

@@ -42,5 +42,6 @@ pub use error::{BodyError, ObjectError};
 pub use get::{GetRequest, ObjectBody, ObjectHead, ObjectReader, Opened, OpenedVersion};
 pub use key_check::{Credentials, KeyCheck};
 pub use keys::FollowedKeys;
+pub use policy::ResolvedPolicy;
 pub use put::{BodyRequest, PutDone, PutRequest, StoredBody};
 pub use service::{Objects, Settings};

@@ -266,6 +266,30 @@ fn interrupted_removal_is_the_next_step() {
     })
 }
 
+#[test]
+fn no_removal_is_advised_that_would_wait_for_another_server() {
+    on_one_thread(async {
+        let site = start(Shape::of(&[1; 4])).await;
+        let status = site.status(0).await.unwrap();
+        let [leader, dead, off] = [ServerRole::Leader, ServerRole::Voter, ServerRole::None]
+            .map(|it| with_role(&status, it)[0]);
+        site.cluster.cut(&[Server(dead), Server(off)]);
+        pass(10 * SECOND).await;
+        assert_eq!(
+            until_warning(&site, leader, WarningCode::ServerDown)
+                .await
+                .next
+                .unwrap()
+                .command,
+            None
+        );
+
+        site.switch_on(off);
+        follow_next(&site, leader).await;
+        read(&site, off, 0..5).await;
+    })
+}
+
 /// Runs the command of each next step, until the store is safe and has none.
 async fn follow_next(site: &Site, server: usize) {
     let command = |status: &ClusterStatus| status.verdict.clone()?.next?.command;

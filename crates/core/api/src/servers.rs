@@ -58,7 +58,7 @@ pub struct LocalStatus {
 pub struct Loss {
     /// Its name.
     pub name: String,
-    /// Whether it is a failure domain with several servers.
+    /// Whether this is a failure domain with several servers.
     pub is_domain: bool,
     /// The outlook without it.
     pub outlook: Outlook,
@@ -79,7 +79,7 @@ pub struct Without {
 pub struct Check {
     /// The servers in question.
     pub without: Vec<String>,
-    /// Whether reads and writes go on without them. If there are none, without any one server.
+    /// Whether reads and writes work without them. If there are none, without any one server.
     pub may_stop: bool,
     /// The outlook without them, and without those that are down.
     pub outlook: Outlook,

@@ -7,7 +7,7 @@
 //! | writes | the votes, and W disks with room, in W failure domains or in all that are up |
 //!
 //! Example: two servers have two disks each, and the first has the only vote. Without the second,
-//! the store goes on. Without the first, all copies are still there, but nothing can be read.
+//! the store works. Without the first, all copies are still there, but nothing can be read.
 //!
 //! Readiness, the status, `kvfs cluster check` and the choice of voters call [`Store::without`], so
 //! they cannot disagree. A "yes" is never a guess. A "no" for reads can be too careful, if only the

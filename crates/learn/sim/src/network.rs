@@ -41,7 +41,7 @@ pub struct Message {
     pub to: ProcessId,
     /// The kind of its connection.
     pub channel: Channel,
-    /// Whether it belongs to a stream that its receiver has opened.
+    /// Whether the message belongs to a stream that its receiver has opened.
     pub is_response: bool,
 }
 

@@ -19,7 +19,7 @@ pub(crate) enum WrittenUnit {
     Copies(Scheme, StripeRef, Vec<WrittenChunk>),
 }
 
-/// How a body of stripes is written while nodes are missing.
+/// The rules for writing a body of stripes while nodes are missing.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Fallback {
     /// See [`StripeWrite::limits_domains`].

@@ -1,4 +1,4 @@
-//! What the operator does to the machines. Each task begins with the store in its best state.
+//! The tasks of the operator. Each begins with the store in its best state.
 
 use std::path::{Path, PathBuf};
 

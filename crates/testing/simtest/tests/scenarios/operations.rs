@@ -1,4 +1,4 @@
-//! What an operator sees and does when servers and disks fail. The commands are the real ones.
+//! The status and the real commands, while servers and disks fail.
 
 mod advice;
 mod status;

@@ -13,7 +13,7 @@
 
 /// The highest level that this version knows. A new command raises it. So does a change of what an
 /// existing command does, and a feature that older gateways would ignore.
-pub const LEVEL: u32 = 9;
+pub const LEVEL: u32 = 10;
 
 /// The level that every version with this record format knows.
 pub const LOWEST_LEVEL: u32 = 1;
@@ -56,6 +56,10 @@ pub const FALLBACK_LEVEL: u32 = 9;
 
 /// From this level on, lookups and commits carry the [version of the keys](crate::keys_version).
 pub const KEYED_LEVEL: u32 = 9;
+
+/// From this level on, a restore holds the [history](crate::feed) that it needs, and a history can
+/// have a limit in bytes.
+pub const HISTORY_LEVEL: u32 = 10;
 
 /// The longest name of a lease's holder, in characters, including its level.
 pub const MAX_HOLDER_CHARS: usize = 128;

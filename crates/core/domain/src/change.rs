@@ -8,7 +8,7 @@ pub mod guarded;
 mod of_feed;
 pub mod rewrite;
 
-pub use self::of_feed::FeedChange;
+pub use self::of_feed::{FeedChange, Forecast};
 
 use serde::{Deserialize, Serialize};
 
@@ -421,6 +421,10 @@ impl Change {
             }
             Change::Guarded { change, .. } => change.unguarded().objects(),
             Change::Feed(FeedChange::Put(_, put)) => vec![put.put.name.clone()],
+            Change::Feed(FeedChange::RevertAs { bucket, key, .. }) => vec![ObjectName {
+                bucket: bucket.clone(),
+                key: key.key.clone(),
+            }],
             Change::Feed(FeedChange::Step {
                 bucket,
                 step: feed::Step::Revert { keys, .. },
@@ -447,6 +451,7 @@ impl Change {
             } => Some(&put.body),
             Change::PutBackup(put) => Some(&put.body),
             Change::Feed(FeedChange::Put(_, put)) => Some(&put.put.body),
+            Change::Feed(FeedChange::RevertAs { body, .. }) => Some(body),
             _ => None,
         }
     }
@@ -454,6 +459,7 @@ impl Change {
     /// Returns the level that a coordinator must have to apply the change.
     pub fn level(&self) -> u32 {
         match self {
+            Change::Feed(change) if change.level() > FEED_LEVEL => change.level(),
             Change::Convert { .. }
             | Change::Append {
                 units: WrittenUnits::Copies(..),

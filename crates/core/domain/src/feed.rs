@@ -14,6 +14,7 @@
 //! Source: Kleppmann, "Designing Data-Intensive Applications", 2017, chapter 11.
 
 mod requests;
+mod safeguards;
 
 use std::fmt;
 use std::str::FromStr;
@@ -21,6 +22,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 pub use self::requests::*;
+pub use self::safeguards::{HOLD_MS, Hold, Safeguards};
 use crate::version::VersionId;
 use crate::{LogPosition, ObjectKey};
 
@@ -35,6 +37,9 @@ pub const MAX_CURSORS: u64 = 10_000;
 
 /// The longest description of a reader's problem, in characters.
 pub const MAX_PROBLEM_CHARS: usize = 300;
+
+/// The end of a cursor with which `kvfs restore --until` undoes only the changes of restores.
+pub const ONLY_RESTORES: &str = ".restore";
 
 /// Wall clocks of coordinators may differ by this much, in milliseconds.
 const SKEW_MS: u64 = 5 * 60 * 1000;
@@ -85,10 +90,13 @@ pub struct FeedRow {
     pub highest_ms: u64,
     /// The number of versions that its changes keep.
     pub kept_versions: u64,
-    /// Their bytes.
+    /// The bytes of their bodies. A body that several of them share counts once.
     pub kept_bytes: u64,
     /// Cluster ticks of the last event that says that the limit shortens the history.
     pub overflow_ticks: Option<u64>,
+    /// Stored behind the other fields: see [`Self::encode`].
+    #[serde(skip)]
+    pub safeguards: Safeguards,
 }
 
 impl FeedRow {
@@ -233,7 +241,7 @@ pub struct ChangeRow {
     pub before: Option<Summary>,
     /// The current object afterwards.
     pub after: Option<Summary>,
-    /// For a restore: the [`Summary::state`] that it has written again.
+    /// For a restore: the [`Summary::state`] that it has written again, or 0 for a delete.
     pub restored: Option<LogPosition>,
     /// The encoded [`VersionRow`](crate::version::VersionRow) of `before`, as long as a history
     /// keeps it. It is one use of its body.
@@ -261,6 +269,7 @@ impl FromStr for Cursor {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
+        let text = text.strip_suffix(ONLY_RESTORES).unwrap_or(text);
         let parse = || {
             let (generation, rest) = text.strip_prefix('g')?.split_once('-')?;
             let (feed, after) = rest.split_once('-')?;

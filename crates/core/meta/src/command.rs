@@ -6,8 +6,8 @@ use domain::config::{IDENTITIES, SealedValue, TARGETS};
 use domain::event::Event;
 use domain::keys_version::KeysVersion;
 use domain::level::{
-    ENCRYPTION_LEVEL, EVENTS_LEVEL, FALLBACK_LEVEL, FEED_LEVEL, IDENTITY_LEVEL, KEYED_LEVEL,
-    LOWEST_LEVEL, NAMED_LEVEL, SCALE_LEVEL, USAGE_LEVEL,
+    ENCRYPTION_LEVEL, EVENTS_LEVEL, FALLBACK_LEVEL, FEED_LEVEL, HISTORY_LEVEL, IDENTITY_LEVEL,
+    KEYED_LEVEL, LOWEST_LEVEL, NAMED_LEVEL, SCALE_LEVEL, USAGE_LEVEL,
 };
 use domain::policy::StoragePolicy;
 use domain::record::{RepairSettings, ScanRow};
@@ -425,6 +425,10 @@ impl Command {
                 USAGE_LEVEL
             }
             Self::ConfirmBackupLog { .. } | Self::SetRewrite { .. } => SCALE_LEVEL,
+            Self::SetFeed {
+                action: domain::feed::Action::Limit { .. },
+                ..
+            } => HISTORY_LEVEL,
             Self::SetFeed { .. } | Self::TrimFeed { .. } => FEED_LEVEL,
             Self::DropCopies { .. } => FALLBACK_LEVEL,
             _ => LOWEST_LEVEL,

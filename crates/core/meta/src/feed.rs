@@ -6,9 +6,10 @@
 //! body. So garbage collection leaves the data alone, and repair protects it like any other.
 //!
 //! A change in a bucket without a feed costs one more lookup in a small table. With a feed, it
-//! costs two more reads and two more writes, and with a history two writes of the old body.
+//! costs two more reads and two more writes, and with a history three writes for the old body.
 
 pub(crate) mod audit;
+mod bodies;
 mod cursors;
 mod read;
 mod revert;
@@ -17,15 +18,17 @@ mod trim;
 
 use domain::change::{FeedChange, NewBody, Outcome};
 use domain::feed::{ChangeKind, ChangeRow, FeedRow, Problem, Step, Summary, Time};
+use domain::level::HISTORY_LEVEL;
 use domain::record::ObjectName;
 use domain::version::{VersionId, VersionRow};
 use domain::{BucketName, LogPosition};
 
 pub use self::read::{
-    NamedCursor, all, change, changes, cursors, of_bucket, page, rows_before, waiting,
+    NamedCursor, all, began_ms, change, changes, cursors, of_bucket, page, rows_before, waiting,
 };
+pub(crate) use self::revert::{Wanted, wanted};
 pub(crate) use self::rules::describe;
-pub use self::trim::is_due;
+pub use self::trim::{is_due, last_given_up};
 use crate::keys;
 use crate::machine::{self, CommandError, Machine};
 use crate::tables::{StorageError, Table};
@@ -33,11 +36,39 @@ use crate::tables::{StorageError, Table};
 /// The fields of a row that do not follow from the states of its key.
 #[derive(Clone, Copy)]
 pub(crate) struct Label {
-    kind: ChangeKind,
-    restored: Option<LogPosition>,
+    pub kind: ChangeKind,
+    /// See [`ChangeRow::restored`].
+    pub restored: Option<LogPosition>,
+}
+
+/// The room in a history that a change needs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Needs {
+    /// It concerns an old version, so it keeps none.
+    Row,
+    /// It keeps the current object.
+    Bytes,
+    /// It belongs to a restore.
+    Allowance,
+}
+
+impl Needs {
+    /// Returns the needs of a change of a version in this table.
+    pub fn of_version(table: Table) -> Self {
+        if table == Table::Objects {
+            Self::Bytes
+        } else {
+            Self::Row
+        }
+    }
 }
 
 impl Label {
+    /// Returns the needs of a change of the current object with this label.
+    pub fn needs(self) -> Needs {
+        self.restored.map_or(Needs::Bytes, |_| Needs::Allowance)
+    }
+
     /// Returns the label of a put whose gateway has named none.
     pub fn of_body(body: &NewBody) -> Self {
         Self::from(match body {
@@ -99,8 +130,8 @@ impl Machine<'_> {
         }
 
         if let Some((_, row)) = &kept {
-            feed.kept_versions += 1;
-            feed.kept_bytes = feed.kept_bytes.wrapping_add(row.object.size);
+            let number = feed.newest + 1;
+            self.count_kept(&mut feed, number, &row.object)?;
         }
         let row = ChangeRow {
             at: self.at,
@@ -129,28 +160,44 @@ impl Machine<'_> {
         if feed.earliest.is_none() && feed.kept_versions == 0 {
             feed.released = feed.newest;
         }
-        if feed.changes() > feed.rule.max_changes && feed.may_drop_oldest() {
+        if row.restored.is_some() && self.has_level(HISTORY_LEVEL)? {
+            feed.safeguards.restored += 1;
+        }
+        if feed.must_drop_oldest(self.ticks_ms) {
             self.drop_oldest(bucket, &mut feed)?;
         }
         self.put_feed(bucket, &feed)
     }
 
-    /// Returns the feed of a bucket, if it has one. Refuses if it can take no further change.
+    /// Returns the feed of a bucket, if it has one. Refuses if it has no room for the change.
     pub(crate) fn feed_with_room(
         &self,
-        bucket: &BucketName,
+        name: &ObjectName,
+        needs: Needs,
     ) -> Result<Option<FeedRow>, CommandError> {
-        match of_bucket(&*self.tables, bucket)? {
-            Some(feed) if feed.changes() >= feed.rule.max_changes && !feed.may_drop_oldest() => {
-                let why = format!(
-                    "the history of bucket {bucket} has its {} changes, and is strict: wait until \
-                     some expire, or have the limit raised with `kvfs bucket history`",
-                    feed.rule.max_changes
-                );
-                Err(Problem::Full.because(why).into())
-            }
-            feed => Ok(feed),
-        }
+        let bucket = &name.bucket;
+        let Some(feed) = of_bucket(&*self.tables, bucket)? else {
+            return Ok(None);
+        };
+
+        let problem = if feed.changes() >= feed.rule.max_changes && !feed.may_drop_oldest() {
+            format!("has its {} changes, and is strict", feed.rule.max_changes)
+        } else if needs == Needs::Allowance && !feed.rule.is_strict && feed.room_for_restores() == 0
+        {
+            format!("has {} changes by restores", feed.safeguards.restored)
+        } else if let (Needs::Bytes, Some(most)) = (needs, feed.safeguards.max_bytes)
+            && let Some((_, current)) = machine::current(&*self.tables, name)?
+            && self.growth_by(&feed, &current.object)? > most.saturating_sub(feed.kept_bytes)
+        {
+            format!("would keep more than {most} bytes of objects")
+        } else {
+            return Ok(Some(feed));
+        };
+        let why = format!(
+            "the history of bucket {bucket} {problem}: wait until some expire, or have the limit \
+            raised with `kvfs bucket history`"
+        );
+        Err(Problem::Full.because(why).into())
     }
 
     /// Carries out [`Change::Feed`](domain::change::Change::Feed) for the holder of `lease`.
@@ -178,6 +225,20 @@ impl Machine<'_> {
                 self.check_settings(bucket, *settings)?;
                 self.take_step(lease, bucket, step)
             }
+            FeedChange::RevertAs {
+                bucket,
+                settings,
+                key,
+                body,
+            } => {
+                self.check_settings(bucket, *settings)?;
+                self.revert(lease, bucket, std::slice::from_ref(key), &[], Some(body))
+            }
+            FeedChange::Rewrite {
+                bucket,
+                place,
+                step,
+            } => self.rewrite_kept(lease, bucket, *place, step),
         }
     }
 
@@ -189,7 +250,10 @@ impl Machine<'_> {
     ) -> Result<Outcome, CommandError> {
         match step {
             Step::Open => self.open_feed(bucket).map(|_| Outcome::Done),
-            Step::Revert { keys, marker } => self.revert(lease, bucket, keys, marker),
+            Step::Revert { keys, marker } => self.revert(lease, bucket, keys, marker, None),
+            Step::Hold(place) => self.change_hold(bucket, *place, FeedRow::hold),
+            Step::EndHold(place) => self.change_hold(bucket, *place, FeedRow::end_hold),
+
             Step::Deliver {
                 target,
                 from,
@@ -211,10 +275,11 @@ impl Machine<'_> {
     }
 
     fn put_feed(&mut self, bucket: &BucketName, feed: &FeedRow) -> Result<(), CommandError> {
-        if feed.is_closed {
-            self.put(Table::Feeds, &keys::closed_feed(bucket, feed.id), feed)
+        let key = if feed.is_closed {
+            keys::closed_feed(bucket, feed.id)
         } else {
-            self.put(Table::Feeds, &keys::bucket(bucket), feed)
-        }
+            keys::bucket(bucket)
+        };
+        self.put_bytes(Table::Feeds, &key, &feed.encode())
     }
 }

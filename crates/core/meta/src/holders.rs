@@ -1,13 +1,14 @@
 //! Goes through everything that has a body with data of users: objects, old versions, the parts of
 //! uploads, and the versions in histories.
 
-use domain::LogPosition;
-use domain::feed::ChangeRow;
+use domain::feed::{ChangeRow, Cursor};
 use domain::record::ObjectName;
 use domain::version::{VersionId, VersionRow};
+use domain::{BucketName, LogPosition};
 
 use crate::machine::{damaged_key, decode};
 use crate::tables::{StorageError, Table, Tables};
+use crate::versions::FoundRow;
 use crate::{keys, uploads};
 
 /// The tables that [`page`] reads.
@@ -82,4 +83,22 @@ pub fn in_history(
 /// Returns the name of an old version, for people.
 pub fn old_version(name: &ObjectName, id: VersionId) -> String {
     format!("{name} (version {id})")
+}
+
+/// Returns the version that the change before a place keeps, if any.
+pub fn kept_version(
+    tables: &dyn Tables,
+    bucket: &BucketName,
+    place: Cursor,
+) -> Result<Option<FoundRow>, StorageError> {
+    let found = crate::feed::rows_before(tables, bucket, &[place])?
+        .pop()
+        .flatten();
+    Ok(found.and_then(|it| {
+        Some(FoundRow {
+            table: Table::Changes,
+            at: it.row.at,
+            row: it.version?,
+        })
+    }))
 }

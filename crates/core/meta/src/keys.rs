@@ -203,6 +203,11 @@ pub fn closed_feed(name: &BucketName, id: LogPosition) -> Vec<u8> {
     [name.as_str().as_bytes(), &[0], &id.0.to_be_bytes()].concat()
 }
 
+/// A change that keeps a body. The [`pair`] of the feed and the body is its prefix.
+pub fn kept_body(feed: LogPosition, body: LogPosition, number: u64) -> Vec<u8> {
+    [&pair(feed, body.0)[..], &number.to_be_bytes()].concat()
+}
+
 /// A change in a feed.
 pub fn change(name: &BucketName, feed: LogPosition, number: u64) -> Vec<u8> {
     let mut key = closed_feed(name, feed);

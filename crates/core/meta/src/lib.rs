@@ -37,6 +37,7 @@ pub mod conversions;
 mod encryption;
 pub mod events;
 pub mod feed;
+pub mod forecast;
 pub mod gc;
 pub mod holders;
 pub mod keys;

@@ -225,7 +225,8 @@ impl Machine<'_> {
         info.lock = self.with_default(info.lock, self.check_replaced(name)?);
         self.check_encryption(&name.bucket, &put.body)?;
         self.check_quota_of_version(put)?;
-        let feed = self.feed_with_room(&name.bucket)?;
+        let label = label.unwrap_or_else(|| Label::of_body(&put.body));
+        let feed = self.feed_with_room(name, label.needs())?;
         let body =
             self.with_envelope(&put.body, put.size, |machine, body, envelope| match body {
                 NewBody::Parts { upload, parts } => {
@@ -247,7 +248,7 @@ impl Machine<'_> {
             revision,
             created_ms: self.now_ms,
         };
-        let label = label.unwrap_or_else(|| Label::of_body(&put.body));
+
         let id = self.recorded(feed, name, label, |machine| {
             machine.add_version(name, VersionRow { object, info })
         })?;
@@ -275,7 +276,7 @@ impl Machine<'_> {
     ) -> Result<(), CommandError> {
         let current = self.check_precondition(name, when)?;
         current.ok_or(Refusal::NoSuchObject)?;
-        self.delete_current(name, &[]).map(drop)
+        self.delete_current(name, &[], None).map(drop)
     }
 
     /// Returns the current version, if `when` allows the change.

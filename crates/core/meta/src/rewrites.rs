@@ -10,6 +10,7 @@ use domain::change::rewrite::{
     MAX_REWRITES, MAX_SWAPPED, Rewrite, RewriteRow, RewriteStep, RewrittenVersion,
 };
 use domain::change::{NewBody, Outcome, Refusal};
+use domain::feed::Cursor;
 use domain::record::{BodyKind, BodyRow, RepairCause};
 use domain::stripe::Unit;
 use domain::{BucketName, LogPosition};
@@ -19,7 +20,7 @@ use crate::limits::within;
 use crate::machine::{self, CommandError, Machine, contradiction, damaged_key, decode};
 use crate::tables::{StorageError, Table, Tables};
 use crate::versions::{FoundRow, at_any_position};
-use crate::{keys, query};
+use crate::{feed, holders, keys, query};
 
 /// Returns the rewrite of a bucket, also if it is done.
 pub fn of_bucket(
@@ -94,13 +95,56 @@ impl Machine<'_> {
                 Ok(Outcome::Done)
             }
             RewriteStep::Stage { body, size } => self.stage(lease, body, *size),
-            RewriteStep::Swap { of, bodies } => self.swap(lease, of, bodies),
+            RewriteStep::Swap { of, bodies } => {
+                within("parts", bodies.len(), MAX_SWAPPED)?;
+                let mut found = self.rewritten(of)?;
+                let body = self.assemble(lease, of, bodies)?;
+                found.row.object.body = body;
+                self.put_version(found.table, &keys::object(&of.name, of.at), &found.row)?;
+                self.drop_use(of.body, &of.name)?;
+                self.replace_kept(&of.name.bucket, None, of.body, body)?;
+                Ok(Outcome::Body(body))
+            }
             RewriteStep::Lower {
                 of,
                 part,
                 extent,
                 copies,
-            } => self.lower(of, *part, *extent, *copies),
+            } => {
+                self.rewritten(of)?;
+                self.lower(of, *part, *extent, *copies)
+            }
+        }
+    }
+
+    /// Takes a step for the version that the change before `place` keeps.
+    pub(crate) fn rewrite_kept(
+        &mut self,
+        lease: LogPosition,
+        bucket: &BucketName,
+        place: Cursor,
+        step: &RewriteStep,
+    ) -> Result<Outcome, CommandError> {
+        let is_open = feed::of_bucket(&*self.tables, bucket)?.is_some_and(|it| it.id == place.feed);
+        let kept = holders::kept_version(&*self.tables, bucket, place)?.filter(|_| is_open);
+        let old = kept.ok_or(Refusal::NoSuchObject)?.row.object.body;
+        match step {
+            RewriteStep::Stage { body, size } => self.stage(lease, body, *size),
+            RewriteStep::Swap { of, bodies } if of.body == old => {
+                within("parts", bodies.len(), MAX_SWAPPED)?;
+                let body = self.assemble(lease, of, bodies)?;
+                self.replace_kept(bucket, Some(place.after), old, body)?;
+                // Each change has added a use of its own.
+                self.drop_use(body, &of.name)?;
+                Ok(Outcome::Body(body))
+            }
+            RewriteStep::Lower {
+                of,
+                part,
+                extent,
+                copies,
+            } if of.body == old => self.lower(of, *part, *extent, *copies),
+            _ => Err(Refusal::NoSuchObject.into()),
         }
     }
 
@@ -136,15 +180,13 @@ impl Machine<'_> {
         Ok(Outcome::Body(id))
     }
 
-    /// Returns the new body of the version.
-    fn swap(
+    /// Returns a body with one use that can replace that of the version.
+    fn assemble(
         &mut self,
         lease: LogPosition,
         of: &RewrittenVersion,
         staged: &[(u16, LogPosition)],
-    ) -> Result<Outcome, CommandError> {
-        within("parts", staged.len(), MAX_SWAPPED)?;
-        let mut found = self.rewritten(of)?;
+    ) -> Result<LogPosition, CommandError> {
         let old = self.existing_body(of.body)?;
         let mut bodies = self.bodies_in(of.body, &old)?;
 
@@ -186,11 +228,7 @@ impl Machine<'_> {
             body = self.put_joined(parts, old.size)?;
             self.copy_envelope(of.body, body)?;
         }
-
-        found.row.object.body = body;
-        self.put_version(found.table, &keys::object(&of.name, of.at), &found.row)?;
-        self.drop_use(of.body, &of.name)?;
-        Ok(Outcome::Body(body))
+        Ok(body)
     }
 
     fn lower(
@@ -200,7 +238,6 @@ impl Machine<'_> {
         extent: u32,
         copies: u8,
     ) -> Result<Outcome, CommandError> {
-        self.rewritten(of)?;
         let whole = self.existing_body(of.body)?;
         let bodies = self.bodies_in(of.body, &whole)?;
         let id = *bodies.get(usize::from(part)).ok_or(Refusal::Changed)?;

@@ -69,11 +69,13 @@ pub enum Table {
     Changes,
     /// The named cursors of feeds, by bucket, kind and name.
     Cursors,
+    /// The changes that keep a body, by feed, body and number.
+    KeptBodies,
 }
 
 impl Table {
     /// All tables, in a fixed order.
-    pub const ALL: [Table; 33] = [
+    pub const ALL: [Table; 34] = [
         Table::Cluster,
         Table::Buckets,
         Table::Objects,
@@ -107,6 +109,7 @@ impl Table {
         Table::Feeds,
         Table::Changes,
         Table::Cursors,
+        Table::KeptBodies,
     ];
 
     /// Returns the table's name on disk and in snapshots.
@@ -145,6 +148,7 @@ impl Table {
             Table::Feeds => "feeds",
             Table::Changes => "changes",
             Table::Cursors => "cursors",
+            Table::KeptBodies => "kept_bodies",
         }
     }
 }

@@ -84,13 +84,24 @@ fn check_version(
         let parts = uploads::parts(tables, id)?;
         after = after.minus(Usage::of_parts(uploads::size_of_parts(&parts)));
     }
-    if versions::bucket_info(tables, &name.bucket)?.versioning != Versioning::Enabled
-        && let Some(replaced) = versions::find(tables, name, Some(VersionId::Null))?
-        && !replaced.row.info.is_marker
-    {
-        after = after.minus(Usage::of_version(replaced.row.object.size));
+    if let Some(size) = replaced(tables, name)? {
+        after = after.minus(Usage::of_version(size));
     }
     Ok(admit(&name.bucket, &row, after))
+}
+
+/// Returns the size of the version that the next put or delete of a key removes, if any.
+pub(crate) fn replaced(
+    tables: &dyn Tables,
+    name: &ObjectName,
+) -> Result<Option<u64>, StorageError> {
+    if versions::bucket_info(tables, &name.bucket)?.versioning == Versioning::Enabled {
+        return Ok(None);
+    }
+    let null = versions::find(tables, name, Some(VersionId::Null))?;
+    Ok(null
+        .filter(|it| !it.row.info.is_marker)
+        .map(|it| it.row.object.size))
 }
 
 /// Checks a new part, which replaces one with the same number.

@@ -26,7 +26,7 @@ use domain::version::{
 };
 use domain::{BucketName, LogPosition};
 
-use crate::feed::Label;
+use crate::feed::{Label, Needs};
 use crate::keys;
 use crate::limits::within;
 use crate::machine::{self, CommandError, Machine, contradiction};
@@ -220,7 +220,7 @@ impl Machine<'_> {
         info.changed_at = self.at;
         info.lock = self.relocked(info.lock, set.lock)?;
         info.attributes = set.attributes.clone();
-        let feed = self.feed_with_room(&set.name.bucket)?;
+        let feed = self.feed_with_room(&set.name, Needs::of_version(found.table))?;
         self.recorded(feed, &set.name, kind.into(), |machine| {
             machine.put_version(found.table, &keys::object(&set.name, set.at), &found.row)?;
             Ok(found.row.id(set.at))
@@ -329,7 +329,7 @@ impl Machine<'_> {
             if deletion.seen.is_some() && deletion.seen != current.map(|(at, _)| at) {
                 return Err(Refusal::Changed.into());
             }
-            return self.delete_current(name, attributes);
+            return self.delete_current(name, attributes, None);
         };
 
         let found = find(&*self.tables, name, Some(id))?;
@@ -347,7 +347,7 @@ impl Machine<'_> {
                 return Err(Refusal::Locked.into());
             }
             is_marker = found.row.info.is_marker;
-            let feed = self.feed_with_room(&name.bucket)?;
+            let feed = self.feed_with_room(name, Needs::of_version(found.table))?;
             self.recorded(feed, name, ChangeKind::Delete.into(), |machine| {
                 machine.drop_version(name, &found)?;
                 machine.promote(name).map(|()| id)
@@ -364,15 +364,21 @@ impl Machine<'_> {
         &mut self,
         name: &ObjectName,
         attributes: &[u8],
+        restored: Option<LogPosition>,
     ) -> Result<Deleted, CommandError> {
         let versioning = bucket_info(&*self.tables, &name.bucket)?.versioning;
         self.check_replaced(name)?;
-        let feed = self.feed_with_room(&name.bucket)?;
+        let kind = match versioning {
+            Versioning::Never => ChangeKind::Delete,
+            _ => ChangeKind::Marker,
+        };
+        let label = Label { kind, restored };
+        let feed = self.feed_with_room(name, label.needs())?;
         if versioning == Versioning::Never {
             // A delete of a missing key is no change.
             let is_missing = feed.is_some() && machine::current(&*self.tables, name)?.is_none();
             let feed = feed.filter(|_| !is_missing);
-            self.recorded(feed, name, ChangeKind::Delete.into(), |machine| {
+            self.recorded(feed, name, label, |machine| {
                 machine.retire_current(name).map(|()| VersionId::Null)
             })?;
             return Ok(Deleted {
@@ -398,7 +404,7 @@ impl Machine<'_> {
                 ..VersionInfo::default()
             },
         };
-        let id = self.recorded(feed, name, ChangeKind::Marker.into(), |machine| {
+        let id = self.recorded(feed, name, label, |machine| {
             machine.retire_current(name)?;
             machine.put_in_history(name, machine.at, &marker)?;
             Ok(marker.id(machine.at))

@@ -159,6 +159,7 @@ pub fn empty(cluster: &Cluster) -> BoxFuture<'_, Result<(), String>> {
             Table::Feeds,
             Table::Changes,
             Table::Cursors,
+            Table::KeptBodies,
         ];
         for table in of_objects {
             let rows = tables.count(table).map_err(|error| error.to_string())?;

@@ -98,6 +98,18 @@ impl NewBody {
         }
     }
 
+    /// Returns the body under construction that it completes, if any.
+    pub fn unfinished(&self) -> Option<LogPosition> {
+        match self {
+            Self::Finish { body, .. }
+            | Self::Encrypted {
+                content: EncryptedContent::Finish { body, .. },
+                ..
+            } => Some(*body),
+            _ => None,
+        }
+    }
+
     /// Returns the chunks or stripes in the command. A body that exists has none.
     pub fn into_units(self) -> Option<WrittenUnits> {
         match self {

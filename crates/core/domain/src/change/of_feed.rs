@@ -2,8 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{PutVersion, Refusal, SetVersion};
-use crate::feed::{ChangeKind, Problem, Step};
+use super::rewrite::RewriteStep;
+use super::{NewBody, PutVersion, Refusal, SetVersion};
+use crate::feed::{ChangeKind, Cursor, Growth, Problem, Reversal, Room, Step};
+use crate::level::{FEED_LEVEL, HISTORY_LEVEL};
 use crate::{BucketName, LogPosition};
 
 /// A change that a gateway requests.
@@ -29,6 +31,26 @@ pub enum FeedChange {
         /// The step.
         step: Step,
     },
+    /// Gives a key an earlier state, whose content the gateway has encrypted.
+    RevertAs {
+        /// The bucket.
+        bucket: BucketName,
+        /// The position of the settings with which the gateway has allowed it.
+        settings: Option<LogPosition>,
+        /// The key.
+        key: Reversal,
+        /// The ciphertext.
+        body: NewBody,
+    },
+    /// Gives another redundancy to a version in a history.
+    Rewrite {
+        /// The bucket.
+        bucket: BucketName,
+        /// The place after the change that keeps the version.
+        place: Cursor,
+        /// The next step.
+        step: RewriteStep,
+    },
 }
 
 impl Problem {
@@ -37,6 +59,30 @@ impl Problem {
         Refusal::Feed {
             problem: self,
             why: why.into(),
+        }
+    }
+}
+
+/// The effect that a restore of some keys would have now.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Forecast {
+    /// For each key, the change of the bucket's usage, or why the key cannot be restored.
+    pub keys: Vec<Result<Growth, Refusal>>,
+    /// The limits that all keys share.
+    pub room: Room,
+}
+
+impl FeedChange {
+    /// Returns the level that a coordinator must have to apply it.
+    pub(super) fn level(&self) -> u32 {
+        match self {
+            Self::RevertAs { .. }
+            | Self::Rewrite { .. }
+            | Self::Step {
+                step: Step::Hold(_) | Step::EndHold(_),
+                ..
+            } => HISTORY_LEVEL,
+            _ => FEED_LEVEL,
         }
     }
 }

@@ -37,7 +37,8 @@ pub struct RewriteRow {
 /// The progress of a rewrite.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RewriteProgress {
-    /// Key and position of the last version that was checked.
+    /// Key and position of the last version that was checked. The history of the bucket comes last,
+    /// with an empty key and the number of a change.
     pub after: Option<(Vec<u8>, LogPosition)>,
     /// Number of versions that were checked.
     pub checked: u64,

@@ -39,6 +39,10 @@ pub enum Step {
         /// The operation on the cursor.
         step: MirrorStep,
     },
+    /// Begins or renews a [`Hold`](super::Hold) of the changes after this place.
+    Hold(Cursor),
+    /// Ends that hold.
+    EndHold(Cursor),
 }
 
 /// A key that a restore changes.
@@ -50,6 +54,25 @@ pub struct Reversal {
     pub first: Cursor,
     /// The place after its last change that the plan has seen. It must still be in that state.
     pub last: Cursor,
+}
+
+/// A change of the usage of a bucket.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the fields of `Quota` have the same names")]
+pub struct Growth {
+    pub bytes: i64,
+    pub objects: i64,
+}
+
+/// The room for a restore.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Room {
+    /// The bytes that the quota still allows. Negative in a bucket above its quota.
+    pub bytes: Option<i64>,
+    /// The same for objects.
+    pub objects: Option<i64>,
+    /// See [`FeedRow::room_for_restores`](super::FeedRow::room_for_restores).
+    pub changes: u64,
 }
 
 /// A step of a mirror.
@@ -87,6 +110,15 @@ pub enum Action {
     Remove(Reader, String),
     /// Moves the cursor of a target past its oldest change, or with `true` past all.
     Skip(String, bool),
+    /// Like `Keep`, but holds the changes that only the new rule would give up.
+    Limit {
+        /// The new rule.
+        rule: Rule,
+        /// See [`Safeguards::max_bytes`](super::Safeguards::max_bytes).
+        max_bytes: Option<u64>,
+        /// `true` to hold nothing, and to end all holds.
+        is_now: bool,
+    },
 }
 
 /// A request for a page of a feed.
@@ -163,7 +195,7 @@ pub enum Problem {
     Missing,
     /// The feed no longer has these changes or versions.
     Gone,
-    /// A strict history has reached its limit.
+    /// A history has reached a limit.
     Full,
     /// The bucket cannot be deleted, because its history has versions.
     KeepsData,

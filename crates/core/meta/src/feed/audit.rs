@@ -1,8 +1,11 @@
 //! Compares the counters of all feeds with their rows.
 
+use std::collections::BTreeSet;
+
 use domain::LogPosition;
 
 use super::{all, changes, cursors, kept, of_bucket};
+use crate::keys;
 use crate::tables::{StorageError, Table, Tables};
 
 /// Adds the contradictions to `problems`. Returns the body of each version that a change keeps.
@@ -11,6 +14,8 @@ pub(crate) fn audit(
     problems: &mut Vec<String>,
 ) -> Result<Vec<LogPosition>, StorageError> {
     let (mut bodies, mut counted) = (Vec::new(), 0);
+    let mut listed = 0;
+    let mut shared = BTreeSet::new();
     for (bucket, feed) in all(tables)? {
         let rows = changes(tables, (&bucket, feed.id), 0, usize::MAX)?;
         counted += rows.len() as u64;
@@ -23,7 +28,12 @@ pub(crate) fn audit(
         for (number, row) in &rows {
             if let Some(version) = kept(row)? {
                 versions += 1;
-                bytes = bytes.wrapping_add(version.object.size);
+                let key = keys::kept_body(feed.id, version.object.body, *number);
+                let is_listed = tables.get(Table::KeptBodies, &key)?.is_some();
+                listed += u64::from(is_listed);
+                if !is_listed || shared.insert((feed.id, version.object.body)) {
+                    bytes = bytes.wrapping_add(version.object.size);
+                }
                 is_early |= *number <= feed.released;
                 bodies.push(version.object.body);
             }
@@ -37,6 +47,9 @@ pub(crate) fn audit(
 
     if counted != tables.count(Table::Changes)? {
         problems.push("some changes belong to no feed".into());
+    }
+    if listed != tables.count(Table::KeptBodies)? {
+        problems.push("some kept bodies belong to no change".into());
     }
     for cursor in cursors(tables, None)? {
         if of_bucket(tables, &cursor.bucket)?.is_none_or(|it| it.newest < cursor.row.after) {

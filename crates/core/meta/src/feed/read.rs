@@ -29,14 +29,51 @@ pub fn of_bucket(
     tables: &dyn Tables,
     bucket: &BucketName,
 ) -> Result<Option<FeedRow>, StorageError> {
-    machine::get(tables, Table::Feeds, bucket.as_str().as_bytes())
+    at_key(tables, bucket.as_str().as_bytes())
+}
+
+pub(super) fn at_key(tables: &dyn Tables, key: &[u8]) -> Result<Option<FeedRow>, StorageError> {
+    tables
+        .get(Table::Feeds, key)?
+        .as_deref()
+        .map(decode_feed)
+        .transpose()
+}
+
+fn decode_feed(bytes: &[u8]) -> Result<FeedRow, StorageError> {
+    FeedRow::decode(bytes).map_err(|error| StorageError(format!("table feeds: {error}")))
+}
+
+/// Returns the time since which a feed has recorded all changes. `wall_ms` is the present time.
+pub fn began_ms(
+    tables: &dyn Tables,
+    bucket: &BucketName,
+    wall_ms: u64,
+) -> Result<u64, StorageError> {
+    let Some(feed) = of_bucket(tables, bucket)? else {
+        return Ok(wall_ms);
+    };
+    let ticks_ms = cluster(tables)?.map_or(0, |it| it.ticks_ms);
+
+    // A feed of a lower level has not noted its beginning.
+    let oldest = changes(tables, (bucket, feed.id), 0, 1)?.pop();
+    let times = [
+        feed.safeguards.began,
+        feed.earliest.map(|it| it.time),
+        oldest.map(|(_, row)| row.time),
+    ];
+    let shown = times
+        .iter()
+        .flatten()
+        .map(|it| it.shown_ms(Now { wall_ms, ticks_ms }));
+    Ok(shown.min().unwrap_or(wall_ms))
 }
 
 /// Returns all feeds, with those that are switched off and still have rows.
 pub fn all(tables: &dyn Tables) -> Result<Vec<(BucketName, FeedRow)>, StorageError> {
     let parse = |(key, value): Row| {
         let (bucket, _) = keys::parse_bucket(&key).ok_or_else(|| damaged_key(Table::Feeds))?;
-        Ok((bucket, decode(Table::Feeds, &value)?))
+        Ok((bucket, decode_feed(&value)?))
     };
     let rows = tables.scan(Table::Feeds, &[], &[], usize::MAX)?;
     rows.into_iter().map(parse).collect()
@@ -245,7 +282,7 @@ fn read_page(
 }
 
 /// Returns the last number up to `high` whose time is at most `ms`, or `low` if no higher one is.
-fn last_up_to(
+pub(super) fn last_up_to(
     ms: u64,
     mut low: u64,
     mut high: u64,

@@ -6,7 +6,8 @@
 use std::collections::BTreeSet;
 
 use domain::change::{NewBody, Outcome, Precondition, PutObject, Refusal};
-use domain::feed::{ChangeKind, ChangeRow, Cursor, MAX_CHANGES, Problem, Reversal};
+use domain::feed::{ChangeKind, ChangeRow, Cursor, FeedRow, MAX_CHANGES, Problem, Reversal};
+use domain::level::HISTORY_LEVEL;
 use domain::record::ObjectName;
 use domain::version::{Lock, MAX_ATTRIBUTES, VersionInfo, VersionRow};
 use domain::{BucketName, LogPosition};
@@ -15,15 +16,42 @@ use super::read::{check_cursor, no_history};
 use super::{Label, change, kept, of_bucket, summary};
 use crate::limits::within;
 use crate::machine::{self, CommandError, Machine};
+use crate::tables::Tables;
+
+/// The state that a key gets.
+pub(crate) enum Wanted {
+    /// It had no object, and has none.
+    Unchanged,
+    /// It had no object.
+    Deleted,
+    /// It had this version, in this state.
+    Version(Box<VersionRow>, LogPosition),
+}
 
 impl Machine<'_> {
-    /// Returns a result for each key. `marker` has the attributes of new delete markers.
+    /// Calls `change` with the history, the number in `place` and the cluster ticks.
+    pub(super) fn change_hold(
+        &mut self,
+        bucket: &BucketName,
+        place: Cursor,
+        change: fn(&mut FeedRow, u64, u64),
+    ) -> Result<Outcome, CommandError> {
+        let feed = of_bucket(&*self.tables, bucket)?.filter(|it| it.rule.keeps_data);
+        let mut feed = feed.ok_or_else(|| no_history(bucket))?;
+        let after = check_cursor(&feed, self.cluster.generation, place)?;
+        change(&mut feed, after, self.ticks_ms);
+        self.put_feed(bucket, &feed).map(|()| Outcome::Done)
+    }
+
+    /// Returns a result for each key. `marker` has the attributes of new delete markers. `body`
+    /// replaces the one that the history keeps.
     pub(super) fn revert(
         &mut self,
         lease: LogPosition,
         bucket: &BucketName,
         keys: &[Reversal],
         marker: &[u8],
+        body: Option<&NewBody>,
     ) -> Result<Outcome, CommandError> {
         within("keys", keys.len(), MAX_CHANGES)?;
         within("bytes of attributes", marker.len(), MAX_ATTRIBUTES)?;
@@ -34,11 +62,13 @@ impl Machine<'_> {
 
         let mut results = Vec::with_capacity(keys.len());
         for reversal in keys {
-            results.push(match self.revert_key(lease, bucket, reversal, marker) {
-                Ok(()) => Ok(()),
-                Err(CommandError::Refused(refusal)) => Err(refusal),
-                Err(error) => return Err(error),
-            });
+            results.push(
+                match self.revert_key(lease, bucket, reversal, marker, body) {
+                    Ok(()) => Ok(()),
+                    Err(CommandError::Refused(refusal)) => Err(refusal),
+                    Err(error) => return Err(error),
+                },
+            );
         }
         Ok(Outcome::Reverted(results))
     }
@@ -49,46 +79,23 @@ impl Machine<'_> {
         bucket: &BucketName,
         reversal: &Reversal,
         marker: &[u8],
+        body: Option<&NewBody>,
     ) -> Result<(), CommandError> {
         let name = ObjectName {
             bucket: bucket.clone(),
             key: reversal.key.clone(),
         };
-        let first = self.change_before(&name, reversal.first)?;
-        let last = self.change_before(&name, reversal.last)?;
-        let current = machine::current(&*self.tables, &name)?;
-        if current.as_ref().map(summary) != last.after {
-            return Err(Refusal::Changed.into());
-        }
-
-        match (&first.before, kept(&first)?) {
-            (None, _) if current.is_none() => Ok(()),
-            (None, _) => self.delete_current(&name, marker).map(drop),
-            (Some(before), Some(version)) => self.write_again(lease, name, version, before.state),
-            (Some(_), None) => {
-                let why = "the history has forgotten this version";
-                Err(Problem::Gone.because(why).into())
+        match wanted(&*self.tables, self.cluster.generation, &name, reversal)? {
+            Wanted::Unchanged => Ok(()),
+            Wanted::Deleted => {
+                let restored = self.has_level(HISTORY_LEVEL)?.then_some(LogPosition(0));
+                self.delete_current(&name, marker, restored).map(drop)
+            }
+            Wanted::Version(version, state) => {
+                let body = body.cloned().unwrap_or(NewBody::Share(version.object.body));
+                self.write_again(lease, name, *version, body, state)
             }
         }
-    }
-
-    /// Returns the change before a place, if it is one of this key within the history.
-    fn change_before(&self, name: &ObjectName, place: Cursor) -> Result<ChangeRow, CommandError> {
-        let bucket = &name.bucket;
-        let feed = of_bucket(&*self.tables, bucket)?.ok_or_else(|| no_history(bucket))?;
-        let number = check_cursor(&feed, self.cluster.generation, place)?;
-        if !number.checked_sub(1).is_some_and(|it| feed.can_restore(it)) {
-            let why = "the history no longer has this change";
-            return Err(Problem::Gone.because(why).into());
-        }
-
-        let row = change(&*self.tables, bucket, &feed, number)?;
-        if row.key != name.key {
-            return Err(Problem::Invalid
-                .because("this is a change of another key")
-                .into());
-        }
-        Ok(row)
     }
 
     fn write_again(
@@ -96,13 +103,14 @@ impl Machine<'_> {
         lease: LogPosition,
         name: ObjectName,
         VersionRow { object, info }: VersionRow,
+        body: NewBody,
         state: LogPosition,
     ) -> Result<(), CommandError> {
         let put = PutObject {
             name,
             make_bucket: false,
             when: Precondition::default(),
-            body: NewBody::Share(object.body),
+            body,
             size: object.size,
             etag: object.etag,
             content_type: object.content_type,
@@ -125,4 +133,52 @@ impl Machine<'_> {
         };
         self.write_object(lease, &put, info, Some(label)).map(drop)
     }
+}
+
+/// Returns the state that a key gets. Refuses if that is gone, or if the key has changed again.
+pub(crate) fn wanted(
+    tables: &dyn Tables,
+    generation: u64,
+    name: &ObjectName,
+    reversal: &Reversal,
+) -> Result<Wanted, CommandError> {
+    let first = change_before(tables, generation, name, reversal.first)?;
+    let last = change_before(tables, generation, name, reversal.last)?;
+    let current = machine::current(tables, name)?.map(|it| summary(&it).state);
+    if current != last.after.map(|it| it.state) {
+        return Err(Refusal::Changed.into());
+    }
+
+    match (&first.before, kept(&first)?) {
+        (None, _) if current.is_none() => Ok(Wanted::Unchanged),
+        (None, _) => Ok(Wanted::Deleted),
+        (Some(before), Some(version)) => Ok(Wanted::Version(Box::new(version), before.state)),
+        (Some(_), None) => {
+            let why = "the history has forgotten this version";
+            Err(Problem::Gone.because(why).into())
+        }
+    }
+}
+
+/// Returns the change before a place, if it is one of this key within the history.
+fn change_before(
+    tables: &dyn Tables,
+    generation: u64,
+    name: &ObjectName,
+    place: Cursor,
+) -> Result<ChangeRow, CommandError> {
+    let bucket = &name.bucket;
+    let feed = of_bucket(tables, bucket)?.ok_or_else(|| no_history(bucket))?;
+    let number = check_cursor(&feed, generation, place)?;
+    if !number.checked_sub(1).is_some_and(|it| feed.can_restore(it)) {
+        let why = "the history no longer has this change";
+        return Err(Problem::Gone.because(why).into());
+    }
+
+    let row = change(tables, bucket, &feed, number)?;
+    if row.key != name.key {
+        let why = "this is a change of another key";
+        return Err(Problem::Invalid.because(why).into());
+    }
+    Ok(row)
 }

@@ -2,21 +2,35 @@
 
 use domain::BucketName;
 use domain::change::Refusal;
-use domain::feed::{Action, FeedRow, MAX_CHANGES, Point, Problem, Reader, Rule};
-use domain::level::FEED_LEVEL;
+use domain::feed::{
+    Action, ChangeRow, FeedRow, HOLD_MS, Hold, MAX_CHANGES, Point, Problem, Reader, Rule,
+    Safeguards,
+};
+use domain::level::{FEED_LEVEL, HISTORY_LEVEL};
+use domain::record::ObjectName;
 
 use super::read::{no_cursor, no_history};
-use super::{change, cursors, of_bucket};
+use super::{change, cursors, last_given_up, of_bucket, summary};
 use crate::command::Reply;
 use crate::keys;
 use crate::limits::within;
-use crate::machine::{CommandError, Machine};
+use crate::machine::{self, CommandError, Machine};
 use crate::tables::Table;
 
 /// Returns the detail of the event for an action.
 pub(crate) fn describe(action: &Action) -> String {
     match action {
-        Action::Keep(rule) => format!("its history lasts {} s", rule.keep_ms / 1000),
+        Action::Limit {
+            rule,
+            max_bytes: Some(most),
+            ..
+        } => {
+            let seconds = rule.keep_ms / 1000;
+            format!("its history lasts {seconds} s, and keeps at most {most} bytes")
+        }
+        Action::Keep(rule) | Action::Limit { rule, .. } => {
+            format!("its history lasts {} s", rule.keep_ms / 1000)
+        }
         Action::Off => "it has no history".into(),
         Action::Forget(..) => "its history has forgotten a key".into(),
         Action::Snapshot(name) => format!("it has the snapshot {name}"),
@@ -53,14 +67,27 @@ impl Machine<'_> {
         let feed = of_bucket(&*self.tables, bucket)?;
         match action {
             Action::Keep(rule) => self.keep(bucket, *rule),
+            Action::Limit {
+                rule,
+                max_bytes,
+                is_now,
+            } => self.limit(bucket, *rule, *max_bytes, *is_now),
             Action::Off => feed.map_or(Ok(()), |feed| self.end_history(bucket, feed)),
             Action::Forget(id, numbers) => {
                 within("changes", numbers.len(), MAX_CHANGES)?;
                 let feed = feed.filter(|feed| feed.id == *id);
                 let mut feed = feed.ok_or_else(|| no_history(bucket))?;
-                let holding = feed.released + 1..=feed.newest;
-                for number in numbers.iter().filter(|it| holding.contains(it)) {
-                    let row = change(&*self.tables, bucket, &feed, *number)?;
+                let present = feed.removed + 1..=feed.newest;
+                for number in numbers.iter().filter(|it| present.contains(it)) {
+                    let mut row = change(&*self.tables, bucket, &feed, *number)?;
+                    if self.has_level(HISTORY_LEVEL)? {
+                        self.erase_summaries(bucket, &mut row)?;
+                        self.put(
+                            Table::Changes,
+                            &keys::change(bucket, feed.id, *number),
+                            &row,
+                        )?;
+                    }
                     self.release_version(bucket, &mut feed, *number, row)?;
                 }
                 self.put_feed(bucket, &feed)
@@ -81,6 +108,25 @@ impl Machine<'_> {
         }
     }
 
+    /// Erases the size and the entity tag of each object in a change, except the current one.
+    fn erase_summaries(
+        &self,
+        bucket: &BucketName,
+        row: &mut ChangeRow,
+    ) -> Result<(), CommandError> {
+        let name = ObjectName {
+            bucket: bucket.clone(),
+            key: row.key.clone(),
+        };
+        let current = machine::current(&*self.tables, &name)?.map(|it| summary(&it).state);
+        let all = row.before.iter_mut().chain(&mut row.after);
+        for earlier in all.filter(|it| Some(it.state) != current) {
+            earlier.size = 0;
+            earlier.etag.clear();
+        }
+        Ok(())
+    }
+
     /// Returns the feed of a bucket. Switches it on if necessary.
     pub(super) fn open_feed(&mut self, bucket: &BucketName) -> Result<FeedRow, CommandError> {
         if let Some(feed) = of_bucket(&*self.tables, bucket)? {
@@ -94,7 +140,7 @@ impl Machine<'_> {
             return Err(Problem::OldGateway.because(why).into());
         }
 
-        let feed = FeedRow {
+        let mut feed = FeedRow {
             id: self.at,
             rule: Rule::default(),
             is_closed: false,
@@ -106,7 +152,11 @@ impl Machine<'_> {
             kept_versions: 0,
             kept_bytes: 0,
             overflow_ticks: None,
+            safeguards: Safeguards::default(),
         };
+        if self.has_level(HISTORY_LEVEL)? {
+            feed.safeguards.began = Some(self.time_in(&mut feed));
+        }
         self.put_feed(bucket, &feed)?;
         Ok(feed)
     }
@@ -119,6 +169,44 @@ impl Machine<'_> {
         };
         feed.earliest = feed.earliest.or(Some(now)).filter(|_| rule.keeps_data);
         feed.rule = rule;
+        if !rule.keeps_data {
+            feed.safeguards = Safeguards {
+                began: feed.safeguards.began,
+                restored: feed.safeguards.restored,
+                ..Safeguards::default()
+            };
+        }
+        self.put_feed(bucket, &feed)
+    }
+
+    /// Carries out [`Action::Limit`].
+    fn limit(
+        &mut self,
+        bucket: &BucketName,
+        rule: Rule,
+        max_bytes: Option<u64>,
+        is_now: bool,
+    ) -> Result<(), CommandError> {
+        let before = self.open_feed(bucket)?;
+        self.keep(bucket, rule)?;
+        let mut feed = self.open_feed(bucket)?;
+        feed.safeguards.max_bytes = max_bytes.filter(|_| rule.keeps_data);
+
+        let until_ticks = self.ticks_ms.saturating_add(HOLD_MS);
+        let loses_more = |ticks_ms| {
+            let last = |feed| last_given_up(&*self.tables, bucket, feed, ticks_ms);
+            Ok::<_, CommandError>(last(&feed)? > last(&before)?)
+        };
+        if is_now {
+            feed.safeguards.grace = None;
+            feed.safeguards.holds.clear();
+        } else if loses_more(self.ticks_ms)? || loses_more(until_ticks)? {
+            feed.safeguards.grace = Some(Hold {
+                after: feed.earliest.map_or(feed.newest, |it| it.after),
+                until_ticks,
+                max_changes: before.rule.max_changes.max(before.counted()),
+            });
+        }
         self.put_feed(bucket, &feed)
     }
 

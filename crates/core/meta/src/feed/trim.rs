@@ -8,6 +8,7 @@ use domain::event::{Event, EventKind};
 use domain::feed::{ChangeRow, FeedRow, MAX_CHANGES, Point, Reader};
 use domain::{BucketName, LogPosition};
 
+use super::read::{at_key, last_up_to};
 use super::{change, cursors, kept, of_bucket};
 use crate::command::Reply;
 use crate::keys;
@@ -28,6 +29,28 @@ pub fn is_due(
     };
     let limits = Limits::of(tables, (bucket, feed), cluster.generation, cluster.ticks_ms)?;
     Ok(feed.is_closed || limits.next_stage(tables, bucket, feed)?.is_some())
+}
+
+/// Returns the number of the last change that the rule of a history gives up by `ticks_ms`, if
+/// nothing holds it. The limit can give up more, if changes of restores are among the oldest.
+pub fn last_given_up(
+    tables: &dyn Tables,
+    bucket: &BucketName,
+    feed: &FeedRow,
+    ticks_ms: u64,
+) -> Result<u64, StorageError> {
+    // The generation only matters for mirrors, which keep no versions.
+    let limits = Limits::of(tables, (bucket, feed), 0, ticks_ms)?;
+    let end_of = |number| {
+        let time = change(tables, bucket, feed, number)?.time;
+        Ok(time.ticks_ms.saturating_add(feed.rule.keep_ms))
+    };
+    let first = feed.earliest.map_or(feed.newest, |it| it.after);
+    let expired = last_up_to(ticks_ms, first, feed.newest.min(limits.snapshots), end_of)?;
+    if feed.rule.is_strict {
+        return Ok(expired);
+    }
+    Ok(expired.max(feed.removed + feed.counted().saturating_sub(feed.rule.max_changes)))
 }
 
 enum Stage {
@@ -78,7 +101,7 @@ impl Limits {
     ) -> Result<Option<Stage>, StorageError> {
         let is_expired = |number| {
             let time = change(tables, bucket, feed, number)?.time;
-            Ok::<_, StorageError>(time.ticks_ms.saturating_add(feed.rule.keep_ms) <= self.ticks_ms)
+            Ok::<_, StorageError>(feed.is_expired(number, time, self.ticks_ms))
         };
         let (oldest, holding) = (feed.removed + 1, feed.released + 1);
 
@@ -93,8 +116,7 @@ impl Limits {
         {
             return Ok(Some(Stage::Release));
         }
-        let is_over = feed.changes() > feed.rule.max_changes && feed.may_drop_oldest();
-        Ok(is_over.then_some(Stage::Drop))
+        Ok(feed.must_drop_oldest(self.ticks_ms).then_some(Stage::Drop))
     }
 }
 
@@ -107,7 +129,7 @@ impl Machine<'_> {
     ) -> Result<Reply, CommandError> {
         let closed = keys::closed_feed(bucket, id);
         let open = of_bucket(&*self.tables, bucket)?.filter(|feed| feed.id == id);
-        let Some(mut feed) = open.or(self.get(Table::Feeds, &closed)?) else {
+        let Some(mut feed) = open.or(at_key(&*self.tables, &closed)?) else {
             return Ok(Reply::Done);
         };
 
@@ -180,8 +202,7 @@ impl Machine<'_> {
             return Ok(());
         };
         row.kept = None;
-        feed.kept_versions = feed.kept_versions.saturating_sub(1);
-        feed.kept_bytes = feed.kept_bytes.wrapping_sub(version.object.size);
+        self.uncount_kept(feed, number, &version.object)?;
         self.put(Table::Changes, &keys::change(bucket, feed.id, number), &row)?;
         self.drop_use(version.object.body, &row.key)
     }
@@ -192,6 +213,10 @@ impl Machine<'_> {
         feed: &mut FeedRow,
     ) -> Result<(), CommandError> {
         feed.removed += 1;
+        if feed.safeguards.restored > 0 {
+            let row = change(&*self.tables, bucket, feed, feed.removed)?;
+            feed.safeguards.restored -= u64::from(row.restored.is_some());
+        }
         self.delete(Table::Changes, &keys::change(bucket, feed.id, feed.removed))
     }
 }

@@ -7,6 +7,7 @@ mod conversions;
 mod enforced;
 mod events;
 mod fuzz;
+mod history;
 mod levels;
 mod lost_secrets;
 mod model;

@@ -19,7 +19,7 @@ pub(crate) const CLASS: ClassId = ClassId(0);
 pub(crate) struct Cluster {
     pub(crate) tables: MemTables,
     pub(crate) index: u64,
-    ticks_ms: u64,
+    pub(crate) ticks_ms: u64,
     pub(crate) lease: LogPosition,
     pub(crate) request: u64,
 }

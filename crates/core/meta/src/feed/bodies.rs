@@ -1,0 +1,108 @@
+//! The bodies that a history keeps: their size, and their replacement by a rewrite.
+//!
+//! Twenty changes of an object's tags keep one body twenty times. The table `KeptBodies` lists the
+//! changes of each body, so that it counts once, and is rewritten once. Changes from before
+//! [`HISTORY_LEVEL`] are not listed, and each of them counts.
+
+use domain::feed::{FeedRow, MAX_CHANGES};
+use domain::level::HISTORY_LEVEL;
+use domain::record::ObjectRow;
+use domain::{BucketName, LogPosition};
+
+use super::{change, kept, of_bucket};
+use crate::keys;
+use crate::machine::{self, CommandError, Machine, contradiction, damaged_key};
+use crate::tables::{Row, Table};
+
+impl Machine<'_> {
+    /// Returns the bytes by which a history grows if it keeps this object.
+    pub(super) fn growth_by(
+        &self,
+        feed: &FeedRow,
+        object: &ObjectRow,
+    ) -> Result<u64, CommandError> {
+        let is_new = self.keepers(feed, object.body, 1)?.is_empty();
+        Ok(if is_new { object.size } else { 0 })
+    }
+
+    /// Counts the object that the change with this number keeps.
+    pub(super) fn count_kept(
+        &mut self,
+        feed: &mut FeedRow,
+        number: u64,
+        object: &ObjectRow,
+    ) -> Result<(), CommandError> {
+        feed.kept_versions += 1;
+        feed.kept_bytes = feed.kept_bytes.wrapping_add(self.growth_by(feed, object)?);
+        if self.has_level(HISTORY_LEVEL)? {
+            self.put(
+                Table::KeptBodies,
+                &keys::kept_body(feed.id, object.body, number),
+                &(),
+            )?;
+        }
+        Ok(())
+    }
+
+    /// Undoes [`Self::count_kept`].
+    pub(super) fn uncount_kept(
+        &mut self,
+        feed: &mut FeedRow,
+        number: u64,
+        object: &ObjectRow,
+    ) -> Result<(), CommandError> {
+        let key = keys::kept_body(feed.id, object.body, number);
+        let mut freed = object.size;
+        if self.tables.get(Table::KeptBodies, &key)?.is_some() {
+            self.delete(Table::KeptBodies, &key)?;
+            freed = self.growth_by(feed, object)?;
+        }
+        feed.kept_versions = feed.kept_versions.saturating_sub(1);
+        feed.kept_bytes = feed.kept_bytes.wrapping_sub(freed);
+        Ok(())
+    }
+
+    /// Gives the body `new` to the change `first`, and to up to [`MAX_CHANGES`] that keep `old`.
+    pub(crate) fn replace_kept(
+        &mut self,
+        bucket: &BucketName,
+        first: Option<u64>,
+        old: LogPosition,
+        new: LogPosition,
+    ) -> Result<(), CommandError> {
+        let Some(mut feed) = of_bucket(&*self.tables, bucket)? else {
+            return Ok(());
+        };
+        let mut numbers = self.keepers(&feed, old, MAX_CHANGES)?;
+        numbers.extend(first.filter(|it| !numbers.contains(it)));
+
+        for number in numbers {
+            let mut row = change(&*self.tables, bucket, &feed, number)?;
+            let missing = || contradiction(format!("change {number} of {bucket} keeps no body"));
+            let mut version = kept(&row)?.ok_or_else(missing)?;
+            self.uncount_kept(&mut feed, number, &version.object)?;
+            version.object.body = new;
+            self.count_kept(&mut feed, number, &version.object)?;
+
+            row.kept = Some(version.encode_packed());
+            self.put(Table::Changes, &keys::change(bucket, feed.id, number), &row)?;
+            self.add_use(new)?;
+            self.drop_use(old, &row.key)?;
+        }
+        self.put_feed(bucket, &feed)
+    }
+
+    /// Returns the numbers of at most `limit` changes that keep a body.
+    fn keepers(
+        &self,
+        feed: &FeedRow,
+        body: LogPosition,
+        limit: usize,
+    ) -> Result<Vec<u64>, CommandError> {
+        let prefix = keys::pair(feed.id, body.0);
+        let rows = machine::scan_prefix(&*self.tables, Table::KeptBodies, &prefix, limit)?;
+        let number = |(key, _): Row| key.last_chunk().copied().map(u64::from_be_bytes);
+        let numbers: Option<_> = rows.into_iter().map(number).collect();
+        Ok(numbers.ok_or_else(|| damaged_key(Table::KeptBodies))?)
+    }
+}

@@ -217,15 +217,19 @@ impl Coordinator {
             }
             Read::Version { name, id, known } => {
                 let found = query::version(tables, name, *id)?;
-                let version = found.map(|found| self.core.locate(tables, found));
-                let mut version = version.transpose()?;
-                let envelope = version.as_mut().and_then(|it| it.envelope.take());
-                let bucket = find_bucket(tables, &name.bucket, *known)?;
-                let found = Box::new(FoundObject { bucket, version });
-                match envelope {
-                    Some(envelope) => ReadResponse::EncryptedVersion(found, envelope),
-                    None => ReadResponse::Version(found),
-                }
+                self.located(tables, find_bucket(tables, &name.bucket, *known)?, found)?
+            }
+            Read::KeptVersion(bucket, place) => self.located(
+                tables,
+                None,
+                meta::holders::kept_version(tables, bucket, *place)?,
+            )?,
+            Read::Forecast(bucket, keys) => {
+                ReadResponse::Forecast(meta::forecast::of_restore(tables, bucket, keys)?)
+            }
+            Read::FeedBegan(bucket) => {
+                let now_ms = self.core.clock.wall_ms();
+                ReadResponse::FeedBegan(meta::feed::began_ms(tables, bucket, now_ms)?)
             }
             Read::List(bucket, browse) => {
                 let limit = browse.limit.min(MAX_LIST);
@@ -270,6 +274,21 @@ impl Coordinator {
             }
             Read::Waiting => ReadResponse::Waiting(meta::feed::waiting(tables)?),
             Read::Credentials => ReadResponse::Credentials(self.core.open_credentials(tables)?),
+        })
+    }
+
+    fn located(
+        &self,
+        tables: &Snapshot,
+        bucket: Option<FoundBucket>,
+        found: Option<query::FoundRow>,
+    ) -> Result<ReadResponse, MetaError> {
+        let mut version = found.map(|it| self.core.locate(tables, it)).transpose()?;
+        let envelope = version.as_mut().and_then(|it| it.envelope.take());
+        let found = Box::new(FoundObject { bucket, version });
+        Ok(match envelope {
+            Some(envelope) => ReadResponse::EncryptedVersion(found, envelope),
+            None => ReadResponse::Version(found),
         })
     }
 }
@@ -397,6 +416,8 @@ fn adds_rows(change: &Change) -> bool {
             | Change::Feed(
                 FeedChange::Put(..)
                     | FeedChange::Set { .. }
+                    | FeedChange::RevertAs { .. }
+                    | FeedChange::Rewrite { .. }
                     | FeedChange::Step {
                         step: Step::Open | Step::Revert { .. },
                         ..

@@ -1,11 +1,11 @@
 //! Reads of versions, settings, lists and uploads, for S3.
 
-use domain::change::Refusal;
 use domain::change::rewrite::RewriteRow;
+use domain::change::{Forecast, Refusal};
 use domain::clock_history::ClockHistory;
 use domain::config::Config;
 use domain::encryption::{BucketEncryption, Envelope};
-use domain::feed::{Cursor, KeptChange, Page, PageQuery, Waiting};
+use domain::feed::{Cursor, KeptChange, Page, PageQuery, Reversal, Waiting};
 use domain::located::LocatedExtent;
 use domain::record::{BucketRow, ObjectName};
 use domain::usage::{Destination, UsageRow};
@@ -75,6 +75,12 @@ pub enum Read {
     Kept(BucketName, Vec<Cursor>),
     /// The targets that have changes to get.
     Waiting,
+    /// The effect of a restore. Coordinators before level 10 know none of the reads from here on.
+    Forecast(BucketName, Vec<Reversal>),
+    /// The version that the change before this place keeps. The response is that to `Version`.
+    KeptVersion(BucketName, Cursor),
+    /// The time since which the feed of a bucket has recorded changes, in Unix milliseconds.
+    FeedBegan(BucketName),
 }
 
 /// Stands for the known settings of a reader who needs none.
@@ -114,6 +120,8 @@ pub enum ReadResponse {
     Changes(Result<Page, Refusal>),
     Kept(Vec<Option<KeptChange>>),
     Waiting(Vec<Waiting>),
+    Forecast(Forecast),
+    FeedBegan(u64),
 }
 
 /// The answer to [`Read::Redundancy`].

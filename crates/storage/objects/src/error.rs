@@ -134,6 +134,17 @@ impl From<Refusal> for ObjectError {
 }
 
 impl ObjectError {
+    /// Returns whether work on other objects can succeed after this error.
+    pub fn is_about_object(&self) -> bool {
+        !matches!(
+            self,
+            Self::Refused(Refusal::Changed | Refusal::LeaseGone)
+                | Self::Meta(_)
+                | Self::NotReady(_)
+                | Self::Revoked
+        )
+    }
+
     /// Logs why a request fails, if the store is the cause. Each wait of a request has a deadline,
     /// and its error names what the request has waited for.
     pub fn log(&self) {

@@ -24,6 +24,7 @@ use api::reads::{FoundBucket, FoundObject, NO_SETTINGS};
 use api::{Query, request_id};
 use bytes::Bytes;
 use domain::encryption::{ClientKey, Encryption, Envelope};
+use domain::feed::Cursor;
 use domain::located::LocatedExtent;
 use domain::policy::Redundancy;
 use domain::record::{ObjectName, ObjectRow};
@@ -126,10 +127,27 @@ impl Objects {
         id: Option<VersionId>,
         known: Option<LogPosition>,
     ) -> BoxFuture<'a, Result<Opened, ObjectError>> {
+        self.open_with(name, Query::version(name.clone(), id, known))
+    }
+
+    /// Looks up the version of `name` that the change before this place in its history keeps.
+    pub fn open_kept<'a>(
+        &'a self,
+        name: &'a ObjectName,
+        place: Cursor,
+    ) -> BoxFuture<'a, Result<Opened, ObjectError>> {
+        self.open_with(name, Query::kept_version(name.bucket.clone(), place))
+    }
+
+    fn open_with<'a>(
+        &'a self,
+        name: &'a ObjectName,
+        query: Query<FoundObject>,
+    ) -> BoxFuture<'a, Result<Opened, ObjectError>> {
         Box::pin(async move {
             // The floor comes before the lookup, as in `open`.
             let guard = self.begin()?;
-            let query = Query::version(name.clone(), id, known);
+
             let FoundObject { bucket, version } = self.query(query).await?;
             let Some(found) = version else {
                 return Ok(Opened {

@@ -22,6 +22,18 @@ pub struct ResolvedPolicy {
 }
 
 impl ResolvedPolicy {
+    /// Returns whether a body survives fewer failures than one with this redundancy.
+    pub fn is_safer_than(&self, body: &BodyRedundancy) -> bool {
+        let spare = |copies: u8| usize::from(copies).saturating_sub(1);
+        let wanted = self.scheme.map_or(spare(self.copies), Scheme::parity);
+        let mut found = body
+            .schemes
+            .iter()
+            .map(|it| it.parity())
+            .chain(body.fewest_copies.map(spare));
+        !self.is_met_by(body) && found.any(|it| it < wanted)
+    }
+
     /// Returns whether a body is stored with this redundancy, or with more copies.
     pub fn is_met_by(&self, body: &BodyRedundancy) -> bool {
         let is_small = u64::from(body.longest_chunk) <= SMALL_BODY_BYTES;

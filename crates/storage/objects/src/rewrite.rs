@@ -3,22 +3,25 @@
 //!
 //! The bytes pass through this gateway, within its budget of memory, a few objects at a time.
 
+mod version;
+
 use std::time::Duration;
 
-use api::{MetaError, Query};
-use domain::change::rewrite::{MAX_SWAPPED, Rewrite, RewriteRow, RewriteStep, RewrittenVersion};
-use domain::change::{Change, Outcome, Refusal};
+use api::Query;
+use domain::change::rewrite::{Rewrite, RewriteProgress, RewriteRow, RewriteStep};
+use domain::change::{Change, Refusal};
+use domain::feed::{Cursor, PageQuery, Start};
+use domain::level::HISTORY_LEVEL;
 use domain::policy::Redundancy;
 use domain::record::ObjectName;
-use domain::version::{Entry, ListRequest, Listed, PartRef, VersionId};
+use domain::version::{Entry, ListRequest, Listed};
 use domain::{BucketName, LogPosition, ObjectKey};
 use futures_util::future::BoxFuture;
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::{StreamExt, stream};
 
+use self::version::{Holder, Task};
 use crate::error::ObjectError;
-use crate::get::ObjectReader;
 use crate::policy::ResolvedPolicy;
-use crate::put::{BodyRequest, StoredBody};
 use crate::service::Objects;
 
 /// Versions between two saves of the progress.
@@ -26,8 +29,6 @@ const PAGE: usize = 64;
 /// Versions that are written at the same time. A guess: enough for the latency of small ones, and
 /// few enough to leave most of a gateway to its clients.
 const AT_A_TIME: usize = 4;
-/// Attempts for one version.
-const ATTEMPTS: usize = 3;
 /// Time between two looks at rewrites that are not done.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
@@ -77,6 +78,24 @@ impl Objects {
             Ok(!all.is_empty())
         })
     }
+
+    /// Gives the redundancy of its bucket to the version that the change before `place` keeps.
+    pub fn rewrite_kept(
+        &self,
+        name: ObjectName,
+        place: Cursor,
+    ) -> BoxFuture<'_, Result<(), ObjectError>> {
+        Box::pin(async move {
+            let policy = self.resolve_policy(&name.bucket, Redundancy::AsConfigured, None)?;
+            let task = Task {
+                objects: self,
+                name,
+                holder: Holder::Change(place),
+                policy,
+            };
+            task.run().await.map(drop)
+        })
+    }
 }
 
 /// The rewrite of one bucket.
@@ -87,205 +106,155 @@ struct Job<'a> {
     policy: ResolvedPolicy,
 }
 
+/// A version to check, with its size.
+type Found = (ObjectKey, Holder, u64);
+
 impl Job<'_> {
     /// Fails with [`Refusal::Changed`] if the rewrite was stopped, or another gateway has it.
     async fn run(&self) -> Result<(), ObjectError> {
         let mut progress = self.row.progress.clone();
+        let mut last_change = None;
         loop {
-            self.step(RewriteStep::Save(progress.clone())).await?;
+            let save = Rewrite {
+                bucket: self.bucket.clone(),
+                id: self.row.id,
+                step: RewriteStep::Save(progress.clone()),
+            };
+            self.objects.commit(Change::Rewrite(save)).await?;
             if progress.is_done {
                 let (bucket, versions, failed) = (self.bucket, progress.rewritten, progress.failed);
                 tracing::info!(%bucket, versions, failed, "rewrote the objects of a bucket");
                 return Ok(());
             }
 
-            let (after, after_place) = progress.after.clone().unzip();
-            let browse = ListRequest {
-                what: Listed::Versions,
+            // The history comes last, because a delete moves an object there.
+            let page = match progress.after.clone() {
+                Some((key, after)) if key.is_empty() => {
+                    self.next_changes(after.0, &mut last_change, &mut progress)
+                        .await?
+                }
+                _ => self.next_versions(&mut progress).await?,
+            };
+            self.check(page, &mut progress).await?;
+        }
+    }
+
+    async fn next_versions(
+        &self,
+        progress: &mut RewriteProgress,
+    ) -> Result<Vec<Found>, ObjectError> {
+        let (after, after_place) = progress.after.clone().unzip();
+        let browse = ListRequest {
+            what: Listed::Versions,
+            prefix: Vec::new(),
+            delimiter: Vec::new(),
+            after: after.unwrap_or_default(),
+            after_place,
+            limit: PAGE,
+        };
+        let query = Query::browse(self.bucket.clone(), browse);
+        let page = self.objects.query(query).await?;
+
+        let mut found = Vec::new();
+        for entry in page.entries {
+            if let Entry::Version { key, at, row, .. } = entry {
+                let holder = Holder::Version(row.id(at), self.row.id);
+                let parsed = ObjectKey::parse(&key).ok().filter(|_| !row.info.is_marker);
+                found.extend(parsed.map(|key| (key, holder, row.object.size)));
+                progress.after = Some((key, at));
+            }
+        }
+        if !page.more {
+            progress.after = Some((Vec::new(), LogPosition(0)));
+            progress.is_done = !self.objects.has_level(HISTORY_LEVEL).await?;
+        }
+        Ok(found)
+    }
+
+    /// Returns the versions in the next changes. `last` is the newest change at the first call:
+    /// later ones keep versions that were checked already.
+    async fn next_changes(
+        &self,
+        after: u64,
+        last: &mut Option<u64>,
+        progress: &mut RewriteProgress,
+    ) -> Result<Vec<Found>, ObjectError> {
+        let read = |start| {
+            let page = PageQuery {
+                start,
                 prefix: Vec::new(),
-                delimiter: Vec::new(),
-                after: after.unwrap_or_default(),
-                after_place,
                 limit: PAGE,
+                is_for_restore: true,
             };
-            let query = Query::browse(self.bucket.clone(), browse);
-            let page = self.objects.query(query).await?;
-            let mut versions = Vec::new();
-            for entry in page.entries {
-                if let Entry::Version { key, at, row, .. } = entry {
-                    let name = ObjectKey::parse(&key).ok().map(|key| ObjectName {
-                        bucket: self.bucket.clone(),
-                        key,
-                    });
-                    let name = name.filter(|_| !row.info.is_marker);
-                    versions.extend(name.map(|name| (name, row.id(at), row.object.size)));
-                    progress.after = Some((key, at));
-                }
-            }
-
-            let mut results = stream::iter(versions)
-                .map(|(name, id, size)| async move { (self.attempts(&name, id).await, name, size) })
-                .buffer_unordered(AT_A_TIME);
-            while let Some((result, name, size)) = results.next().await {
-                progress.checked += 1;
-                match result {
-                    Ok(false) => {}
-                    Ok(true) => {
-                        progress.rewritten += 1;
-                        progress.bytes += size;
-                    }
-                    // These say nothing about the object, so its page is repeated later.
-                    Err(
-                        error @ (ObjectError::Refused(Refusal::Changed | Refusal::LeaseGone)
-                        | ObjectError::Meta(_)
-                        | ObjectError::NotReady(_)),
-                    ) => return Err(error),
-                    Err(error) => {
-                        let object = name.to_string();
-                        tracing::warn!(?object, %error, "an object was not rewritten");
-                        progress.failed += 1;
-                        progress.last_error = Some(format!("{name}: {error}"));
-                    }
-                }
-            }
-            progress.is_done = !page.more;
+            self.objects
+                .query(Query::changes(self.bucket.clone(), page))
+        };
+        // Only a bucket without a history refuses this.
+        let Ok(mut page) = read(Start::Last(u64::MAX)).await? else {
+            progress.is_done = true;
+            return Ok(Vec::new());
+        };
+        // If the place has expired, the work continues at the oldest change.
+        if after > page.start.after
+            && let Ok(later) = read(Start::After(Cursor {
+                after,
+                ..page.start
+            }))
+            .await?
+        {
+            page = later;
         }
+
+        progress.after = Some((Vec::new(), LogPosition(page.end.after)));
+        progress.is_done = page.end.after >= page.newest.min(*last.get_or_insert(page.newest));
+        let kept = page.changes.into_iter().filter(|it| it.is_kept);
+        let found = kept.map(|it| {
+            let holder = Holder::Change(Cursor {
+                after: it.number,
+                ..page.start
+            });
+            (it.row.key, holder, it.row.before.map_or(0, |it| it.size))
+        });
+        Ok(found.collect())
     }
 
-    async fn attempts(&self, name: &ObjectName, id: VersionId) -> Result<bool, ObjectError> {
-        let mut outcome = Ok(false);
-        for _ in 0..ATTEMPTS {
-            let mut staged = Vec::new();
-            outcome = self.version(name, id, &mut staged).await;
-            for (_, body) in staged {
-                // If this fails, the body ends with the lease.
-                let _ = self.objects.commit(Change::Abort { body }).await;
-            }
-            if let Ok(_) | Err(ObjectError::Refused(Refusal::Changed)) = outcome {
-                break;
-            }
-        }
-        outcome
-    }
-
-    /// Rewrites a version if it needs that, and returns whether it did. Leaves in `staged` what was
-    /// written but not committed.
-    async fn version(
+    async fn check(
         &self,
-        name: &ObjectName,
-        id: VersionId,
-        staged: &mut Vec<(u16, LogPosition)>,
-    ) -> Result<bool, ObjectError> {
-        let known = Some(api::reads::NO_SETTINGS);
-        let opened = self.objects.open_version(name, Some(id), known).await?;
-        let Some(version) = opened.version.filter(|it| it.row.object.size > 0) else {
-            return Ok(false);
-        };
-        let mut of = RewrittenVersion {
-            name: name.clone(),
-            at: version.at,
-            body: version.row.object.body,
-        };
-        let bodies = version.reader.stored_bodies().await?;
-        let copies = self
-            .policy
-            .scheme
-            .map_or(self.policy.copies, |it| it.small_copies());
-
-        let mut has_changed = false;
-        for (index, part) in (0..).zip(&bodies) {
-            let redundancy = || self.objects.query(Query::redundancy(part.body));
-            let found = redundancy().await?.ok_or_else(unexpected)?;
-            if !self.policy.is_met_by(&found) {
-                staged.push((index, self.stage(&version.reader, part).await?));
-            } else if found.fewest_copies.is_some_and(|fewest| fewest > copies) {
-                self.lower(&of, (index, part.body), copies).await?;
-                has_changed |= redundancy().await? != Some(found);
-            }
-
-            let is_last = usize::from(index) + 1 == bodies.len();
-            if staged.len() == MAX_SWAPPED || is_last && !staged.is_empty() {
-                let (old, bodies) = (of.clone(), staged.clone());
-                of.body = body_of(self.step(RewriteStep::Swap { of: old, bodies }).await?)?;
-                staged.clear();
-                has_changed = true;
-            }
-        }
-        Ok(has_changed)
-    }
-
-    /// Writes the stored bytes of a body again, and returns the new one.
-    async fn stage(
-        &self,
-        reader: &ObjectReader,
-        old: &PartRef,
-    ) -> Result<LogPosition, ObjectError> {
-        let bytes = reader.read_stored(vec![old.clone()], 0..old.size).await?;
-        let bytes = bytes.map_err(|error| error.to_string());
-        let request = BodyRequest {
-            bucket: self.bucket.clone(),
-            length: Some(old.size),
-            keep: self
-                .policy
-                .scheme
-                .map_or(Redundancy::Copies(self.policy.copies), Redundancy::Stripes),
-            write_quorum: None,
-            chunk_mode: self
-                .policy
-                .scheme
-                .map(|_| domain::chunking::ChunkMode::Fixed),
-            encryption: None,
-        };
-        let stage = |new: &StoredBody| {
-            let (body, size) = (new.body.clone(), new.size);
-            self.change(RewriteStep::Stage { body, size })
-        };
-        body_of(self.objects.put_body(request, bytes, stage).await?.0)
-    }
-
-    async fn lower(
-        &self,
-        of: &RewrittenVersion,
-        (part, body): (u16, LogPosition),
-        copies: u8,
+        page: Vec<Found>,
+        progress: &mut RewriteProgress,
     ) -> Result<(), ObjectError> {
-        for extent in 0.. {
-            match self.objects.inner.meta.extent(body, extent).await {
-                Err(MetaError::NotFound) => break,
-                found => found?,
+        let rewrite = |(key, holder, size): Found| async move {
+            let name = ObjectName {
+                bucket: self.bucket.clone(),
+                key,
             };
-            let of = of.clone();
-            self.step(RewriteStep::Lower {
-                of,
-                part,
-                extent,
-                copies,
-            })
-            .await?;
+            let task = Task {
+                objects: self.objects,
+                name,
+                holder,
+                policy: self.policy,
+            };
+            (task.run().await, task.name, size)
+        };
+        let mut results = stream::iter(page).map(rewrite).buffer_unordered(AT_A_TIME);
+        while let Some((result, name, size)) = results.next().await {
+            progress.checked += 1;
+            match result {
+                Ok(false) => {}
+                Ok(true) => {
+                    progress.rewritten += 1;
+                    progress.bytes += size;
+                }
+                // Its page is repeated later.
+                Err(error) if !error.is_about_object() => return Err(error),
+                Err(error) => {
+                    let object = name.to_string();
+                    tracing::warn!(?object, %error, "an object was not rewritten");
+                    progress.failed += 1;
+                    progress.last_error = Some(format!("{name}: {error}"));
+                }
+            }
         }
         Ok(())
     }
-
-    async fn step(&self, step: RewriteStep) -> Result<Outcome, ObjectError> {
-        self.objects.commit(self.change(step)).await
-    }
-
-    fn change(&self, step: RewriteStep) -> Change {
-        Change::Rewrite(Rewrite {
-            bucket: self.bucket.clone(),
-            id: self.row.id,
-            step,
-        })
-    }
-}
-
-fn body_of(outcome: Outcome) -> Result<LogPosition, ObjectError> {
-    match outcome {
-        Outcome::Body(body) => Ok(body),
-        _ => Err(unexpected()),
-    }
-}
-
-fn unexpected() -> ObjectError {
-    ObjectError::NotReady("the coordinator has answered another request".into())
 }

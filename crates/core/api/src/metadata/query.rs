@@ -3,11 +3,11 @@
 //! On the wire, all responses are variants of [`ReadResponse`]. Only this file looks at the
 //! variant, so no caller handles the response to another request.
 
-use domain::change::Refusal;
 use domain::change::rewrite::RewriteRow;
+use domain::change::{Forecast, Refusal};
 use domain::config::Config;
 use domain::encryption::{BucketEncryption, Envelope};
-use domain::feed::{Cursor, KeptChange, Page, PageQuery, Waiting};
+use domain::feed::{Cursor, KeptChange, Page, PageQuery, Reversal, Waiting};
 use domain::record::ObjectName;
 use domain::usage::{Destination, UsageRow};
 use domain::version::{ListRequest, Listing, PartRef, PartRow, UploadRow, VersionId};
@@ -158,6 +158,20 @@ queries! {
     /// Reads the targets that have changes to get.
     waiting() -> Vec<Waiting>:
         Read::Waiting, Waiting(found) => found;
+
+    /// Reads the effect that a restore of these keys would have.
+    forecast(bucket: BucketName, keys: Vec<Reversal>) -> Forecast:
+        Read::Forecast(bucket, keys), Forecast(found) => found;
+
+    /// Reads the version that the change before this place keeps, without its bucket.
+    kept_version(bucket: BucketName, place: Cursor) -> FoundObject:
+        Read::KeptVersion(bucket, place),
+        Version(found) => *found,
+        EncryptedVersion(found, envelope) => with_envelope(*found, envelope);
+
+    /// Reads since when the feed of a bucket has recorded changes.
+    feed_began(bucket: BucketName) -> u64:
+        Read::FeedBegan(bucket), FeedBegan(found) => found;
 }
 
 fn with_envelope(mut found: FoundObject, envelope: Envelope) -> FoundObject {

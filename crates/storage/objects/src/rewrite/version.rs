@@ -1,0 +1,179 @@
+//! Gives one version another redundancy, for the rewrite of a bucket or for a restore.
+
+use api::{MetaError, Query};
+use domain::LogPosition;
+use domain::change::rewrite::{MAX_SWAPPED, Rewrite, RewriteStep, RewrittenVersion};
+use domain::change::{Change, FeedChange, Outcome, Refusal};
+use domain::feed::Cursor;
+use domain::policy::Redundancy;
+use domain::record::ObjectName;
+use domain::version::{PartRef, VersionId};
+use futures_util::TryStreamExt;
+
+use crate::error::ObjectError;
+use crate::get::ObjectReader;
+use crate::policy::ResolvedPolicy;
+use crate::put::{BodyRequest, StoredBody};
+use crate::service::Objects;
+
+/// Attempts for one version.
+const ATTEMPTS: usize = 3;
+
+/// The row that has a version.
+#[derive(Clone, Copy)]
+pub(super) enum Holder {
+    /// That of the version itself. Only the rewrite that began at this position may change it.
+    Version(VersionId, LogPosition),
+    /// The change before this place in the history.
+    Change(Cursor),
+}
+
+/// The work on one version.
+pub(super) struct Task<'a> {
+    pub objects: &'a Objects,
+    pub name: ObjectName,
+    pub holder: Holder,
+    pub policy: ResolvedPolicy,
+}
+
+impl Task<'_> {
+    /// Rewrites the version if it needs that, and returns whether it did.
+    pub async fn run(&self) -> Result<bool, ObjectError> {
+        let mut outcome = Ok(false);
+        for _ in 0..ATTEMPTS {
+            let mut staged = Vec::new();
+            outcome = self.attempt(&mut staged).await;
+            for (_, body) in staged {
+                // If this fails, the body ends with the lease.
+                let _ = self.objects.commit(Change::Abort { body }).await;
+            }
+            if let Ok(_) | Err(ObjectError::Refused(Refusal::Changed)) = outcome {
+                break;
+            }
+        }
+        outcome
+    }
+
+    /// Leaves in `staged` what was written but not committed.
+    async fn attempt(&self, staged: &mut Vec<(u16, LogPosition)>) -> Result<bool, ObjectError> {
+        let known = Some(api::reads::NO_SETTINGS);
+        let name = &self.name;
+        let opened = match self.holder {
+            Holder::Version(id, _) => self.objects.open_version(name, Some(id), known).await?,
+            Holder::Change(place) => self.objects.open_kept(name, place).await?,
+        };
+        let Some(version) = opened.version.filter(|it| it.row.object.size > 0) else {
+            return Ok(false);
+        };
+        let mut of = RewrittenVersion {
+            name: name.clone(),
+            at: version.at,
+            body: version.row.object.body,
+        };
+        let bodies = version.reader.stored_bodies().await?;
+        let copies = self
+            .policy
+            .scheme
+            .map_or(self.policy.copies, |it| it.small_copies());
+
+        let mut has_changed = false;
+        for (index, part) in (0..).zip(&bodies) {
+            let redundancy = || self.objects.query(Query::redundancy(part.body));
+            let found = redundancy().await?.ok_or_else(unexpected)?;
+            if !self.policy.is_met_by(&found) {
+                staged.push((index, self.stage(&version.reader, part).await?));
+            } else if found.fewest_copies.is_some_and(|fewest| fewest > copies) {
+                self.lower(&of, (index, part.body), copies).await?;
+                has_changed |= redundancy().await? != Some(found);
+            }
+
+            let is_last = usize::from(index) + 1 == bodies.len();
+            if staged.len() == MAX_SWAPPED || is_last && !staged.is_empty() {
+                let (old, bodies) = (of.clone(), staged.clone());
+                of.body = body_of(self.step(RewriteStep::Swap { of: old, bodies }).await?)?;
+                staged.clear();
+                has_changed = true;
+            }
+        }
+        Ok(has_changed)
+    }
+
+    /// Writes the stored bytes of a body again, and returns the new one.
+    async fn stage(
+        &self,
+        reader: &ObjectReader,
+        old: &PartRef,
+    ) -> Result<LogPosition, ObjectError> {
+        let bytes = reader.read_stored(vec![old.clone()], 0..old.size).await?;
+        let bytes = bytes.map_err(|error| error.to_string());
+        let request = BodyRequest {
+            bucket: self.name.bucket.clone(),
+            length: Some(old.size),
+            keep: self
+                .policy
+                .scheme
+                .map_or(Redundancy::Copies(self.policy.copies), Redundancy::Stripes),
+            write_quorum: None,
+            chunk_mode: self
+                .policy
+                .scheme
+                .map(|_| domain::chunking::ChunkMode::Fixed),
+            encryption: None,
+        };
+        let stage = |new: &StoredBody| {
+            let (body, size) = (new.body.clone(), new.size);
+            self.change(RewriteStep::Stage { body, size })
+        };
+        body_of(self.objects.put_body(request, bytes, stage).await?.0)
+    }
+
+    async fn lower(
+        &self,
+        of: &RewrittenVersion,
+        (part, body): (u16, LogPosition),
+        copies: u8,
+    ) -> Result<(), ObjectError> {
+        for extent in 0.. {
+            match self.objects.inner.meta.extent(body, extent).await {
+                Err(MetaError::NotFound) => break,
+                found => found?,
+            };
+            let of = of.clone();
+            self.step(RewriteStep::Lower {
+                of,
+                part,
+                extent,
+                copies,
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
+    async fn step(&self, step: RewriteStep) -> Result<Outcome, ObjectError> {
+        self.objects.commit(self.change(step)).await
+    }
+
+    fn change(&self, step: RewriteStep) -> Change {
+        let bucket = self.name.bucket.clone();
+        match self.holder {
+            Holder::Version(_, id) => Change::Rewrite(Rewrite { bucket, id, step }),
+            Holder::Change(place) => Change::Feed(FeedChange::Rewrite {
+                bucket,
+                place,
+                step,
+            }),
+        }
+    }
+}
+
+fn body_of(outcome: Outcome) -> Result<LogPosition, ObjectError> {
+    match outcome {
+        Outcome::Body(body) => Ok(body),
+        _ => Err(unexpected()),
+    }
+}
+
+fn unexpected() -> ObjectError {
+    ObjectError::NotReady("the coordinator has answered another request".into())
+}

@@ -107,7 +107,7 @@ pub enum WarningCode {
     SharedHost,
     /// The store is close to the largest supported size.
     NearLimit,
-    /// The history of a bucket is at its limit or close to it, or has lost a snapshot.
+    /// The history of a bucket is close to a limit, fills the disks, or has lost a snapshot.
     HistoryFull,
     /// A target or a mirror is far behind, or has missed changes.
     ReaderBehind,

@@ -96,7 +96,10 @@ pub(crate) fn report(
 }
 
 fn of_history(feed: &FeedRow) -> Option<String> {
-    let (changes, most) = (feed.newest - feed.earliest?.after, feed.rule.max_changes);
+    let changes = feed
+        .counted()
+        .saturating_sub(feed.earliest?.after.saturating_sub(feed.removed));
+    let most = feed.rule.max_changes;
     let then = if feed.rule.is_strict {
         "refuses changes"
     } else {

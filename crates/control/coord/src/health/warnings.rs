@@ -41,6 +41,7 @@ pub(crate) fn all(
         warnings.push(Warning::new(Code::BackupFails, "", problem));
     }
     warnings.extend(of_restores(core, tables, cluster)?);
+    warnings.extend(super::history_space::warnings(core, tables)?);
 
     let rows = [
         Table::Objects,

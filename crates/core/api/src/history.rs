@@ -20,10 +20,37 @@ pub struct HistoryReport {
     pub is_strict: bool,
     /// The number of replaced and deleted objects that the history keeps.
     pub kept_objects: u64,
-    /// Their bytes.
+    /// Their bytes. Content that several of them share counts once.
     pub kept_bytes: u64,
+    /// The limit for these bytes, if there is one.
+    #[serde(default)]
+    pub max_bytes: Option<u64>,
+    /// The changes that a stricter rule will give up, unless it is taken back.
+    #[serde(default)]
+    pub giving_up: Option<GivingUp>,
     /// Its snapshots, targets and mirrors.
     pub cursors: Vec<CursorInfo>,
+}
+
+/// The loss by a stricter rule.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct GivingUp {
+    /// The time that is left to take the rule back.
+    pub in_seconds: u64,
+    /// The number of changes.
+    pub changes: u64,
+    /// The number of objects that the first 100,000 of them keep.
+    pub objects: u64,
+    /// The time of the last of these changes.
+    pub up_to: String,
+    /// The snapshots that need them.
+    pub snapshots: Vec<String>,
+}
+
+impl GivingUp {
+    /// The most changes whose objects are counted.
+    pub const MAX_COUNTED: u64 = 100_000;
 }
 
 /// A snapshot, or the place of a target or mirror in the feed of a bucket.
@@ -65,6 +92,12 @@ pub enum HistoryChange {
         max_changes: Option<u64>,
         /// Whether changes of the bucket are refused at that limit.
         is_strict: Option<bool>,
+        /// The most bytes that it keeps. 0 removes this limit.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        max_bytes: Option<u64>,
+        /// `true` to give up at once what a stricter rule no longer keeps, not after ten minutes.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        now: bool,
     },
     /// Ends it, and removes its snapshots.
     Off,

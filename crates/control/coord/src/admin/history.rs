@@ -1,11 +1,12 @@
 //! The history of a bucket and its named cursors, for operators.
 
 use api::AdminError;
-use api::history::{HistoryChange, HistoryReport};
+use api::history::{GivingUp, HistoryChange, HistoryReport};
 use domain::BucketName;
-use domain::feed::{Action, MAX_CHANGES, Now, Reader, Rule};
+use domain::feed::{Action, ChangeRow, FeedRow, MAX_CHANGES, Now, Reader, Rule};
+use domain::level::HISTORY_LEVEL;
 use domain::timestamp::rfc3339;
-use meta::{Command, feed, query};
+use meta::{Command, Tables, feed, query};
 
 use crate::core::Core;
 use crate::health;
@@ -41,8 +42,47 @@ pub(super) async fn report(core: &Core, bucket: &BucketName) -> Result<HistoryRe
         is_strict: row.rule.is_strict,
         kept_objects: row.kept_versions,
         kept_bytes: row.kept_bytes,
+        max_bytes: row.safeguards.max_bytes,
+        giving_up: giving_up(&tables, bucket, &row, now)?,
         cursors: cursors.iter().map(info).collect::<Result<_, _>>()?,
     })
+}
+
+fn giving_up(
+    tables: &dyn Tables,
+    bucket: &BucketName,
+    row: &FeedRow,
+    now: Now,
+) -> Result<Option<GivingUp>, AdminError> {
+    let grace = row
+        .safeguards
+        .grace
+        .filter(|it| now.ticks_ms < it.until_ticks);
+    let Some((grace, earliest)) = grace.zip(row.earliest) else {
+        return Ok(None);
+    };
+    let last = feed::last_given_up(tables, bucket, row, grace.until_ticks)?;
+    if last <= earliest.after {
+        return Ok(None);
+    }
+
+    let mut objects = 0;
+    let end = last.min(earliest.after + GivingUp::MAX_COUNTED);
+    for after in (earliest.after..end).step_by(MAX_CHANGES) {
+        let limit = MAX_CHANGES.min((end - after) as usize);
+        let page = feed::changes(tables, (bucket, row.id), after, limit)?;
+        objects += page.iter().filter(|(_, it)| it.kept.is_some()).count() as u64;
+    }
+
+    let mut lost = feed::cursors(tables, Some(bucket))?;
+    lost.retain(|it| it.reader == Reader::Snapshot && it.row.after < last);
+    Ok(Some(GivingUp {
+        in_seconds: (grace.until_ticks - now.ticks_ms) / 1000,
+        changes: last - earliest.after,
+        objects,
+        up_to: rfc3339(feed::change(tables, bucket, row, last)?.time.shown_ms(now)),
+        snapshots: lost.into_iter().map(|it| it.name).collect(),
+    }))
 }
 
 /// Makes a change.
@@ -56,10 +96,29 @@ pub(super) async fn change(
             seconds,
             max_changes,
             is_strict,
+            max_bytes,
+            now,
         } => {
-            let known = feed::of_bucket(&core.read().await?, bucket)?;
-            let known = known.map(|it| it.rule).filter(|it| it.keeps_data);
-            Action::Keep(rule(known, seconds, max_changes, is_strict)?)
+            let tables = core.read().await?;
+            let known = feed::of_bucket(&tables, bucket)?.filter(|it| it.rule.keeps_data);
+            let before = known.as_ref().map(|it| it.rule);
+            let rule = rule(before, seconds, max_changes, is_strict)?;
+            let max_bytes = max_bytes.or(known.and_then(|it| it.safeguards.max_bytes));
+            let max_bytes = max_bytes.filter(|it| *it > 0);
+
+            // During an upgrade, only a rule that needs the new level has to wait for it.
+            let is_stricter = before
+                .is_some_and(|it| rule.keep_ms < it.keep_ms || rule.max_changes < it.max_changes);
+            if query::level(&tables)? >= HISTORY_LEVEL || max_bytes.is_some() || is_stricter && !now
+            {
+                Action::Limit {
+                    rule,
+                    max_bytes,
+                    is_now: now,
+                }
+            } else {
+                Action::Keep(rule)
+            }
         }
         HistoryChange::Off => Action::Off,
         HistoryChange::Forget { key } => return forget(core, bucket, &key).await,
@@ -99,17 +158,20 @@ fn rule(
 /// Reads the whole history, because it has no index by key.
 async fn forget(core: &Core, bucket: &BucketName, key: &str) -> Result<(), AdminError> {
     let row = feed::of_bucket(&core.read().await?, bucket)?;
-    let (id, mut after, end) = row.map_or(Default::default(), |it| (it.id, it.released, it.newest));
+    let (id, mut after, end) = row.map_or(Default::default(), |it| (it.id, it.removed, it.newest));
     let mut has_found = false;
     while after < end {
         let page = feed::changes(&core.read().await?, (bucket, id), after, MAX_CHANGES)?;
         after = page.last().map_or(end, |(number, _)| *number);
         let of_key = page
             .iter()
-            .filter(|(_, it)| it.kept.is_some() && it.key.as_bytes() == key.as_bytes());
+            .filter(|(_, it)| it.key.as_bytes() == key.as_bytes());
+        let tells = |row: &ChangeRow| {
+            row.kept.is_some() || row.before.as_ref().is_some_and(|it| !it.etag.is_empty())
+        };
+        has_found |= of_key.clone().any(|(_, it)| tells(it));
         let numbers: Vec<u64> = of_key.map(|(number, _)| *number).collect();
         if !numbers.is_empty() {
-            has_found = true;
             act(core, bucket, Action::Forget(id, numbers)).await?;
         }
         tokio::task::yield_now().await;

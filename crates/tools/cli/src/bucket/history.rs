@@ -5,16 +5,24 @@ use std::io::{self, Write};
 use anyhow::Result;
 use api::endpoints::requests::WhichBucket;
 use api::endpoints::{CHANGE_HISTORY, HISTORY};
-use api::history::{HistoryChange, HistoryReport};
+use api::history::{GivingUp, HistoryChange, HistoryReport};
 use bootstrap::durations;
 use clap::Args;
 use domain::BucketName;
 
+use super::quota::NewLimit;
 use crate::history::describe;
 use crate::output::{human, span};
 use crate::session::Session;
 
-const RULE: [&str; 4] = ["keep", "max_changes", "strict", "no_strict"];
+const RULE: [&str; 6] = [
+    "keep",
+    "max_bytes",
+    "now",
+    "max_changes",
+    "strict",
+    "no_strict",
+];
 
 /// Show how far back a bucket can be restored. With options, change it.
 #[derive(Args)]
@@ -24,7 +32,7 @@ It needs no versioning, and does not count for the quota. No access key can chan
 Examples:
   kvfs bucket history photos                       show it, with snapshots, targets and mirrors
   kvfs bucket history photos --keep 7d
-  kvfs bucket history backups --keep 30d --strict
+  kvfs bucket history backups --keep 30d --strict --max-bytes 2TiB
   kvfs bucket history photos --forget private/a.jpg")]
 pub struct History {
     /// Name of the bucket.
@@ -41,6 +49,14 @@ pub struct History {
     /// At that limit, remove the oldest changes. This is the default.
     #[arg(long, conflicts_with = "strict")]
     no_strict: bool,
+    /// Refuse overwrites and deletes that would keep more than this, as in `500GiB`, or `none`.
+    #[arg(long, value_name = "SIZE", value_parser = |text: &str| NewLimit::parse(text, bytes))]
+    max_bytes: Option<NewLimit>,
+
+    /// Give up at once what a lower --keep or --max-changes no longer keeps, not after ten minutes.
+    #[arg(long)]
+    now: bool,
+
     /// End the history, and give up its objects and snapshots.
     #[arg(long, group = "other", conflicts_with_all = RULE)]
     off: bool,
@@ -57,12 +73,18 @@ impl History {
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let name = BucketName::parse(&self.bucket)?;
         let is_strict = (self.strict || self.no_strict).then_some(self.strict);
-        let has_rule = self.keep.is_some() || self.max_changes.is_some() || is_strict.is_some();
+        let has_rule = self.keep.is_some()
+            || self.max_changes.is_some()
+            || is_strict.is_some()
+            || self.max_bytes.is_some()
+            || self.now;
         let changes = [
             has_rule.then_some(HistoryChange::Keep {
                 seconds: self.keep,
                 max_changes: self.max_changes,
                 is_strict,
+                max_bytes: self.max_bytes.map(|it| it.0.unwrap_or(0)),
+                now: self.now,
             }),
             self.off.then_some(HistoryChange::Off),
             self.forget.map(|key| HistoryChange::Forget { key }),
@@ -78,6 +100,12 @@ impl History {
         };
         session.show(&report, |out, report| show(out, &self.bucket, report))
     }
+}
+
+fn bytes(text: &str) -> Result<u64> {
+    let bytes = bootstrap::sizes::parse(text)?;
+    anyhow::ensure!(bytes > 0, "expected more than 0 bytes, or `none`");
+    Ok(bytes)
 }
 
 fn seconds(text: &str) -> Result<u64, &'static str> {
@@ -104,6 +132,15 @@ fn show(out: &mut dyn Write, bucket: &str, report: &HistoryReport) -> io::Result
         }
         None => writeln!(out, "history   {bucket} has none; --keep 7d begins one")?,
     }
+    if let Some(most) = report.max_bytes.map(human) {
+        writeln!(
+            out,
+            "space     at {most}, overwrites and deletes are refused"
+        )?;
+    }
+    if let Some(loss) = &report.giving_up {
+        show_loss(out, loss)?;
+    }
     if report.has_feed {
         let then = if report.is_strict {
             "writes are refused"
@@ -120,6 +157,33 @@ fn show(out: &mut dyn Write, bucket: &str, report: &HistoryReport) -> io::Result
         .cursors
         .iter()
         .try_for_each(|it| writeln!(out, "{}", describe(it)))
+}
+
+fn show_loss(out: &mut dyn Write, loss: &GivingUp) -> io::Result<()> {
+    let GivingUp {
+        changes,
+        objects,
+        up_to,
+        ..
+    } = loss;
+    let left = span(loss.in_seconds);
+    let or_more = if *changes > GivingUp::MAX_COUNTED {
+        " or more"
+    } else {
+        ""
+    };
+    writeln!(
+        out,
+        "warning   {objects} objects{or_more} will be lost in {left}, with the {changes} changes \
+        up to {up_to}"
+    )?;
+    for name in &loss.snapshots {
+        writeln!(out, "warning   the snapshot {name} will be lost, too")?;
+    }
+    writeln!(
+        out,
+        "next      to keep them, raise --keep or --max-changes again; --now gives them up"
+    )
 }
 
 #[cfg(test)]

@@ -39,10 +39,10 @@ pub struct Quota {
 
 /// The value of an option. `None` removes the limit.
 #[derive(Clone, Copy)]
-struct NewLimit(Option<u64>);
+pub(super) struct NewLimit(pub Option<u64>);
 
 impl NewLimit {
-    fn parse(text: &str, number: fn(&str) -> Result<u64>) -> Result<Self> {
+    pub fn parse(text: &str, number: fn(&str) -> Result<u64>) -> Result<Self> {
         (text != "none").then(|| number(text)).transpose().map(Self)
     }
 }

@@ -1,0 +1,61 @@
+//! Restores the metadata of a cluster with one coordinator, as `kvfs meta restore` does.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::Disk;
+use futures_util::future::LocalBoxFuture;
+use sim::cluster::Cluster;
+use sim::process_id::ProcessId;
+
+/// Longer than a lease lasts, and than the audit of a small store takes.
+const SETTLE: Duration = Duration::from_secs(15);
+
+/// Writes a backup, cuts the power, restores the backup, and releases the hold on deletes.
+pub fn from_new_backup(cluster: &Cluster) -> LocalBoxFuture<'_, Result<(), String>> {
+    Box::pin(async move {
+        restore(cluster)
+            .await
+            .map_err(|it| format!("restoring the metadata: {it}"))
+    })
+}
+
+async fn restore(cluster: &Cluster) -> Result<(), Box<dyn std::error::Error>> {
+    let coordinator = || cluster.coordinator().ok_or("no coordinator runs");
+    let mut backup = coordinator()?.backup().await?;
+    let mut bytes = Vec::new();
+    while let Some(piece) = backup.next().await? {
+        bytes.extend(piece);
+    }
+    drop(backup);
+    cluster.power_cut();
+
+    let new = simio::sim_disk::SimDisk::new(0);
+    let disk: Arc<dyn Disk> = Arc::new(new.clone());
+    api::disk::replace(&*disk, Path::new("/backup"), &bytes)?;
+    let how = consensus::Restore {
+        from: "/backup".into(),
+        force: false,
+        now_ms: cluster.clock().wall_ms(),
+        own: None,
+    };
+    let settings = consensus::Settings::simulated(sim::configs::META);
+    consensus::restore(&settings, &disk, &how, |_| "restored".into())?;
+    cluster
+        .power()
+        .disk(ProcessId::Coordinator(0))
+        .restore(&new);
+    cluster.restart().await?;
+
+    // waits: in simulated time, until the leader has probed the nodes.
+    tokio::time::sleep(SETTLE).await;
+    coordinator()?.audit_hold().await?;
+    // waits: in simulated time, for the audit.
+    tokio::time::sleep(SETTLE).await;
+    // Interrupted uploads have left copies that no record knows.
+    match coordinator()?.release_hold(true).await?.objects_hurt {
+        0 => Ok(()),
+        hurt => Err(format!("{hurt} objects lack chunks").into()),
+    }
+}

@@ -1,8 +1,6 @@
-//! The JSON with which clients read the [feed](domain::feed) of a bucket, and the plan of a
-//! restore.
+//! The JSON with which clients read the [feed](domain::feed) of a bucket, and restore its keys.
 
-use std::collections::BTreeMap;
-
+use domain::feed::{Growth, Room};
 use serde::{Deserialize, Serialize};
 
 /// The response to `GET /BUCKET?changes`.
@@ -22,6 +20,9 @@ pub struct ChangesPage {
     pub now: String,
     /// The earliest time to which the bucket can be restored. `None` without a history.
     pub restorable_since: Option<String>,
+    /// The time at which the feed begins, if the request has asked for an earlier one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub begins_at: Option<String>,
 }
 
 /// A change of a key.
@@ -46,7 +47,7 @@ pub struct ChangeJson {
     pub after: Option<ObjectJson>,
     /// Whether `before` can be restored.
     pub is_kept: bool,
-    /// For a restore: the `state` that it has written again.
+    /// For a restore: the `state` that it has written again, or `0` for a delete.
     pub restored: Option<String>,
 }
 
@@ -67,6 +68,15 @@ pub struct ObjectJson {
 pub struct RevertRequest {
     /// Up to 1,000 keys.
     pub changes: Vec<Undone>,
+    /// `true` to check the keys, and to change none.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub dry_run: bool,
+    /// The history keeps the changes after this cursor for the next ten minutes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hold: Option<String>,
+    /// `true` to end that hold after this request.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_last: bool,
 }
 
 /// The ids of the first and the last change of a key that are undone.
@@ -84,6 +94,21 @@ pub struct Undone {
 pub struct RevertResponse {
     /// For each key, in order: `None`, or why it is unchanged.
     pub errors: Vec<Option<RevertError>>,
+    /// After a dry run: the cost of each key, in order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub costs: Vec<Cost>,
+    /// After a dry run in which a key was allowed: the limits that all keys share.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub room: Option<Room>,
+}
+
+/// The cost of restoring a key.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct Cost {
+    /// The change of the bucket's usage.
+    pub growth: Growth,
+    /// The bytes that are written again, for the present redundancy or encryption of the bucket.
+    pub copied_bytes: u64,
 }
 
 /// Why a key was not restored.
@@ -102,59 +127,4 @@ pub struct MirrorCursor {
     pub cursor: String,
     /// Whether the mirror must compare both buckets before it follows the feed.
     pub is_comparing: bool,
-}
-
-/// The keys that have changed since a moment. Its size depends on them alone, not on the bucket.
-#[derive(Default)]
-pub struct RestorePlan {
-    keys: BTreeMap<(String, Option<String>), PlannedKey>,
-}
-
-/// A key in the plan of a restore.
-#[derive(Clone, Debug)]
-pub struct PlannedKey {
-    /// The request for it.
-    pub undone: Undone,
-    /// The object that it had at that moment.
-    pub then: Option<ObjectJson>,
-    /// Whether that object is kept.
-    pub is_kept: bool,
-    /// Whether the key has an object now.
-    pub exists: bool,
-    is_as_then: bool,
-}
-
-impl RestorePlan {
-    /// Adds the next change after the moment.
-    pub fn add(&mut self, change: ChangeJson) {
-        if change.before == change.after {
-            return;
-        }
-        let entry = self.keys.entry((change.key, change.key_hex));
-        let key = entry.or_insert_with(|| PlannedKey {
-            undone: Undone {
-                first: change.cursor.clone(),
-                last: String::new(),
-            },
-            then: change.before,
-            is_kept: change.is_kept,
-            exists: false,
-            is_as_then: false,
-        });
-
-        key.undone.last = change.cursor;
-        key.exists = change.after.is_some();
-        // An interrupted restore has brought some keys back already.
-        let is_restored = key
-            .then
-            .as_ref()
-            .is_some_and(|it| change.restored.as_ref() == Some(&it.state));
-        key.is_as_then = is_restored || key.then == change.after;
-    }
-
-    /// Returns the keys that differ from that moment, in order.
-    pub fn keys(&self) -> impl Iterator<Item = (&str, &PlannedKey)> {
-        let differing = self.keys.iter().filter(|(_, it)| !it.is_as_then);
-        differing.map(|((key, _), planned)| (key.as_str(), planned))
-    }
 }

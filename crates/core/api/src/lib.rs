@@ -32,6 +32,7 @@ pub mod reads;
 pub mod recovery;
 pub mod repair;
 pub mod request_id;
+pub mod restore_plan;
 pub mod routes;
 pub mod rpc;
 pub mod servers;

@@ -19,6 +19,7 @@ mod feeds;
 mod identities;
 mod notify;
 mod objects;
+mod restores;
 mod uploads;
 
 use std::sync::Arc;
@@ -37,6 +38,7 @@ use tokio::sync::watch;
 use self::buckets::RecentBuckets;
 pub use self::content::{Content, ObjectLookup, Opened, Reader};
 pub use self::notify::Notifier;
+pub use self::restores::{Restore, Restored};
 use crate::store::DecidedAt;
 use crate::wire::error::{Code, Result, S3Error};
 
@@ -101,7 +103,10 @@ impl Cluster {
     }
 
     /// Returns an envelope without a length. Fails if its key cannot be used.
-    async fn new_envelope(&self, encryption: Option<&Encryption>) -> Result<Option<Envelope>> {
+    pub(crate) async fn new_envelope(
+        &self,
+        encryption: Option<&Encryption>,
+    ) -> Result<Option<Envelope>> {
         match encryption {
             Some(it) => Ok(Some(
                 self.objects.new_envelope(it).await.map_err(refused)?.0,

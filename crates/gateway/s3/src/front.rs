@@ -264,7 +264,7 @@ async fn verify_and_answer(
                 return Err(S3Error::new(Code::ServiceUnavailable, message));
             }
             // A copy can take minutes, and must not keep the others waiting.
-            Operation::CopyObject | Operation::UploadPartCopy => {}
+            Operation::CopyObject | Operation::UploadPartCopy | Operation::RevertChanges => {}
             _ if turn.is_none() => turn = Some(listener.turn.lock().await),
             _ => {}
         }
@@ -323,7 +323,7 @@ async fn carry_out(
 
         ListChanges => changes::list(call).await,
         MoveMirror => changes::mirror(call).await,
-        RevertChanges => revert::revert(call).await,
+        RevertChanges => Box::pin(revert::revert(call)).await,
         ListenBucketNotification => notifications::listen(call).await,
         GetBucketNotificationConfiguration | PutBucketNotificationConfiguration => {
             notifications::rules(call).await

@@ -480,6 +480,8 @@ pub struct Replaced {
     pub key: ObjectKey,
     /// Whether the key had an object.
     pub existed: bool,
+    /// The body and the size of that object, if a history keeps it.
+    pub body: Option<(domain::LogPosition, u64)>,
     /// The attributes of that object, if a history keeps it.
     pub attributes: Option<Attributes>,
     /// Its envelope, if it is encrypted.

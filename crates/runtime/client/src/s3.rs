@@ -44,6 +44,7 @@ pub struct S3 {
 }
 
 /// Where requests go, and how they are signed.
+#[derive(Clone)]
 pub struct Settings {
     /// The `host:port` to connect to.
     pub address: String,
@@ -103,6 +104,12 @@ impl S3 {
             clock,
             settings,
         }
+    }
+
+    /// Returns a client that waits this long for a byte.
+    pub fn with_timeout(mut self, timeout: Duration) -> Self {
+        Arc::make_mut(&mut self.settings).timeout = timeout;
+        self
     }
 
     /// Sends a request with a document, which may be empty. Returns the headers and the document of

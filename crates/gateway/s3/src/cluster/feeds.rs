@@ -2,13 +2,13 @@
 
 use api::Query;
 use domain::BucketName;
-use domain::change::{Change, FeedChange, Outcome, Refusal};
-use domain::feed::{Cursor, KeptChange, MirrorStep, Page, PageQuery, Reversal, Step};
-use domain::level::FEED_LEVEL;
+use domain::change::{Change, FeedChange, Outcome};
+use domain::feed::{Cursor, MirrorStep, Page, PageQuery, Step};
+use domain::level::{FEED_LEVEL, HISTORY_LEVEL};
 
-use super::attributes::{self, shown_etag};
+use super::attributes::shown_etag;
 use super::{Cluster, refused, unexpected};
-use crate::store::{DecidedAt, NewMarker, Replaced};
+use crate::store::DecidedAt;
 use crate::wire::error::{Code, Result, S3Error};
 
 impl Cluster {
@@ -30,52 +30,14 @@ impl Cluster {
         Ok(page)
     }
 
-    /// Returns what the change before each place has replaced. `None` if that change is gone.
-    pub async fn replaced(
-        &self,
-        bucket: &BucketName,
-        places: Vec<Cursor>,
-    ) -> Result<Vec<Option<Replaced>>> {
-        let rows = self.query(Query::kept(bucket.clone(), places)).await?;
-        let replaced = |kept: KeptChange| {
-            let object = kept.version.map(|it| attributes::object(kept.row.at, &it));
-            Ok(Replaced {
-                attributes: object.transpose()?.map(|it| it.attributes),
-                envelope: kept.envelope,
-                existed: kept.row.before.is_some(),
-                key: kept.row.key,
-            })
-        };
-        rows.into_iter()
-            .map(|it| it.map(replaced).transpose())
-            .collect()
-    }
-
-    /// Gives keys an earlier state, in one commit. Returns a result for each.
-    pub async fn revert(
-        &self,
-        bucket: &BucketName,
-        keys: Vec<Reversal>,
-        marker: NewMarker,
-        decided_at: DecidedAt,
-    ) -> Result<Vec<Result<()>>> {
-        let marker = attributes::of_marker(marker);
-        let of_key = |refusal: Refusal| match refusal {
-            Refusal::Changed => S3Error::new(
-                Code::PreconditionFailed,
-                "A client has changed it since the plan.",
-            ),
-            refusal => refused(refusal.into()),
-        };
-        match self
-            .step(bucket, Step::Revert { keys, marker }, decided_at)
-            .await?
-        {
-            Outcome::Reverted(results) => {
-                Ok(results.into_iter().map(|it| it.map_err(of_key)).collect())
-            }
-            other => Err(unexpected(&other)),
+    /// Returns since when a feed has recorded changes. `None` during an upgrade.
+    pub async fn feed_began(&self, bucket: &BucketName) -> Result<Option<u64>> {
+        if !self.has_level(HISTORY_LEVEL).await? {
+            return Ok(None);
         }
+        self.query(Query::feed_began(bucket.clone()))
+            .await
+            .map(Some)
     }
 
     /// Takes a step with the cursor that `owner` has under `name`. Returns its place, and whether

@@ -1,27 +1,33 @@
 //! `kvfs restore`: reads the feed from a moment on, and undoes the changes of each key.
 
-use std::io::{self, Write};
+mod report;
+
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use api::changes::{PlannedKey, RestorePlan, RevertRequest, RevertResponse};
+use api::changes::{RevertRequest, RevertResponse};
+use api::restore_plan::{ChangedKeys, RestorePlan};
 use clap::Args;
-use client::S3;
-use domain::feed::{Cursor, MAX_CHANGES};
+use client::{NativeError, S3};
+use domain::feed::{Cursor, ONLY_RESTORES};
 use http::Method;
-use serde::Serialize;
 
+use self::report::{Report, show_plan};
 use super::Keys;
 use super::moment::Moment;
 use crate::errors::NotRestored;
 use crate::output::Output;
 use crate::output::progress::Progress;
-use crate::output::terminal::OneLine;
 use crate::session::Session;
+
+/// The longest wait for a request that writes objects again. One of them can have 5 TiB.
+const COPY_TIMEOUT: Duration = Duration::from_secs(86_400);
 
 /// Put objects back to an earlier time.
 #[derive(Args)]
 #[command(after_help = "\
-The bucket needs a history: `kvfs bucket history BUCKET --keep 7d`. No data is copied. \
+The bucket needs a history: `kvfs bucket history BUCKET --keep 7d`. The whole plan is checked \
+first. \
 A restore can be repeated after an interruption, and undone. A time without a zone is one of this \
 machine's zone.
 Examples:
@@ -40,11 +46,11 @@ pub struct Restore {
     /// Undo only the changes up to this cursor. Keys that have changed again since stay as they
     /// are.
     #[arg(long, value_name = "CURSOR")]
-    until: Option<Cursor>,
+    until: Option<Until>,
     /// Also delete the objects that were created since.
     #[arg(long)]
     delete_new: bool,
-    /// Only show the plan, with each key.
+    /// Only check the plan, and show each key.
     #[arg(long)]
     dry_run: bool,
 }
@@ -63,113 +69,126 @@ struct Point {
     cursor: Option<String>,
 }
 
-/// The action of a restore on one key.
-#[derive(Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "kebab-case")]
-enum Action {
-    /// It was deleted since.
-    Undelete,
-    /// It was changed since.
-    Revert,
-    /// It was created since.
-    Delete,
-    Keep,
-    /// The history has forgotten its object.
-    Forgotten,
+/// The last change that is undone.
+#[derive(Clone, Copy)]
+struct Until {
+    place: Cursor,
+    /// `true` in the command that undoes a restore, which leaves the changes of clients alone.
+    only_restores: bool,
 }
 
-#[derive(Default, Serialize)]
-struct Report<'a> {
-    /// The time as it was read, in UTC.
-    to: Option<String>,
-    /// The place in the feed whose state is restored.
-    cursor: String,
-    /// The places before and after this restore. `--cursor` and `--until` with them undo it.
-    undo_cursor: String,
-    undo_until: Option<String>,
-    is_dry_run: bool,
-    undeleted: u64,
-    reverted: u64,
-    deleted: u64,
-    kept_new: u64,
-    failed: Vec<Failed<'a>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    plan: Option<Vec<Planned<'a>>>,
-}
+impl std::str::FromStr for Until {
+    type Err = String;
 
-#[derive(Clone, Copy, Serialize)]
-struct Planned<'a> {
-    key: &'a str,
-    action: Action,
-    #[serde(skip)]
-    state: &'a PlannedKey,
-}
-
-#[derive(Serialize)]
-struct Failed<'a> {
-    key: &'a str,
-    code: String,
-    message: String,
+    fn from_str(text: &str) -> Result<Self, String> {
+        Ok(Self {
+            place: text.parse()?,
+            only_restores: text.ends_with(ONLY_RESTORES),
+        })
+    }
 }
 
 impl Restore {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let s3 = session.s3()?;
-        let is_text = session.output == Output::Text;
-        let mut plan = RestorePlan::default();
-        let mut report = Report {
-            is_dry_run: self.dry_run,
-            ..Report::default()
-        };
+        let mut report = Report::default();
+        report.is_dry_run = self.dry_run;
         let output = session.output;
         let progress = || Progress::of_text().delayed().unless_json(output);
-        let start = self.start(&s3, session, &mut report).await?;
-        (report.cursor, report.undo_cursor) = self.read(&s3, start, &mut plan, progress()).await?;
 
-        let planned = plan.keys().map(|(key, state)| Planned {
-            key,
-            action: self.action(state),
-            state,
-        });
-        let planned: Vec<_> = planned.collect();
-        if is_text {
-            self.show_plan(session.out, &planned)?;
+        let start = self.start(&s3, session, &mut report).await?;
+        let mut changed = ChangedKeys::default();
+        (report.cursor, report.undo_cursor) =
+            self.read(&s3, start, &mut changed, progress()).await?;
+        let mut plan = changed.plan(report.cursor.clone(), self.delete_new);
+        self.check(&s3, &mut plan, progress()).await?;
+        report.refused = plan.decide().map(|it| it.message);
+        if output == Output::Text {
+            show_plan(session.out, &plan, &report)?;
             session.out.flush()?;
         }
-        if self.dry_run {
-            planned.iter().for_each(|it| report.count(it.action));
-            report.plan = Some(planned);
-            return session.show(&report, |out, _| writeln!(out, "nothing was changed"));
+
+        let attempted = plan.allowed().count();
+        if !self.dry_run {
+            report.undo_cursor = self.keys.page(&s3, &[]).await?.end;
+            let done = self.carry_out(&s3, &mut plan, progress()).await;
+            let cursor = &report.cursor;
+            done.with_context(|| {
+                format!("the restore is incomplete; repeat it with --cursor {cursor}")
+            })?;
+            let end = self.keys.page(&s3, &[]).await?.end;
+            let changes = place(&end)?
+                .after
+                .saturating_sub(place(&report.undo_cursor)?.after);
+            let has_others = changes != plan.allowed().count() as u64;
+            let can_tell = plan.is_checked() || attempted == 0;
+            report.undo_until = Some(if has_others && can_tell {
+                end + ONLY_RESTORES
+            } else {
+                end
+            });
         }
 
-        let (kept, mut changed): (Vec<_>, Vec<_>) = planned
-            .into_iter()
-            .partition(|it| it.action == Action::Keep);
-        report.kept_new = kept.len() as u64;
-        // Deletes make room in a quota.
-        changed.sort_by_key(|it| it.action != Action::Delete);
-        report.undo_cursor = self.keys.page(&s3, &[]).await?.end;
-        let progress = progress();
-        for (nth, keys) in changed.chunks(MAX_CHANGES).enumerate() {
+        report.count(&plan);
+        session.show(&report, |out, report| {
+            report.show(out, &self.keys, &plan.keys[..attempted])
+        })?;
+        let failed = plan.keys.len() - plan.allowed().count();
+        ensure!(failed == 0, NotRestored(failed));
+        Ok(())
+    }
+
+    /// Sends all keys as a dry run.
+    async fn check(&self, s3: &S3, plan: &mut RestorePlan, progress: Progress) -> Result<()> {
+        let mut next = 0;
+        while let Some(batch) = plan.batch(next) {
             progress.show(format_args!(
-                "restored {} of {} objects",
-                nth * MAX_CHANGES,
-                changed.len()
+                "checked {next} of {} objects",
+                plan.keys.len()
             ));
-            let done = self.revert(&s3, keys, &mut report).await;
-            done.with_context(|| {
-                format!(
-                    "the restore is incomplete; repeat it with --cursor {}",
-                    report.cursor
-                )
-            })?;
+            next = batch.end;
+            match self.send(s3, plan.request(batch.clone(), true)).await {
+                Err(error) if is_of_older_gateway(&error) => break,
+                response => plan.checked(batch, response?),
+            }
         }
         progress.end();
-        report.undo_until = Some(self.keys.page(&s3, &[]).await?.end);
-        session.show(&report, |out, report| self.show(out, report))?;
-        ensure!(report.failed.is_empty(), NotRestored(report.failed.len()));
+        if !plan.is_checked() && plan.allowed().next().is_some() {
+            eprintln!("the store cannot check the whole plan until all servers are upgraded");
+        }
         Ok(())
+    }
+
+    async fn carry_out(&self, s3: &S3, plan: &mut RestorePlan, progress: Progress) -> Result<()> {
+        let patient = s3.clone().with_timeout(COPY_TIMEOUT);
+        let total = plan.allowed().count();
+        let mut next = 0;
+        while let Some(batch) = plan.batch(next) {
+            progress.show(format_args!("restored {next} of {total} objects"));
+            next = batch.end;
+            let copies = plan.keys[batch.clone()]
+                .iter()
+                .any(|it| it.cost.copied_bytes > 0);
+            let s3 = if copies { &patient } else { s3 };
+            let response = self.send(s3, plan.request(batch.clone(), false)).await?;
+            plan.done(batch, response);
+        }
+        progress.end();
+        Ok(())
+    }
+
+    async fn send(&self, s3: &S3, request: RevertRequest) -> Result<RevertResponse> {
+        let body = serde_json::to_vec(&request)?;
+        let sending = self
+            .keys
+            .send_request(s3, Method::POST, &[("revert", "")], body);
+        let response: RevertResponse = sending.await?;
+        ensure!(
+            response.errors.len() == request.changes.len(),
+            "the response lacks keys"
+        );
+        Ok(response)
     }
 
     /// Returns the parameter that names the moment.
@@ -202,7 +221,7 @@ impl Restore {
         &self,
         s3: &S3,
         (name, value): (&str, String),
-        plan: &mut RestorePlan,
+        changed: &mut ChangedKeys,
         progress: Progress,
     ) -> Result<(String, String)> {
         let mut page = self
@@ -210,12 +229,15 @@ impl Restore {
             .page(s3, &[("history", "true"), (name, &value)])
             .await?;
         let (start, mut count) = (page.start.clone(), 0);
-        let place = |cursor: &str| cursor.parse::<Cursor>().map_err(anyhow::Error::msg);
-        let (first, last) = (place(&start)?, self.until.map_or(u64::MAX, |it| it.after));
-        let is_later = |until: Cursor| {
+
+        let (first, last) = (
+            place(&start)?,
+            self.until.map_or(u64::MAX, |it| it.place.after),
+        );
+        let is_later = |until: Until| {
             Cursor {
                 after: first.after,
-                ..until
+                ..until.place
             } == first
                 && first.after <= last
         };
@@ -226,8 +248,10 @@ impl Restore {
         loop {
             count += page.changes.len();
             for change in page.changes {
-                if place(&change.cursor)?.after <= last {
-                    plan.add(change);
+                let is_wanted =
+                    change.restored.is_some() || !self.until.is_some_and(|it| it.only_restores);
+                if is_wanted && place(&change.cursor)?.after <= last {
+                    changed.add(change);
                 }
             }
             if !page.more || place(&page.cursor)?.after >= last {
@@ -240,121 +264,16 @@ impl Restore {
                 .await?;
         }
     }
-
-    fn action(&self, key: &PlannedKey) -> Action {
-        match (&key.then, key.exists) {
-            (Some(_), _) if !key.is_kept => Action::Forgotten,
-            (Some(_), false) => Action::Undelete,
-            (Some(_), true) => Action::Revert,
-            (None, _) if self.delete_new => Action::Delete,
-            (None, _) => Action::Keep,
-        }
-    }
-
-    async fn revert<'a>(
-        &self,
-        s3: &S3,
-        keys: &[Planned<'a>],
-        report: &mut Report<'a>,
-    ) -> Result<()> {
-        let changes = keys.iter().map(|it| it.state.undone.clone()).collect();
-        let body = serde_json::to_vec(&RevertRequest { changes })?;
-        let response: RevertResponse = self
-            .keys
-            .send_request(s3, Method::POST, &[("revert", "")], body)
-            .await?;
-        ensure!(
-            response.errors.len() == keys.len(),
-            "the response lacks keys"
-        );
-        for (planned, error) in keys.iter().zip(response.errors) {
-            match error {
-                None => report.count(planned.action),
-                Some(error) => report.failed.push(Failed {
-                    key: planned.key,
-                    code: error.code,
-                    message: error.message,
-                }),
-            }
-        }
-        Ok(())
-    }
-
-    fn show_plan(&self, out: &mut dyn Write, planned: &[Planned<'_>]) -> io::Result<()> {
-        if planned.is_empty() {
-            return writeln!(out, "plan      no object differs from that state");
-        }
-        for (action, verb, what) in [
-            (Action::Undelete, "undelete", "deleted objects come back"),
-            (
-                Action::Revert,
-                "revert",
-                "changed objects get their earlier state",
-            ),
-            (Action::Delete, "delete", "new objects are deleted"),
-            (
-                Action::Keep,
-                "keep",
-                "new objects stay; --delete-new deletes them",
-            ),
-            (
-                Action::Forgotten,
-                "forgotten",
-                "objects are no longer in the history",
-            ),
-        ] {
-            let keys = planned.iter().filter(|it| it.action == action);
-            match keys.clone().count() {
-                0 => continue,
-                count => writeln!(out, "plan      {count} {what}")?,
-            }
-            for planned in keys.filter(|_| self.dry_run) {
-                writeln!(out, "  {verb:<9} {}", OneLine(planned.key))?;
-            }
-        }
-        Ok(())
-    }
-
-    fn show(&self, out: &mut dyn Write, report: &Report<'_>) -> io::Result<()> {
-        for Failed { key, code, message } in &report.failed {
-            writeln!(
-                out,
-                "failed    {}: {code}: {}",
-                OneLine(key),
-                OneLine(message)
-            )?;
-        }
-        let restored = report.undeleted + report.reverted;
-        writeln!(
-            out,
-            "done      {restored} objects restored, {} deleted",
-            report.deleted
-        )?;
-        if let Some(until) = report
-            .undo_until
-            .as_ref()
-            .filter(|_| restored + report.deleted > 0)
-        {
-            let path = format!("{}/{}", self.keys.bucket, self.keys.prefix).replace('\'', "'\\''");
-            writeln!(
-                out,
-                "undo      kvfs restore '{}' --cursor {} --until {until} --delete-new",
-                OneLine(path),
-                report.undo_cursor
-            )?;
-        }
-        Ok(())
-    }
 }
 
-impl Report<'_> {
-    fn count(&mut self, action: Action) {
-        match action {
-            Action::Undelete => self.undeleted += 1,
-            Action::Revert => self.reverted += 1,
-            Action::Delete => self.deleted += 1,
-            Action::Keep => self.kept_new += 1,
-            Action::Forgotten => {}
-        }
-    }
+/// Returns whether a gateway has refused a request because it knows no dry runs.
+fn is_of_older_gateway(error: &anyhow::Error) -> bool {
+    let Some(NativeError::Refused { message, .. }) = error.downcast_ref() else {
+        return false;
+    };
+    message.contains("unknown field")
+}
+
+fn place(cursor: &str) -> Result<Cursor> {
+    cursor.parse().map_err(anyhow::Error::msg)
 }

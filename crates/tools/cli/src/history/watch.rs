@@ -56,6 +56,9 @@ impl Watch {
                 eprintln!("since {}", moment.shown);
             }
             page = keys.page(&s3, &[("since", &moment.utc)]).await?;
+            if let Some(time) = &page.begins_at {
+                eprintln!("the feed begins later, at {time}: earlier changes were not recorded");
+            }
         }
         eprintln!("changes of {} after the cursor {}", keys.bucket, page.start);
 

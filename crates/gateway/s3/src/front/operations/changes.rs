@@ -43,6 +43,12 @@ pub(in crate::front) async fn list(call: &RequestContext<'_>) -> Result<Response
     };
     let mut page = first_page(call, &bucket, &query).await?;
 
+    let mut begins_at = None;
+    if let (Start::Time(since_ms), 0) = (&query.start, page.start.after) {
+        let began_ms = call.store().feed_began(call.bucket_name()?).await?;
+        begins_at = began_ms.filter(|it| since_ms < it).map(rfc3339);
+    }
+
     let is_idle = |page: &Page| page.changes.is_empty() && page.end.after == page.newest;
     if wait > 0 && is_idle(&page) {
         let _place = call.watcher()?;
@@ -62,7 +68,10 @@ pub(in crate::front) async fn list(call: &RequestContext<'_>) -> Result<Response
             .map_or(Ok(()), |it| it.check_still_valid())?;
         call.bucket(READ, None).await?;
     }
-    json(&shown(page))
+    json(&ChangesPage {
+        begins_at,
+        ..shown(page)
+    })
 }
 
 /// Returns a page. Switches the feed on if it is missing, and the caller may do so.
@@ -150,6 +159,7 @@ fn shown(page: Page) -> ChangesPage {
         end: place(page.newest),
         more: page.end.after < page.newest,
         now: rfc3339(page.now_ms),
+        begins_at: None,
         restorable_since: page.earliest_ms.map(rfc3339),
         changes: page.changes.into_iter().map(change).collect(),
     }

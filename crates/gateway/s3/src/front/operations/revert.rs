@@ -5,7 +5,7 @@
 //! and storage class of that object, as if a put had named them. The headers of the request have no
 //! effect on the object, so they must not satisfy a condition.
 
-use api::changes::{RevertError, RevertRequest, RevertResponse};
+use api::changes::{Cost, RevertError, RevertRequest, RevertResponse, Undone};
 use axum::http::{HeaderMap, HeaderName};
 use axum::response::Response;
 use bootstrap::audit::NamedKey;
@@ -14,6 +14,7 @@ use domain::feed::{MAX_CHANGES, Reversal};
 use super::changes::{READ, cursor, invalid};
 use super::deletes::{check_deletion, marker};
 use crate::access::acl::Permission;
+use crate::cluster::Restored;
 use crate::front::attributes::refuse_public;
 use crate::front::context::{RequestContext, Resource};
 use crate::front::json;
@@ -35,50 +36,122 @@ pub(in crate::front) async fn revert(call: &RequestContext<'_>) -> Result<Respon
             "A request has at most {MAX_CHANGES} keys."
         )));
     }
-    let places = request
-        .changes
-        .iter()
-        .map(|it| Ok((cursor(&it.first)?, cursor(&it.last)?)));
-    let places: Vec<_> = places.collect::<Result<_>>()?;
+    let hold = request.hold.as_deref().map(cursor).transpose()?;
+    let (mut named, keys) = authorize(call, &bucket, &request.changes).await?;
+    note_keys(call, &named, request.dry_run);
 
-    let store = call.store();
-    let name = call.bucket_name()?;
-    let replaced = store
-        .replaced(name, places.iter().map(|it| it.0).collect())
-        .await?;
-    let (mut keys, mut results) = (Vec::new(), Vec::new());
-    for ((first, last), replaced) in places.into_iter().zip(replaced) {
-        let allowed = replaced.ok_or_else(|| Code::ChangesGone.into());
-        let allowed = allowed.and_then(|it| check(call, &bucket, &it).map(|()| it.key));
-        results.push(allowed.map(|key| keys.push(Reversal { key, first, last })));
-    }
-
-    let named = keys.iter().map(|it| NamedKey {
-        key: it.key.to_string(),
-        version: None,
-        error: None,
-    });
-    *call.seen.keys.lock() = named.collect();
+    // Only a caller who may restore something can hold the history, or see its room.
+    let mut room = None;
     if !keys.is_empty() {
-        let done = store
-            .revert(name, keys, marker(call, &bucket)?, bucket.changed_at)
+        let restore = call
+            .store()
+            .restore(call.bucket_name()?, bucket.changed_at)
             .await?;
-        let (allowed, mut logged) = (
-            results.iter_mut().filter(|it| it.is_ok()),
-            call.seen.keys.lock(),
-        );
-        for ((result, named), done) in allowed.zip(logged.iter_mut()).zip(done) {
-            named.error = done.as_ref().err().map(|error| error.code.name());
-            *result = done;
+        let work = async {
+            if request.dry_run {
+                return restore.check(&keys).await;
+            }
+            let done = restore.revert(&keys, marker(call, &bucket)?).await?;
+            Ok((
+                done.into_iter()
+                    .map(|it| it.map(|()| Cost::default()))
+                    .collect(),
+                None,
+            ))
+        };
+        let results;
+        (results, room) = restore.holding(hold, request.is_last, work).await?;
+        for (key, result) in named.iter_mut().filter(|it| it.result.is_ok()).zip(results) {
+            key.result = result;
         }
+        note_keys(call, &named, request.dry_run);
     }
 
     let shown = |error: S3Error| RevertError {
         code: error.code.name().into(),
         message: error.message.into(),
     };
-    let errors = results.into_iter().map(|it| it.err().map(shown)).collect();
-    json(&RevertResponse { errors })
+    let checked = named.iter().filter(|_| request.dry_run);
+    json(&RevertResponse {
+        room,
+        costs: checked
+            .map(|it| it.result.as_ref().copied().unwrap_or_default())
+            .collect(),
+        errors: named
+            .into_iter()
+            .map(|it| it.result.err().map(shown))
+            .collect(),
+    })
+}
+
+/// An entry of a request.
+struct Named {
+    /// `None` if its change is gone.
+    key: Option<String>,
+    result: Result<Cost>,
+}
+
+/// Returns all entries of a request, and the keys that the caller may restore.
+async fn authorize(
+    call: &RequestContext<'_>,
+    bucket: &Bucket,
+    changes: &[Undone],
+) -> Result<(Vec<Named>, Vec<Restored>)> {
+    let places = changes
+        .iter()
+        .map(|it| Ok((cursor(&it.first)?, cursor(&it.last)?)));
+    let places: Vec<_> = places.collect::<Result<_>>()?;
+    let firsts = places.iter().map(|it| it.0).collect();
+    let replaced = call.store().replaced(call.bucket_name()?, firsts).await?;
+
+    // Plaintext gets the default encryption, and policies judge it by that.
+    let default = bucket.encryption.as_ref().map(|it| it.encryption());
+    let envelope = match call.store().new_envelope(default.as_ref()).await {
+        Err(error) if error.code == Code::ServiceUnavailable => return Err(error),
+        envelope => envelope,
+    };
+
+    let mut named = Vec::new();
+    let mut keys = Vec::new();
+    for ((first, last), old) in places.into_iter().zip(replaced) {
+        let key = old.as_ref().map(|it| it.key.to_string());
+        let allow = || {
+            let mut old = old.ok_or(Code::ChangesGone)?;
+            let is_plain = old.body.is_some() && old.envelope.is_none();
+            if is_plain {
+                old.envelope = envelope.clone()?;
+            }
+            check(call, bucket, &old)?;
+            keys.push(Restored {
+                reversal: Reversal {
+                    key: old.key,
+                    first,
+                    last,
+                },
+                body: old.body,
+                encryption: default.clone().filter(|_| is_plain),
+            });
+            Ok(Cost::default())
+        };
+        named.push(Named {
+            key,
+            result: allow(),
+        });
+    }
+    Ok((named, keys))
+}
+
+/// Names the keys in the audit log. A dry run changes none, so it names only those that fail.
+fn note_keys(call: &RequestContext<'_>, named: &[Named], is_dry_run: bool) {
+    let logged = named.iter().filter(|it| !is_dry_run || it.result.is_err());
+    let logged = logged.filter_map(|it| {
+        Some(NamedKey {
+            key: it.key.clone()?,
+            version: None,
+            error: it.result.as_ref().err().map(|error| error.code.name()),
+        })
+    });
+    *call.seen.keys.lock() = logged.collect();
 }
 
 /// Returns the error if the caller may not give a key this state.

@@ -1,0 +1,386 @@
+//! The plan of a restore: which keys it changes, in which order, and whether it may begin.
+//!
+//! A client adds the changes since a moment to [`ChangedKeys`], which becomes a [`RestorePlan`]. It
+//! sends all keys as a dry run, calls [`RestorePlan::decide`], and only then sends them for real.
+//!
+//! | The dry run finds | Result |
+//! |---|---|
+//! | too little room in the quota or the history | nothing changes |
+//! | an object that may not come back, and the plan deletes others | nothing changes |
+//! | any other obstacle for a key | that key stays as it is |
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use domain::feed::{MAX_CHANGES, Room};
+use serde::Serialize;
+
+use crate::changes::{ChangeJson, Cost, RevertError, RevertRequest, RevertResponse, Undone};
+
+/// A request ends after this many bytes to copy, so that a client can show progress.
+const BATCH_BYTES: u64 = 256 << 20;
+
+/// The keys that have changed since a moment. Its size depends on them alone, not on the bucket.
+#[derive(Default)]
+pub struct ChangedKeys(BTreeMap<(String, Option<String>), ChangedKey>);
+
+struct ChangedKey {
+    undone: Undone,
+    /// The state of the object that it had at that moment.
+    then: Option<String>,
+    is_kept: bool,
+    exists: bool,
+    is_as_then: bool,
+}
+
+/// The action of a restore on one key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Action {
+    /// It was deleted since.
+    Undelete,
+    /// It was changed since.
+    Revert,
+    /// It was created since.
+    Delete,
+    /// It was created since, and stays.
+    Keep,
+    /// The history has forgotten its object.
+    Forgotten,
+}
+
+/// A key that a restore should change.
+#[derive(Clone, Debug)]
+pub struct PlannedKey {
+    /// The key. Bytes that are not UTF-8 are replaced.
+    pub key: String,
+    /// Never [`Action::Keep`].
+    pub action: Action,
+    /// Known after the dry run.
+    pub cost: Cost,
+    /// The reason why it stays as it is.
+    pub error: Option<RevertError>,
+    undone: Undone,
+}
+
+/// The work of a restore.
+pub struct RestorePlan {
+    /// The keys to change. After [`Self::decide`], those with an error come last.
+    pub keys: Vec<PlannedKey>,
+    /// The new objects that stay.
+    pub kept: Vec<String>,
+    /// The cursor of the state that is restored.
+    start: String,
+    room: Option<Room>,
+}
+
+impl ChangedKeys {
+    /// Adds the next change after the moment.
+    pub fn add(&mut self, change: ChangeJson) {
+        let before = change.before.map(|it| it.state);
+        let after = change.after.map(|it| it.state);
+        if before == after {
+            return;
+        }
+
+        let entry = self.0.entry((change.key, change.key_hex));
+        let key = entry.or_insert_with(|| ChangedKey {
+            undone: Undone {
+                first: change.cursor.clone(),
+                last: String::new(),
+            },
+            then: before,
+            is_kept: change.is_kept,
+            exists: false,
+            is_as_then: false,
+        });
+        key.undone.last = change.cursor;
+        key.exists = after.is_some();
+
+        // An interrupted restore has brought some keys back already.
+        let is_restored = key.then.is_some() && key.then == change.restored;
+        key.is_as_then = is_restored || key.then == after;
+    }
+
+    /// Returns the plan that leads back to that moment, whose cursor is `start`.
+    pub fn plan(self, start: String, deletes_new: bool) -> RestorePlan {
+        let mut plan = RestorePlan {
+            keys: Vec::new(),
+            kept: Vec::new(),
+            start,
+            room: None,
+        };
+        for ((key, _), changed) in self.0.into_iter().filter(|(_, it)| !it.is_as_then) {
+            let action = match (&changed.then, changed.exists) {
+                (Some(_), _) if !changed.is_kept => Action::Forgotten,
+                (Some(_), false) => Action::Undelete,
+                (Some(_), true) => Action::Revert,
+                (None, _) if deletes_new => Action::Delete,
+                (None, _) => {
+                    plan.kept.push(key);
+                    continue;
+                }
+            };
+            plan.keys.push(PlannedKey {
+                key,
+                action,
+                cost: Cost::default(),
+                error: None,
+                undone: changed.undone,
+            });
+        }
+
+        // A request ends before the first delete, so these stay together.
+        plan.keys.sort_by_key(|it| it.action == Action::Delete);
+        plan
+    }
+}
+
+impl RestorePlan {
+    /// Returns the keys of the request that begins at index `from`. `None` at the end.
+    pub fn batch(&self, from: usize) -> Option<Range<usize>> {
+        let is_delete = self.keys.get(from)?.action == Action::Delete;
+        let mut bytes = 0;
+        let fits = |key: &&PlannedKey| {
+            let has_room = bytes < BATCH_BYTES;
+            bytes += key.cost.copied_bytes;
+            let must_wait = key.action == Action::Delete && !is_delete;
+            has_room && key.error.is_none() && !must_wait
+        };
+        let count = self.keys[from..]
+            .iter()
+            .take(MAX_CHANGES)
+            .take_while(fits)
+            .count();
+        (count > 0).then_some(from..from + count)
+    }
+
+    /// Returns the request for some keys. A store that cannot check them knows no holds either.
+    pub fn request(&self, batch: Range<usize>, dry_run: bool) -> RevertRequest {
+        let holds = dry_run || self.is_checked();
+        RevertRequest {
+            dry_run,
+            hold: holds.then(|| self.start.clone()),
+            is_last: holds && !dry_run && self.batch(batch.end).is_none(),
+            changes: self.keys[batch]
+                .iter()
+                .map(|it| it.undone.clone())
+                .collect(),
+        }
+    }
+
+    /// Notes the response to a dry run.
+    pub fn checked(&mut self, batch: Range<usize>, response: RevertResponse) {
+        self.room = response.room.or(self.room);
+        let mut costs = response.costs.into_iter();
+        for (key, error) in self.keys[batch].iter_mut().zip(response.errors) {
+            key.error = error;
+            key.cost = costs.next().unwrap_or_default();
+        }
+    }
+
+    /// Returns whether the store has checked the plan. One below level 10 cannot.
+    pub fn is_checked(&self) -> bool {
+        self.room.is_some()
+    }
+
+    /// Puts the keys in order. If the restore must not begin, each gets the returned error.
+    pub fn decide(&mut self) -> Option<RevertError> {
+        // Deletes come last, unless the other keys need their room in the quota.
+        self.keys.sort_by_key(|it| {
+            (
+                it.error.is_some(),
+                it.action == Action::Delete,
+                it.cost.growth,
+            )
+        });
+        if !self.is_checked() || self.lack_of_room().is_some() {
+            self.keys
+                .sort_by_key(|it| (it.error.is_some(), it.action != Action::Delete));
+        }
+
+        let refusal = self.lack_of_room().or_else(|| self.against_deletes())?;
+        for key in &mut self.keys {
+            key.error.get_or_insert_with(|| refusal.clone());
+        }
+        Some(refusal)
+    }
+
+    /// Notes the response to a real request. If an object has failed, no more deletes follow.
+    pub fn done(&mut self, batch: Range<usize>, response: RevertResponse) {
+        let mut has_failed = false;
+        for (key, error) in self.keys[batch.clone()].iter_mut().zip(response.errors) {
+            key.error = error;
+            has_failed |= key.stops_deletes();
+        }
+
+        if let Some(refusal) = has_failed.then(|| self.against_deletes()).flatten() {
+            let later = self.keys[batch.end..].iter_mut();
+            for key in later.filter(|it| it.action == Action::Delete) {
+                key.error.get_or_insert_with(|| refusal.clone());
+            }
+        }
+    }
+
+    /// Returns the keys without an error.
+    pub fn allowed(&self) -> impl Iterator<Item = &PlannedKey> + Clone {
+        self.keys.iter().filter(|it| it.error.is_none())
+    }
+
+    fn lack_of_room(&self) -> Option<RevertError> {
+        let room = self.room?;
+        let growth = self.allowed().map(|it| it.cost.growth);
+        let changes = (self.allowed().count() as u64).saturating_sub(room.changes);
+        let (lack, place, command) = if changes > 0 {
+            (
+                format!("{changes} more changes"),
+                "history",
+                "history --max-changes",
+            )
+        } else if let Some(bytes) = excess(room.bytes, growth.clone().map(|it| it.bytes)) {
+            (format!("{bytes} more bytes"), "quota", "quota --size")
+        } else {
+            let objects = excess(room.objects, growth.map(|it| it.objects))?;
+            (
+                format!("{objects} more objects"),
+                "quota",
+                "quota --objects",
+            )
+        };
+        Some(RevertError {
+            code: "QuotaExceeded".into(),
+            message: format!(
+                "the restore needs room for {lack} in the {place}: raise the limit with `kvfs \
+                bucket {command}`"
+            ),
+        })
+    }
+
+    /// A new object can be the last copy of one that does not come back, as after a rename.
+    fn against_deletes(&self) -> Option<RevertError> {
+        let deletes = self.allowed().any(|it| it.action == Action::Delete);
+        let message = "other objects cannot come back, so no new ones are deleted: remove that \
+            obstacle, or leave out --delete-new";
+        (deletes && self.keys.iter().any(PlannedKey::stops_deletes)).then(|| RevertError {
+            code: "OperationAborted".into(),
+            message: message.into(),
+        })
+    }
+}
+
+impl PlannedKey {
+    /// Returns whether its object cannot come back, although no client has written the key since.
+    fn stops_deletes(&self) -> bool {
+        matches!(self.action, Action::Undelete | Action::Revert)
+            && self
+                .error
+                .as_ref()
+                .is_some_and(|it| it.code != "PreconditionFailed")
+    }
+}
+
+/// Returns by how much these steps exceed `room`. As in a quota, only a step that grows can do so.
+fn excess(room: Option<i64>, steps: impl Iterator<Item = i64>) -> Option<u64> {
+    let mut left = room?;
+    let mut most = None;
+    for step in steps {
+        left = left.saturating_sub(step);
+        if step > 0 && left < 0 {
+            most = most.max(Some(left.unsigned_abs()));
+        }
+    }
+    most
+}
+
+#[cfg(test)]
+mod tests {
+    use domain::feed::Growth;
+
+    use super::*;
+
+    /// A key is its growth in bytes, `d` before that for a delete, and perhaps `:` and an error.
+    fn plan(keys: &str, bytes: Option<i64>, changes: u64) -> RestorePlan {
+        let key = |word: &str| {
+            let (key, code) = word.split_once(':').unwrap_or((word, ""));
+            let growth = Growth {
+                bytes: key.trim_start_matches('d').parse().unwrap(),
+                objects: 0,
+            };
+            PlannedKey {
+                key: key.into(),
+                action: if key.starts_with('d') {
+                    Action::Delete
+                } else {
+                    Action::Revert
+                },
+                cost: Cost {
+                    growth,
+                    copied_bytes: 0,
+                },
+                error: (!code.is_empty()).then(|| error(code)),
+                undone: Undone {
+                    first: String::new(),
+                    last: String::new(),
+                },
+            }
+        };
+        RestorePlan {
+            keys: keys.split(' ').map(key).collect(),
+            kept: Vec::new(),
+            start: String::new(),
+            room: Some(Room {
+                bytes,
+                objects: None,
+                changes,
+            }),
+        }
+    }
+
+    fn error(code: &str) -> RevertError {
+        RevertError {
+            code: code.into(),
+            message: String::new(),
+        }
+    }
+
+    #[test]
+    fn orders_the_keys_or_refuses_all() {
+        #[rustfmt::skip]
+        let cases = [
+            // keys                        bytes     changes, order
+            ("d-5 3 -1",                   None,     3, "-1 3 d-5"),
+            ("d-5 3 -1",                   Some(2),  3, "-1 3 d-5"),
+            ("d-5 3 -1",                   Some(-3), 3, "d-5 -1 3"),
+            ("d-5 3 -1",                   Some(-4), 3, ""),
+            ("d-5 -1",                     Some(-9), 3, "-1 d-5"),
+            ("d-5 3 -1",                   None,     2, ""),
+            ("3:AccessDenied 1",           Some(1),  1, "1"),
+            ("d-5 3:AccessDenied 1",       None,     3, ""),
+            ("d-5 3:PreconditionFailed 1", None,     3, "1 d-5"),
+        ];
+        for (keys, bytes, changes, order) in cases {
+            let mut plan = plan(keys, bytes, changes);
+            assert_eq!(plan.decide().is_some(), order.is_empty(), "{keys}");
+            let found: Vec<_> = plan.allowed().map(|it| &*it.key).collect();
+            assert_eq!(found.join(" "), order, "{keys} with {bytes:?}");
+        }
+    }
+
+    #[test]
+    fn deletes_nothing_after_a_failure_that_the_dry_run_could_not_see() {
+        for (failure, next) in [(None, Some(1..2)), (Some("ServiceUnavailable"), None)] {
+            let mut plan = plan("d-5 3", None, 2);
+            plan.decide();
+            assert_eq!(plan.batch(0), Some(0..1));
+            plan.done(
+                0..1,
+                RevertResponse {
+                    errors: vec![failure.map(error)],
+                    costs: Vec::new(),
+                    room: None,
+                },
+            );
+            assert_eq!(plan.batch(1), next);
+        }
+    }
+}

@@ -1,0 +1,309 @@
+//! Restores keys from the history of a bucket.
+//!
+//! Most objects come back with the body that the history keeps, a thousand in one commit. An object
+//! is first written again if the bucket asks for more by now: for a redundancy that survives more
+//! failures, or for encryption.
+
+use std::time::Duration;
+
+use ::objects::{ObjectError, StoredBody};
+use api::Query;
+use api::changes::Cost;
+use domain::change::{Change, FeedChange, Outcome, Refusal};
+use domain::encryption::Encryption;
+use domain::feed::{Cursor, HOLD_MS, KeptChange, Problem, Reversal, Room, Step};
+use domain::level::HISTORY_LEVEL;
+use domain::policy::Redundancy;
+use domain::record::ObjectName;
+use domain::{BucketName, LogPosition};
+use futures_util::{StreamExt, TryStreamExt, stream};
+
+use super::{Cluster, attributes, refused, unexpected};
+use crate::store::{DecidedAt, NewMarker, Replaced};
+use crate::wire::error::{Code, Result, S3Error};
+
+/// Lookups that are sent at the same time, so that they share their round trips.
+const LOOKUPS_AT_A_TIME: usize = 64;
+
+/// Objects that are written again at the same time, as in the rewrite of a bucket.
+const COPIES_AT_A_TIME: usize = 4;
+
+/// One request of a restore.
+pub struct Restore<'a> {
+    store: &'a Cluster,
+    bucket: &'a BucketName,
+    decided_at: DecidedAt,
+    /// `false` until all coordinators have [`HISTORY_LEVEL`]. Then bodies can only be shared.
+    is_upgraded: bool,
+}
+
+/// A key that the caller may restore.
+pub struct Restored {
+    /// The key and its changes.
+    pub reversal: Reversal,
+    /// See [`Replaced::body`].
+    pub body: Option<(LogPosition, u64)>,
+    /// The encryption that its plaintext must get.
+    pub encryption: Option<Encryption>,
+}
+
+impl Cluster {
+    /// Returns what the change before each place has replaced. `None` if that change is gone.
+    pub async fn replaced(
+        &self,
+        bucket: &BucketName,
+        places: Vec<Cursor>,
+    ) -> Result<Vec<Option<Replaced>>> {
+        let rows = self.query(Query::kept(bucket.clone(), places)).await?;
+        let replaced = |kept: KeptChange| {
+            let body = kept
+                .version
+                .as_ref()
+                .map(|it| (it.object.body, it.object.size));
+            let object = kept.version.map(|it| attributes::object(kept.row.at, &it));
+            Ok(Replaced {
+                attributes: object.transpose()?.map(|it| it.attributes),
+                envelope: kept.envelope,
+                body,
+                existed: kept.row.before.is_some(),
+                key: kept.row.key,
+            })
+        };
+        rows.into_iter()
+            .map(|it| it.map(replaced).transpose())
+            .collect()
+    }
+
+    /// Begins a request that was allowed with these settings of its bucket.
+    pub async fn restore<'a>(
+        &'a self,
+        bucket: &'a BucketName,
+        decided_at: DecidedAt,
+    ) -> Result<Restore<'a>> {
+        Ok(Restore {
+            store: self,
+            bucket,
+            decided_at,
+            is_upgraded: self.has_level(HISTORY_LEVEL).await?,
+        })
+    }
+}
+
+impl Restore<'_> {
+    /// Runs `work` while the history holds the changes after `place`. Ends the hold if `is_last`.
+    pub async fn holding<T>(
+        &self,
+        place: Option<Cursor>,
+        is_last: bool,
+        work: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        let Some(place) = place.filter(|_| self.is_upgraded) else {
+            return work.await;
+        };
+        let step = |step| self.store.step(self.bucket, step, None);
+        step(Step::Hold(place)).await?;
+        let renewing = async {
+            loop {
+                tokio::time::sleep(Duration::from_millis(HOLD_MS / 4)).await;
+                // The hold outlasts two failed renewals.
+                step(Step::Hold(place)).await.ok();
+            }
+        };
+        let done = tokio::select! {
+            biased;
+            done = work => done?,
+            never = renewing => never,
+        };
+        if is_last {
+            // If this fails, the hold expires.
+            step(Step::EndHold(place)).await.ok();
+        }
+        Ok(done)
+    }
+
+    /// Returns the cost of each key, or its obstacle, and the room for all. Changes nothing.
+    pub async fn check(&self, keys: &[Restored]) -> Result<(Vec<Result<Cost>>, Option<Room>)> {
+        if !self.is_upgraded {
+            let of_key = |key: &Restored| match key.encryption {
+                Some(_) => Err(of_key(Refusal::NotEncrypted)),
+                None => Ok(Cost::default()),
+            };
+            return Ok((keys.iter().map(of_key).collect(), None));
+        }
+
+        let reversals = keys.iter().map(|it| it.reversal.clone()).collect();
+        let forecast = self
+            .store
+            .query(Query::forecast(self.bucket.clone(), reversals))
+            .await?;
+        let mut costs = Vec::with_capacity(keys.len());
+        for ((key, is_weak), growth) in keys
+            .iter()
+            .zip(self.are_weak(keys).await?)
+            .zip(forecast.keys)
+        {
+            let copied = key.body.filter(|_| is_weak || key.encryption.is_some());
+            let copied_bytes = copied.map_or(0, |(_, size)| size);
+            costs.push(
+                growth
+                    .map(|growth| Cost {
+                        growth,
+                        copied_bytes,
+                    })
+                    .map_err(of_key),
+            );
+        }
+        Ok((costs, Some(forecast.room)))
+    }
+
+    /// Gives the keys their earlier state, in order. Returns a result for each.
+    pub async fn revert(&self, keys: &[Restored], marker: NewMarker) -> Result<Vec<Result<()>>> {
+        let weak = keys.iter().zip(self.are_weak(keys).await?);
+        let copies: Vec<_> = weak
+            .map(|(key, is_weak)| self.strengthen(key, is_weak))
+            .collect();
+        let mut results: Vec<_> = stream::iter(copies)
+            .buffered(COPIES_AT_A_TIME)
+            .try_collect()
+            .await?;
+
+        let marker = attributes::of_marker(marker);
+        let ready: Vec<usize> = (0..keys.len())
+            .filter(|nth| results[*nth].is_ok())
+            .collect();
+        let is_shared = |nth: usize| keys[nth].encryption.is_none() || !self.is_upgraded;
+        let commits: Vec<_> = ready
+            .chunk_by(|a, b| is_shared(*a) && is_shared(*b))
+            .collect();
+        for commit in commits {
+            let outcome = if is_shared(commit[0]) {
+                let keys = commit
+                    .iter()
+                    .map(|nth| keys[*nth].reversal.clone())
+                    .collect();
+                let marker = marker.clone();
+                self.store
+                    .objects
+                    .commit(Change::Feed(FeedChange::Step {
+                        bucket: self.bucket.clone(),
+                        settings: self.decided_at,
+                        step: Step::Revert { keys, marker },
+                    }))
+                    .await
+            } else {
+                self.encrypt(&keys[commit[0]]).await
+            };
+
+            match outcome {
+                Ok(Outcome::Reverted(done)) => {
+                    for (nth, done) in commit.iter().zip(done) {
+                        results[*nth] = done.map_err(of_key);
+                    }
+                }
+                Ok(other) => return Err(unexpected(&other)),
+                Err(error) if !is_shared(commit[0]) && error.is_about_object() => {
+                    results[commit[0]] = Err(refused(error))
+                }
+                // The front would repeat the whole request, and find the first keys changed.
+                Err(error) if commit[0] != ready[0] => {
+                    return Err(S3Error::new(Code::ServiceUnavailable, error.to_string()));
+                }
+                Err(error) => return Err(refused(error)),
+            }
+        }
+        Ok(results)
+    }
+
+    /// Returns for each key whether it would share a body with too little redundancy.
+    async fn are_weak(&self, keys: &[Restored]) -> Result<Vec<bool>> {
+        let policy = self
+            .store
+            .objects
+            .resolve_policy(self.bucket, Redundancy::AsConfigured, None);
+        let policy = policy.map_err(refused)?;
+        let is_weak = |key: &Restored| {
+            let shared = key
+                .body
+                .filter(|_| self.is_upgraded && key.encryption.is_none());
+            async move {
+                let Some((body, _)) = shared else {
+                    return Ok(false);
+                };
+                let found = self.store.query(Query::redundancy(body)).await?;
+                Ok(found.is_some_and(|it| policy.is_safer_than(&it)))
+            }
+        };
+        let lookups: Vec<_> = keys.iter().map(is_weak).collect();
+        stream::iter(lookups)
+            .buffered(LOOKUPS_AT_A_TIME)
+            .try_collect()
+            .await
+    }
+
+    /// Rewrites a weak body within the history. The inner error concerns only this key.
+    async fn strengthen(&self, key: &Restored, is_weak: bool) -> Result<Result<()>> {
+        if !is_weak {
+            return Ok(Ok(()));
+        }
+        match self
+            .store
+            .objects
+            .rewrite_kept(self.name_of(key), key.reversal.first)
+            .await
+        {
+            Err(error) if !error.is_about_object() => Err(refused(error)),
+            done => Ok(done.map_err(refused)),
+        }
+    }
+
+    /// Restores a key with an encrypted copy of its plaintext.
+    async fn encrypt(&self, key: &Restored) -> std::result::Result<Outcome, ObjectError> {
+        let objects = &self.store.objects;
+        let kept = objects
+            .open_kept(&self.name_of(key), key.reversal.first)
+            .await?
+            .version;
+        let kept = kept.ok_or_else(|| Problem::Gone.because("the history no longer has it"))?;
+        let size = kept.row.object.size;
+        let bytes = kept.reader.read(0..size).await?;
+        let bytes: crate::store::Body = bytes.map_err(|error| error.to_string()).boxed();
+
+        let mut request = attributes::body_request(self.bucket, Some(size));
+        request.encryption.clone_from(&key.encryption);
+        let mut built = None;
+        let change = |new: &StoredBody| {
+            built = new.body.unfinished();
+            Change::Feed(FeedChange::RevertAs {
+                bucket: self.bucket.clone(),
+                settings: self.decided_at,
+                key: key.reversal.clone(),
+                body: new.body.clone(),
+            })
+        };
+        let (outcome, _) = objects.put_body(request, bytes, change).await?;
+        if let (Outcome::Reverted(results), Some(body)) = (&outcome, built)
+            && results.iter().any(|it| it.is_err())
+        {
+            // If this fails, the body ends with the lease.
+            objects.commit(Change::Abort { body }).await.ok();
+        }
+        Ok(outcome)
+    }
+
+    fn name_of(&self, key: &Restored) -> ObjectName {
+        ObjectName {
+            bucket: self.bucket.clone(),
+            key: key.reversal.key.clone(),
+        }
+    }
+}
+
+fn of_key(refusal: Refusal) -> S3Error {
+    match refusal {
+        Refusal::Changed => S3Error::new(
+            Code::PreconditionFailed,
+            "A client has changed it since the plan.",
+        ),
+        refusal => refused(refusal.into()),
+    }
+}

@@ -1,0 +1,186 @@
+//! The output of `kvfs restore`: its plan with the obstacles, and then its result.
+
+use std::io::{self, Write};
+
+use api::restore_plan::{Action, PlannedKey, RestorePlan};
+use serde::Serialize;
+
+use crate::history::Keys;
+use crate::output::human;
+use crate::output::terminal::OneLine;
+
+#[rustfmt::skip]
+const ACTIONS: [(Action, &str, &str); 5] = [
+    (Action::Undelete,  "undelete",  "deleted objects come back"),
+    (Action::Revert,    "revert",    "changed objects get their earlier state"),
+    (Action::Delete,    "delete",    "new objects are deleted"),
+    (Action::Keep,      "keep",      "new objects stay; --delete-new deletes them"),
+    (Action::Forgotten, "forgotten", "objects are no longer in the history"),
+];
+
+#[derive(Default, Serialize)]
+pub(super) struct Report<'a> {
+    /// The time as it was read, in UTC.
+    pub to: Option<String>,
+    /// The place in the feed whose state is restored.
+    pub cursor: String,
+    /// The places before and after this restore. `--cursor` and `--until` with them undo it.
+    pub undo_cursor: String,
+    pub undo_until: Option<String>,
+    pub is_dry_run: bool,
+    /// The reason why the restore changes nothing at all.
+    pub refused: Option<String>,
+    undeleted: usize,
+    reverted: usize,
+    deleted: usize,
+    kept_new: usize,
+    copied_bytes: u64,
+    failed: Vec<Failed<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    plan: Option<Vec<Planned<'a>>>,
+}
+
+#[derive(Serialize)]
+struct Planned<'a> {
+    key: &'a str,
+    action: Action,
+}
+
+#[derive(Serialize)]
+struct Failed<'a> {
+    key: &'a str,
+    code: &'a str,
+    message: &'a str,
+}
+
+/// Shows what will happen, and each obstacle.
+pub(super) fn show_plan(
+    out: &mut dyn Write,
+    plan: &RestorePlan,
+    report: &Report<'_>,
+) -> io::Result<()> {
+    if plan.keys.is_empty() && plan.kept.is_empty() {
+        return writeln!(out, "plan      no object differs from that state");
+    }
+    let planned = planned(plan, |it| {
+        it.error.is_none() || it.action == Action::Forgotten
+    });
+    for (action, verb, what) in ACTIONS {
+        let keys = planned.iter().filter(|it| it.action == action);
+        match keys.clone().count() {
+            0 => continue,
+            count => writeln!(out, "plan      {count} {what}")?,
+        }
+        for planned in keys.filter(|_| report.is_dry_run) {
+            writeln!(out, "  {verb:<9} {}", OneLine(planned.key))?;
+        }
+    }
+    if let bytes @ 1.. = copied_bytes(plan) {
+        let why = "for the redundancy or encryption of the bucket";
+        writeln!(out, "plan      {} are written again, {why}", human(bytes))?;
+    }
+
+    let refused = report.refused.as_deref();
+    show_failed(
+        out,
+        failed(&plan.keys).filter(|it| Some(it.message) != refused),
+    )?;
+    refused.map_or(Ok(()), |why| writeln!(out, "refused   {why}"))
+}
+
+impl<'a> Report<'a> {
+    /// Takes the numbers from a plan that was checked, or carried out.
+    pub fn count(&mut self, plan: &'a RestorePlan) {
+        let count = |action| plan.allowed().filter(|it| it.action == action).count();
+        self.undeleted = count(Action::Undelete);
+        self.reverted = count(Action::Revert);
+        self.deleted = count(Action::Delete);
+        self.kept_new = plan.kept.len();
+        self.copied_bytes = copied_bytes(plan);
+        self.failed = failed(&plan.keys).collect();
+        self.failed.sort_by_key(|it| it.key);
+        self.plan = self.is_dry_run.then(|| planned(plan, |_| true));
+    }
+
+    /// Shows the result. The `attempted` keys had no obstacle in the plan.
+    pub fn show(
+        &self,
+        out: &mut dyn Write,
+        keys: &Keys,
+        attempted: &[PlannedKey],
+    ) -> io::Result<()> {
+        if self.is_dry_run || self.refused.is_some() {
+            return writeln!(out, "nothing was changed");
+        }
+        show_failed(out, failed(attempted))?;
+        let restored = self.undeleted + self.reverted;
+        writeln!(
+            out,
+            "done      {restored} objects restored, {} deleted",
+            self.deleted
+        )?;
+
+        if let Some(until) = self
+            .undo_until
+            .as_ref()
+            .filter(|_| restored + self.deleted > 0)
+        {
+            let path = format!("{}/{}", keys.bucket, keys.prefix).replace('\'', "'\\''");
+            writeln!(
+                out,
+                "undo      kvfs restore '{}' --cursor {} --until {until} --delete-new",
+                OneLine(path),
+                self.undo_cursor
+            )?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the keys that stay and the chosen others, in the order of their names.
+fn planned(plan: &RestorePlan, is_chosen: fn(&&PlannedKey) -> bool) -> Vec<Planned<'_>> {
+    let changed = plan
+        .keys
+        .iter()
+        .filter(is_chosen)
+        .map(|it| (&it.key, it.action));
+    let kept = plan.kept.iter().map(|key| (key, Action::Keep));
+    let mut all: Vec<_> = changed
+        .chain(kept)
+        .map(|(key, action)| Planned { key, action })
+        .collect();
+    all.sort_by_key(|it| it.key);
+    all
+}
+
+fn copied_bytes(plan: &RestorePlan) -> u64 {
+    plan.allowed()
+        .map(|it| it.cost.copied_bytes)
+        .fold(0, u64::saturating_add)
+}
+
+fn failed(keys: &[PlannedKey]) -> impl Iterator<Item = Failed<'_>> {
+    keys.iter().filter_map(|it| {
+        let error = it.error.as_ref()?;
+        Some(Failed {
+            key: &it.key,
+            code: &error.code,
+            message: &error.message,
+        })
+    })
+}
+
+fn show_failed<'a>(
+    out: &mut dyn Write,
+    failed: impl Iterator<Item = Failed<'a>>,
+) -> io::Result<()> {
+    for Failed { key, code, message } in failed {
+        writeln!(
+            out,
+            "failed    {}: {code}: {}",
+            OneLine(key),
+            OneLine(message)
+        )?;
+    }
+    Ok(())
+}

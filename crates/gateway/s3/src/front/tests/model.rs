@@ -8,6 +8,9 @@
 //! close to what a bucket contains. In half of the programs, buckets have a history. The model then
 //! keeps each past state, replays the feed, and restores to any of these states.
 //!
+//! The history is at one of its limits during most restores, and some restores are undone. The
+//! operator also rewrites buckets, rotates the key, and restores the metadata from a backup.
+//!
 //! After each step, the whole store is read and compared with the model ([`rules`]):
 //!
 //! | The response | The store must be |

@@ -115,10 +115,11 @@ impl Bucket {
         let (Some(then), before) = (then, self.usage()) else {
             return self.write(key, None, None);
         };
-        require(then.is_encrypted || !self.is_encrypted)?;
+
         self.write(key, then.size, then.retention)?;
         let new = &mut self.keys.get_mut(key)?[0];
-        (new.is_held, new.is_encrypted) = (then.is_held, then.is_encrypted);
+        new.is_held = then.is_held;
+        new.is_encrypted = then.is_encrypted || self.is_encrypted;
         new.tag.clone_from(&then.tag);
         require(self.obeys_quota(before))
     }

@@ -1,6 +1,8 @@
 //! Runs a program: sends its requests, causes the faults, and compares the store with the model.
 
 mod history;
+mod operator;
+mod restore;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -137,7 +139,7 @@ pub async fn program(seed: u64) -> Result<(), Violation> {
         contents: Contents::new(),
         paused: Vec::new(),
         is_skewed: false,
-        rewrites: seed.is_multiple_of(3),
+        rewrites: seed.is_multiple_of(3) || seed % 8 == 4,
         pasts: (seed % 8 >= 4).then(BTreeMap::new),
         salts: BTreeMap::new(),
         steps: Vec::new(),
@@ -207,6 +209,13 @@ impl World {
             if self.pasts.is_some() && self.random.chance(250) {
                 self.use_history().await?;
             }
+            if self.random.chance(20) {
+                self.rotate_key().await?;
+            }
+            if self.cluster.options().coordinators == 1 && self.random.chance(10) {
+                self.restore_metadata().await?;
+            }
+
             // A new retention must be in the future for both gateways.
             let now_ms = self.gateways[1].clock.wall_ms();
             for step in draw::steps(&mut self.random, &self.state, now_ms) {
@@ -217,82 +226,6 @@ impl World {
             self.continue_paused().await?;
         }
         self.finish().await
-    }
-
-    /// Replaces the quota of a bucket. The next step observes it.
-    async fn set_quota(&mut self) -> Checked {
-        let name = *self.random.pick(&state::BUCKETS);
-        let Some(bucket) = self.state.get_mut(name) else {
-            return Ok(());
-        };
-        bucket.quota = draw::quota(&mut self.random, bucket);
-        self.steps.push(format!("{name} gets {}", bucket.quota));
-        let name = domain::BucketName::parse(name).unwrap();
-        let set = leader_of(&self.cluster)
-            .set_quota(&name, bucket.quota)
-            .await;
-        set.map_err(|error| format!("the quota was not set: {error}"))
-    }
-
-    /// Gives a bucket another redundancy, perhaps with a fault. Nothing that a client sees changes.
-    async fn rewrite(&mut self) -> Checked {
-        use domain::policy::{Redundancy, StoragePolicy};
-        let name = *self.random.pick(&state::BUCKETS);
-        let Some(bucket) = self.state.get(name).cloned() else {
-            return Ok(());
-        };
-        let stripes = Redundancy::Stripes("2+1".parse().unwrap());
-        let keep = *self
-            .random
-            .pick(&[Redundancy::Copies(2), Redundancy::Copies(4), stripes]);
-        self.steps.push(format!("{name} is rewritten as {keep:?}"));
-        let (leader, id) = (
-            leader_of(&self.cluster),
-            domain::BucketName::parse(name).unwrap(),
-        );
-        let policy = StoragePolicy {
-            keep,
-            ..Default::default()
-        };
-        let begun = leader
-            .set_bucket_policy(&id, &policy)
-            .await
-            .and(leader.rewrite(&id, Some(true)).await);
-        begun.map_err(|error| format!("the rewrite did not begin: {error}"))?;
-        drop(leader);
-
-        for attempt in 0.. {
-            // waits: in simulated time, until the gateways have the policy, or a lease has ended.
-            sleep(Duration::from_secs(1)).await;
-            let gateway = self.cluster.gateway(attempt % GATEWAYS).unwrap();
-            let work = tokio::spawn(async move {
-                drop(gateway.rewrite_buckets().await);
-                Response::Success
-            });
-            if attempt == 0 && self.random.chance(400) {
-                self.disturb(work).await?;
-            } else {
-                work.await.unwrap();
-            }
-            let report = leader_of(&self.cluster).rewrite(&id, None).await;
-            if report
-                .as_ref()
-                .is_ok_and(|it| it.state == api::bucket_policy::RewriteState::Done)
-            {
-                break;
-            }
-            if attempt > 60 {
-                return Err(format!("the rewrite does not end: {report:?}"));
-            }
-        }
-
-        if state::observe(&self.gateways[0].store).await.ok().as_ref() != Some(&self.state) {
-            return Err("the rewrite has changed the store".into());
-        }
-        for (key, version) in bucket.versions().filter(|(_, it)| it.size.is_some()) {
-            self.read(name, key, version).await?;
-        }
-        Ok(())
     }
 
     /// Takes a step: plainly, with a fault, or only up to its last byte.

@@ -1,23 +1,46 @@
 //! Keeps each past state of a bucket, compares its feed with them, and restores to any of them.
 
-use api::changes::{ChangesPage, RestorePlan, RevertRequest};
+use api::changes::ChangesPage;
 use api::history::{HistoryChange, HistoryReport};
 
 use super::*;
-use crate::front::tests::model::state::{KEYS, NEW};
+use crate::front::tests::model::rules::Noise;
+use crate::front::tests::model::state::KEYS;
 
 /// The current objects of a bucket at a place in its feed.
 #[derive(Clone)]
 pub struct Past {
-    cursor: String,
-    objects: [Option<Version>; KEYS.len()],
+    pub cursor: String,
+    pub objects: [Option<Version>; KEYS.len()],
 }
 
-fn keep(seconds: u64) -> HistoryChange {
-    HistoryChange::Keep {
-        seconds: Some(seconds),
-        max_changes: None,
-        is_strict: None,
+/// The limits of a history.
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    seconds: u64,
+    changes: u64,
+    is_strict: bool,
+    /// 0 for none.
+    bytes: u64,
+}
+
+/// No program reaches these.
+const WIDE: Limits = Limits {
+    seconds: 86_400,
+    changes: 1_000_000,
+    is_strict: false,
+    bytes: 0,
+};
+
+impl Limits {
+    fn change(self, now: bool) -> Option<HistoryChange> {
+        Some(HistoryChange::Keep {
+            seconds: Some(self.seconds),
+            max_changes: Some(self.changes),
+            is_strict: Some(self.is_strict),
+            max_bytes: Some(self.bytes),
+            now,
+        })
     }
 }
 
@@ -27,15 +50,87 @@ impl World {
         let name = *self.random.pick(&state::BUCKETS);
         let pasts = self.pasts.as_ref().and_then(|all| all.get(name));
         if let Some(past) = pasts.map(|all| self.random.pick(all).clone()) {
-            return self.restore(name, &past).await;
+            return self.near_limits(name, &past).await;
         }
         if self.state.contains_key(name) {
             self.steps.push(format!("{name} gets a history"));
-            self.change_history(name, Some(keep(86_400))).await?;
+            self.change_history(name, WIDE.change(false)).await?;
             let past = self.past(name, self.page(name, "").await?.cursor);
             self.pasts.get_or_insert_default().insert(name, vec![past]);
         }
         Ok(())
+    }
+
+    /// Restores a bucket whose history is at a limit. The history must lose nothing.
+    async fn near_limits(&mut self, name: Name, past: &Past) -> Checked {
+        let before = self.change_history(name, None).await?;
+        let changes = before.changes.max(1);
+        let spare = self.random.below(3);
+        let limits = *self.random.pick(&[
+            WIDE,
+            Limits { changes, ..WIDE },
+            Limits {
+                changes: changes + spare,
+                is_strict: true,
+                ..WIDE
+            },
+            Limits {
+                bytes: before.kept_bytes + 1 + 700 * spare,
+                ..WIDE
+            },
+            // A mistake, which is taken back within ten minutes.
+            Limits {
+                seconds: 1,
+                changes: 1,
+                ..WIDE
+            },
+        ]);
+        self.steps
+            .push(format!("the history of {name} gets {limits:?}"));
+        self.change_history(name, limits.change(false)).await?;
+
+        if limits.bytes > 0 {
+            self.write_within(name, limits.bytes).await?;
+        }
+        self.restore_and_undo(name, past, limits.is_strict.then_some(limits.changes))
+            .await?;
+
+        // Without the holds, the next restore shows whether it has its own.
+        self.change_history(name, WIDE.change(true)).await?;
+        let oldest = &self.pasts.as_ref().unwrap()[name][0].cursor;
+        let page = self
+            .page(name, &format!("&history=true&after={oldest}"))
+            .await;
+        page.map(drop)
+            .map_err(|why| format!("a restore has shortened the history: {why}"))
+    }
+
+    /// Overwrites an object. That must succeed if it fits into the history, and never exceed it.
+    async fn write_within(&mut self, name: Name, most: u64) -> Checked {
+        let step = self.overwrite(name);
+        let size = self.state[name]
+            .current(step.key)
+            .and_then(|it| it.size)
+            .unwrap_or(0);
+        let may_fail = self.change_history(name, None).await?.kept_bytes + size > most;
+        let response = self.send(&step, None).await.unwrap();
+        self.evaluate(&step, response, may_fail).await?;
+        match self.change_history(name, None).await?.kept_bytes {
+            kept if kept > most => Err(format!("the history keeps {kept} of {most} bytes")),
+            _ => Ok(()),
+        }
+    }
+
+    fn overwrite(&mut self, bucket: Name) -> Step {
+        Step {
+            user: draw::owner(&self.state[bucket]),
+            member: None,
+            gateway: 0,
+            bucket,
+            key: self.random.pick::<Name>(&KEYS),
+            sse: None,
+            action: Action::NativePut(Noise(self.random.below(8), 700)),
+        }
     }
 
     /// Ends the history of a bucket that `step` deletes, or waits until it has expired.
@@ -49,8 +144,12 @@ impl World {
         }
         self.steps
             .push(format!("the history of {} ends", step.bucket));
-        let change = if waits { keep(1) } else { HistoryChange::Off };
-        let mut report = self.change_history(step.bucket, Some(change)).await?;
+        let change = if waits {
+            Limits { seconds: 1, ..WIDE }.change(true)
+        } else {
+            Some(HistoryChange::Off)
+        };
+        let mut report = self.change_history(step.bucket, change).await?;
         for _ in 0..10 {
             if (report.changes, report.kept_objects, report.kept_bytes) == (0, 0, 0) {
                 return Ok(());
@@ -99,129 +198,12 @@ impl World {
         Ok(())
     }
 
-    /// Restores each key with a request of its own, so that its version has an own position.
-    async fn restore(&mut self, name: Name, past: &Past) -> Checked {
-        let mut plan = RestorePlan::default();
-        let page = self
-            .page(name, &format!("&history=true&after={}", past.cursor))
-            .await?;
-        page.changes.into_iter().for_each(|it| plan.add(it));
-
-        for (key, then) in KEYS.into_iter().zip(&past.objects) {
-            if let Some((_, planned)) = plan.keys().find(|it| it.0 == key) {
-                let changes = vec![planned.undone.clone()];
-                if !self
-                    .revert(name, key, then.as_ref(), &RevertRequest { changes })
-                    .await?
-                {
-                    continue;
-                }
-            }
-            // A version without a retention gets the default of its bucket.
-            let shown = |it: &Version| {
-                let retention = then.as_ref().and_then(|it| it.retention).and(it.retention);
-                let bytes = self.contents[&Owner::Version(it.at)].clone();
-                (
-                    bytes,
-                    it.tag.clone(),
-                    it.is_encrypted,
-                    it.is_held,
-                    retention,
-                )
-            };
-            let now = self.state[name].current(key);
-            if now.map(shown) != then.as_ref().map(shown) {
-                return Err(format!("{name}/{key} is {now:?}, and not {then:?}"));
-            }
-        }
-        Ok(())
-    }
-
-    /// Sends a request, perhaps with a fault, and compares its effect. Returns whether it had one.
-    async fn revert(
-        &mut self,
-        name: Name,
-        key: Name,
-        then: Option<&Version>,
-        request: &RevertRequest,
-    ) -> Checked<bool> {
-        let gateway = self.random.pick(&self.gateways);
-        let message = Message {
-            head: format!("{} POST /{name}?revert", draw::owner(&self.state[name])),
-            body: serde_json::to_vec(request).unwrap(),
-        };
-        let sending = gateway
-            .front
-            .router
-            .clone()
-            .oneshot(gateway.request(message, None));
-        let response = tokio::spawn(async move {
-            let (head, body) = sending.await.unwrap().into_parts();
-            match String::from_utf8(to_bytes(body, usize::MAX).await.unwrap().into()).unwrap() {
-                text if text == r#"{"errors":[null]}"# => Response::Success,
-                text if head.status.is_server_error() => Response::Unknown(text),
-                text => Response::Refused(text),
-            }
-        });
-        let is_disturbed = self.random.chance(150);
-        let response = if is_disturbed {
-            self.disturb(response).await?
-        } else {
-            response.await.unwrap()
-        };
-        self.steps.push(format!(
-            "{name}/{key} is restored as {then:?} -> {response:?}"
-        ));
-
-        let observed = state::observe(&self.gateways[0].store)
-            .await
-            .map_err(|it| it.to_string())?;
-        let end = self.cluster.clock().wall_ms() + DAY_MS;
-        let default_ends = end - 60_000..end + 1;
-        let (masked, created) = state::mask_new(&observed, &self.state, default_ends.clone());
-        let mut like = then.cloned();
-        let retention = like.as_mut().and_then(|it| it.retention.as_mut());
-        if let Some(retention) = retention.filter(|it| default_ends.contains(&it.until_ms)) {
-            retention.until_ms = NEW;
-        }
-        let mut expected = self.state.clone();
-        let is_allowed = expected
-            .get_mut(name)
-            .unwrap()
-            .restore(key, like.as_ref())
-            .is_some();
-
-        let (is_done, is_unchanged) = (is_allowed && masked == expected, observed == self.state);
-        let is_right = match response {
-            Response::Success => is_done,
-            Response::Refused(_) => is_unchanged && (is_disturbed || !is_allowed),
-            Response::Unknown(_) => is_disturbed && (is_done || is_unchanged),
-        };
-        if !is_right {
-            self.steps
-                .push(format!("expected: {expected:?}\n   found: {masked:?}"));
-            return Err(format!(
-                "a restore of {name}/{key} is wrong; allowed: {is_allowed}"
-            ));
-        }
-
-        self.state = observed;
-        if let (Some(owner), Some(then)) = (created, then) {
-            self.contents
-                .insert(owner, self.contents[&Owner::Version(then.at)].clone());
-            let version = self.state[name].keys[key][0].clone();
-            self.read(name, key, &version).await?;
-        }
-        self.replay_feeds().await?;
-        Ok(is_done)
-    }
-
-    fn past(&self, name: Name, cursor: String) -> Past {
+    pub(super) fn past(&self, name: Name, cursor: String) -> Past {
         let objects = KEYS.map(|key| self.state[name].current(key).cloned());
         Past { cursor, objects }
     }
 
-    async fn page(&self, name: Name, query: &str) -> Checked<ChangesPage> {
+    pub(super) async fn page(&self, name: Name, query: &str) -> Checked<ChangesPage> {
         let head = format!(
             "{} GET /{name}?changes{query}",
             draw::owner(&self.state[name])
@@ -237,7 +219,7 @@ impl World {
         serde_json::from_slice(&body).map_err(|_| format!("{head}: {body:?}"))
     }
 
-    async fn change_history(
+    pub(super) async fn change_history(
         &self,
         name: Name,
         change: Option<HistoryChange>,

@@ -29,6 +29,7 @@ pub fn store(to: &Path) {
         requests.extend(write_identities(&store));
         requests.extend(write_rewritten(&store));
         requests.extend(write_feeds(&store));
+        requests.extend(write_safeguards(&store));
         requests.extend(write_fallback(&store));
         requests.extend(write_quota(&store));
         requests.push(command(&format!("meta replay {AUDIT_LOG}")));
@@ -376,6 +377,28 @@ fn write_feeds(store: &Cluster) -> Vec<Request> {
         owner.later(resume),
         command("restore past --snapshot before --delete-new"),
         command("get past/deleted restored"),
+    ]
+}
+
+/// Writes a history with a limit in bytes, a restore that has encrypted, and a forgotten key.
+fn write_safeguards(store: &Cluster) -> Vec<Request> {
+    fs::write(store.dir.join("file"), "ten bytes!").unwrap();
+    for line in [
+        "put file guarded/old",
+        "bucket history guarded --keep 5000w --max-bytes 19",
+        "snapshot create guarded before",
+        "rm guarded/old",
+        "bucket encrypt guarded",
+        "put file guarded/new",
+        "restore guarded --snapshot before --delete-new",
+        "bucket history guarded --forget new",
+    ] {
+        run(&store.dir, &line.split(' ').collect::<Vec<_>>());
+    }
+    let admin = User::create(store, "admin");
+    vec![
+        admin.later("DELETE guarded/old"),
+        admin.later("GET guarded/old"),
     ]
 }
 

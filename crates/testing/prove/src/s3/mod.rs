@@ -107,6 +107,12 @@ pub fn sections() -> Vec<Section> {
             Need::Program("time"),
             MINIO,
         ]),
+        Section::test(
+            "restores",
+            "a restore checks its plan, loses nothing, and can be undone beside a client",
+            |_| run(programs::restores()),
+        )
+        .needs(&[Need::Python("boto3")]),
         Section::long(
             "history",
             "a restic repository is destroyed and restored; rights, limits and webhooks",

@@ -25,7 +25,7 @@ const INHERITED: [&str; 4] = ["PATH", "GARAGE", "MINIO", "TOFU_PLUGINS"];
 const PORTS: usize = 100;
 
 /// Scripts that start their own stores, or test a command and not the cluster. They get one server.
-const WITH_OWN_STORES: [&str; 10] = [
+const WITH_OWN_STORES: &[&str] = &[
     "chart.py",
     "container_users.py",
     "container_volumes.py",
@@ -35,6 +35,7 @@ const WITH_OWN_STORES: [&str; 10] = [
     "import_mock.py",
     "import_speed.py",
     "one_server.py",
+    "restores.py",
     "three_servers.py",
 ];
 
@@ -86,6 +87,19 @@ pub async fn differences() -> Result<()> {
     let home = tempfile::tempdir()?;
     let python = python_with(home.path(), &["boto3"]).await?;
     run(&python, "differences.py", home.path(), &[]).await
+}
+
+/// Restores buckets whose histories are at their limits.
+pub async fn restores() -> Result<()> {
+    let home = tempfile::tempdir()?;
+    let audit = [("KVFS_S3_AUDIT_LOG", "audit.log")];
+    run(
+        Path::new("/usr/bin/python3"),
+        "restores.py",
+        home.path(),
+        &audit,
+    )
+    .await
 }
 
 /// Runs a script that needs no other package than boto3.

@@ -90,7 +90,7 @@ def rights_and_limits():
 
     # Without --strict, a flood pushes the oldest changes out. That is visible.
     cursor = done["cursor"]
-    kvfs("bucket", "history", "home", "--max-changes", "4")
+    kvfs("bucket", "history", "home", "--max-changes", "3", "--now")
     root.s3.put_object(Bucket="home", Key="flood")
     kvfs("restore", "home", "--snapshot", "full", code=3)
     kvfs("watch", "home", "--after", cursor, "--no-follow", code=3)

@@ -21,7 +21,7 @@ pub const HOLD_MS: u64 = 10 * 60 * 1000;
 const MAX_HELD_CHANGES: u64 = 1_000_000;
 
 /// Restores delay the expiry of a change by at most a day. Otherwise, any writer could keep deleted
-/// data for ever.
+/// data forever.
 const MAX_DELAY_MS: u64 = 86_400_000;
 
 /// The most holds of restores in a history. Further ones are merged.

@@ -109,7 +109,7 @@ pub fn sections() -> Vec<Section> {
         ]),
         Section::test(
             "restores",
-            "a restore checks its plan, loses nothing, and can be undone beside a client",
+            "a restore checks its plan, loses nothing, and can be undone during writes",
             |_| run(programs::restores()),
         )
         .needs(&[Need::Python("boto3")]),

@@ -40,7 +40,7 @@ pub(in crate::front) async fn revert(call: &RequestContext<'_>) -> Result<Respon
     let (mut named, keys) = authorize(call, &bucket, &request.changes).await?;
     note_keys(call, &named, request.dry_run);
 
-    // Only a caller who may restore something can hold the history, or see its room.
+    // Only a caller that may restore something can hold the history, or see its room.
     let mut room = None;
     if !keys.is_empty() {
         let restore = call

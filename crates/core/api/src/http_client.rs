@@ -14,7 +14,12 @@ use http::{Request, Response};
 /// The longest response, in bytes.
 pub const MAX_RESPONSE_BYTES: usize = 1 << 20;
 
-/// An HTTP client with a deadline. It follows no redirects.
+/// In the extensions of a request: the head of the response is enough. Its body is dropped, and may
+/// be long, slow or broken.
+#[derive(Clone, Copy)]
+pub struct IgnoreBody;
+
+/// An HTTP client with a deadline. It follows redirects only within an origin.
 #[async_trait]
 pub trait HttpClient: Send + Sync + 'static {
     /// Sends a request. The error says why there is no complete response.

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bootstrap::proxies::TrustedProxies;
+use bootstrap::tls::{ClientFiles, ClientTls, system_cas};
 use s3::wire::address::is_region;
 use s3::wire::cors;
 use server::config::GatewayConfig;
@@ -48,14 +49,32 @@ pub fn gateway(reader: &mut RoleReader, is_tls: bool) -> GatewayConfig {
         day,
         audit_log: audit_log.map(PathBuf::from),
         is_audit_required,
-        oidc_ca: reader.path("OIDC_CA_FILE"),
-        webhook_ca: reader.path("WEBHOOK_CA_FILE"),
+        oidc_ca: authorities(reader, "OIDC_CA_FILE"),
+        webhook_ca: authorities(reader, "WEBHOOK_CA_FILE"),
 
         has_console: reader.switch("UI"),
         proxies: proxies.unwrap_or_default(),
         idle_timeout,
         ..GatewayConfig::default()
     }
+}
+
+/// Returns the file that a setting names, or that of the system. `AWS_CA_BUNDLE` is about S3
+/// stores, and must not replace the authorities of other services.
+fn authorities(reader: &mut RoleReader, name: &str) -> Option<PathBuf> {
+    let Some(ca) = reader.path(name) else {
+        return system_cas();
+    };
+    // The client reads the file only at its first request.
+    let files = ClientFiles {
+        ca: ca.clone(),
+        pair: None,
+    };
+    if let Err(error) = ClientTls::open(files) {
+        let expected = format!("a file with certificates ({error})");
+        reader.problem(name, &ca.to_string_lossy(), &expected);
+    }
+    Some(ca)
 }
 
 /// Returns the domain in `s3.example.org`, and in spellings such as

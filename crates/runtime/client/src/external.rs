@@ -1,6 +1,8 @@
 //! Single requests to services outside of the cluster, at any HTTP or HTTPS address.
 
 mod connect;
+mod proxy;
+mod redirect;
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -9,15 +11,17 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::http_client::{HttpClient, MAX_RESPONSE_BYTES};
+use api::http_client::{HttpClient, IgnoreBody, MAX_RESPONSE_BYTES};
 use async_trait::async_trait;
 use bytes::Bytes;
 use http::{Request, Response};
 use parking_lot::Mutex;
+use tokio::time::{Instant, timeout, timeout_at};
 
 pub use self::connect::{Endpoint, ExternalConnector};
+use crate::download::Download;
 use crate::request::HttpRequest;
-use crate::transport::{PoolSettings, Transport};
+use crate::transport::{Payload, PoolSettings, Transport};
 
 /// An idle connection is closed after this time. Many servers close theirs after 5 s.
 const IDLE: Duration = Duration::from_secs(2);
@@ -25,8 +29,15 @@ const IDLE: Duration = Duration::from_secs(2);
 /// The most addresses whose connections are kept.
 const MAX_ADDRESSES: usize = 256;
 
-/// A client that keeps its connections for a moment. It sends no request twice, and reads no file
-/// before its first request.
+/// The most redirects of one request.
+const MAX_REDIRECTS: usize = 5;
+
+/// The limits for reading a body that is ignored. Both are guesses at the cost of a new connection.
+const DRAIN_WITHIN: Duration = Duration::from_millis(50);
+const DRAIN_BYTES: usize = 64 << 10;
+
+/// A client that keeps its connections for a moment. It repeats no request that has failed, and
+/// reads no file before its first request.
 pub struct ExternalClient {
     ca: Option<PathBuf>,
     timeout: Duration,
@@ -69,10 +80,11 @@ impl ExternalClient {
         Ok(transports.entry(key).or_insert(transport).clone())
     }
 
-    async fn exchange(
+    /// Sends a request, follows its redirects, and returns the head of the last response.
+    async fn follow(
         &self,
         request: Request<Bytes>,
-    ) -> Result<Response<Bytes>, Box<dyn Error + Send + Sync>> {
+    ) -> Result<Download, Box<dyn Error + Send + Sync>> {
         let (mut head, body) = request.into_parts();
         let authority = head.uri.authority().map_or("", |it| it.as_str());
         let endpoint = Endpoint::at(authority, head.uri.scheme_str() == Some("https"));
@@ -81,28 +93,56 @@ impl ExternalClient {
         let host = endpoint.authority().parse()?;
         head.headers.entry("host").or_insert(host);
 
-        // The timeout of the whole exchange applies instead of one for each piece.
-        let ask = HttpRequest::public(head.method, path.into(), head.headers)
-            .timeout(Duration::MAX)
-            .body(body)
-            .max_reply_bytes(MAX_RESPONSE_BYTES)
-            .once();
         let transport = self.transport(&endpoint)?;
-        let reply = transport.exchange(&endpoint.address(), &ask).await?;
+        let address = endpoint.address();
+        let mut path = path.to_string();
+        for _ in 0..=MAX_REDIRECTS {
+            // The timeout of the whole exchange applies instead of one for each piece.
+            let ask = HttpRequest::public(head.method.clone(), path.clone(), head.headers.clone())
+                .timeout(Duration::MAX)
+                .once();
+            let reply = transport
+                .send(&address, ask, Payload::Bytes(body.clone()))
+                .await?;
+            let location = reply
+                .headers
+                .get("location")
+                .and_then(|it| it.to_str().ok());
+            let Some(location) = location.filter(|_| reply.status.is_redirection()) else {
+                return Ok(reply);
+            };
 
-        let mut response = Response::new(reply.body);
-        *response.status_mut() = reply.status;
-        *response.headers_mut() = reply.headers;
-        Ok(response)
+            let next = redirect::resolve(&endpoint, &path, location);
+            let next = next.filter(|_| redirect::repeats(&head.method, reply.status));
+            path = next.ok_or_else(|| redirect::refusal(reply.status, location))?;
+        }
+        Err(format!("it redirects more than {MAX_REDIRECTS} times").into())
     }
 }
 
 #[async_trait]
 impl HttpClient for ExternalClient {
     async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, String> {
-        let exchanged = tokio::time::timeout(self.timeout, self.exchange(request)).await;
-        let exchanged =
-            exchanged.map_err(|_| format!("timeout after {} s", self.timeout.as_secs()))?;
-        exchanged.map_err(|error| error.to_string())
+        let deadline = Instant::now() + self.timeout;
+        let late = |_| format!("timeout after {} s", self.timeout.as_secs());
+        let ignores_body = request.extensions().get::<IgnoreBody>().is_some();
+        let reply = timeout_at(deadline, self.follow(request))
+            .await
+            .map_err(late)?;
+        let mut reply = reply.map_err(|error| error.to_string())?;
+
+        let body = if ignores_body {
+            // After a failure, the next request only needs a new connection.
+            timeout(DRAIN_WITHIN, reply.bytes(DRAIN_BYTES)).await.ok();
+            Bytes::new()
+        } else {
+            let body = timeout_at(deadline, reply.bytes(MAX_RESPONSE_BYTES)).await;
+            body.map_err(late)?.map_err(|error| error.to_string())?
+        };
+
+        let mut response = Response::new(body);
+        *response.status_mut() = reply.status;
+        *response.headers_mut() = reply.headers;
+        Ok(response)
     }
 }

@@ -90,7 +90,11 @@ impl HttpRequest {
     }
 
     /// Returns a request to a public API. Only one that reads may be sent twice.
-    pub(crate) fn public(method: Method, target: String, headers: HeaderMap) -> Self {
+    pub(crate) fn public(method: Method, target: String, mut headers: HeaderMap) -> Self {
+        // The common rules of AWS WAF refuse a request without this header.
+        headers
+            .entry("user-agent")
+            .or_insert(HeaderValue::from_static("kvfs"));
         Self {
             headers,
             timeout: GATEWAY_TIMEOUT,

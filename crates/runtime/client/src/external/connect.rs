@@ -9,6 +9,7 @@ use bootstrap::tls::{ClientFiles, ClientTls};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::net::TcpStream;
 
+use super::proxy::Proxy;
 use crate::connect::{Connector, Stream};
 use crate::tls::TlsConnector;
 
@@ -72,13 +73,20 @@ fn usual_port(is_tls: bool) -> u16 {
 
 /// Connects to a host outside of the cluster. It has no timeouts of its own, because a name or a
 /// handshake can take seconds there. That of the request applies.
-pub struct ExternalConnector(Option<TlsConnector>);
+pub struct ExternalConnector {
+    tls: Option<TlsConnector>,
+    proxy: Option<Proxy>,
+}
 
 impl ExternalConnector {
-    /// Returns the connector for an endpoint. Without `ca`, TLS trusts what this system trusts.
+    /// Returns the connector for an endpoint. Without `ca`, TLS trusts `AWS_CA_BUNDLE`, or else
+    /// what this system trusts.
     pub fn to(endpoint: &Endpoint, ca: Option<&Path>) -> io::Result<Self> {
         if !endpoint.is_tls {
-            return Ok(Self(None));
+            return Ok(Self {
+                tls: None,
+                proxy: None,
+            });
         }
         let named = bootstrap::text::variable("AWS_CA_BUNDLE").map(PathBuf::from);
         let ca = ca
@@ -89,35 +97,52 @@ impl ExternalConnector {
         let ca = ca.ok_or_else(|| io::Error::other(missing))?;
         let tls = ClientTls::open(ClientFiles { ca, pair: None });
         let tls = tls.map_err(io::Error::other)?;
-        Ok(Self(Some(TlsConnector::new(move || tls.current()))))
+        Ok(Self {
+            tls: Some(TlsConnector::new(move || tls.current())),
+            proxy: Proxy::to(&endpoint.host, endpoint.port)?,
+        })
     }
 }
 
 #[async_trait]
 impl Connector for ExternalConnector {
     async fn connect(&self, address: &str) -> io::Result<Box<dyn Stream>> {
-        // These names always mean this machine (RFC 6761), but not every resolver knows that.
-        let name = match address.rsplit_once(".localhost:") {
-            Some((_, port)) => format!("localhost:{port}"),
-            None => address.into(),
+        let stream = match &self.proxy {
+            None => dial(address).await?,
+            Some(proxy) => {
+                let explain =
+                    |error| io::Error::other(format!("the proxy {}: {error}", proxy.address));
+                let mut stream = dial(&proxy.address).await.map_err(explain)?;
+                proxy.tunnel(&mut stream, address).await.map_err(explain)?;
+                stream
+            }
         };
-        let attempts = tokio::net::lookup_host(name).await?.zip(0..);
-        let attempts = attempts.map(|(address, nth)| async move {
-            tokio::time::sleep(NEXT_ADDRESS * nth).await;
-            TcpStream::connect(address).await
-        });
-        let mut attempts: FuturesUnordered<_> = attempts.collect();
-        let mut result = Err(io::ErrorKind::NotFound.into());
-        while let (Err(_), false) = (&result, attempts.is_empty()) {
-            result = attempts.next().await.unwrap_or(result);
-        }
-        let stream = result?;
-        stream.set_nodelay(true)?;
-        match &self.0 {
+        match &self.tls {
             None => Ok(Box::new(stream)),
             Some(tls) => tls.handshake(address, Box::new(stream)).await,
         }
     }
+}
+
+async fn dial(address: &str) -> io::Result<TcpStream> {
+    // These names always mean this machine (RFC 6761), but not every resolver knows that.
+    let name = match address.rsplit_once(".localhost:") {
+        Some((_, port)) => format!("localhost:{port}"),
+        None => address.into(),
+    };
+    let attempts = tokio::net::lookup_host(name).await?.zip(0..);
+    let attempts = attempts.map(|(address, nth)| async move {
+        tokio::time::sleep(NEXT_ADDRESS * nth).await;
+        TcpStream::connect(address).await
+    });
+    let mut attempts: FuturesUnordered<_> = attempts.collect();
+    let mut result = Err(io::ErrorKind::NotFound.into());
+    while let (Err(_), false) = (&result, attempts.is_empty()) {
+        result = attempts.next().await.unwrap_or(result);
+    }
+    let stream = result?;
+    stream.set_nodelay(true)?;
+    Ok(stream)
 }
 
 #[cfg(test)]

@@ -67,10 +67,18 @@ pub enum EventKind {
     KeyRemoved,
     /// The history of a bucket has reached its limit, and loses its oldest changes.
     HistoryShortened,
+    /// A target, an OIDC issuer, a named key or a limit of the store was created or changed.
+    SettingChanged,
+    /// A target or an OIDC issuer was removed.
+    SettingRemoved,
+    /// A user, group, role, policy or provider of an account was created or changed.
+    IdentityChanged,
+    /// One of these was removed.
+    IdentityRemoved,
 }
 
 impl EventKind {
-    /// Returns `false` for events about buckets and keys.
+    /// Returns `false` for events about buckets, keys and identities, which users can cause.
     pub fn is_about_cluster(self) -> bool {
         use EventKind::{BucketChanged, BucketCreated, BucketRemoved, KeyChanged, KeyRemoved};
         !matches!(
@@ -81,6 +89,8 @@ impl EventKind {
                 | KeyChanged
                 | KeyRemoved
                 | Self::HistoryShortened
+                | Self::IdentityChanged
+                | Self::IdentityRemoved
         )
     }
 }
@@ -183,6 +193,13 @@ impl Event {
                 "history-shortened",
                 format!("The history of bucket {it} is full, and loses its oldest changes"),
             ),
+            EventKind::SettingChanged => ("setting-changed", format!("The {it} was set")),
+            EventKind::SettingRemoved => ("setting-removed", format!("The {it} was removed")),
+            EventKind::IdentityChanged => (
+                "identity-changed",
+                format!("The {it} was created or changed"),
+            ),
+            EventKind::IdentityRemoved => ("identity-removed", format!("The {it} was removed")),
             EventKind::KeyChanged => ("key-changed", format!("Key {it} was created or changed")),
             EventKind::KeyRemoved => ("key-removed", format!("Key {it} was removed")),
         };

@@ -61,6 +61,13 @@ pub const KEYED_LEVEL: u32 = 9;
 /// have a limit in bytes.
 pub const HISTORY_LEVEL: u32 = 10;
 
+/// From this level on, each change of the [configuration](crate::config) is an event, and so are a
+/// rewrite and a new limit of buckets.
+pub const SETTING_EVENTS_LEVEL: u32 = 10;
+
+/// From this level on, a caller or an account gets only a share of the cursors of feeds.
+pub const CURSOR_SHARES_LEVEL: u32 = 10;
+
 /// The longest name of a lease's holder, in characters, including its level.
 pub const MAX_HOLDER_CHARS: usize = 128;
 

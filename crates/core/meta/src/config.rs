@@ -63,11 +63,13 @@ impl Machine<'_> {
         }
 
         for (path, value) in rows {
-            if is_removal(path, value) {
+            let known: Option<ConfigRow> = self.get(Table::Config, path.as_bytes())?;
+            let after = Some(value).filter(|it| !is_removal(path, it));
+            self.record_row(path, known.as_ref().map(|row| &row.value), after)?;
+            if after.is_none() {
                 self.delete(Table::Config, path.as_bytes())?;
                 continue;
             }
-            let known: Option<ConfigRow> = self.get(Table::Config, path.as_bytes())?;
             let row = ConfigRow {
                 created_ms: known.map_or(self.now_ms, |row| row.created_ms),
                 value: value.clone(),

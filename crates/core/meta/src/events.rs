@@ -8,9 +8,11 @@
 //! [`MAX_EVENTS`]. Users can cause that many in a minute, by creating buckets. So the newest
 //! [`KEPT_CLUSTER_EVENTS`] about nodes, coordinators and the data stay, however old they are.
 
+mod config;
+
 use domain::change::Change;
 use domain::event::{Event, EventKind, EventRow, KEPT_CLUSTER_EVENTS, MAX_EVENTS};
-use domain::level::{EVENTS_LEVEL, NAMED_LEVEL};
+use domain::level::{EVENTS_LEVEL, NAMED_LEVEL, SETTING_EVENTS_LEVEL};
 use domain::names::SELF_CHECK_BUCKET;
 use domain::record::{Paused, RepairSettings};
 use domain::{BucketName, LogPosition, NodeId};
@@ -91,6 +93,13 @@ impl Machine<'_> {
             }
             Command::SetFeed { bucket, action } => {
                 Event::new(Kind::BucketChanged, bucket).with(crate::feed::describe(action))
+            }
+            Command::SetBucketLimit { limit } if self.has_level(SETTING_EVENTS_LEVEL)? => {
+                Event::new(Kind::SettingChanged, "limit of buckets").with(limit)
+            }
+            Command::SetRewrite { bucket, is_on } if self.has_level(SETTING_EVENTS_LEVEL)? => {
+                let step = if *is_on { "started" } else { "stopped" };
+                Event::new(Kind::BucketChanged, bucket).with(format_args!("a rewrite was {step}"))
             }
             Command::SeedUrlKey { kid, .. } | Command::PutUrlKey { kid, .. } => {
                 Event::new(Kind::KeyChanged, kid)

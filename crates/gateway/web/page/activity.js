@@ -18,6 +18,7 @@ const groups = {
   coordinators: ['Coordinators', ['leader-', 'coordinator-', 'cluster-']],
   buckets: ['Buckets', ['bucket-']],
   keys: ['Keys', ['key-']],
+  settings: ['Users and settings', ['identity-', 'setting-']],
 };
 
 /** Kinds that say that something is missing. */

@@ -214,6 +214,11 @@ impl Machine<'_> {
         self.put_usage(bucket, &UsageRow { owner, ..row })
     }
 
+    /// Returns the account that a bucket belongs to.
+    pub(crate) fn owner_of(&self, bucket: &BucketName) -> Result<String, CommandError> {
+        Ok(of_bucket(&*self.tables, bucket)?.owner)
+    }
+
     /// Adds or subtracts the version at this position.
     pub(crate) fn count_version(
         &mut self,

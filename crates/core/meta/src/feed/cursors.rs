@@ -3,6 +3,8 @@
 //! The targets of a bucket are in the JSON of its settings. Their cursors are created and removed
 //! in the command that saves these settings, so no change after it can miss its notification.
 
+mod shares;
+
 use std::collections::BTreeSet;
 
 use domain::change::{Outcome, Refusal};
@@ -17,7 +19,7 @@ use domain::{BucketName, LogPosition};
 
 use super::read::{check_cursor, no_cursor, no_feed};
 use super::{cursors, of_bucket};
-use crate::bucket_settings::targets_in;
+use crate::bucket_settings::{owner_in, targets_in};
 use crate::keys;
 use crate::machine::{CommandError, Machine};
 use crate::tables::Table;
@@ -39,6 +41,7 @@ impl Machine<'_> {
         for name in &new {
             self.check_new_cursor(Reader::Target, name, wanted.len())?;
         }
+        self.check_target_share(&owner_in(attributes), new.len())?;
         for name in new {
             let feed = self.open_feed(bucket)?;
             self.put_cursor(bucket, Reader::Target, name, &self.at_end(&feed))?;
@@ -152,6 +155,7 @@ impl Machine<'_> {
                 if known.is_none() {
                     let count = self.names(bucket, Reader::Mirror)?.len() + 1;
                     self.check_new_cursor(Reader::Mirror, name, count)?;
+                    self.check_mirror_share(bucket, owner)?;
                 }
                 CursorRow {
                     owner: owner.into(),

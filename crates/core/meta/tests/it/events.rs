@@ -1,10 +1,13 @@
 //! The list of what has happened.
 
+use domain::config::SealedValue;
 use domain::event::{Event, EventKind, MAX_EVENTS};
+use domain::level::SETTING_EVENTS_LEVEL;
 use domain::registry::LossCause;
 use domain::{BucketName, NodeId};
-use meta::{Command, Table, Tables, events};
+use meta::{Command, Table, Tables, events, query};
 
+use super::cursors::at_level;
 use super::state_machine::{Cluster, incarnation};
 
 fn all(cluster: &Cluster) -> Vec<(u64, EventKind, String)> {
@@ -96,4 +99,41 @@ fn events_of_buckets_do_not_replace_those_of_nodes() {
 
     let replaced = record(EventKind::NodeUp, domain::event::KEPT_CLUSTER_EVENTS as u64);
     assert_eq!(replaced, (MAX_EVENTS, EventKind::BucketCreated));
+}
+
+#[test]
+fn changes_of_the_configuration_are_events_from_their_level_on() {
+    let role = r#"{"kind":"Role","name":"ci"}"#;
+    #[rustfmt::skip]
+    let steps = [
+        ("iam//issuer/id.test/a", "{}", "The issuer id.test/a was set"),
+        ("iam//issuer/id.test/a", "{}", ""),
+        ("iam//issuer/id.test/a", "",   "The issuer id.test/a was removed"),
+        ("iam//target/missing",   "",   ""),
+        ("iam/ann/entity/A1",     role, "The role ann/ci was created or changed"),
+        ("iam/ann/entity/A1",     "",   "The role ann/ci was removed"),
+        ("servers/root-keys",     "{}", ""),
+        ("unknown/row",           "{}", "The setting unknown/row was set"),
+    ];
+    for level in [SETTING_EVENTS_LEVEL - 1, SETTING_EVENTS_LEVEL] {
+        let mut cluster = at_level(level);
+        for (path, document, expected) in steps {
+            let before = events::newest(&cluster.tables).unwrap();
+            let seen = query::cluster(&cluster.tables)
+                .unwrap()
+                .unwrap()
+                .keys_revision;
+            let value = SealedValue {
+                document: document.into(),
+                secret: None,
+            };
+            let rows = vec![(path.into(), value)];
+            cluster.run(Command::SetConfig { seen, rows });
+
+            let new = events::after(&cluster.tables, before, 10).unwrap();
+            let text: String = new.iter().map(|(_, it)| it.event.describe().1).collect();
+            let is_recorded = level == SETTING_EVENTS_LEVEL;
+            assert_eq!(text, if is_recorded { expected } else { "" }, "{path}");
+        }
+    }
 }

@@ -4,6 +4,7 @@ mod backups;
 mod classes;
 mod contradictions;
 mod conversions;
+mod cursors;
 mod enforced;
 mod events;
 mod fuzz;

@@ -7,6 +7,10 @@
 //! **Guarantee:** each event arrives at least once, and none is sent before the earlier ones of its
 //! key have arrived. When a gateway fails, another one takes over after its lease has ended, and
 //! repeats the last round.
+//!
+//! A target that hangs delays no other one, because each has a share of the rounds: see [`due`].
+
+mod delivery;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -14,33 +18,27 @@ use std::time::Duration;
 
 use api::Query;
 use api::http_client::HttpClient;
-use bytes::Bytes;
 use domain::BucketName;
 use domain::feed::{Cursor, MAX_CHANGES, PageQuery, Reader, Start, Step, Waiting};
 use futures_util::future::BoxFuture;
-use futures_util::stream::{self, FuturesUnordered};
+use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use http::header::{AUTHORIZATION, CONTENT_TYPE, USER_AGENT};
 use tokio::time::{Instant, timeout};
 
+use self::delivery::{Delivery, Event, Pauses};
 use super::Cluster;
 use crate::iam::Identities;
-use crate::iam::targets::Webhook;
 use crate::wire::error::Result;
 use crate::wire::notification::Source;
 
 /// Time between two looks for events. A round that has caught up waits as long.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
-/// A round begins no request after this time, so that a failover repeats little.
-const ROUND: Duration = Duration::from_secs(1);
-
 /// The pause after a failure doubles up to this time.
 const MAX_PAUSE: Duration = Duration::from_secs(10);
 
-/// The most rounds of a gateway at a time, and the most open requests of each.
-const MAX_ROUNDS: usize = 32;
-const MAX_REQUESTS: usize = 16;
+/// The rounds of a gateway that its targets share. Beyond them, each target can have one.
+const SHARED_ROUNDS: usize = 64;
 
 /// The sender of events in a gateway.
 pub struct Notifier {
@@ -64,12 +62,10 @@ struct Progress {
     not_before: Instant,
 }
 
-/// The events of one key with their numbers, in order.
-type Events = Vec<(u64, Bytes)>;
-
 impl Notifier {
     /// Sends events until the store is dropped.
     pub async fn run(self) {
+        let pauses = Pauses::default();
         // A pair whose round runs has `None`.
         let mut pairs: BTreeMap<Pair, Option<Progress>> = BTreeMap::new();
         let mut rounds: FuturesUnordered<BoxFuture<'_, (Pair, Progress)>> = FuturesUnordered::new();
@@ -85,12 +81,14 @@ impl Notifier {
                     }
                 }
             };
-            for (pair, is_claimed, mut progress) in
-                due(&mut pairs, waiting, MAX_ROUNDS - rounds.len())
-            {
-                let (this, store) = (&self, store.clone());
+            for (pair, is_claimed, mut progress) in due(&mut pairs, waiting, &pauses) {
+                let this = &self;
+                let pauses = &pauses;
+                let store = store.clone();
                 let round = async move {
-                    let has_more = this.round(&store, &pair, is_claimed, &mut progress).await;
+                    let has_more = this
+                        .round(&store, pauses, &pair, is_claimed, &mut progress)
+                        .await;
                     progress.plan_next(has_more.unwrap_or_else(|error| {
                         tracing::debug!(bucket = %pair.0, %error, "sending events failed");
                         None
@@ -112,6 +110,7 @@ impl Notifier {
     async fn round(
         &self,
         store: &Cluster,
+        pauses: &Pauses,
         (bucket, target): &Pair,
         is_claimed: bool,
         progress: &mut Progress,
@@ -150,83 +149,46 @@ impl Notifier {
             .iter()
             .filter(|it| it.target == *target)
             .collect();
-        let mut keys: BTreeMap<&[u8], Events> = BTreeMap::new();
+        let mut keys: BTreeMap<&[u8], Vec<Event<'_>>> = BTreeMap::new();
         for change in page
             .changes
             .iter()
             .filter(|it| !progress.arrived.contains(&it.number))
         {
-            if let Some(document) = rules.iter().find_map(|it| it.document(&source, change)) {
-                let event = (change.number, document.to_string().into());
+            if let Some(event) = rules
+                .iter()
+                .find_map(|rule| Event::new(rule, &source, change))
+            {
                 keys.entry(change.row.key.as_bytes())
                     .or_default()
                     .push(event);
             }
         }
-        let mut keys: Vec<Events> = keys.into_values().collect();
-        keys.sort_by_key(|events| events[0].0);
+        let mut keys: Vec<_> = keys.into_values().collect();
+        keys.sort_by_key(|events| events[0].number());
 
         let webhook = store.directory().webhook(target, source.owner);
         let (first_left, problem) = match webhook {
-            Ok(webhook) => self.send_all(&webhook, keys, &mut progress.arrived).await,
-            Err(why) => (keys.first().map(|it| it[0].0), keys.first().map(|_| why)),
+            Ok(webhook) => {
+                let delivery = Delivery {
+                    store,
+                    client: &*self.outside,
+                    pauses,
+                    bucket,
+                    target,
+                    webhook,
+                };
+                delivery.send_all(keys, &mut progress.arrived).await
+            }
+            Err(why) => (
+                keys.first().map(|it| it[0].number()),
+                keys.first().map(|_| why),
+            ),
         };
         let has_failed = problem.is_some();
         let to = first_left.map_or(page.end.after, |number| number - 1);
         save(to, problem).await?;
         Ok((!has_failed).then_some(to < page.newest))
-    }
-
-    /// Returns the number of the first event that has not arrived, and why if it has failed.
-    async fn send_all(
-        &self,
-        webhook: &Webhook,
-        keys: Vec<Events>,
-        arrived: &mut BTreeSet<u64>,
-    ) -> (Option<u64>, Option<String>) {
-        let (deadline, failures) = (Instant::now() + ROUND, parking_lot::Mutex::new(0));
-        // A target that is down gets a few requests in each round, not a thousand.
-        let goes_on = || Instant::now() < deadline && *failures.lock() < MAX_REQUESTS;
-        let send_key = async |events: Events| {
-            let mut done = Vec::new();
-            for (number, document) in events {
-                if !goes_on() {
-                    return (done, Some((number, None)));
-                }
-                if let Err(why) = self.send(webhook, document).await {
-                    *failures.lock() += 1;
-                    return (done, Some((number, Some(why))));
-                }
-                done.push(number);
-            }
-            (done, None)
-        };
-        let sends: Vec<_> = keys
-            .into_iter()
-            .map(|events| send_key(events).boxed())
-            .collect();
-        let results: Vec<_> = stream::iter(sends)
-            .buffer_unordered(MAX_REQUESTS)
-            .collect()
-            .await;
-
-        arrived.extend(results.iter().flat_map(|(done, _)| done));
-        let first = results.into_iter().filter_map(|(_, left)| left).min();
-        first.map_or((None, None), |(number, why)| (Some(number), why))
-    }
-
-    async fn send(&self, webhook: &Webhook, document: Bytes) -> std::result::Result<(), String> {
-        let mut request = http::Request::post(&webhook.url)
-            .header(CONTENT_TYPE, "application/json")
-            .header(USER_AGENT, "kvfs");
-        if let Some(token) = &webhook.token {
-            request = request.header(AUTHORIZATION, format!("Bearer {token}"));
-        }
-        let request = request.body(document).map_err(|error| error.to_string())?;
-        match self.outside.send(request).await?.status() {
-            status if status.is_success() => Ok(()),
-            status => Err(format!("it responds with {status}")),
-        }
     }
 }
 
@@ -245,11 +207,13 @@ async fn waiting(store: &Cluster) -> Option<BTreeMap<Pair, bool>> {
     Some(free.map(entry).collect())
 }
 
-/// Takes at most `room` pairs whose next round is due. Those that have waited longest come first.
+/// Takes the pairs whose next round begins now. Those that have waited longest come first.
+///
+/// A target gets a round while it has fewer than are free, so it takes at most half of them.
 fn due(
     pairs: &mut BTreeMap<Pair, Option<Progress>>,
     waiting: Option<BTreeMap<Pair, bool>>,
-    room: usize,
+    pauses: &Pauses,
 ) -> Vec<(Pair, bool, Progress)> {
     let Some(waiting) = waiting else {
         return Vec::new();
@@ -270,11 +234,23 @@ fn due(
         due.extend(since.map(|since| (since, pair, is_claimed)));
     }
     due.sort();
+
+    let mut running: BTreeMap<String, usize> = BTreeMap::new();
+    for ((_, target), _) in pairs.iter().filter(|(_, it)| it.is_none()) {
+        *running.entry(target.clone()).or_default() += 1;
+    }
+    let mut free = SHARED_ROUNDS.saturating_sub(running.values().sum());
     let take = |(_, pair, is_claimed): (Instant, Pair, bool)| {
+        let own = running.entry(pair.1.clone()).or_default();
+        if *own >= free.max(1) || pauses.holds(&pair.1) {
+            return None;
+        }
+        *own += 1;
+        free = free.saturating_sub(1);
         let progress = pairs.get_mut(&pair)?.take()?;
         Some((pair, is_claimed, progress))
     };
-    due.into_iter().take(room).filter_map(take).collect()
+    due.into_iter().filter_map(take).collect()
 }
 
 impl Progress {

@@ -19,6 +19,7 @@ mod identities;
 mod limits;
 mod model;
 mod quotas;
+mod targets;
 mod tokens;
 
 use std::collections::BTreeMap;

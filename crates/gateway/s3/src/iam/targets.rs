@@ -21,8 +21,8 @@ const MAX_TEXT: usize = 2048;
 pub struct Webhook {
     /// The address.
     pub url: String,
-    /// The bearer token.
-    pub token: Option<String>,
+    /// The value of the header `Authorization`.
+    pub authorization: Option<String>,
 }
 
 impl Directory {
@@ -44,16 +44,16 @@ impl Directory {
                 shown(name)
             ));
         };
-        let token = secret
+        let authorization = secret
             .as_deref()
-            .map(|it| String::from_utf8_lossy(it).into());
-        if stored.has_token && token.is_none() {
+            .map(|it| authorization(&String::from_utf8_lossy(it)));
+        if stored.has_token && authorization.is_none() {
             return Err(format!(
                 "the token of the target {name} cannot be decrypted: add it again"
             ));
         }
         let url = stored.target.url.clone();
-        Ok(Webhook { url, token })
+        Ok(Webhook { url, authorization })
     }
 }
 
@@ -98,10 +98,20 @@ pub async fn remove(store: &dyn Identities, name: &str) -> Result<Vec<Target>> {
     list(store).await
 }
 
+/// A token with a scheme, such as `Basic YTpi`, is sent as it is.
+fn authorization(token: &str) -> String {
+    if token.contains(' ') {
+        token.into()
+    } else {
+        format!("Bearer {token}")
+    }
+}
+
 fn check(NewTarget { target, token }: &NewTarget) -> std::result::Result<(), String> {
     let is_word = |text: &str| {
         (1..=MAX_TEXT).contains(&text.len()) && text.bytes().all(|it| it.is_ascii_graphic())
     };
+    let is_token = |text: &str| text.len() <= MAX_TEXT && text.split(' ').all(is_word);
     let is_url = |uri: http::Uri| {
         let has_host = uri.authority().is_some_and(|it| {
             let port = it.as_str().strip_prefix(it.host());
@@ -117,9 +127,9 @@ fn check(NewTarget { target, token }: &NewTarget) -> std::result::Result<(), Str
             "Expected a URL such as https://app.example.org/hook, without a user or password."
                 .into(),
         )
-    } else if token.as_deref().is_some_and(|it| !is_word(it)) {
+    } else if token.as_deref().is_some_and(|it| !is_token(it)) {
         Err(format!(
-            "A token has 1 to {MAX_TEXT} characters of ASCII, without spaces or \"Bearer\"."
+            "A token has 1 to {MAX_TEXT} characters of ASCII, such as abc or \"Basic YTpi\"."
         ))
     } else if !(1..=MAX_ACCOUNTS).contains(&target.accounts.len()) {
         Err(format!("Name 1 to {MAX_ACCOUNTS} accounts, or * for all."))

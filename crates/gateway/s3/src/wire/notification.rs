@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::error::{Code, Result, S3Error};
+use super::pattern::matches;
 use super::query::ENCODED_PATH;
 use super::xml::{Element, NAMESPACE, XmlWriter, malformed};
 
@@ -36,6 +37,20 @@ const EVENTS: [(ChangeKind, &str); 12] = [
     (ChangeKind::Retention, "ObjectCreated:PutRetention"),
     (ChangeKind::LegalHold, "ObjectCreated:PutLegalHold"),
 ];
+
+/// The groups of events that MinIO's clients ask for, and that this store never sends.
+const SILENT_GROUPS: [&str; 7] = [
+    "ObjectAccessed",
+    "BucketCreated",
+    "BucketRemoved",
+    "Replication",
+    "ObjectRestore",
+    "ObjectTransition",
+    "Scanner",
+];
+
+/// The feed does not have the address of a client, and parsers of events require a valid one.
+const NO_ADDRESS: &str = "0.0.0.0";
 
 /// A rule.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,9 +86,8 @@ impl Rule {
     pub fn document(&self, source: &Source<'_>, change: &Listed) -> Option<Value> {
         let (row, key) = (&change.row, change.row.key.as_bytes());
         let (_, name) = EVENTS.into_iter().find(|(kind, _)| *kind == row.kind)?;
-        let is_wanted = key.starts_with(self.prefix.as_bytes())
-            && key.ends_with(self.suffix.as_bytes())
-            && self.events.iter().any(|it| stands_for(it, row.kind, name));
+        let is_wanted =
+            self.selects(key) && self.events.iter().any(|it| stands_for(it, row.kind, name));
         if !is_wanted {
             return None;
         }
@@ -91,13 +105,17 @@ impl Rule {
         if let Some(after) = row.after.as_ref().filter(|_| is_about_after) {
             object["size"] = after.size.into();
             object["eTag"] = after.etag.clone().into();
+        } else if !is_removal(row.kind) {
+            // The feed does not describe an old version, and parsers require these fields.
+            object["size"] = 0.into();
+            object["eTag"] = "".into();
         }
         if let Some(version) = row.version {
             object["versionId"] = version.to_string().into();
         }
 
         // A receiver that was written for MinIO gets the names that it knows.
-        let is_for_minio = self.arn.starts_with("arn:minio:");
+        let is_for_minio = self.is_for_minio();
         let name = format!("{}{name}", if is_for_minio { "s3:" } else { "" });
         let mut document = json!({ "Records": [{
             "eventVersion": "2.1",
@@ -106,7 +124,7 @@ impl Rule {
             "eventTime": rfc3339(change.time_ms),
             "eventName": name,
             "userIdentity": { "principalId": "" },
-            "requestParameters": { "sourceIPAddress": "" },
+            "requestParameters": { "sourceIPAddress": NO_ADDRESS },
             "responseElements": { "x-amz-request-id": "", "x-amz-id-2": "" },
             "s3": {
                 "s3SchemaVersion": "1.0",
@@ -125,6 +143,87 @@ impl Rule {
         }
         Some(document)
     }
+
+    /// Returns whether the document for a change lacks something that only its version has.
+    pub fn needs_version(&self, change: &Listed) -> bool {
+        let row = &change.row;
+        !is_removal(row.kind) && (self.is_for_minio() || row.before == row.after)
+    }
+
+    /// Adds the properties of the version that a document is about.
+    pub fn describe(
+        &self,
+        document: &mut Value,
+        size: u64,
+        etag: &str,
+        headers: &[(String, String)],
+    ) {
+        let object = &mut document["Records"][0]["s3"]["object"];
+        if object["eTag"] == "" {
+            object["size"] = size.into();
+            object["eTag"] = etag.into();
+        }
+        for (name, value) in headers.iter().filter(|_| self.is_for_minio()) {
+            // Each character of a stored value stands for one byte.
+            let bytes = value.chars().map(|it| it as u8).collect();
+            let value = String::from_utf8(bytes).unwrap_or_else(|_| value.clone());
+            if name == "content-type" {
+                object["contentType"] = value.clone().into();
+            }
+            object["userMetadata"][metadata_name(name)] = value.into();
+        }
+    }
+
+    /// Fails if an event is unknown, or if this store sends none of them.
+    pub fn check_events(&self) -> Result<()> {
+        let is_sent = |pattern: &String| EVENTS.iter().any(|it| stands_for(pattern, it.0, it.1));
+        let allows_silent = self.is_for_minio() && self.events.iter().any(is_sent);
+        let is_allowed = |it: &String| is_sent(it) || allows_silent && is_silent(it);
+        match self.events.iter().find(|it| !is_allowed(it)) {
+            None => Ok(()),
+            Some(pattern) => Err(invalid(format!(
+                "This store sends no event {pattern}. It has s3:ObjectCreated:*, \
+                 s3:ObjectRemoved:*, s3:ObjectTagging:* and s3:ObjectAcl:Put."
+            ))),
+        }
+    }
+
+    fn is_for_minio(&self) -> bool {
+        self.arn.starts_with("arn:minio:")
+    }
+
+    /// In a filter, `*` is a wildcard for MinIO, and an ordinary character for AWS.
+    fn selects(&self, key: &[u8]) -> bool {
+        let Self { prefix, suffix, .. } = self;
+        if !self.is_for_minio() {
+            return key.starts_with(prefix.as_bytes()) && key.ends_with(suffix.as_bytes());
+        }
+        let key = String::from_utf8_lossy(key);
+        matches(&format!("{prefix}*"), &key) && matches(&format!("*{suffix}"), &key)
+    }
+}
+
+fn is_removal(kind: ChangeKind) -> bool {
+    matches!(kind, ChangeKind::Delete | ChangeKind::Marker)
+}
+
+/// Returns MinIO's spelling of a header: `X-Amz-Meta-Color`, but `content-type`.
+fn metadata_name(header: &str) -> String {
+    if !header.starts_with("x-amz-meta-") {
+        return header.into();
+    }
+    let pairs = std::iter::once('-')
+        .chain(header.chars())
+        .zip(header.chars());
+    pairs
+        .map(|(before, it)| {
+            if before == '-' {
+                it.to_ascii_uppercase()
+            } else {
+                it
+            }
+        })
+        .collect()
 }
 
 fn stands_for(pattern: &str, kind: ChangeKind, name: &str) -> bool {
@@ -134,15 +233,11 @@ fn stands_for(pattern: &str, kind: ChangeKind, name: &str) -> bool {
     pattern == name || is_in_group && pattern.strip_suffix(":*") == group
 }
 
-/// Fails unless this store sends an event that a name or pattern stands for.
-pub fn check_event(pattern: &str) -> Result<()> {
-    if EVENTS.iter().any(|it| stands_for(pattern, it.0, it.1)) {
-        return Ok(());
-    }
-    Err(invalid(format!(
-        "This store sends no event {pattern}. It has s3:ObjectCreated:*, s3:ObjectRemoved:*, \
-         s3:ObjectTagging:* and s3:ObjectAcl:Put."
-    )))
+fn is_silent(pattern: &str) -> bool {
+    let group = pattern
+        .strip_prefix("s3:")
+        .and_then(|it| it.split(':').next());
+    group.is_some_and(|it| SILENT_GROUPS.contains(&it))
 }
 
 /// Parses the document of `PutBucketNotificationConfiguration`.
@@ -197,7 +292,7 @@ fn rule(element: &Element<'_>, number: usize) -> Result<Rule> {
     if rule.events.is_empty() {
         return Err(malformed("a rule needs an Event"));
     }
-    rule.events.iter().try_for_each(|it| check_event(it))?;
+    rule.check_events()?;
 
     if let Some(filter) = element.child("Filter")? {
         read_filter(filter, &mut rule)?;
@@ -264,4 +359,47 @@ fn write(rule: &Rule, xml: &mut XmlWriter) {
 
 fn invalid(message: String) -> S3Error {
     S3Error::new(Code::InvalidArgument, message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_star_in_a_filter_is_a_wildcard_only_for_minio() {
+        for (arn, prefix, suffix, key, expected) in [
+            ("arn:minio:", "", "*.json", "report.json", true),
+            ("arn:minio:", "", "*.json", "report.jsonl", false),
+            ("arn:minio:", "in/*/raw", "", "in/7/raw/a", true),
+            ("arn:minio:", "in/*", "", "bin/a", false),
+            ("arn:aws:", "", "*.json", "report.json", false),
+            ("arn:aws:", "", "*.json", "a*.json", true),
+        ] {
+            let rule = Rule {
+                arn: arn.into(),
+                prefix: prefix.into(),
+                suffix: suffix.into(),
+                ..Rule::default()
+            };
+            assert_eq!(rule.selects(key.as_bytes()), expected, "{rule:?} {key}");
+        }
+    }
+
+    #[test]
+    fn events_that_never_come_are_accepted_beside_others() {
+        for (arn, events, expected) in [
+            ("arn:minio:", "ObjectCreated:* ObjectAccessed:*", true),
+            ("arn:minio:", "BucketCreated:* ObjectRemoved:*", true),
+            ("arn:minio:", "ObjectAccessed:Get", false),
+            ("arn:minio:", "ObjectCreated:* ObjectDeleted:*", false),
+            ("arn:aws:", "ObjectCreated:* Replication:*", false),
+        ] {
+            let rule = Rule {
+                arn: arn.into(),
+                events: events.split(' ').map(|it| format!("s3:{it}")).collect(),
+                ..Rule::default()
+            };
+            assert_eq!(rule.check_events().is_ok(), expected, "{rule:?}");
+        }
+    }
 }

@@ -31,7 +31,7 @@ With the tools of AWS, its QueueArn is arn:kvfs:sqs:::thumbs.")]
         name: String,
         /// Its address.
         url: String,
-        /// Read its bearer token from this file.
+        /// Read its bearer token from this file. A value with a scheme is sent as it is.
         #[arg(long, value_name = "FILE", conflicts_with = "token_env")]
         token_file: Option<PathBuf>,
         /// Read it from the environment variable with this name.

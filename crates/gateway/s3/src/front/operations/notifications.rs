@@ -51,22 +51,14 @@ pub(in crate::front) async fn rules(call: &RequestContext<'_>) -> Result<Respons
 
 pub(in crate::front) async fn listen(call: &RequestContext<'_>) -> Result<Response> {
     let bucket = call.bucket("s3:ListenBucketNotification", None).await?;
-    // By default, `mc watch` also subscribes to reads.
-    let mut events = call.parameters("events");
-    events.retain(|it| !it.starts_with("s3:ObjectAccessed:"));
-    events
-        .iter()
-        .try_for_each(|it| notification::check_event(it))?;
-    if events.is_empty() {
-        return Err(invalid("This store sends no events for reads.".into()));
-    }
     let rule = Rule {
         arn: "arn:minio:".into(),
-        events,
+        events: call.parameters("events"),
         prefix: call.parameter("prefix").unwrap_or_default().into(),
         suffix: call.parameter("suffix").unwrap_or_default().into(),
         ..Rule::default()
     };
+    rule.check_events()?;
 
     let watcher = Watcher {
         _place: call.watcher()?,

@@ -1,0 +1,222 @@
+//! Sends the events of one round to a webhook.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use api::http_client::{HttpClient, IgnoreBody};
+use domain::BucketName;
+use domain::encryption::Parent;
+use domain::feed::Listed;
+use domain::record::ObjectName;
+use domain::timestamp::parse_http_date;
+use domain::version::VersionId;
+use futures_util::{FutureExt, StreamExt, stream};
+use http::header::{AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER};
+use parking_lot::Mutex;
+use serde_json::Value;
+use tokio::time::Instant;
+
+use crate::cluster::{Cluster, ObjectLookup};
+use crate::iam::targets::Webhook;
+use crate::wire::error::S3Error;
+use crate::wire::notification::{Rule, Source};
+
+/// A round begins no request after this time, so that a failover repeats little.
+const ROUND: Duration = Duration::from_secs(1);
+
+/// The most open requests of a round.
+const MAX_REQUESTS: usize = 16;
+
+/// The longest `Retry-After` that is obeyed, in seconds. After this lag, the status warns.
+const MAX_RETRY_AFTER_S: u64 = 300;
+
+/// A change that a rule wants.
+pub(super) struct Event<'a> {
+    rule: &'a Rule,
+    change: &'a Listed,
+    document: Value,
+}
+
+impl<'a> Event<'a> {
+    pub fn new(rule: &'a Rule, source: &Source<'_>, change: &'a Listed) -> Option<Self> {
+        let document = rule.document(source, change)?;
+        Some(Self {
+            rule,
+            change,
+            document,
+        })
+    }
+
+    pub fn number(&self) -> u64 {
+        self.change.number
+    }
+}
+
+/// The ends of the pauses that targets have asked for. A pause applies to all buckets.
+#[derive(Default)]
+pub(super) struct Pauses(Mutex<BTreeMap<String, Instant>>);
+
+impl Pauses {
+    pub fn holds(&self, target: &str) -> bool {
+        self.0
+            .lock()
+            .get(target)
+            .is_some_and(|end| Instant::now() < *end)
+    }
+
+    fn extend(&self, target: &str, pause: Duration) {
+        let now = Instant::now();
+        let mut ends = self.0.lock();
+        ends.retain(|_, end| now < *end);
+        let end = ends.entry(target.into()).or_insert(now);
+        *end = (now + pause).max(*end);
+    }
+}
+
+/// The way from a bucket to a target.
+pub(super) struct Delivery<'a> {
+    pub store: &'a Cluster,
+    pub client: &'a dyn HttpClient,
+    pub pauses: &'a Pauses,
+    pub bucket: &'a BucketName,
+    pub target: &'a str,
+    pub webhook: Webhook,
+}
+
+/// The numbers of a key's events that have arrived, and the next one with its error, if any.
+type Sent = (Vec<u64>, Option<(u64, Option<String>)>);
+
+impl Delivery<'_> {
+    /// Sends the events of each key in order. Returns the number of the first event that has not
+    /// arrived, and why if it has failed.
+    pub async fn send_all(
+        &self,
+        keys: Vec<Vec<Event<'_>>>,
+        arrived: &mut BTreeSet<u64>,
+    ) -> (Option<u64>, Option<String>) {
+        let deadline = Instant::now() + ROUND;
+        let failures = Mutex::new(0);
+        let sends: Vec<_> = keys
+            .into_iter()
+            .map(|events| self.send_key(events, deadline, &failures).boxed())
+            .collect();
+        let results: Vec<_> = stream::iter(sends)
+            .buffer_unordered(MAX_REQUESTS)
+            .collect()
+            .await;
+
+        arrived.extend(results.iter().flat_map(|(done, _)| done));
+        let first = results.into_iter().filter_map(|(_, left)| left).min();
+        first.map_or((None, None), |(number, why)| (Some(number), why))
+    }
+
+    async fn send_key(
+        &self,
+        events: Vec<Event<'_>>,
+        deadline: Instant,
+        failures: &Mutex<usize>,
+    ) -> Sent {
+        let mut done = Vec::new();
+        for event in events {
+            let number = event.number();
+            // A target that is down gets a few requests in each round, not a thousand.
+            let is_down = *failures.lock() >= MAX_REQUESTS;
+            if is_down || deadline <= Instant::now() || self.pauses.holds(self.target) {
+                return (done, Some((number, None)));
+            }
+            if let Err(why) = self.send(event).await {
+                *failures.lock() += 1;
+                return (done, Some((number, Some(why))));
+            }
+            done.push(number);
+        }
+        (done, None)
+    }
+
+    async fn send(&self, mut event: Event<'_>) -> Result<(), String> {
+        if event.rule.needs_version(event.change) {
+            let described = self.describe(&mut event).await;
+            described.map_err(|error| format!("the lookup of its object failed: {error}"))?;
+        }
+        let mut request = http::Request::post(&self.webhook.url)
+            .header(CONTENT_TYPE, "application/json")
+            .extension(IgnoreBody);
+        if let Some(value) = &self.webhook.authorization {
+            request = request.header(AUTHORIZATION, value);
+        }
+        let request = request.body(event.document.to_string().into());
+        let request = request.map_err(|error| error.to_string())?;
+
+        let response = self.client.send(request).await?;
+        let status = response.status();
+        if status.is_success() {
+            return Ok(());
+        }
+        let asked = response.headers().get(RETRY_AFTER);
+        let now_ms = self.store.clock.wall_ms();
+        let Some(seconds) = asked.and_then(|it| retry_after_s(it.to_str().ok()?, now_ms)) else {
+            return Err(format!("it responds with {status}"));
+        };
+        self.pauses
+            .extend(self.target, Duration::from_secs(seconds));
+        Err(format!(
+            "it responds with {status}, and gets a pause of {seconds} s"
+        ))
+    }
+
+    /// Adds what the feed does not have, unless the version was replaced or removed since.
+    async fn describe(&self, event: &mut Event<'_>) -> Result<(), S3Error> {
+        let row = &event.change.row;
+        let name = ObjectName {
+            bucket: self.bucket.clone(),
+            key: row.key.clone(),
+        };
+        let version = row.version.unwrap_or(VersionId::Null);
+        let (_, ObjectLookup::Object(opened)) = self.store.find(&name, Some(version)).await? else {
+            return Ok(());
+        };
+        let object = &opened.object;
+        if object.number > row.at.0 {
+            return Ok(());
+        }
+
+        // With SSE-C, only the holder of the key can read the headers.
+        let headers = match opened.content.envelope().map(|it| &it.parent) {
+            Some(Parent::Client { .. }) => &[][..],
+            _ => &object.attributes.headers,
+        };
+        event
+            .rule
+            .describe(&mut event.document, object.size, &object.etag, headers);
+        Ok(())
+    }
+}
+
+/// Reads a number of seconds, or a date.
+fn retry_after_s(text: &str, now_ms: u64) -> Option<u64> {
+    let until_date = || {
+        u64::try_from(parse_http_date(text)?)
+            .ok()?
+            .checked_sub(now_ms / 1000)
+    };
+    let seconds: u64 = text.parse().ok().or_else(until_date)?;
+    Some(seconds.min(MAX_RETRY_AFTER_S))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retry_after_is_a_duration_or_a_date() {
+        for (text, expected) in [
+            ("30", Some(30)),
+            ("18446744073709551615", Some(300)),
+            ("Thu, 01 Jan 1970 00:01:00 GMT", Some(50)),
+            ("Thu, 01 Jan 1970 00:00:01 GMT", None),
+            ("soon", None),
+        ] {
+            assert_eq!(retry_after_s(text, 10_000), expected, "{text}");
+        }
+    }
+}

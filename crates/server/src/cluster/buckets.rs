@@ -14,19 +14,20 @@ use http::{HeaderMap, Method, StatusCode};
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
-use crate::platform::Platform;
+use super::seed;
+use super::state::State;
 
 /// Creates the missing buckets through `router`, which is that of S3. A public bucket gets its
-/// policy while it has none.
+/// policy once, so a restart does not bring back one that was deleted.
 pub async fn create(
-    platform: &Platform,
+    state: &State,
     router: Router,
     key: AccessKey,
     buckets: &[(String, bool)],
 ) -> Result<()> {
     let s3 = S3::new(
         Arc::new(InMemory(router)),
-        platform.clock.clone(),
+        state.platform.clock.clone(),
         "127.0.0.1:9000",
         key.clone(),
     );
@@ -44,13 +45,18 @@ pub async fn create(
             s3.send_request(method, target, HeaderMap::new(), document)
         };
         let created = async {
-            if is_missing(ask(Method::HEAD, &[], String::new()).await)? {
+            let is_new = is_missing(ask(Method::HEAD, &[], String::new()).await)?;
+            if is_new {
                 ask(Method::PUT, &[], String::new()).await?;
             }
-            if *is_public && is_missing(ask(Method::GET, &[("policy", "")], String::new()).await)? {
-                ask(Method::PUT, &[("policy", "")], public_policy(bucket)).await?;
+            if *is_public && (is_new || !seed::was_public(state, bucket).await?) {
+                if is_missing(ask(Method::GET, &[("policy", "")], String::new()).await)? {
+                    ask(Method::PUT, &[("policy", "")], public_policy(bucket)).await?;
+                }
+                // This comes last, so that a start that is interrupted sets the policy again.
+                seed::mark_public(state, bucket).await?;
             }
-            Ok::<_, NativeError>(())
+            anyhow::Ok(())
         };
         created
             .await

@@ -34,6 +34,9 @@ const ROOT_KEYS: &str = "servers/root-keys";
 /// The most hashes there.
 const KEPT_ROOT_KEYS: usize = 32;
 
+/// The name of a bucket follows. The row exists once `NAME:public` was applied to it.
+const PUBLIC_BUCKETS: &str = "servers/public/";
+
 /// Registers the keys, and completes the file for commands. Can be repeated.
 pub async fn register(state: &State) -> Result<()> {
     // This comes first, so that nothing is ever sealed with a wrong secret.
@@ -91,6 +94,21 @@ pub async fn confirm_secret(state: &State) -> Result<bool> {
         tracing::info!("a copy of the cluster secret was confirmed");
     }
     Ok(is_new)
+}
+
+/// Returns whether any server has called [`mark_public`] for a bucket.
+pub async fn was_public(state: &State, bucket: &str) -> Result<bool> {
+    let row = Row::read(state, &format!("{PUBLIC_BUCKETS}{bucket}")).await?;
+    Ok(row.exists)
+}
+
+/// Records that `NAME:public` was applied to a bucket.
+pub async fn mark_public(state: &State, bucket: &str) -> Result<()> {
+    let row = Row::read(state, &format!("{PUBLIC_BUCKETS}{bucket}")).await?;
+    if row.exists {
+        return Ok(());
+    }
+    row.write(state).await
 }
 
 async fn mark_generated_secret(state: &State) -> Result<()> {
@@ -235,7 +253,7 @@ async fn credentials(state: &State) -> Result<Vec<Credential>> {
 
 /// A row of the configuration whose document is a JSON string, or `null`.
 struct Row {
-    path: &'static str,
+    path: String,
     revision: u64,
     exists: bool,
     name: Option<String>,
@@ -244,7 +262,7 @@ struct Row {
 }
 
 impl Row {
-    async fn read(state: &State, path: &'static str) -> Result<Self> {
+    async fn read(state: &State, path: &str) -> Result<Self> {
         let config = Query::config().send(&*state.meta()).await?;
         let value = config
             .rows
@@ -256,7 +274,7 @@ impl Row {
             .map(|it| serde_json::from_slice(&it.document))
             .transpose()?;
         Ok(Self {
-            path,
+            path: path.into(),
             revision: config.revision,
             exists: value.is_some(),
             name: name.flatten(),
@@ -272,7 +290,7 @@ impl Row {
         };
         let is_written = state
             .meta()
-            .set_config(self.revision, vec![(self.path.into(), value)])
+            .set_config(self.revision, vec![(self.path.clone(), value)])
             .await?;
         ensure!(is_written, "a key was changed at the same time; try again");
         Ok(())

@@ -122,12 +122,7 @@ impl Serving {
                 "KVFS_BUCKETS needs an access key: set KVFS_ROOT_USER and a new KVFS_ROOT_PASSWORD",
             )?;
             self.repeat("KVFS_BUCKETS", || {
-                buckets::create(
-                    &state.platform,
-                    gateway.s3.clone(),
-                    key.clone(),
-                    &settings.buckets,
-                )
+                buckets::create(state, gateway.s3.clone(), key.clone(), &settings.buckets)
             })
             .await;
         }

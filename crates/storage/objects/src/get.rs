@@ -23,7 +23,7 @@ use api::metadata::{FoundExtent, LookupResult};
 use api::reads::{FoundBucket, FoundObject, NO_SETTINGS};
 use api::{Query, request_id};
 use bytes::Bytes;
-use domain::encryption::{ClientKey, Encryption, Envelope};
+use domain::encryption::{ClientKey, Encryption, Envelope, Parent};
 use domain::feed::Cursor;
 use domain::located::LocatedExtent;
 use domain::policy::Redundancy;
@@ -253,11 +253,14 @@ impl ObjectReader {
             let key = self.client_key.as_ref();
             match (self.envelope(), encryption) {
                 (None, None) => {}
-                (Some(envelope), Some(_))
+                (Some(envelope), Some(wanted))
                     if Encryption::of(envelope, key).as_ref() == encryption =>
                 {
                     // A disabled key allows no copy.
-                    self.objects.parent_key(envelope, key).await?;
+                    let (new, _) = self.objects.new_envelope(wanted).await?;
+                    if self.has_older_key(&new.parent).await? {
+                        return Ok(None);
+                    }
                 }
                 _ => return Ok(None),
             }
@@ -269,6 +272,25 @@ impl ObjectReader {
                 .is_some_and(|it| wanted.is_met_by(&it))
                 .then_some(body))
         })
+    }
+
+    /// Returns whether the body or one of its parts has an earlier version of a named key.
+    async fn has_older_key(&self, newest: &Parent) -> Result<bool, ObjectError> {
+        let Parent::Named {
+            version: newest @ 2..,
+            ..
+        } = newest
+        else {
+            return Ok(false);
+        };
+        let mut envelopes = Vec::from_iter(self.envelope().cloned());
+        if self.has_parts() {
+            let query = Query::encrypted_parts(self.found.row.body);
+            let parts = self.objects.query(query).await?.into_iter().flatten();
+            envelopes.extend(parts.map(|(_, envelope)| envelope));
+        }
+        let mut parents = envelopes.iter().map(|it| &it.parent);
+        Ok(parents.any(|it| matches!(it, Parent::Named { version, .. } if version < newest)))
     }
 
     /// Returns the bodies that the object consists of, if it was uploaded in parts.

@@ -74,3 +74,33 @@ pub enum KeyChange {
         root: Root,
     },
 }
+
+/// The version of a key whose objects are listed.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct WhichKeyVersion {
+    /// A name and a number, such as `finance/1`. Without it, all versions are only counted.
+    pub version: Option<String>,
+}
+
+/// The objects that need the versions of named keys.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct KeyUsage {
+    /// The versions, by name and number.
+    pub versions: Vec<VersionUsage>,
+    /// The first 10,000 objects that need the version in the query.
+    pub names: Vec<String>,
+}
+
+/// The use of one version of a named key.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct VersionUsage {
+    /// The name of the key.
+    pub key: String,
+    /// The number of the version.
+    pub version: u32,
+    /// The objects, old versions, versions in histories and parts of uploads that need it.
+    pub objects: u64,
+}

@@ -9,6 +9,7 @@ pub(crate) mod forwarding;
 mod history;
 mod hold;
 mod insight;
+mod key_usage;
 mod keys;
 mod members;
 mod nodes;
@@ -44,6 +45,7 @@ pub(crate) fn router(coordinator: Coordinator) -> Router {
         backup::add_to,
         buckets::add_to,
         insight::add_to,
+        key_usage::add_to,
         keys::add_to,
         members::add_to,
         nodes::add_to,

@@ -17,7 +17,7 @@ use crate::bucket_policy::{PolicyJson, RewriteReport};
 use crate::history::{HistoryChange, HistoryReport, NewTarget, Target, WhichTarget};
 use crate::insight::{Events, Heartbeat, ObjectRecord, RoleInfo};
 use crate::keys::{AccessKeyInfo, NewAccessKey, Rotation, UrlKeyInfo};
-use crate::kms::{KeyChange, NamedKeys};
+use crate::kms::{KeyChange, KeyUsage, NamedKeys, WhichKeyVersion};
 use crate::meta_admin::{BackupHistory, HoldAudit, StateHash};
 use crate::recovery::{RecoveryRequest, RecoveryState};
 use crate::repair::{DataReport, GcReport, RepairChange, RepairPlan, RepairRun, WhatIf};
@@ -209,6 +209,9 @@ endpoints! {
     /// Creates, rotates, enables or disables a named key, or changes the root of all.
     CHANGE_NAMED_KEYS: POST "/v1/admin/kms" (Nothing, KeyChange) -> NamedKeys,
         by: Gateway, example: r#"{"action": "create", "name": "finance"}"#;
+    /// Counts or lists the objects that need each version of a named key. Reads all objects.
+    KEY_USAGE: GET "/v1/admin/key-usage" (WhichKeyVersion, Nothing) -> KeyUsage,
+        timeout: LONG;
     /// Lists the OIDC issuers that gateways may contact.
     ISSUERS: GET "/v1/admin/oidc" (Nothing, Nothing) -> Vec<Issuer>,
         by: Gateway;

@@ -6,14 +6,14 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow};
 use api::endpoints::requests::Nothing;
-use api::endpoints::{CHANGE_NAMED_KEYS, NAMED_KEYS};
-use api::kms::{KeyChange, NamedKeys, Root};
+use api::endpoints::{CHANGE_NAMED_KEYS, KEY_USAGE, NAMED_KEYS};
+use api::kms::{KeyChange, KeyUsage, NamedKeys, Root, WhichKeyVersion};
 use bootstrap::SystemClock;
 use clap::{Subcommand, ValueEnum};
 use client::{Http, HttpAdmin};
 use objects::encryption::MasterKeys;
 
-use crate::output::Column::Left;
+use crate::output::Column::{Left, Right};
 use crate::output::Table;
 use crate::output::terminal::OneLine;
 use crate::session::Session;
@@ -21,11 +21,17 @@ use crate::session::Session;
 /// The longest file with keys, in bytes. A device such as /dev/urandom has no end.
 const MAX_KEY_FILE_BYTES: u64 = 64 << 10;
 
-/// Keys for server-side encryption: create, rotate, list, disable, enable, rewrap.
+/// Keys for server-side encryption: create, rotate, list, usage, disable, enable, rewrap.
 #[derive(Subcommand)]
 pub enum Kms {
     /// List the keys, their roots, and whether this gateway can open them.
     List,
+    /// Count the objects that need each version of a key, also in histories. Reads all metadata.
+    Usage {
+        /// List the objects of this version, such as finance/1.
+        #[arg(value_name = "KEY/VERSION")]
+        of: Option<String>,
+    },
     /// Add a key for SSE-KMS. Keys cannot be deleted.
     Create {
         /// Its name.
@@ -70,9 +76,13 @@ pub enum NewRoot {
 impl Kms {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
-        let gateway = gateway_admin(session)?;
         let change = match self {
             Self::List => None,
+            Self::Usage { of } => {
+                let which = WhichKeyVersion { version: of };
+                let usage = session.admin()?.query(&KEY_USAGE, &which).await?;
+                return session.show(&usage, |out, usage| show_usage(out, usage));
+            }
             Self::Create { name } => Some(KeyChange::Create { name }),
             Self::Rotate { name } => Some(KeyChange::Rotate { name }),
             Self::Disable { name } => Some(KeyChange::Disable { name }),
@@ -86,6 +96,7 @@ impl Kms {
                 root: NewRoot::File,
             } => Some(KeyChange::Rewrap { root: Root::File }),
         };
+        let gateway = gateway_admin(session)?;
         let keys = match change {
             Some(change) => {
                 gateway
@@ -194,4 +205,25 @@ fn show(out: &mut dyn Write, keys: &NamedKeys) -> io::Result<()> {
     }
     table.write(out)?;
     writeln!(out, "{roots}")
+}
+
+fn show_usage(out: &mut dyn Write, usage: &KeyUsage) -> io::Result<()> {
+    let mut table = Table::new(&[Left("VERSION"), Right("OBJECTS")]);
+    for it in &usage.versions {
+        table.row(&[&format!("{}/{}", it.key, it.version), &it.objects]);
+    }
+    table.write(out)?;
+
+    for name in &usage.names {
+        writeln!(out, "{}", OneLine(name))?;
+    }
+    let all: u64 = usage.versions.iter().map(|it| it.objects).sum();
+    let listed = usage.names.len() as u64;
+    if (1..all).contains(&listed) {
+        writeln!(out, "and {} more", all - listed)?;
+    }
+    writeln!(
+        out,
+        "old versions, histories and uploads are counted; backups of the metadata are not"
+    )
 }

@@ -36,6 +36,8 @@ pub struct Records {
     pub(crate) objects: BTreeMap<ObjectName, ObjectRow>,
     /// All other versions with their bodies, except delete markers.
     pub(crate) old_versions: Vec<(ObjectName, VersionId, LogPosition)>,
+    /// The bodies and names in `old_versions`.
+    old_contents: BTreeSet<(LogPosition, ObjectName)>,
     /// The bodies of all versions of all objects, and of the parts of uploads.
     pub(crate) named_bodies: BTreeSet<LogPosition>,
     pub(crate) bodies: BTreeMap<LogPosition, Body>,
@@ -245,18 +247,24 @@ impl Records {
         let (name, at) = keys::parse_name(key)?;
         let row = VersionRow::decode(value).ok()?;
         if !row.info.is_marker {
+            self.old_contents.insert((row.object.body, name.clone()));
             self.old_versions.push((name, row.id(at), row.object.body));
             self.named_bodies.insert(row.object.body);
         }
         Some(())
     }
 
-    /// Changes come after all versions. One that a history keeps is listed if nothing else has its
-    /// body.
+    /// Changes come after all versions. One that a history keeps is listed unless another version
+    /// of its key has the same body, as after a change of tags.
     fn change(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
         let kept = meta::holders::in_history(key, value).ok()?;
-        let kept = kept.filter(|(_, _, body)| self.named_bodies.insert(*body));
-        self.old_versions.extend(kept);
+        if let Some((name, id, body)) = kept
+            && self.objects.get(&name).is_none_or(|it| it.body != body)
+            && self.old_contents.insert((body, name.clone()))
+        {
+            self.named_bodies.insert(body);
+            self.old_versions.push((name, id, body));
+        }
         Some(())
     }
 

@@ -22,6 +22,8 @@ pub enum Need {
     Compose,
     /// A program in `PATH`.
     Program(&'static str),
+    /// A program in `PATH`, or micromamba, with which the test installs it.
+    Conda(&'static str),
     /// A module of the system's Python.
     Python(&'static str),
     /// A file, and the Debian package that contains it.
@@ -88,6 +90,10 @@ impl Need {
                 let path = std::env::var_os("PATH").unwrap_or_default();
                 let found = std::env::split_paths(&path).any(|dir| dir.join(name).is_file());
                 (!found).then(|| format!("needs the program `{name}`"))
+            }
+            Need::Conda(name) => {
+                Need::Program("micromamba").missing()?;
+                Some(Need::Program(name).missing()? + ", or micromamba to install it")
             }
             Need::Python(module) => {
                 // An import would take half a second.

@@ -124,10 +124,30 @@ pub fn sections() -> Vec<Section> {
             "each put reaches a webhook, while gateways, leaders and the webhook fail",
             |quick| run(delivery::run(quick)),
         ),
-        Section::long("events-mc", "`mc watch` and `mc event`", |_| {
-            run(programs::script("events_mc.py"))
-        })
-        .needs(&[Need::Python("boto3"), Need::Program("mc")]),
+        Section::long(
+            "events-mc",
+            "`mc watch`, `mc event` and `mc mirror --watch`",
+            |_| run(programs::events_mc()),
+        )
+        .needs(&[Need::Python("boto3"), Need::Conda("mc")]),
+        Section::long(
+            "events-powertools",
+            "AWS's Powertools for Python parse each kind of event",
+            |_| run(programs::events_powertools()),
+        )
+        .needs(&[Need::Python("ensurepip")]),
+        Section::test(
+            "webhooks",
+            "odd responses, redirects, tokens, authorities and a proxy",
+            |_| run(programs::script("webhooks.py")),
+        )
+        .needs(&[Need::Python("boto3"), Need::Program("openssl")]),
+        Section::test(
+            "reports",
+            "the events of administrators, the use of keys, and the recovery of a history",
+            |_| run(programs::script("reports.py")),
+        )
+        .needs(&[Need::Python("boto3")]),
         Section::long("mirror", "to another kvfs, with kills on all sides", |_| {
             run(programs::script("mirror_live.py kvfs 3"))
         })

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use harness::{Servers, free_port};
+use needs::Need;
 use tokio::process::Command;
 
 use super::conformance::install;
@@ -36,7 +37,9 @@ const WITH_OWN_STORES: &[&str] = &[
     "import_speed.py",
     "one_server.py",
     "restores.py",
+    "reports.py",
     "three_servers.py",
+    "webhooks.py",
 ];
 
 /// Compares the store with the model of S3 in botocore: Debian's, or else the newest.
@@ -100,6 +103,31 @@ pub async fn restores() -> Result<()> {
         &audit,
     )
     .await
+}
+
+/// Follows a bucket with MinIO's client. Installs it from conda-forge, unless it is in `PATH`.
+pub async fn events_mc() -> Result<()> {
+    if Need::Program("mc").missing().is_none() {
+        return script("events_mc.py").await;
+    }
+    let tools = tempfile::tempdir()?;
+    let words = "create --yes --quiet --override-channels --channel conda-forge minio-client";
+    let prefix = tools.path().join("mc");
+    let mut micromamba = Command::new("micromamba");
+    micromamba
+        .args(words.split(' '))
+        .arg("--prefix")
+        .arg(&prefix);
+    let installed = micromamba.output().await?;
+    ensure!(installed.status.success(), "micromamba: {installed:?}");
+    script(&format!("events_mc.py {}/bin", prefix.display())).await
+}
+
+/// Parses events with AWS's library for Lambda functions.
+pub async fn events_powertools() -> Result<()> {
+    let home = tempfile::tempdir()?;
+    let python = python_with(home.path(), &["boto3", "aws-lambda-powertools[parser]"]).await?;
+    run(&python, "events_powertools.py", home.path(), &[]).await
 }
 
 /// Runs a script that needs no other package than boto3.

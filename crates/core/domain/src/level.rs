@@ -13,7 +13,7 @@
 
 /// The highest level that this version knows. A new command raises it. So does a change of what an
 /// existing command does, and a feature that older gateways would ignore.
-pub const LEVEL: u32 = 10;
+pub const LEVEL: u32 = 11;
 
 /// The level that every version with this record format knows.
 pub const LOWEST_LEVEL: u32 = 1;
@@ -63,10 +63,10 @@ pub const HISTORY_LEVEL: u32 = 10;
 
 /// From this level on, each change of the [configuration](crate::config) is an event, and so are a
 /// rewrite and a new limit of buckets.
-pub const SETTING_EVENTS_LEVEL: u32 = 10;
+pub const SETTING_EVENTS_LEVEL: u32 = 11;
 
 /// From this level on, a caller or an account gets only a share of the cursors of feeds.
-pub const CURSOR_SHARES_LEVEL: u32 = 10;
+pub const CURSOR_SHARES_LEVEL: u32 = 11;
 
 /// The longest name of a lease's holder, in characters, including its level.
 pub const MAX_HOLDER_CHARS: usize = 128;

@@ -8,10 +8,13 @@ use std::time::Duration;
 use api::http_client::HttpClient;
 use bytes::Bytes;
 use client::{Endpoint, ExternalClient};
-use reqsign_aws_core::{Credential, DefaultCredentialProvider, SharedConfig};
+use reqsign_aws_core::{
+    AssumeRoleWithWebIdentityCredentialProvider, Credential, DefaultCredentialProvider,
+    ECSCredentialProvider, IMDSv2CredentialProvider, ProcessCredentialProvider, SharedConfig,
+};
 use reqsign_core::{
     CommandExecute, CommandOutput, Context, Env, Error, FileRead, HttpSend, OsEnv,
-    ProvideCredential, SigningCredential, StaticEnv,
+    ProvideCredentialDyn, SigningCredential, StaticEnv,
 };
 use sha2::Digest;
 use tokio::sync::Mutex;
@@ -21,9 +24,12 @@ use crate::error::{Result, TransferError};
 /// Time limit of a request for temporary credentials.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
+/// The places in which a key is looked for, in order.
+type Providers = Vec<Box<dyn ProvideCredentialDyn<Credential = Credential>>>;
+
 /// An access key, which is renewed before it expires.
 pub struct Credentials {
-    provider: Option<(DefaultCredentialProvider, Context)>,
+    provider: Option<(Providers, Context)>,
     current: Mutex<Option<Credential>>,
 }
 
@@ -51,9 +57,10 @@ impl Credentials {
         let names = names.filter(|name| name.starts_with("AWS_"));
         let variables =
             names.filter_map(|name| Some((name.clone(), bootstrap::text::variable(&name)?)));
+        let named = profile.map(|it| ("AWS_PROFILE".to_string(), it.to_string()));
         let environment = StaticEnv {
             home_dir: OsEnv.home_dir(),
-            envs: variables.collect(),
+            envs: variables.chain(named).collect(),
         };
         let context = Context::new().with_env(environment).with_file_read(System);
         let context = context
@@ -61,14 +68,9 @@ impl Credentials {
             .with_command_execute(System)
             .with_crypto(System);
 
-        let (mut provider, mut config) =
-            (DefaultCredentialProvider::builder(), SharedConfig::new());
+        let mut config = SharedConfig::new();
         if let Some(profile) = profile {
-            provider = provider.no_env().no_ecs().no_imds().with_profile(profile);
             config = config.with_profile(profile);
-        } else if !endpoint.is_aws() {
-            // The role of a machine is only valid at AWS, and asking for it elsewhere takes long.
-            provider = provider.no_imds();
         }
         let region = config
             .load(&context)
@@ -77,7 +79,7 @@ impl Credentials {
             .region()
             .map(str::to_string);
         let credentials = Self {
-            provider: Some((provider.build(), context)),
+            provider: Some((providers(endpoint, profile), context)),
             current: Mutex::default(),
         };
         credentials.get().await?;
@@ -86,14 +88,11 @@ impl Credentials {
 
     pub(super) async fn get(&self) -> Result<Credential> {
         let mut current = self.current.lock().await;
-        if let (Some((provider, context)), false) = (
+        if let (Some((providers, context)), false) = (
             &self.provider,
             current.as_ref().is_some_and(Credential::is_valid),
         ) {
-            *current = provider
-                .provide_credential(context)
-                .await
-                .map_err(unusable)?;
+            *current = first_key(providers, context).await?;
         }
         current.clone().ok_or_else(|| {
             let message = "found no access key for the other store: set AWS_ACCESS_KEY_ID and \
@@ -108,6 +107,51 @@ impl Credentials {
             *self.current.lock().await = None;
         }
     }
+}
+
+/// Returns the providers of the default chain. That chain only logs the errors of the later ones.
+fn providers(endpoint: &Endpoint, profile: Option<&str>) -> Providers {
+    let files = DefaultCredentialProvider::builder()
+        .no_web_identity()
+        .no_process()
+        .no_ecs()
+        .no_imds();
+    let web_identity = AssumeRoleWithWebIdentityCredentialProvider::default();
+    let process = ProcessCredentialProvider::default();
+    if let Some(profile) = profile {
+        return vec![
+            Box::new(files.no_env().with_profile(profile).build()),
+            Box::new(web_identity),
+            Box::new(process.with_profile(profile)),
+        ];
+    }
+    let mut all: Providers = vec![
+        Box::new(files.build()),
+        Box::new(web_identity),
+        Box::new(process),
+        Box::new(ECSCredentialProvider::default()),
+    ];
+    // The role of a machine is only valid at AWS, and asking for it elsewhere takes long.
+    if endpoint.is_aws() {
+        // Most machines have no role, so this error is no cause to report.
+        let chain = reqsign_core::ProvideCredentialChain::new();
+        all.push(Box::new(chain.push(IMDSv2CredentialProvider::default())));
+    }
+    all
+}
+
+/// Returns the first key that a provider has, or else the first error.
+async fn first_key(providers: &Providers, context: &Context) -> Result<Option<Credential>> {
+    let mut cause = None;
+    for (nth, provider) in providers.iter().enumerate() {
+        match provider.provide_credential_dyn(context).await {
+            Ok(None) => {}
+            Err(error) if nth > 0 => cause = cause.or(Some(error)),
+            // No other identity replaces the role or the single sign-on of a profile.
+            found => return found.map_err(unusable),
+        }
+    }
+    cause.map_or(Ok(None), |error| Err(unusable(error)))
 }
 
 fn unusable(error: Error) -> TransferError {

@@ -47,9 +47,12 @@ impl Endpoint {
         Some(Self { host, port, is_tls })
     }
 
-    /// Returns whether the store is Amazon's.
+    /// Returns whether the store is Amazon S3. Load balancers and machines share its domain.
     pub fn is_aws(&self) -> bool {
-        self.host.ends_with(".amazonaws.com")
+        let name = self.host.strip_suffix(".amazonaws.com").unwrap_or_default();
+        // Customers choose the first label of a load balancer, which can begin with `s3-`.
+        let mut labels = name.split('.');
+        labels.clone().any(|it| it == "s3" || it.starts_with("s3-")) && labels.all(|it| it != "elb")
     }
 
     /// Returns `HOST:PORT`.

@@ -97,14 +97,8 @@ error_codes! {
     AccessDenied,
     BadDigest,
     ConcurrentModification,
-    EntityTooLarge,
     ExpiredToken,
-    InvalidObjectName,
     InvalidObjectState,
-    InvalidRequest,
-    InvalidTag,
-    KeyTooLong,
-    KeyTooLongError,
     MetadataTooLarge,
     NoSuchBucket,
     NoSuchBucketPolicy,
@@ -119,10 +113,6 @@ error_codes! {
     RequestTimeout,
     ServerSideEncryptionConfigurationNotFoundError,
     SignatureDoesNotMatch,
-    XMinioInvalidObjectName,
-    XMinioInvalidResourceName,
-    XMinioObjectExistsAsDirectory,
-    XMinioParentIsObject,
 }
 
 /// The body of a response with an error of S3 or IAM.

@@ -78,6 +78,11 @@ pub(crate) fn describe(cursor: &CursorInfo) -> String {
         CursorInfo {
             is_comparing: true, ..
         } => format!("has compared for {lag}"),
+        CursorInfo {
+            waiting: 0,
+            problem: Some(_),
+            ..
+        } => "no changes wait".into(),
         CursorInfo { waiting: 0, .. } => "up to date".into(),
         _ => format!("{} changes wait, the oldest for {lag}", cursor.waiting),
     };

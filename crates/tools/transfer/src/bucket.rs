@@ -10,9 +10,9 @@ use tokio::task::JoinSet;
 use crate::error::{Result, TransferError};
 use crate::job::{Job, Skipped, Transfer};
 use crate::key::KeyWork;
-use crate::listing::{Entry, Listing};
+use crate::listing::{Entry, Listing, UNNAMED};
 use crate::remote::{Remote, Request};
-use crate::report::{Amount, Report};
+use crate::report::{Amount, Report, push};
 use crate::settings;
 
 /// Rounds that change something. If clients of the source still write, one more only compares.
@@ -138,7 +138,8 @@ async fn rounds(
             report: found,
             ..
         } = round;
-        if ended.is_ok() && repairs && (found.has_changed() || found.has_raced) {
+        let is_unordered = matches!(ended, Err(TransferError::Unordered));
+        if is_unordered || ended.is_ok() && repairs && (found.has_changed() || found.has_raced) {
             report.add_work(&found);
         } else {
             report.add(found);
@@ -191,7 +192,7 @@ impl Round<'_> {
 
         loop {
             let order = match (&theirs, &ours) {
-                (None, None) => return Ok(()),
+                (None, None) => break,
                 (Some(theirs), Some(ours)) => theirs.0.cmp(&ours.0),
                 (Some(_), None) => Ordering::Less,
                 (None, Some(_)) => Ordering::Greater,
@@ -206,6 +207,14 @@ impl Round<'_> {
             self.finish_until(transfer.options.jobs - 1).await?;
             self.begin(there, here);
         }
+        for key in source.unnamed {
+            self.report.missing += 1;
+            push(
+                &mut self.report.problems,
+                format!("{}/{key}: {UNNAMED}", job.bucket),
+            );
+        }
+        Ok(())
     }
 
     /// Begins the work on a key that at least one side has.
@@ -264,9 +273,27 @@ impl Round<'_> {
             if let Some(error) =
                 failure.filter(|_| self.failures > 2 * self.job.transfer.options.jobs)
             {
-                return Err(error);
+                if !self.do_stores_respond().await {
+                    return Err(error);
+                }
+                self.failures = 0;
             }
         }
         Ok(())
+    }
+
+    /// Returns whether other requests succeed, so that the failures are about single objects.
+    async fn do_stores_respond(&self) -> bool {
+        let request = self.job.request(Method::HEAD, "");
+        for store in [&self.job.transfer.source, &self.job.transfer.target] {
+            if store
+                .exchange(&request, b"")
+                .await
+                .is_err_and(|it| it.is_transient())
+            {
+                return false;
+            }
+        }
+        true
     }
 }

@@ -6,8 +6,6 @@
 
 use std::ops::Range;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use client::{Download, ErrorCode, Payload};
 use domain::id::{hex, unhex};
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -16,11 +14,13 @@ use md5::{Digest, Md5};
 use s3::wire::checksum::Algorithm;
 use s3::wire::xml::{Element, NAMESPACE, XmlWriter};
 
+use crate::encryption::Encryption;
 use crate::error::{Result, TransferError};
 use crate::job::{Job, MARK};
 use crate::plan::Version;
 use crate::properties::Properties;
 use crate::remote::{Remote, Request, text};
+use crate::stamp;
 
 /// Parts of an object that are copied at the same time.
 const PARTS_AT_ONCE: usize = 4;
@@ -48,6 +48,10 @@ pub(crate) struct NewCopy<'a> {
     pub version: &'a Version,
     /// `None` for a mirror, which uses only what every S3 store has, and overwrites.
     pub mark: Option<String>,
+    /// The [stamp] of a mirror.
+    pub stamp: Option<String>,
+    /// `None` follows the original.
+    pub encryption: Option<Encryption>,
     pub properties: Properties,
     /// The newest version here. The copy fails if a client has written another one.
     pub newest: Option<&'a Version>,
@@ -89,7 +93,18 @@ impl Job {
             .rsplit_once('-')
             .and_then(|it| it.1.parse().ok());
         if count.is_some() && version.bytes > 0 || version.bytes > MAX_WHOLE {
-            return self.copy_parts(new, count.unwrap_or(0)).await;
+            let count = count.unwrap_or(0);
+            let sizes = self.part_sizes(new, count).await?;
+            let is_uneven = sizes.iter().rev().skip(1).any(|it| *it != sizes[0])
+                || sizes.last() > sizes.first();
+            return match self.copy_parts(new, count, &sizes).await {
+                // R2 demands one length of all parts but the last.
+                Err(error) if is_uneven && error.status() == Some(StatusCode::BAD_REQUEST) => {
+                    self.copy_parts(new, count, &even_parts(version.bytes, count))
+                        .await
+                }
+                copied => copied,
+            };
         }
         match source.retrying(|| self.copy_whole(new, None)).await {
             Err(error) if error.is_one_of(&[ErrorCode::BadDigest]) => {
@@ -109,7 +124,7 @@ impl Job {
         let mut tag = [0; 16];
         let has_md5 = is_hashed(&found.headers) && unhex(&new.version.etag, &mut tag);
         if let Some(md5) = md5.or(has_md5.then_some(&tag)) {
-            request = request.header("content-md5", &STANDARD.encode(md5))?;
+            request = request.with_md5(md5)?;
         }
         if let Some((algorithm, value)) = checksum(&found.headers)
             && md5.is_none()
@@ -118,7 +133,7 @@ impl Job {
         {
             request = request.header(algorithm.header(), value)?;
         }
-        self.write(request, found, new.version.bytes).await
+        self.write(request, new, found, 0..new.version.bytes).await
     }
 
     /// Returns a request with the headers of the new object. `found` are those in the source.
@@ -130,6 +145,14 @@ impl Job {
     ) -> Result<Request<'r>> {
         let mut request = self.request(method, new.key);
         request.headers = own_headers(found);
+        let encryption = new
+            .encryption
+            .clone()
+            .unwrap_or_else(|| self.imported_encryption(found));
+        request = encryption.add_to(request)?;
+        if let Some(stamp) = &new.stamp {
+            request = request.header(stamp::HEADER, stamp)?;
+        }
         let Some(mark) = &new.mark else {
             return new.properties.add_to(request);
         };
@@ -143,10 +166,9 @@ impl Job {
         new.properties.add_to(request.header(MARK, mark)?)
     }
 
-    async fn copy_parts(&self, new: &NewCopy<'_>, count: u64) -> Result<Written> {
+    async fn copy_parts(&self, new: &NewCopy<'_>, count: u64, sizes: &[u64]) -> Result<Written> {
         let (source, target) = (&self.transfer.source, &self.transfer.target);
         let found = self.head(source, new.key, new.version).await?;
-        let sizes = self.part_sizes(new, count).await?;
         let mut request = self
             .describe(Method::POST, new, &found)?
             .with("uploads", "");
@@ -163,7 +185,7 @@ impl Job {
             .await?;
 
         let is_checkable = is_hashed(&found) && sizes.len() as u64 == count;
-        let copied = self.fill(new, &upload, &sizes, is_checkable).await;
+        let copied = self.fill(new, &upload, sizes, is_checkable).await;
         if copied.is_err() {
             let abort = self
                 .request(Method::DELETE, new.key)
@@ -229,7 +251,7 @@ impl Job {
                     .await?;
                 let request = self.request(Method::PUT, new.key).with("uploadId", upload);
                 let request = request.with("partNumber", (at + 1).to_string());
-                self.write(request, found, sizes[at]).await
+                self.write(request, new, found, range(at)).await
             })
         };
         let parts = stream::iter(0..sizes.len())
@@ -263,19 +285,46 @@ impl Job {
         })
     }
 
-    /// Sends the `length` bytes of a download as the body of a request.
+    /// Sends the download of a range as the body of a request.
+    ///
+    /// A locked bucket at AWS demands a digest, which precedes the body. So a mirror keeps the
+    /// bytes in memory if there is room, and otherwise reads them twice.
     async fn write(
         &self,
         mut request: Request<'_>,
-        found: Download,
-        length: u64,
+        new: &NewCopy<'_>,
+        mut found: Download,
+        range: Range<u64>,
     ) -> Result<Written> {
+        let length = range.end - range.start;
         request
             .headers
             .insert(header::CONTENT_LENGTH, length.into());
-        let pieces = stream::try_unfold(found, |mut found| async move {
-            Ok(found.next().await?.map(|bytes| (bytes, found)))
-        });
+        let needs_digest = new.mark.is_none() && !request.headers.contains_key("content-md5");
+        let wanted = u32::try_from(length).ok().filter(|_| needs_digest);
+        let room = wanted.and_then(|it| self.buffer.try_acquire_many(it).ok());
+        let mut kept = Vec::new();
+        if needs_digest {
+            let source = &self.transfer.source;
+            let mut md5 = Md5::new();
+            while let Some(bytes) = found.next().await.map_err(|error| source.failed(error))? {
+                md5.update(&bytes);
+                kept.extend(room.is_some().then_some(bytes));
+            }
+            request = request.with_md5(&md5.finalize())?;
+            if room.is_none() {
+                found = self.read(source, new.key, new.version, Some(range)).await?;
+            }
+        }
+
+        let pieces = if room.is_some() {
+            stream::iter(kept).map(Ok).boxed()
+        } else {
+            stream::try_unfold(found, |mut found| async move {
+                Ok(found.next().await?.map(|bytes| (bytes, found)))
+            })
+            .boxed()
+        };
         let source = self.transfer.source.clone();
         let tally = self.transfer.tally.clone();
         let body = pieces
@@ -342,7 +391,7 @@ impl Job {
         request.header("if-match", &format!("\"{}\"", version.etag))
     }
 
-    async fn head(&self, store: &Remote, key: &str, version: &Version) -> Result<HeaderMap> {
+    pub async fn head(&self, store: &Remote, key: &str, version: &Version) -> Result<HeaderMap> {
         let request = self.unchanged(Method::HEAD, key, version)?;
         store
             .call(&request.header("accept-encoding", "gzip")?, b"")
@@ -369,7 +418,7 @@ impl Job {
     }
 
     /// Returns whether a version in the source and one here have the same headers and bytes. With
-    /// `trusts_tags`, equal entity tags stand for equal bytes.
+    /// `trusts_tags`, equal entity tags stand for equal bytes, and encryption is ignored.
     pub async fn is_same_content(
         &self,
         key: &str,
@@ -379,22 +428,40 @@ impl Job {
     ) -> Result<bool> {
         let (source, target) = (&self.transfer.source, &self.transfer.target);
         let heads = tokio::try_join!(self.head(source, key, theirs), self.head(target, key, ours))?;
-        let (mut their_headers, our_headers) = (own_headers(&heads.0), own_headers(&heads.1));
-        if let Some(default) = our_headers.get(header::CONTENT_TYPE) {
-            their_headers
-                .entry(header::CONTENT_TYPE)
-                .or_insert(default.clone());
-        }
-        if theirs.bytes != ours.bytes || their_headers != our_headers {
+        if theirs.bytes != ours.bytes
+            || other_header(&heads.0, &heads.1).is_some()
+            || !trusts_tags && self.is_exposed(&heads.0, &heads.1)
+        {
             return Ok(false);
         }
-        if trusts_tags && theirs.etag == ours.etag {
-            return Ok(true);
-        }
+        Ok(trusts_tags && theirs.etag == ours.etag
+            || self.has_same_bytes(key, theirs, ours).await?)
+    }
+
+    /// Reads a version in the source and one here, and compares their hashes.
+    pub async fn has_same_bytes(
+        &self,
+        key: &str,
+        theirs: &Version,
+        ours: &Version,
+    ) -> Result<bool> {
+        let (source, target) = (&self.transfer.source, &self.transfer.target);
         let hash = |store, version| self.hash::<sha2::Sha256>(store, key, version, None);
         let (theirs, ours) = tokio::try_join!(hash(source, theirs), hash(target, ours))?;
         Ok(theirs == ours)
     }
+}
+
+/// Returns the name of a header in which a copy differs. A store may add a default type.
+pub(crate) fn other_header(original: &HeaderMap, copy: &HeaderMap) -> Option<String> {
+    let theirs = own_headers(original);
+    let ours = own_headers(copy);
+    let added = ours.keys().filter(|it| *it != header::CONTENT_TYPE);
+    let other = theirs
+        .keys()
+        .chain(added)
+        .find(|it| theirs.get_all(*it) != ours.get_all(*it));
+    other.map(ToString::to_string)
 }
 
 /// Returns the headers that the author of an object has chosen.
@@ -404,7 +471,7 @@ fn own_headers(found: &HeaderMap) -> HeaderMap {
         let is_framing =
             name == header::CONTENT_ENCODING && (value.is_empty() || value == "aws-chunked");
         if COPIED.contains(&name.as_str()) && !is_framing
-            || name.as_str().starts_with("x-amz-meta-")
+            || name.as_str().starts_with("x-amz-meta-") && name != stamp::HEADER
         {
             own.append(name, value.clone());
         }

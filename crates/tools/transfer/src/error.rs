@@ -34,6 +34,9 @@ pub enum TransferError {
     /// The version has changed since it was listed.
     #[error("it has changed during the copy")]
     Changed,
+    /// A list is not in byte order. Further lists of this store are sorted here.
+    #[error("the list of keys is not in order")]
+    Unordered,
     /// Another attempt would fail in the same way.
     #[error("{0}")]
     Invalid(String),

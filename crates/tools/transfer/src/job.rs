@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
+use client::ErrorCode;
 use http::Method;
-use tokio::sync::OnceCell;
+use tokio::sync::{OnceCell, Semaphore};
 
+use crate::encryption::Encryption;
 use crate::error::Result;
 use crate::plan::Version;
 use crate::properties::Access;
@@ -13,6 +15,9 @@ use crate::report::Tally;
 
 /// The header with the source mark of a copy.
 pub(crate) const MARK: &str = "x-amz-kvfs-source";
+
+/// The most bytes of objects that wait in memory for their digest.
+const BUFFER_BYTES: usize = 64 << 20;
 
 /// Two stores, and what to do with them.
 #[derive(Clone)]
@@ -61,6 +66,10 @@ pub enum Skipped {
     Lifecycle,
     /// CORS rules.
     Cors,
+    /// The encryption of objects, and the default of the bucket.
+    Encryption,
+    /// The public access block of the bucket.
+    PublicAccessBlock,
 }
 
 /// The transfer of one bucket.
@@ -79,9 +88,31 @@ pub(crate) struct Job {
     pub versioning: OnceCell<()>,
     /// How the source tells each kind of property.
     pub access: [OnceCell<Access>; 3],
+    /// The default encryption here, for an import.
+    pub encryption: Encryption,
+    /// Whether the source may have a public access block that is missing here.
+    pub lacks_block: bool,
+    /// The free part of [`BUFFER_BYTES`].
+    pub buffer: Semaphore,
 }
 
 impl Job {
+    pub fn new(transfer: Transfer, bucket: &str) -> Self {
+        Self {
+            origin: transfer.source.origin(),
+            transfer,
+            bucket: bucket.into(),
+            has_versions: false,
+            has_lock: false,
+            earlier_versioning: String::new(),
+            versioning: OnceCell::new(),
+            access: Default::default(),
+            encryption: Encryption::default(),
+            lacks_block: false,
+            buffer: Semaphore::new(BUFFER_BYTES),
+        }
+    }
+
     pub fn skips(&self, what: Skipped) -> bool {
         self.transfer.options.skipped.contains(&what)
     }
@@ -112,6 +143,21 @@ impl Job {
             request = request.with("versionId", &version.id);
         }
         request
+    }
+
+    /// Writes an object that a mirror keeps for itself in the target.
+    pub async fn put_own(&self, key: &str, body: &[u8], encryption: &Encryption) -> Result<()> {
+        let request = encryption.add_to(self.request(Method::PUT, key).with_digest(body)?)?;
+        self.transfer.target.call(&request, body).await.map(drop)
+    }
+
+    /// Deletes the current object of a key in the target, if it has one.
+    pub async fn delete_copy(&self, key: &str) -> Result<()> {
+        let request = self.request(Method::DELETE, key);
+        match self.transfer.target.call(&request, b"").await {
+            Err(error) if !error.is_one_of(&[ErrorCode::NoSuchKey]) => Err(error),
+            _ => Ok(()),
+        }
     }
 
     /// Sets the versioning here to `Enabled` or `Suspended`.

@@ -202,14 +202,31 @@ impl KeyWork<'_> {
                 Ok(value) => value,
             };
         }
-        let new = NewCopy {
+        let mut new = NewCopy {
             key: self.key,
             version,
             mark: Some(job.mark(&version.identity())),
             properties,
             newest: self.here.last(),
+            stamp: None,
+            encryption: None,
         };
-        let written = job.copy(&new).await?;
+        let written = match job.copy(&new).await {
+            Err(error)
+                if job.transfer.target.has_sent(&error)
+                    && !version.is_marker
+                    && error.status().is_some_and(|it| it == 400 || it == 403) =>
+            {
+                new.encryption = Some(job.other_encryption());
+                let written = job.copy(&new).await.map_err(|_| error.clone())?;
+                let message = self.named(format_args!(
+                    "it is encrypted with the default key here, because {error}"
+                ));
+                push(&mut self.report.not_carried, message);
+                written
+            }
+            written => written?,
+        };
 
         self.report.copied += 1;
         self.report.copied_bytes += version.bytes;
@@ -240,7 +257,9 @@ impl KeyWork<'_> {
     async fn compare(&mut self, version: &Version, copy: &Version) -> Result<()> {
         let (job, options) = (self.job, &self.job.transfer.options);
         if options.compares_content && !job.is_same_content(self.key, version, copy, false).await? {
-            self.differ("has other bytes or metadata here; delete it here, and import again");
+            self.differ(
+                "has other bytes, metadata or encryption here; delete it here, and import again",
+            );
         }
         let mut copy = copy.clone();
         let mut is_changed = copy.mark.as_ref().is_some_and(|mark| mark.is_changed);

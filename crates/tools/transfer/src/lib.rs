@@ -16,6 +16,8 @@
 
 mod bucket;
 mod content;
+mod encryption;
+mod encryption_choice;
 mod error;
 mod job;
 mod key;
@@ -27,6 +29,7 @@ mod property_requests;
 pub mod remote;
 mod report;
 mod settings;
+mod stamp;
 
 pub use bucket::{buckets, count, surplus_buckets, transfer};
 pub use error::TransferError;

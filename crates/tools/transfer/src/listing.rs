@@ -1,12 +1,15 @@
 //! Lists the keys of a bucket, each with its versions.
+//!
+//! Two lists are compared key by key, so both must be in byte order. SeaweedFS lists `logs/a`
+//! before `logs.txt`. Such a store is read to its end for each [`MAX_SORTED`] keys.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
 
 use domain::timestamp::{parse_http_date, parse_rfc3339_ms};
 use http::{HeaderMap, Method};
 use s3::store::SourceMark;
 use s3::wire::error::Result as Parsed;
-use s3::wire::query::decode;
+use s3::wire::query::{decode, encode};
 use s3::wire::xml::{Element, malformed};
 use tokio::time::Instant;
 
@@ -14,6 +17,16 @@ use crate::error::{Result, TransferError};
 use crate::plan::{NULL, Version};
 use crate::properties::Properties;
 use crate::remote::{Remote, Request, text};
+use crate::stamp::is_own_key;
+
+/// The most keys that are sorted in memory. Each takes about 500 bytes.
+const MAX_SORTED: usize = 200_000;
+
+/// The most keys that are not UTF-8 and are reported by name.
+const MAX_UNNAMED: usize = 1000;
+
+/// Why such a key is not copied.
+pub(crate) const UNNAMED: &str = "its name is not UTF-8";
 
 /// A key and its versions, the oldest first.
 pub(crate) type Entry = (String, Vec<Version>);
@@ -21,14 +34,24 @@ pub(crate) type Entry = (String, Vec<Version>);
 /// The parameters that select a page.
 type Position = Vec<(&'static str, String)>;
 
-/// Versions with their keys, and the position of the next page.
-type Page = (Vec<(String, Version)>, Option<Position>);
+#[derive(Default)]
+struct Page {
+    entries: Vec<(String, Version)>,
+    unnamed: Vec<String>,
+    next: Option<Position>,
+}
 
 /// The keys of a bucket in order.
-pub(crate) struct Listing<'a> {
-    remote: &'a Remote,
-    bucket: &'a str,
-    prefix: &'a str,
+pub(crate) struct Listing {
+    remote: Remote,
+    bucket: String,
+    prefix: String,
+    /// Whether the keys are sorted here.
+    sorts: bool,
+    /// The keys up to this one are left out.
+    after: Option<String>,
+    /// The keys so far that are not UTF-8, with percent-encoding.
+    pub unnamed: BTreeSet<String>,
     has_versions: bool,
     /// Whether the list is asked for tags, locks and marks.
     pub wants_metadata: bool,
@@ -38,13 +61,16 @@ pub(crate) struct Listing<'a> {
     next: Option<Position>,
 }
 
-impl<'a> Listing<'a> {
+impl Listing {
     /// Begins a list of the keys that start with `prefix`, with all versions or the current ones.
-    pub fn new(remote: &'a Remote, bucket: &'a str, prefix: &'a str, has_versions: bool) -> Self {
+    pub fn new(remote: &Remote, bucket: &str, prefix: &str, has_versions: bool) -> Self {
         Self {
-            remote,
-            bucket,
-            prefix,
+            remote: remote.clone(),
+            bucket: bucket.into(),
+            prefix: prefix.into(),
+            sorts: remote.is_unordered(),
+            after: None,
+            unnamed: BTreeSet::new(),
             has_versions,
             wants_metadata: true,
             read: VecDeque::new(),
@@ -52,7 +78,13 @@ impl<'a> Listing<'a> {
         }
     }
 
-    /// Lets a list of current versions begin after this key.
+    /// Leaves out the keys up to this one, whatever the order of the store.
+    pub fn skipping(mut self, key: Option<&str>) -> Self {
+        self.after = key.map(Into::into);
+        self
+    }
+
+    /// Lets a list of the current versions in a kvfs begin after this key.
     pub fn after(mut self, key: Option<&str>) -> Self {
         self.next = Some(
             key.map(|it| ("start-after", it.into()))
@@ -68,7 +100,11 @@ impl<'a> Listing<'a> {
         while self.next.is_some()
             && self.read.front().map(|it| &it.0) == self.read.back().map(|it| &it.0)
         {
-            self.read_page().await?;
+            if self.sorts {
+                self.read_sorted().await?;
+            } else {
+                self.read_page().await?;
+            }
         }
         let Some((key, _)) = self.read.front().cloned() else {
             return Ok(None);
@@ -83,7 +119,59 @@ impl<'a> Listing<'a> {
     }
 
     async fn read_page(&mut self) -> Result<()> {
-        let request = Request::new(Method::GET, self.bucket, "");
+        let page = self.fetch(self.next.clone().unwrap_or_default()).await?;
+        let ends = self.read.back().zip(page.entries.first());
+        if ends.is_some_and(|(last, first)| last.0 > first.0) {
+            self.remote.set_unordered();
+            return Err(TransferError::Unordered);
+        }
+        self.read.extend(page.entries);
+        self.next = page.next;
+        Ok(())
+    }
+
+    /// Reads all pages, and keeps the lowest keys that were not returned yet.
+    async fn read_sorted(&mut self) -> Result<()> {
+        let mut lowest: BTreeMap<String, Vec<Version>> = BTreeMap::new();
+        let mut next = Some(Position::new());
+        // Brent's algorithm finds pages that repeat in a cycle.
+        let mut landmark = None;
+        for nth in 1_u64.. {
+            let Some(position) = next else { break };
+            if nth.is_power_of_two() {
+                landmark = Some(position.clone());
+            }
+            let page = self.fetch(position).await?;
+            if page.next == landmark {
+                return Err(self.repeats());
+            }
+            for (key, version) in page.entries {
+                lowest
+                    .entry(key)
+                    .or_insert_with(|| Vec::with_capacity(1))
+                    .push(version);
+                if lowest.len() > MAX_SORTED {
+                    lowest.pop_last();
+                }
+            }
+            next = page.next;
+        }
+
+        self.next = (lowest.len() == MAX_SORTED).then(Position::new);
+        self.after = lowest.keys().next_back().cloned();
+        for (key, versions) in lowest {
+            self.read
+                .extend(versions.into_iter().map(|it| (key.clone(), it)));
+        }
+        Ok(())
+    }
+
+    fn repeats(&self) -> TransferError {
+        TransferError::Invalid(format!("the list of {} repeats a page", self.bucket))
+    }
+
+    async fn fetch(&mut self, position: Position) -> Result<Page> {
+        let request = Request::new(Method::GET, &self.bucket, "");
         let (mut request, root) = if self.has_versions {
             (request.with("versions", ""), "ListVersionsResult")
         } else {
@@ -91,37 +179,29 @@ impl<'a> Listing<'a> {
         };
         request = request
             .with("encoding-type", "url")
-            .with("prefix", self.prefix);
+            .with("prefix", &self.prefix);
         if self.wants_metadata {
             request = request.with("metadata", "true");
         }
-        request.query.extend(self.next.clone().unwrap_or_default());
+        request.query.extend(position.clone());
         let read = |root: &Element<'_>, headers: &HeaderMap| {
             Ok((page(root)?, text(headers, "date").and_then(parse_http_date)))
         };
         let asking = self.remote.ask_with_headers(&request, b"", root, read);
-        let ((mut entries, next), date) = asking.await?;
-        for (_, version) in &mut entries {
+        let (mut page, date) = asking.await?;
+        for (_, version) in &mut page.entries {
             let left = date.and_then(|date| version.ambiguous_for(date));
             version.ambiguous_until = left.map(|left| Instant::now() + left);
         }
 
-        // Two lists are compared key by key, so their order matters.
-        let is_in_order = self
-            .read
-            .back()
-            .zip(entries.first())
-            .is_none_or(|(last, first)| last.0 <= first.0);
-        if !is_in_order || next == self.next {
-            let message = format!(
-                "the list of {} is not in order, or repeats a page",
-                self.bucket
-            );
-            return Err(TransferError::Invalid(message));
+        if page.next == Some(position) {
+            return Err(self.repeats());
         }
-        self.read.extend(entries);
-        self.next = next;
-        Ok(())
+        page.entries
+            .retain(|(key, _)| Some(key) > self.after.as_ref() && !is_own_key(key));
+        let room = MAX_UNNAMED - self.unnamed.len();
+        self.unnamed.extend(page.unnamed.drain(..).take(room));
+        Ok(page)
     }
 }
 
@@ -136,17 +216,21 @@ fn page(root: &Element<'_>) -> Parsed<Page> {
         };
         String::from_utf8(bytes).map_err(|_| malformed(format!("the key {text} is not UTF-8")))
     };
-    let mut entries = Vec::new();
+    let mut page = Page::default();
     for element in &root.children {
         if ["Contents", "Version", "DeleteMarker"].contains(&element.name.as_str()) {
-            entries.push((name(element.required("Key")?)?, version(element)?));
+            let text = element.required("Key")?;
+            match name(text) {
+                Ok(key) => page.entries.push((key, version(element)?)),
+                Err(_) => page.unnamed.push(encode(&decode(text))),
+            }
         }
     }
-    order(&mut entries);
+    order(&mut page.entries);
     // A page without this element must not pass for the last one.
     root.required("IsTruncated")?;
     if !root.flag("IsTruncated")? {
-        return Ok((entries, None));
+        return Ok(page);
     }
 
     let next = match root.text_of("NextContinuationToken")? {
@@ -162,7 +246,8 @@ fn page(root: &Element<'_>) -> Parsed<Page> {
                 .collect()
         }
     };
-    Ok((entries, Some(next)))
+    page.next = Some(next);
+    Ok(page)
 }
 
 /// Sorts a page by key. The versions of a key keep the order of the store, with the latest first.

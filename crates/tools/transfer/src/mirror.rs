@@ -4,30 +4,40 @@
 //! 2. It compares both buckets, and copies what differs.
 //! 3. It follows the feed. It gives each changed key its state, and then moves the cursor.
 //!
-//! The cursor is its only state, and the source keeps it. It is older than the comparison, so a key
+//! The source keeps the cursor. It is older than the comparison, so a key
 //! that changes meanwhile is copied again. A repeat is harmless, so a mirror can be killed at any
 //! time. If the feed no longer has the changes after the cursor, the mirror begins again at step 1.
 //!
 //! **Guarantee:** the cursor passes a change only when the target has that state of its key, when a
-//! later change of the key waits, or when the key was counted as missed.
+//! later change of the key waits, or when the key is among the saved [`failures`]. A copy that
+//! may be newer than a restored source is kept (see [`stamp`]).
 
+mod failures;
 mod keys;
+mod paths;
+mod work;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::changes::{ChangesPage, MirrorCursor};
 use http::Method;
+use s3::wire::query::encode;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use self::keys::Task;
-use crate::error::Result;
+use self::failures::{Failures, Known};
+use self::keys::{Copier, Task};
+use crate::error::{Result, TransferError};
 use crate::job::{Job, Options, Skipped, Transfer};
-use crate::listing::Listing;
+use crate::listing::{Entry, Listing};
 use crate::plan::Version;
 use crate::remote::{Remote, Request};
-use crate::report::{Amount, push};
+use crate::report::Amount;
+use crate::stamp;
+
+/// The most replaced objects that are remembered for a key. Its copy is one of the first.
+const MAX_REPLACED: usize = 8;
 
 /// The keys that one round compares. After an error, only they are compared again.
 const KEYS_IN_A_ROUND: usize = 5000;
@@ -54,6 +64,10 @@ pub struct MirrorOptions {
     pub compares: bool,
     /// Whether tags are left out.
     pub skips_tags: bool,
+    /// Whether copies are given up although they may be newer than the source.
+    pub overwrites: bool,
+    /// Whether the target's default alone decides about encryption.
+    pub allows_plaintext: bool,
 }
 
 /// The report of one round.
@@ -61,7 +75,7 @@ pub struct MirrorOptions {
 pub struct Round {
     /// Whether the round was a part of a comparison. Otherwise, it has followed the feed.
     pub is_comparison: bool,
-    /// Whether the target now has all changes that the source had at the start of the round.
+    /// Whether all changes that the source had at the start of the round were tried.
     pub is_caught_up: bool,
     /// The place in the feed.
     pub cursor: String,
@@ -81,26 +95,32 @@ pub struct Round {
     pub missed: u64,
     /// Their keys, with the reasons.
     pub problems: Vec<String>,
+    /// All objects that are known to differ, with those of earlier rounds and runs.
+    pub different: u64,
 }
 
 /// A mirror.
 pub struct Mirror {
-    job: Job,
-    options: MirrorOptions,
+    copier: Copier,
+    failures: Failures,
     /// The cursor. `None` at the start and after an error.
     place: Option<MirrorCursor>,
-    comparison: Comparison,
-    /// Whether the source may still show a problem of this mirror.
+    comparison: Option<Comparison>,
+    /// Whether the source may still show an error of this mirror.
     has_reported: bool,
+    /// The failures as the source shows them.
+    summary: Option<String>,
 }
 
 /// The progress of a comparison.
-#[derive(Default)]
 struct Comparison {
     /// The cursor at which it has begun.
     cursor: String,
     last_key: Option<String>,
-    missed: u64,
+    /// The list of the target, and its next entry. `None` at the start and after an error.
+    copies: Option<(Listing, Option<Entry>)>,
+    /// The unlisted failures from before it, which it finds again.
+    unlisted: u64,
 }
 
 impl Mirror {
@@ -110,50 +130,51 @@ impl Mirror {
             source,
             target,
             options: Options {
-                jobs: options.jobs,
-                skipped: options
-                    .skips_tags
-                    .then_some(Skipped::Tags)
-                    .into_iter()
-                    .collect(),
+                skipped: Vec::from_iter(options.allows_plaintext.then_some(Skipped::Encryption)),
                 ..Options::default()
             },
             tally: Arc::default(),
         };
-        let job = Job {
-            transfer,
-            bucket: options.bucket.clone(),
-            has_versions: false,
-            has_lock: false,
-            origin: String::new(),
-            earlier_versioning: String::new(),
-            versioning: Default::default(),
-            access: Default::default(),
-        };
         Self {
-            job,
-            options,
+            failures: Failures::new(stamp::list_key(&options.prefix, &options.name)),
+            copier: Copier {
+                job: Job::new(transfer, &options.bucket),
+                options,
+                timeline: String::new(),
+                encryption: Default::default(),
+            },
             place: None,
-            comparison: Comparison::default(),
+            comparison: None,
             has_reported: true,
+            summary: None,
         }
     }
 
     /// Returns a function that tells how much was copied so far.
     pub fn progress(&self) -> impl Fn() -> Amount + use<> {
-        let tally = self.job.transfer.tally.clone();
+        let tally = self.copier.job.transfer.tally.clone();
         move || *tally.moved.lock()
     }
 
     /// Does the next piece of work. With `waits`, a round without changes takes some seconds. After
     /// an error, which the source shows in its status, it can be called again.
     pub async fn round(&mut self, waits: bool) -> Result<Round> {
-        let done = self.try_round(waits).await;
+        let mut done = self.try_round(waits).await;
+        if matches!(done, Err(TransferError::Unordered)) {
+            self.comparison = None;
+            done = self.try_round(waits).await;
+        }
         if let Err(error) = &done {
             self.has_reported = true;
             let report = self.step("report").with("problem", error.to_string());
             // If the source is the problem, its status shows the lag alone.
-            self.job.transfer.source.exchange(&report, b"").await.ok();
+            self.copier
+                .job
+                .transfer
+                .source
+                .exchange(&report, b"")
+                .await
+                .ok();
         }
         done
     }
@@ -163,11 +184,16 @@ impl Mirror {
             Some(place) => place,
             None => self.resume().await?,
         };
+        if waits && self.failures.is_pass_due() {
+            self.begin_pass(&mut place);
+        }
         let mut round = if place.is_comparing {
             self.compare(&mut place).await?
         } else {
-            self.follow(&mut place, waits && !self.has_reported).await?
+            let is_idle = !self.has_reported && self.failures.due.is_empty();
+            self.follow(&mut place, waits && is_idle).await?
         };
+        round.different = self.failures.count();
         round.cursor.clone_from(&place.cursor);
         self.place = Some(place);
         Ok(round)
@@ -176,17 +202,22 @@ impl Mirror {
     /// Returns the cursor, and creates the bucket in the target if it is missing. An empty target
     /// may have been replaced, so it is compared.
     async fn resume(&mut self) -> Result<MirrorCursor> {
-        let target = &self.job.transfer.target;
-        let mut copies = Listing::new(target, &self.options.bucket, &self.options.prefix, false);
+        let target = &self.copier.job.transfer.target;
+        let mut copies = Listing::new(
+            target,
+            &self.copier.options.bucket,
+            &self.copier.options.prefix,
+            false,
+        );
         copies.wants_metadata = false;
         let (is_missing, is_empty) = match copies.next().await {
             Err(error) if error.is_not_found() => (true, true),
             first => (false, first?.is_none()),
         };
         // The source learns first that the target is empty, because the mirror may be killed.
-        let begins_again = is_empty || self.options.compares;
+        let begins_again = is_empty || self.copier.options.compares;
         let step = if begins_again { "compare" } else { "resume" };
-        let place: MirrorCursor = self.send_request(&self.step(step)).await?;
+        let mut place: MirrorCursor = self.send_request(&self.step(step)).await?;
         if is_missing {
             let document = match target.settings().region.as_str() {
                 "us-east-1" => String::new(),
@@ -196,134 +227,264 @@ impl Mirror {
                 ),
             };
             target
-                .call(&self.job.request(Method::PUT, ""), document.as_bytes())
+                .call(
+                    &self.copier.job.request(Method::PUT, ""),
+                    document.as_bytes(),
+                )
                 .await?;
         }
 
-        self.options.compares = false;
-        if begins_again || place.cursor != self.comparison.cursor {
-            self.comparison = Comparison {
-                cursor: place.cursor.clone(),
-                ..Comparison::default()
-            };
+        self.copier.options.compares = false;
+        self.comparison
+            .take_if(|it| begins_again || it.cursor != place.cursor);
+        self.copier.timeline = stamp::timeline(&place.cursor).into();
+        self.failures.load(&self.copier.job).await?;
+        self.summary = self.failures.summary();
+        if place.is_comparing {
+            // A new cursor has counted nothing.
+            self.failures.uncounted = self.failures.list.keys.len() as u64;
         }
+        self.begin_pass(&mut place);
         Ok(place)
+    }
+
+    /// Begins to try all failed keys again. Only a comparison finds those that are not listed.
+    fn begin_pass(&mut self, place: &mut MirrorCursor) {
+        self.failures.begin_pass();
+        self.copier.encryption.take();
+        place.is_comparing |= self.failures.list.unlisted > 0;
     }
 
     /// Compares the next keys of both buckets.
     async fn compare(&mut self, place: &mut MirrorCursor) -> Result<Round> {
-        let (transfer, options) = (&self.job.transfer, &self.options);
-        let after = self.comparison.last_key.as_deref();
-        let list =
-            |store| Listing::new(store, &options.bucket, &options.prefix, false).after(after);
-        let (mut sources, mut copies) = (list(&transfer.source), list(&transfer.target));
-        copies.wants_metadata = false;
+        let mut comparison = self.comparison.take().unwrap_or_else(|| {
+            self.failures.list.keys.retain(|_, it| !it.known.is_unnamed);
+            Comparison {
+                cursor: place.cursor.clone(),
+                last_key: None,
+                copies: None,
+                unlisted: self.failures.list.unlisted,
+            }
+        });
+        let mut round = Round {
+            is_comparison: true,
+            ..Round::default()
+        };
+        let has_ended = self.compare_next(&mut comparison, &mut round).await;
+        if !matches!(has_ended, Ok(true)) {
+            self.comparison = Some(comparison);
+            return has_ended.map(|_| round);
+        }
 
-        let (mut source, mut copy) = (sources.next().await?, copies.next().await?);
-        let (mut tasks, mut last_key, mut surplus) = (Vec::new(), None, 0);
+        let list = &mut self.failures.list;
+        list.unlisted = list.unlisted.saturating_sub(comparison.unlisted);
+        self.save(&place.cursor).await?;
+        place.is_comparing = false;
+        Ok(round)
+    }
+
+    /// Returns whether both lists have ended.
+    async fn compare_next(
+        &mut self,
+        comparison: &mut Comparison,
+        round: &mut Round,
+    ) -> Result<bool> {
+        let (transfer, options) = (&self.copier.job.transfer, &self.copier.options);
+        let after = comparison.last_key.as_deref();
+        let list = |store| Listing::new(store, &options.bucket, &options.prefix, false);
+        let mut sources = list(&transfer.source).after(after);
+        let mut source = sources.next().await?;
+        let (mut copies, mut copy) = match comparison.copies.take() {
+            Some(begun) => begun,
+            None => {
+                let mut copies = list(&transfer.target).skipping(after);
+                copies.wants_metadata = false;
+                let first = copies.next().await?;
+                (copies, first)
+            }
+        };
+
+        let mut tasks = Vec::new();
+        let mut last_key = None;
         for _ in 0..KEYS_IN_A_ROUND {
             let Some(key) = source.iter().chain(&copy).map(|it| it.0.clone()).min() else {
                 break;
             };
-            let (theirs, ours) = (
-                source.take_if(|it| it.0 == key),
-                copy.take_if(|it| it.0 == key),
-            );
-            if theirs.is_some() {
+            let original = source
+                .take_if(|it| it.0 == key)
+                .and_then(|mut it| it.1.pop());
+            if original.is_some() {
                 source = sources.next().await?;
             }
-            if ours.is_some() {
+            if copy.as_ref().is_some_and(|it| it.0 == key) {
                 copy = copies.next().await?;
             }
-            match theirs.and_then(|mut it| it.1.pop()) {
-                Some(version) => {
-                    let ours = ours.and_then(|mut it| it.1.pop());
-                    tasks.push((key.clone(), Task::Compare(version, ours.map(Box::new))));
-                }
-                // The source may have been restored to an older state.
-                None if !options.prunes => surplus += 1,
-                None => tasks.push((key.clone(), Task::Delete)),
+            if original.is_some() || options.deletes {
+                let mut task = self.task(key.clone(), original);
+                task.known.is_altered = false;
+                tasks.push(task);
+            } else {
+                round.surplus += 1;
             }
             last_key = Some(key);
         }
+        tasks.extend(sources.unnamed.into_iter().map(|key| Task {
+            key,
+            original: Some(Version::default()),
+            known: Known {
+                is_unnamed: true,
+                ..Known::default()
+            },
+        }));
 
-        let mut round = self.job.mirror_all(tasks).await?;
-        (round.is_comparison, round.surplus) = (true, surplus);
-        let missed =
-            self.comparison.missed + round.missed + if options.deletes { surplus } else { 0 };
-        if source.is_none() && copy.is_none() {
-            self.save(&place.cursor, missed).await?;
-            place.is_comparing = false;
-            self.comparison = Comparison::default();
-        } else {
-            (self.comparison.last_key, self.comparison.missed) = (last_key, missed);
-        }
-        Ok(round)
+        self.check_timeline().await?;
+        self.work(tasks, round).await?;
+        let has_ended = source.is_none() && copy.is_none();
+        comparison.last_key = last_key;
+        comparison.copies = Some((copies, copy));
+        Ok(has_ended)
     }
 
-    /// Passes on the next page of the feed.
+    /// Passes on the next page of the feed, and tries some failed keys again.
     async fn follow(&mut self, place: &mut MirrorCursor, waits: bool) -> Result<Round> {
         let request = self.feed(Method::GET).with("after", &place.cursor);
         let request = request.with("wait", if waits { WAIT_SECONDS } else { "0" });
         let page: ChangesPage = self.send_request(&request).await?;
 
-        let changes = page.changes.into_iter().filter(|it| it.before != it.after);
-        let states: BTreeMap<_, _> = changes.map(|it| ((it.key, it.key_hex), it.after)).collect();
-        let (mut tasks, mut unnamed) = (Vec::new(), Vec::new());
-        for ((key, hex), state) in states {
-            match state {
-                Some(_) if hex.is_some() => unnamed.push(key),
-                Some(object) => tasks.push((
-                    key,
-                    Task::Follow(Version::current(object.etag, object.size)),
-                )),
-                None if self.options.deletes && hex.is_none() => tasks.push((key, Task::Delete)),
-                None => {}
+        let mut tasks = BTreeMap::new();
+        for change in page.changes {
+            if change.before == change.after || stamp::is_own_key(&change.key) {
+                continue;
             }
+            let key = change
+                .key_hex
+                .as_deref()
+                .map_or(change.key, percent_encoded);
+            let task = tasks.entry((key.clone(), change.key_hex.is_some()));
+            let task = task.or_insert_with(|| self.task(key, None));
+            task.known.replaced.extend(change.before.map(|it| it.etag));
+            task.known.replaced.truncate(MAX_REPLACED);
+            task.known.is_deleted = change.after.is_none();
+            task.known.is_altered = false;
+            task.known.is_unnamed = change.key_hex.is_some();
+            task.original = change.after.map(|it| Version::current(it.etag, it.size));
         }
+        let (tasks, ignored): (Vec<_>, Vec<_>) = tasks
+            .into_values()
+            .partition(|it| it.original.is_some() || self.copier.options.deletes);
+        ignored
+            .iter()
+            .for_each(|it| self.failures.set(&it.key, None));
 
-        let mut round = self.job.mirror_all(tasks).await?;
-        for key in unnamed {
-            round.miss(&key, "its name is not UTF-8");
+        let mut round = Round::default();
+        self.work(tasks, &mut round).await?;
+        if !page.more {
+            self.retry(&mut round).await?;
         }
-        if page.cursor != place.cursor || self.has_reported {
-            self.save(&page.cursor, round.missed).await?;
+        if page.cursor != place.cursor
+            || self.has_reported
+            || self.summary != self.failures.summary()
+        {
+            self.save(&page.cursor).await?;
         }
-        (place.cursor, round.is_caught_up) = (page.cursor, !page.more);
+        place.cursor = page.cursor;
+        round.is_caught_up = !page.more && self.failures.due.is_empty();
         Ok(round)
     }
 
-    async fn save(&mut self, cursor: &str, missed: u64) -> Result<()> {
-        let request = self
-            .step("move")
-            .with("to", cursor)
-            .with("missed", missed.to_string());
-        self.job.transfer.source.call(&request, b"").await?;
+    /// Tries as many failed keys as can run at the same time, so that new changes wait little.
+    async fn retry(&mut self, round: &mut Round) -> Result<()> {
+        let mut tasks = Vec::new();
+        for key in self.failures.due.iter().take(self.copier.options.jobs) {
+            let mut task = self.task(key.clone(), Some(Version::default()));
+            if !task.known.is_unnamed {
+                task.original = self
+                    .copier
+                    .listed(&self.copier.job.transfer.source, key)
+                    .await?;
+            }
+            tasks.push(task);
+        }
+        if !tasks.is_empty() {
+            self.check_timeline().await?;
+            self.work(tasks, round).await?;
+        }
+        self.failures.end_pass();
+        Ok(())
+    }
+
+    fn task(&self, key: String, original: Option<Version>) -> Task {
+        Task {
+            known: self.failures.known(&key),
+            key,
+            original,
+        }
+    }
+
+    /// Fails if the source was restored, so that the last list may show older objects.
+    async fn check_timeline(&self) -> Result<()> {
+        let page: ChangesPage = self.send_request(&self.feed(Method::GET)).await?;
+        if stamp::timeline(&page.cursor) == self.copier.timeline {
+            return Ok(());
+        }
+        Err(self
+            .copier
+            .job
+            .transfer
+            .source
+            .broken("it was restored or replaced".into()))
+    }
+
+    /// Saves the failures, moves the cursor, and tells the source what differs.
+    async fn save(&mut self, cursor: &str) -> Result<()> {
+        self.failures.save(&self.copier.job).await?;
+        let summary = self.failures.summary();
+        let mut steps = Vec::new();
+        if summary.is_none() && self.summary.is_some() {
+            // Only this step resets the source's count of missed changes, and ends its warning.
+            steps.push(self.step("compare"));
+        }
+        let missed = self.failures.uncounted.min(self.failures.count());
+        steps.push(
+            self.step("move")
+                .with("to", cursor)
+                .with("missed", missed.to_string()),
+        );
+        steps.extend(
+            summary
+                .iter()
+                .map(|it| self.step("report").with("problem", it)),
+        );
+        for step in steps {
+            self.copier.job.transfer.source.call(&step, b"").await?;
+        }
+        self.failures.uncounted = 0;
+        self.summary = summary;
         self.has_reported = false;
         Ok(())
     }
 
     fn feed(&self, method: Method) -> Request<'_> {
-        let request = self.job.request(method, "").with("changes", "");
-        request.with("prefix", &self.options.prefix)
+        let request = self.copier.job.request(method, "").with("changes", "");
+        request.with("prefix", &self.copier.options.prefix)
     }
 
     fn step(&self, step: &str) -> Request<'_> {
         self.feed(Method::PUT)
-            .with("mirror", &self.options.name)
+            .with("mirror", &self.copier.options.name)
             .with("step", step)
     }
 
     async fn send_request<T: DeserializeOwned>(&self, request: &Request<'_>) -> Result<T> {
-        let source = &self.job.transfer.source;
+        let source = &self.copier.job.transfer.source;
         let parsed = serde_json::from_slice(&source.fetch(request).await?);
         parsed.map_err(|_| source.broken("it has no change feeds, so it is no current kvfs".into()))
     }
 }
 
-impl Round {
-    fn miss(&mut self, key: &str, why: impl std::fmt::Display) {
-        self.missed += 1;
-        push(&mut self.problems, format!("{key}: {why}"));
-    }
+/// Converts a key from hexadecimal to the form that lists have.
+fn percent_encoded(hex: &str) -> String {
+    let mut bytes = vec![0; hex.len() / 2];
+    domain::id::unhex(hex, &mut bytes);
+    encode(&bytes)
 }

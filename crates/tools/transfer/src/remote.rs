@@ -8,6 +8,7 @@ mod request;
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use api::{Clock, Entropy};
@@ -50,8 +51,8 @@ pub struct Settings {
     pub credentials: Credentials,
     /// The region to sign with, until the store names another one.
     pub region: String,
-    /// Whether the host names the bucket, and not the path.
-    pub is_virtual: bool,
+    /// Whether the host names the bucket, and not the path. `None` means only at AWS.
+    pub is_virtual: Option<bool>,
     /// The bucket that all requests go to, whichever they name.
     pub bucket: Option<String>,
     /// The longest time without a byte.
@@ -68,6 +69,7 @@ struct Shared {
     /// The place of each bucket that the store has answered about.
     places: Mutex<HashMap<String, Place>>,
     clock: Arc<SystemClock>,
+    is_unordered: AtomicBool,
 }
 
 impl Remote {
@@ -77,12 +79,27 @@ impl Remote {
             transport: Transport::new(settings.connector.clone()),
             settings,
             places: Mutex::default(),
+            is_unordered: AtomicBool::new(false),
             clock: Arc::new(SystemClock::new()),
         }))
     }
 
     pub(crate) fn settings(&self) -> &Settings {
         &self.0.settings
+    }
+
+    /// Returns whether one of the store's lists was not in byte order.
+    pub(crate) fn is_unordered(&self) -> bool {
+        self.0.is_unordered.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_unordered(&self) {
+        self.0.is_unordered.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns whether an error is a refusal by this store.
+    pub(crate) fn has_sent(&self, error: &TransferError) -> bool {
+        matches!(error, TransferError::Refused { store, .. } if *store == self.0.settings.name)
     }
 
     /// Returns a short name for the store's address. Lists show it, so it is a hash.

@@ -3,6 +3,8 @@
 //! A setting has no source mark. So it is copied if the bucket here has none, and otherwise only on
 //! request.
 
+mod protections;
+
 use bytes::Bytes;
 use client::ErrorCode;
 use http::Method;
@@ -49,14 +51,12 @@ const LATER: [Setting; 4] = [
 ];
 
 /// Features that are not copied: their names, subresources, and text in a document that uses them.
-const LEFT_BEHIND: [(&str, &str, &str); 7] = [
+const LEFT_BEHIND: [(&str, &str, &str); 5] = [
     ("exceptions from versioning", "versioning", "<Exclude"),
-    ("server-side encryption", "encryption", "<Rule"),
     ("event notifications", "notification", "<Event"),
     ("replication", "replication", "<Rule"),
     ("website settings", "website", "<WebsiteConfiguration"),
     ("public ACL", "acl", "/groups/"),
-    ("public access block", "publicAccessBlock", ">true<"),
 ];
 
 /// Returns the versioning of a bucket: `Enabled`, `Suspended`, or empty.
@@ -78,16 +78,7 @@ pub(crate) async fn begin(
     bucket: &str,
     report: &mut Report,
 ) -> Result<(Job, String)> {
-    let mut job = Job {
-        transfer: transfer.clone(),
-        bucket: bucket.into(),
-        has_versions: false,
-        has_lock: false,
-        origin: transfer.source.origin(),
-        earlier_versioning: String::new(),
-        versioning: Default::default(),
-        access: Default::default(),
-    };
+    let mut job = Job::new(transfer.clone(), bucket);
     // This fails for a wrong key or name, before anything is created here.
     let probe = job
         .request(Method::GET, "")
@@ -130,6 +121,7 @@ pub(crate) async fn begin(
     if job.earlier_versioning == "Enabled" {
         job.versioning = ().into();
     }
+    job.protect(report).await?;
     job.has_lock = job.carry(&LOCK, report).await?;
     Ok((job, status))
 }
@@ -141,9 +133,18 @@ impl Job {
         let (source, target) = (&self.transfer.source, &self.transfer.target);
         let begin = self.request(Method::POST, PROBE).with("uploads", "");
         let id = |root: &Element<'_>| root.required("UploadId").map(str::to_string);
-        let id = target
-            .send_request(&begin, b"", "InitiateMultipartUploadResult", id)
-            .await?;
+        let root = "InitiateMultipartUploadResult";
+        let is_denied = |error: &TransferError| error.is_one_of(&[ErrorCode::AccessDenied]);
+        let mut begun = target.send_request(&begin, b"", root, id).await;
+        if begun.as_ref().is_err_and(is_denied) {
+            let begin = self.other_encryption().add_to(begin)?;
+            begun = target.send_request(&begin, b"", root, id).await;
+        }
+        let id = match begun {
+            // A policy can refuse this key or these headers, and still allow the copies.
+            Err(error) if is_denied(&error) => return Ok(()),
+            id => id?,
+        };
         let about = |method| self.request(method, PROBE).with("uploadId", &id);
         let seen = source.fetch(&about(Method::GET)).await;
         target.call(&about(Method::DELETE), b"").await?;
@@ -240,6 +241,12 @@ impl Job {
             None if theirs.is_empty() => return Ok(()),
             Some(ours) if ours == theirs => return Ok(()),
             _ if options.only_compares => return invalid("not the same here"),
+            _ if self.lacks_block && setting.skipped.0 == Skipped::Policy => {
+                return invalid(
+                    "not copied without the public access block, unless you pass \
+                     --skip public-access-block",
+                );
+            }
             // An object lock without a default retention can get one.
             Some(ours) if ours != "None" && !options.overwrites => {
                 return invalid("not the same here, and --overwrite replaces it");

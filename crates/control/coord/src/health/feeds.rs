@@ -123,6 +123,8 @@ fn of_reader(info: &CursorInfo, has_missed: bool) -> Option<String> {
             "is behind by"
         };
         Some(format!("{state} {} min{cause}", info.lag_seconds / 60))
+    } else if info.kind == Reader::Mirror.name() && info.missed > 0 && info.problem.is_some() {
+        Some(format!("is incomplete{cause}"))
     } else {
         has_missed.then(|| format!("has left out {} changes", info.missed))
     }

@@ -88,7 +88,14 @@ fn succeed(cluster: &Cluster, command: &str) -> Result<Value, String> {
     loop {
         let output = cluster.command(command);
         match output.status.code() {
-            Some(0) => return serde_json::from_slice(&output.stdout).map_err(|e| e.to_string()),
+            Some(0) => {
+                // A mirror prints one document for each round.
+                let documents = serde_json::Deserializer::from_slice(&output.stdout).into_iter();
+                return documents
+                    .last()
+                    .ok_or("no output")?
+                    .map_err(|e| e.to_string());
+            }
             Some(5 | 10..=12) if deadline.pause() => {}
             _ => return Err(String::from_utf8_lossy(&output.stderr).into()),
         }

@@ -73,6 +73,8 @@ enum Skip {
     Policy,
     Lifecycle,
     Cors,
+    Encryption,
+    PublicAccessBlock,
 }
 
 impl From<Skip> for Skipped {
@@ -85,6 +87,8 @@ impl From<Skip> for Skipped {
             Skip::Policy => Self::Policy,
             Skip::Lifecycle => Self::Lifecycle,
             Skip::Cors => Self::Cors,
+            Skip::Encryption => Self::Encryption,
+            Skip::PublicAccessBlock => Self::PublicAccessBlock,
         }
     }
 }

@@ -51,10 +51,13 @@ pub struct Mirror {
     /// Leave tags out, for a target that has none.
     #[arg(long, env = "KVFS_MIRROR_NO_TAGS", value_parser = BoolishValueParser::new())]
     no_tags: bool,
+    /// Copy encrypted objects even if the target does not encrypt them.
+    #[arg(long, env = "KVFS_MIRROR_ALLOW_PLAINTEXT", value_parser = BoolishValueParser::new())]
+    allow_plaintext: bool,
     /// Beginning of its name in the status of the source. Default: the host of the target.
     #[arg(long, env = "KVFS_MIRROR_NAME")]
     name: Option<String>,
-    /// End when the target has caught up. The exit code is 10 if this run has left objects out.
+    /// End when the target has caught up. The exit code is 10 if any object differs.
     #[arg(long)]
     once: bool,
     /// Compare both buckets first, for example after the target was changed.
@@ -63,6 +66,9 @@ pub struct Mirror {
     /// With --once: compare both buckets, and delete what only the target has.
     #[arg(long, requires = "once")]
     prune: bool,
+    /// With --once: compare both buckets, and give up copies from before a restore of the source.
+    #[arg(long, requires = "once")]
+    overwrite: bool,
     /// CA of the source, as a PEM file. Default: the authorities that this system trusts.
     #[arg(long, env = "KVFS_MIRROR_FROM_CA", value_name = "FILE")]
     from_ca: Option<PathBuf>,
@@ -82,7 +88,7 @@ impl Mirror {
             bootstrap::shutdown::ignore_hangup()?;
         }
         let mut mirror = self.connect(session).await?;
-        let (mut left_out, mut has_begun, mut was_caught_up) = (0, false, false);
+        let (mut has_begun, mut was_caught_up) = (false, false);
         loop {
             let waits = was_caught_up && !self.once;
             let round = match with_progress(&mut mirror, waits, session.output).await {
@@ -99,17 +105,17 @@ impl Mirror {
                 }
             };
 
-            let has_worked = round.copied + round.updated + round.deleted + round.missed > 0;
+            let has_worked =
+                round.copied + round.updated + round.deleted > 0 || !round.problems.is_empty();
             if has_worked || round.is_comparison || round.is_caught_up && !was_caught_up {
                 session.show_line(&round, show)?;
             }
             (has_begun, was_caught_up) = (true, round.is_caught_up);
-            left_out += round.missed + if self.delete { round.surplus } else { 0 };
             if self.once && round.is_caught_up {
-                return if left_out == 0 {
+                return if round.different == 0 {
                     Ok(())
                 } else {
-                    Err(DifferentCopies(left_out).into())
+                    Err(DifferentCopies(round.different).into())
                 };
             }
         }
@@ -137,7 +143,9 @@ impl Mirror {
             jobs: self.jobs.into(),
             deletes: self.delete || self.prune,
             prunes: self.prune,
-            compares: self.compare || self.prune,
+            compares: self.compare || self.prune || self.overwrite,
+            overwrites: self.overwrite,
+            allows_plaintext: self.allow_plaintext,
             skips_tags: self.no_tags,
         };
         let target = self.other.remote("target", to, Some(bucket.bucket)).await?;
@@ -234,6 +242,7 @@ fn show(out: &mut dyn Write, round: &Round) -> io::Result<()> {
             round.surplus,
             "are only in the target (--once --prune deletes them)",
         ),
+        (round.different, "differ in all"),
     ] {
         if count > 0 {
             write!(out, ", {count} {what}")?;

@@ -27,6 +27,9 @@ pub(crate) struct OtherStore {
     /// Name the bucket in the host instead of the path. This is the default for AWS.
     #[arg(long)]
     virtual_host: bool,
+    /// Name the bucket in the path, also at AWS.
+    #[arg(long, conflicts_with = "virtual_host")]
+    path_style: bool,
     /// CA of the other store, as a PEM file. Default: the authorities that this system trusts.
     #[arg(long, value_name = "FILE")]
     ca: Option<PathBuf>,
@@ -59,7 +62,7 @@ impl OtherStore {
             endpoint,
             credentials,
             region: region.unwrap_or_else(|| DEFAULT_REGION.into()),
-            is_virtual: self.virtual_host,
+            is_virtual: (self.virtual_host || self.path_style).then_some(self.virtual_host),
             bucket,
             timeout: self.timeout,
         }))
@@ -91,7 +94,7 @@ pub(crate) fn kvfs_at(
         connector,
         credentials: Credentials::fixed(key.id, String::from_utf8(key.secret)?),
         region: key.region,
-        is_virtual: false,
+        is_virtual: Some(false),
         bucket: None,
         timeout: GATEWAY_TIMEOUT,
     }))

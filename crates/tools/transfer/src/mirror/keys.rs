@@ -1,304 +1,326 @@
-//! Gives keys in the target of a mirror the state that they have in the source.
+//! Gives a key in the target of a mirror the state that it has in the source.
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use client::ErrorCode;
-use futures_util::{StreamExt, stream};
-use http::{Method, StatusCode};
-use md5::{Digest, Md5};
+use http::{HeaderMap, Method, StatusCode};
+use tokio::sync::OnceCell;
 
-use super::Round;
-use crate::content::NewCopy;
+use super::MirrorOptions;
+use super::failures::Known;
+use crate::content::{NewCopy, other_header};
+use crate::encryption::Encryption;
 use crate::error::{Result, TransferError};
-use crate::job::{Job, Skipped};
+use crate::job::Job;
 use crate::listing::Listing;
 use crate::plan::Version;
 use crate::properties::{Kind, Properties};
-use crate::remote::text;
+use crate::remote::{Remote, text};
+use crate::stamp::{Stamp, probe_key};
 
-/// Codes with which a target refuses one object for good. Any other error stops the mirror until it
-/// ends, because it would hit all objects.
-const ABOUT_ONE_OBJECT: [ErrorCode; 10] = [
-    ErrorCode::EntityTooLarge,
-    ErrorCode::InvalidObjectName,
-    ErrorCode::InvalidTag,
-    ErrorCode::KeyTooLong,
-    ErrorCode::KeyTooLongError,
-    ErrorCode::MetadataTooLarge,
-    ErrorCode::XMinioInvalidObjectName,
-    ErrorCode::XMinioInvalidResourceName,
-    ErrorCode::XMinioObjectExistsAsDirectory,
-    ErrorCode::XMinioParentIsObject,
-];
-
-const RENAMED: &str = "the target stores this name as another key";
+pub(super) const RENAMED: &str = "the target stores this name as another key";
+const NEWER: &str = "the copy is kept, because the source was restored or replaced and may be \
+    older; import the copy, or give it up with --once --overwrite";
+const PLAINTEXT: &str =
+    "it is encrypted, and the target does not encrypt; --allow-plaintext accepts that";
+const NO_TAGS: &str = "if the target has no tags, pass --no-tags";
 
 /// The work on a key.
-pub(super) enum Task {
-    /// The feed says that it has this object.
-    Follow(Version),
-    /// The lists show this object in the source, and that one in the target.
-    Compare(Version, Option<Box<Version>>),
-    Delete,
+pub(super) struct Task {
+    pub key: String,
+    /// The object in the source.
+    pub original: Option<Version>,
+    pub known: Known,
 }
 
-enum Done {
+pub(super) enum Done {
     Copied(u64),
     Updated,
     Deleted,
     Equal,
-    /// The source has another object by now. The feed will bring that change.
-    Outdated,
-    Missed(String),
+    /// Only the target has the key, and it stays.
+    Surplus,
+    /// The key needs no work, or the feed will bring a later change.
+    Nothing,
 }
 
-impl Job {
-    /// Works on several keys at a time. After an error, it begins no further key, and lets the
-    /// others end, so that no request of this round can overtake one of the next.
-    pub(super) async fn mirror_all(&self, tasks: Vec<(String, Task)>) -> Result<Round> {
-        let failure = std::sync::OnceLock::new();
-        let work = async |(key, task): (String, Task)| {
-            let mut done = if may_be_renamed(&key) {
-                self.mirror_unless_renamed(&key, &task).await
-            } else {
-                self.mirror(&key, &task).await
-            };
-            if let Err(TransferError::Refused { request, .. }) = &mut done {
-                *request += &format!(" of {key}");
-            }
-            Some((key, done.map_err(|error| failure.set(error)).ok()?))
-        };
-        // `/a` must not be tried while `a` is written, because the target may take them for one.
-        let (odd, usual): (Vec<_>, _) = tasks.into_iter().partition(|it| may_be_renamed(&it.0));
-        let mut all = Vec::new();
-        for tasks in [usual, odd] {
-            let tasks = tasks.into_iter().take_while(|_| failure.get().is_none());
-            let done = stream::iter(tasks).map(&work);
-            let done = done.buffer_unordered(self.transfer.options.jobs);
-            all.extend(done.collect::<Vec<_>>().await);
-        }
+/// The part of a mirror that the work on all keys shares.
+pub(super) struct Copier {
+    pub job: Job,
+    pub options: MirrorOptions,
+    /// The timeline of the cursor.
+    pub timeline: String,
+    /// How the target encrypts, once an object has needed that.
+    pub encryption: OnceCell<Option<Encryption>>,
+}
 
-        let mut round = Round::default();
-        for (key, done) in all.into_iter().flatten() {
-            match done {
-                Done::Copied(bytes) => {
-                    round.copied += 1;
-                    round.copied_bytes += bytes;
-                }
-                Done::Updated => round.updated += 1,
-                Done::Deleted => round.deleted += 1,
-                Done::Equal => round.equal += 1,
-                Done::Outdated => {}
-                Done::Missed(why) => round.miss(&key, why),
-            }
-        }
-        failure.into_inner().map_or(Ok(round), Err)
-    }
-
-    /// Works on a key without harm to another one for which the target may take it. Only a list
-    /// shows under which name the target has an object.
-    async fn mirror_unless_renamed(&self, key: &str, task: &Task) -> Result<Done> {
-        if matches!(task, Task::Compare(_, Some(_))) || self.is_in_list_of_target(key).await? {
-            return self.mirror(key, task).await;
-        }
-        if matches!(task, Task::Delete) {
-            return Ok(Done::Equal);
-        }
-        if self.copy_in_target(key).await?.is_some() {
-            return Ok(Done::Missed(RENAMED.into()));
-        }
-
-        let done = self.mirror(key, task).await?;
-        if matches!(done, Done::Copied(_)) && !self.is_in_list_of_target(key).await? {
-            // Without the right to delete, the copy stays under a name that was free.
-            self.delete_copy(key).await.ok();
-            return Ok(Done::Missed(RENAMED.into()));
-        }
-        Ok(done)
-    }
-
-    async fn is_in_list_of_target(&self, key: &str) -> Result<bool> {
-        let mut list = Listing::new(&self.transfer.target, &self.bucket, key, false);
+impl Copier {
+    /// Returns the object that the list of a store has under this key.
+    pub async fn listed(&self, store: &Remote, key: &str) -> Result<Option<Version>> {
+        let mut list = Listing::new(store, &self.job.bucket, key, false);
         list.wants_metadata = false;
-        match list.next().await {
-            Err(error) if self.is_about_one_object(&error) => Ok(false),
-            first => Ok(first?.is_some_and(|it| it.0 == key)),
+        let first = list.next().await?.filter(|it| it.0 == key);
+        Ok(first.and_then(|mut it| it.1.pop()))
+    }
+
+    pub async fn is_in_list_of_target(&self, key: &str) -> Result<bool> {
+        match self.listed(&self.job.transfer.target, key).await {
+            Err(error)
+                if error.status() == Some(StatusCode::BAD_REQUEST) && !error.is_transient() =>
+            {
+                Ok(false)
+            }
+            found => Ok(found?.is_some()),
         }
     }
 
-    async fn mirror(&self, key: &str, task: &Task) -> Result<Done> {
-        let (version, done) = match task {
-            Task::Follow(version) => {
-                // After a change, another entity tag almost always means other bytes.
-                let copy = self
-                    .copy_in_target(key)
-                    .await?
-                    .filter(|it| it.etag == version.etag);
-                (
-                    Some(version),
-                    self.make_equal(key, version, copy.as_ref()).await,
-                )
-            }
-            Task::Compare(version, copy) => (
-                Some(version),
-                self.make_equal(key, version, copy.as_deref()).await,
-            ),
-            Task::Delete => (None, self.delete_copy(key).await),
+    pub async fn mirror(&self, task: &mut Task) -> Result<Done> {
+        let copy = self.copy_in_target(&task.key).await?;
+        let stamp = copy.as_ref().map(Stamp::of);
+        let doubtful =
+            stamp.filter(|it| it.may_be_newer(&self.timeline) && !self.options.overwrites);
+        // If a client has replaced the original in this timeline, no restore has lost it.
+        let is_kept = doubtful
+            .as_ref()
+            .is_some_and(|it| !task.known.replaced.iter().any(|tag| tag == it.etag));
+
+        let Some(original) = task.original.clone() else {
+            let deletes = self.options.prunes || self.options.deletes && task.known.is_deleted;
+            return match copy {
+                None => Ok(Done::Nothing),
+                Some(_) if !deletes => Ok(Done::Surplus),
+                Some(_) if is_kept => Err(invalid(format!("{NEWER} --prune"))),
+                Some(_) => self
+                    .job
+                    .delete_copy(&task.key)
+                    .await
+                    .map(|()| Done::Deleted),
+            };
         };
-        match (done, version) {
-            (Err(error), _) if self.is_about_one_object(&error) => {
-                Ok(Done::Missed(error.to_string()))
-            }
-            (Err(error), Some(version)) if error.is_race() => {
+        match self
+            .make_equal(task, &original, copy.as_ref(), is_kept)
+            .await
+        {
+            // With a doubtful copy, the key fails, so that its next change finds `task.known`.
+            Err(error) if error.is_race() && doubtful.is_none() => {
                 // Such an error can also come from the target.
-                let present = Listing::new(&self.transfer.source, &self.bucket, key, false)
-                    .next()
-                    .await?;
-                let is_same = present
-                    .is_some_and(|it| it.0 == key && it.1.iter().any(|it| it.etag == version.etag));
-                if is_same {
+                let present = self.listed(&self.job.transfer.source, &task.key).await?;
+                if present.is_some_and(|it| it.etag == original.etag) {
                     Err(error)
                 } else {
-                    Ok(Done::Outdated)
+                    Ok(Done::Nothing)
                 }
             }
-            (done, _) => done,
+            done => done,
         }
     }
 
-    fn is_about_one_object(&self, error: &TransferError) -> bool {
-        // An object with SSE-C cannot be read without the key of its client.
-        let source = &self.transfer.source.settings().name;
-        let is_of_source = matches!(error, TransferError::Refused { store, .. } if store == source);
-        let is_unreadable = is_of_source
-            && error.is_one_of(&[
-                ErrorCode::InvalidRequest,
-                ErrorCode::Status(StatusCode::BAD_REQUEST),
-            ]);
-        is_unreadable || error.is_one_of(&ABOUT_ONE_OBJECT)
-    }
-
-    async fn copy_in_target(&self, key: &str) -> Result<Option<Version>> {
-        match self
-            .transfer
-            .target
-            .call(&self.request(Method::HEAD, key), b"")
-            .await
-        {
-            Ok(found) => {
-                let etag = text(&found, "etag").unwrap_or_default().trim_matches('"');
-                let bytes = text(&found, "content-length").and_then(|it| it.parse().ok());
-                Ok(bytes.map(|bytes| Version::current(etag.into(), bytes)))
+    pub async fn copy_in_target(&self, key: &str) -> Result<Option<HeaderMap>> {
+        let request = self
+            .job
+            .request(Method::HEAD, key)
+            .header("accept-encoding", "gzip")?;
+        match self.job.transfer.target.call(&request, b"").await {
+            Err(error) if error.is_not_found() => Ok(None),
+            // A HEAD has no room for the reason, which can be the name or an expired token.
+            Err(error) if error.status() == Some(StatusCode::BAD_REQUEST) => {
+                if self.is_in_list_of_target(key).await? {
+                    Err(error)
+                } else {
+                    Ok(None)
+                }
             }
-            // A HEAD has no room for the reason. The put will get it.
-            Err(error)
-                if error.is_not_found() || error.status() == Some(StatusCode::BAD_REQUEST) =>
-            {
-                Ok(None)
-            }
-            Err(error) => Err(error),
-        }
-    }
-
-    async fn delete_copy(&self, key: &str) -> Result<Done> {
-        match self
-            .transfer
-            .target
-            .call(&self.request(Method::DELETE, key), b"")
-            .await
-        {
-            Err(error) if !error.is_one_of(&[ErrorCode::NoSuchKey]) => Err(error),
-            _ => Ok(Done::Deleted),
+            found => found.map(Some),
         }
     }
 
     async fn make_equal(
         &self,
-        key: &str,
+        task: &mut Task,
         version: &Version,
-        copy: Option<&Version>,
+        copy: Option<&HeaderMap>,
+        is_kept: bool,
     ) -> Result<Done> {
-        let has_tags = !self.skips(Skipped::Tags);
-        let mut properties = Properties::default();
-        if has_tags {
-            properties.0[Kind::Tags as usize] =
-                self.property(Kind::Tags, key, version, true).await?;
-        }
-        if let Some(copy) = copy.filter(|it| it.bytes == version.bytes)
-            && self.is_same_content(key, version, copy, true).await?
-        {
-            let is_changed = has_tags
-                && self
-                    .set_tags(key, &properties.0[Kind::Tags as usize])
-                    .await?;
-            return Ok(if is_changed {
-                Done::Updated
-            } else {
-                Done::Equal
-            });
+        let job = &self.job;
+        let key = task.key.as_str();
+        let original = job
+            .head(&job.transfer.source, key, version)
+            .await
+            .map_err(|error| {
+                if error.status() == Some(StatusCode::BAD_REQUEST) {
+                    advised(
+                        error,
+                        "an object with SSE-C cannot be read without its client's key",
+                    )
+                } else {
+                    error
+                }
+            })?;
+        let mut tags = String::new();
+        if !self.options.skips_tags {
+            tags = job.property(Kind::Tags, key, version, true).await?;
         }
 
-        let new = NewCopy {
-            key,
-            version,
-            mark: None,
-            properties,
-            newest: None,
+        let difference = match copy {
+            Some(copy) if self.has_same_bytes(task, version, copy).await? => {
+                self.check(&original, copy)
+            }
+            None if task.known.is_altered => Err(invalid(RENAMED)),
+            _ => {
+                task.known.is_altered = false;
+                Err(TransferError::Changed)
+            }
         };
-        self.copy(&new).await?;
-        self.transfer.tally.moved.lock().add(1, 0);
+        match difference {
+            Ok(()) if self.options.skips_tags || self.tags_of_copy(key).await? == tags => {
+                return Ok(Done::Equal);
+            }
+            _ if is_kept => return Err(invalid(NEWER)),
+            Ok(()) => return self.set_tags(key, &tags).await.map(|()| Done::Updated),
+            Err(error) if task.known.is_altered => return Err(error),
+            Err(_) => self.copy(key, version, &original, &tags).await?,
+        }
+
+        // Some stores accept what they do not keep.
+        let copy = self.copy_in_target(key).await?;
+        let copy = copy.filter(|it| length(it).is_none_or(|bytes| bytes == version.bytes));
+        let copy = copy.ok_or_else(|| invalid("the target has not kept its content"))?;
+        self.check(&original, &copy)
+            .inspect_err(|_| task.known.is_altered = true)?;
+        if !tags.is_empty() && self.tags_of_copy(key).await? != tags {
+            self.set_tags(key, &tags).await?;
+        }
         Ok(Done::Copied(version.bytes))
     }
 
-    /// Returns whether the copy had other tags.
-    async fn set_tags(&self, key: &str, tags: &str) -> Result<bool> {
-        let (target, (subresource, root)) = (&self.transfer.target, Kind::Tags.names());
-        let request = |method| self.request(method, key).with(subresource, "");
-        let present = match target
-            .send_request(&request(Method::GET), b"", root, |it| Kind::Tags.parse(it))
+    async fn has_same_bytes(
+        &self,
+        task: &Task,
+        version: &Version,
+        copy: &HeaderMap,
+    ) -> Result<bool> {
+        let stamp = Stamp::of(copy);
+        if length(copy).is_some_and(|it| it != version.bytes) {
+            return Ok(false);
+        }
+        // After a change, another entity tag almost always means other bytes.
+        let is_changed = !task.known.replaced.is_empty() && !stamp.may_be_newer(&self.timeline);
+        if stamp.etag == version.etag || is_changed || stamp.rules_out(&version.etag) {
+            return Ok(stamp.etag == version.etag);
+        }
+        let etag = text(copy, "etag").unwrap_or_default().trim_matches('"');
+        let ours = Version::current(etag.into(), version.bytes);
+        match self.job.has_same_bytes(&task.key, version, &ours).await {
+            // The copy is archived. The next one gets a stamp, and need not be read.
+            Err(error) if error.is_one_of(&[ErrorCode::InvalidObjectState]) => Ok(false),
+            found => found,
+        }
+    }
+
+    /// Fails unless a copy has the headers and the protection of its original.
+    fn check(&self, original: &HeaderMap, copy: &HeaderMap) -> Result<()> {
+        if self.job.is_exposed(original, copy) {
+            return Err(invalid(PLAINTEXT));
+        }
+        match other_header(original, copy) {
+            Some(name) => Err(invalid(format!(
+                "the target has its content, but changes its header {name}"
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    async fn copy(
+        &self,
+        key: &str,
+        version: &Version,
+        original: &HeaderMap,
+        tags: &str,
+    ) -> Result<()> {
+        let job = &self.job;
+        let mut encryption = Encryption::default();
+        if job.must_encrypt(original) {
+            let probe = probe_key(&self.options.prefix, &self.options.name);
+            let found = self
+                .encryption
+                .get_or_try_init(|| job.probe_encryption(&probe))
+                .await?;
+            encryption = found.clone().ok_or_else(|| invalid(PLAINTEXT))?;
+        }
+        let mut new = NewCopy {
+            key,
+            version,
+            mark: None,
+            stamp: Some(format!("{}/{}", self.timeline, version.etag)),
+            encryption: Some(encryption),
+            properties: Properties::default(),
+            newest: None,
+        };
+        new.properties.0[Kind::Tags as usize] = tags.into();
+
+        let mut copied = job.copy(&new).await;
+        if copied
+            .as_ref()
+            .is_err_and(|it| it.is_one_of(&[ErrorCode::MetadataTooLarge]))
+        {
+            new.stamp = None;
+            copied = job.copy(&new).await;
+        }
+        match copied {
+            Err(error) if !tags.is_empty() && job.transfer.target.has_sent(&error) => {
+                Err(advised(error, NO_TAGS))
+            }
+            copied => copied.map(|_| job.transfer.tally.moved.lock().add(1, 0)),
+        }
+    }
+
+    async fn tags_of_copy(&self, key: &str) -> Result<String> {
+        let (subresource, root) = Kind::Tags.names();
+        let request = self.job.request(Method::GET, key).with(subresource, "");
+        let target = &self.job.transfer.target;
+        match target
+            .send_request(&request, b"", root, |it| Kind::Tags.parse(it))
             .await
         {
             Err(error) if error.is_unsupported() || error.is_one_of(&[ErrorCode::NoSuchTagSet]) => {
-                String::new()
+                Ok(String::new())
             }
-            present => present?,
+            found => found.map_err(|error| advised(error, NO_TAGS)),
+        }
+    }
+
+    async fn set_tags(&self, key: &str, tags: &str) -> Result<()> {
+        let (method, document) = match tags {
+            "" => (Method::DELETE, String::new()),
+            tags => (Method::PUT, Kind::Tags.document(tags)),
         };
-        if present == tags {
-            return Ok(false);
+        let request = self.job.request(method, key).with(Kind::Tags.names().0, "");
+        let request = request.with_digest(document.as_bytes())?;
+        let sent = self
+            .job
+            .transfer
+            .target
+            .call(&request, document.as_bytes())
+            .await;
+        sent.map_err(|error| advised(error, NO_TAGS))?;
+        if self.tags_of_copy(key).await? != tags {
+            return Err(invalid(format!("its copy has other tags; {NO_TAGS}")));
         }
-        if tags.is_empty() {
-            target.call(&request(Method::DELETE), b"").await?;
-        } else {
-            let document = Kind::Tags.document(tags);
-            let md5 = STANDARD.encode(Md5::digest(&document));
-            target
-                .call(
-                    &request(Method::PUT).header("content-md5", &md5)?,
-                    document.as_bytes(),
-                )
-                .await?;
-        }
-        Ok(true)
+        Ok(())
     }
 }
 
-/// Returns whether a store that treats keys as paths may change this one. MinIO stores `/a` as `a`.
-fn may_be_renamed(key: &str) -> bool {
-    let mut segments = key.strip_suffix('/').unwrap_or(key).split('/');
-    key.contains('\\') || segments.any(|it| matches!(it, "" | "." | ".."))
+fn length(headers: &HeaderMap) -> Option<u64> {
+    text(headers, "content-length")?.parse().ok()
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+pub(super) fn invalid(reason: impl Into<String>) -> TransferError {
+    TransferError::Invalid(reason.into())
+}
 
-    #[test]
-    fn keys_that_are_no_clean_paths_may_be_renamed() {
-        for key in ["/", "/a", "a//b", "a//", "./a", "a/../b", "a/.", "a\\b"] {
-            assert!(may_be_renamed(key), "{key}");
-        }
-        for key in ["a", "a/b", "a/", ".a/b..", "..."] {
-            assert!(!may_be_renamed(key), "{key}");
-        }
+/// Adds advice to an error that will not end by itself.
+fn advised(error: TransferError, advice: &str) -> TransferError {
+    if error.is_transient() || error.is_race() {
+        error
+    } else {
+        invalid(format!("{error}; {advice}"))
     }
 }

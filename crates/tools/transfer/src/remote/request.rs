@@ -3,10 +3,13 @@
 use std::fmt;
 use std::time::Duration;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use client::error::ErrorDocument;
 use client::{Download, Endpoint};
 use domain::sigv4::AccessKey;
 use http::{HeaderMap, HeaderValue, Method};
+use md5::{Digest, Md5};
 use reqsign_aws_core::Credential;
 use s3::wire::address::is_region;
 
@@ -50,6 +53,15 @@ impl<'a> Request<'a> {
         self
     }
 
+    /// Sets `Content-MD5` for this body.
+    pub fn with_digest(self, body: &[u8]) -> Result<Self> {
+        self.with_md5(&Md5::digest(body))
+    }
+
+    pub fn with_md5(self, md5: &[u8]) -> Result<Self> {
+        self.header("content-md5", &STANDARD.encode(md5))
+    }
+
     /// Sets a header. A store can list an entity tag that no header can contain.
     pub fn header(mut self, name: &'static str, value: &str) -> Result<Self> {
         let invalid = |_| TransferError::Invalid(format!("{value:?} cannot be sent as {name}"));
@@ -79,7 +91,7 @@ impl Place {
         Self {
             endpoint: settings.endpoint.clone(),
             region: settings.region.clone(),
-            is_virtual: !bucket.is_empty() && (settings.is_virtual || prefers),
+            is_virtual: !bucket.is_empty() && settings.is_virtual.unwrap_or(prefers),
         }
     }
 
@@ -141,5 +153,34 @@ impl Place {
             moved.endpoint = Endpoint::at(own.unwrap_or(host), self.endpoint.is_tls)?;
         }
         (moved != *self).then_some(moved)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_names_of_s3_are_aws() {
+        let is_aws = |name| {
+            Endpoint::at(&format!("{name}.amazonaws.com"), true)
+                .unwrap()
+                .is_aws()
+        };
+        for name in [
+            "s3",
+            "s3.eu-west-1",
+            "s3-fips.dualstack.us-east-1",
+            "bucket.vpce-1.s3.us-east-1.vpce",
+        ] {
+            assert!(is_aws(name), "{name}");
+        }
+        for name in [
+            "minio-1.eu-west-1.elb",
+            "s3-1.elb.eu-west-1",
+            "ec2-192-0-2-1.compute-1",
+        ] {
+            assert!(!is_aws(name), "{name}");
+        }
     }
 }

@@ -1,0 +1,64 @@
+//! Chooses the server-side encryption of copies. An encrypted object never becomes plaintext,
+//! unless the operator asks for that.
+
+use http::{HeaderMap, Method};
+
+use crate::encryption::Encryption;
+use crate::error::{Result, TransferError};
+use crate::job::{Job, Skipped};
+
+impl Job {
+    /// Returns whether the copy of an object with these headers must be encrypted.
+    pub fn must_encrypt(&self, original: &HeaderMap) -> bool {
+        !self.skips(Skipped::Encryption) && Encryption::of_object(original).is_some()
+    }
+
+    /// Returns whether a copy is plaintext although it must be encrypted.
+    pub fn is_exposed(&self, original: &HeaderMap, copy: &HeaderMap) -> bool {
+        self.must_encrypt(original) && !Encryption::of_object(copy).is_some()
+    }
+
+    /// Returns the encryption for an imported copy: that of its original, unless the default here
+    /// has a named key.
+    pub fn imported_encryption(&self, original: &HeaderMap) -> Encryption {
+        let theirs = Encryption::of_object(original);
+        if self.must_encrypt(original) && (theirs.is_kms() || !self.encryption.is_kms()) {
+            theirs
+        } else {
+            self.encryption.clone()
+        }
+    }
+
+    /// Returns the encryption to try after this store has refused a copy. It may lack the named
+    /// key, or its policy may demand a header.
+    pub fn other_encryption(&self) -> Encryption {
+        if self.encryption.is_some() {
+            self.encryption.clone()
+        } else {
+            Encryption::managed()
+        }
+    }
+
+    /// Finds out how the target of a mirror encrypts, with a short object under `key`. Some stores
+    /// ignore the header, so a real object would be exposed. `None` if it does not encrypt.
+    pub async fn probe_encryption(&self, key: &str) -> Result<Option<Encryption>> {
+        // The bucket's default comes first, because a header would replace its key.
+        for encryption in [Encryption::default(), Encryption::managed()] {
+            match self.put_own(key, b"probe", &encryption).await {
+                Err(error @ TransferError::Refused { .. }) if !error.is_transient() => continue,
+                written => written?,
+            }
+            let found = self
+                .transfer
+                .target
+                .call(&self.request(Method::HEAD, key), b"")
+                .await;
+            // Without the right to delete, the object stays, and comparisons ignore it.
+            self.delete_copy(key).await.ok();
+            if Encryption::of_object(&found?).is_some() {
+                return Ok(Some(encryption));
+            }
+        }
+        Ok(None)
+    }
+}

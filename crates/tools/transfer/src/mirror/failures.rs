@@ -1,0 +1,203 @@
+//! The keys that are not equal, and the time of their next attempt.
+//!
+//! The list is an object in the target, so it survives a restart of the mirror and a restore of the
+//! source. It exists only while it has keys. Writing it also tests the target: if this object
+//! succeeds, the failures are about single objects.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use client::ErrorCode;
+use http::Method;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use crate::encryption::Encryption;
+use crate::error::Result;
+use crate::job::Job;
+
+/// The most keys in the list. Further ones are counted, and a comparison finds them again.
+pub(super) const MAX_KEYS: usize = 1000;
+
+/// The pause before failed keys are tried again. It doubles up to the limit.
+const FIRST_PAUSE: Duration = Duration::from_secs(5);
+const MAX_PAUSE: Duration = Duration::from_secs(600);
+
+/// The pause is at least this many times as long as the last attempts, which delay new changes.
+const PAUSE_FACTOR: u32 = 10;
+
+/// The facts about a key that the two buckets do not show.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Known {
+    /// The entity tags of objects that clients have replaced in the source.
+    pub replaced: Vec<String>,
+    /// Whether the feed has shown a delete.
+    pub is_deleted: bool,
+    /// Whether the target has altered the last copy, so that another one would not help.
+    pub is_altered: bool,
+    /// Whether the key is not UTF-8. The list has it with percent-encoding.
+    pub is_unnamed: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Failure {
+    pub reason: String,
+    #[serde(flatten)]
+    pub known: Known,
+}
+
+/// The content of the object in the target.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct List {
+    pub keys: BTreeMap<String, Failure>,
+    /// The number of failures for which the list had no room.
+    pub unlisted: u64,
+}
+
+pub(super) struct Failures {
+    pub list: List,
+    /// The keys that wait for their next attempt.
+    pub due: BTreeSet<String>,
+    /// The failures that the source has not counted yet.
+    pub uncounted: u64,
+    /// The key of the list in the target.
+    key: String,
+    saved: List,
+    pause: Duration,
+    next_pass: Instant,
+    /// The start of the present pass over the list.
+    pass: Option<Instant>,
+}
+
+impl Failures {
+    pub fn new(key: String) -> Self {
+        Self {
+            list: List::default(),
+            due: BTreeSet::new(),
+            uncounted: 0,
+            key,
+            saved: List::default(),
+            pause: FIRST_PAUSE,
+            next_pass: Instant::now(),
+            pass: None,
+        }
+    }
+
+    pub fn count(&self) -> u64 {
+        self.list
+            .unlisted
+            .saturating_add(self.list.keys.len() as u64)
+    }
+
+    pub fn known(&self, key: &str) -> Known {
+        let failure = self.list.keys.get(key);
+        failure.map(|it| it.known.clone()).unwrap_or_default()
+    }
+
+    /// Records the result of an attempt.
+    pub fn set(&mut self, key: &str, failure: Option<Failure>) {
+        self.due.remove(key);
+        if self.count() == 0 {
+            self.pause = FIRST_PAUSE;
+            self.next_pass = Instant::now() + FIRST_PAUSE;
+        }
+        let is_new = self.list.keys.remove(key).is_none();
+        let Some(failure) = failure else { return };
+        self.uncounted += u64::from(is_new);
+        if self.list.keys.len() < MAX_KEYS {
+            self.list.keys.insert(key.into(), failure);
+        } else {
+            self.list.unlisted = self.list.unlisted.saturating_add(1);
+        }
+    }
+
+    /// Returns whether the pause after the last pass has ended.
+    pub fn is_pass_due(&self) -> bool {
+        self.count() > 0 && self.pass.is_none() && self.next_pass <= Instant::now()
+    }
+
+    /// Makes all keys due.
+    pub fn begin_pass(&mut self) {
+        self.due = self.list.keys.keys().cloned().collect();
+        self.pass = Some(Instant::now());
+    }
+
+    /// Begins the pause if no key is due.
+    pub fn end_pass(&mut self) {
+        if let Some(start) = self.pass.take_if(|_| self.due.is_empty()) {
+            self.next_pass = Instant::now() + self.pause.max(start.elapsed() * PAUSE_FACTOR);
+            self.pause = MAX_PAUSE.min(2 * self.pause);
+        }
+    }
+
+    /// Returns a line for the status of the source, unless all keys are equal.
+    pub fn summary(&self) -> Option<String> {
+        let (first, failure) = self.list.keys.first_key_value().unzip();
+        let example = first
+            .zip(failure)
+            .map(|(key, it)| format!(", such as {key}: {}", it.reason));
+        let count = self.count();
+        (count > 0).then(|| format!("{count} objects differ{}", example.unwrap_or_default()))
+    }
+
+    pub async fn load(&mut self, job: &Job) -> Result<()> {
+        // A comparison replaces a list that is damaged or archived.
+        let unknown = List {
+            unlisted: 1,
+            ..List::default()
+        };
+        let request = job.request(Method::GET, &self.key);
+        self.saved = match job.transfer.target.fetch(&request).await {
+            Err(error) if error.is_not_found() => List::default(),
+            Err(error) if error.is_one_of(&[ErrorCode::InvalidObjectState]) => unknown,
+            text => serde_json::from_slice(&text?).unwrap_or(unknown),
+        };
+        self.list = self.saved.clone();
+        Ok(())
+    }
+
+    /// Writes the list if it has changed.
+    pub async fn save(&mut self, job: &Job) -> Result<()> {
+        if self.list == self.saved {
+            return Ok(());
+        }
+        // Without the right to delete, an empty list stays.
+        if self.count() > 0 || job.delete_copy(&self.key).await.is_err() {
+            let text = serde_json::to_vec_pretty(&self.list).expect("all keys are strings");
+            match job.put_own(&self.key, &text, &Encryption::default()).await {
+                Err(error) if error.is_one_of(&[ErrorCode::AccessDenied]) => {
+                    job.put_own(&self.key, &text, &Encryption::managed())
+                        .await?;
+                }
+                written => written?,
+            }
+        }
+        self.saved = self.list.clone();
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_list_counts_further_keys() {
+        let mut failures = Failures::new(String::new());
+        for nth in (0..MAX_KEYS + 2).chain([0]) {
+            let failure = Failure {
+                reason: "refused".into(),
+                known: Known::default(),
+            };
+            failures.set(&nth.to_string(), Some(failure));
+        }
+        assert_eq!(
+            failures.summary().unwrap(),
+            "1002 objects differ, such as 0: refused"
+        );
+
+        (0..MAX_KEYS + 2).for_each(|nth| failures.set(&nth.to_string(), None));
+        assert_eq!(failures.summary().unwrap(), "2 objects differ");
+    }
+}

@@ -1,0 +1,155 @@
+//! Guards against targets that treat keys as paths.
+//!
+//! MinIO stores `/a` as `a`, and SeaweedFS `c//d` as `c/d`. MinIO also accepts `a` and `a/b`, but
+//! then lists only `a`, so an import would not find the other one.
+
+use std::collections::{HashMap, HashSet};
+
+use parking_lot::Mutex;
+
+use super::failures::MAX_KEYS;
+use super::keys::{Copier, Done, RENAMED, Task, invalid};
+use crate::error::Result;
+use crate::listing::{Listing, UNNAMED};
+
+pub(super) const HIDDEN: &str =
+    "the target does not list it, because an object has the name of its folder";
+
+/// For the folders of a round: whether the target has an object with that name.
+pub(super) type Folders = Mutex<HashMap<String, bool>>;
+
+impl Copier {
+    /// Works on a key without harm to another one for which the target may take it. Only a list
+    /// shows under which name the target has an object.
+    pub async fn run(&self, task: &mut Task) -> Result<Done> {
+        if task.known.is_unnamed {
+            return task
+                .original
+                .as_ref()
+                .map_or(Ok(Done::Nothing), |_| Err(invalid(UNNAMED)));
+        }
+        if !may_be_renamed(&task.key) || self.has_exact_name(&task.key).await? {
+            return self.mirror(task).await;
+        }
+        if task.original.is_none() {
+            return Ok(Done::Nothing);
+        }
+        if self.copy_in_target(&task.key).await?.is_some() {
+            return Err(invalid(RENAMED));
+        }
+
+        let done = self.mirror(task).await;
+        if self.copy_in_target(&task.key).await?.is_some()
+            && !self.has_exact_name(&task.key).await?
+        {
+            // Without the right to delete, the copy stays under a name that was free.
+            self.job.delete_copy(&task.key).await.ok();
+            task.known.is_altered = true;
+            return Err(invalid(RENAMED));
+        }
+        done
+    }
+
+    /// Returns whether the target has an object under this very key. SeaweedFS repeats any prefix
+    /// in its list, so the list of the last clean folder must show the odd segment too.
+    async fn has_exact_name(&self, key: &str) -> Result<bool> {
+        if !self.is_in_list_of_target(key).await? {
+            return Ok(false);
+        }
+        let clean = key
+            .split_inclusive('/')
+            .take_while(|it| !matches!(*it, "/" | "./" | "../"));
+        let (folder, rest) = key.split_at(clean.map(str::len).sum());
+        let Some(end) = rest
+            .find('/')
+            .filter(|_| folder.starts_with(&self.options.prefix))
+        else {
+            return Ok(true);
+        };
+        let odd = &key[..=folder.len() + end];
+        let mut list = Listing::new(&self.job.transfer.target, &self.job.bucket, folder, false);
+        list.wants_metadata = false;
+        while let Some((found, _)) = list.next().await? {
+            if found.as_str() >= odd {
+                return Ok(found.starts_with(odd));
+            }
+        }
+        Ok(false)
+    }
+
+    /// Fails if the target hides the copy of a key. Returns the keys that a new copy hides.
+    pub async fn hidden(&self, key: &str, done: &Done, folders: &Folders) -> Result<Vec<String>> {
+        let mut hidden = Vec::new();
+        if !matches!(done, Done::Copied(_) | Done::Updated | Done::Equal) || may_be_renamed(key) {
+            return Ok(hidden);
+        }
+        let above = key.match_indices('/').map(|(at, _)| &key[..at]);
+        for folder in above.filter(|it| it.starts_with(&self.options.prefix)) {
+            let known = folders.lock().get(folder).copied();
+            let is_object = match known {
+                Some(known) => known,
+                None => self.copy_in_target(folder).await?.is_some(),
+            };
+            folders.lock().insert(folder.into(), is_object);
+            if is_object && !self.is_in_list_of_target(key).await? {
+                return Err(invalid(HIDDEN));
+            }
+        }
+        if !matches!(done, Done::Copied(_)) {
+            return Ok(hidden);
+        }
+
+        let mut below = Listing::new(
+            &self.job.transfer.source,
+            &self.job.bucket,
+            &format!("{key}/"),
+            false,
+        );
+        below.wants_metadata = false;
+        // One key more than the list of failures holds begins a comparison, which finds the rest.
+        for _ in 0..=MAX_KEYS {
+            let Some((key, _)) = below.next().await? else {
+                break;
+            };
+            if hidden.is_empty() && self.is_in_list_of_target(&key).await? {
+                break;
+            }
+            if self.copy_in_target(&key).await?.is_some() {
+                hidden.push(key);
+            }
+        }
+        Ok(hidden)
+    }
+}
+
+/// Divides tasks into groups, each with the number of its tasks that may run at the same time.
+/// `/a` must not be tried while `a` or `//a` is written, because the target may take them for one.
+pub(super) fn groups(tasks: Vec<Task>, jobs: usize) -> [(Vec<Task>, usize); 3] {
+    let (odd, usual): (Vec<_>, _) = tasks.into_iter().partition(|it| may_be_renamed(&it.key));
+    let mut seen = HashSet::new();
+    let is_unique =
+        |it: &Task| !it.key.contains("..") && seen.insert(it.key.replace(['/', '\\', '.'], ""));
+    let (unique, alike) = odd.into_iter().partition(is_unique);
+    [(usual, jobs), (unique, jobs), (alike, 1)]
+}
+
+/// Returns whether a store that treats keys as paths may change this one.
+fn may_be_renamed(key: &str) -> bool {
+    let mut segments = key.strip_suffix('/').unwrap_or(key).split('/');
+    key.contains('\\') || segments.any(|it| matches!(it, "" | "." | ".."))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_that_are_no_clean_paths_may_be_renamed() {
+        for key in ["/", "/a", "a//b", "a//", "./a", "a/../b", "a/.", "a\\b"] {
+            assert!(may_be_renamed(key), "{key}");
+        }
+        for key in ["a", "a/b", "a/", ".a/b..", "..."] {
+            assert!(!may_be_renamed(key), "{key}");
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! Copies the default encryption and the public access block of a bucket, before its objects.
+//!
+//! These are only made stricter. A bucket that has more protection here keeps it.
+
+use client::ErrorCode;
+use http::Method;
+use s3::wire::xml::{Element, NAMESPACE, XmlWriter};
+
+use crate::encryption::Encryption;
+use crate::error::{Result, TransferError};
+use crate::job::{Job, Skipped};
+use crate::report::{Report, push};
+
+const ENCRYPTION: &str = "encryption";
+const BLOCK: &str = "publicAccessBlock";
+const BLOCK_ROOT: &str = "PublicAccessBlockConfiguration";
+const BLOCK_FLAGS: [&str; 4] = [
+    "BlockPublicAcls",
+    "IgnorePublicAcls",
+    "BlockPublicPolicy",
+    "RestrictPublicBuckets",
+];
+
+impl Job {
+    pub(super) async fn protect(&mut self, report: &mut Report) -> Result<()> {
+        let ours = self.setting_here(ENCRYPTION).await?;
+        self.encryption = Encryption::of_bucket(&ours);
+        if !self.skips(Skipped::Encryption) {
+            let carried = self.carry_encryption().await;
+            self.note(carried, "default encryption", "encryption", report)?;
+        }
+        if !self.skips(Skipped::PublicAccessBlock) {
+            let carried = self.carry_block().await;
+            self.lacks_block = carried.is_err();
+            self.note(
+                carried,
+                "public access block",
+                "public-access-block",
+                report,
+            )?;
+        }
+        Ok(())
+    }
+
+    async fn carry_encryption(&mut self) -> Result<()> {
+        let theirs = self.setting_there(ENCRYPTION).await?;
+        let theirs = Encryption::of_bucket(&theirs.unwrap_or_default());
+        // SSE-S3 comes first, so that the bucket encrypts even if the named key is missing.
+        if theirs.is_some() && !self.encryption.is_some() {
+            self.tighten(ENCRYPTION, &Encryption::managed().document())
+                .await?;
+            self.encryption = Encryption::managed();
+        }
+        if theirs.is_kms() && !self.encryption.is_kms() {
+            self.tighten(ENCRYPTION, &theirs.document()).await?;
+            self.encryption = theirs;
+        }
+        Ok(())
+    }
+
+    async fn carry_block(&self) -> Result<()> {
+        let Some(theirs) = self.setting_there(BLOCK).await? else {
+            return Ok(());
+        };
+        let ours = self.setting_here(BLOCK).await?;
+        let has = |document: &[u8], flag: &str| {
+            let is_on =
+                |it: &Element<'_>| it.name == flag && it.text.trim().eq_ignore_ascii_case("true");
+            Element::parse(document, BLOCK_ROOT).is_ok_and(|root| root.children.iter().any(is_on))
+        };
+        if BLOCK_FLAGS
+            .iter()
+            .all(|flag| has(&ours, flag) || !has(&theirs, flag))
+        {
+            return Ok(());
+        }
+        let both = XmlWriter::document(BLOCK_ROOT, NAMESPACE, |xml| {
+            for flag in BLOCK_FLAGS {
+                xml.text(flag, has(&ours, flag) || has(&theirs, flag));
+            }
+        });
+        self.tighten(BLOCK, &both).await
+    }
+
+    async fn setting_there(&self, subresource: &str) -> Result<Option<bytes::Bytes>> {
+        match self.setting(&self.transfer.source, subresource).await {
+            // Some stores answer like this for a subresource that they do not know.
+            Err(error)
+                if !error.is_transient()
+                    && error.status().is_some_and(|it| it == 400 || it == 405) =>
+            {
+                Ok(None)
+            }
+            found => found,
+        }
+    }
+
+    /// Returns the document of a setting here. It is empty if there is none that the key may read.
+    async fn setting_here(&self, subresource: &str) -> Result<bytes::Bytes> {
+        match self.setting(&self.transfer.target, subresource).await {
+            Err(error) if error.is_transient() => Err(error),
+            found => Ok(found.unwrap_or_default().unwrap_or_default()),
+        }
+    }
+
+    async fn tighten(&self, subresource: &str, document: &str) -> Result<()> {
+        if self.transfer.options.only_compares {
+            return Err(TransferError::Invalid("not the same here".into()));
+        }
+        // A setting that the key may not read could be stricter than the new one.
+        self.setting(&self.transfer.target, subresource).await?;
+        let request = self.request(Method::PUT, "").with(subresource, "");
+        self.transfer
+            .target
+            .call(&request, document.as_bytes())
+            .await
+            .map(drop)
+    }
+
+    fn note(
+        &self,
+        carried: Result<()>,
+        name: &str,
+        option: &str,
+        report: &mut Report,
+    ) -> Result<()> {
+        let Err(error) = carried else { return Ok(()) };
+        let bucket = &self.bucket;
+        if error.is_transient() {
+            return Err(error);
+        }
+        if self.transfer.source.has_sent(&error) && error.is_one_of(&[ErrorCode::AccessDenied]) {
+            // This exposes nothing: each object names its encryption, and no policy is copied.
+            let message = format!("{bucket}: {name}, if any: the key may not read that");
+            push(&mut report.not_carried, message);
+        } else {
+            report.differ(format!(
+                "{bucket}: its {name}: {error}; --skip {option} accepts that"
+            ));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,69 @@
+//! The records of a mirror in its target: a stamp on each copy, and objects of its own.
+//!
+//! A stamp is user metadata such as `g1-2a0000/ETAG`. It names the *timeline* of the source, which
+//! is the generation of its metadata and its feed, and the entity tag of the original. Within a
+//! timeline, the source is never older than a copy. A restore of the metadata begins a new one.
+
+use http::HeaderMap;
+
+use crate::remote::text;
+
+pub(crate) const HEADER: &str = "x-amz-meta-kvfs-mirror";
+
+/// The part of a key between the prefix and the name of a mirror.
+const OWN: &str = ".kvfs-mirror.";
+
+/// The origin of a copy.
+pub(crate) struct Stamp<'a> {
+    /// `None` for the object of a client, or a copy by an earlier release.
+    timeline: Option<&'a str>,
+    /// The entity tag of the original, or else that of the copy.
+    pub etag: &'a str,
+}
+
+impl<'a> Stamp<'a> {
+    pub fn of(copy: &'a HeaderMap) -> Self {
+        let (timeline, etag) = text(copy, HEADER).and_then(|it| it.split_once('/')).unzip();
+        let etag = etag
+            .or(text(copy, "etag"))
+            .unwrap_or_default()
+            .trim_matches('"');
+        Self { timeline, etag }
+    }
+
+    /// Returns whether the original is known to have other bytes than an object of kvfs with this
+    /// entity tag. Only the tags of objects without parts depend on the bytes alone.
+    pub fn rules_out(&self, etag: &str) -> bool {
+        self.timeline.is_some()
+            && self.etag != etag
+            && !self.etag.contains('-')
+            && !etag.contains('-')
+    }
+
+    /// Returns whether a source in this timeline may have lost the original.
+    pub fn may_be_newer(&self, timeline: &str) -> bool {
+        let was_restored = !timeline.starts_with("g1-");
+        self.timeline.map_or(was_restored, |own| own != timeline)
+    }
+}
+
+/// Returns the timeline of a cursor.
+pub(crate) fn timeline(cursor: &str) -> &str {
+    cursor.rsplit_once('-').unwrap_or_default().0
+}
+
+/// Returns the key for the list of a mirror's failures.
+pub(crate) fn list_key(prefix: &str, name: &str) -> String {
+    format!("{prefix}{OWN}{name}.failures")
+}
+
+/// Returns the key of the object with which a mirror tests encryption.
+pub(crate) fn probe_key(prefix: &str, name: &str) -> String {
+    format!("{prefix}{OWN}{name}.probe")
+}
+
+/// Returns whether a mirror has written this key for itself. It is neither copied nor compared.
+pub(crate) fn is_own_key(key: &str) -> bool {
+    let parts = key.rsplit_once(OWN).and_then(|it| it.1.rsplit_once('.'));
+    matches!(parts, Some((name, "failures" | "probe")) if domain::secret::is_key_name(name))
+}

@@ -2,9 +2,11 @@
 //!
 //! MinIO stores `/a` as `a`, and SeaweedFS `c//d` as `c/d`. MinIO also accepts `a` and `a/b`, but
 //! then lists only `a`, so an import would not find the other one.
+//! SeaweedFS turns `a` into a folder.
 
 use std::collections::{HashMap, HashSet};
 
+use http::Method;
 use parking_lot::Mutex;
 
 use super::failures::MAX_KEYS;
@@ -13,10 +15,10 @@ use crate::error::Result;
 use crate::listing::{Listing, UNNAMED};
 
 pub(super) const HIDDEN: &str =
-    "the target does not list it, because an object has the name of its folder";
+    "the target does not list it, because an object and a folder have the same name";
 
-/// For the folders of a round: whether the target has an object with that name.
-pub(super) type Folders = Mutex<HashMap<String, bool>>;
+/// For the folders of a round: whether the source and the target have an object with that name.
+pub(super) type Folders = Mutex<HashMap<String, (bool, bool)>>;
 
 impl Copier {
     /// Works on a key without harm to another one for which the target may take it. Only a list
@@ -86,11 +88,24 @@ impl Copier {
         let above = key.match_indices('/').map(|(at, _)| &key[..at]);
         for folder in above.filter(|it| it.starts_with(&self.options.prefix)) {
             let known = folders.lock().get(folder).copied();
-            let is_object = match known {
+            let (is_original, is_object) = match known {
                 Some(known) => known,
-                None => self.copy_in_target(folder).await?.is_some(),
+                None => {
+                    let request = self.job.request(Method::HEAD, folder);
+                    // An original that cannot be read has a failure of its own.
+                    let original = self.job.transfer.source.call(&request, b"").await;
+                    (
+                        original.is_ok(),
+                        self.copy_in_target(folder).await?.is_some(),
+                    )
+                }
             };
-            folders.lock().insert(folder.into(), is_object);
+            folders
+                .lock()
+                .insert(folder.into(), (is_original, is_object));
+            if is_original && !is_object && matches!(done, Done::Copied(_)) {
+                hidden.push(folder.into());
+            }
             if is_object && !self.is_in_list_of_target(key).await? {
                 return Err(invalid(HIDDEN));
             }
@@ -111,7 +126,7 @@ impl Copier {
             let Some((key, _)) = below.next().await? else {
                 break;
             };
-            if hidden.is_empty() && self.is_in_list_of_target(&key).await? {
+            if self.is_in_list_of_target(&key).await? {
                 break;
             }
             if self.copy_in_target(&key).await?.is_some() {

@@ -157,6 +157,45 @@ pub fn sections() -> Vec<Section> {
         })
         .needs(&[Need::Python("boto3"), Need::Program("rclone"), MINIO]),
         Section::test(
+            "import-protections",
+            "a copy is as private and as encrypted as its source",
+            |_| run(programs::script("import_protections.py")),
+        )
+        .needs(&[Need::Python("boto3")]),
+        Section::test(
+            "mirror-recovery",
+            "failed objects are tried again, and newer copies survive a restore",
+            |quick| {
+                run(programs::script(if quick {
+                    "mirror_recovery.py"
+                } else {
+                    "mirror_recovery.py long"
+                }))
+            },
+        )
+        .needs(&[Need::Python("boto3")]),
+        Section::test(
+            "round-trip",
+            "odd objects to a mock with the rules of AWS and R2, and back",
+            |_| run(programs::script("mirror_round_trip.py aws r2")),
+        )
+        .needs(&[Need::Python("boto3")]),
+        Section::long(
+            "round-trip-stores",
+            "odd objects to MinIO, Garage and SeaweedFS, and back",
+            |_| {
+                run(programs::script(
+                    "mirror_round_trip.py minio garage seaweed",
+                ))
+            },
+        )
+        .needs(&[
+            Need::Python("boto3"),
+            MINIO,
+            Need::Variable("GARAGE", "the program of Garage"),
+            Need::Variable("WEED", "the program of SeaweedFS"),
+        ]),
+        Section::test(
             "encryption",
             "no plaintext on disk, keys and their roots, recovery, the format",
             |_| run(programs::script("encryption.py")),

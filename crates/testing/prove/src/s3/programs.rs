@@ -20,7 +20,7 @@ use crate::report::number;
 const WITHIN: Duration = Duration::from_secs(1800);
 
 /// Variables that scripts inherit: the places of programs.
-const INHERITED: [&str; 4] = ["PATH", "GARAGE", "MINIO", "TOFU_PLUGINS"];
+const INHERITED: [&str; 5] = ["PATH", "GARAGE", "MINIO", "WEED", "TOFU_PLUGINS"];
 
 /// Ports that are reserved for the programs that a script starts.
 const PORTS: usize = 100;
@@ -34,7 +34,10 @@ const WITH_OWN_STORES: &[&str] = &[
     "helm.py",
     "identity_speed.py",
     "import_mock.py",
+    "import_protections.py",
     "import_speed.py",
+    "mirror_recovery.py",
+    "mirror_round_trip.py",
     "one_server.py",
     "restores.py",
     "reports.py",

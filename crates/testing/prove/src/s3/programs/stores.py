@@ -41,6 +41,18 @@ class Store:
         assert done.returncode == code, f"{arguments}: exit code {done.returncode}, not {code}\n{done.stdout[:6000]}{done.stderr}"
         return {report["bucket"]: report for report in json.loads(done.stdout or "[]")}
 
+    def mirrored(self, source, bucket, *arguments, code=0):
+        """Runs a mirror to this store, and checks its exit code. Returns the number of copies, and the reason for each key that differs."""
+        command = [KVFS, "mirror", "--once", "--output", "json", "--from", f"{source.url}/{bucket}", "--to", f"{self.url}/{bucket}", "--region", self.region]
+        done = subprocess.run([*command, *arguments], env=self.variables() | source.as_own(), capture_output=True, text=True, check=False)
+        assert done.returncode == code, f"{arguments}: exit code {done.returncode}, not {code}\n{done.stdout[:6000]}{done.stderr}"
+        rounds = [json.loads(line) for line in done.stdout.split("\n") if line]
+        return sum(it["copied"] for it in rounds), dict(line.split(": ", 1) for it in rounds for line in it["problems"])
+
+    def as_own(self):
+        """Returns the variables with which commands use this store."""
+        return {"KVFS_ENDPOINT": self.url, "KVFS_ACCESS_KEY_ID": self.key, "KVFS_SECRET_ACCESS_KEY": self.secret}
+
     def wait(self):
         until(lambda: self.s3.list_buckets())
         return self
@@ -51,7 +63,8 @@ class Store:
         if not has_versions:
             for page in self.s3.get_paginator("list_objects_v2").paginate(Bucket=bucket):
                 for entry in page.get("Contents", []):
-                    found[entry["Key"]].append(self.described(Bucket=bucket, Key=entry["Key"]))
+                    if not entry["Key"].startswith(".kvfs-mirror."):
+                        found[entry["Key"]].append(self.described(Bucket=bucket, Key=entry["Key"]))
             return found
         for page in self.s3.get_paginator("list_object_versions").paginate(Bucket=bucket):
             entries = page.get("Versions", []) + page.get("DeleteMarkers", [])
@@ -63,6 +76,7 @@ class Store:
     def described(self, **name):
         found = self.s3.get_object(**name)
         described = {field: found.get(field) for field in HEADERS + LOCKS}
+        described["Metadata"] = {name.lower(): value for name, value in found["Metadata"].items() if name.lower() != "kvfs-mirror"}
         described["Hash"] = hashlib.sha256(found["Body"].read()).hexdigest()
         described["Held"] = found.get("ObjectLockLegalHoldStatus") == "ON"
         tags = self.s3.get_object_tagging(**name)["TagSet"] if found.get("TagCount") else []
@@ -123,9 +137,12 @@ def running(command, **options):
 
 
 @contextlib.contextmanager
-def kvfs(directory="source"):
-    os.mkdir(directory)
-    with running([KVFS, "up", "--addr", "127.0.0.1:0", "--ready-file", "ready"], cwd=directory):
+def kvfs(directory="source", address="127.0.0.1:0"):
+    os.makedirs(directory, exist_ok=True)
+    with contextlib.suppress(FileNotFoundError):
+        os.remove(f"{directory}/ready")
+    # A restore of the metadata needs the chunks of objects that were replaced.
+    with running([KVFS, "up", "--addr", address, "--ready-file", "ready"], cwd=directory, env=os.environ | {"UP_GC_DELAY": "1h"}):
         until(lambda: os.path.getsize(f"{directory}/ready"))
         found = json.loads(subprocess.check_output([KVFS, "keys", "env", "--output", "json"], cwd=directory))
         yield Store(found["AWS_ENDPOINT_URL"], found["AWS_ACCESS_KEY_ID"], found["AWS_SECRET_ACCESS_KEY"])
@@ -159,3 +176,20 @@ def garage():
         until(lambda: call("key", "import", "--yes", key, secret))
         call("key", "allow", "--create-bucket", key)
         yield Store(f"http://{address}", key, secret, "garage").wait()
+
+
+@contextlib.contextmanager
+def seaweed(key="seaweed", secret="seaweed-secret"):
+    os.mkdir("seaweed")
+    with open("seaweed/s3.json", "w") as file:
+        json.dump({"identities": [{"name": key, "credentials": [{"accessKey": key, "secretKey": secret}], "actions": ["Admin"]}]}, file)
+    ports = {f"{service}.{port}": PORTS.pop() for service in ("s3", "master", "volume", "filer") for port in ("port", "port.grpc")}
+    flags = "-ip=127.0.0.1 -ip.bind=127.0.0.1 -dir=. -master.peers=none -master.telemetry=false -master.volumeSizeLimitMB=256 -volume.max=40 -filer"
+    flags += " -filer.localSocket=filer.sock -s3 -s3.ip.bind=127.0.0.1 -s3.port.iceberg=0 -s3.config=s3.json -s3.localSocket=s3.sock"
+    with running([os.environ["WEED"], "server", *flags.split(), *(f"-{name}={port}" for name, port in ports.items())], cwd="seaweed"):
+        yield Store(f"http://127.0.0.1:{ports['s3.port']}", key, secret).wait()
+
+
+def operate(*arguments, directory="source"):
+    """Runs a command as the operator of the store in a directory, and returns its output."""
+    return subprocess.check_output([KVFS, *arguments], cwd=directory, text=True)

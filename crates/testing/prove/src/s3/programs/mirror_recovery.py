@@ -1,0 +1,135 @@
+"""A mirror tries failed objects again, and keeps copies that are newer than its restored source."""
+import contextlib
+import sys
+import threading
+
+import stores
+import strict_store
+from stores import KVFS, operate, until
+
+target, address = strict_store.start("kms", "hiding"), stores.free_address()
+
+
+def put(bucket, body, *keys, **more):
+    for key in keys:
+        source.s3.put_object(Bucket=bucket, Key=key, Body=body.encode(), **more)
+
+
+def copies(bucket):
+    return {key: it.body.decode() for key, it in dict(target.buckets[bucket]).items() if not key.startswith(".")}
+
+
+def named(bucket, *arguments):
+    return set(target.mirrored(source, bucket, *arguments, code=10)[1])
+
+
+def failures():
+    put("failing", "old", "deleted", "refused")
+    target.mirrored(source, "failing")
+    operate("kms", "create", "lost")
+    put("failing", "new", "a", ServerSideEncryption="aws:kms", SSEKMSKeyId="lost")
+    operate("kms", "disable", "lost")
+    put("failing", "new", "refused", "z")
+    source.s3.delete_object(Bucket="failing", Key="deleted")
+
+    # If no object succeeds, the target has failed, and the changes wait.
+    target.refuses = lambda method, _: method in ("PUT", "DELETE")
+    target.mirrored(source, "failing", "--delete", code=4)
+    target.refuses = lambda method, key: method in ("PUT", "DELETE") and key in ("deleted", "refused")
+    for _ in range(2):
+        assert named("failing", "--delete", "--jobs", "1") == {"a", "deleted", "refused"}
+    assert copies("failing") == {"deleted": "old", "refused": "old", "z": "new"}
+    until(lambda: "is incomplete: 3 objects differ, such as a:" in operate("status", "--output", "json"))
+
+    operate("kms", "enable", "lost")
+    target.refuses = lambda *_: False
+    assert target.mirrored(source, "failing", "--delete") == (2, {})
+    assert {key: it.body for key, it in target.buckets["failing"].items()} == dict.fromkeys(["a", "refused", "z"], b"new")
+    until(lambda: "reader-behind" not in operate("status", "--output", "json"))
+
+
+def hidden_keys():
+    source.s3.create_bucket(Bucket="hiding")
+    put("hiding", "a", "a", "b/c", "d", "k" * 1024)
+    target.mirrored(source, "hiding")
+    put("hiding", "a", "a/b", "b")
+    assert named("hiding") == named("hiding") == {"a/b", "b/c"}
+    target.rules.add("replacing")
+    put("hiding", "a", "d/e")
+    assert named("hiding") == {"a/b", "b/c", "d"}
+
+
+def more_than_the_list_holds():
+    """A running mirror goes on, and later copies all failed objects without a new change."""
+    source.s3.create_bucket(Bucket="many")
+    keys = [f"refused/{nth}" for nth in range(1010)]
+    put("many", "a", *keys)
+    target.refuses = lambda method, key: method == "PUT" and key.startswith("refused/")
+    assert named("many") == named("many") == set(keys)
+    with stores.running([KVFS, "mirror", "--from", f"{source.url}/many", "--to", f"{target.url}/many"], env=target.variables() | source.as_own()):
+        for key in "x", "y":
+            put("many", "a", key)
+            until(lambda key=key: key in copies("many"))
+        target.refuses = lambda *_: False
+        until(lambda: set(target.buckets["many"]) == {*keys, "x", "y"})
+
+
+def after_the_restore():
+    # A write on top of the older object does not make the newer copy dispensable.
+    put("books", "saturday", "rewritten")
+    kept = {"ledger", "unstamped", "rewritten", "removed"}
+    assert named("books") == named("books", "--compare") == kept
+    put("books", "sunday", "ledger", "same", "created again")
+    for key in "removed", "obsolete":
+        source.s3.delete_object(Bucket="books", Key=key)
+    assert named("books", "--delete") == kept | {"created again"}
+    kept |= {"created again", "created"}
+    assert named("books", "--prune") == kept
+    assert copies("books") == dict.fromkeys(kept, "friday") | {"same": "sunday"}
+
+    # The operator takes one copy, and gives up the others.
+    target.imported("--overwrite", "s3://books/ledger", variables=target.variables() | source.as_own())
+    assert named("books", "--delete") == kept - {"ledger"}
+    target.mirrored(source, "books", "--overwrite", "--prune")
+    assert copies("books") == {"ledger": "friday", "unstamped": "monday", "rewritten": "saturday", "same": "sunday", "created again": "sunday"}
+
+
+def hold(method, key):
+    """Holds a mirror between getting its cursor and listing the source."""
+    if method == "GET" and key.endswith(".failures"):
+        is_held.set()
+        is_restored.wait()
+
+
+is_held, is_restored = threading.Event(), threading.Event()
+with contextlib.ExitStack() as stack:
+    with stores.kvfs(address=address) as source:
+        for name in "failing", "books", "live":
+            source.s3.create_bucket(Bucket=name)
+        failures()
+        hidden_keys()
+        if "long" in sys.argv:
+            more_than_the_list_holds()
+        put("books", "monday", "ledger", "unstamped", "rewritten", "removed", "same", "obsolete")
+        put("live", "monday", "ledger")
+        target.mirrored(source, "live")
+        operate("meta", "backup", "--out", "backup.kvfs")
+        put("books", "friday", "ledger", "unstamped", "rewritten", "removed", "created", "created again")
+        put("live", "friday", "ledger")
+        for name in "books", "live":
+            target.mirrored(source, name)
+
+        # Earlier releases have set no stamp. Their copies are not made again.
+        target.buckets["books"]["unstamped"].headers.pop("x-amz-meta-kvfs-mirror", None)
+        assert target.mirrored(source, "books", "--compare") == (0, {})
+        target.refuses = hold
+        command = [KVFS, "mirror", "--once", "--compare", "--from", f"{source.url}/live", "--to", f"{target.url}/live"]
+        mirror = stack.enter_context(stores.running(command, env=target.variables() | source.as_own()))
+        until(is_held.is_set)
+
+    operate("meta", "restore", "--from", "backup.kvfs", "--data-dir", "kvfs-data/meta", "--force")
+    with stores.kvfs(address=address) as source:
+        is_restored.set()
+        assert mirror.wait() != 0
+        assert named("live") == {"ledger"} and copies("live") == {"ledger": "friday"}
+        after_the_restore()

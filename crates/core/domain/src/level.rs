@@ -68,6 +68,9 @@ pub const SETTING_EVENTS_LEVEL: u32 = 11;
 /// From this level on, a caller or an account gets only a share of the cursors of feeds.
 pub const CURSOR_SHARES_LEVEL: u32 = 11;
 
+/// From this level on, a restore does not replace an old version without an id.
+pub const KEPT_NULL_LEVEL: u32 = 11;
+
 /// The longest name of a lease's holder, in characters, including its level.
 pub const MAX_HOLDER_CHARS: usize = 128;
 

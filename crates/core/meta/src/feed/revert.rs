@@ -7,16 +7,17 @@ use std::collections::BTreeSet;
 
 use domain::change::{NewBody, Outcome, Precondition, PutObject, Refusal};
 use domain::feed::{ChangeKind, ChangeRow, Cursor, FeedRow, MAX_CHANGES, Problem, Reversal};
-use domain::level::HISTORY_LEVEL;
+use domain::level::{HISTORY_LEVEL, KEPT_NULL_LEVEL};
 use domain::record::ObjectName;
-use domain::version::{Lock, MAX_ATTRIBUTES, VersionInfo, VersionRow};
+use domain::version::{BucketInfo, Lock, MAX_ATTRIBUTES, VersionInfo, VersionRow, Versioning};
 use domain::{BucketName, LogPosition};
 
 use super::read::{check_cursor, no_history};
 use super::{Label, change, kept, of_bucket, summary};
+use crate::keys;
 use crate::limits::within;
 use crate::machine::{self, CommandError, Machine};
-use crate::tables::Tables;
+use crate::tables::{Table, Tables};
 
 /// The state that a key gets.
 pub(crate) enum Wanted {
@@ -151,6 +152,11 @@ pub(crate) fn wanted(
 
     match (&first.before, kept(&first)?) {
         (None, _) if current.is_none() => Ok(Wanted::Unchanged),
+        _ if destroys_old_version(tables, name)? => {
+            let why = "versioning is suspended, so this would destroy the old version null: enable \
+                versioning, or delete that version";
+            Err(Problem::Invalid.because(why).into())
+        }
         (None, _) => Ok(Wanted::Deleted),
         (Some(before), Some(version)) => Ok(Wanted::Version(Box::new(version), before.state)),
         (Some(_), None) => {
@@ -158,6 +164,32 @@ pub(crate) fn wanted(
             Err(Problem::Gone.because(why).into())
         }
     }
+}
+
+/// Returns whether the next write of a key replaces an old version. The history only keeps current
+/// ones, so no undo could bring it back.
+fn destroys_old_version(tables: &dyn Tables, name: &ObjectName) -> Result<bool, CommandError> {
+    let info: Option<BucketInfo> =
+        machine::get(tables, Table::Settings, &keys::bucket_info(&name.bucket))?;
+    let level: Option<u32> = machine::get(tables, Table::Cluster, keys::LEVEL)?;
+    if info.unwrap_or_default().versioning != Versioning::Suspended || level < Some(KEPT_NULL_LEVEL)
+    {
+        return Ok(false);
+    }
+
+    let Some(at) = machine::get(
+        tables,
+        Table::Nulls,
+        &keys::versions_of(&name.bucket, name.key.as_bytes()),
+    )?
+    else {
+        return Ok(false);
+    };
+    let row = tables.get(Table::History, &keys::object(name, at))?;
+    let row = row
+        .map(|it| machine::decode_version(Table::History, &it))
+        .transpose()?;
+    Ok(row.is_some_and(|it| !it.info.is_marker))
 }
 
 /// Returns the change before a place, if it is one of this key within the history.

@@ -302,7 +302,7 @@ fn of_key(refusal: Refusal) -> S3Error {
     match refusal {
         Refusal::Changed => S3Error::new(
             Code::PreconditionFailed,
-            "A client has changed it since the plan.",
+            "It has a later change, which stays.",
         ),
         refusal => refused(refusal.into()),
     }

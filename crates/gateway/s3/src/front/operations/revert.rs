@@ -5,10 +5,13 @@
 //! and storage class of that object, as if a put had named them. The headers of the request have no
 //! effect on the object, so they must not satisfy a condition.
 
+use std::collections::btree_map::{BTreeMap, Entry};
+
 use api::changes::{Cost, RevertError, RevertRequest, RevertResponse, Undone};
 use axum::http::{HeaderMap, HeaderName};
 use axum::response::Response;
 use bootstrap::audit::NamedKey;
+use domain::encryption::{Encryption, Parent};
 use domain::feed::{MAX_CHANGES, Reversal};
 
 use super::changes::{READ, cursor, invalid};
@@ -111,6 +114,21 @@ async fn authorize(
         envelope => envelope,
     };
 
+    // An object that cannot be read must not replace one that can.
+    let mut usable = BTreeMap::new();
+    for name in replaced.iter().flatten().filter_map(named_key) {
+        if let Entry::Vacant(entry) = usable.entry(name.to_string()) {
+            match call
+                .store()
+                .new_envelope(Some(&Encryption::Named(name.into())))
+                .await
+            {
+                Err(error) if error.code == Code::ServiceUnavailable => return Err(error),
+                found => entry.insert(found.map(drop)),
+            };
+        }
+    }
+
     let mut named = Vec::new();
     let mut keys = Vec::new();
     for ((first, last), old) in places.into_iter().zip(replaced) {
@@ -122,6 +140,10 @@ async fn authorize(
                 old.envelope = envelope.clone()?;
             }
             check(call, bucket, &old)?;
+            named_key(&old)
+                .and_then(|it| usable.get(it))
+                .cloned()
+                .transpose()?;
             keys.push(Restored {
                 reversal: Reversal {
                     key: old.key,
@@ -139,6 +161,13 @@ async fn authorize(
         });
     }
     Ok((named, keys))
+}
+
+fn named_key(old: &Replaced) -> Option<&str> {
+    match &old.envelope.as_ref()?.parent {
+        Parent::Named { name, .. } => Some(name),
+        Parent::Client { .. } => None,
+    }
 }
 
 /// Names the keys in the audit log. A dry run changes none, so it names only those that fail.

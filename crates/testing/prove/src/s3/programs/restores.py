@@ -69,6 +69,26 @@ def obstacles():
     assert s3.head_object(Bucket="moved", Key="old")["ServerSideEncryption"] == "AES256"
 
 
+def unreadable_and_old_versions():
+    kvfs("kms", "create", "retired")
+    for bucket, extra in [("sealed", {"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": "retired"}), ("paused", {})]:
+        s3.create_bucket(Bucket=bucket)
+        s3.put_object(Bucket=bucket, Key="a", Body=b"null")
+        s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+        s3.put_object(Bucket=bucket, Key="a", Body=b"old", **extra)
+        kvfs("bucket", "history", bucket, "--keep", "7d")
+        kvfs("snapshot", "create", bucket, "full")
+        s3.put_object(Bucket=bucket, Key="a", Body=b"new")
+
+    for verb, status, code, body in [("disable", "Suspended", 10, b"new"), ("enable", "Enabled", 0, b"old")]:
+        kvfs("kms", verb, "retired")
+        s3.put_bucket_versioning(Bucket="paused", VersioningConfiguration={"Status": status})
+        for bucket in ("sealed", "paused"):
+            restore(bucket, code=code)
+            assert contents(bucket) == {"a": body}
+            assert s3.get_object(Bucket=bucket, Key="a", VersionId="null")["Body"].read() == b"null"
+
+
 def undo_beside_a_client():
     emptied("busy", {"a": b"x", "b": b"y"})
     written, stop = [], threading.Event()
@@ -115,5 +135,6 @@ def denied_keys(access_key):
 
 full_history()
 obstacles()
+unreadable_and_old_versions()
 undo_beside_a_client()
 reports()

@@ -112,6 +112,11 @@ impl Bucket {
 
     /// Gives a key the object that it had, or none. Returns `None` if a rule forbids that.
     pub fn restore(&mut self, key: Name, then: Option<&Version>) -> Option<()> {
+        let mut old = self.keys.get(key).into_iter().flatten().skip(1);
+        require(
+            self.versioning != Versioning::Suspended
+                || old.all(|it| it.has_id || it.size.is_none()),
+        )?;
         let (Some(then), before) = (then, self.usage()) else {
             return self.write(key, None, None);
         };

@@ -36,6 +36,15 @@ impl World {
         let changes = self.change_history(name, None).await?.changes;
         let fits = strict.is_none_or(|most| changes + plan.keys.len() as u64 <= most);
         let is_possible = fits && self.is_possible(name, past, &plan);
+        // An old version is an obstacle for its key alone.
+        let is_blocked = |key: &api::restore_plan::PlannedKey| {
+            key.error
+                .as_ref()
+                .is_some_and(|it| it.message.contains("old version null"))
+        };
+        if !is_possible && plan.keys.iter().any(is_blocked) {
+            return Ok(());
+        }
         if plan.allowed().count() != if is_possible { plan.keys.len() } else { 0 } {
             return Err(format!(
                 "the dry run has {:?}; possible: {is_possible}",

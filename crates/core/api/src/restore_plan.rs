@@ -161,7 +161,10 @@ impl RestorePlan {
         RevertRequest {
             dry_run,
             hold: holds.then(|| self.start.clone()),
-            is_last: holds && !dry_run && self.batch(batch.end).is_none(),
+            is_last: holds
+                && !dry_run
+                && self.batch(batch.end).is_none()
+                && self.keys.iter().all(|it| it.error.is_none()),
             changes: self.keys[batch]
                 .iter()
                 .map(|it| it.undone.clone())

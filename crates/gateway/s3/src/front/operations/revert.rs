@@ -62,8 +62,14 @@ pub(in crate::front) async fn revert(call: &RequestContext<'_>) -> Result<Respon
                 None,
             ))
         };
+        // Restores of the same moment share their hold, so the one of a folder must not end it.
+        let is_whole = call.parameter("prefix").is_none_or(str::is_empty)
+            && call.caller.member().is_none()
+            && call.caller.account() == Some(&bucket.acl.owner);
         let results;
-        (results, room) = restore.holding(hold, request.is_last, work).await?;
+        (results, room) = restore
+            .holding(hold, request.is_last && is_whole, work)
+            .await?;
         for (key, result) in named.iter_mut().filter(|it| it.result.is_ok()).zip(results) {
             key.result = result;
         }

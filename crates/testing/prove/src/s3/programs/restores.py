@@ -38,6 +38,12 @@ def restore(path, *options, **how):
 def full_history():
     objects = {f"{folder}/{nth}": b"x" for folder in "ab" for nth in range(5)}
     emptied("full", objects, "--max-changes", "10")
+    emptied("held", objects, "--max-changes", "10")
+    restore("held/a/")
+    for nth in range(10):
+        s3.put_object(Bucket="held", Key=f"c/{nth}", Body=b"x")
+    assert restore("held/b/")["undeleted"] == 5
+    kvfs("bucket", "history", "held", "--max-changes", "99")
     assert [restore(f"full/{it}/")["undeleted"] for it in "ab"] == [5, 5]
     assert contents("full") == objects
 

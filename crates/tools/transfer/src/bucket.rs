@@ -121,12 +121,12 @@ async fn rounds(
     prefix: &str,
     report: &mut Report,
 ) -> Result<()> {
-    let (job, versioning) = settings::begin(transfer, bucket, report).await?;
+    let (job, versioning) = settings::begin(transfer, bucket, prefix, report).await?;
     let job = Arc::new(job);
     for nth in 0.. {
         let mut round = Round {
             job: &job,
-            repairs: !transfer.options.only_compares && nth < MAX_ROUNDS,
+            repairs: !transfer.options.only_compares && !job.would_expose && nth < MAX_ROUNDS,
             is_first: nth == 0,
             working: JoinSet::new(),
             failures: 0,

@@ -70,6 +70,19 @@ pub enum Skipped {
     Encryption,
     /// The public access block of the bucket.
     PublicAccessBlock,
+    /// All settings of the bucket. Objects keep their tags and their encryption.
+    Settings,
+}
+
+/// How far an import may change the settings of a bucket, which apply to all of its keys.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Scope {
+    /// The whole bucket is imported. Settings are added, and replaced on request.
+    Bucket,
+    /// A prefix goes into a bucket that has only copies from this source. Settings are added.
+    Prefix,
+    /// A prefix goes into a bucket with another use. Its settings stay.
+    Shared,
 }
 
 /// The transfer of one bucket.
@@ -92,6 +105,9 @@ pub(crate) struct Job {
     pub encryption: Encryption,
     /// Whether the source may have a public access block that is missing here.
     pub lacks_block: bool,
+    pub scope: Scope,
+    /// Whether objects are only compared, because their copies would be public.
+    pub would_expose: bool,
     /// The free part of [`BUFFER_BYTES`].
     pub buffer: Semaphore,
 }
@@ -109,6 +125,8 @@ impl Job {
             access: Default::default(),
             encryption: Encryption::default(),
             lacks_block: false,
+            scope: Scope::Bucket,
+            would_expose: false,
             buffer: Semaphore::new(BUFFER_BYTES),
         }
     }

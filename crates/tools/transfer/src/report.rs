@@ -41,6 +41,8 @@ pub struct Report {
     pub differences: Vec<String>,
     /// Features of the source that kvfs lacks, and copies with another entity tag.
     pub not_carried: Vec<String>,
+    /// Settings here that were replaced or removed.
+    pub replaced: Vec<String>,
     /// The error that has ended the transfer of this bucket early.
     #[serde(skip)]
     pub failure: Option<TransferError>,

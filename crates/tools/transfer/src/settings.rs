@@ -1,7 +1,7 @@
 //! Creates a bucket here, and gives it the settings that it has in the source.
 //!
 //! A setting has no source mark. So it is copied if the bucket here has none, and otherwise only on
-//! request.
+//! request. The import of a prefix changes less: see [`Scope`].
 
 mod protections;
 
@@ -14,7 +14,8 @@ use s3::wire::{cors, documents, lifecycle};
 use serde_json::Value;
 
 use crate::error::{Result, TransferError};
-use crate::job::{Job, Skipped, Transfer};
+use crate::job::{Job, Scope, Skipped, Transfer};
+use crate::listing::Listing;
 use crate::remote::{Remote, Request};
 use crate::report::{Report, push};
 
@@ -37,6 +38,13 @@ const LOCK: Setting = Setting {
     meaning: |text| Ok(format!("{:?}", BucketLock::parse(text)?.default)),
 };
 
+const POLICY: Setting = Setting {
+    name: "policy",
+    subresource: "policy",
+    skipped: (Skipped::Policy, "policy"),
+    meaning: policy,
+};
+
 /// These follow the objects, because a policy or a rule could stop their copy.
 #[rustfmt::skip]
 const LATER: [Setting; 4] = [
@@ -46,8 +54,7 @@ const LATER: [Setting; 4] = [
     Setting { name: "lifecycle rules", subresource: "lifecycle",
         skipped: (Skipped::Lifecycle, "lifecycle"),
         meaning: |text| Ok(format!("{:?}", lifecycle::parse(text)?)) },
-    Setting { name: "policy", subresource: "policy", skipped: (Skipped::Policy, "policy"),
-        meaning: policy },
+    POLICY,
 ];
 
 /// Features that are not copied: their names, subresources, and text in a document that uses them.
@@ -76,6 +83,7 @@ pub(crate) async fn versioning(store: &Remote, bucket: &str) -> Result<String> {
 pub(crate) async fn begin(
     transfer: &Transfer,
     bucket: &str,
+    prefix: &str,
     report: &mut Report,
 ) -> Result<(Job, String)> {
     let mut job = Job::new(transfer.clone(), bucket);
@@ -100,6 +108,9 @@ pub(crate) async fn begin(
         status => status?,
     };
     job.has_versions = !status.is_empty();
+    if !prefix.is_empty() {
+        job.scope = Scope::Prefix;
+    }
 
     match versioning(&transfer.target, bucket).await {
         Err(error) if error.is_not_found() && transfer.options.only_compares => {
@@ -116,17 +127,91 @@ pub(crate) async fn begin(
             if !transfer.options.only_compares {
                 job.refuse_itself().await?;
             }
+            if job.scope == Scope::Prefix && !job.has_only_copies().await? {
+                job.scope = Scope::Shared;
+            }
         }
     }
     if job.earlier_versioning == "Enabled" {
         job.versioning = ().into();
     }
     job.protect(report).await?;
-    job.has_lock = job.carry(&LOCK, report).await?;
+    job.has_lock = job.carry_lock(report).await?;
+    job.would_expose = job.check_exposure(report).await?;
     Ok((job, status))
 }
 
 impl Job {
+    /// Returns whether the bucket here has versions, and all of them are from this source.
+    async fn has_only_copies(&self) -> Result<bool> {
+        let mut listing = Listing::new(&self.transfer.target, &self.bucket, "", true);
+        let mut has_copies = false;
+        loop {
+            match listing.next().await {
+                Ok(Some((_, all))) if all.iter().all(|it| it.origin == self.origin) => {
+                    has_copies = true
+                }
+                Ok(None) => return Ok(has_copies),
+                Err(error) if error.is_transient() => return Err(error),
+                // A key that may not list the whole bucket shares it with others.
+                Ok(Some(_)) | Err(_) => return Ok(false),
+            }
+        }
+    }
+
+    fn keeps_settings(&self) -> bool {
+        self.scope == Scope::Shared || self.skips(Skipped::Settings)
+    }
+
+    fn replaces_settings(&self) -> bool {
+        self.scope == Scope::Bucket && self.transfer.options.overwrites
+    }
+
+    /// Copies the object lock. Returns whether retentions and legal holds are copied.
+    async fn carry_lock(&self, report: &mut Report) -> Result<bool> {
+        let has_lock = self.carry(&LOCK, report).await?;
+        if has_lock
+            && self.keeps_settings()
+            && self.setting_here(LOCK.subresource).await?.is_empty()
+        {
+            report.differ(format!(
+                "{}: it has no object lock here, so the copies are not locked; \
+                 --skip locks accepts that",
+                self.bucket
+            ));
+            return Ok(false);
+        }
+        Ok(has_lock)
+    }
+
+    /// Returns whether the policy here is public, although that of the source is not. If it may be
+    /// replaced, that happens now, before the first object.
+    async fn check_exposure(&self, report: &mut Report) -> Result<bool> {
+        if self.transfer.options.only_compares
+            || self.skips(Skipped::Policy)
+            || self.skips(Skipped::Settings)
+            || !is_public(&self.setting_here(POLICY.subresource).await?)
+        {
+            return Ok(false);
+        }
+        let request = self.request(Method::GET, "").with(POLICY.subresource, "");
+        let theirs = match document(self.transfer.source.fetch(&request).await) {
+            Err(error) if error.is_transient() => return Err(error),
+            Ok(theirs) if !theirs.as_deref().is_some_and(is_public) => theirs,
+            // `finish` reports a policy that cannot be read or set.
+            _ => return Ok(false),
+        };
+        if self.replaces_settings() && self.set(&POLICY, theirs.as_deref(), report).await.is_ok() {
+            return Ok(false);
+        }
+        report.differ(format!(
+            "{}: no objects are copied, because it is public here and not in the source; \
+             change its policy, or pass --skip policy",
+            self.bucket
+        ));
+        Ok(true)
+    }
+
     /// Fails if the source is this store under another name: it then sees an upload that begins
     /// here.
     async fn refuse_itself(&self) -> Result<()> {
@@ -158,6 +243,9 @@ impl Job {
 
     /// Copies the settings that follow the objects. `status` is the versioning in the source.
     pub async fn finish(&self, status: &str, report: &mut Report) -> Result<()> {
+        if self.skips(Skipped::Settings) {
+            return Ok(());
+        }
         let ours = match versioning(&self.transfer.target, &self.bucket).await {
             Err(error) if error.is_not_found() && self.transfer.options.only_compares => {
                 return Ok(());
@@ -165,18 +253,27 @@ impl Job {
             ours => ours?,
         };
         if self.has_versions && ours != status {
-            if self.transfer.options.only_compares {
+            if self.keeps_settings() {
+                self.leave_behind("versioning", report);
+            } else if self.transfer.options.only_compares {
                 report.differ(format!(
                     "{}: its versioning is not {status} here",
                     self.bucket
                 ));
-            } else if self.earlier_versioning == "Enabled" && !self.transfer.options.overwrites {
+            } else if self.earlier_versioning == "Enabled" && !self.replaces_settings() {
                 report.differ(format!(
-                    "{}: its versioning is enabled here, and --overwrite suspends it",
+                    "{}: its versioning is enabled here, and --overwrite suspends it \
+                     for a whole bucket",
                     self.bucket
                 ));
             } else {
                 self.set_versioning(status).await?;
+                if self.earlier_versioning == "Enabled" {
+                    push(
+                        &mut report.replaced,
+                        format!("{}: its versioning", self.bucket),
+                    );
+                }
             }
         }
         for setting in &LATER {
@@ -209,7 +306,10 @@ impl Job {
             Err(error) if error.is_unsupported() => return Ok(false),
             // An object lock cannot be removed.
             Ok(None) if setting.subresource == LOCK.subresource => return Ok(false),
-            Ok(theirs) => (theirs.is_some(), self.set(setting, theirs.as_deref()).await),
+            Ok(theirs) => (
+                theirs.is_some(),
+                self.set(setting, theirs.as_deref(), report).await,
+            ),
             Err(error) => (false, Err(error)),
         };
         match problem {
@@ -225,7 +325,20 @@ impl Job {
         Ok(has_it)
     }
 
-    async fn set(&self, setting: &Setting, document: Option<&[u8]>) -> Result<()> {
+    fn leave_behind(&self, name: &str, report: &mut Report) {
+        let message = format!(
+            "{}: {name}: the bucket here keeps its settings",
+            self.bucket
+        );
+        push(&mut report.not_carried, message);
+    }
+
+    async fn set(
+        &self,
+        setting: &Setting,
+        document: Option<&[u8]>,
+        report: &mut Report,
+    ) -> Result<()> {
         let invalid = |text: &str| Err(TransferError::Invalid(text.into()));
         let meaning = |text: &[u8]| {
             let found = (setting.meaning)(text);
@@ -237,9 +350,18 @@ impl Job {
             Err(error) if error.is_not_found() => None,
             ours => ours?,
         };
-        match ours.map(|text| meaning(&text)).transpose()? {
+        let ours = ours.map(|text| meaning(&text)).transpose()?;
+        // An object lock without a default retention can get one.
+        let replaces = ours.as_ref().is_some_and(|it| it != "None");
+        match ours {
             None if theirs.is_empty() => return Ok(()),
             Some(ours) if ours == theirs => return Ok(()),
+            _ if self.keeps_settings() => {
+                if !theirs.is_empty() {
+                    self.leave_behind(setting.name, report);
+                }
+                return Ok(());
+            }
             _ if options.only_compares => return invalid("not the same here"),
             _ if self.lacks_block && setting.skipped.0 == Skipped::Policy => {
                 return invalid(
@@ -247,9 +369,10 @@ impl Job {
                      --skip public-access-block",
                 );
             }
-            // An object lock without a default retention can get one.
-            Some(ours) if ours != "None" && !options.overwrites => {
-                return invalid("not the same here, and --overwrite replaces it");
+            _ if replaces && !self.replaces_settings() => {
+                return invalid(
+                    "not the same here, and --overwrite replaces it for a whole bucket",
+                );
             }
             _ => {}
         }
@@ -259,10 +382,14 @@ impl Job {
         let document = document.filter(|_| !theirs.is_empty());
         let method = document.map_or(Method::DELETE, |_| Method::PUT);
         let request = self.request(method, "").with(setting.subresource, "");
-        target
-            .call(&request, document.unwrap_or_default())
-            .await
-            .map(drop)
+        target.call(&request, document.unwrap_or_default()).await?;
+        if replaces {
+            push(
+                &mut report.replaced,
+                format!("{}: its {}", self.bucket, setting.name),
+            );
+        }
+        Ok(())
     }
 
     /// Returns the document of a setting. `None` if the bucket has none, or the store cannot.
@@ -273,6 +400,22 @@ impl Job {
             found => found,
         }
     }
+}
+
+/// Returns whether a policy allows something to everyone, under any conditions.
+fn is_public(policy: &[u8]) -> bool {
+    fn items(value: &Value) -> &[Value] {
+        value
+            .as_array()
+            .map_or(std::slice::from_ref(value), Vec::as_slice)
+    }
+    // A bucket without a policy has an empty document.
+    let policy: Value = serde_json::from_slice(policy).unwrap_or_default();
+    items(&policy["Statement"]).iter().any(|statement| {
+        let principal = &statement["Principal"];
+        let names = items(principal.get("AWS").unwrap_or(principal));
+        statement["Effect"] == "Allow" && names.iter().any(|it| it == "*")
+    })
 }
 
 /// Returns the document in the response for a setting. `None` if the bucket has none.

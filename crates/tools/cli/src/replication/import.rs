@@ -75,6 +75,7 @@ enum Skip {
     Cors,
     Encryption,
     PublicAccessBlock,
+    Settings,
 }
 
 impl From<Skip> for Skipped {
@@ -89,6 +90,7 @@ impl From<Skip> for Skipped {
             Skip::Cors => Self::Cors,
             Skip::Encryption => Self::Encryption,
             Skip::PublicAccessBlock => Self::PublicAccessBlock,
+            Skip::Settings => Self::Settings,
         }
     }
 }
@@ -182,6 +184,7 @@ fn show(out: &mut dyn Write, report: &Report) -> std::io::Result<()> {
         ("not copied", &report.problems),
         ("check this", &report.differences),
         ("left behind", &report.not_carried),
+        ("replaced", &report.replaced),
     ] {
         lines
             .iter()

@@ -25,6 +25,9 @@ impl Job {
     pub(super) async fn protect(&mut self, report: &mut Report) -> Result<()> {
         let ours = self.setting_here(ENCRYPTION).await?;
         self.encryption = Encryption::of_bucket(&ours);
+        if self.skips(Skipped::Settings) {
+            return Ok(());
+        }
         if !self.skips(Skipped::Encryption) {
             let carried = self.carry_encryption().await;
             self.note(carried, "default encryption", "encryption", report)?;
@@ -96,7 +99,7 @@ impl Job {
     }
 
     /// Returns the document of a setting here. It is empty if there is none that the key may read.
-    async fn setting_here(&self, subresource: &str) -> Result<bytes::Bytes> {
+    pub(super) async fn setting_here(&self, subresource: &str) -> Result<bytes::Bytes> {
         match self.setting(&self.transfer.target, subresource).await {
             Err(error) if error.is_transient() => Err(error),
             found => Ok(found.unwrap_or_default().unwrap_or_default()),

@@ -480,7 +480,7 @@ fn own_headers(found: &HeaderMap) -> HeaderMap {
 }
 
 /// Returns whether the entity tag can be a hash of the content. With some encryption it is not.
-fn is_hashed(headers: &HeaderMap) -> bool {
+pub(crate) fn is_hashed(headers: &HeaderMap) -> bool {
     text(headers, "x-amz-server-side-encryption").is_none_or(|it| it == "AES256")
 }
 

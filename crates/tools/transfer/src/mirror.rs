@@ -21,8 +21,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::changes::{ChangesPage, MirrorCursor};
+use domain::timestamp::parse_rfc3339_ms;
 use http::Method;
+use s3::access::lock::BucketLock;
 use s3::wire::query::encode;
+use s3::wire::xml::Element;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -141,6 +144,7 @@ impl Mirror {
                 job: Job::new(transfer, &options.bucket),
                 options,
                 timeline: String::new(),
+                has_earlier_copies: false.into(),
                 encryption: Default::default(),
             },
             place: None,
@@ -154,6 +158,20 @@ impl Mirror {
     pub fn progress(&self) -> impl Fn() -> Amount + use<> {
         let tally = self.copier.job.transfer.tally.clone();
         move || *tally.moved.lock()
+    }
+
+    /// Returns whether the source is known to have object lock, and the target shows no default
+    /// retention.
+    pub async fn drops_locks(&self) -> bool {
+        let job = &self.copier.job;
+        let request = job.request(Method::GET, "").with("object-lock", "");
+        // This only decides about a warning, and a mirror needs no right to read the setting.
+        let theirs = job.transfer.source.fetch(&request).await;
+        if !theirs.is_ok_and(|it| BucketLock::parse(&it).is_ok()) {
+            return false;
+        }
+        let ours = job.transfer.target.fetch(&request).await;
+        !ours.is_ok_and(|it| BucketLock::parse(&it).is_ok_and(|lock| lock.default.is_some()))
     }
 
     /// Does the next piece of work. With `waits`, a round without changes takes some seconds. After
@@ -234,11 +252,15 @@ impl Mirror {
                 .await?;
         }
 
+        let timeline = self.timeline(&place.cursor).await?;
         self.copier.options.compares = false;
-        self.comparison
-            .take_if(|it| begins_again || it.cursor != place.cursor);
-        self.copier.timeline = stamp::timeline(&place.cursor).into();
-        self.failures.load(&self.copier.job).await?;
+        self.comparison.take_if(|it| {
+            begins_again || it.cursor != place.cursor || timeline != self.copier.timeline
+        });
+        self.copier.timeline = timeline;
+        self.failures
+            .load(&self.copier.job, &self.copier.timeline)
+            .await?;
         self.summary = self.failures.summary();
         if place.is_comparing {
             // A new cursor has counted nothing.
@@ -278,6 +300,10 @@ impl Mirror {
 
         let list = &mut self.failures.list;
         list.unlisted = list.unlisted.saturating_sub(comparison.unlisted);
+        let has_listed_all = list.unlisted == 0 || self.copier.options.overwrites;
+        if has_listed_all && *self.copier.has_earlier_copies.get_mut() {
+            list.settled = Some(self.copier.timeline.clone());
+        }
         self.save(&place.cursor).await?;
         place.is_comparing = false;
         Ok(round)
@@ -319,7 +345,7 @@ impl Mirror {
             if copy.as_ref().is_some_and(|it| it.0 == key) {
                 copy = copies.next().await?;
             }
-            if original.is_some() || options.deletes {
+            if original.is_some() || options.deletes || !self.failures.known(&key).is_settled {
                 let mut task = self.task(key.clone(), original);
                 task.known.is_altered = false;
                 tasks.push(task);
@@ -369,12 +395,14 @@ impl Mirror {
             task.known.is_unnamed = change.key_hex.is_some();
             task.original = change.after.map(|it| Version::current(it.etag, it.size));
         }
-        let (tasks, ignored): (Vec<_>, Vec<_>) = tasks
+        // A delete must not end the report of a copy that may be newer.
+        let failed = &self.failures.list.keys;
+        let tasks = tasks
             .into_values()
-            .partition(|it| it.original.is_some() || self.copier.options.deletes);
-        ignored
-            .iter()
-            .for_each(|it| self.failures.set(&it.key, None));
+            .filter(|it| {
+                it.original.is_some() || self.copier.options.deletes || failed.contains_key(&it.key)
+            })
+            .collect();
 
         let mut round = Round::default();
         self.work(tasks, &mut round).await?;
@@ -421,10 +449,32 @@ impl Mirror {
         }
     }
 
+    async fn timeline(&self, cursor: &str) -> Result<String> {
+        let job = &self.copier.job;
+        let request = Request::new(Method::GET, "", "").with("prefix", &job.bucket);
+        let created_ms = |root: &Element<'_>| {
+            for bucket in root.all("Buckets").flat_map(|it| it.all("Bucket")) {
+                if bucket.required("Name")? == job.bucket {
+                    return Ok(parse_rfc3339_ms(bucket.required("CreationDate")?));
+                }
+            }
+            Ok(None)
+        };
+        let source = &job.transfer.source;
+        match source
+            .send_request(&request, b"", "ListAllMyBucketsResult", created_ms)
+            .await
+        {
+            // A mirror needs no right to list buckets.
+            Err(error) if !error.is_transient() => Ok(stamp::timeline(cursor, None)),
+            found => Ok(stamp::timeline(cursor, found?)),
+        }
+    }
+
     /// Fails if the source was restored, so that the last list may show older objects.
     async fn check_timeline(&self) -> Result<()> {
         let page: ChangesPage = self.send_request(&self.feed(Method::GET)).await?;
-        if stamp::timeline(&page.cursor) == self.copier.timeline {
+        if self.timeline(&page.cursor).await? == self.copier.timeline {
             return Ok(());
         }
         Err(self

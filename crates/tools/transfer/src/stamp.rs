@@ -1,8 +1,9 @@
 //! The records of a mirror in its target: a stamp on each copy, and objects of its own.
 //!
-//! A stamp is user metadata such as `g1-2a0000/ETAG`. It names the *timeline* of the source, which
-//! is the generation of its metadata and its feed, and the entity tag of the original. Within a
-//! timeline, the source is never older than a copy. A restore of the metadata begins a new one.
+//! A stamp is user metadata such as `g1-2a0000.1a2b3c4d5e6/ETAG`. It names the *timeline* of the
+//! source, and the entity tag of the original. A timeline is the generation of the metadata, the
+//! feed and, if the key may list it, the creation time of the bucket. Within a timeline, the source
+//! is never older than a copy. A restore of the metadata or a new store begins a new one.
 
 use http::HeaderMap;
 
@@ -43,13 +44,20 @@ impl<'a> Stamp<'a> {
     /// Returns whether a source in this timeline may have lost the original.
     pub fn may_be_newer(&self, timeline: &str) -> bool {
         let was_restored = !timeline.starts_with("g1-");
-        self.timeline.map_or(was_restored, |own| own != timeline)
+        self.timeline
+            .map_or(was_restored, |own| !is_same_timeline(own, timeline))
     }
 }
 
-/// Returns the timeline of a cursor.
-pub(crate) fn timeline(cursor: &str) -> &str {
-    cursor.rsplit_once('-').unwrap_or_default().0
+/// Returns the timeline of a cursor. Two new stores can have the same cursors.
+pub(crate) fn timeline(cursor: &str, created_ms: Option<i64>) -> String {
+    let feed = cursor.rsplit_once('-').unwrap_or_default().0;
+    created_ms.map_or_else(|| feed.into(), |ms| format!("{feed}.{ms:x}"))
+}
+
+/// Compares the parts that both timelines have.
+pub(crate) fn is_same_timeline(one: &str, other: &str) -> bool {
+    one.split('.').zip(other.split('.')).all(|(a, b)| a == b)
 }
 
 /// Returns the key for the list of a mirror's failures.
@@ -65,5 +73,12 @@ pub(crate) fn probe_key(prefix: &str, name: &str) -> String {
 /// Returns whether a mirror has written this key for itself. It is neither copied nor compared.
 pub(crate) fn is_own_key(key: &str) -> bool {
     let parts = key.rsplit_once(OWN).and_then(|it| it.1.rsplit_once('.'));
-    matches!(parts, Some((name, "failures" | "probe")) if domain::secret::is_key_name(name))
+    let Some((name, "failures" | "probe")) = parts else {
+        return false;
+    };
+    // The name of each mirror ends with a hash.
+    let hash = name.rsplit_once('-').unwrap_or_default().1;
+    domain::secret::is_key_name(name)
+        && hash.len() == 8
+        && hash.bytes().all(|it| it.is_ascii_hexdigit())
 }

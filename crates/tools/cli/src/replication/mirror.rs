@@ -24,6 +24,11 @@ use crate::session::Session;
 /// Time between two lines of progress, and the pause after an error.
 const PAUSE: Duration = Duration::from_secs(5);
 
+const UNLOCKED: &str = "the source has object lock, but retentions and legal holds are not \
+    mirrored, and the target shows no default retention";
+const ONLY_CHANGES: &str = "only changes since the last run were checked; after a change of the \
+    options or in the target, pass --compare";
+
 /// Keep a copy of a bucket in another S3 store.
 #[derive(Args)]
 #[command(after_help = "\
@@ -60,7 +65,7 @@ pub struct Mirror {
     /// End when the target has caught up. The exit code is 10 if any object differs.
     #[arg(long)]
     once: bool,
-    /// Compare both buckets first, for example after the target was changed.
+    /// Compare both buckets first, for example after the target or the options were changed.
     #[arg(long)]
     compare: bool,
     /// With --once: compare both buckets, and delete what only the target has.
@@ -89,6 +94,7 @@ impl Mirror {
         }
         let mut mirror = self.connect(session).await?;
         let (mut has_begun, mut was_caught_up) = (false, false);
+        let mut has_compared = false;
         loop {
             let waits = was_caught_up && !self.once;
             let round = match with_progress(&mut mirror, waits, session.output).await {
@@ -105,6 +111,11 @@ impl Mirror {
                 }
             };
 
+            if !has_begun && mirror.drops_locks().await {
+                eprintln!("warning: {UNLOCKED}");
+            }
+            has_compared |= round.is_comparison;
+
             let has_worked =
                 round.copied + round.updated + round.deleted > 0 || !round.problems.is_empty();
             if has_worked || round.is_comparison || round.is_caught_up && !was_caught_up {
@@ -112,6 +123,9 @@ impl Mirror {
             }
             (has_begun, was_caught_up) = (true, round.is_caught_up);
             if self.once && round.is_caught_up {
+                if !has_compared && session.output == Output::Text {
+                    writeln!(session.out, "{ONLY_CHANGES}")?;
+                }
                 return if round.different == 0 {
                     Ok(())
                 } else {

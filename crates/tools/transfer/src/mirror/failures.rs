@@ -1,8 +1,8 @@
 //! The keys that are not equal, and the time of their next attempt.
 //!
 //! The list is an object in the target, so it survives a restart of the mirror and a restore of the
-//! source. It exists only while it has keys. Writing it also tests the target: if this object
-//! succeeds, the failures are about single objects.
+//! source. It exists only while it has keys or a [settled](List::settled) timeline. Writing it also
+//! tests the target: if this object succeeds, the failures are about single objects.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use crate::encryption::Encryption;
 use crate::error::Result;
 use crate::job::Job;
+use crate::stamp::is_same_timeline;
 
 /// The most keys in the list. Further ones are counted, and a comparison finds them again.
 pub(super) const MAX_KEYS: usize = 1000;
@@ -38,6 +39,8 @@ pub(super) struct Known {
     pub is_altered: bool,
     /// Whether the key is not UTF-8. The list has it with percent-encoding.
     pub is_unnamed: bool,
+    /// Whether the copy was found equal or given up in this timeline, whatever its stamp says.
+    pub is_settled: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,6 +56,10 @@ pub(super) struct List {
     pub keys: BTreeMap<String, Failure>,
     /// The number of failures for which the list had no room.
     pub unlisted: u64,
+    /// The timeline in which a comparison has listed all copies that may be newer than the source.
+    /// This saves writing the others again for a new stamp.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub settled: Option<String>,
 }
 
 pub(super) struct Failures {
@@ -92,7 +99,11 @@ impl Failures {
 
     pub fn known(&self, key: &str) -> Known {
         let failure = self.list.keys.get(key);
-        failure.map(|it| it.known.clone()).unwrap_or_default()
+        let usual = Known {
+            is_settled: self.list.settled.is_some(),
+            ..Known::default()
+        };
+        failure.map_or(usual, |it| it.known.clone())
     }
 
     /// Records the result of an attempt.
@@ -141,7 +152,7 @@ impl Failures {
         (count > 0).then(|| format!("{count} objects differ{}", example.unwrap_or_default()))
     }
 
-    pub async fn load(&mut self, job: &Job) -> Result<()> {
+    pub async fn load(&mut self, job: &Job, timeline: &str) -> Result<()> {
         // A comparison replaces a list that is damaged or archived.
         let unknown = List {
             unlisted: 1,
@@ -154,6 +165,14 @@ impl Failures {
             text => serde_json::from_slice(&text?).unwrap_or(unknown),
         };
         self.list = self.saved.clone();
+        self.list
+            .settled
+            .take_if(|it| !is_same_timeline(it, timeline));
+        if self.list.settled.is_none() {
+            for failure in self.list.keys.values_mut() {
+                failure.known.is_settled = false;
+            }
+        }
         Ok(())
     }
 
@@ -163,7 +182,7 @@ impl Failures {
             return Ok(());
         }
         // Without the right to delete, an empty list stays.
-        if self.count() > 0 || job.delete_copy(&self.key).await.is_err() {
+        if self.list != List::default() || job.delete_copy(&self.key).await.is_err() {
             let text = serde_json::to_vec_pretty(&self.list).expect("all keys are strings");
             match job.put_own(&self.key, &text, &Encryption::default()).await {
                 Err(error) if error.is_one_of(&[ErrorCode::AccessDenied]) => {

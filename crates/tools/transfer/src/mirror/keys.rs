@@ -1,12 +1,14 @@
 //! Gives a key in the target of a mirror the state that it has in the source.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use client::ErrorCode;
 use http::{HeaderMap, Method, StatusCode};
 use tokio::sync::OnceCell;
 
 use super::MirrorOptions;
 use super::failures::Known;
-use crate::content::{NewCopy, other_header};
+use crate::content::{NewCopy, is_hashed, other_header};
 use crate::encryption::Encryption;
 use crate::error::{Result, TransferError};
 use crate::job::Job;
@@ -19,6 +21,9 @@ use crate::stamp::{Stamp, probe_key};
 pub(super) const RENAMED: &str = "the target stores this name as another key";
 const NEWER: &str = "the copy is kept, because the source was restored or replaced and may be \
     older; import the copy, or give it up with --once --overwrite";
+const ONLY_COPY: &str = "only the target has it, and the source was restored or replaced and may \
+    have lost it; import the copy, or accept that with --once --overwrite, which keeps it unless \
+    you add --prune";
 const PLAINTEXT: &str =
     "it is encrypted, and the target does not encrypt; --allow-plaintext accepts that";
 const NO_TAGS: &str = "if the target has no tags, pass --no-tags";
@@ -48,6 +53,8 @@ pub(super) struct Copier {
     pub options: MirrorOptions,
     /// The timeline of the cursor.
     pub timeline: String,
+    /// Whether a copy from another timeline was seen.
+    pub has_earlier_copies: AtomicBool,
     /// How the target encrypts, once an object has needed that.
     pub encryption: OnceCell<Option<Encryption>>,
 }
@@ -75,8 +82,11 @@ impl Copier {
     pub async fn mirror(&self, task: &mut Task) -> Result<Done> {
         let copy = self.copy_in_target(&task.key).await?;
         let stamp = copy.as_ref().map(Stamp::of);
-        let doubtful =
-            stamp.filter(|it| it.may_be_newer(&self.timeline) && !self.options.overwrites);
+        let earlier = stamp.filter(|it| it.may_be_newer(&self.timeline));
+        self.has_earlier_copies
+            .fetch_or(earlier.is_some(), Ordering::Relaxed);
+        task.known.is_settled |= self.options.overwrites;
+        let doubtful = earlier.filter(|_| !task.known.is_settled);
         // If a client has replaced the original in this timeline, no restore has lost it.
         let is_kept = doubtful
             .as_ref()
@@ -86,8 +96,8 @@ impl Copier {
             let deletes = self.options.prunes || self.options.deletes && task.known.is_deleted;
             return match copy {
                 None => Ok(Done::Nothing),
+                Some(_) if is_kept => Err(invalid(ONLY_COPY)),
                 Some(_) if !deletes => Ok(Done::Surplus),
-                Some(_) if is_kept => Err(invalid(format!("{NEWER} --prune"))),
                 Some(_) => self
                     .job
                     .delete_copy(&task.key)
@@ -160,7 +170,7 @@ impl Copier {
         }
 
         let difference = match copy {
-            Some(copy) if self.has_same_bytes(task, version, copy).await? => {
+            Some(copy) if self.has_same_bytes(task, version, &original, copy).await? => {
                 self.check(&original, copy)
             }
             None if task.known.is_altered => Err(invalid(RENAMED)),
@@ -195,18 +205,26 @@ impl Copier {
         &self,
         task: &Task,
         version: &Version,
+        original: &HeaderMap,
         copy: &HeaderMap,
     ) -> Result<bool> {
         let stamp = Stamp::of(copy);
         if length(copy).is_some_and(|it| it != version.bytes) {
             return Ok(false);
         }
+        // A client of the target can keep the stamp when it writes other bytes.
+        let etag = text(copy, "etag").unwrap_or_default().trim_matches('"');
+        let is_md5 = |etag: &str, headers| !etag.contains('-') && is_hashed(headers);
+        let is_suspect =
+            etag != version.etag && is_md5(etag, copy) && is_md5(&version.etag, original);
         // After a change, another entity tag almost always means other bytes.
         let is_changed = !task.known.replaced.is_empty() && !stamp.may_be_newer(&self.timeline);
-        if stamp.etag == version.etag || is_changed || stamp.rules_out(&version.etag) {
-            return Ok(stamp.etag == version.etag);
+        if stamp.etag == version.etag && !is_suspect {
+            return Ok(true);
         }
-        let etag = text(copy, "etag").unwrap_or_default().trim_matches('"');
+        if is_changed || stamp.rules_out(&version.etag) {
+            return Ok(false);
+        }
         let ours = Version::current(etag.into(), version.bytes);
         match self.job.has_same_bytes(&task.key, version, &ours).await {
             // The copy is archived. The next one gets a stamp, and need not be read.

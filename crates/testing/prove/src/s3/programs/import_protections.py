@@ -9,6 +9,7 @@ import stores
 import strict_store
 
 here = stores.here()
+PUBLIC = {"Effect": "Allow", "Action": "s3:GetObject"}
 
 
 def create(bucket, *statements, **encryption):
@@ -32,9 +33,8 @@ def encryption(bucket, key):
 
 
 def blocks():
-    public = {"Effect": "Allow", "Action": "s3:GetObject"}
     hidden = {"Effect": "Deny", "Action": "s3:GetBucketPublicAccessBlock", "Resource": "arn:aws:s3:::hidden"}
-    for bucket, statements, code in ("blocked", [public], 0), ("hidden", [public, hidden], 10):
+    for bucket, statements, code in ("blocked", [PUBLIC], 0), ("hidden", [PUBLIC, hidden], 10):
         create(bucket, *statements)
         source.s3.put_public_access_block(Bucket=bucket, PublicAccessBlockConfiguration={"RestrictPublicBuckets": True})
         source.imported(f"s3://{bucket}", code=code)
@@ -76,6 +76,63 @@ def mirrors():
     assert encryption("mirrored", "a") == "AES256"
 
 
+def prefixes():
+    """A prefix brings settings only to a bucket of its own."""
+    create("own", PUBLIC)
+    source.imported("--skip", "policy", "s3://own/a")
+    source.imported("s3://own/a")
+    assert is_public("own")
+
+    create("shared", PUBLIC)
+    here.s3.create_bucket(Bucket="shared")
+    here.s3.put_object(Bucket="shared", Key="private")
+    rules = [{"ID": "ours", "Status": "Enabled", "Filter": {"Prefix": "tmp/"}, "Expiration": {"Days": 9}}]
+    here.s3.put_bucket_lifecycle_configuration(Bucket="shared", LifecycleConfiguration={"Rules": rules})
+    assert "policy" in str(source.imported("--overwrite", "s3://shared/a")["shared"]["not_carried"])
+    lock("shared")
+    assert "--skip locks" in str(source.imported("--overwrite", "s3://shared/a", code=10)["shared"]["differences"])
+    source.imported("--overwrite", "--skip", "settings,versions,locks", "s3://shared", code=10)
+    assert not is_public("shared") and stores.refusal(here.s3.get_object_lock_configuration, Bucket="shared")
+    assert here.s3.get_bucket_lifecycle_configuration(Bucket="shared")["Rules"] == rules
+
+
+def lock(bucket):
+    source.s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+    source.s3.put_object_lock_configuration(Bucket=bucket, ObjectLockConfiguration={"ObjectLockEnabled": "Enabled"})
+
+
+def closed_source():
+    create("closed", PUBLIC)
+    source.imported("s3://closed")
+    source.s3.delete_bucket_policy(Bucket="closed")
+    source.s3.put_object(Bucket="closed", Key="secret")
+    assert source.imported("s3://closed", code=10)["closed"]["copied"] == 0
+    assert source.imported("--overwrite", "s3://closed")["closed"]["replaced"] == ["closed: its policy"]
+    assert not is_public("closed")
+
+
+def forged_stamp():
+    create("forged")
+    here.mirrored(source, "forged")
+    here.s3.put_object(Bucket="forged", Key="a", Body=b"b", Metadata=here.s3.head_object(Bucket="forged", Key="a")["Metadata"])
+    assert here.mirrored(source, "forged", "--compare") == (1, {})
+
+
+def similar_name():
+    create("similar")
+    source.s3.put_object(Bucket="similar", Key="d/.kvfs-mirror.x.failures")
+    assert here.mirrored(source, "similar") == (2, {})
+
+
+def mirror_notes():
+    create("noted")
+    lock("noted")
+    command = [stores.KVFS, "mirror", "--once", "--from", f"{source.url}/noted", "--to", f"{here.url}/noted"]
+    for follows in False, True:
+        done = subprocess.run(command, env=here.variables() | source.as_own(), capture_output=True, text=True, check=True)
+        assert done.stderr.count("no default retention") == 1 and ("pass --compare" in done.stdout) == follows, done
+
+
 def refused_sign_in():
     sts = strict_store.start()
     sts.refuses = lambda *_: True
@@ -91,5 +148,5 @@ def refused_sign_in():
 
 
 with stores.kvfs() as source:
-    for check in blocks, demanding_policies, missing_key, mirrors, refused_sign_in:
+    for check in blocks, demanding_policies, missing_key, mirrors, prefixes, closed_source, forged_stamp, similar_name, mirror_notes, refused_sign_in:
         check()

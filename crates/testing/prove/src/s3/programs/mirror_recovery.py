@@ -1,5 +1,6 @@
 """A mirror tries failed objects again, and keeps copies that are newer than its restored source."""
 import contextlib
+import re
 import sys
 import threading
 
@@ -77,13 +78,12 @@ def more_than_the_list_holds():
 def after_the_restore():
     # A write on top of the older object does not make the newer copy dispensable.
     put("books", "saturday", "rewritten")
-    kept = {"ledger", "unstamped", "rewritten", "removed"}
+    kept = {"ledger", "unstamped", "rewritten", "removed", "created", "created again"}
     assert named("books") == named("books", "--compare") == kept
     put("books", "sunday", "ledger", "same", "created again")
     for key in "removed", "obsolete":
         source.s3.delete_object(Bucket="books", Key=key)
-    assert named("books", "--delete") == kept | {"created again"}
-    kept |= {"created again", "created"}
+    assert named("books", "--delete") == kept
     assert named("books", "--prune") == kept
     assert copies("books") == dict.fromkeys(kept, "friday") | {"same": "sunday"}
 
@@ -92,6 +92,37 @@ def after_the_restore():
     assert named("books", "--delete") == kept - {"ledger"}
     target.mirrored(source, "books", "--overwrite", "--prune")
     assert copies("books") == {"ledger": "friday", "unstamped": "monday", "rewritten": "saturday", "same": "sunday", "created again": "sunday"}
+
+
+def settled_copies():
+    """Equal copies block no later write, and the report of a lost key can end without its delete."""
+    assert named("settled") == {"lost"}
+    put("settled", "saturday", "lost")
+    for key in "deleted", "lost":
+        source.s3.delete_object(Bucket="settled", Key=key)
+    assert named("settled") == {"lost"}
+    put("settled", "sunday", "deleted", "compared")
+    assert named("settled", "--compare") == {"lost"}
+    for option in "--overwrite", "--compare":
+        target.mirrored(source, "settled", option)
+    assert copies("settled") == {"lost": "friday", "deleted": "sunday", "compared": "sunday"}
+
+
+def new_source():
+    """A new store can have the cursors of the old one."""
+    source.s3.create_bucket(Bucket="reborn")
+    put("reborn", "old", "only")
+    target.mirrored(source, "reborn")
+    old = target.buckets["reborn"].pop("only")
+    source.s3.delete_object(Bucket="reborn", Key="only")
+    source.s3.delete_bucket(Bucket="reborn")
+    source.s3.create_bucket(Bucket="reborn")
+    put("reborn", "new", "other")
+    target.mirrored(source, "reborn")
+    stamp, feed = "x-amz-meta-kvfs-mirror", re.compile("^[^./]+")
+    old.headers[stamp] = feed.sub(feed.match(target.buckets["reborn"]["other"].headers[stamp])[0], old.headers[stamp])
+    target.buckets["reborn"]["only"] = old
+    assert named("reborn", "--prune") == {"only"}
 
 
 def hold(method, key):
@@ -104,19 +135,22 @@ def hold(method, key):
 is_held, is_restored = threading.Event(), threading.Event()
 with contextlib.ExitStack() as stack:
     with stores.kvfs(address=address) as source:
-        for name in "failing", "books", "live":
+        for name in "failing", "books", "live", "settled":
             source.s3.create_bucket(Bucket=name)
         failures()
         hidden_keys()
+        new_source()
         if "long" in sys.argv:
             more_than_the_list_holds()
         put("books", "monday", "ledger", "unstamped", "rewritten", "removed", "same", "obsolete")
         put("live", "monday", "ledger")
         target.mirrored(source, "live")
+        put("settled", "monday", "deleted", "compared")
         operate("meta", "backup", "--out", "backup.kvfs")
+        put("settled", "friday", "lost")
         put("books", "friday", "ledger", "unstamped", "rewritten", "removed", "created", "created again")
         put("live", "friday", "ledger")
-        for name in "books", "live":
+        for name in "books", "live", "settled":
             target.mirrored(source, name)
 
         # Earlier releases have set no stamp. Their copies are not made again.
@@ -133,3 +167,4 @@ with contextlib.ExitStack() as stack:
         assert mirror.wait() != 0
         assert named("live") == {"ledger"} and copies("live") == {"ledger": "friday"}
         after_the_restore()
+        settled_copies()

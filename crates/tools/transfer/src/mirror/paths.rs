@@ -2,7 +2,7 @@
 //!
 //! MinIO stores `/a` as `a`, and SeaweedFS `c//d` as `c/d`. MinIO also accepts `a` and `a/b`, but
 //! then lists only `a`, so an import would not find the other one.
-//! SeaweedFS turns `a` into a folder.
+//! SeaweedFS turns `a` into a folder. Both reserve some names.
 
 use std::collections::{HashMap, HashSet};
 
@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use super::failures::MAX_KEYS;
 use super::keys::{Copier, Done, RENAMED, Task, invalid};
-use crate::error::Result;
+use crate::error::{Result, TransferError};
 use crate::listing::{Listing, UNNAMED};
 
 pub(super) const HIDDEN: &str =
@@ -60,7 +60,7 @@ impl Copier {
         }
         let clean = key
             .split_inclusive('/')
-            .take_while(|it| !matches!(*it, "/" | "./" | "../"));
+            .take_while(|it| !matches!(*it, "/" | "./" | "../") && !is_reserved(it));
         let (folder, rest) = key.split_at(clean.map(str::len).sum());
         let Some(end) = rest
             .find('/')
@@ -69,11 +69,20 @@ impl Copier {
             return Ok(true);
         };
         let odd = &key[..=folder.len() + end];
+        match self.shows(folder, odd).await {
+            // The next list is sorted.
+            Err(TransferError::Unordered) => self.shows(folder, odd).await,
+            shown => shown,
+        }
+    }
+
+    /// Returns whether the target's list of a folder has a key with this prefix, in any place.
+    async fn shows(&self, folder: &str, prefix: &str) -> Result<bool> {
         let mut list = Listing::new(&self.job.transfer.target, &self.job.bucket, folder, false);
         list.wants_metadata = false;
         while let Some((found, _)) = list.next().await? {
-            if found.as_str() >= odd {
-                return Ok(found.starts_with(odd));
+            if found.starts_with(prefix) {
+                return Ok(true);
             }
         }
         Ok(false)
@@ -151,7 +160,13 @@ pub(super) fn groups(tasks: Vec<Task>, jobs: usize) -> [(Vec<Task>, usize); 3] {
 /// Returns whether a store that treats keys as paths may change this one.
 fn may_be_renamed(key: &str) -> bool {
     let mut segments = key.strip_suffix('/').unwrap_or(key).split('/');
-    key.contains('\\') || segments.any(|it| matches!(it, "" | "." | ".."))
+    key.contains('\\') || segments.any(|it| matches!(it, "" | "." | "..") || is_reserved(it))
+}
+
+/// Returns whether SeaweedFS or MinIO uses such a segment for its own records.
+fn is_reserved(segment: &str) -> bool {
+    let name = segment.trim_end_matches('/');
+    name == ".uploads" || name.ends_with(".versions") || name.ends_with("__XLDIR__")
 }
 
 #[cfg(test)]
@@ -160,7 +175,19 @@ mod tests {
 
     #[test]
     fn keys_that_are_no_clean_paths_may_be_renamed() {
-        for key in ["/", "/a", "a//b", "a//", "./a", "a/../b", "a/.", "a\\b"] {
+        for key in [
+            "/",
+            "/a",
+            "a//b",
+            "a//",
+            "./a",
+            "a/../b",
+            "a/.",
+            ".uploads/z",
+            "v.versions/z",
+            "x__XLDIR__",
+            "a\\b",
+        ] {
             assert!(may_be_renamed(key), "{key}");
         }
         for key in ["a", "a/b", "a/", ".a/b..", "..."] {

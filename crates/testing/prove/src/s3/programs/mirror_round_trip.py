@@ -13,7 +13,7 @@ from botocore.exceptions import ClientError, ResponseStreamingError
 MIB = 1 << 20
 MOCKS = {"aws": ["lock", "kms", "short metadata"], "r2": ["no tags", "even parts", "folders"]}
 KEYS = ["a b/ü+%20&=\U0001f600", "q?x#y", "tab\there", "\x1b[31m", "<&>", "long" * 200, "logs.txt", "logs-old/a"]
-PATHS = ["a", "a/b", "/a", "/b", "c//d", "e/../a", "back\\slash", "folder/", "full folder/"]
+PATHS = ["a", "a/b", "/a", "/b", "c//d", "e/../a", "back\\slash", "folder/", "full folder/", ".uploads/z", "v.versions/z", "x__XLDIR__"]
 HEADERS = {
     "disposition": {"content-disposition": 'attachment; filename="é.txt"'},
     "expires": {"expires": "0"},

@@ -74,7 +74,7 @@ pub enum Skipped {
     Settings,
 }
 
-/// How far an import may change the settings of a bucket, which apply to all of its keys.
+/// The changes that an import may make to the settings of a bucket, which apply to all its keys.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Scope {
     /// The whole bucket is imported. Settings are added, and replaced on request.

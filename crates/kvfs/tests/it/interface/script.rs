@@ -72,7 +72,10 @@ fn step(line: &str, cluster: &mut Cluster, items: &mut BTreeSet<String>) -> Resu
             add_fields(&format!("json {name} {method} {path} "), &json, items);
             if let Some(id) = json["job"]["id"].as_str() {
                 cluster.define("job", id);
-            } if let Some(address) = json["join"].as_str() { cluster.define("join", address); }
+            }
+            if let Some(address) = json["join"].as_str() {
+                cluster.define("join", address);
+            }
         }
     }
     Ok(())

@@ -55,7 +55,7 @@ pub(super) struct Copier {
     pub timeline: String,
     /// Whether a copy from another timeline was seen.
     pub has_earlier_copies: AtomicBool,
-    /// How the target encrypts, once an object has needed that.
+    /// The encryption of the target, once an object has needed it.
     pub encryption: OnceCell<Option<Encryption>>,
 }
 

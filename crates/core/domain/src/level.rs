@@ -13,7 +13,7 @@
 
 /// The highest level that this version knows. A new command raises it. So does a change of what an
 /// existing command does, and a feature that older gateways would ignore.
-pub const LEVEL: u32 = 11;
+pub const LEVEL: u32 = 12;
 
 /// The level that every version with this record format knows.
 pub const LOWEST_LEVEL: u32 = 1;
@@ -70,6 +70,17 @@ pub const CURSOR_SHARES_LEVEL: u32 = 11;
 
 /// From this level on, a restore does not replace an old version without an id.
 pub const KEPT_NULL_LEVEL: u32 = 11;
+
+/// From this level on, sessions and rights are bound to unique ids. Gateways need it too, as soon
+/// as the first id is recorded.
+pub const BOUND_LEVEL: u32 = 12;
+
+/// From this level on, a quota also limits the delete markers of keys without an object.
+pub const MARKER_QUOTA_LEVEL: u32 = 12;
+
+/// From this level on, gateways know further condition keys, lifecycle rules, checksums and
+/// settings of OIDC providers. They need it as soon as one of these is stored.
+pub const FURTHER_S3_LEVEL: u32 = 12;
 
 /// The longest name of a lease's holder, in characters, including its level.
 pub const MAX_HOLDER_CHARS: usize = 128;

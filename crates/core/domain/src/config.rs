@@ -39,6 +39,12 @@ pub const USER_KEYS: &str = "iam//key/";
 /// The beginning of the paths of the targets of notifications. The name of the target follows.
 pub const TARGETS: &str = "iam//target/";
 
+/// The beginning of the paths of rows that only keep older gateways out. The level follows.
+pub const REQUIRED_LEVELS: &str = "iam//level/";
+
+/// The beginning of the paths of names that were given up: see [`crate::former`].
+pub const FORMER_NAMES: &str = "iam//former/";
+
 /// The most rows, identities included. Gateways also limit their bytes.
 pub const MAX_ALL_ROWS: usize = 1 << 17;
 

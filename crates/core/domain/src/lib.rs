@@ -18,6 +18,7 @@ pub mod etag;
 pub mod event;
 pub mod fallback;
 pub mod feed;
+pub mod former;
 pub mod id;
 mod joined_crc;
 pub mod keys_version;

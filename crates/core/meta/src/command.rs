@@ -2,12 +2,12 @@
 
 use domain::change::{Change, Outcome, Refusal, Renewal, Session};
 use domain::codec::{self, CodecError};
-use domain::config::{IDENTITIES, SealedValue, TARGETS};
+use domain::config::{FORMER_NAMES, IDENTITIES, REQUIRED_LEVELS, SealedValue, TARGETS};
 use domain::event::Event;
 use domain::keys_version::KeysVersion;
 use domain::level::{
-    ENCRYPTION_LEVEL, EVENTS_LEVEL, FALLBACK_LEVEL, FEED_LEVEL, HISTORY_LEVEL, IDENTITY_LEVEL,
-    KEYED_LEVEL, LOWEST_LEVEL, NAMED_LEVEL, SCALE_LEVEL, USAGE_LEVEL,
+    BOUND_LEVEL, ENCRYPTION_LEVEL, EVENTS_LEVEL, FALLBACK_LEVEL, FEED_LEVEL, HISTORY_LEVEL,
+    IDENTITY_LEVEL, KEYED_LEVEL, LOWEST_LEVEL, NAMED_LEVEL, SCALE_LEVEL, USAGE_LEVEL,
 };
 use domain::policy::StoragePolicy;
 use domain::record::{RepairSettings, ScanRow};
@@ -438,13 +438,21 @@ impl Command {
 
 /// Returns the level that a change of these rows of the configuration needs.
 pub(crate) fn level_of_rows(rows: &[(String, SealedValue)]) -> u32 {
-    if rows.iter().any(|(path, _)| path.starts_with(TARGETS)) {
-        FEED_LEVEL
-    } else if rows.iter().any(|(path, _)| path.starts_with(IDENTITIES)) {
-        IDENTITY_LEVEL
-    } else {
-        ENCRYPTION_LEVEL
-    }
+    let of_row = |path: &str| {
+        if let Some(level) = path.strip_prefix(REQUIRED_LEVELS) {
+            level.parse().unwrap_or(u32::MAX)
+        } else if path.starts_with(FORMER_NAMES) {
+            BOUND_LEVEL
+        } else if path.starts_with(TARGETS) {
+            FEED_LEVEL
+        } else if path.starts_with(IDENTITIES) {
+            IDENTITY_LEVEL
+        } else {
+            ENCRYPTION_LEVEL
+        }
+    };
+    let levels = rows.iter().map(|(path, _)| of_row(path));
+    levels.max().unwrap_or(ENCRYPTION_LEVEL)
 }
 
 /// The reply to a command. It is the same on every coordinator.

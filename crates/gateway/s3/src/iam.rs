@@ -82,6 +82,17 @@ pub trait Identities: Send + Sync + 'static {
     }
 }
 
+/// Makes sure that all coordinators and gateways know a level, and keeps older gateways out from
+/// now on. Call it before something is stored that these would ignore or misread.
+pub async fn require_level(store: &dyn Identities, level: u32) -> Result<()> {
+    let path = rows::path("", "level", &level.to_string());
+    if store.directory().has_row(&path) {
+        return Ok(());
+    }
+    let row = rows::row(path, &serde_json::json!({}), None);
+    change(store, |_| Ok((vec![row.clone()], ()))).await
+}
+
 /// Commits the rows that `plan` returns for the newest directory. Returns its other result.
 pub async fn change<T>(
     store: &dyn Identities,

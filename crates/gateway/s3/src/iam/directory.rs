@@ -244,6 +244,7 @@ impl Directory {
             "issuer" => drop(self.issuers.insert(name.into(), (read(value)?, secret))),
             "target" => drop(self.targets.insert(name.into(), (read(value)?, secret))),
             "token" => self.token_key = secret,
+            "level" => {}
             _ => return None,
         }
         Some(())

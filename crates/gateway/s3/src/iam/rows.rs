@@ -9,6 +9,7 @@
 //! | `iam//issuer/HOST` | [`Issuer`](api::sign_on::Issuer) | that of the console's client |
 //! | `iam//target/NAME` | a [webhook](super::targets) | its bearer token |
 //! | `iam//token/key` | `{}` | the key of session tokens |
+//! | `iam//level/N` | `{}`: see [`require_level`](super::require_level) | |
 //!
 //! Keys, tokens and memberships refer to ids. So a name that is used again inherits nothing. A
 //! document with an unknown field is unreadable, because that field might limit a right.

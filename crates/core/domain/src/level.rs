@@ -71,11 +71,11 @@ pub const CURSOR_SHARES_LEVEL: u32 = 11;
 /// From this level on, a restore does not replace an old version without an id.
 pub const KEPT_NULL_LEVEL: u32 = 11;
 
-/// From this level on, sessions and rights are bound to unique ids. Gateways need it too, as soon
-/// as the first id is recorded.
+/// From this level on, [former names](crate::former) are recorded, which binds sessions and rights
+/// to their holders. Gateways need it too, as soon as there is one.
 pub const BOUND_LEVEL: u32 = 12;
 
-/// From this level on, a quota also limits the delete markers of keys without an object.
+/// From this level on, a quota also limits delete markers and unfinished uploads.
 pub const MARKER_QUOTA_LEVEL: u32 = 12;
 
 /// From this level on, gateways know further condition keys, lifecycle rules, checksums and

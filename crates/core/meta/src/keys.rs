@@ -198,6 +198,11 @@ pub fn rewrite(name: &BucketName) -> Vec<u8> {
     [REWRITES, name.as_str().as_bytes()].concat()
 }
 
+/// The numbers of delete markers and uploads in a bucket with a quota.
+pub fn unsized_rows(name: &BucketName) -> Vec<u8> {
+    [b"unsized/", name.as_str().as_bytes()].concat()
+}
+
 /// A feed that is switched off. It is also the prefix of the changes of any feed.
 pub fn closed_feed(name: &BucketName, id: LogPosition) -> Vec<u8> {
     [name.as_str().as_bytes(), &[0], &id.0.to_be_bytes()].concat()

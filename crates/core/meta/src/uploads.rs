@@ -23,6 +23,7 @@ use crate::limits::within;
 use crate::machine::{self, CommandError, Machine, contradiction, damaged_key, decode};
 use crate::objects::stored_size;
 use crate::tables::{StorageError, Table, Tables};
+use crate::usage::Unsized;
 
 /// Returns an upload.
 pub fn upload(
@@ -83,6 +84,8 @@ impl Machine<'_> {
     ) -> Result<Outcome, CommandError> {
         within("bytes of attributes", attributes.len(), MAX_ATTRIBUTES)?;
         self.must_exist(&name.bucket)?;
+        self.check_unsized(&name.bucket, Unsized::Upload)?;
+        self.add_unsized(&name.bucket, Unsized::Upload)?;
         let row = UploadRow {
             created_ms: self.now_ms,
             attributes: attributes.to_vec(),
@@ -149,6 +152,7 @@ impl Machine<'_> {
             self.delete(Table::Parts, &keys::part(id, number))?;
             self.drop_use(part.body, &"a part")?;
         }
+        self.remove_unsized(&name.bucket, Unsized::Upload, id)?;
         self.delete(Table::Multiparts, &keys::upload(name, id))
     }
 
@@ -206,6 +210,7 @@ impl Machine<'_> {
             self.drop_use(part.body, &"a part")?;
         }
         self.count_parts(name, id, Usage::minus, uploaded)?;
+        self.remove_unsized(&name.bucket, Unsized::Upload, id)?;
         self.delete(Table::Multiparts, &keys::upload(name, id))?;
         let references = joined.into_iter().map(|(_, row)| PartRef {
             body: row.body,

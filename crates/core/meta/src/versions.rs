@@ -32,6 +32,7 @@ use crate::limits::within;
 use crate::machine::{self, CommandError, Machine, contradiction};
 use crate::objects::signed;
 use crate::tables::{StorageError, Table, Tables};
+use crate::usage::Unsized;
 
 /// Returns the settings of a bucket that the state machine interprets.
 pub fn bucket_info(tables: &dyn Tables, bucket: &BucketName) -> Result<BucketInfo, StorageError> {
@@ -276,7 +277,7 @@ impl Machine<'_> {
     fn drop_version(&mut self, name: &ObjectName, found: &FoundRow) -> Result<(), CommandError> {
         self.take_out(name, found)?;
         if found.row.info.is_marker {
-            return Ok(());
+            return self.remove_unsized(&name.bucket, Unsized::Marker, found.at);
         }
         self.count_logical(-signed(found.row.object.size))?;
         self.count_version(name, found.at, Usage::minus, found.row.object.size)?;
@@ -387,6 +388,9 @@ impl Machine<'_> {
             });
         }
 
+        if machine::current(&*self.tables, name)?.is_none() {
+            self.check_unsized(&name.bucket, Unsized::Marker)?;
+        }
         let marker = VersionRow {
             object: ObjectRow {
                 size: 0,
@@ -407,6 +411,7 @@ impl Machine<'_> {
         let id = self.recorded(feed, name, label, |machine| {
             machine.retire_current(name)?;
             machine.put_in_history(name, machine.at, &marker)?;
+            machine.add_unsized(&name.bucket, Unsized::Marker)?;
             Ok(marker.id(machine.at))
         })?;
         Ok(Deleted {

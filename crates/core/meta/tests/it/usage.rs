@@ -1,7 +1,7 @@
 //! The usage of buckets, their quotas, and the limit on the buckets of an account.
 
 use domain::change::{Change, NewBody, Outcome, Precondition, PutPart, Refusal};
-use domain::level::{ENCRYPTION_LEVEL, USAGE_LEVEL, holder};
+use domain::level::{ENCRYPTION_LEVEL, MARKER_QUOTA_LEVEL, USAGE_LEVEL, holder};
 use domain::names::SELF_CHECK_BUCKET;
 use domain::record::ObjectName;
 use domain::usage::{DEFAULT_BUCKET_LIMIT, Destination, Limit, Progress, Quota, Usage, UsageRow};
@@ -437,4 +437,54 @@ fn an_account_keeps_the_buckets_that_it_had_before_the_limit() {
     );
     cluster.run(Command::SetBucketLimit { limit: 20_000 });
     set_bucket(&mut cluster, "new", "admin").unwrap();
+}
+
+/// Returns a bucket with versions and room for two objects, and so for 1,002 rows without a size.
+fn limited_at(level: u32) -> Cluster {
+    let mut cluster = limited(None, Some(2));
+    cluster.run(Command::raise_level_to(level));
+    set_versioning(&mut cluster, Versioning::Enabled);
+    cluster
+}
+
+#[test]
+fn a_quota_limits_delete_markers() {
+    let mut cluster = limited_at(MARKER_QUOTA_LEVEL);
+    let put = |cluster: &mut Cluster, key| cluster.change(put(key, whole(written(b"a")), 1));
+    let mark = |cluster: &mut Cluster, key: &str| delete(cluster, deletion(key, None));
+    put(&mut cluster, "k").unwrap();
+    let mut markers = (0..2000).map_while(|nth| mark(&mut cluster, &nth.to_string()).ok());
+    let first = markers.next().unwrap();
+    assert_eq!(1 + markers.count(), 1003);
+    let refusal = put(&mut cluster, "z").unwrap_err().to_string();
+    assert!(refusal.contains("1002 delete markers"), "{refusal}");
+
+    // The marker of an object always fits, and a second one of the same key does not.
+    let last = mark(&mut cluster, "k").unwrap();
+    mark(&mut cluster, "k").unwrap_err();
+    delete(&mut cluster, deletion("0", first.version)).unwrap();
+    delete(&mut cluster, deletion("k", last.version)).unwrap();
+    put(&mut cluster, "z").unwrap();
+    assert_sound(&cluster);
+
+    let mut older = limited_at(MARKER_QUOTA_LEVEL - 1);
+    assert!((0..1100).all(|nth| mark(&mut older, &nth.to_string()).is_ok()));
+}
+
+#[test]
+fn a_quota_limits_unfinished_uploads() {
+    let mut cluster = limited_at(MARKER_QUOTA_LEVEL);
+    let uploads: Vec<_> = (0..1002).map(|_| begin(&mut cluster, "k")).collect();
+    let another = || Change::BeginUpload {
+        name: name("k"),
+        attributes: Vec::new(),
+    };
+    let refusal = cluster.change(another()).unwrap_err().to_string();
+    assert!(refusal.contains("1002 unfinished uploads"), "{refusal}");
+    let abort = Change::AbortUpload {
+        name: name("k"),
+        upload: uploads[0],
+    };
+    cluster.change(abort).unwrap();
+    cluster.change(another()).unwrap();
 }

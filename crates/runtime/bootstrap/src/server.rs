@@ -244,6 +244,10 @@ impl Server {
 #[derive(Clone, Copy, Debug)]
 pub struct OverTls;
 
+/// In the extensions of a request: the version of TLS on its connection, such as `1.3`.
+#[derive(Clone, Copy, Debug)]
+pub struct TlsVersion(pub &'static str);
+
 /// Serves a connection, after the TLS handshake if TLS is enabled. The timeout for the handshake is
 /// the one for headers.
 async fn serve_socket(
@@ -262,8 +266,9 @@ async fn serve_socket(
         return serve_with(stream, router, facts, options, shutdown).await;
     };
     match tokio::time::timeout(options.header_timeout, handshake(stream, &tls)).await {
-        Ok(Ok(stream)) => {
+        Ok(Ok((stream, version))) => {
             facts.insert(OverTls);
+            facts.insert(version);
             serve_with(stream, router, facts, options, shutdown).await
         }
         Ok(Err(error)) => tracing::debug!(%error, "TLS handshake failed"),
@@ -271,7 +276,10 @@ async fn serve_socket(
     }
 }
 
-async fn handshake(stream: Box<dyn Socket>, tls: &ServerTls) -> io::Result<Box<dyn Socket>> {
+async fn handshake(
+    stream: Box<dyn Socket>,
+    tls: &ServerTls,
+) -> io::Result<(Box<dyn Socket>, TlsVersion)> {
     // The buffer only lets us peek at the first byte. Longer reads bypass it.
     let mut stream = BufReader::with_capacity(1, stream);
     if matches!(stream.fill_buf().await?, [first] if *first != TLS_HANDSHAKE) {
@@ -282,9 +290,13 @@ async fn handshake(stream: Box<dyn Socket>, tls: &ServerTls) -> io::Result<Box<d
             "received plain HTTP on a TLS listener",
         ));
     }
-    Ok(Box::new(
-        TlsAcceptor::from(tls.current()).accept(stream).await?,
-    ))
+    let stream = TlsAcceptor::from(tls.current()).accept(stream).await?;
+    // rustls speaks no older version.
+    let version = match stream.get_ref().1.protocol_version() {
+        Some(rustls::ProtocolVersion::TLSv1_3) => "1.3",
+        _ => "1.2",
+    };
+    Ok((Box::new(stream), TlsVersion(version)))
 }
 
 /// Lets a handler use the connection for something else than HTTP. It is in the extensions of a

@@ -351,6 +351,7 @@ impl Restore {
             restored.tables.cluster.generation
         )?;
         writeln!(out, "changes after that time are lost")?;
+        writeln!(out, "{}", super::REVOKE_AGAIN)?;
         if let Some(kept) = &restored.kept {
             writeln!(out, "what was there before is in {}", kept.display())?;
         }

@@ -84,6 +84,26 @@ pub struct AccessKeyInfo {
     pub created_at: String,
 }
 
+/// An account, and the names of the identities within it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct AccountInfo {
+    /// Its name.
+    pub name: String,
+    /// Whether it has an enabled key. Otherwise its users and roles are suspended.
+    pub is_enabled: bool,
+    /// Its users.
+    pub users: Vec<String>,
+    /// Its groups.
+    pub groups: Vec<String>,
+    /// Its roles.
+    pub roles: Vec<String>,
+    /// Its managed policies.
+    pub policies: Vec<String>,
+    /// The hosts of its OIDC providers.
+    pub providers: Vec<String>,
+}
+
 /// A new access key.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]

@@ -70,6 +70,10 @@ pub struct RoleSession {
 pub trait SignOn: Send + Sync + 'static {
     /// Returns the secret of a valid key of a user, or with `token` of valid temporary credentials.
     fn secret_of(&self, id: &str, token: Option<&str>) -> Option<Vec<u8>>;
+    /// Returns the revision at which the sessions of an access key have last ended, or 0.
+    fn sessions_since(&self, id: &str) -> u64;
+    /// Reads the newest keys. Gives up soon, so that the console also works without a leader.
+    async fn refresh_keys(&self);
     /// Returns the URLs of the issuers with which people can sign in.
     fn issuers(&self) -> Vec<String>;
     /// Returns the address of the provider's page for an attempt.

@@ -21,13 +21,13 @@ use crate::config::FORMER_NAMES;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Holder {
-    /// An account. It ends when its last key is removed.
+    /// An account. Buckets and ACLs contain its name, so only the operator can give that out again.
     Account,
     /// A user within an account. Its name is recorded in lower case.
     User,
     /// A role within an account. Its name is recorded in lower case.
     Role,
-    /// An access key, named by its id. It also ends when it gets another secret.
+    /// An access key, named by its id. Its sessions also end with a new secret or a revocation.
     Key,
     /// An OIDC provider of an account, named by its host.
     Provider,
@@ -53,9 +53,19 @@ pub struct FormerName {
 }
 
 impl FormerName {
-    /// Returns the path of its row.
+    /// Returns the path of its row. Only users and roles can be renamed, so for the others the
+    /// last holder of a name replaces the earlier ones.
     pub fn path(&self) -> String {
         let holder = format!("{:?}", self.holder).to_ascii_lowercase();
-        format!("{FORMER_NAMES}{}/{holder}/{}", self.until, self.name)
+        let path = format!("{FORMER_NAMES}{}/{holder}/{}", self.account, self.name);
+        match self.holder {
+            Holder::User | Holder::Role => format!("{path}/{}", self.until),
+            _ => path,
+        }
     }
+}
+
+/// Returns the path of the row that exists once an account was removed.
+pub fn removed_account(account: &str) -> String {
+    format!("{FORMER_NAMES}{account}/account/")
 }

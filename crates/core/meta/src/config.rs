@@ -25,6 +25,19 @@ pub fn identities(tables: &dyn Tables) -> Rows {
     between(tables, IDENTITIES, AFTER_IDENTITIES)
 }
 
+/// Returns whether an account has users, groups, roles, policies or providers.
+pub fn has_identities(tables: &dyn Tables, account: &str) -> Result<bool, StorageError> {
+    let from = format!("{IDENTITIES}{account}/").into_bytes();
+    let rows = tables.scan(Table::Config, &from, &crate::keys::after_prefix(&from), 1)?;
+    Ok(!rows.is_empty())
+}
+
+/// Returns whether the operator has ever removed an account with this name.
+pub fn was_removed(tables: &dyn Tables, account: &str) -> Result<bool, StorageError> {
+    let path = domain::former::removed_account(account);
+    Ok(tables.get(Table::Config, path.as_bytes())?.is_some())
+}
+
 /// Returns all rows but those of identities.
 pub fn plain_config(tables: &dyn Tables) -> Rows {
     let mut rows = between(tables, "", IDENTITIES)?;

@@ -29,6 +29,10 @@ pub(super) fn add_to(routes: Routes) -> Routes {
             |coordinator, _, key| async move { coordinator.put_access_key(&key).await },
         )
         .serve(
+            &endpoints::INHERIT_ACCOUNT,
+            |coordinator, _, key| async move { coordinator.inherit_account(&key).await },
+        )
+        .serve(
             &endpoints::SWITCH_ACCESS_KEY,
             |coordinator, key, _| async move {
                 coordinator.enable_access_key(&key.id, key.enabled).await
@@ -184,8 +188,19 @@ impl Coordinator {
         Ok(rows.into_iter().map(info).collect())
     }
 
-    /// Adds an access key. Returns all keys.
+    /// Adds an access key, unless it would bring an earlier account back. Returns all keys.
     pub async fn put_access_key(
+        &self,
+        key: &NewAccessKey,
+    ) -> Result<Vec<AccessKeyInfo>, AdminError> {
+        if key.problem().is_none() {
+            self.refuse_used_name(&key.user).await?;
+        }
+        self.inherit_account(key).await
+    }
+
+    /// Adds an access key, which gets all that its name has. Returns all keys.
+    pub async fn inherit_account(
         &self,
         key: &NewAccessKey,
     ) -> Result<Vec<AccessKeyInfo>, AdminError> {
@@ -207,6 +222,7 @@ impl Coordinator {
             user: key.user.clone(),
             state: CredentialState::Active,
         };
+        self.end_sessions(&key.id, Some(key)).await?;
         self.core.decide(command).await?;
         tracing::info!(id = key.id, user = key.user, "an access key was registered");
         self.core.refresh_view().await?;
@@ -241,6 +257,7 @@ impl Coordinator {
 
     /// Removes an access key. Returns the remaining keys.
     pub async fn remove_access_key(&self, id: &str) -> Result<Vec<AccessKeyInfo>, AdminError> {
+        self.end_sessions(id, None).await?;
         let access_key = id.to_string();
         self.core
             .decide(Command::RemoveCredential { access_key })

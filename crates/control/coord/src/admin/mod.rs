@@ -5,6 +5,7 @@
 
 mod backup;
 mod buckets;
+mod former_keys;
 pub(crate) mod forwarding;
 mod history;
 mod hold;

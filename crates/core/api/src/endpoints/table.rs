@@ -16,7 +16,7 @@ use crate::admin::{ClusterStatus, CoordChange, CoordInfo, NodeInfo};
 use crate::bucket_policy::{PolicyJson, RewriteReport};
 use crate::history::{HistoryChange, HistoryReport, NewTarget, Target, WhichTarget};
 use crate::insight::{Events, Heartbeat, ObjectRecord, RoleInfo};
-use crate::keys::{AccessKeyInfo, NewAccessKey, Rotation, UrlKeyInfo};
+use crate::keys::{AccessKeyInfo, AccountInfo, NewAccessKey, Rotation, UrlKeyInfo};
 use crate::kms::{KeyChange, KeyUsage, NamedKeys, WhichKeyVersion};
 use crate::meta_admin::{BackupHistory, HoldAudit, StateHash};
 use crate::recovery::{RecoveryRequest, RecoveryState};
@@ -193,12 +193,21 @@ endpoints! {
     /// Adds an access key.
     PUT_ACCESS_KEY: POST "/v1/admin/keys" (Nothing, NewAccessKey) -> Vec<AccessKeyInfo>,
         example: r#"{"id": "...", "secret": "...", "user": "alice"}"#;
+    /// Adds an access key that takes over the users and rights that its name still has.
+    INHERIT_ACCOUNT: POST "/v1/admin/keys/inherit" (Nothing, NewAccessKey) -> Vec<AccessKeyInfo>,
+        example: r#"{"id": "...", "secret": "...", "user": "alice"}"#;
     /// Enables or disables an access key.
     SWITCH_ACCESS_KEY: PUT "/v1/admin/keys" (AccessKeySwitch, Nothing) -> Vec<AccessKeyInfo>;
     /// Removes an access key.
     REMOVE_ACCESS_KEY: DELETE "/v1/admin/keys" (WhichAccessKey, Nothing) -> Vec<AccessKeyInfo>;
     /// Returns the buckets in which a user has rights.
     RIGHTS: GET "/v1/admin/rights" (WhichUser, Nothing) -> Rights,
+        by: Gateway;
+    /// Lists the accounts that have an enabled key or identities.
+    ACCOUNTS: GET "/v1/admin/accounts" (Nothing, Nothing) -> Vec<AccountInfo>,
+        by: Gateway;
+    /// Removes the identities of an account without an enabled key. Returns what it has removed.
+    REMOVE_ACCOUNT: DELETE "/v1/admin/accounts" (WhichUser, Nothing) -> AccountInfo,
         by: Gateway;
     /// Returns the traffic of this gateway and the capacity of the cluster, for the last hour.
     TRAFFIC: GET "/v1/admin/traffic" (Nothing, Nothing) -> TrafficReport,

@@ -1,0 +1,97 @@
+//! Keeps the sessions of a removed key and the users of a removed account from coming back.
+//!
+//! See [`domain::former`].
+
+use api::keys::NewAccessKey;
+use api::{AdminError, MetaError};
+use domain::config::Value;
+use domain::former::{FormerName, Holder};
+use domain::level::BOUND_LEVEL;
+use domain::usage::NATIVE_OWNER;
+use meta::query;
+
+use crate::seal::Purpose;
+use crate::service::Coordinator;
+
+/// Attempts of a record. Each one fails only if another change of the keys has succeeded.
+const ATTEMPTS: usize = 50;
+
+impl Coordinator {
+    /// Refuses the first key of an account whose name has belonged to an earlier one.
+    pub(super) async fn refuse_used_name(&self, name: &str) -> Result<(), AdminError> {
+        let tables = self.core.read().await?;
+        let keys = query::credentials(&tables, None, usize::MAX)?;
+        // The operator's own account never ends.
+        if name == NATIVE_OWNER || keys.iter().any(|(_, row)| row.user == name) {
+            return Ok(());
+        }
+        let problem = if query::has_identities(&tables, name)? {
+            "has no key, but it still has users, roles or policies, which would work again; \
+             `kvfs account list` shows them"
+        } else if query::was_removed(&tables, name)? {
+            "was removed, and its buckets and the rights for its name would pass to this key"
+        } else {
+            return Ok(());
+        };
+        Err(AdminError::Conflict(format!(
+            "the account {name} {problem}. Choose another name, or take all that over with \
+             `kvfs keys create {name} --inherit`"
+        )))
+    }
+
+    /// Ends the sessions of a key that is about to be removed, or replaced by a different one.
+    /// Otherwise they would be valid again if the key got its old secret back.
+    pub(super) async fn end_sessions(
+        &self,
+        id: &str,
+        next: Option<&NewAccessKey>,
+    ) -> Result<(), AdminError> {
+        for _ in 0..ATTEMPTS {
+            let Some(former) = self.former_key(id, next).await? else {
+                return Ok(());
+            };
+            let value = Value {
+                document: serde_json::to_vec(&former).expect("it has only texts and numbers"),
+                secret: None,
+            };
+            let rows = vec![(former.path(), value)];
+            match self.core.set_config(former.until - 1, rows).await {
+                Ok(false) => {}
+                // A key must be removable while older gateways run.
+                Ok(true) | Err(MetaError::Outdated { .. }) => return Ok(()),
+                Err(error) => return Err(error.into()),
+            }
+        }
+        let why = "users and keys are being changed all the time; try again";
+        Err(AdminError::Conflict(why.into()))
+    }
+
+    /// Returns the record for a key, unless it stays the same or the level is too low.
+    async fn former_key(
+        &self,
+        id: &str,
+        next: Option<&NewAccessKey>,
+    ) -> Result<Option<FormerName>, AdminError> {
+        let tables = self.core.read().await?;
+        let keys = query::credentials(&tables, None, usize::MAX)?;
+        let Some((_, row)) = keys.into_iter().find(|(found, _)| found == id) else {
+            return Ok(None);
+        };
+        let sealer = &self.core.settings.sealer;
+        let secret = sealer.open(Purpose::Credential, id, &row.secret);
+        let is_same = next.is_some_and(|next| {
+            next.user == row.user && secret.is_ok_and(|it| it == next.secret.as_bytes())
+        });
+        if is_same || query::level(&tables)? < BOUND_LEVEL {
+            return Ok(None);
+        }
+        Ok(Some(FormerName {
+            account: row.user,
+            holder: Holder::Key,
+            name: id.into(),
+            id: String::new(),
+            until: query::cluster(&tables)?.map_or(0, |it| it.keys_revision) + 1,
+            at_ms: self.core.clock.wall_ms(),
+        }))
+    }
+}

@@ -7,20 +7,25 @@
 //!
 //! A request is allowed if no statement of the policy denies it, and if the owner, the ACL or the
 //! policy allows it. These rights belong to accounts. A user or role within an account also needs
-//! a policy of its own: see [`caller`].
+//! a policy of its own: see [`caller`]. One function decides all requests: [`authorize`].
 
 pub mod acl;
 pub mod arn;
+mod authorization;
+mod budget;
 pub mod lock;
 pub mod policy;
 
 use serde::{Deserialize, Serialize};
 
 use acl::{Acl, Permission};
+pub use authorization::{BucketRules, Scope, Verdict, authorize};
+pub use budget::Budget;
 pub use policy::caller::{self, Caller, MemberKind};
 
-/// Returns the values of a request for a condition key. `None` if it has none. With `true`, the
-/// name of a tag can have any case.
+/// Returns the values of a request for a condition key. `None` if it has none. With `true`, a
+/// `Deny` looks for a match: the name of a tag can then have any case, and values count that the
+/// request only implies.
 pub type Values<'a> = &'a dyn Fn(&str, bool) -> Option<Vec<String>>;
 
 /// The public access block of a bucket.
@@ -67,9 +72,10 @@ impl Ownership {
 }
 
 /// A request that needs permission.
-pub struct AccessRequest<'a> {
+#[derive(Clone, Copy)]
+pub struct AccessRequest<'c, 'a> {
     /// Who sends it.
-    pub caller: &'a Caller,
+    pub caller: &'c Caller,
     /// The name of the right in policies, for example `s3:GetObject`.
     pub action: &'a str,
     /// The bucket or object, for example `arn:aws:s3:::bucket/key`.
@@ -81,6 +87,8 @@ pub struct AccessRequest<'a> {
     pub has_unknown_tags: bool,
     /// The values for conditions, except those about the caller.
     pub values: Values<'a>,
+    /// The work that its policies may still cause.
+    pub budget: &'a Budget,
 }
 
 /// Returns the value of a condition key about the time.

@@ -9,7 +9,6 @@
 
 mod attributes;
 mod audit;
-mod authorization;
 mod body;
 mod budget;
 mod checksums;
@@ -32,7 +31,7 @@ use api::{Clock, request_id};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::Response;
 use bootstrap::audit::{Audit, Unwritable, reserve, to_its_end};
 use parking_lot::Mutex;
@@ -254,6 +253,11 @@ async fn verify_and_answer(
         };
         match response {
             Err(error) if error.code == Code::OperationAborted && attempt < ATTEMPTS => {}
+            Err(error) if error.code == Code::AccessDenied => {
+                return call.check_budget().and(Err(error));
+            }
+            // It may lack entries that the caller may see.
+            Ok(list) if parts.method == Method::GET => return call.check_budget().map(|()| list),
             response => return response,
         }
         attempt += 1;

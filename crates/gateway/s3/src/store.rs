@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::access::acl::Acl;
 use crate::access::lock::{BucketLock, ObjectLock, Retention};
 use crate::access::policy::Policy;
-use crate::access::{Ownership, PublicAccess};
+use crate::access::{BucketRules, Ownership, PublicAccess, Scope};
 use crate::wire::checksum::Algorithm;
 use crate::wire::error::Result;
 use crate::wire::{cors, lifecycle, notification};
@@ -100,6 +100,18 @@ pub enum Setting {
 }
 
 impl Bucket {
+    /// Returns the settings that decide about access.
+    pub fn scope(&self) -> Scope<'_> {
+        Scope::Bucket(BucketRules {
+            acl: &self.acl,
+            policy: self.policy.as_ref(),
+            public_access: self.public_access.unwrap_or_default(),
+            ownership: self.ownership,
+            versioning: self.versioning,
+            encryption: self.encryption.as_ref(),
+        })
+    }
+
     /// Changes a setting.
     pub fn set(&mut self, setting: Setting) {
         self.lifecycle_at = self.lifecycle_at.or(self.changed_at);

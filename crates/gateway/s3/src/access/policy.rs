@@ -11,6 +11,7 @@
 //! | trust policy | a role | who may assume it |
 
 mod actions;
+mod binding;
 pub mod caller;
 mod condition;
 mod denials;
@@ -25,12 +26,13 @@ use std::cell::RefCell;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::actions::{s3_action, with_version};
+pub use self::actions::{s3_action, with_version, without_version};
+pub use self::binding::{Binding, Names};
 use self::condition::Condition;
 use self::document::{Document, Effect};
-pub use self::keys::{SESSION_CLAIMS, has_value, is_key};
+pub use self::keys::{CLIENT_ALGORITHM, ENCRYPTION, KMS_KEY, SESSION_CLAIMS, has_value, is_key};
 use self::principal::Principal;
-pub use self::principal::PrincipalMatch;
+pub use self::principal::{Name, PrincipalMatch};
 use self::statement::Statement;
 use self::template::Template;
 use super::AccessRequest;
@@ -47,8 +49,8 @@ const MAX_SPECIAL: usize = 256;
 /// Beginning of the `Sid` of the statements that `kvfs bucket access` and the console write.
 pub const MANAGED_SID: &str = "kvfs-";
 
-/// Separates the ARNs of members from the text of a stored bucket policy. JSON cannot contain it,
-/// so an older gateway finds such a policy invalid and denies everything.
+/// Separates the lines with members and bindings from the text of a stored bucket policy. JSON
+/// cannot contain it, so an older gateway finds such a policy invalid and denies everything.
 const AFTER_MEMBERS: char = '\0';
 
 /// A policy. It is stored as the text that its author has written.
@@ -59,6 +61,7 @@ pub struct Policy {
     /// The principals of a bucket policy that named a user or role of a known account when it was
     /// set. In all others, `arn:aws:iam::ANYTHING:user/alice` is the account alice.
     members: Vec<String>,
+    bindings: Vec<Binding>,
     /// `None` if the text is invalid. It was valid when it was set, perhaps for a newer version of
     /// this code.
     statements: Option<Vec<Statement>>,
@@ -87,27 +90,27 @@ pub enum Decision {
 impl From<String> for Policy {
     /// Reads a stored bucket policy.
     fn from(stored: String) -> Self {
-        let (members, text) = stored.split_once(AFTER_MEMBERS).unwrap_or(("", &stored));
-        let members: Vec<String> = members.lines().map(String::from).collect();
+        let (head, text) = stored.split_once(AFTER_MEMBERS).unwrap_or(("", &stored));
+        let members = head.lines().filter(|line| binding::parse(line).is_none());
+        let members: Vec<String> = members.map(String::from).collect();
         let is_member = |arn: &Arn<'_>| members.iter().any(|it| it == arn.text);
         Self {
             statements: parse(text, Kind::Bucket, &is_member).ok(),
             text: text.into(),
             members,
+            bindings: head.lines().filter_map(binding::parse).collect(),
         }
     }
 }
 
 impl From<Policy> for String {
     fn from(policy: Policy) -> Self {
-        if policy.members.is_empty() {
+        let mut head = policy.members;
+        head.extend(policy.bindings.iter().map(binding::line));
+        if head.is_empty() {
             return policy.text;
         }
-        format!(
-            "{}{AFTER_MEMBERS}{}",
-            policy.members.join("\n"),
-            policy.text
-        )
+        format!("{}{AFTER_MEMBERS}{}", head.join("\n"), policy.text)
     }
 }
 
@@ -138,6 +141,7 @@ impl Policy {
         Ok(Self {
             statements: Some(parse(&text, Kind::Bucket, &note)?),
             members: members.into_inner(),
+            bindings: Vec::new(),
             text,
         })
     }
@@ -150,6 +154,7 @@ impl Policy {
         Ok(Self {
             text: text.into(),
             members: Vec::new(),
+            bindings: Vec::new(),
             statements: Some(statements),
         })
     }
@@ -159,6 +164,7 @@ impl Policy {
         Self::of_kind(kind, text).unwrap_or_else(|_| Self {
             text: text.into(),
             members: Vec::new(),
+            bindings: Vec::new(),
             statements: None,
         })
     }
@@ -190,18 +196,23 @@ impl Policy {
     }
 
     /// Returns what the policy of the account `owner` says about a request. An invalid policy
-    /// denies everything.
-    pub fn evaluate(&self, access: &AccessRequest<'_>, owner: &str) -> Decision {
+    /// denies everything, and so does one that exceeds the budget.
+    pub(super) fn evaluate(&self, access: &AccessRequest<'_, '_>, owner: &str) -> Decision {
         let Some(statements) = &self.statements else {
             return Decision::Deny(0);
         };
         let values = |key: &str, any_case| {
             let of_caller = access.caller.value(key, owner);
-            of_caller.or_else(|| (access.values)(key, any_case))
+            let found = of_caller.or_else(|| (access.values)(key, any_case));
+            let bytes: usize = found.iter().flatten().map(String::len).sum();
+            access.budget.spend(256 + bytes);
+            found
         };
         let mut decision = Decision::ImplicitDeny;
         for (at, statement) in statements.iter().enumerate() {
-            match (statement.applies(access, &values), decision) {
+            let meant = statement.applies(access, &values, &|nth| self.written_at(at, nth));
+            match (meant, decision) {
+                _ if access.budget.is_spent() => return Decision::Deny(at),
                 (None, _) => {}
                 (Some(_), _) if statement.effect == Effect::Deny => return Decision::Deny(at),
                 (Some(meant), Decision::Allow(_, known)) if known >= meant => {}

@@ -92,7 +92,7 @@ fn new_acl(call: &RequestContext<'_>, bucket: &Bucket) -> Result<Acl> {
     let is_user = |name: &str| call.store().is_user(name);
     let writer = match call.caller.account() {
         None => owner,
-        _ if super::authorization::owns_new_objects(bucket) => owner,
+        _ if owns_new_objects(bucket) => owner,
         Some(name) => name,
     };
     let acl = Acl::in_headers(call.headers, writer, owner, &is_user)?;
@@ -114,6 +114,15 @@ fn new_acl(call: &RequestContext<'_>, bucket: &Bucket) -> Result<Acl> {
         Some(Ownership::BucketOwnerPreferred) if gives_all => Ok(Acl::private(owner)),
         _ => Ok(acl.unwrap_or_else(|| Acl::private(writer))),
     }
+}
+
+/// Returns whether the objects that other users write belong to the owner of the bucket, although
+/// ACLs work. That holds for the buckets that `kvfs` commands or the console have created or
+/// shared. Otherwise, the owner could not read such an object, and its writer would keep it after
+/// losing the right to the bucket.
+fn owns_new_objects(bucket: &Bucket) -> bool {
+    let is_shared = || bucket.policy.as_ref().is_some_and(|it| it.is_managed());
+    bucket.ownership.is_none() && (bucket.owns_objects || is_shared())
 }
 
 /// Refuses a public ACL, if the bucket forbids it.

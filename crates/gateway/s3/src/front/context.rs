@@ -1,6 +1,7 @@
 //! A request whose signature was checked.
 
 mod conditions;
+mod rights;
 
 use std::sync::{Arc, OnceLock};
 
@@ -15,16 +16,18 @@ use parking_lot::Mutex;
 use percent_encoding::percent_encode;
 use tokio::sync::OwnedSemaphorePermit;
 
+pub(super) use self::rights::Described;
 use super::audit::Seen;
 use super::body::CheckedBody;
 use super::budget::DocumentPermit;
 use super::headers::{self, MAX_TAGS};
-use super::origin::Origin;
+use super::origin::{Origin, Place, Signing};
 use super::signer::Signer;
 use super::{Front, Listener};
-use crate::access::Caller;
 use crate::access::acl::Permission;
 use crate::access::arn::is_account;
+use crate::access::lock::ObjectLock;
+use crate::access::{Budget, Caller};
 use crate::cluster::{Cluster, ObjectLookup};
 use crate::iam::credentials::stray_token;
 use crate::store::{Bucket, Tags, VersionId};
@@ -62,7 +65,7 @@ pub(super) struct RequestContext<'a> {
     address: Address,
     /// Names and values, decoded.
     query: Vec<(String, String)>,
-    origin: Origin,
+    pub origin: Origin,
     payload: Payload,
     seed: Option<Seed>,
     pub signer: Option<Signer>,
@@ -76,6 +79,12 @@ pub(super) struct RequestContext<'a> {
     header_tags: OnceLock<Result<Tags>>,
     /// That of the upload that the request continues, or of the object that it restores.
     envelope: OnceLock<Envelope>,
+    /// The lock that an object gets, if it is not in the headers.
+    new_lock: OnceLock<ObjectLock>,
+    /// The location in the document of a new bucket.
+    pub location: OnceLock<String>,
+    /// Shared with the puts that this request stands for.
+    budget: Arc<Budget>,
     listener: &'a Listener,
     /// The body, once it was read as a document.
     document: OnceLock<(Vec<u8>, Option<DocumentPermit>)>,
@@ -116,6 +125,9 @@ impl<'a> RequestContext<'a> {
             new_tags: OnceLock::new(),
             header_tags: OnceLock::new(),
             envelope: OnceLock::new(),
+            new_lock: OnceLock::new(),
+            location: OnceLock::new(),
+            budget: Arc::default(),
             listener,
             document: OnceLock::new(),
         };
@@ -154,12 +166,12 @@ impl<'a> RequestContext<'a> {
         let (signer, seed) = Signer::verify(self.front, signature.access_key(), token, verify)?;
         self.seed = Some(seed);
         self.payload = signature.payload();
-        let kind = if signature.is_presigned() {
-            "url"
+        let signing = if signature.is_presigned() {
+            Signing::v4(Place::Url, self.parameter("X-Amz-Date"))
         } else {
-            "header"
+            Signing::v4(Place::Header, None)
         };
-        self.set_caller(signer, kind);
+        self.set_caller(signer, signing);
         Ok(())
     }
 
@@ -175,12 +187,12 @@ impl<'a> RequestContext<'a> {
             let message = "A URL for this request needs Signature Version 4.";
             return Err(S3Error::new(Code::AccessDenied, message));
         }
-        let kind = if signature.is_presigned() {
-            "old url"
+        let place = if signature.is_presigned() {
+            Place::Url
         } else {
-            "old header"
+            Place::Header
         };
-        self.set_caller(signer, kind);
+        self.set_caller(signer, Signing::v2(place));
         Ok(())
     }
 
@@ -211,8 +223,9 @@ impl<'a> RequestContext<'a> {
         }
     }
 
-    fn set_caller(&mut self, signer: Signer, signature: &'static str) {
-        self.seen.note_signer(&signer, signature);
+    fn set_caller(&mut self, signer: Signer, signing: Signing) {
+        self.seen.note_signer(&signer, signing.name());
+        self.origin.signing = Some(signing);
         self.caller = signer.caller.clone();
         self.signer = Some(signer);
     }
@@ -222,17 +235,21 @@ impl<'a> RequestContext<'a> {
         &'b self,
         headers: &'b HeaderMap,
         tags: Option<Tags>,
-        signer: Option<&Signer>,
+        signer: Option<(&Signer, Signing)>,
         key: ObjectKey,
     ) -> Result<RequestContext<'b>> {
         headers::check(headers)?;
-        if let Some(signer) = signer {
+        if let Some((signer, signing)) = signer {
             // Only the form is signed, not the request.
-            self.seen.note_signer(signer, "form");
+            self.seen.note_signer(signer, signing.name());
         }
         self.seen.form_key.set(key.to_string()).ok();
         Ok(RequestContext {
-            caller: signer.map_or(Caller::Anonymous, |it| it.caller.clone()),
+            caller: signer.map_or(Caller::Anonymous, |it| it.0.caller.clone()),
+            origin: Origin {
+                signing: signer.map(|it| it.1),
+                ..self.origin
+            },
             ..self.as_put(headers, tags, key)?
         })
     }
@@ -260,6 +277,9 @@ impl<'a> RequestContext<'a> {
             new_tags: tags.map_or_else(OnceLock::new, OnceLock::from),
             header_tags: OnceLock::new(),
             envelope: OnceLock::new(),
+            new_lock: OnceLock::new(),
+            location: OnceLock::new(),
+            budget: self.budget.clone(),
             listener: self.listener,
             document: OnceLock::new(),
         })
@@ -370,11 +390,10 @@ impl<'a> RequestContext<'a> {
         self.new_tags.set(tags).ok();
     }
 
-    /// Lets conditions on the encryption see that of an upload or a kept object. Call it before
-    /// permissions are checked.
-    pub fn set_envelope(&self, envelope: Envelope) {
+    /// Lets conditions see the lock in a document. Call it before permissions are checked.
+    pub fn set_new_lock(&self, lock: ObjectLock) {
         // A second attempt finds the same one.
-        self.envelope.set(envelope).ok();
+        self.new_lock.set(lock).ok();
     }
 
     /// Returns whether nobody on the network can read the request.

@@ -1,14 +1,11 @@
 //! Decides about the encryption of new objects, and checks the keys that readers send.
 
-use std::sync::Arc;
-
 use axum::http::StatusCode;
 use axum::response::Response;
 use domain::encryption::{ClientKey, Encryption, Envelope, Parent};
 
 use super::context::RequestContext;
 use super::{document, empty, set};
-use crate::access::acl::Permission;
 use crate::cluster::Opened;
 use crate::store::{Bucket, Setting, Upload};
 use crate::wire::encryption::{self as wire, TARGET};
@@ -25,31 +22,6 @@ pub(super) fn of_new(call: &RequestContext<'_>, bucket: &Bucket) -> Result<Optio
         must_be_private(call)?;
     }
     Ok(wanted.or(bucket.encryption.as_ref().map(|it| it.encryption())))
-}
-
-/// Returns the bucket of a request about an upload, if the caller may put into it. Only the first
-/// request of an upload names SSE-S3 or SSE-KMS, so a policy judges the others by that one.
-pub(super) async fn bucket_of_upload(call: &RequestContext<'_>) -> Result<Arc<Bucket>> {
-    let bucket = call.any_bucket().await?;
-    if bucket.policy.is_some() {
-        let (name, id) = (
-            call.object_name()?,
-            call.parameter("uploadId").unwrap_or_default(),
-        );
-        // Without an upload, the request fails after its rights are checked.
-        if let Ok(Upload {
-            envelope: Some(envelope),
-            ..
-        }) = call.store().upload(&name, id).await
-        {
-            call.set_envelope(envelope);
-        }
-    }
-    let grant = Some((&bucket.acl, Permission::Write));
-    if !call.is_authorized(&bucket, "s3:PutObject", grant, call.target()?) {
-        return Err(Code::AccessDenied.into());
-    }
-    Ok(bucket)
 }
 
 /// Returns the encryption of a part, which is that of its upload.

@@ -5,11 +5,14 @@
 //! Temporary credentials stand for an account or a member, perhaps limited by a *session policy*.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
+use domain::former::Holder;
+
 use super::{Decision, Policy};
-use crate::access::AccessRequest;
 use crate::access::arn::account_number;
+use crate::access::{AccessRequest, Budget};
 
 /// Who sends a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,10 +34,21 @@ pub struct Identity {
     pub account: String,
     /// `None` for temporary credentials of the account itself.
     pub member: Option<Arc<Member>>,
+    /// The times at which the member has had its names.
+    pub names: NameHistory,
     /// The policies of the member and of its groups.
     pub policies: Vec<Arc<NamedPolicy>>,
     /// `None` for a permanent key.
     pub session: Option<Session>,
+}
+
+/// The revisions at which a policy meant a member by a name: see [`domain::former`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NameHistory {
+    /// The first revision for its present name.
+    pub since: u64,
+    /// Its earlier names.
+    pub former: Vec<(String, Range<u64>)>,
 }
 
 /// A user or a role.
@@ -74,6 +88,8 @@ pub struct WebIdentity {
     pub account: String,
     /// The URL of its issuer without the scheme.
     pub host: String,
+    /// Trust policies from before this revision are for an earlier provider with this host.
+    pub since: u64,
     /// Its claims. Those of nested objects are left out.
     pub claims: BTreeMap<String, Vec<String>>,
 }
@@ -89,7 +105,7 @@ pub struct NamedPolicy {
 
 /// The result of the caller's own policies for a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum IdentityDecision<'a> {
+pub(in crate::access) enum IdentityDecision<'a> {
     /// A statement denies it.
     Denied(Source<'a>),
     /// The session policy does not allow it.
@@ -137,6 +153,25 @@ impl Caller {
     pub fn has_no_policies(&self) -> bool {
         let identity = self.identity();
         identity.is_some_and(|it| it.member.is_some() && it.policies.is_empty())
+    }
+
+    /// Returns each range of revisions in which the member has had a name.
+    pub(super) fn tenures_of(
+        &self,
+        name: &str,
+        budget: &Budget,
+    ) -> impl Iterator<Item = Range<u64>> {
+        let names = self.identity().map(|it| &it.names);
+        let former = names.map_or(&[][..], |it| &it.former);
+        budget.spend(8 * former.len());
+        let present = self.member().zip(names);
+        let present = present.map(|(member, names)| (&member.name, names.since..u64::MAX));
+        let all = former
+            .iter()
+            .map(|(name, at)| (name, at.clone()))
+            .chain(present);
+        all.filter(move |it| it.0.eq_ignore_ascii_case(name))
+            .map(|it| it.1)
     }
 
     fn identity(&self) -> Option<&Identity> {
@@ -197,6 +232,8 @@ impl Caller {
             ("aws:userid", _) => one(&self.id()?),
             ("aws:principalaccount", _) => one(&account_number(self.account()?)),
             ("aws:principalarn", _) => one(&self.arn_in(&account_number(self.account()?))),
+            ("aws:principalisawsservice", _) => self.account().and(one("false")),
+            ("aws:viaawsservice", _) => one("false"),
             ("aws:principaltype", None) => one(self.account().map_or("Anonymous", |_| "Account")),
             ("aws:principaltype", Some(member)) => one(match member.kind {
                 MemberKind::User => "User",
@@ -207,7 +244,10 @@ impl Caller {
     }
 
     /// Returns what the session policy and the identity policies say about a request.
-    pub fn own_right(&self, access: &AccessRequest<'_>) -> IdentityDecision<'_> {
+    pub(in crate::access) fn own_right(
+        &self,
+        access: &AccessRequest<'_, '_>,
+    ) -> IdentityDecision<'_> {
         let Some(identity) = self.identity() else {
             return IdentityDecision::OfAccount;
         };
@@ -267,6 +307,14 @@ impl MemberKind {
         match self {
             Self::User => "user",
             Self::Role => "role",
+        }
+    }
+
+    /// Returns its kind in the record of former names.
+    pub fn holder(self) -> Holder {
+        match self {
+            Self::User => Holder::User,
+            Self::Role => Holder::Role,
         }
     }
 

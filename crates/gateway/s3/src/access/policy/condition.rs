@@ -7,10 +7,11 @@ use domain::timestamp::parse_rfc3339;
 use serde_json::Value;
 
 use super::document::{Effect, strings};
+use super::keys::{self, KMS_KEY};
 use super::malformed;
 use super::template::Template;
-use crate::access::Values;
 use crate::access::arn::{as_number, with_account_number};
+use crate::access::{Budget, Values};
 use crate::wire::error::Result;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,7 +65,7 @@ impl Condition {
         let found = found.filter(|(it, _)| set.is_none() || *it != Operator::Null);
         let unknown = || malformed(format!("the operator {name} is not supported"));
         let (operator, is_negative) = found.ok_or_else(unknown)?;
-        let unknown = || malformed(format!("the condition key {key} is not supported here"));
+        let unknown = || malformed(keys::problem(key));
         let spelling = key_of(key).ok_or_else(unknown)?;
 
         let expected = strings(expected);
@@ -78,6 +79,11 @@ impl Condition {
             let value = match spelling.as_str() {
                 _ if operator == Operator::Null => Some(value.clone()),
                 "aws:principalaccount" => as_number(value),
+                "aws:resourceaccount" | "s3:resourceaccount" if value.starts_with("${") => {
+                    Some(value.clone())
+                }
+                "aws:resourceaccount" | "s3:resourceaccount" => as_number(value),
+                KMS_KEY => Some(name_of_kms_key(value)),
                 "aws:principalarn" | "iam:policyarn" => with_account_number(value).map(Into::into),
                 _ => Some(value.clone()),
             };
@@ -96,7 +102,7 @@ impl Condition {
     }
 
     /// Returns whether a request satisfies the condition of a statement with this effect.
-    pub fn holds(&self, values: Values<'_>, effect: Effect) -> bool {
+    pub fn holds(&self, values: Values<'_>, effect: Effect, budget: &Budget) -> bool {
         // A Deny for the tag `Secret` also applies to `secret`. Where ignoring the case would allow
         // more, names are compared exactly.
         let found = values(&self.key, effect == Effect::Deny && self.needs_a_match());
@@ -105,6 +111,7 @@ impl Condition {
             return effect == Effect::Deny;
         }
         if self.operator == Operator::Null {
+            budget.spend(8 * self.expected.len());
             let is_null = found.is_none().to_string();
             return self.expected.iter().any(|it| it.text() == is_null);
         }
@@ -116,7 +123,7 @@ impl Condition {
         let if_unknown = self.is_negative && effect == Effect::Allow;
         let hits = |value: &String| {
             let mut expected = self.expected.iter();
-            expected.any(|it| self.hits(it, value, values).unwrap_or(if_unknown))
+            expected.any(|it| self.hits(it, value, values, budget).unwrap_or(if_unknown))
         };
         let satisfies = |value: &String| hits(value) != self.is_negative;
         match self.set {
@@ -151,7 +158,16 @@ impl Condition {
             && self.expected.iter().all(is_narrow)
     }
 
-    fn hits(&self, expected: &Template, value: &str, values: Values<'_>) -> Option<bool> {
+    fn hits(
+        &self,
+        expected: &Template,
+        value: &str,
+        values: Values<'_>,
+        budget: &Budget,
+    ) -> Option<bool> {
+        if self.operator != Operator::Like && !budget.spend(expected.steps(value) + value.len()) {
+            return Some(false);
+        }
         let compare = |parse: fn(&str) -> Option<f64>, results: &[Ordering]| {
             let pair = parse(value).zip(parse(expected.text()));
             pair.is_some_and(|(found, expected)| results.contains(&found.total_cmp(&expected)))
@@ -161,7 +177,7 @@ impl Condition {
             Operator::EqualsIgnoreCase | Operator::Bool => {
                 expected.filled(values)?.eq_ignore_ascii_case(value)
             }
-            Operator::Like => expected.matches(value, values)?,
+            Operator::Like => expected.matches(value, values, budget)?,
             Operator::Address => match (Network::parse(expected.text()), value.parse()) {
                 (Some(net), Ok(address)) => net.contains(address),
                 _ => false,
@@ -223,6 +239,14 @@ fn operator(name: &str) -> Option<(Operator, bool)> {
         "Bool" => (Operator::Bool, false),
         _ => return None,
     })
+}
+
+/// Returns a pattern for the names of KMS keys, which is how requests are compared with it.
+fn name_of_kms_key(pattern: &str) -> String {
+    // A variable can contain colons.
+    let (start, rest) = pattern.split_at(pattern.find("${").unwrap_or(pattern.len()));
+    let last = start.rsplit(':').next().unwrap_or(start);
+    format!("{}{rest}", domain::encryption::key_name(last))
 }
 
 fn number(text: &str) -> Option<f64> {

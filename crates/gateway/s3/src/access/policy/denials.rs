@@ -2,9 +2,10 @@
 //!
 //! Only new statements are checked. A stored policy keeps its meaning, and its owner can change one
 //! statement although the user in another has been removed. An `Allow` that never applies opens
-//! nothing, so it is accepted.
+//! nothing, so it is accepted. Identity policies only get warnings, because those from other stores
+//! name actions that this one lacks.
 
-use super::actions::actions_of;
+use super::actions::{self, On, actions_of, is_named};
 use super::caller::MemberKind;
 use super::{Effect, Policy, Principal, Statement, Template, malformed};
 use crate::wire::error::Result;
@@ -28,6 +29,61 @@ impl Policy {
             .filter(|it| it.effect == Effect::Deny && !old.contains(it))
             .try_for_each(|denial| check(denial, bucket, exists))
     }
+
+    /// Returns the parts of an identity policy that have no effect, and probably should.
+    /// `others` are the actions of IAM and STS.
+    pub fn warnings(&self, others: &[&str]) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for (at, statement) in self.statements().iter().enumerate() {
+            for pattern in &statement.actions.patterns {
+                let found = problem_with_action(statement, pattern, others);
+                warnings.extend(found.map(|it| format!("{}: {it}", self.describe(at))));
+            }
+        }
+        warnings
+    }
+}
+
+/// Returns why one action in a statement of an identity policy does nothing.
+fn problem_with_action(
+    statement: &Statement,
+    pattern: &Template,
+    others: &[&str],
+) -> Option<String> {
+    let text = pattern.text();
+    let is_denial = statement.effect == Effect::Deny;
+    let mut all = actions::known()
+        .map(|it| it.0)
+        .chain(others.iter().copied());
+    if !all.any(|action| is_named(action, pattern)) {
+        // An `Allow` for another service is usual, and harmless.
+        let is_suspect = text.starts_with("s3:") || is_denial;
+        return is_suspect
+            .then(|| format!("there is no action {text} here, so it matches nothing"));
+    }
+    if !is_denial || statement.actions.is_negated || statement.resources.is_negated {
+        return None;
+    }
+
+    let resources: Vec<_> = statement
+        .resources
+        .patterns
+        .iter()
+        .map(Template::widened)
+        .collect();
+    let has = |on| {
+        resources.iter().any(|it| match on {
+            On::Object => it.contains(['/', '*']),
+            On::Bucket | On::Account => !it.contains('/'),
+        })
+    };
+    let (action, on) = actions_of(pattern).next().filter(|_| pattern.is_exact())?;
+    let needed = if on == On::Object {
+        "BUCKET/*"
+    } else {
+        "BUCKET"
+    };
+    (!has(on)).then(|| format!("the Deny of {action} needs the resource arn:aws:s3:::{needed}"))
 }
 
 fn check(denial: &Statement, bucket: &str, exists: Exists<'_>) -> Result<()> {
@@ -70,22 +126,25 @@ fn check(denial: &Statement, bucket: &str, exists: Exists<'_>) -> Result<()> {
         has_objects |= is_object;
     }
 
-    let applies = |action| {
-        if is_for_objects(action) {
+    let applies = |(_, on)| {
+        if on == On::Object {
             has_objects
         } else {
             has_bucket
         }
     };
-    let mut patterns = denial.actions.patterns.iter();
-    match patterns.find(|pattern| !actions_of(pattern).any(applies)) {
-        None => Ok(()),
-        Some(pattern) => Err(malformed(format!(
-            "{} does not apply to any resource of its statement; add {}",
-            actions_of(pattern).next().unwrap_or_default(),
-            if has_bucket { objects + "*" } else { own }
-        ))),
+    for pattern in &denial.actions.patterns {
+        // An action whose operation is missing here is denied anyway.
+        if let Some((action, _)) = actions_of(pattern).next()
+            && !actions_of(pattern).any(applies)
+        {
+            let needed = if has_bucket { objects + "*" } else { own };
+            return Err(malformed(format!(
+                "{action} does not apply to any resource of its statement; add {needed}"
+            )));
+        }
     }
+    Ok(())
 }
 
 /// Returns whether a pattern matches some text that begins with `prefix` and is longer.
@@ -96,17 +155,36 @@ fn can_match_below(pattern: &str, prefix: &str) -> bool {
     }
 }
 
-/// Returns whether the resource of an action is an object, and not the bucket.
-fn is_for_objects(action: &str) -> bool {
-    let words = ["Object", "MultipartUpload", "Retention"];
-    !action.contains("Bucket") && words.iter().any(|word| action.contains(word))
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn idle_parts_of_identity_policies_get_warnings() {
+        #[rustfmt::skip]
+        let table = [
+            ("Deny",  "s3:DeleteObjects",   "b/*", "no action s3:deleteobjects"),
+            ("Deny",  "iam:CreateUsers",    "*",   "no action iam:createusers"),
+            ("Allow", "s3:ListObjects",     "b",   "no action s3:listobjects"),
+            ("Deny",  "s3:DeleteObject",    "b",   "needs the resource arn:aws:s3:::BUCKET/*"),
+            ("Deny",  "s3:ListBucket",      "b/*", "needs the resource arn:aws:s3:::BUCKET"),
+            ("Deny",  "s3:DeleteObject",    "b*",  ""),
+            ("Deny",  "s3:ReplicateDelete", "b/*", ""),
+            ("Deny",  "iam:Create*",        "*",   ""),
+            ("Allow", "admin:ServerInfo",   "*",   ""),
+        ];
+        for (effect, action, resource, expected) in table {
+            let resource = format!("arn:aws:s3:::{resource}");
+            let statement = json!({ "Effect": effect, "Action": action, "Resource": resource });
+            let text = json!({ "Statement": statement }).to_string();
+            let policy = Policy::of_kind(super::super::Kind::Identity, &text).unwrap();
+            let found = policy.warnings(&["iam:CreateUser"]).concat();
+            assert!(found.contains(expected), "{text}: {found}");
+            assert_eq!(found.is_empty(), expected.is_empty(), "{text}: {found}");
+        }
+    }
 
     #[test]
     fn only_new_denials_must_be_able_to_apply() {

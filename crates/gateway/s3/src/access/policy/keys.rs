@@ -1,69 +1,134 @@
 //! The condition keys and variables that each kind of policy can use.
+//!
+//! The table has the keys of S3 and the global keys in AWS's Service Authorization Reference, as of
+//! September 2026. A key that kvfs cannot give a value is refused, because a condition on it would
+//! always or never hold.
 
+use self::Support::{Everywhere, InIdentityPolicies, InTrustPolicies, OfRequests, Refused};
 use super::Kind;
 use super::principal::Principal;
 
 /// The claims of an OIDC token that its temporary credentials keep.
 pub const SESSION_CLAIMS: [&str; 3] = ["sub", "email", "preferred_username"];
 
-/// Keys that all requests have.
-#[rustfmt::skip]
-const COMMON: &[&str] = &[
-    "aws:currenttime", "aws:epochtime", "aws:principalaccount", "aws:principalarn",
-    "aws:principaltype", "aws:sourceip", "aws:userid", "aws:username",
-];
+/// The key of the kind of server-side encryption.
+pub const ENCRYPTION: &str = "s3:x-amz-server-side-encryption";
 
-/// Keys of requests that are checked against bucket and identity policies.
-#[rustfmt::skip]
-const OF_REQUESTS: &[&str] = &[
-    "aws:referer", "aws:securetransport", "aws:useragent", "s3:delimiter", "s3:max-keys",
-    "s3:prefix", "s3:requestobjecttagkeys", "s3:versionid", "s3:x-amz-acl",
-    "s3:x-amz-content-sha256", "s3:x-amz-copy-source", "s3:x-amz-metadata-directive",
-    "s3:x-amz-server-side-encryption", "s3:x-amz-server-side-encryption-aws-kms-key-id",
-    "s3:x-amz-server-side-encryption-customer-algorithm", "s3:x-amz-storage-class",
-];
+/// The key of the KMS key.
+pub const KMS_KEY: &str = "s3:x-amz-server-side-encryption-aws-kms-key-id";
 
-/// Beginnings of further such keys.
-const GROUPS: &[&str] = &[
-    "s3:x-amz-grant-",
-    "s3:existingobjecttag/",
-    "s3:requestobjecttag/",
+/// The key of the algorithm of SSE-C.
+pub const CLIENT_ALGORITHM: &str = "s3:x-amz-server-side-encryption-customer-algorithm";
+
+/// The policies that can use a key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Support {
+    Everywhere,
+    /// Bucket policies and identity policies.
+    OfRequests,
+    InIdentityPolicies,
+    InTrustPolicies,
+    /// None, for this reason.
+    Refused(&'static str),
+}
+
+/// All keys in lower case. One that ends with `/` or `-` is the beginning of many.
+#[rustfmt::skip]
+const TABLE: &[(Support, &[&str])] = &[
+    (Everywhere, &[
+        "aws:currenttime", "aws:epochtime", "aws:principalaccount", "aws:principalarn",
+        "aws:principaltype", "aws:sourceip", "aws:userid", "aws:username",
+    ]),
+    (OfRequests, &[
+        "aws:principalisawsservice", "aws:referer", "aws:requestedregion", "aws:resourceaccount",
+        "aws:securetransport", "aws:useragent", "aws:viaawsservice", "s3:authtype", "s3:delimiter",
+        "s3:existingobjecttag/", "s3:if-match", "s3:if-none-match", "s3:locationconstraint",
+        "s3:max-keys", "s3:object-lock-legal-hold", "s3:object-lock-mode",
+        "s3:object-lock-remaining-retention-days", "s3:object-lock-retain-until-date",
+        "s3:objectcreationoperation", "s3:prefix", "s3:requestobjecttag/",
+        "s3:requestobjecttagkeys", "s3:resourceaccount", "s3:signatureage", "s3:signatureversion",
+        "s3:tlsversion", "s3:versionid", "s3:x-amz-acl", "s3:x-amz-content-sha256",
+        "s3:x-amz-copy-source", "s3:x-amz-grant-", "s3:x-amz-metadata-directive",
+        "s3:x-amz-object-ownership", ENCRYPTION, KMS_KEY, CLIENT_ALGORITHM,
+        "s3:x-amz-storage-class", "s3:x-amz-website-redirect-location",
+    ]),
+    (InIdentityPolicies, &["iam:policyarn", "jwt:email", "jwt:preferred_username", "jwt:sub"]),
+    (InTrustPolicies, &["sts:externalid", "sts:rolesessionname"]),
+    (Refused("there are no VPCs; use aws:SourceIp"), &[
+        "aws:ec2instancesourceprivateipv4", "aws:ec2instancesourcevpc", "aws:sourcevpc",
+        "aws:sourcevpcarn", "aws:sourcevpce", "aws:vpceaccount", "aws:vpceorgid",
+        "aws:vpceorgpaths", "aws:vpcsourceip",
+    ]),
+    (Refused("there are no organizations; use aws:PrincipalAccount"), &[
+        "aws:assumedroot", "aws:principalorgid", "aws:principalorgpaths", "aws:resourceorgid",
+        "aws:resourceorgpaths", "aws:sourceorgid", "aws:sourceorgpaths",
+    ]),
+    (Refused("no service of AWS calls this store"), &[
+        "aws:calledvia", "aws:calledviaawsmcp", "aws:calledviafirst", "aws:calledvialast",
+        "aws:chatbotsourcearn", "aws:ismcpserviceaction", "aws:principalservicename",
+        "aws:principalservicenameslist", "aws:sourceaccount", "aws:sourcearn", "aws:sourceowner",
+        "aws:viaawsmcpservice", "s3:deliverysourcearn", "s3:logtype",
+        "s3:resourcearnbeingauthorized",
+    ]),
+    (Refused("there is no MFA; require it at your OIDC provider"), &[
+        "aws:multifactorauthage", "aws:multifactorauthpresent",
+    ]),
+    (Refused("sessions do not keep it; use the trust policy, or `kvfs user revoke`"), &[
+        "aws:federatedprovider", "aws:sourceidentity", "aws:tokenissuetime",
+    ]),
+    (Refused("only the tags of objects can decide about access"), &[
+        "aws:principaltag/", "aws:requesttag/", "aws:resourcetag/", "aws:tagkeys", "s3:buckettag/",
+    ]),
+    (Refused("there are no access points and no access grants"), &[
+        "s3:accessgrantscope", "s3:accessgrantsinstancearn", "s3:accessgrantslocationscope",
+        "s3:accesspointnetworkorigin", "s3:accesspointtag/", "s3:dataaccesspointaccount",
+        "s3:dataaccesspointarn",
+    ]),
+    (Refused("this store lacks the feature that it belongs to"), &[
+        "s3:annotation-prefix", "s3:destinationregion", "s3:existingjoboperation",
+        "s3:existingjobpriority", "s3:inventoryaccessibleoptionalfields",
+        "s3:isreplicationpauserequest", "s3:jobsuspendedcause", "s3:max-annotation-results",
+        "s3:object-lock-event-hold", "s3:object-lock-event-hold-duration-days",
+        "s3:requestjoboperation", "s3:requestjobpriority", "s3:x-amz-bucket-namespace",
+        "s3:x-amz-object-annotation-directive", "s3:x-amz-object-if-match",
+    ]),
 ];
 
 /// Returns the usual spelling of a key, if a statement with these principals can use it. That is
 /// lower case, except for the names of tags and claims.
 pub(super) fn spelling(key: &str, kind: Kind, principals: &[Principal]) -> Option<String> {
-    let lower = key.to_ascii_lowercase();
-    let is_one_of = |keys: &[&str]| keys.contains(&lower.as_str());
-    if is_one_of(COMMON) {
-        return Some(lower);
-    }
-    if kind == Kind::Trust {
-        if is_one_of(&["sts:externalid", "sts:rolesessionname"]) {
-            return Some(lower);
-        }
-        return principals.iter().find_map(|principal| {
-            let Principal::Provider { host, .. } = principal else {
-                return None;
-            };
-            let claim = key.strip_prefix(host.as_str())?.strip_prefix(':')?;
-            (!claim.is_empty()).then(|| key.to_string())
+    let is_usable = match support(key) {
+        Some(Everywhere) => true,
+        Some(OfRequests) => kind != Kind::Trust,
+        Some(InIdentityPolicies) => kind == Kind::Identity,
+        Some(InTrustPolicies) => kind == Kind::Trust,
+        Some(Refused(_)) | None => false,
+    };
+    if is_usable {
+        return Some(match key.split_once('/') {
+            Some((group, tag)) => format!("{}/{tag}", group.to_ascii_lowercase()),
+            None => key.to_ascii_lowercase(),
         });
     }
 
-    if kind == Kind::Identity {
-        let claim = lower.strip_prefix("jwt:");
-        if claim.is_some_and(|it| SESSION_CLAIMS.contains(&it)) || lower == "iam:policyarn" {
-            return Some(lower);
-        }
-    }
-    if !is_one_of(OF_REQUESTS) && !GROUPS.iter().any(|group| lower.starts_with(group)) {
-        return None;
-    }
-    Some(match key.split_once('/') {
-        Some((group, tag)) => format!("{}/{tag}", group.to_ascii_lowercase()),
-        None => lower,
+    // Only a trust policy can name a provider.
+    principals.iter().find_map(|principal| {
+        let Principal::Provider { host, .. } = principal else {
+            return None;
+        };
+        let claim = key.strip_prefix(host.as_str())?.strip_prefix(':')?;
+        (!claim.is_empty()).then(|| key.to_string())
     })
+}
+
+/// Returns why a policy cannot use a key.
+pub(super) fn problem(key: &str) -> String {
+    let why = match support(key) {
+        Some(Refused(why)) => why,
+        Some(_) => "it belongs in another kind of policy",
+        None => "it is unknown",
+    };
+    format!("the condition key {key} is not supported here: {why}")
 }
 
 /// Returns whether an identity policy can have a condition on this key.
@@ -73,7 +138,7 @@ pub fn is_key(key: &str) -> bool {
 
 /// Returns whether a key of a trust policy is a claim of a token.
 pub(super) fn is_claim(key: &str) -> bool {
-    !COMMON.contains(&key) && !key.starts_with("sts:")
+    support(key) != Some(Everywhere) && !key.starts_with("sts:")
 }
 
 /// Returns whether requests for an action can have a value. A statement with a condition that never
@@ -87,6 +152,18 @@ pub fn has_value(action: &str, key: &str) -> bool {
             let others = ["s3:DeleteObject", "s3:DeleteObjectVersion"];
             action.contains("Object") && !is_put && !others.contains(&action)
         }
+        "s3:objectcreationoperation" | "s3:if-none-match" => is_put,
+        "s3:if-match" => is_put || action.starts_with("s3:DeleteObject"),
+        "s3:locationconstraint" | "s3:x-amz-object-ownership" => action == "s3:CreateBucket",
+        "s3:object-lock-legal-hold" => is_put || action == "s3:PutObjectLegalHold",
+        key if key.starts_with("s3:object-lock-") => is_put || action == "s3:PutObjectRetention",
         _ => true,
     }
+}
+
+fn support(key: &str) -> Option<Support> {
+    let key = key.to_ascii_lowercase();
+    let fits = |name: &&str| key == *name || name.ends_with(['/', '-']) && key.starts_with(name);
+    let row = TABLE.iter().find(|(_, names)| names.iter().any(fits));
+    row.map(|(support, _)| *support)
 }

@@ -1,9 +1,14 @@
 //! Principals: the callers that a statement of a bucket policy or a trust policy is about.
 
+use std::cell::LazyCell;
+
+use domain::former::Holder;
+
 use super::caller::{Caller, MemberKind};
-use super::document::{Pairs, RawPrincipal, strings};
+use super::document::{Effect, Pairs, RawPrincipal, strings};
 use super::{Kind, malformed};
-use crate::access::arn::{Arn, is_account};
+use crate::access::AccessRequest;
+use crate::access::arn::{Arn, account_number, is_number};
 use crate::wire::error::{Result, S3Error};
 
 /// Accounts are given by their name or their number.
@@ -36,33 +41,87 @@ pub enum PrincipalMatch {
     ByName,
 }
 
+/// The name of a user, role or provider in a policy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Name<'a> {
+    /// The name or the number of its account.
+    pub account: &'a str,
+    /// Its kind.
+    pub holder: Holder,
+    /// The name in any case, or the host of a provider.
+    pub name: &'a str,
+}
+
 impl Principal {
-    /// Returns how it is about a caller, if it is.
-    pub fn means(&self, caller: &Caller) -> Option<PrincipalMatch> {
-        let is_own = |account: &str| caller.account().is_some_and(|it| is_account(it, account));
-        match (self, caller) {
-            (Self::Provider { account, host }, Caller::Token(token)) => {
-                let is_meant = *host == token.host && is_account(&token.account, account);
-                is_meant.then_some(PrincipalMatch::ByName)
-            }
-            // `*` in a trust policy means those with a key, and not all users of all providers.
-            (Self::Provider { .. }, _) | (_, Caller::Token(_)) => None,
-            (Self::All, _) => Some(PrincipalMatch::AsAnybody),
-            (Self::Account(account), _) => is_own(account).then_some(PrincipalMatch::AsAccount),
-            (
-                Self::Member {
-                    account,
-                    kind,
-                    name,
-                },
-                _,
-            ) => {
-                let member = caller.member()?;
-                let is_meant = member.kind == *kind && member.name.eq_ignore_ascii_case(name);
-                (is_meant && is_own(account)).then_some(PrincipalMatch::ByName)
-            }
-        }
+    /// Returns its name, if that can pass to another holder.
+    pub fn name(&self) -> Option<Name<'_>> {
+        let (account, holder, name) = match self {
+            Self::All | Self::Account(_) => return None,
+            Self::Member {
+                account,
+                kind,
+                name,
+            } => (account, kind.holder(), name),
+            Self::Provider { account, host } => (account, Holder::Provider, host),
+        };
+        Some(Name {
+            account,
+            holder,
+            name,
+        })
     }
+}
+
+/// Returns the strongest way in which one of the principals of a statement is about the caller.
+///
+/// An `Allow` is for the holder that had the name at the revision `written_at`. A `Deny` is also
+/// for all later ones.
+pub(super) fn best_match(
+    principals: &[Principal],
+    effect: Effect,
+    access: &AccessRequest<'_, '_>,
+    written_at: &dyn Fn(usize) -> u64,
+) -> Option<PrincipalMatch> {
+    let caller = access.caller;
+    let own = match caller {
+        Caller::Token(token) => Some(&*token.account),
+        _ => caller.account(),
+    };
+    // It is a hash, so it is computed at most once.
+    let number = LazyCell::new(|| {
+        access.budget.spend(512);
+        own.map(account_number)
+    });
+    let is_own = |it: &str| own == Some(it) || is_number(it) && number.as_deref() == Some(it);
+
+    let means = |(nth, principal): (usize, &Principal)| match (principal, caller) {
+        (Principal::Provider { account, host }, Caller::Token(token)) => {
+            let is_bound = effect == Effect::Deny || token.since <= written_at(nth);
+            (*host == token.host && is_own(account) && is_bound).then_some(PrincipalMatch::ByName)
+        }
+        // `*` in a trust policy means those with a key, and not all users of all providers.
+        (Principal::Provider { .. }, _) | (_, Caller::Token(_)) => None,
+        (Principal::All, _) => Some(PrincipalMatch::AsAnybody),
+        (Principal::Account(account), _) => is_own(account).then_some(PrincipalMatch::AsAccount),
+        (
+            Principal::Member {
+                account,
+                kind,
+                name,
+            },
+            _,
+        ) => {
+            caller.member().filter(|it| it.kind == *kind)?;
+            let mut tenures = caller.tenures_of(name, access.budget);
+            let is_meant = tenures.any(|revisions| match effect {
+                Effect::Allow => revisions.contains(&written_at(nth)),
+                Effect::Deny => written_at(nth) < revisions.end,
+            });
+            (is_meant && is_own(account)).then_some(PrincipalMatch::ByName)
+        }
+    };
+    access.budget.spend(16 * principals.len());
+    principals.iter().enumerate().filter_map(means).max()
 }
 
 /// Parses `"*"`, `{"AWS": NAMES}`, or in a trust policy `{"Federated": PROVIDERS}`. `is_member`

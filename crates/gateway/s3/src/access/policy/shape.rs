@@ -5,6 +5,9 @@ use serde_json::Value;
 /// A field, whether it is required, and its valid values.
 type Field = (&'static str, bool, fn(&Value) -> bool, &'static str);
 
+/// The most characters of a wrong value in a message.
+const MAX_QUOTED: usize = 80;
+
 const TEXTS: &str = "a text or a list of texts";
 
 #[rustfmt::skip]
@@ -53,7 +56,10 @@ fn check(value: &Value, fields: &[Field], place: &str) -> Option<String> {
     for (name, value) in object {
         match (field(name), name.strip_prefix("Not").and_then(field)) {
             (Some((_, _, is_valid, _)), _) if is_valid(value) => {}
-            (Some((.., valid)), _) => return Some(format!("{name} of {place} must be {valid}")),
+            (Some((.., valid)), _) => {
+                let found: String = value.to_string().chars().take(MAX_QUOTED).collect();
+                return Some(format!("{name} of {place} must be {valid}, not {found}"));
+            }
             (None, Some((plain, ..))) => {
                 return Some(format!("{name} is not supported; use {plain}"));
             }

@@ -1,6 +1,6 @@
 //! Statements: what each kind of policy requires of them, and when they apply.
 
-use super::actions::{ACCOUNT_ACTIONS, ACTIONS, actions_of, is_named};
+use super::actions::{self, On, actions_of, is_named};
 use super::condition::Condition;
 use super::document::{Effect, RawStatement, either};
 use super::principal::{self, Principal, PrincipalMatch};
@@ -61,8 +61,8 @@ impl Statement {
         let actions = either("Action", raw.action, raw.not_action)?;
         let actions = actions.ok_or_else(|| missing("Action"))?;
         let actions = List::of(actions, |text| action(text, kind))?;
-        let of_account = ACCOUNT_ACTIONS.iter().filter(|_| kind == Kind::Identity);
-        let s3_actions = ACTIONS.iter().chain(of_account).copied();
+        let usable = actions::checked().filter(|it| it.1 != On::Account || kind == Kind::Identity);
+        let s3_actions = usable.map(|(action, _)| action);
         let s3_actions: Vec<_> = s3_actions.filter(|it| actions.has_action(it)).collect();
 
         let resources = match (either("Resource", raw.resource, raw.not_resource)?, kind) {
@@ -91,7 +91,8 @@ impl Statement {
                 if kind == Kind::Identity
                     && raw.effect == Effect::Deny
                     && condition.needs_a_match()
-                    && let Some(action) = named.flat_map(actions_of).find(|it| !has_value(it))
+                    && let Some((action, _)) =
+                        named.flat_map(actions_of).find(|it| !has_value(&it.0))
                 {
                     return Err(malformed(format!(
                         "{action} has no {key}, so the Deny would never apply to it"
@@ -114,16 +115,20 @@ impl Statement {
         Ok(statement)
     }
 
-    /// Returns how the statement is about the caller, if it applies to the request.
+    /// Returns how the statement is about the caller, if it applies to the request. `written_at`
+    /// returns the revision to which the principal at an index is bound.
     pub fn applies(
         &self,
-        access: &AccessRequest<'_>,
+        access: &AccessRequest<'_, '_>,
         values: Values<'_>,
+        written_at: &dyn Fn(usize) -> u64,
     ) -> Option<PrincipalMatch> {
+        let budget = access.budget;
         let has_action = if access.action.starts_with("s3:") {
-            self.s3_actions.contains(&access.action)
+            budget.spend(16 + self.s3_actions.len()) && self.s3_actions.contains(&access.action)
         } else {
-            self.actions.has_action(access.action)
+            budget.spend(128 * self.actions.patterns.len())
+                && self.actions.has_action(access.action)
         };
         if !has_action {
             return None;
@@ -131,21 +136,31 @@ impl Statement {
         let meant = if self.principals.is_empty() {
             PrincipalMatch::ByName
         } else {
-            let all = self.principals.iter();
-            all.filter_map(|it| it.means(access.caller)).max()?
+            principal::best_match(&self.principals, self.effect, access, written_at)?
         };
 
         // A variable without a value matches nothing, unless that would open something.
         let if_unknown = self.resources.is_negated && self.effect == Effect::Allow;
-        let hits = |it: &Template| it.matches(access.resource, values).unwrap_or(if_unknown);
+        let hits = |it: &Template| {
+            it.matches(access.resource, values, budget)
+                .unwrap_or(if_unknown)
+        };
         let has_resource = self.resources.patterns.iter().any(hits) != self.resources.is_negated;
         let holds = |it: &Condition| {
             if access.has_unknown_tags && it.key.starts_with("s3:existingobjecttag/") {
                 return self.effect == Effect::Deny;
             }
-            it.holds(values, self.effect)
+            it.holds(values, self.effect, budget)
         };
         (has_resource && self.conditions.iter().all(holds)).then_some(meant)
+    }
+
+    /// Returns whether another statement differs from this one only in its principals or its `Sid`.
+    pub fn has_same_right(&self, other: &Self) -> bool {
+        self.effect == other.effect
+            && self.actions == other.actions
+            && self.resources == other.resources
+            && self.conditions == other.conditions
     }
 
     /// Returns all its texts that can have wildcards or variables.
@@ -202,7 +217,7 @@ impl List {
 fn action(text: &str, kind: Kind) -> Result<Template> {
     let pattern = Template::parse(&text.to_ascii_lowercase(), true, &|_| None)?;
     let is_valid = match kind {
-        Kind::Bucket => actions_of(&pattern).next().is_some(),
+        Kind::Bucket => actions::known().any(|it| it.1 != On::Account && is_named(it.0, &pattern)),
         Kind::Trust => TRUST_ACTIONS.iter().any(|it| is_named(it, &pattern)),
         // Policies from other stores name actions that this one lacks. They match nothing.
         Kind::Identity => {

@@ -5,7 +5,7 @@
 //! characters themselves. The value of a variable is literal text, even if it contains `*`.
 
 use super::malformed;
-use crate::access::Values;
+use crate::access::{Budget, Values};
 use crate::wire::error::Result;
 use crate::wire::pattern;
 
@@ -13,6 +13,8 @@ use crate::wire::pattern;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Template {
     text: String,
+    /// The number of `*` in the text.
+    stars: usize,
     /// `None` for the usual case: a pattern in which only `*` is special.
     pieces: Option<Vec<Piece>>,
 }
@@ -41,6 +43,7 @@ impl Template {
     ) -> Result<Self> {
         let mut template = Self {
             text: text.into(),
+            stars: text.matches('*').count(),
             pieces: None,
         };
         if has_wildcards && !text.contains('?') && !text.contains("${") {
@@ -76,7 +79,7 @@ impl Template {
     /// Returns whether it matches only its own text.
     pub fn is_exact(&self) -> bool {
         match &self.pieces {
-            None => !self.text.contains('*'),
+            None => self.stars == 0,
             Some(_) => self.special_pieces() == 0 && !self.text.contains("${"),
         }
     }
@@ -99,8 +102,12 @@ impl Template {
         widened.collect()
     }
 
-    /// Returns whether `text` matches. `None` if the request lacks a variable.
-    pub fn matches(&self, text: &str, values: Values<'_>) -> Option<bool> {
+    /// Returns whether `text` matches. `None` if the request lacks a variable. The result means
+    /// nothing once the budget is spent.
+    pub fn matches(&self, text: &str, values: Values<'_>, budget: &Budget) -> Option<bool> {
+        if !budget.spend(self.steps(text)) {
+            return Some(false);
+        }
         if self.pieces.is_none() {
             return Some(pattern::matches(&self.text, text));
         }
@@ -112,9 +119,23 @@ impl Template {
 
         // The earliest place of each segment leaves the most room for the later ones.
         let rest = middle.iter().fold(strip(first, text), |rest, segment| {
-            ends(rest?).find_map(|end| strip(segment, end))
+            find(segment, rest?, budget)
         });
-        Some(rest.is_some_and(|rest| ends(rest).any(|end| strip(last, end) == Some(""))))
+        Some(rest.is_some_and(|rest| is_at_end(last, rest)))
+    }
+
+    /// Returns the cost of a comparison with `text`, without the search for segments with `?`.
+    pub fn steps(&self, text: &str) -> usize {
+        let own = 16 + self.text.len() / 8;
+        match &self.pieces {
+            Some(pieces) => own + 96 * pieces.len(),
+            None if self.stars < 2 => own,
+            None => {
+                let start = self.text.split('*').next().unwrap_or_default();
+                let search = text.len() + self.text.len() + 32 * self.stars;
+                own + if text.starts_with(start) { search } else { 0 }
+            }
+        }
     }
 
     /// Returns a text without wildcards with the values of its variables.
@@ -169,10 +190,34 @@ fn strip<'t>(segment: &Segment, text: &'t str) -> Option<&'t str> {
     })
 }
 
-/// Returns all ends of a text, the longest first.
-fn ends(text: &str) -> impl Iterator<Item = &str> {
-    let ends = text.char_indices().map(|(at, _)| &text[at..]);
-    ends.chain([""])
+/// Returns what follows the first place of `segment` in `text`.
+fn find<'t>(segment: &Segment, text: &'t str, budget: &Budget) -> Option<&'t str> {
+    let bytes: usize = segment.iter().map(String::len).sum();
+    if let [literal] = &segment[..] {
+        let found = budget
+            .spend(text.len() + bytes)
+            .then(|| text.split_once(literal.as_str()));
+        return found?.map(|(_, rest)| rest);
+    }
+    // With `?`, each place may have to be compared with all of the segment.
+    if !budget.spend((text.len() + 1) * (8 * segment.len() + bytes / 8)) {
+        return None;
+    }
+    let mut ends = text.char_indices().map(|(at, _)| &text[at..]);
+    ends.find_map(|end| strip(segment, end))
+}
+
+/// Returns whether `text` ends with `segment`.
+fn is_at_end(segment: &Segment, text: &str) -> bool {
+    let Some((first, others)) = segment.split_first() else {
+        return false;
+    };
+    let before = others.iter().rev().try_fold(text, |rest, literal| {
+        let mut characters = rest.strip_suffix(literal.as_str())?.chars();
+        characters.next_back()?;
+        Some(characters.as_str())
+    });
+    before.is_some_and(|it| it.ends_with(first.as_str()))
 }
 
 #[cfg(test)]
@@ -189,6 +234,9 @@ mod tests {
             ("*a?c*?",              "aabbacc", Some(false)),
             ("*a?c*?",              "aabcacc", Some(true)),
             ("?*?",                 "a",       Some(false)),
+            ("*a?b?",               "xaäbö",   Some(true)),
+            ("a*a?",                "ab",      Some(false)),
+            ("?*b*",                "abc",     Some(true)),
             ("h/${name}/*",         "h/a*/k",  Some(true)),
             ("h/${name}/*",         "h/ab/k",  Some(false)),
             ("h/${other}/*",        "h//k",    None),
@@ -199,7 +247,7 @@ mod tests {
         for (pattern, text, expected) in table {
             let template = Template::parse(pattern, true, &|key| Some(key.into())).unwrap();
             assert_eq!(
-                template.matches(text, &values),
+                template.matches(text, &values, &Budget::default()),
                 expected,
                 "{pattern} {text}"
             );

@@ -11,7 +11,7 @@ enum Decision {
     ImplicitDeny,
 }
 
-fn decide(policy: &Policy, access: &AccessRequest<'_>) -> Decision {
+fn decide(policy: &Policy, access: &AccessRequest<'_, '_>) -> Decision {
     match policy.evaluate(access, "owner") {
         super::Decision::Deny(_) => Decision::Deny,
         super::Decision::Allow(..) => Decision::Allow,
@@ -44,6 +44,7 @@ fn evaluate(statement: &str, caller: &str) -> Result<Decision> {
             resource: "arn:aws:s3:::b/public/k",
             grant: None,
             has_unknown_tags: false,
+            budget: &Default::default(),
             values: &values,
         },
     ))
@@ -214,6 +215,7 @@ fn an_unknown_address_opens_nothing() {
                     resource: "arn:aws:s3:::b/k",
                     grant: None,
                     has_unknown_tags: false,
+                    budget: &Default::default(),
                     values: &|_, _| None,
                 },
             );
@@ -281,6 +283,7 @@ fn policies_for_minio_keep_their_meaning() {
                 resource: &format!("arn:aws:s3:::{resource}"),
                 grant: None,
                 has_unknown_tags: false,
+                budget: &Default::default(),
                 values: &|key, _| (key == "s3:prefix").then(|| vec!["ann/".into()]),
             };
             decide(&policy, &access) == Decision::Allow

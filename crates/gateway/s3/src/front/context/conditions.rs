@@ -1,114 +1,31 @@
-//! Judges a request by policies and ACLs, and gives their conditions the values of the request.
+//! Gives the conditions of policies the values of a request.
+//!
+//! A header or parameter that the operation ignores has no value. Otherwise, a client could satisfy
+//! a condition with a text that has no effect.
 
 use domain::encryption::Parent;
+use domain::timestamp::rfc3339;
 
 use super::{RequestContext, Resource};
-use crate::access::AccessRequest;
-use crate::access::acl::{Acl, Permission};
-use crate::access::caller::IdentityDecision;
-use crate::access::policy::{Decision, Policy, with_version};
-use crate::front::authorization::allows;
-use crate::store::{Bucket, Versioning};
+use crate::access::lock::{ObjectLock, Retention};
+use crate::access::policy::{CLIENT_ALGORITHM, ENCRYPTION, KMS_KEY, has_value};
 use crate::wire::address::parse_source;
+use crate::wire::lifecycle::DAY_MS;
+use crate::wire::operation::Operation::{
+    self, CompleteMultipartUpload, CopyObject, CreateMultipartUpload, DeleteObject, ListChanges,
+    ListMultipartUploads, ListObjectVersions, ListObjects, ListObjectsV2, MoveMirror, PutObject,
+    RevertChanges,
+};
 
 impl RequestContext<'_> {
-    /// Returns whether the caller has a right. The ACL in `grant` can give it, if there is one.
-    pub fn is_authorized(
-        &self,
-        bucket: &Bucket,
-        action: &'static str,
-        grant: Option<(&Acl, Permission)>,
-        target: Resource<'_>,
-    ) -> bool {
-        // Without versioning, `versionId=null` is only another name for the object.
-        let is_alias = target.version.is_some() && bucket.versioning == Versioning::Never;
-        if is_alias && self.is_denied(bucket, action, target) {
-            return false;
-        }
-        let action = target.version.map_or(action, |_| with_version(action));
-        self.evaluate(action, grant, target, |access| allows(bucket, access))
-    }
-
-    /// Returns whether the caller has a right, whichever tags the object has.
-    pub fn is_authorized_with_any_tags(
-        &self,
-        bucket: &Bucket,
-        action: &'static str,
-        grant: Option<(&Acl, Permission)>,
-        target: Resource<'_>,
-    ) -> bool {
-        self.evaluate(action, grant, target, |access| {
-            let has_unknown_tags = true;
-            allows(
-                bucket,
-                &AccessRequest {
-                    has_unknown_tags,
-                    ..*access
-                },
-            )
-        })
-    }
-
-    /// Returns whether a policy denies exactly this action.
-    pub fn is_denied(&self, bucket: &Bucket, action: &'static str, target: Resource<'_>) -> bool {
-        self.evaluate(action, None, target, |access| {
-            let denies =
-                |it: &Policy| matches!(it.evaluate(access, &bucket.acl.owner), Decision::Deny(_));
-            bucket.policy.as_ref().is_some_and(denies)
-                || matches!(self.caller.own_right(access), IdentityDecision::Denied(_))
-        })
-    }
-
-    /// Returns what the caller's own policies say about an action on a bucket that need not exist,
-    /// or on `*` for all buckets.
-    pub fn own_right(&self, action: &'static str, bucket: &str) -> IdentityDecision<'_> {
-        let now_ms = self.front.clock.wall_ms();
-        self.caller.own_right(&AccessRequest {
-            caller: &self.caller,
-            action,
-            resource: &format!("arn:aws:s3:::{bucket}"),
-            grant: None,
-            has_unknown_tags: false,
-            values: &|name, _| match name.strip_prefix("s3:") {
-                Some(header) if header.starts_with("x-amz-") => {
-                    Some(vec![self.header(header)?.into()])
-                }
-                _ => self.origin.value(name, self.headers, now_ms),
-            },
-        })
-    }
-
-    fn evaluate(
-        &self,
-        action: &'static str,
-        grant: Option<(&Acl, Permission)>,
-        target: Resource<'_>,
-        verdict: impl FnOnce(&AccessRequest<'_>) -> bool,
-    ) -> bool {
-        let resource = match target.key {
-            Some(key) if !is_list(action) => format!("arn:aws:s3:::{}/{key}", target.bucket),
-            _ => format!("arn:aws:s3:::{}", target.bucket),
-        };
-        let access = AccessRequest {
-            caller: &self.caller,
-            action,
-            resource: &resource,
-            grant,
-            has_unknown_tags: false,
-            values: &|name, any_case| self.value(name, any_case, action, target),
-        };
-        verdict(&access)
-    }
-
-    /// Returns the value for a condition of a policy.
-    fn value(
+    /// Returns the value of a condition key for one action on a bucket or object.
+    pub(super) fn value(
         &self,
         name: &str,
         any_case: bool,
         action: &str,
         target: Resource<'_>,
     ) -> Option<Vec<String>> {
-        let one = |value: Option<&str>| value.map(|value| vec![value.to_string()]);
         let tag = |tags: &[(String, String)], key: &str| {
             let fits = |found: &str| found == key || any_case && found.eq_ignore_ascii_case(key);
             let found = tags.iter().filter(|(found, _)| fits(found));
@@ -121,53 +38,120 @@ impl RequestContext<'_> {
                 _ => tag(&self.new_tags().ok()?, key),
             };
         }
-        if let Some(rest) = name.strip_prefix("s3:x-amz-server-side-encryption")
-            && let Some(envelope) = self.envelope.get()
-        {
-            return one(match (rest, &envelope.parent) {
-                ("", Parent::Named { is_kms: true, .. }) => Some("aws:kms"),
-                ("", Parent::Named { .. }) | ("-customer-algorithm", Parent::Client { .. }) => {
-                    Some("AES256")
-                }
-                (
-                    "-aws-kms-key-id",
-                    Parent::Named {
-                        name, is_kms: true, ..
-                    },
-                ) => Some(name),
-                _ => None,
-            });
-        }
-        match name {
-            // All spellings of a key are the same key.
-            "s3:x-amz-server-side-encryption-aws-kms-key-id" => {
-                one(self.header(&name[3..]).map(domain::encryption::key_name))
-            }
-            _ if name.starts_with("aws:") => {
-                self.origin
-                    .value(name, self.headers, self.front.clock.wall_ms())
-            }
-            "s3:prefix" | "s3:delimiter" | "s3:max-keys" if !is_list(action) => None,
-            "s3:prefix" => match target.key {
-                // Users who may list a prefix may know whether an object in it exists.
-                Some(key) => Some(vec![key.to_string()]),
-                None => one(Some(self.parameter("prefix").unwrap_or_default())),
-            },
-            "s3:delimiter" | "s3:max-keys" => one(self.parameter(&name[3..])),
-            "s3:versionid" => target.version.map(|version| vec![version.to_string()]),
-            "s3:x-amz-copy-source" => {
-                let (source, _) = parse_source(self.header("x-amz-copy-source")?).ok()?;
-                Some(vec![source.to_string()])
-            }
+
+        let value = match name {
             "s3:requestobjecttagkeys" => {
                 let tags = self.new_tags().ok().filter(|tags| !tags.is_empty())?;
-                Some(tags.into_iter().map(|(key, _)| key).collect())
+                return Some(tags.into_iter().map(|(key, _)| key).collect());
             }
-            _ => one(self.header(name.strip_prefix("s3:")?)),
+            _ if !has_value(action, name) => return None,
+            // Users who may list a prefix may know whether an object in it exists.
+            "s3:prefix" if target.key.is_some() => target.key?.to_string(),
+            "s3:prefix" => self.list_parameter("prefix").unwrap_or_default().into(),
+            "s3:delimiter" | "s3:max-keys" => self.list_parameter(&name[3..])?.into(),
+            "s3:versionid" => target.version?.to_string(),
+            "s3:x-amz-copy-source" => {
+                let (source, _) = parse_source(self.header("x-amz-copy-source")?).ok()?;
+                source.to_string()
+            }
+            "s3:objectcreationoperation" => creates_object(self.operation).to_string(),
+            // Any other entity tag would let the put replace an object.
+            "s3:if-none-match" if creates_object(self.operation) => self
+                .header("if-none-match")
+                .filter(|it| it.trim() == "*")?
+                .trim()
+                .into(),
+            "s3:if-match" if creates_object(self.operation) || self.operation == DeleteObject => {
+                self.header("if-match")?.replace('"', "")
+            }
+            _ if name.starts_with("s3:object-lock-") => self.lock_value(name)?,
+            _ if name.starts_with(ENCRYPTION) && self.envelope.get().is_some() => {
+                self.envelope_value(name)?.into()
+            }
+            _ => return self.value_of_request(name),
+        };
+        Some(vec![value])
+    }
+
+    /// Returns the value of a condition key that depends on no bucket and no action.
+    pub(super) fn value_of_request(&self, name: &str) -> Option<Vec<String>> {
+        match name.strip_prefix("s3:") {
+            Some(header) if header.starts_with("x-amz-") => Some(vec![self.header(header)?.into()]),
+            Some("locationconstraint") => Some(vec![self.location.get()?.clone()]),
+            _ => self.origin.value(self.front, name, self.headers),
         }
+    }
+
+    /// Returns a parameter of a list, if it limits what the response shows.
+    fn list_parameter(&self, name: &str) -> Option<&str> {
+        let has_effect = match self.operation {
+            ListObjects | ListObjectsV2 | ListObjectVersions => true,
+            ListMultipartUploads => name != "max-keys",
+            // A restore checks the rights for each of its keys.
+            ListChanges | MoveMirror | RevertChanges => name == "prefix",
+            _ => false,
+        };
+        self.parameter(name).filter(|_| has_effect)
+    }
+
+    fn envelope_value(&self, name: &str) -> Option<&str> {
+        match (name, &self.envelope.get()?.parent) {
+            (ENCRYPTION, Parent::Named { is_kms: true, .. }) => Some("aws:kms"),
+            (ENCRYPTION, Parent::Named { .. }) | (CLIENT_ALGORITHM, Parent::Client { .. }) => {
+                Some("AES256")
+            }
+            (
+                KMS_KEY,
+                Parent::Named {
+                    name, is_kms: true, ..
+                },
+            ) => Some(name),
+            _ => None,
+        }
+    }
+
+    fn lock_value(&self, name: &str) -> Option<String> {
+        let lock = self
+            .new_lock
+            .get()
+            .copied()
+            .or_else(|| self.lock_in_headers())?;
+        if name == "s3:object-lock-legal-hold" {
+            return Some(if lock.legal_hold? { "ON" } else { "OFF" }.into());
+        }
+        let Retention { mode, until_ms } = lock.retention?;
+        Some(match name {
+            "s3:object-lock-mode" => mode.name().into(),
+            "s3:object-lock-retain-until-date" => rfc3339(until_ms),
+            _ => {
+                let left_ms = until_ms.saturating_sub(self.front.clock.wall_ms());
+                left_ms.div_ceil(DAY_MS).to_string()
+            }
+        })
+    }
+
+    /// Returns the lock of a new object. Invalid headers are refused after the check of the rights.
+    fn lock_in_headers(&self) -> Option<ObjectLock> {
+        let mode = self.header("x-amz-object-lock-mode");
+        let both = mode.zip(self.header("x-amz-object-lock-retain-until-date"));
+        let lock = ObjectLock {
+            retention: both.and_then(|(mode, until)| Retention::new(mode, until).ok()),
+            legal_hold: self
+                .header("x-amz-object-lock-legal-hold")
+                .map(|it| it == "ON"),
+        };
+        matches!(
+            self.operation,
+            PutObject | CopyObject | CreateMultipartUpload
+        )
+        .then_some(lock)
     }
 }
 
-fn is_list(action: &str) -> bool {
+pub(super) fn is_list(action: &str) -> bool {
     action.starts_with("s3:ListBucket")
+}
+
+fn creates_object(operation: Operation) -> bool {
+    matches!(operation, PutObject | CopyObject | CompleteMultipartUpload)
 }

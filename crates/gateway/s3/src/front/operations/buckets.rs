@@ -8,7 +8,6 @@ use axum::response::Response;
 
 use crate::access::acl::{Acl, Permission, write_user};
 use crate::access::arn::{Arn, is_number};
-use crate::access::caller::IdentityDecision;
 use crate::access::lock::BucketLock;
 use crate::access::policy::{self, Policy};
 use crate::access::{Caller, MemberKind, Ownership, PublicAccess};
@@ -119,12 +118,15 @@ fn write_usage(xml: &mut XmlWriter, all: &[BucketUsage], bucket: &str) {
 /// are the ones in which its own policies let it list, as in MinIO.
 async fn visible(call: &RequestContext<'_>, account: &str) -> Result<Vec<ListedBucket>> {
     let right = call.own_right("s3:ListAllMyBuckets", "*");
-    if matches!(right, IdentityDecision::Denied(_)) || call.caller.has_no_policies() {
+    if right.is_denied() || call.caller.has_no_policies() {
         return Err(Code::AccessDenied.into());
     }
     let mut buckets = call.store().buckets_of(account).await?;
-    if !right.is_given() {
-        buckets.retain(|it| call.own_right("s3:ListBucket", it.name.as_str()).is_given());
+    if !right.is_allowed() {
+        buckets.retain(|it| {
+            call.own_right("s3:ListBucket", it.name.as_str())
+                .is_allowed()
+        });
         if buckets.is_empty() {
             return Err(Code::AccessDenied.into());
         }
@@ -142,8 +144,14 @@ fn region<'a>(call: &RequestContext<'a>, location: &'a Option<String>) -> &'a st
 pub(in crate::front) async fn create(call: &RequestContext<'_>) -> Result<Response> {
     let user = call.caller.account().ok_or(Code::AccessDenied)?.to_string();
     let name = call.bucket_name()?.clone();
+    // Conditions need the document. A caller without the right does not learn of its mistakes.
+    let new = documents::new_bucket(call.document(MAX_DOCUMENT).await?, MAX_TAGS);
+    if let Some(location) = new.as_ref().ok().and_then(|it| it.location.clone()) {
+        // A second attempt finds the same one.
+        call.location.set(location).ok();
+    }
     let need = |action| {
-        let is_given = call.own_right(action, name.as_str()).is_given();
+        let is_given = call.own_right(action, name.as_str()).is_allowed();
         is_given.then_some(()).ok_or(Code::AccessDenied)
     };
     if let Err(refusal) = need("s3:CreateBucket") {
@@ -183,7 +191,7 @@ pub(in crate::front) async fn create(call: &RequestContext<'_>) -> Result<Respon
     if has_lock {
         need("s3:PutBucketObjectLockConfiguration")?;
     }
-    let new = documents::new_bucket(call.document(MAX_DOCUMENT).await?, MAX_TAGS)?;
+    let new = new?;
     let bucket = Bucket {
         acl: acl.unwrap_or_else(|| Acl::private(&user)),
         ownership,
@@ -407,6 +415,11 @@ pub(in crate::front) async fn policy(call: &RequestContext<'_>) -> Result<Respon
                     Code::AccessDenied,
                     "The bucket forbids public policies.",
                 ));
+            }
+            let policy = policy.bound(bucket.policy.as_ref(), &*call.store().directory());
+            // A change would make the puts that are under way fail.
+            if bucket.policy.as_ref() == Some(&policy) {
+                return Ok(empty(StatusCode::NO_CONTENT));
             }
             change(call, &bucket, Setting::Policy(Some(policy))).await
         }

@@ -183,7 +183,7 @@ fn keeps(call: &RequestContext<'_>, name: &str) -> Result<bool> {
 }
 
 pub(in crate::front) async fn part(call: &RequestContext<'_>) -> Result<Response> {
-    let bucket = encryption::bucket_of_upload(call).await?;
+    let bucket = super::uploads::bucket_of_upload(call).await?;
     let source = Source::find(call).await?;
     let range = match call.header("x-amz-copy-source-range") {
         None => None,

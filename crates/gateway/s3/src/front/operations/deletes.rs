@@ -11,7 +11,7 @@ use crate::access::acl::Permission;
 use crate::cluster::ObjectLookup;
 use crate::front::context::{RequestContext, Resource};
 use crate::front::{document, empty, set};
-use crate::store::{Bucket, Deleted, Deletion, NewMarker, VersionId, Versioning};
+use crate::store::{Bucket, Deleted, Deletion, NewMarker};
 use crate::wire::documents;
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::xml::{NAMESPACE, XmlWriter};
@@ -132,18 +132,11 @@ pub(in crate::front) fn check_deletion(
 ) -> Result<()> {
     let write = (&bucket.acl, Permission::Write);
     let grant = target.version.is_none().then_some(write);
-    // Unless versioning is enabled, both actions destroy the version `null`. So a Deny of either
-    // one stops both.
-    let is_denied = bucket.versioning != Versioning::Enabled
-        && target.version.is_none_or(|id| id == VersionId::Null)
-        && ["s3:DeleteObject", "s3:DeleteObjectVersion"]
-            .into_iter()
-            .any(|action| call.is_denied(bucket, action, target));
-    if !is_denied && call.is_authorized(bucket, "s3:DeleteObject", grant, target) {
-        Ok(())
-    } else {
-        Err(Code::AccessDenied.into())
+    if call.is_authorized(bucket, "s3:DeleteObject", grant, target) {
+        return Ok(());
     }
+    call.check_budget()?;
+    Err(Code::AccessDenied.into())
 }
 
 async fn allowed_deletion(

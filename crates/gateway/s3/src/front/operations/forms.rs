@@ -13,6 +13,7 @@ use crate::front::attributes::attributes;
 use crate::front::body::CheckedBody;
 use crate::front::context::RequestContext;
 use crate::front::headers::{MAX_TAGS, SESSION_TOKEN, STORED, admit};
+use crate::front::origin::{Place, Signing};
 use crate::front::signer::{Signer, with_new_keys};
 use crate::front::{checksums, document, set};
 use crate::iam::credentials::stray_token;
@@ -66,7 +67,11 @@ pub(in crate::front) async fn post(call: &RequestContext<'_>) -> Result<Response
         Some(tagging) => Some(documents::tags(tagging.as_bytes(), MAX_TAGS)?),
         None => None,
     };
-    let put = call.in_form(&headers, tags, signer.as_ref(), key)?;
+    let signing = match fields.get("x-amz-credential") {
+        Some(_) => Signing::v4(Place::Form, fields.get("x-amz-date")),
+        None => Signing::v2(Place::Form),
+    };
+    let put = call.in_form(&headers, tags, signer.as_ref().map(|it| (it, signing)), key)?;
     let bucket = put.bucket("s3:PutObject", Some(Permission::Write)).await?;
     let mut attributes = attributes(&put, &bucket)?;
     attributes.is_from_form = true;

@@ -14,10 +14,9 @@ use sha2::{Digest, Sha256};
 
 use crate::access::acl::Permission;
 use crate::access::arn::Arn;
-use crate::access::{AccessRequest, Caller};
+use crate::access::{AccessRequest, Caller, Scope, authorize};
 use crate::front::audit::Seen;
-use crate::front::authorization::{Verdict, decide};
-use crate::front::origin::Origin;
+use crate::front::origin::{Origin, Place, Signing};
 use crate::front::signer::{Signer, may_be_new, with_new_keys};
 use crate::front::{Front, headers};
 use crate::iam::actions::Action;
@@ -95,7 +94,18 @@ pub(in crate::front) async fn respond_to(
         _ => BTreeMap::new(),
     };
 
-    let (origin, now_ms) = (Origin::of(front, parts), front.clock.wall_ms());
+    let mut origin = Origin::of(front, parts);
+    if signer.is_some() {
+        let is_in_header = parts.headers.contains_key("authorization");
+        let place = if is_in_header {
+            Place::Header
+        } else {
+            Place::Url
+        };
+        origin.signing = Some(Signing::v4(place, None));
+        front.store.forget_unused_names().await;
+    }
+    let now_ms = front.clock.wall_ms();
     let text = iam::change(&*front.store, |directory| {
         // The permission must come from a directory that is as new as the one that is changed.
         let current = signer.as_ref().map(Signer::current_caller).transpose()?;
@@ -105,7 +115,7 @@ pub(in crate::front) async fn respond_to(
             caller: current.as_ref().unwrap_or(&caller),
             key_id: signer.as_ref().map(|it| &*it.id),
             parameters: &parameters,
-            values: &|key, _| origin.value(key, &parts.headers, now_ms),
+            values: &|key, _| origin.value(front, key, &parts.headers),
             explain: &|access| explain(&buckets, access),
             now_ms,
         };
@@ -250,26 +260,37 @@ async fn buckets_in(
     Ok(buckets)
 }
 
-fn explain(buckets: &BTreeMap<BucketName, Arc<Bucket>>, access: &AccessRequest<'_>) -> Explanation {
+fn explain(
+    buckets: &BTreeMap<BucketName, Arc<Bucket>>,
+    access: &AccessRequest<'_, '_>,
+) -> Explanation {
     let is_in_bucket = access.action.starts_with("s3:") && access.action != "s3:CreateBucket";
     let name = bucket_of(access.resource).filter(|_| is_in_bucket);
-    let (verdict, remark) = match name.as_ref().map(|name| buckets.get(name)) {
-        Some(Some(bucket)) => {
-            let grant = permission_in_acl(access.action).map(|it| (&bucket.acl, it));
-            (decide(bucket, &AccessRequest { grant, ..*access }), "")
-        }
-        Some(None) => (
-            access.caller.own_right(access).into(),
-            ", and the bucket does not exist",
-        ),
-        None => (access.caller.own_right(access).into(), ""),
-    };
+    let bucket = name.as_ref().and_then(|name| buckets.get(name));
+    let grant = bucket.zip(permission_in_acl(access.action));
+    let grant = grant.map(|(bucket, permission)| (&bucket.acl, permission));
+    let scope = bucket.map_or(Scope::Account, |it| it.scope());
+    let verdict = authorize(scope, &AccessRequest { grant, ..*access });
     let decision = match verdict {
-        Verdict::DeniedBy(_) => "explicitDeny",
+        _ if verdict.is_denied() => "explicitDeny",
         _ if verdict.is_allowed() => "allowed",
         _ => "implicitDeny",
     };
-    (decision, format!("{verdict}{remark}"))
+
+    let policy = bucket.and_then(|it| it.policy.as_ref());
+    let earlier = policy.and_then(|it| Some(it.describe(it.for_earlier_holder(access.caller)?)));
+    let reason = match earlier {
+        _ if name.is_some() && bucket.is_none() => {
+            format!("{verdict}, and the bucket does not exist")
+        }
+        Some(statement) if decision == "implicitDeny" => {
+            format!(
+                "{verdict}; {statement} of the bucket policy is for an earlier holder of this name"
+            )
+        }
+        _ => verdict.to_string(),
+    };
+    (decision, reason)
 }
 
 /// Returns the permission with which the ACL of a bucket can allow an action.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::http::StatusCode;
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use domain::BucketName;
 use domain::feed::{Cursor, Listed, MAX_CHANGES, PageQuery, Start};
@@ -14,7 +14,9 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use super::changes::{CONFIGURE, LOOK_EVERY, first_page, invalid};
+use crate::access::{AccessRequest, Budget, Caller, authorize};
 use crate::front::context::RequestContext;
+use crate::front::origin::Origin;
 use crate::front::signer::Signer;
 use crate::front::{Front, document, empty, set};
 use crate::iam::Identities;
@@ -22,6 +24,9 @@ use crate::store::{Bucket, Setting};
 use crate::wire::error::{Code, Result};
 use crate::wire::notification::{self, Rule, Source};
 use crate::wire::operation::Operation;
+
+/// The right to read the stream.
+const LISTEN: &str = "s3:ListenBucketNotification";
 
 /// The longest document with rules, in bytes.
 const MAX_DOCUMENT: usize = 64 << 10;
@@ -50,7 +55,7 @@ pub(in crate::front) async fn rules(call: &RequestContext<'_>) -> Result<Respons
 }
 
 pub(in crate::front) async fn listen(call: &RequestContext<'_>) -> Result<Response> {
-    let bucket = call.bucket("s3:ListenBucketNotification", None).await?;
+    let bucket = call.bucket(LISTEN, None).await?;
     let rule = Rule {
         arn: "arn:minio:".into(),
         events: call.parameters("events"),
@@ -65,6 +70,8 @@ pub(in crate::front) async fn listen(call: &RequestContext<'_>) -> Result<Respon
         cursor: first_page(call, &bucket, &query(Start::Last(0))).await?.end,
         front: call.front.clone(),
         signer: call.signer.clone(),
+        origin: call.origin,
+        headers: call.headers.clone(),
         name: call.bucket_name()?.clone(),
         bucket,
         rule,
@@ -96,6 +103,8 @@ struct Watcher {
     _place: OwnedSemaphorePermit,
     front: Front,
     signer: Option<Signer>,
+    origin: Origin,
+    headers: HeaderMap,
     name: BucketName,
     /// The settings that have allowed the request.
     bucket: Arc<Bucket>,
@@ -143,8 +152,25 @@ impl Watcher {
             signer.at(self.front.clock.wall_ms()).check_still_valid()?;
         }
         let is_same = store.bucket(&self.name).await?.changed_at == self.bucket.changed_at;
-        is_same
+        (is_same && self.is_allowed())
             .then_some(lines)
             .ok_or(Code::OperationAborted.into())
+    }
+
+    /// Returns whether the request would be allowed now. A condition can depend on the time.
+    fn is_allowed(&self) -> bool {
+        let access = AccessRequest {
+            caller: self
+                .signer
+                .as_ref()
+                .map_or(&Caller::Anonymous, |it| &it.caller),
+            action: LISTEN,
+            resource: &format!("arn:aws:s3:::{}", self.name),
+            grant: None,
+            has_unknown_tags: false,
+            values: &|key, _| self.origin.value(&self.front, key, &self.headers),
+            budget: &Budget::default(),
+        };
+        authorize(self.bucket.scope(), &access).is_allowed()
     }
 }

@@ -10,7 +10,7 @@ use super::buckets::{sent_acl, tags_document};
 use super::objects::find;
 use crate::access::Ownership;
 use crate::access::acl::Permission;
-use crate::access::lock::Retention;
+use crate::access::lock::{ObjectLock, Retention};
 use crate::cluster::Opened;
 use crate::front::context::RequestContext;
 use crate::front::headers::{MAX_TAGS, describe_version, sorted};
@@ -100,8 +100,14 @@ pub(in crate::front) async fn retention(call: &RequestContext<'_>) -> Result<Res
         });
         return Ok(document(text));
     }
+    // Conditions need the document. A caller without the right does not learn of its mistakes.
+    let retention = Retention::parse(call.document(MAX_DOCUMENT).await?);
+    call.set_new_lock(ObjectLock {
+        retention: retention.clone().unwrap_or_default(),
+        legal_hold: None,
+    });
     let (bucket, object) = find_lockable(call, "s3:PutObjectRetention").await?;
-    let retention = Retention::parse(call.document(MAX_DOCUMENT).await?)?;
+    let retention = retention?;
     if let (Some(retention), None) = (retention, source_marks::sent(call, &bucket)?) {
         retention.must_last(call.front.clock.wall_ms())?;
     }
@@ -124,22 +130,28 @@ pub(in crate::front) async fn legal_hold(call: &RequestContext<'_>) -> Result<Re
         });
         return Ok(document(text));
     }
+    let is_held = legal_hold_in(call.document(MAX_DOCUMENT).await?);
+    call.set_new_lock(ObjectLock {
+        retention: None,
+        legal_hold: is_held.as_ref().ok().copied(),
+    });
     let (bucket, object) = find_lockable(call, "s3:PutObjectLegalHold").await?;
-    let text = call.document(MAX_DOCUMENT).await?;
-    let is_held = match Element::parse(text, "LegalHold")?.required("Status")? {
-        "ON" => true,
-        "OFF" => false,
-        other => {
-            return Err(malformed(format!(
-                "invalid status {other}; expected ON or OFF"
-            )));
-        }
-    };
+    let is_held = is_held?;
     let attribute = source_marks::change(call, &bucket, &object, Attribute::LegalHold(is_held))?;
     call.store()
         .set_object(&call.object_name()?, &object, attribute, bucket.changed_at)
         .await?;
     Ok(empty(StatusCode::OK))
+}
+
+fn legal_hold_in(document: &[u8]) -> Result<bool> {
+    match Element::parse(document, "LegalHold")?.required("Status")? {
+        "ON" => Ok(true),
+        "OFF" => Ok(false),
+        other => Err(malformed(format!(
+            "invalid status {other}; expected ON or OFF"
+        ))),
+    }
 }
 
 /// Marks an existing version, which the import has found equal to its source.

@@ -19,9 +19,9 @@ use super::deletes::{check_deletion, marker};
 use crate::access::acl::Permission;
 use crate::cluster::Restored;
 use crate::front::attributes::refuse_public;
-use crate::front::context::{RequestContext, Resource};
+use crate::front::context::{Described, RequestContext, Resource};
 use crate::front::json;
-use crate::store::{Attributes, Bucket, Replaced, STORAGE_CLASS};
+use crate::store::{Attributes, Bucket, Replaced};
 use crate::wire::error::{Code, Result, S3Error};
 
 /// The longest request, in bytes.
@@ -206,17 +206,28 @@ fn check(call: &RequestContext<'_>, bucket: &Bucket, old: &Replaced) -> Result<(
     check_read(call, bucket, attributes, target)?;
     refuse_public(bucket, Some(&attributes.acl))?;
     let mut missing = "s3:PutObject";
-    for spelling in spellings(bucket, attributes) {
-        let headers = headers_of_put(call, spelling)?;
-        let put = call.as_put(&headers, Some(attributes.tags.clone()), old.key.clone())?;
-        if let Some(envelope) = &old.envelope {
-            put.set_envelope(envelope.clone());
-        }
-        match missing_right(&put, bucket, attributes, target) {
-            Some(action) => missing = action,
-            None => return Ok(()),
-        }
+    let mut headers = HeaderMap::new();
+    for name in OF_REQUEST {
+        headers.extend(
+            call.headers
+                .get(name)
+                .map(|it| (HeaderName::from_static(name), it.clone())),
+        );
     }
+    let object = Described {
+        key: &old.key,
+        attributes,
+        envelope: old.envelope.as_ref(),
+    };
+    let is_allowed = call.any_put_of(bucket, &headers, object, |put| {
+        let found = missing_right(&put, bucket, attributes, target);
+        missing = found.unwrap_or(missing);
+        found.is_none()
+    })?;
+    if is_allowed {
+        return Ok(());
+    }
+    call.check_budget()?;
     let message = format!("The policies do not allow {missing} of this object.");
     Err(S3Error::new(Code::AccessDenied, message))
 }
@@ -252,35 +263,6 @@ fn check_read(
         }
     }
     Ok(())
-}
-
-/// Returns the sets of headers with which a put gives an object its ACL and storage class.
-fn spellings(bucket: &Bucket, attributes: &Attributes) -> Vec<Vec<(&'static str, String)>> {
-    let (acls, class) = (
-        attributes.acl.spellings(&bucket.acl.owner),
-        attributes.storage_class(),
-    );
-    let with_class = |acl: &Vec<_>| [acl.clone(), vec![(STORAGE_CLASS, class.into())]].concat();
-    let named: Vec<_> = acls.iter().map(with_class).collect();
-    if class == "STANDARD" {
-        [acls, named].concat()
-    } else {
-        named
-    }
-}
-
-/// Returns the headers that conditions can see in a put with these attributes.
-fn headers_of_put(
-    call: &RequestContext<'_>,
-    spelling: Vec<(&'static str, String)>,
-) -> Result<HeaderMap> {
-    let of_request = OF_REQUEST.into_iter();
-    let of_request = of_request.filter_map(|name| Some((name, call.header(name)?.to_string())));
-    let header = |(name, value): (&'static str, String)| {
-        let value = value.try_into().map_err(|_| Code::InternalError)?;
-        Ok((HeaderName::from_static(name), value))
-    };
-    of_request.chain(spelling).map(header).collect()
 }
 
 /// Returns a right that the caller lacks to write an old object with this put.

@@ -10,6 +10,7 @@ use domain::version::MAX_OBJECT_BYTES;
 use md5::{Digest, Md5};
 
 use super::objects::{describe_new_version, receive, write_checksum};
+use crate::access::Caller;
 use crate::access::acl::{Permission, write_user};
 use crate::cluster::ObjectLookup;
 use crate::front::attributes::{attributes, refuse_public};
@@ -103,7 +104,7 @@ pub(in crate::front) fn part_number(call: &RequestContext<'_>) -> Result<u16> {
 }
 
 pub(in crate::front) async fn part(call: &RequestContext<'_>) -> Result<Response> {
-    let bucket = encryption::bucket_of_upload(call).await?;
+    let bucket = bucket_of_upload(call).await?;
     let number = part_number(call)?;
     let name = call.object_name()?;
     let id = upload_id(call);
@@ -132,6 +133,29 @@ pub(in crate::front) async fn part(call: &RequestContext<'_>) -> Result<Response
     Ok(response)
 }
 
+/// Returns the bucket of a request about an upload, if the caller may put into it.
+pub(super) async fn bucket_of_upload(call: &RequestContext<'_>) -> Result<Arc<Bucket>> {
+    let bucket = call.any_bucket().await?;
+    let mut upload = None;
+    // Only a policy can ask about the upload.
+    if bucket.policy.is_some() || matches!(call.caller, Caller::Within(_)) {
+        upload = match call
+            .store()
+            .upload(&call.object_name()?, &upload_id(call))
+            .await
+        {
+            Ok(upload) => Some(upload),
+            // The request fails after its rights are checked.
+            Err(error) if error.code == Code::NoSuchUpload => None,
+            Err(error) => return Err(error),
+        };
+    }
+    if !call.may_continue(&bucket, upload.as_ref())? {
+        return Err(Code::AccessDenied.into());
+    }
+    Ok(bucket)
+}
+
 fn upload_id(call: &RequestContext<'_>) -> String {
     call.parameter("uploadId").unwrap_or_default().to_string()
 }
@@ -148,19 +172,12 @@ async fn find(
     let found = call.store().upload(&name, &upload_id(call)).await;
     let grant = permission.map(|permission| (&bucket.acl, permission));
     // A user or a session must still be allowed to write this key.
-    let may_write = || {
-        call.is_authorized(
-            &bucket,
-            "s3:PutObject",
-            Some((&bucket.acl, Permission::Write)),
-            target,
-        )
-    };
-    let is_own = |upload: &Upload| {
+    let may_write = |upload| call.may_continue(&bucket, Some(upload)) == Ok(true);
+    let is_own = found.as_ref().is_ok_and(|upload| {
         call.initiator().as_ref() == Some(&upload.initiator)
-            && (matches!(call.caller, crate::access::Caller::Account(_)) || may_write())
-    };
-    let is_initiator = found.as_ref().is_ok_and(is_own) && !call.is_denied(&bucket, action, target);
+            && (matches!(call.caller, Caller::Account(_)) || may_write(upload))
+    });
+    let is_initiator = is_own && !call.is_denied(&bucket, action, target);
     if !is_initiator && !call.is_authorized(&bucket, action, grant, target) {
         return Err(Code::AccessDenied.into());
     }
@@ -217,7 +234,7 @@ pub(in crate::front) async fn list(call: &RequestContext<'_>) -> Result<Response
 }
 
 pub(in crate::front) async fn complete(call: &RequestContext<'_>) -> Result<Response> {
-    let bucket = encryption::bucket_of_upload(call).await?;
+    let bucket = bucket_of_upload(call).await?;
     let name = call.object_name()?;
     let id = upload_id(call);
     let named = documents::parts(call.document(MAX_DOCUMENT).await?)?;

@@ -1,0 +1,343 @@
+//! Decides a request: for S3, IAM and STS, and for `kvfs user check`.
+//!
+//! 1. A `Deny` in any policy refuses.
+//! 2. A session policy must allow the request.
+//! 3. The bucket must allow it to the caller's account: as its owner, by its ACL or by its policy.
+//!    A role must allow it by its trust policy.
+//! 4. A user or role also needs a policy of its own that allows it. Within the owner's account, it
+//!    is enough that the bucket allows it to this member by name, or to all callers.
+//!
+//! A `Deny` is compared with the effect of a request, and not only with its text. It sees the key
+//! that encrypts an object although no header names it, and the version that a delete destroys.
+
+use std::fmt;
+
+use domain::encryption::{BucketEncryption, DEFAULT_KEY, Encryption, key_name};
+use domain::version::Versioning;
+
+use super::acl::Acl;
+use super::arn::account_number;
+use super::caller::{IdentityDecision, Source};
+use super::policy::{
+    CLIENT_ALGORITHM, Decision, ENCRYPTION, KMS_KEY, Policy, PrincipalMatch, without_version,
+};
+use super::{AccessRequest, Caller, Ownership, PublicAccess};
+
+/// The thing whose rules apply, besides the caller's own policies.
+#[derive(Clone, Copy)]
+pub enum Scope<'a> {
+    /// The caller's account, with its identities and its list of buckets.
+    Account,
+    /// A bucket, or an object in it.
+    Bucket(BucketRules<'a>),
+    /// A role that the caller wants to assume.
+    Role {
+        /// The name of its account.
+        account: &'a str,
+        /// Its trust policy.
+        trust: &'a Policy,
+    },
+}
+
+/// The settings of a bucket that decide about access.
+#[derive(Clone, Copy)]
+#[expect(missing_docs, reason = "the names are those of S3")]
+pub struct BucketRules<'a> {
+    pub acl: &'a Acl,
+    pub policy: Option<&'a Policy>,
+    pub public_access: PublicAccess,
+    pub ownership: Option<Ownership>,
+    pub versioning: Versioning,
+    pub encryption: Option<&'a BucketEncryption>,
+}
+
+/// Why a request is allowed or refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict<'a> {
+    /// A statement denies it.
+    DeniedBy(Source<'a>),
+    /// Its policies need more work than a request may cause.
+    TooCostly,
+    /// The session policy does not allow it.
+    OutsideSession,
+    /// Nothing allows it to the user or role.
+    NotForMember,
+    /// The bucket does not allow it to the account.
+    NotForAccount,
+    /// The role does not trust the caller.
+    NotTrusted,
+    /// A statement allows it.
+    AllowedBy(Source<'a>),
+    /// The account is the owner, or an ACL allows it.
+    AllowedByAcl,
+}
+
+impl Verdict<'_> {
+    /// Returns whether the request may go on.
+    pub fn is_allowed(self) -> bool {
+        matches!(self, Self::AllowedBy(_) | Self::AllowedByAcl)
+    }
+
+    /// Returns whether it is refused whatever else allows it.
+    pub fn is_denied(self) -> bool {
+        matches!(self, Self::DeniedBy(_) | Self::TooCostly)
+    }
+}
+
+impl fmt::Display for Verdict<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let statement =
+            |it: &Source<'_>| format!("{} of {}", it.policy.describe(it.statement), it.label);
+        match self {
+            Self::DeniedBy(source) => write!(f, "{} denies it", statement(source)),
+            Self::AllowedBy(source) => write!(f, "{} allows it", statement(source)),
+            Self::TooCostly => f.write_str(
+                "its policies take too long to check; name fewer keys, or use fewer wildcards",
+            ),
+            Self::OutsideSession => f.write_str("the session policy does not allow it"),
+            Self::NotForMember => f.write_str("no statement allows it"),
+            Self::NotForAccount => f.write_str("the bucket does not allow it to this account"),
+            Self::NotTrusted => f.write_str("the trust policy does not allow it"),
+            Self::AllowedByAcl => f.write_str("the owner or an ACL allows it"),
+        }
+    }
+}
+
+/// Returns whether a request is allowed, and the statement that decides.
+pub fn authorize<'a>(scope: Scope<'a>, access: &AccessRequest<'a, '_>) -> Verdict<'a> {
+    access.budget.begin_decision();
+    let access = &AccessRequest {
+        values: &|key, widely| resolved(scope, access, key, widely),
+        ..*access
+    };
+    let verdict = match scope {
+        Scope::Account => by_own_policies(access.caller.own_right(access)),
+        Scope::Role { account, trust } => for_role(account, trust, access),
+        Scope::Bucket(bucket) => {
+            let twin = twin(bucket, access).map(|action| AccessRequest { action, ..*access });
+            let of_twin = twin.map(|twin| for_bucket(bucket, &twin));
+            let denial = of_twin.filter(|it| it.is_denied());
+            denial.unwrap_or_else(|| for_bucket(bucket, access))
+        }
+    };
+    if access.budget.is_spent() {
+        return Verdict::TooCostly;
+    }
+    verdict
+}
+
+/// Returns the value of a condition key, with what follows from the scope.
+fn resolved(
+    scope: Scope<'_>,
+    access: &AccessRequest<'_, '_>,
+    key: &str,
+    widely: bool,
+) -> Option<Vec<String>> {
+    let sent = |key| (access.values)(key, widely);
+    let bucket = match scope {
+        Scope::Bucket(bucket) => Some(bucket),
+        Scope::Account | Scope::Role { .. } => None,
+    };
+    let implied = || {
+        let is_put = widely && access.action == "s3:PutObject" && sent(CLIENT_ALGORITHM).is_none();
+        match (sent(ENCRYPTION), bucket.filter(|_| is_put)?.encryption) {
+            (None, default) => default.map(BucketEncryption::encryption),
+            (Some(kind), _) => (kind == ["aws:kms"]).then(|| Encryption::Named(DEFAULT_KEY.into())),
+        }
+    };
+    match key {
+        "aws:resourceaccount" | "s3:resourceaccount" => {
+            let owner = bucket.map(|it| &*it.acl.owner).or(access.caller.account());
+            Some(vec![account_number(owner?)])
+        }
+        ENCRYPTION => sent(key).or_else(|| match implied()? {
+            Encryption::Named(_) => Some(vec!["aws:kms".into()]),
+            _ => Some(vec!["AES256".into()]),
+        }),
+        // All spellings of a key are the same key.
+        KMS_KEY => match sent(key) {
+            Some(ids) => Some(ids.iter().map(|id| key_name(id).into()).collect()),
+            None => match implied()? {
+                Encryption::Named(name) => Some(vec![name]),
+                _ => None,
+            },
+        },
+        _ => sent(key),
+    }
+}
+
+/// Returns another action with the same effect. A `Deny` of either one stops both.
+fn twin(bucket: BucketRules<'_>, access: &AccessRequest<'_, '_>) -> Option<&'static str> {
+    let is_null = || (access.values)("s3:versionid", false).is_none_or(|it| it == ["null"]);
+    match (access.action, bucket.versioning) {
+        (_, Versioning::Enabled) => None,
+        // Unless versioning is enabled, both actions destroy the version `null`.
+        ("s3:DeleteObject", _) => Some("s3:DeleteObjectVersion"),
+        ("s3:DeleteObjectVersion", _) if is_null() => Some("s3:DeleteObject"),
+        // Without versioning, `versionId=null` is only another name for the object.
+        (action, Versioning::Never) => without_version(action),
+        _ => None,
+    }
+}
+
+fn by_own_policies(right: IdentityDecision<'_>) -> Verdict<'_> {
+    match right {
+        IdentityDecision::Denied(source) => Verdict::DeniedBy(source),
+        IdentityDecision::OutsideSession => Verdict::OutsideSession,
+        IdentityDecision::ImplicitDeny => Verdict::NotForMember,
+        IdentityDecision::Allowed(source) => Verdict::AllowedBy(source),
+        IdentityDecision::OfAccount => Verdict::AllowedByAcl,
+    }
+}
+
+fn for_role<'a>(account: &str, policy: &'a Policy, access: &AccessRequest<'a, '_>) -> Verdict<'a> {
+    let own = by_own_policies(access.caller.own_right(access));
+    let source = |statement| Source {
+        label: "the trust policy",
+        policy,
+        statement,
+    };
+    match policy.evaluate(access, account) {
+        _ if own.is_denied() || own == Verdict::OutsideSession => own,
+        Decision::Deny(at) => Verdict::DeniedBy(source(at)),
+        Decision::ImplicitDeny => Verdict::NotTrusted,
+        Decision::Allow(at, meant) if meant == PrincipalMatch::ByName || own.is_allowed() => {
+            Verdict::AllowedBy(source(at))
+        }
+        Decision::Allow(..) => own,
+    }
+}
+
+fn for_bucket<'a>(bucket: BucketRules<'a>, access: &AccessRequest<'a, '_>) -> Verdict<'a> {
+    let caller = access.caller;
+    let own = caller.own_right(access);
+    if let IdentityDecision::Denied(source) = own {
+        return Verdict::DeniedBy(source);
+    }
+
+    let owns = |acl: &Acl| caller.account() == Some(&acl.owner);
+    let mut by_policy = None;
+    if let Some(policy) = bucket.policy {
+        let source = |statement| Source {
+            label: "the bucket policy",
+            policy,
+            statement,
+        };
+        // The owner can always repair the policy. Its users cannot.
+        let repairs = own == IdentityDecision::OfAccount && access.action.ends_with("BucketPolicy");
+        match policy.evaluate(access, &bucket.acl.owner) {
+            Decision::Deny(_) if repairs && owns(bucket.acl) => return Verdict::AllowedByAcl,
+            Decision::Deny(at) => return Verdict::DeniedBy(source(at)),
+            Decision::Allow(at, meant)
+                if own.is_given() || meant != PrincipalMatch::AsAccount && owns(bucket.acl) =>
+            {
+                by_policy = Some(source(at));
+            }
+            Decision::Allow(..) | Decision::ImplicitDeny => {}
+        }
+    }
+
+    let block = bucket.public_access;
+    if own == IdentityDecision::OutsideSession {
+        return Verdict::OutsideSession;
+    }
+    if block.restrict && !owns(bucket.acl) && bucket.policy.is_some_and(Policy::is_public) {
+        return Verdict::NotForAccount;
+    }
+    if let Some(source) = by_policy {
+        return Verdict::AllowedBy(source);
+    }
+
+    // If ACLs are disabled, the owner of the bucket owns everything in it.
+    let has_acls = bucket.ownership != Some(Ownership::BucketOwnerEnforced);
+    let grant = access.grant.filter(|_| has_acls);
+    let grants = |caller| grant.is_some_and(|(acl, it)| acl.grants(caller, it, !block.ignore_acls));
+    if !own.is_given() {
+        let is_public = owns(bucket.acl) && grants(&Caller::Anonymous);
+        return if is_public {
+            Verdict::AllowedByAcl
+        } else {
+            Verdict::NotForMember
+        };
+    }
+    // Objects that were written without S3 belong to the owner of the bucket.
+    let acl = grant
+        .map(|(acl, _)| acl)
+        .filter(|acl| !acl.owner.is_empty());
+    if owns(acl.unwrap_or(bucket.acl)) || grants(caller) {
+        by_own_policies(own)
+    } else {
+        Verdict::NotForAccount
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::access::Budget;
+    use crate::access::acl::Permission;
+
+    #[test]
+    fn rights_come_from_owner_acl_and_policy() {
+        let owner = Caller::Account("owner".into());
+        let other = Caller::Account("other".into());
+        let allow = r#"{"Statement":[{"Effect":"Allow","Principal":"*","Action":"s3:GetObject",
+            "Resource":"arn:aws:s3:::b/*"}]}"#;
+        let deny = &allow.replace("Allow", "Deny");
+        let none = PublicAccess::default();
+        let ignore = PublicAccess {
+            ignore_acls: true,
+            ..none
+        };
+        let restrict = PublicAccess {
+            restrict: true,
+            ..none
+        };
+        #[rustfmt::skip]
+        let table = [
+            // canned ACL, policy, block, owner, other, anonymous
+            ("private", None, none, true, false, false),
+            ("public-read", None, none, true, true, true),
+            ("public-read", None, ignore, true, false, false),
+            ("authenticated-read", None, none, true, true, false),
+            ("private", Some(allow), none, true, true, true),
+            ("private", Some(allow), restrict, true, false, false),
+            ("public-read", Some(&**deny), none, false, false, false),
+            ("public-read", Some("damaged"), none, false, false, false),
+        ];
+        for (canned, policy, block, for_owner, for_other, for_all) in table {
+            let acl = Acl::canned(canned, "owner", "owner").unwrap();
+            let parsed = policy.map(|text| Policy::from(text.to_string()));
+            let bucket = BucketRules {
+                acl: &acl,
+                policy: parsed.as_ref(),
+                public_access: block,
+                ownership: None,
+                versioning: Versioning::Never,
+                encryption: None,
+            };
+            let is_authorized = |caller: &Caller| {
+                let access = AccessRequest {
+                    caller,
+                    action: "s3:GetObject",
+                    resource: "arn:aws:s3:::b/k",
+                    grant: Some((&acl, Permission::Read)),
+                    has_unknown_tags: false,
+                    values: &|_, _| None,
+                    budget: &Budget::default(),
+                };
+                authorize(Scope::Bucket(bucket), &access).is_allowed()
+            };
+            let found = (
+                is_authorized(&owner),
+                is_authorized(&other),
+                is_authorized(&Caller::Anonymous),
+            );
+            assert_eq!(
+                found,
+                (for_owner, for_other, for_all),
+                "{canned} {policy:?} {block:?}"
+            );
+        }
+    }
+}

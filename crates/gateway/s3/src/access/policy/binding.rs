@@ -1,0 +1,121 @@
+//! Binds the principals of a policy to the holders of their names: see [`domain::former`].
+//!
+//! Clients change a policy by reading it and writing it back. That must not pass a right on to a
+//! new user with an old name, or lift the `Deny` of a renamed one. So a principal keeps its binding
+//! while its statement stays the same. Writing the very same policy again binds its `Allow`
+//! statements anew, except those for a holder that lives on under another name.
+
+use super::document::Effect;
+use super::principal::Name;
+use super::{Policy, Principal};
+use crate::access::Caller;
+
+/// A principal whose name had an earlier holder: the index of its statement, its index there, and
+/// the revision. Policies list them in this order. All other principals have the revision 0.
+pub type Binding = (usize, usize, u64);
+
+/// The record of former names.
+pub trait Names {
+    /// Returns the revision from which a name means its present or next holder.
+    fn since(&self, name: Name<'_>) -> u64;
+    /// Returns whether the holder of a name at a revision now has another one.
+    fn is_renamed(&self, name: Name<'_>, written_at: u64) -> bool;
+}
+
+impl Policy {
+    /// Binds the principals of a policy that replaces `old`.
+    #[must_use]
+    pub fn bound(self, old: Option<&Policy>, names: &dyn Names) -> Self {
+        let is_repeated = old.is_some_and(|old| old.text == self.text);
+        let mut bindings = Vec::new();
+        for (at, statement) in self.statements().iter().enumerate() {
+            let is_denial = statement.effect == Effect::Deny;
+            let mut earlier = Vec::new();
+            if let Some(old) = old {
+                for (at, it) in old.statements().iter().enumerate() {
+                    if it.has_same_right(statement) || is_denial && it.effect == Effect::Deny {
+                        earlier.extend(old.principals_of(at));
+                    }
+                }
+            }
+
+            for (nth, principal) in statement.principals.iter().enumerate() {
+                let Some(name) = principal.name() else {
+                    continue;
+                };
+                let same = earlier.iter().filter(|it| it.0 == principal).map(|it| it.1);
+                let kept = same.min();
+                let kept =
+                    kept.filter(|it| is_denial || !is_repeated || names.is_renamed(name, *it));
+                let revision = kept.unwrap_or_else(|| names.since(name));
+                bindings.extend((revision > 0).then_some((at, nth, revision)));
+            }
+        }
+        self.with_bindings(bindings)
+    }
+
+    /// Returns the policy with bindings that were stored.
+    #[must_use]
+    pub fn with_bindings(self, bindings: Vec<Binding>) -> Self {
+        Self { bindings, ..self }
+    }
+
+    /// Returns the bindings that must be stored with the text.
+    pub fn bindings(&self) -> &[Binding] {
+        &self.bindings
+    }
+
+    /// Returns the name of each user, role and provider, with the revision that it is bound to.
+    pub fn bound_names(&self) -> impl Iterator<Item = (Name<'_>, u64)> {
+        let all = (0..self.statements().len()).flat_map(|at| self.principals_of(at));
+        all.filter_map(|(principal, revision)| Some((principal.name()?, revision)))
+    }
+
+    /// Returns the index of an `Allow` that is for an earlier holder of the caller's name.
+    pub fn for_earlier_holder(&self, caller: &Caller) -> Option<usize> {
+        let (Caller::Within(identity), Some(member)) = (caller, caller.member()) else {
+            return None;
+        };
+        let is_earlier = |(principal, revision): (&Principal, u64)| {
+            principal.name().is_some_and(|it| {
+                it.holder == member.kind.holder()
+                    && it.name.eq_ignore_ascii_case(&member.name)
+                    && crate::access::arn::is_account(&identity.account, it.account)
+                    && revision < identity.names.since
+            })
+        };
+        let mut statements = self.statements().iter().enumerate();
+        statements.position(|(at, it)| {
+            it.effect == Effect::Allow && self.principals_of(at).any(is_earlier)
+        })
+    }
+
+    /// Returns the revision that a principal of a statement is bound to.
+    pub(super) fn written_at(&self, statement: usize, nth: usize) -> u64 {
+        let found = self
+            .bindings
+            .binary_search_by_key(&(statement, nth), |it| (it.0, it.1));
+        found.map_or(0, |at| self.bindings[at].2)
+    }
+
+    fn principals_of(&self, at: usize) -> impl Iterator<Item = (&Principal, u64)> {
+        let principals = self.statements()[at].principals.iter().enumerate();
+        principals.map(move |(nth, principal)| (principal, self.written_at(at, nth)))
+    }
+}
+
+/// Returns a binding as a line of a stored bucket policy. No ARN begins like it.
+pub(super) fn line((statement, nth, revision): &Binding) -> String {
+    format!("@{statement} {nth} {revision}")
+}
+
+/// The reverse of [`line`].
+pub(super) fn parse(line: &str) -> Option<Binding> {
+    let (statement, rest) = line.strip_prefix('@')?.split_once(' ')?;
+    let (nth, revision) = rest.split_once(' ')?;
+    Some((
+        statement.parse().ok()?,
+        nth.parse().ok()?,
+        revision.parse().ok()?,
+    ))
+}

@@ -10,6 +10,7 @@
 //! **Guarantee:** each gateway applies a change to all requests that are sent after it was
 //! acknowledged (see [`objects::KeyCheck`]).
 
+pub mod accounts;
 pub mod actions;
 mod attachments;
 pub mod credentials;
@@ -59,6 +60,8 @@ pub trait Identities: Send + Sync + 'static {
     fn access_key(&self, id: &str) -> Option<AccessKey>;
     /// Returns the name of the first account with an enabled key for which `fits` is true.
     fn find_account(&self, fits: &dyn Fn(&str) -> bool) -> Option<String>;
+    /// Returns the name of the account of each enabled key.
+    fn enabled_accounts(&self) -> Vec<String>;
     /// Waits a moment for news about access keys. A client can be faster than the news that its key
     /// was created.
     async fn until_keys_change(&self);
@@ -66,8 +69,11 @@ pub trait Identities: Send + Sync + 'static {
     fn directory(&self) -> Arc<Directory>;
     /// Returns a directory with all changes that were acknowledged. The access keys get them too.
     async fn fresh_directory(&self) -> Result<Arc<Directory>>;
-    /// Writes all rows or none. Returns `false` if there was a change since `seen`.
-    async fn write_rows(&self, seen: &Directory, rows: Vec<Row>) -> Result<bool>;
+    /// Writes all rows or none. Returns `false` if there was a change since `seen`. The rows in
+    /// `former` are left out while older coordinators or gateways run.
+    async fn write_rows(&self, seen: &Directory, rows: Vec<Row>, former: Vec<Row>) -> Result<bool>;
+    /// Returns the wall clock, in milliseconds.
+    fn now_ms(&self) -> u64;
     /// Returns random bytes, for a secret or an id.
     fn draw(&self) -> [u8; 32];
 
@@ -93,7 +99,8 @@ pub async fn require_level(store: &dyn Identities, level: u32) -> Result<()> {
     change(store, |_| Ok((vec![row.clone()], ()))).await
 }
 
-/// Commits the rows that `plan` returns for the newest directory. Returns its other result.
+/// Commits the rows that `plan` returns for the newest directory, and records the names that they
+/// give up. Returns its other result.
 pub async fn change<T>(
     store: &dyn Identities,
     plan: impl Fn(&Directory) -> Result<(Vec<Row>, T)>,
@@ -102,7 +109,8 @@ pub async fn change<T>(
         let directory = store.fresh_directory().await?;
         let (rows, result) = plan(&directory)?;
         directory.check_room(&rows)?;
-        if rows.is_empty() || store.write_rows(&directory, rows).await? {
+        let former = directory.former_names(&rows, store.now_ms())?;
+        if rows.is_empty() || store.write_rows(&directory, rows, former).await? {
             return Ok(result);
         }
     }

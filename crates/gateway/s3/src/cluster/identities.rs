@@ -6,14 +6,15 @@ use std::time::Duration;
 
 use api::{MetaError, Metadata, Query};
 use async_trait::async_trait;
+use domain::config::MAX_CHANGED_ROWS;
 use domain::keys_version::KeysVersion;
-use domain::level::IDENTITY_LEVEL;
+use domain::level::{BOUND_LEVEL, IDENTITY_LEVEL};
 use domain::view::ClusterView;
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
-use super::{Cluster, refused};
-use crate::iam::rows::Row;
+use super::{Cluster, attributes, refused};
+use crate::iam::rows::{self, Row};
 use crate::iam::{AccessKey, Directory, Identities};
 use crate::wire::error::{Code, Result, S3Error};
 
@@ -29,12 +30,17 @@ const POLL_EVERY: Duration = Duration::from_secs(30);
 /// The longest wait of a request for the directory. An election takes less.
 const READ_WITHIN: Duration = Duration::from_secs(10);
 
+/// The least time between two searches for former names that are no longer needed.
+const FORGET_EVERY_MS: u64 = 3600 * 1000;
+
 /// A gateway's copy of the directory.
 pub(super) struct Followed {
     meta: Arc<dyn Metadata>,
     directory: RwLock<Arc<Directory>>,
     /// The number of reads that have begun.
     begun: AtomicU64,
+    /// Wall clock at the last search for unused former names, in milliseconds.
+    searched_ms: AtomicU64,
     /// Held during each read and write, so that no older copy replaces a newer one. It has the
     /// number of the last read that has succeeded.
     turn: tokio::sync::Mutex<u64>,
@@ -50,6 +56,7 @@ impl Followed {
             meta,
             directory: RwLock::default(),
             begun: AtomicU64::new(0),
+            searched_ms: AtomicU64::new(0),
             turn: tokio::sync::Mutex::new(0),
         });
         let weak = Arc::downgrade(&followed);
@@ -119,6 +126,50 @@ impl Cluster {
         self.objects.confirm_keys().await.map_err(refused)
     }
 
+    /// Removes the former names that no session and no policy needs, at most once an hour. Only
+    /// requests for IAM add many, so they call this.
+    pub(crate) async fn forget_unused_names(&self) {
+        let now_ms = self.clock.wall_ms();
+        let is_due = |last: u64| (last.abs_diff(now_ms) >= FORGET_EVERY_MS).then_some(now_ms);
+        let searched_ms = &self.directory.searched_ms;
+        if searched_ms
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, is_due)
+            .is_ok()
+            && let Err(error) = self.remove_unused_names(now_ms).await
+        {
+            tracing::warn!(error = %error.message, "failed to remove former names, will retry");
+        }
+    }
+
+    async fn remove_unused_names(&self, now_ms: u64) -> Result<()> {
+        let directory = self.fresh_directory().await?;
+        let mut unused = directory.unused_names(now_ms);
+        let mut page = Vec::new();
+        while !unused.is_empty() {
+            page = self.buckets_after(page.last()).await?;
+            if page.is_empty() {
+                break;
+            }
+            for found in &page {
+                if let Some(policy) = attributes::bucket(found)?.policy {
+                    directory.keep_names_of(&policy, &mut unused);
+                }
+            }
+        }
+
+        // A policy that is written meanwhile needs no old record, unless it needed it before.
+        for paths in Vec::from_iter(unused).chunks(MAX_CHANGED_ROWS) {
+            crate::iam::change(self, |directory| {
+                // A row can have been replaced by a new record since the search.
+                let unused = directory.unused_names(now_ms);
+                let paths = paths.iter().filter(|it| unused.contains(*it));
+                Ok((paths.cloned().map(rows::removal).collect(), ()))
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
     /// Returns the newest directory, and brings the access keys to its version.
     async fn refresh_keys(&self) -> Result<Arc<Directory>> {
         let directory = self.directory.refresh().await.map_err(failed)?;
@@ -147,6 +198,14 @@ impl Identities for Cluster {
         Some(key.user.clone())
     }
 
+    fn enabled_accounts(&self) -> Vec<String> {
+        self.keys
+            .current()
+            .iter()
+            .map(|key| key.user.clone())
+            .collect()
+    }
+
     async fn until_keys_change(&self) {
         let mut keys = self.keys.subscribe();
         // If there is no news, the key does not exist.
@@ -173,27 +232,41 @@ impl Identities for Cluster {
         }
     }
 
-    async fn write_rows(&self, seen: &Directory, rows: Vec<Row>) -> Result<bool> {
-        // An older leader would store a removal as an empty document.
-        let is_known = self.query(Query::cluster()).await?.level >= IDENTITY_LEVEL;
+    async fn write_rows(&self, seen: &Directory, rows: Vec<Row>, former: Vec<Row>) -> Result<bool> {
+        // An older leader would store a removal as an empty document, and keep no gateway out.
+        let level = self.query(Query::cluster()).await?.level;
+        let is_known = level >= IDENTITY_LEVEL && rows.iter().all(|it| rows::level(&it.0) <= level);
         let Some((generation, revision)) = seen.version.filter(|_| is_known) else {
-            let message = "Users and temporary credentials need newer coordinators: upgrade all.";
+            let message = "This needs newer coordinators: upgrade all.";
             return Err(S3Error::new(Code::ServiceUnavailable, message));
         };
         let followed = &self.directory;
         let _turn = followed.turn.lock().await;
-        // This is not repeated: a second attempt could not tell its own first one from a conflict.
-        let is_written = followed.current().version == seen.version
-            && followed
-                .meta
-                .set_config(revision, rows.clone())
-                .await
-                .map_err(failed)?;
-        if is_written {
-            let next = Arc::new(seen.with((generation, revision + 1), rows));
-            *followed.directory.write() = next;
+        if followed.current().version != seen.version {
+            return Ok(false);
         }
-        Ok(is_written)
+
+        // This is not repeated: a second attempt could not tell its own first one from a conflict.
+        let write = async |rows: Vec<Row>| {
+            let is_written = followed.meta.set_config(revision, rows.clone()).await?;
+            if is_written {
+                let next = Arc::new(seen.with((generation, revision + 1), rows));
+                *followed.directory.write() = next;
+            }
+            Ok(is_written)
+        };
+        if !former.is_empty() && level >= BOUND_LEVEL {
+            match write([rows.clone(), former].concat()).await {
+                // A user must be removable while older gateways run.
+                Err(MetaError::Outdated { .. }) => {}
+                result => return result.map_err(failed),
+            }
+        }
+        write(rows).await.map_err(failed)
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.clock.wall_ms()
     }
 
     fn draw(&self) -> [u8; 32] {

@@ -11,7 +11,7 @@
 //!
 //! The token names identities, and contains no rights. Each request looks up the present policies.
 //! So the credentials end with their user, their role, their provider, or the key that has
-//! requested them.
+//! requested them. They do not return with a new one of the same name: see [`since`].
 //!
 //! An account without an enabled key of its own is suspended, and so are its users and roles.
 
@@ -70,6 +70,13 @@ pub(super) struct Grant {
     /// Its end, in Unix seconds.
     #[serde(rename = "x")]
     pub expires_s: u64,
+    /// The value of [`since`] when it was issued.
+    #[serde(rename = "t", default, skip_serializing_if = "is_zero")]
+    pub since: u64,
+}
+
+fn is_zero(number: &u64) -> bool {
+    *number == 0
 }
 
 /// A permanent key that can be used.
@@ -132,6 +139,14 @@ pub(super) fn issue(
     let seal = seal(token_key, content.as_bytes(), signer.first());
     let encoded = [content.as_bytes(), &seal].map(|it| URL_SAFE_NO_PAD.encode(it));
     Some((secret_of(token_key, &seal), encoded.join(".")))
+}
+
+/// Returns the revision at which the key or the provider of a grant has last ended, or 0.
+pub(super) fn since(directory: &Directory, grant: &Grant) -> u64 {
+    let of_key = grant.signer.as_ref().map(|id| directory.key_since(id));
+    let provider = grant.provider.as_ref();
+    let of_provider = provider.map(|host| directory.provider_since(&grant.account, host));
+    of_key.max(of_provider).unwrap_or(0)
 }
 
 fn permanent<'d>(
@@ -206,7 +221,7 @@ fn verify(
     let account = directory.account(&grant.account);
     let is_known =
         |host| directory.issuers.contains_key(host) && account.providers.contains_key(host);
-    if !grant.provider.as_ref().is_none_or(is_known) {
+    if !grant.provider.as_ref().is_none_or(is_known) || grant.since < since(directory, &grant) {
         return None;
     }
     let member = match &grant.role {
@@ -228,6 +243,7 @@ fn verify(
         None => Caller::Within(Arc::new(Identity {
             account: grant.account,
             member: None,
+            names: Default::default(),
             policies: Vec::new(),
             session,
         })),

@@ -3,28 +3,28 @@
 //! It is immutable, so a request sees one moment. A change makes a new one that shares all
 //! unchanged entities, with their parsed policies.
 
+mod former;
+mod room;
+
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, LazyLock};
 
 use api::sign_on::Issuer;
-use domain::config::{Config, MAX_IDENTITY_BYTES, Value};
+use domain::config::{Config, Value};
+use domain::former::FormerName;
 use serde::de::DeserializeOwned;
 
+use self::former::FormerNames;
+use self::room::{payer, size};
 use super::rows::{self, Entity, Kind, Managed, Provider, Row, StoredTarget, UserKey};
 use super::sessions::Sessions;
+use crate::access::arn::account_number;
 use crate::access::caller::{Identity, Member, NamedPolicy, Session};
 use crate::access::policy::{self, Policy};
 use crate::access::{Caller, MemberKind};
-use crate::wire::error::{Code, Result, S3Error};
 
 /// The account that owns the buckets of the native API.
 pub const ADMIN: &str = domain::usage::NATIVE_OWNER;
-
-/// The most bytes of all rows. Every gateway keeps them, and reads them after a change.
-const MAX_BYTES: usize = 16 << 20;
-
-/// The most bytes of an account other than [`ADMIN`], so that none can fill the table.
-const MAX_ACCOUNT_BYTES: usize = 1 << 20;
 
 /// Names and actions of the policies that every account has.
 #[rustfmt::skip]
@@ -44,6 +44,9 @@ pub struct Directory {
     /// The bytes of the rows, by the account that is charged for them.
     bytes: BTreeMap<String, usize>,
     accounts: HashMap<String, Arc<Account>>,
+    /// The names of the accounts that have former names, by their numbers.
+    numbers: HashMap<String, String>,
+    former: Arc<FormerNames>,
     /// The keys of users by their ids, with their secrets if these can be opened.
     pub(super) keys: HashMap<Arc<str>, Arc<WithSecret<UserKey>>>,
     /// The issuers by their hosts, with the secret of the console's client.
@@ -126,7 +129,7 @@ impl Directory {
         for (path, _) in &rows {
             if let Some(old) = next.rows.remove(&**path) {
                 *next.bytes.entry(payer(path, &old)).or_default() -= size(path, &old);
-                next.forget(path);
+                next.forget(path, &old);
             }
         }
         for (path, value) in rows.into_iter().filter(|it| !it.1.document.is_empty()) {
@@ -142,34 +145,6 @@ impl Directory {
         next
     }
 
-    /// Returns the error if `rows` would exceed a limit.
-    pub fn check_room(&self, rows: &[Row]) -> Result<()> {
-        let mut all: usize = self.bytes.values().sum();
-        for (path, value) in rows.iter().filter(|it| !it.1.document.is_empty()) {
-            let (new, account) = (size(path, value), payer(path, value));
-            let grows = new.saturating_sub(self.rows.get(&**path).map_or(0, |it| size(path, it)));
-            let own = self.bytes.get(&account).unwrap_or(&0) + grows;
-            all += grows;
-            let (what, most) = match account.as_str() {
-                // A revocation or a disabled key adds at most one byte, and must always fit.
-                _ if grows <= 1 => continue,
-                _ if new > MAX_IDENTITY_BYTES => {
-                    ("one user, group, role or policy", MAX_IDENTITY_BYTES)
-                }
-                "" => continue,
-                _ if all > MAX_BYTES => ("all users, keys and policies", MAX_BYTES),
-                name if name != ADMIN && own > MAX_ACCOUNT_BYTES => (
-                    "the users, keys and policies of this account",
-                    MAX_ACCOUNT_BYTES,
-                ),
-                _ => continue,
-            };
-            let message = format!("There is room for {} KiB of {what}.", most >> 10);
-            return Err(S3Error::new(Code::LimitExceeded, message));
-        }
-        Ok(())
-    }
-
     /// Returns whether an account has a user or role with this name.
     pub fn has_member(&self, account: &str, kind: MemberKind, name: &str) -> bool {
         let kind = match kind {
@@ -177,6 +152,28 @@ impl Directory {
             MemberKind::Role => Kind::Role,
         };
         self.account(account).named(kind, name).is_some()
+    }
+
+    /// Returns the names of all accounts that have had identities.
+    pub(super) fn account_names(&self) -> impl Iterator<Item = &String> {
+        self.accounts.keys()
+    }
+
+    /// Returns the paths of all identities of an account, beginning with the keys of its users.
+    pub(super) fn paths_of(&self, account: &str) -> Vec<String> {
+        let keys = self.keys.iter().filter(|(_, key)| key.0.account == account);
+        let keys = keys.map(|(id, _)| rows::path("", "key", id));
+        let is_own = |path: &&Arc<str>| rows::split(path).is_some_and(|it| it.0 == account);
+        let mut own: Vec<_> = self
+            .rows
+            .keys()
+            .filter(is_own)
+            .map(|it| it.to_string())
+            .collect();
+        own.sort();
+        let mut paths: Vec<_> = keys.collect();
+        paths.sort();
+        [paths, own].concat()
     }
 
     pub(super) fn has_row(&self, path: &str) -> bool {
@@ -208,6 +205,7 @@ impl Directory {
         Caller::Within(Arc::new(Identity {
             account: account.into(),
             member: of.member.clone(),
+            names: self.former.history(account, &of.entity),
             policies,
             session,
         }))
@@ -215,6 +213,10 @@ impl Directory {
 
     fn own(&mut self, account: &str) -> &mut Account {
         Arc::make_mut(self.accounts.entry(account.into()).or_default())
+    }
+
+    fn note_number(&mut self, account: &str) {
+        self.numbers.insert(account_number(account), account.into());
     }
 
     /// Adds what a row says. Returns `None` if it cannot be read.
@@ -245,12 +247,17 @@ impl Directory {
             "target" => drop(self.targets.insert(name.into(), (read(value)?, secret))),
             "token" => self.token_key = secret,
             "level" => {}
+            "former" => {
+                let former: FormerName = read(value)?;
+                self.note_number(&former.account);
+                Arc::make_mut(&mut self.former).insert(former);
+            }
             _ => return None,
         }
         Some(())
     }
 
-    fn forget(&mut self, path: &str) {
+    fn forget(&mut self, path: &str, value: &Value) {
         let (account, table, name) = rows::split(path).unwrap_or_default();
         match table {
             "entity" => {
@@ -265,6 +272,11 @@ impl Directory {
             "issuer" => drop(self.issuers.remove(name)),
             "target" => drop(self.targets.remove(name)),
             "token" => self.token_key = None,
+            "former" => {
+                if let Some(former) = read(value) {
+                    Arc::make_mut(&mut self.former).remove(&former);
+                }
+            }
             _ => {}
         }
     }
@@ -318,7 +330,9 @@ impl Parsed {
             inline: inline
                 .map(|(name, text)| named(label(name), text))
                 .collect(),
-            trust: role.map(|it| Policy::stored(policy::Kind::Trust, &it.trust)),
+            trust: role.map(|it| {
+                Policy::stored(policy::Kind::Trust, &it.trust).with_bindings(it.bindings.clone())
+            }),
             entity,
         }
     }
@@ -349,18 +363,4 @@ fn named(label: String, text: &str) -> Arc<NamedPolicy> {
 
 fn read<T: DeserializeOwned>(value: &Value) -> Option<T> {
     serde_json::from_slice(&value.document).ok()
-}
-
-fn size(path: &str, value: &Value) -> usize {
-    path.len() + value.document.len() + value.secret.as_ref().map_or(0, Vec::len)
-}
-
-/// Returns the account whose limit a row counts for. Empty for those of the operator.
-fn payer(path: &str, value: &Value) -> String {
-    match rows::split(path).unwrap_or_default() {
-        (_, "key", _) => read::<UserKey>(value)
-            .map(|it| it.account)
-            .unwrap_or_default(),
-        (account, ..) => account.into(),
-    }
 }

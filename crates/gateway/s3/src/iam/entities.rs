@@ -50,8 +50,10 @@ pub(super) fn create(request: &Request<'_>, kind: Kind, xml: &mut XmlWriter) -> 
         tags::merge(&mut entity.tags, parameters)?;
     }
     if kind == Kind::Role {
+        let trust = trust_in(request, "AssumeRolePolicyDocument", None)?;
         let mut role = RoleSettings {
-            trust: trust_in(parameters, "AssumeRolePolicyDocument")?,
+            trust: trust.text().into(),
+            bindings: trust.bindings().into(),
             description: String::new(),
             max_session_s: DEFAULT_SECONDS,
         };
@@ -128,9 +130,12 @@ pub(super) fn update_role(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
 }
 
 pub(super) fn update_trust(request: &Request<'_>, _: &mut XmlWriter) -> Rows {
+    let old = request.entity(Kind::Role)?.trust.as_ref();
     request.edit(Kind::Role, |entity| {
         if let Some(role) = &mut entity.role {
-            role.trust = trust_in(request.parameters, "PolicyDocument")?;
+            let trust = trust_in(request, "PolicyDocument", old)?;
+            role.trust = trust.text().into();
+            role.bindings = trust.bindings().into();
         }
         Ok(())
     })
@@ -228,9 +233,10 @@ fn users_in<'a>(request: &Request<'a>, group: &'a Entity) -> impl Iterator<Item 
     users.filter(|user| user.entity.groups.contains(&group.id))
 }
 
-fn trust_in(parameters: &Parameters, name: &str) -> Result<String> {
-    let text = parameters.required(name)?;
-    Ok(Policy::of_kind(policy::Kind::Trust, text)?.text().into())
+/// Returns the trust policy in a parameter, which replaces `old`.
+fn trust_in(request: &Request<'_>, name: &str, old: Option<&Policy>) -> Result<Policy> {
+    let text = request.parameters.required(name)?;
+    Ok(Policy::of_kind(policy::Kind::Trust, text)?.bound(old, request.directory))
 }
 
 fn set_role(role: &mut RoleSettings, parameters: &Parameters) -> Result<()> {

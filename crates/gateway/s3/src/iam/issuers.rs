@@ -68,14 +68,17 @@ pub async fn put(
     list(store).await
 }
 
-/// Removes an issuer. Returns the remaining ones.
+/// Removes an issuer, and its provider in the operator's account. Returns the remaining issuers.
 pub async fn remove(store: &dyn Identities, url: &str) -> Result<Vec<Issuer>> {
     let path = rows::path("", "issuer", host_of(url));
     change(store, |directory| {
         if !directory.has_row(&path) {
             return Err(missing("issuer", url));
         }
-        Ok((vec![rows::removal(path.clone())], ()))
+        let provider = rows::path(super::ADMIN, "provider", host_of(url));
+        let paths = [path.clone(), provider].into_iter();
+        let known = paths.filter(|it| directory.has_row(it));
+        Ok((known.map(rows::removal).collect(), ()))
     })
     .await?;
     list(store).await

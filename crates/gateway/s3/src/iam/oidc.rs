@@ -141,6 +141,7 @@ impl Providers {
             return Err(refused("it has no subject"));
         }
         Ok(WebIdentity {
+            since: directory.provider_since(account, host),
             account: account.into(),
             host: host.into(),
             claims,

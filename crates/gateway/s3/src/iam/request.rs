@@ -8,8 +8,7 @@ use super::parameters::{Parameters, shown};
 use super::rows::{self, Entity, Kind, Managed, Provider, Row};
 use super::{Directory, Identities};
 use crate::access::arn::{Arn, account_number, is_account};
-use crate::access::caller::{IdentityDecision, Source};
-use crate::access::{AccessRequest, Caller, MemberKind, Values};
+use crate::access::{AccessRequest, Budget, Caller, MemberKind, Scope, Values, Verdict, authorize};
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::xml::XmlWriter;
 
@@ -53,7 +52,7 @@ pub struct Request<'a> {
     /// Its values for conditions.
     pub values: Values<'a>,
     /// Decides a request as the S3 API would.
-    pub explain: &'a dyn Fn(&AccessRequest<'_>) -> Explanation,
+    pub explain: &'a dyn Fn(&AccessRequest<'_, '_>) -> Explanation,
     /// The wall clock.
     pub now_ms: u64,
 }
@@ -103,7 +102,7 @@ impl<'a> Request<'a> {
     }
 
     /// Returns what the caller's own policies say about an action.
-    pub(super) fn own_right(&self, action: &str, resource: &str) -> IdentityDecision<'a> {
+    pub(super) fn own_right(&self, action: &str, resource: &str) -> Verdict<'a> {
         // A condition must see the policy itself, however the request spells it.
         let values = |key: &str, any_case| match key {
             "iam:policyarn" => {
@@ -112,31 +111,29 @@ impl<'a> Request<'a> {
             }
             _ => (self.values)(key, any_case),
         };
-        self.caller.own_right(&AccessRequest {
-            caller: self.caller,
-            action,
-            resource,
-            grant: None,
-            has_unknown_tags: false,
-            values: &values,
-        })
+        authorize(
+            Scope::Account,
+            &AccessRequest {
+                caller: self.caller,
+                action,
+                resource,
+                grant: None,
+                has_unknown_tags: false,
+                values: &values,
+                budget: &Budget::default(),
+            },
+        )
     }
 
     /// Returns the error unless the caller may do this within its account.
     pub(super) fn authorize(&self, action: &str, resource: &str) -> Result<()> {
         match self.own_right(action, resource) {
-            IdentityDecision::Denied(Source {
-                label,
-                policy,
-                statement,
-            }) => {
-                let message = format!(
-                    "{action} is denied by {} of {label}.",
-                    policy.describe(statement)
-                );
+            Verdict::DeniedBy(source) => {
+                let statement = source.policy.describe(source.statement);
+                let message = format!("{action} is denied by {statement} of {}.", source.label);
                 Err(S3Error::new(Code::AccessDenied, message))
             }
-            right if right.is_given() && self.caller.account().is_some() => Ok(()),
+            right if right.is_allowed() && self.caller.account().is_some() => Ok(()),
             _ => Err(self.denied(action)),
         }
     }

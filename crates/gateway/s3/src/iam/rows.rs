@@ -10,6 +10,7 @@
 //! | `iam//target/NAME` | a [webhook](super::targets) | its bearer token |
 //! | `iam//token/key` | `{}` | the key of session tokens |
 //! | `iam//level/N` | `{}`: see [`require_level`](super::require_level) | |
+//! | `iam//former/…` | a [name that was given up](domain::former) | |
 //!
 //! Keys, tokens and memberships refer to ids. So a name that is used again inherits nothing. A
 //! document with an unknown field is unreadable, because that field might limit a right.
@@ -17,7 +18,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use domain::config::{IDENTITIES, Value};
+use domain::former::Holder;
 use serde::{Deserialize, Serialize};
+
+use crate::access::policy::Binding;
 
 /// A path and its new content. An empty document removes the row.
 pub type Row = (String, Value);
@@ -67,6 +71,9 @@ pub struct Entity {
 pub struct RoleSettings {
     /// The text of its trust policy.
     pub trust: String,
+    /// The holders that the principals in it mean.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub bindings: Vec<Binding>,
     /// A text for people.
     pub description: String,
     /// The longest validity of its credentials, in seconds.
@@ -139,6 +146,15 @@ impl Kind {
         }
     }
 
+    /// Returns its kind in the record of former names. No policy can name a group.
+    pub fn holder(self) -> Option<Holder> {
+        match self {
+            Self::User => Some(Holder::User),
+            Self::Group => None,
+            Self::Role => Some(Holder::Role),
+        }
+    }
+
     /// Returns its name in parameters and elements.
     pub fn title(self) -> &'static str {
         match self {
@@ -159,6 +175,15 @@ pub fn split(path: &str) -> Option<(&str, &str, &str)> {
     let (account, rest) = path.strip_prefix(IDENTITIES)?.split_once('/')?;
     let (table, name) = rest.split_once('/')?;
     Some((account, table, name))
+}
+
+/// Returns the level that only this kind of row needs, or 0.
+pub fn level(path: &str) -> u32 {
+    match split(path) {
+        Some(("", "level", level)) => level.parse().unwrap_or(u32::MAX),
+        Some(("", "former", _)) => domain::level::BOUND_LEVEL,
+        _ => 0,
+    }
 }
 
 /// Returns a row with a document.

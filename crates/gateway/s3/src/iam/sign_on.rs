@@ -87,6 +87,18 @@ impl SignOn for ConsoleSignOn {
         Some(found.ok()?.secret)
     }
 
+    fn sessions_since(&self, id: &str) -> u64 {
+        self.store.directory().key_since(id)
+    }
+
+    async fn refresh_keys(&self) {
+        // If the keys cannot be read, the known ones decide.
+        let read = self.store.fresh_directory();
+        tokio::time::timeout(std::time::Duration::from_secs(1), read)
+            .await
+            .ok();
+    }
+
     fn issuers(&self) -> Vec<String> {
         let directory = self.store.directory();
         let all = directory.issuers.values().map(|(issuer, _)| issuer);

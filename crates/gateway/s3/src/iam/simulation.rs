@@ -8,9 +8,9 @@ use std::net::IpAddr;
 
 use super::parameters::{Parameters, invalid, shown};
 use super::request::{Request, Rows, at_most, members};
-use crate::access::AccessRequest;
 use crate::access::arn::with_account_number;
-use crate::access::policy::{has_value, is_key, s3_action};
+use crate::access::policy::{has_value, is_key, s3_action, without_version};
+use crate::access::{AccessRequest, Budget, Values};
 use crate::wire::error::Result;
 use crate::wire::xml::XmlWriter;
 
@@ -38,11 +38,13 @@ pub(super) fn simulate(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
     let values =
         |key: &str, any_case| match context.iter().find(|it| it.0.eq_ignore_ascii_case(key)) {
             Some((_, values)) => Some(values.iter().map(|it| it.to_string()).collect()),
+            None if key == "s3:requestobjecttagkeys" => tag_keys(&context),
             None => (request.values)(key, any_case),
         };
     let pairs = actions
         .iter()
         .flat_map(|action| resources.iter().map(move |it| (*action, *it)));
+    let budget = Budget::default();
     xml.text("IsTruncated", false);
     members(
         xml,
@@ -57,19 +59,34 @@ pub(super) fn simulate(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
             };
             let target = &with_account_number(target).unwrap_or(target.into());
             let values = |key: &str, any_case| {
-                let listed = || (is_list && key == "s3:prefix").then(|| vec![prefix.to_string()]);
-                values(key, any_case)
-                    .or_else(listed)
-                    .filter(|_| has_value(action, key))
+                let usual = || match key {
+                    "s3:prefix" if is_list => Some(vec![prefix.to_string()]),
+                    "s3:versionid" => without_version(action).map(|_| vec!["null".into()]),
+                    "s3:objectcreationoperation" => Some(vec!["true".into()]),
+                    _ => None,
+                };
+                values(key, any_case).or_else(usual)
             };
-            let (decision, reason) = (request.explain)(&AccessRequest {
-                caller: &caller,
-                action,
-                resource: target,
-                grant: None,
-                has_unknown_tags: false,
-                values: &values,
-            });
+            let explain = |action| {
+                (request.explain)(&AccessRequest {
+                    caller: &caller,
+                    action,
+                    resource: target,
+                    grant: None,
+                    has_unknown_tags: false,
+                    values: &|key, any_case| {
+                        values(key, any_case).filter(|_| has_value(action, key))
+                    },
+                    budget: &budget,
+                })
+            };
+            let (mut decision, mut reason) = explain(action);
+            for other in further_actions(action, &values) {
+                let (of_other, why) = explain(other);
+                if decision == "allowed" && of_other != "allowed" {
+                    (decision, reason) = (of_other, format!("it also needs {other}, and {why}"));
+                }
+            }
             xml.text("EvalActionName", action);
             xml.text("EvalResourceName", resource);
             xml.text("EvalDecision", decision);
@@ -77,6 +94,25 @@ pub(super) fn simulate(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
         },
     );
     Ok(Vec::new())
+}
+
+/// Returns the other actions that a request for an action needs, if it has these values.
+fn further_actions(action: &str, values: Values<'_>) -> Vec<&'static str> {
+    let has = |key| action == "s3:PutObject" && values(key, false).is_some();
+    let acl = values("s3:x-amz-acl", false).unwrap_or_default().concat();
+    let is_public = acl.starts_with("public-") || acl == "authenticated-read";
+    let rules = [
+        (action == "s3:GetObjectAttributes", "s3:GetObject"),
+        (
+            action == "s3:GetObjectVersionAttributes",
+            "s3:GetObjectVersion",
+        ),
+        (has("s3:x-amz-acl") && is_public, "s3:PutObjectAcl"),
+        (has("s3:requestobjecttagkeys"), "s3:PutObjectTagging"),
+        (has("s3:object-lock-mode"), "s3:PutObjectRetention"),
+        (has("s3:object-lock-legal-hold"), "s3:PutObjectLegalHold"),
+    ];
+    rules.into_iter().filter(|it| it.0).map(|it| it.1).collect()
 }
 
 /// Returns the usual spelling of an action. A mistake must not look like a refusal.
@@ -112,4 +148,12 @@ fn context<'a>(parameters: &'a Parameters) -> Result<Vec<(&'a str, Vec<&'a str>)
         Ok((key, values))
     };
     names.zip((1..).map(values)).map(check).collect()
+}
+
+/// Returns the keys of the tags that the context gives to an object, if there are any.
+fn tag_keys(context: &[(&str, Vec<&str>)]) -> Option<Vec<String>> {
+    let pairs = context.iter().filter_map(|(name, _)| name.split_once('/'));
+    let tags = pairs.filter(|(group, _)| group.eq_ignore_ascii_case("s3:RequestObjectTag"));
+    let keys: Vec<String> = tags.map(|(_, key)| key.into()).collect();
+    (!keys.is_empty()).then_some(keys)
 }

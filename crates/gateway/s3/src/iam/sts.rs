@@ -9,9 +9,9 @@ use super::request::{Request, Rows};
 use super::rows::{self, Kind, Row};
 use super::{Directory, Identities};
 use crate::access::arn::{Arn, account_number};
-use crate::access::caller::{IdentityDecision, WebIdentity};
-use crate::access::policy::{self, Decision, Policy, PrincipalMatch, SESSION_CLAIMS};
-use crate::access::{AccessRequest, Caller, Values};
+use crate::access::caller::WebIdentity;
+use crate::access::policy::{self, Policy, SESSION_CLAIMS};
+use crate::access::{AccessRequest, Budget, Caller, Scope, Values, authorize};
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::xml::XmlWriter;
 
@@ -96,13 +96,7 @@ pub(super) fn assume_role(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
         "sts:rolesessionname" => Some(vec![grant.name.clone()]),
         _ => (request.values)(key, any_case),
     };
-    let own = request.own_right(ASSUME, &arn_of(&account, role));
-    let is_allowed = match trust(role, &account, request.caller, ASSUME, &values) {
-        None => false,
-        Some(PrincipalMatch::ByName) => !matches!(own, IdentityDecision::Denied(_)),
-        Some(PrincipalMatch::AsAccount | PrincipalMatch::AsAnybody) => own.is_given(),
-    };
-    if !is_allowed {
+    if trust(role, &account, request.caller, ASSUME, &values).is_none() {
         return Err(request.denied(ASSUME));
     }
     grant.account = account;
@@ -146,26 +140,26 @@ pub(super) fn assume_with_token(request: &Request<'_>, xml: &mut XmlWriter) -> R
     respond(request, xml, grant, Some(role))
 }
 
-/// Returns how the trust policy of a role allows an action to a caller, if it does.
+/// Returns `None` unless a caller may assume a role with this action.
 pub(super) fn trust(
     role: &Parsed,
     account: &str,
     caller: &Caller,
     action: &str,
     values: Values<'_>,
-) -> Option<PrincipalMatch> {
+) -> Option<()> {
     let access = AccessRequest {
         caller,
         action,
-        resource: "",
+        resource: &arn_of(account, role),
         grant: None,
         has_unknown_tags: false,
         values,
+        budget: &Budget::default(),
     };
-    match role.trust.as_ref()?.evaluate(&access, account) {
-        Decision::Allow(_, meant) => Some(meant),
-        Decision::Deny(_) | Decision::ImplicitDeny => None,
-    }
+    let trust = role.trust.as_ref()?;
+    let verdict = authorize(Scope::Role { account, trust }, &access);
+    verdict.is_allowed().then_some(())
 }
 
 /// Returns the beginning of a grant for the holder of an OIDC token.
@@ -202,6 +196,7 @@ pub(super) fn issue(
 ) -> Result<Issued> {
     let id = domain::id::hex(&store.draw()[..8]).to_ascii_uppercase();
     grant.id = format!("{TEMPORARY}{id}");
+    grant.since = credentials::since(directory, grant);
     let mut rows = Vec::new();
     let key = directory.token_key.clone().unwrap_or_else(|| {
         let key = store.draw().to_vec();
@@ -221,7 +216,7 @@ pub(super) fn issue(
 /// Actions about the caller itself add no right, so they need no statement that allows them. But a
 /// user without any policy can do nothing at all.
 fn allow_for_self(request: &Request<'_>, action: &str) -> Result<()> {
-    let is_denied = matches!(request.own_right(action, "*"), IdentityDecision::Denied(_));
+    let is_denied = request.own_right(action, "*").is_denied();
     if is_denied || request.caller.has_no_policies() || request.caller.account().is_none() {
         return Err(request.denied(action));
     }

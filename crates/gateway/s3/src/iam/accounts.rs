@@ -1,0 +1,92 @@
+//! The operator's view of accounts: lists their identities, and removes them.
+
+use std::collections::BTreeSet;
+
+use api::keys::AccountInfo;
+use domain::config::MAX_CHANGED_ROWS;
+use domain::former::Holder;
+
+use super::parameters::{invalid, shown};
+use super::rows::{self, Kind};
+use super::{ADMIN, Directory, Identities, change};
+use crate::wire::error::{Code, Result, S3Error};
+
+/// The most identities that one change removes. Each also needs a row for its former name.
+const BATCH: usize = MAX_CHANGED_ROWS / 2;
+
+/// Returns the accounts that have an enabled key or identities, in the order of their names.
+pub async fn list(store: &dyn Identities) -> Result<Vec<AccountInfo>> {
+    let directory = store.fresh_directory().await?;
+    let mut names = BTreeSet::from_iter(store.enabled_accounts());
+    names.extend(directory.account_names().cloned());
+    let all = names.iter().map(|name| describe(store, &directory, name));
+    let is_empty = |it: &AccountInfo| {
+        let lists = [
+            &it.users,
+            &it.groups,
+            &it.roles,
+            &it.policies,
+            &it.providers,
+        ];
+        lists.iter().all(|it| it.is_empty())
+    };
+    Ok(all.filter(|it| it.is_enabled || !is_empty(it)).collect())
+}
+
+/// Removes all identities of an account without an enabled key, and keeps its name from being used
+/// again. Returns what it had. Can be repeated after a failure.
+pub async fn remove(store: &dyn Identities, name: &str) -> Result<AccountInfo> {
+    if name == ADMIN || !domain::secret::is_key_name(name) {
+        return Err(invalid(format!(
+            "The account {} cannot be removed.",
+            shown(name)
+        )));
+    }
+    let found = describe(store, &*store.fresh_directory().await?, name);
+    let refuse_enabled = || {
+        if !store.is_user(name) {
+            return Ok(());
+        }
+        let message = format!("The account {name} has an enabled key. Remove its keys first.");
+        Err(S3Error::new(Code::DeleteConflict, message))
+    };
+
+    change(store, |directory| {
+        refuse_enabled()?;
+        let record = directory.record(name, Holder::Account, "", "", store.now_ms());
+        Ok((vec![record], ()))
+    })
+    .await?;
+    loop {
+        let is_done = change(store, |directory| {
+            refuse_enabled()?;
+            let paths = directory.paths_of(name);
+            let is_done = paths.len() <= BATCH;
+            Ok((
+                paths.into_iter().take(BATCH).map(rows::removal).collect(),
+                is_done,
+            ))
+        });
+        if is_done.await? {
+            return Ok(found);
+        }
+    }
+}
+
+fn describe(store: &dyn Identities, directory: &Directory, name: &str) -> AccountInfo {
+    let account = directory.account(name);
+    let names = |kind| account.all(kind).map(|it| it.entity.name.clone()).collect();
+    AccountInfo {
+        name: name.into(),
+        is_enabled: store.is_user(name),
+        users: names(Kind::User),
+        groups: names(Kind::Group),
+        roles: names(Kind::Role),
+        policies: account
+            .policies
+            .values()
+            .map(|it| it.managed.name.clone())
+            .collect(),
+        providers: account.providers.keys().cloned().collect(),
+    }
+}

@@ -1,0 +1,256 @@
+//! The record of former names: what it says, what a change adds, and what is no longer needed.
+//!
+//! [`domain::former`] explains the principle.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use domain::former::{FormerName, Holder};
+
+use super::{Directory, read};
+use crate::access::caller::NameHistory;
+use crate::access::policy::{Name, Names, Policy};
+use crate::iam::rows::{self, Entity, Kind, Row};
+use crate::wire::error::{Code, Result, S3Error};
+
+/// The time for which each record stays. No session lasts more than 12 hours.
+const KEPT_MS: u64 = 24 * 3600 * 1000;
+
+/// The most former names of a user or role. Each of its requests looks them up.
+const MAX_RENAMES: usize = 100;
+
+/// The kind, the name, the account, and the revision at which the holder gave the name up. The id
+/// of a key is unique in the store, so the account comes after it.
+type Place = (Holder, String, String, u64);
+
+/// All former names.
+#[derive(Clone, Default)]
+pub(super) struct FormerNames {
+    all: BTreeMap<Place, FormerName>,
+    /// The places of each user and role, by its id.
+    by_id: BTreeMap<String, BTreeSet<Place>>,
+}
+
+impl FormerNames {
+    pub fn insert(&mut self, former: FormerName) {
+        if !former.id.is_empty() {
+            let places = self.by_id.entry(former.id.clone()).or_default();
+            places.insert(place(&former));
+        }
+        self.all.insert(place(&former), former);
+    }
+
+    pub fn remove(&mut self, former: &FormerName) {
+        self.all.remove(&place(former));
+        if let Some(places) = self.by_id.get_mut(&former.id) {
+            places.remove(&place(former));
+            if places.is_empty() {
+                self.by_id.remove(&former.id);
+            }
+        }
+    }
+
+    /// Returns the revisions at which a user or role has had its names.
+    pub fn history(&self, account: &str, entity: &Entity) -> NameHistory {
+        let Some(holder) = entity.kind.holder().filter(|_| !self.all.is_empty()) else {
+            return NameHistory::default();
+        };
+        let tenure = |(_, name, _, until): &Place| {
+            let before = self
+                .between(holder, name, account, 0, until.saturating_sub(1))
+                .next_back();
+            (name.clone(), before.map_or(0, |it| it.until)..*until)
+        };
+        let places = self.by_id.get(&entity.id).into_iter().flatten();
+        NameHistory {
+            since: self.since(holder, &entity.name.to_ascii_lowercase(), account),
+            former: places.map(tenure).collect(),
+        }
+    }
+
+    fn since(&self, holder: Holder, name: &str, account: &str) -> u64 {
+        let last = self.between(holder, name, account, 0, u64::MAX).next_back();
+        last.map_or(0, |it| it.until)
+    }
+
+    /// Returns the holders that have given a name up from one revision to another, inclusive.
+    fn between(
+        &self,
+        holder: Holder,
+        name: &str,
+        account: &str,
+        first: u64,
+        last: u64,
+    ) -> impl DoubleEndedIterator<Item = &FormerName> + use<'_> {
+        let place = |until| (holder, name.to_string(), account.to_string(), until);
+        self.all.range(place(first)..=place(last)).map(|(_, it)| it)
+    }
+}
+
+impl Names for Directory {
+    fn since(&self, name: Name<'_>) -> u64 {
+        let last = self.given_up_after(name, 0).into_iter().map(|it| it.until);
+        last.max().unwrap_or(0)
+    }
+
+    fn is_renamed(&self, name: Name<'_>, written_at: u64) -> bool {
+        let holders = self.given_up_after(name, written_at);
+        holders.first().is_some_and(|it| self.is_alive(it))
+    }
+}
+
+impl Directory {
+    /// Returns the revision at which the sessions of an access key have last ended, or 0.
+    pub fn key_since(&self, id: &str) -> u64 {
+        let from = self
+            .former
+            .all
+            .range((Holder::Key, id.into(), String::new(), 0)..);
+        let own = from.take_while(|(place, _)| place.0 == Holder::Key && place.1 == id);
+        own.map(|(place, _)| place.3).max().unwrap_or(0)
+    }
+
+    /// Returns the revision at which a provider or its issuer was last removed, or 0.
+    pub fn provider_since(&self, account: &str, host: &str) -> u64 {
+        let of_issuer = self.former.since(Holder::Issuer, host, "");
+        of_issuer.max(self.former.since(Holder::Provider, host, account))
+    }
+
+    /// Returns the rows that record the names which a change gives up.
+    pub fn former_names(&self, change: &[Row], now_ms: u64) -> Result<Vec<Row>> {
+        let mut records = Vec::new();
+        for (path, value) in change {
+            let (account, table, name) = rows::split(path).unwrap_or_default();
+            let is_removed = value.document.is_empty();
+            let record = |account: &str, holder, name: &str, id: &str| {
+                self.record(account, holder, name, id, now_ms)
+            };
+            match table {
+                "entity" => {
+                    let Some(old) = self.account(account).with_id(name).map(|it| &it.entity) else {
+                        continue;
+                    };
+                    let new: Option<Entity> = read(value);
+                    if new
+                        .as_ref()
+                        .is_some_and(|it| it.revocations != old.revocations)
+                    {
+                        // The sessions of the console belong to a key.
+                        let keys = self.keys.iter().filter(|(_, key)| key.0.user == old.id);
+                        let ids: BTreeSet<_> = keys.map(|(id, _)| id).collect();
+                        records.extend(ids.iter().map(|id| record(account, Holder::Key, id, "")));
+                    }
+                    let is_kept = new.is_some_and(|it| it.name.eq_ignore_ascii_case(&old.name));
+                    if let Some(holder) = old.kind.holder().filter(|_| !is_kept) {
+                        let row = record(account, holder, &old.name.to_ascii_lowercase(), &old.id);
+                        // A removal must always be possible.
+                        if !is_removed {
+                            self.check_rename(old, &row)?;
+                        }
+                        records.push(row);
+                    }
+                }
+                "key" => {
+                    let old = self.keys.get(name);
+                    let ended = old.filter(|old| is_removed || old.1 != value.secret);
+                    records.extend(ended.map(|old| record(&old.0.account, Holder::Key, name, "")));
+                }
+                "provider" if is_removed => {
+                    records.push(record(account, Holder::Provider, name, ""))
+                }
+                "issuer" if is_removed => records.push(record("", Holder::Issuer, name, "")),
+                _ => {}
+            }
+        }
+        Ok(records)
+    }
+
+    /// Returns the row that records a name which is given up in the next revision.
+    pub(in crate::iam) fn record(
+        &self,
+        account: &str,
+        holder: Holder,
+        name: &str,
+        id: &str,
+        at_ms: u64,
+    ) -> Row {
+        let former = FormerName {
+            account: account.into(),
+            holder,
+            name: name.into(),
+            id: id.into(),
+            until: self.version.map_or(0, |(_, revision)| revision) + 1,
+            at_ms,
+        };
+        rows::row(former.path(), &former, None)
+    }
+
+    /// Returns the paths of the records that no session and no trust policy needs.
+    pub fn unused_names(&self, now_ms: u64) -> BTreeSet<String> {
+        let is_old = |it: &&FormerName| it.holder != Holder::Account && it.at_ms + KEPT_MS < now_ms;
+        let old = self.former.all.values().filter(is_old);
+        let mut unused: BTreeSet<_> = old.map(FormerName::path).collect();
+        if !unused.is_empty() {
+            let roles = self.accounts.values().flat_map(|it| it.all(Kind::Role));
+            for policy in roles.filter_map(|it| it.trust.as_ref()) {
+                self.keep_names_of(policy, &mut unused);
+            }
+        }
+        unused
+    }
+
+    /// Takes the records out of `unused` on which the meaning of a policy depends.
+    pub fn keep_names_of(&self, policy: &Policy, unused: &mut BTreeSet<String>) {
+        for (name, written_at) in policy.bound_names() {
+            // The first one ends an `Allow`, and a `Deny` follows those that were renamed.
+            let holders = self
+                .given_up_after(name, written_at)
+                .into_iter()
+                .enumerate();
+            for (_, former) in holders.filter(|(nth, it)| *nth == 0 || self.is_alive(it)) {
+                unused.remove(&former.path());
+            }
+        }
+    }
+
+    /// Returns the holders that have given a name up after a revision, in this order.
+    fn given_up_after(&self, name: Name<'_>, revision: u64) -> Vec<&FormerName> {
+        let account = self.numbers.get(name.account).map_or(name.account, |it| it);
+        let after = |holder, name: &str, account| {
+            self.former
+                .between(holder, name, account, revision.saturating_add(1), u64::MAX)
+        };
+        if name.holder != Holder::Provider {
+            return after(name.holder, &name.name.to_ascii_lowercase(), account).collect();
+        }
+        // Only the last removal is recorded, so the later one of the two must stay.
+        let both =
+            after(Holder::Provider, name.name, account).chain(after(Holder::Issuer, name.name, ""));
+        Vec::from_iter(both.max_by_key(|it| it.until))
+    }
+
+    fn is_alive(&self, former: &FormerName) -> bool {
+        self.account(&former.account).with_id(&former.id).is_some()
+    }
+
+    fn check_rename(&self, entity: &Entity, record: &Row) -> Result<()> {
+        if self
+            .former
+            .by_id
+            .get(&entity.id)
+            .is_some_and(|it| it.len() >= MAX_RENAMES)
+        {
+            let message = format!("The limit is {MAX_RENAMES} new names in a day.");
+            return Err(S3Error::new(Code::LimitExceeded, message));
+        }
+        self.check_room(std::slice::from_ref(record))
+    }
+}
+
+fn place(former: &FormerName) -> Place {
+    (
+        former.holder,
+        former.name.clone(),
+        former.account.clone(),
+        former.until,
+    )
+}

@@ -1,0 +1,111 @@
+//! Divides the room for identities among the accounts.
+//!
+//! Every gateway keeps all rows, and reads them after a change. So their size has a limit. An
+//! account gets more while it has less than is free, like the cursors of feeds: each one that takes
+//! all it can leaves as much for the others. The account `admin` has a reserve beyond the limit.
+
+use domain::config::{MAX_ALL_ROWS, MAX_IDENTITY_BYTES, Value};
+use domain::former::FormerName;
+
+use super::{ADMIN, Directory, read};
+use crate::iam::rows::{self, Row, UserKey};
+use crate::wire::error::{Code, Result, S3Error};
+
+/// The most bytes of all rows.
+const MAX_BYTES: usize = 16 << 20;
+
+/// The most bytes of an account other than [`ADMIN`].
+const MAX_ACCOUNT_BYTES: usize = 1 << 20;
+
+/// The further bytes that only [`ADMIN`] can use.
+const RESERVED_BYTES: usize = 4 << 20;
+
+/// The rows that only [`ADMIN`] can use.
+const RESERVED_ROWS: usize = MAX_ALL_ROWS / 8;
+
+impl Directory {
+    /// Returns the error if `rows` would exceed a limit.
+    pub fn check_room(&self, rows: &[Row]) -> Result<()> {
+        let mut all: usize = self.bytes.values().sum();
+        for (path, value) in rows.iter().filter(|it| !it.1.document.is_empty()) {
+            let (new, account) = (size(path, value), payer(path, value));
+            let old = self.rows.get(&**path);
+            let grows = new.saturating_sub(old.map_or(0, |it| size(path, it)));
+            let own = self.bytes.get(&account).unwrap_or(&0) + grows;
+            all += grows;
+            let has_no_row = old.is_none() && self.rows.len() >= MAX_ALL_ROWS - RESERVED_ROWS;
+            let of_account = "the users, keys and policies of this account";
+            let (what, most) = match account.as_str() {
+                // A revocation or a disabled key adds at most one byte, and must always fit.
+                _ if grows <= 1 => continue,
+                _ if new > MAX_IDENTITY_BYTES => {
+                    ("one user, group, role or policy", MAX_IDENTITY_BYTES)
+                }
+                "" => continue,
+                ADMIN if own > MAX_BYTES || all > MAX_BYTES + RESERVED_BYTES => {
+                    ("all users, keys and policies", MAX_BYTES)
+                }
+                ADMIN => continue,
+                _ if own > MAX_ACCOUNT_BYTES => (of_account, MAX_ACCOUNT_BYTES),
+                _ if own > MAX_BYTES.saturating_sub(all) || has_no_row => (of_account, own - grows),
+                _ => continue,
+            };
+            let message = format!("There is room for {} KiB of {what}.", most >> 10);
+            return Err(S3Error::new(Code::LimitExceeded, message));
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn size(path: &str, value: &Value) -> usize {
+    path.len() + value.document.len() + value.secret.as_ref().map_or(0, Vec::len)
+}
+
+/// Returns the account whose limit a row counts for. Empty for those of the operator.
+pub(super) fn payer(path: &str, value: &Value) -> String {
+    let account = match rows::split(path).unwrap_or_default() {
+        (_, "key", _) => read::<UserKey>(value).map(|it| it.account),
+        // A full account must be removable.
+        (_, "former", rest) if rest.ends_with("/account/") => None,
+        (_, "former", _) => read::<FormerName>(value).map(|it| it.account),
+        (account, ..) => Some(account.into()),
+    };
+    account.unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Adds policies of 16 KiB to an account until one is refused. Returns their number.
+    fn fill(directory: &mut Directory, account: &str) -> usize {
+        let policy = rows::Managed {
+            description: "a".repeat(16 << 10),
+            ..rows::Managed::default()
+        };
+        let row = |nth: usize| {
+            rows::row(
+                rows::path(account, "policy", &nth.to_string()),
+                &policy,
+                None,
+            )
+        };
+        let mut count = 0;
+        while directory.check_room(&[row(count)]).is_ok() {
+            *directory = directory.with((0, 0), vec![row(count)]);
+            count += 1;
+        }
+        count
+    }
+
+    #[test]
+    fn full_accounts_leave_room_for_others_and_for_the_operator() {
+        let mut directory = Directory::default();
+        let counts: Vec<_> = (0..18)
+            .map(|nth| fill(&mut directory, &format!("a{nth}")))
+            .collect();
+        assert_eq!(counts[0], 63);
+        assert!(counts[17] > 0, "{counts:?}");
+        assert!(fill(&mut directory, ADMIN) > 250);
+    }
+}

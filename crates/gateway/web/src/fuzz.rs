@@ -11,7 +11,7 @@ use crate::session::{Kind, Subject, verify};
 fn only_issued_sessions_are_accepted() {
     #[rustfmt::skip]
     let words = ["kvfs-session", "kvfs-link", ".", "admin", "key", "role", "43200", "+", "0", "18446744073709551616"];
-    let secret = |_: &Subject| Some(b"secret".to_vec());
+    let secret = |_: &Subject| Some(b"secret"[..].into());
     fuzz_target!(|input: &[u8]| {
         let (choice, input) = input.split_first().unwrap_or((&0, &[]));
         let text = String::from_utf8_lossy(&spell(input, &words)).into_owned();
@@ -29,10 +29,13 @@ fn only_issued_sessions_are_accepted() {
             (Kind::Link, Kind::Session)
         };
 
-        let issued = subject.issue(kind, b"secret", 0);
+        let issued = subject.issue(kind, &b"secret"[..].into(), 0);
         assert_eq!(verify(&issued, kind, 0, secret), Some(subject));
         assert_eq!(verify(&issued, kind, 12 * 3600, secret), None);
-        assert_eq!(verify(&issued, kind, 0, |_| Some(b"other".to_vec())), None);
+        assert_eq!(
+            verify(&issued, kind, 0, |_| Some(b"other"[..].into())),
+            None
+        );
 
         let edited = edit(&issued.replace('.', "|.|"), input, &words);
         for token in [edited, damage(issued.as_bytes(), input)] {

@@ -1,5 +1,6 @@
 //! Answers the console's own requests, and translates those that carry a session.
 
+mod sign_in;
 mod single_sign_on;
 
 use std::sync::Arc;
@@ -19,11 +20,10 @@ use domain::sigv4::{AccessKey, Unsigned};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
-use subtle::ConstantTimeEq;
 use tokio::sync::watch;
 
 use crate::files;
-use crate::session::{self, Kind, Subject};
+use crate::session::Subject;
 
 /// Signs a person in: POST with `{"token": "…"}`, or with the `id` and `secret` of an access key.
 /// With `"wants_link": true`, returns a link instead of a session. `{"link": "…"}` exchanges it.
@@ -95,7 +95,7 @@ async fn handle(State(server): State<Arc<Server>>, mut request: Request, next: N
         _ if path.starts_with(PAGE) => page(&request).into_response(),
         _ => {
             let is_api = path.starts_with("/v1/");
-            let has_session = match server.translate(&mut request, is_api) {
+            let has_session = match server.translate(&mut request, is_api).await {
                 Ok(has_session) => has_session,
                 Err(refusal) => return refusal.into_response(),
             };
@@ -165,24 +165,6 @@ impl IntoResponse for Refusal {
     }
 }
 
-/// A request to sign in.
-#[derive(Deserialize)]
-struct SignIn {
-    #[serde(flatten)]
-    login: Login,
-    #[serde(default)]
-    wants_link: bool,
-}
-
-/// The credentials of a person.
-#[derive(Deserialize)]
-#[serde(untagged)]
-enum Login {
-    Link { link: String },
-    Admin { token: String },
-    Key { id: String, secret: String },
-}
-
 /// An object to link to.
 #[derive(Deserialize)]
 struct LinkedObject {
@@ -218,63 +200,9 @@ impl Server {
         bucket.is_some_and(|bucket| bucket.ends_with('.'))
     }
 
-    async fn sign_in(&self, request: Request) -> Result<Response, Refusal> {
-        let SignIn { login, wants_link } = read(request, "{\"token\": \"…\"}").await?;
-        let now_s = self.console.clock.wall_ms() / 1000;
-        let (subject, sent, wrong) = match login {
-            // Otherwise, each link could be renewed before it expires.
-            Login::Link { .. } if wants_link => {
-                let why = "a link can only be exchanged for a session: run `kvfs ui` for a new one";
-                return Err(Refusal::new(ErrorCode::Forbidden, why));
-            }
-            Login::Link { link } => {
-                let subject = session::verify(&link, Kind::Link, now_s, |it| self.secret_of(it));
-                // `kvfs ui` makes no links for temporary credentials.
-                let subject = subject.filter(|it| !matches!(it, Subject::Temporary { .. }));
-                let secret = subject.as_ref().and_then(|subject| self.secret_of(subject));
-                let wrong = "the link has expired: run `kvfs ui` again";
-                (subject.unwrap_or(Subject::Admin), secret, wrong)
-            }
-            Login::Admin { .. } if self.console.admin_token.is_none() => {
-                let why = "this gateway has no admin token: set KVFS_ADMIN_TOKEN, or sign in with \
-                           an access key";
-                return Err(Refusal::new(ErrorCode::Forbidden, why));
-            }
-            Login::Admin { token } => {
-                let wrong = "the admin token is wrong";
-                (Subject::Admin, Some(token.into_bytes()), wrong)
-            }
-            Login::Key { id, secret } => {
-                let wrong = "the access key does not exist, or its secret is wrong";
-                (Subject::Key(id), Some(secret.into_bytes()), wrong)
-            }
-        };
-
-        let secret = self.secret_of(&subject).zip(sent);
-        let secret = secret.filter(|(secret, sent)| secret.ct_eq(sent).into());
-        let (secret, _) = secret.ok_or_else(|| Refusal::new(ErrorCode::Unsigned, wrong))?;
-        let is_root = matches!(&subject, Subject::Key(id) if self.is_root_key(id));
-        let (subject, secret) = match self.secret_of(&Subject::Admin).filter(|_| is_root) {
-            Some(token) => (Subject::Admin, token),
-            None => (subject, secret),
-        };
-        let kind = if wants_link {
-            Kind::Link
-        } else {
-            Kind::Session
-        };
-        let token = subject.issue(kind, &secret, now_s);
-        Ok(Json(json!({ "session": token })).into_response())
-    }
-
-    /// If the operator has removed the root key, any account can give its id to a user.
-    fn is_root_key(&self, id: &str) -> bool {
-        let keys = self.console.access_keys.borrow();
-        self.console.root_key.as_deref() == Some(id) && keys.iter().any(|key| key.id == id)
-    }
-
     async fn link(&self, request: Request) -> Result<Response, Refusal> {
-        let (host, subject) = (host(request.headers()), self.subject(request.headers())?);
+        let host = host(request.headers());
+        let subject = self.current_subject(request.headers()).await?;
         let subject = subject.ok_or_else(|| {
             let why = "send the token of a session: `Authorization: Bearer TOKEN`";
             Refusal::new(ErrorCode::Unsigned, why)
@@ -297,8 +225,14 @@ impl Server {
     }
 
     /// Replaces the session of a request by what its receiver checks. Returns whether it had one.
-    fn translate(&self, request: &mut Request, is_api: bool) -> Result<bool, Refusal> {
-        let Some(subject) = self.subject(request.headers())? else {
+    async fn translate(&self, request: &mut Request, is_api: bool) -> Result<bool, Refusal> {
+        // S3 compares its keys with the newest ones itself.
+        let subject = if is_api {
+            self.current_subject(request.headers()).await?
+        } else {
+            self.subject(request.headers())?
+        };
+        let Some(subject) = subject else {
             return Ok(false);
         };
         request.headers_mut().remove(header::AUTHORIZATION);
@@ -316,7 +250,7 @@ impl Server {
         }
 
         let token = self.console.admin_token.as_deref();
-        let token = token.filter(|_| subject == Subject::Admin);
+        let token = token.filter(|_| matches!(subject, Subject::Admin | Subject::Root));
         let token = token.and_then(|token| HeaderValue::try_from(format!("Bearer {token}")).ok());
         let Some(mut token) = token else {
             let why = "only administrators may do this: sign in with the admin token";
@@ -328,41 +262,6 @@ impl Server {
         // The API refuses pages of other sites by this header. They have no session.
         headers.remove(header::ORIGIN);
         Ok(true)
-    }
-
-    /// Returns who has sent a request, or `None` if it has no session.
-    fn subject(&self, headers: &HeaderMap) -> Result<Option<Subject>, Refusal> {
-        let sent = headers.get(header::AUTHORIZATION);
-        let sent = sent.and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
-        let Some(token) = sent.filter(|token| token.starts_with(Kind::Session.prefix())) else {
-            return Ok(None);
-        };
-        let now_s = self.console.clock.wall_ms() / 1000;
-        match session::verify(token, Kind::Session, now_s, |it| self.secret_of(it)) {
-            Some(subject) => Ok(Some(subject)),
-            None => {
-                let why = "the session has ended: sign in again";
-                Err(Refusal::new(ErrorCode::Unsigned, why))
-            }
-        }
-    }
-
-    fn secret_of(&self, subject: &Subject) -> Option<Vec<u8>> {
-        match subject {
-            Subject::Admin => Some(self.console.admin_token.as_ref()?.as_bytes().to_vec()),
-            Subject::Key(id) => {
-                let keys = self.console.access_keys.borrow();
-                let of_account = keys
-                    .iter()
-                    .find(|key| key.id == *id)
-                    .map(|key| key.secret.clone());
-                drop(keys);
-                of_account.or_else(|| self.console.sign_on.as_ref()?.secret_of(id, None))
-            }
-            Subject::Temporary { id, token } => {
-                self.console.sign_on.as_ref()?.secret_of(id, Some(token))
-            }
-        }
     }
 
     /// Signs a request for S3 with an access key of the subject. Returns its path and query.
@@ -379,6 +278,8 @@ impl Server {
                 let key = keys.iter().find(|key| key.user == user);
                 key.map(|key| (key.id.clone(), key.secret.clone()))
             }
+            // Its links end with the root key, like the session.
+            Subject::Root => self.root_key(),
             Subject::Key(id) | Subject::Temporary { id, .. } => {
                 self.secret_of(subject).map(|secret| (id.clone(), secret))
             }
@@ -401,7 +302,7 @@ impl Server {
         // A session token has only characters that a query need not encode.
         let pairs = pairs.chain(match subject {
             Subject::Temporary { token, .. } => Some(format!("X-Amz-Security-Token={token}")),
-            Subject::Admin | Subject::Key(_) => None,
+            Subject::Admin | Subject::Root | Subject::Key(_) => None,
         });
         let headers = request.headers.iter().filter_map(|(name, value)| {
             let name = name.as_str();

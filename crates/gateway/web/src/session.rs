@@ -2,7 +2,8 @@
 //!
 //! A token is signed with the secret that its owner has used to sign in. All gateways know these
 //! secrets, so a session works on each of them, and none has to remember it. If the secret changes
-//! or is removed, its sessions end.
+//! or is removed, its sessions end. They do not come back with the same secret, because a token also
+//! has the revision since which its key counts (see [`domain::former`]), unless that is 0.
 //!
 //! Browsers remember the addresses of all pages. So `kvfs ui` does not print a session, but a
 //! *link*, for which the page gets a session. It is valid for two minutes.
@@ -45,6 +46,8 @@ impl Kind {
 pub(crate) enum Subject {
     /// Somebody with the admin token.
     Admin,
+    /// Somebody with the root key. The page sees an administrator, but the secret differs.
+    Root,
     /// Somebody with the access key of this id.
     Key(String),
     /// A person with temporary credentials, from single sign-on.
@@ -54,7 +57,7 @@ pub(crate) enum Subject {
 impl Subject {
     fn text(&self) -> String {
         match self {
-            Self::Admin => "admin".into(),
+            Self::Admin | Self::Root => "admin".into(),
             Self::Key(id) => format!("key.{id}"),
             Self::Temporary { id, token } => format!("role.{id}.{token}"),
         }
@@ -71,38 +74,70 @@ impl Subject {
         }
     }
 
-    /// Returns a new token. `secret` is that of the subject.
-    pub fn issue(&self, kind: Kind, secret: &[u8], now_s: u64) -> String {
+    /// Returns a new token.
+    pub fn issue(&self, kind: Kind, key: &SigningKey, now_s: u64) -> String {
         let text = format!(
             "{}{}.{}",
             kind.prefix(),
             self.text(),
             now_s + kind.valid_s()
         );
-        format!("{text}.{}", sign(secret, &text))
+        format!("{text}.{}", sign(&key.secret, key.since, &text))
     }
 }
 
-/// Returns the subject of a valid token. `secret_of` returns the secret of a subject, if it still
-/// has one.
+/// Signs the tokens of a subject.
+#[derive(Clone)]
+pub(crate) struct SigningKey {
+    pub secret: Vec<u8>,
+    /// Tokens from before this revision have ended.
+    pub since: u64,
+}
+
+impl From<&[u8]> for SigningKey {
+    fn from(secret: &[u8]) -> Self {
+        Self {
+            secret: secret.into(),
+            since: 0,
+        }
+    }
+}
+
+/// Returns the subject of a valid token. `key_of` returns the key of a subject, if it still has
+/// one.
 pub(crate) fn verify(
     token: &str,
     kind: Kind,
     now_s: u64,
-    secret_of: impl Fn(&Subject) -> Option<Vec<u8>>,
+    key_of: impl Fn(&Subject) -> Option<SigningKey>,
 ) -> Option<Subject> {
     let (text, signature) = token.rsplit_once('.')?;
     // The id of an access key can contain dots.
     let (subject, end) = text.strip_prefix(kind.prefix())?.rsplit_once('.')?;
     let (subject, end) = (Subject::parse(subject)?, end.parse::<u64>().ok()?);
-    let expected = sign(&secret_of(&subject)?, text);
-    let is_valid = bool::from(expected.as_bytes().ct_eq(signature.as_bytes())) && now_s < end;
-    is_valid.then_some(subject)
+    let since = match signature.split_once('_') {
+        Some((since, _)) => since.parse().ok()?,
+        None => 0,
+    };
+
+    let root = (subject == Subject::Admin).then_some(Subject::Root);
+    let has_signed = |subject: &Subject| {
+        key_of(subject).is_some_and(|key| {
+            let expected = sign(&key.secret, since, text);
+            bool::from(expected.as_bytes().ct_eq(signature.as_bytes())) && key.since <= since
+        })
+    };
+    let found = [subject].into_iter().chain(root).find(has_signed);
+    found.filter(|_| now_s < end)
 }
 
 /// Signs the text of a token. No other text that is signed with these secrets begins like it.
-fn sign(secret: &[u8], text: &str) -> String {
-    hex(&hmac(secret, text.as_bytes()))
+fn sign(secret: &[u8], since: u64, text: &str) -> String {
+    if since == 0 {
+        return hex(&hmac(secret, text.as_bytes()));
+    }
+    let message = format!("{text} since {since}");
+    format!("{since}_{}", hex(&hmac(secret, message.as_bytes())))
 }
 
 #[cfg(test)]
@@ -112,14 +147,15 @@ mod tests {
     #[test]
     fn sessions_belong_to_their_subject_and_end() {
         let key = Subject::Key("a.b".into());
-        let issue = |subject: &Subject, secret: &[u8]| subject.issue(Kind::Session, secret, 0);
+        let issue =
+            |subject: &Subject, secret: &[u8]| subject.issue(Kind::Session, &secret.into(), 0);
         let (of_admin, of_key) = (issue(&Subject::Admin, b"one"), issue(&key, b"two"));
-        let link = Subject::Admin.issue(Kind::Link, b"one", 0);
+        let link = Subject::Admin.issue(Kind::Link, &b"one"[..].into(), 0);
         let renamed = link.replace("kvfs-link", "kvfs-session");
         let secrets = |subject: &Subject| match subject {
-            Subject::Admin => Some(b"one".to_vec()),
-            Subject::Key(id) => (id == "a.b").then(|| b"two".to_vec()),
-            Subject::Temporary { .. } => None,
+            Subject::Admin => Some(b"one"[..].into()),
+            Subject::Key(id) => (id == "a.b").then(|| b"two"[..].into()),
+            Subject::Root | Subject::Temporary { .. } => None,
         };
         let forged = of_key.replace("key.a.b", "admin");
         let longer = of_admin.replace("43200", "43201");
@@ -147,10 +183,26 @@ mod tests {
                 "{case}"
             );
         }
-        let changed = verify(&of_admin, Kind::Session, 0, |_| Some(b"new".to_vec()));
+        let changed = verify(&of_admin, Kind::Session, 0, |_| Some(b"new"[..].into()));
         assert_eq!(changed, None);
         let exchanged = verify(&link, Kind::Link, 119, secrets);
         assert_eq!(exchanged, Some(Subject::Admin));
         assert_eq!(verify(&link, Kind::Link, 120, secrets), None);
+    }
+
+    #[test]
+    fn a_session_does_not_return_with_its_secret() {
+        let key = |since| SigningKey {
+            secret: b"one".into(),
+            since,
+        };
+        let subject = Subject::Key("a".into());
+        let is_valid =
+            |token: &str, since| verify(token, Kind::Session, 0, |_| Some(key(since))).is_some();
+        let [first, second] = [0, 7].map(|since| subject.issue(Kind::Session, &key(since), 0));
+        assert!(is_valid(&first, 0) && !is_valid(&first, 7));
+        // The record of revision 7 is removed after a day.
+        assert!(is_valid(&second, 7) && is_valid(&second, 0) && !is_valid(&second, 8));
+        assert!(!is_valid(&second.replace(".7_", ".8_"), 8));
     }
 }

@@ -50,7 +50,7 @@ impl Server {
                         token,
                     }| {
             let subject = Subject::Temporary { id, token };
-            let session = subject.issue(Kind::Session, secret.as_bytes(), now_s);
+            let session = subject.issue(Kind::Session, &secret.as_bytes().into(), now_s);
             json!({ "role": role, "person": person, "session": session })
         };
         let roles: Vec<_> = sessions.into_iter().map(show).collect();

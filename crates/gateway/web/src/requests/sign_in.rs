@@ -1,0 +1,184 @@
+//! Signs a person in, and finds the person behind a session.
+
+use api::ErrorCode;
+use axum::Json;
+use axum::extract::Request;
+use axum::http::{HeaderMap, header};
+use axum::response::{IntoResponse, Response};
+use serde::Deserialize;
+use serde_json::json;
+use subtle::ConstantTimeEq;
+
+use super::{Refusal, Server, read};
+use crate::session::{self, Kind, SigningKey, Subject};
+
+/// A request to sign in.
+#[derive(Deserialize)]
+struct SignIn {
+    #[serde(flatten)]
+    login: Login,
+    #[serde(default)]
+    wants_link: bool,
+}
+
+/// The credentials of a person.
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Login {
+    Link { link: String },
+    Admin { token: String },
+    Key { id: String, secret: String },
+}
+
+impl Server {
+    pub(super) async fn sign_in(&self, request: Request) -> Result<Response, Refusal> {
+        let SignIn { login, wants_link } = read(request, "{\"token\": \"…\"}").await?;
+        let wrong = match login {
+            // Otherwise, each link could be renewed before it expires.
+            Login::Link { .. } if wants_link => {
+                let why = "a link can only be exchanged for a session: run `kvfs ui` for a new one";
+                return Err(Refusal::new(ErrorCode::Forbidden, why));
+            }
+            Login::Admin { .. } if self.console.admin_token.is_none() => {
+                let why = "this gateway has no admin token: set KVFS_ADMIN_TOKEN, or sign in with \
+                           an access key";
+                return Err(Refusal::new(ErrorCode::Forbidden, why));
+            }
+            Login::Link { .. } => "the link has expired: run `kvfs ui` again",
+            Login::Admin { .. } => "the admin token is wrong",
+            Login::Key { .. } => "the access key does not exist, or its secret is wrong",
+        };
+
+        // The admin token does not depend on the keys.
+        if self.subject_of(&login) != Some(Subject::Admin) && !matches!(login, Login::Admin { .. })
+        {
+            self.refresh_keys().await;
+        }
+        let found = self.subject_of(&login);
+        let found = found.and_then(|subject| Some((self.signing_key(&subject)?, subject)));
+        let (key, subject) = found.ok_or_else(|| Refusal::new(ErrorCode::Unsigned, wrong))?;
+        let kind = if wants_link {
+            Kind::Link
+        } else {
+            Kind::Session
+        };
+        let token = subject.issue(kind, &key, self.now_s());
+        Ok(Json(json!({ "session": token })).into_response())
+    }
+
+    /// Returns who has sent a request, or `None` if it has no session.
+    pub(super) fn subject(&self, headers: &HeaderMap) -> Result<Option<Subject>, Refusal> {
+        let sent = headers.get(header::AUTHORIZATION);
+        let sent = sent.and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
+        let Some(token) = sent.filter(|token| token.starts_with(Kind::Session.prefix())) else {
+            return Ok(None);
+        };
+        let found = session::verify(token, Kind::Session, self.now_s(), |it| {
+            self.signing_key(it)
+        });
+        let ended = || Refusal::new(ErrorCode::Unsigned, "the session has ended: sign in again");
+        found.map(Some).ok_or_else(ended)
+    }
+
+    /// Returns the same, and also notices a change of the keys that another gateway has just made.
+    pub(super) async fn current_subject(
+        &self,
+        headers: &HeaderMap,
+    ) -> Result<Option<Subject>, Refusal> {
+        match self.subject(headers)? {
+            subject @ (None | Some(Subject::Admin)) => Ok(subject),
+            Some(_) => {
+                self.refresh_keys().await;
+                self.subject(headers)
+            }
+        }
+    }
+
+    /// Returns the id and the secret of the root key, while it is enabled. If the operator has
+    /// removed it, any account can give its id to a user.
+    pub(super) fn root_key(&self) -> Option<(String, Vec<u8>)> {
+        let id = self.console.root_key.as_ref()?;
+        let keys = self.console.access_keys.borrow();
+        let mut own = keys
+            .iter()
+            .filter(|key| key.user == self.console.admin_user);
+        let key = own.find(|key| key.id == *id)?;
+        Some((id.clone(), key.secret.clone()))
+    }
+
+    /// Returns the secret with which a subject has signed in, if it is still valid.
+    pub(super) fn secret_of(&self, subject: &Subject) -> Option<Vec<u8>> {
+        match subject {
+            Subject::Admin => Some(self.console.admin_token.as_ref()?.as_bytes().to_vec()),
+            Subject::Root => self.root_key().map(|(_, secret)| secret),
+            Subject::Key(id) => {
+                let keys = self.console.access_keys.borrow();
+                let of_account = keys
+                    .iter()
+                    .find(|key| key.id == *id)
+                    .map(|key| key.secret.clone());
+                drop(keys);
+                of_account.or_else(|| self.console.sign_on.as_ref()?.secret_of(id, None))
+            }
+            Subject::Temporary { id, token } => {
+                self.console.sign_on.as_ref()?.secret_of(id, Some(token))
+            }
+        }
+    }
+
+    /// Returns the subject whose credentials these are.
+    fn subject_of(&self, login: &Login) -> Option<Subject> {
+        let (subject, sent) = match login {
+            Login::Link { link } => {
+                let found =
+                    session::verify(link, Kind::Link, self.now_s(), |it| self.signing_key(it));
+                // `kvfs ui` makes no links for temporary credentials.
+                return found.filter(|it| !matches!(it, Subject::Temporary { .. }));
+            }
+            Login::Admin { token } => (Subject::Admin, token),
+            Login::Key { id, secret } if self.is_root_key(id) => (Subject::Root, secret),
+            Login::Key { id, secret } => (Subject::Key(id.clone()), secret),
+        };
+        let is_right = self.secret_of(&subject)?.ct_eq(sent.as_bytes());
+        bool::from(is_right).then_some(subject)
+    }
+
+    fn is_root_key(&self, id: &str) -> bool {
+        self.console.admin_token.is_some() && self.root_key().is_some_and(|(root, _)| root == id)
+    }
+
+    fn signing_key(&self, subject: &Subject) -> Option<SigningKey> {
+        let secret = self.secret_of(subject)?;
+        let since = |id| {
+            let sign_on = self.console.sign_on.as_ref();
+            sign_on.map_or(0, |it| it.sessions_since(id))
+        };
+        Some(match subject {
+            // Earlier releases have signed the sessions of the root key with the token itself.
+            Subject::Admin => [b"admin token\n", &secret[..]].concat()[..].into(),
+            // It acts with the admin token, so it ends with either secret.
+            Subject::Root => {
+                let (id, token) = (self.root_key()?.0, self.console.admin_token.as_ref()?);
+                SigningKey {
+                    secret: [format!("root key {id}\n{token}\n").as_bytes(), &secret].concat(),
+                    since: since(&id),
+                }
+            }
+            Subject::Key(id) => SigningKey {
+                secret,
+                since: since(id),
+            },
+            Subject::Temporary { .. } => secret[..].into(),
+        })
+    }
+
+    async fn refresh_keys(&self) {
+        if let Some(sign_on) = &self.console.sign_on {
+            sign_on.refresh_keys().await;
+        }
+    }
+
+    fn now_s(&self) -> u64 {
+        self.console.clock.wall_ms() / 1000
+    }
+}

@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use api::endpoints::responses::{Failure, Rights};
+use api::endpoints::{ACCOUNTS, PUT_TARGET, REMOVE_ACCOUNT, REMOVE_TARGET, TARGETS};
 use api::endpoints::{CHANGE_NAMED_KEYS, ISSUERS, NAMED_KEYS, PUT_ISSUER, REMOVE_ISSUER, RIGHTS};
-use api::endpoints::{PUT_TARGET, REMOVE_TARGET, TARGETS};
 use api::kms::{NamedKeyInfo, NamedKeys, Root};
 use axum::body::Bytes;
 use axum::extract::{RawQuery, Request, State};
@@ -23,7 +23,7 @@ use objects::encryption::{Keyring, NamedKey};
 use objects::{ObjectError, Objects};
 use s3::cluster::Cluster;
 use s3::iam::oidc::Providers;
-use s3::iam::{issuers, targets};
+use s3::iam::{accounts, issuers, targets};
 use s3::wire::query;
 
 use crate::gateway::traffic::Traffic;
@@ -53,6 +53,8 @@ pub fn add(front: PathRouter, service: Service, token: Option<&Secret>) -> PathR
     let history = service.traffic.router();
     let router = Router::new()
         .route(RIGHTS.route.path, get(rights))
+        .route(ACCOUNTS.route.path, get(list_accounts))
+        .route(REMOVE_ACCOUNT.route.path, delete(remove_account))
         .route(NAMED_KEYS.route.path, get(named_keys))
         .route(CHANGE_NAMED_KEYS.route.path, post(change_named_keys))
         .route(ISSUERS.route.path, get(list_issuers))
@@ -67,6 +69,7 @@ pub fn add(front: PathRouter, service: Service, token: Option<&Secret>) -> PathR
     front
         .with(api::endpoints::TRAFFIC.route.path, router.clone())
         .with(RIGHTS.route.path, router.clone())
+        .with(ACCOUNTS.route.path, router.clone())
         .with(ISSUERS.route.path, router.clone())
         .with(TARGETS.route.path, router.clone())
         .with(NAMED_KEYS.route.path, router)
@@ -87,6 +90,17 @@ async fn rights(State(service): State<Service>, RawQuery(query): RawQuery) -> Re
     match service.store.buckets_naming(&user).await {
         Ok(buckets) => Json(Rights { buckets }).into_response(),
         Err(error) => refusal(error.code.status(), &error.message),
+    }
+}
+
+async fn list_accounts(State(service): State<Service>) -> Response {
+    show(accounts::list(&*service.store).await)
+}
+
+async fn remove_account(State(service): State<Service>, RawQuery(query): RawQuery) -> Response {
+    match parameter(query, "user") {
+        Some(name) => show(accounts::remove(&*service.store, &name).await),
+        None => refusal(StatusCode::BAD_REQUEST, "expected ?user=NAME"),
     }
 }
 

@@ -1,5 +1,6 @@
 //! The commands for users, their rights, and all kinds of keys.
 
+pub(crate) mod account;
 pub(crate) mod iam;
 pub(crate) mod keys;
 pub(crate) mod kms;

@@ -90,6 +90,9 @@ pub enum Command {
     /// Access keys for S3: create, rotate, list, disable, enable, remove, env.
     #[command(subcommand)]
     Keys(identities::keys::Keys),
+    /// Accounts with their users and roles: list, remove.
+    #[command(subcommand)]
+    Account(identities::account::Account),
     /// Keys for server-side encryption: create, rotate, list, disable, enable, rewrap.
     #[command(subcommand)]
     Kms(identities::kms::Kms),
@@ -180,6 +183,7 @@ impl Command {
                 Command::Urlkey(urlkey) => urlkey.run(session).await,
                 Command::Kms(kms) => kms.run(session).await,
                 Command::Keys(keys) => keys.run(session).await,
+                Command::Account(account) => account.run(session).await,
                 Command::User(user) => user.run(session).await,
                 Command::Oidc(oidc) => oidc.run(session).await,
                 Command::Apply(apply) => apply.run(session).await,

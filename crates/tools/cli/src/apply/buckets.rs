@@ -54,6 +54,15 @@ pub(super) async fn apply(
         }
         iam.changes.push(what);
     }
+    // A user may have been created again since the policy was written. Otherwise, the store sees
+    // that this changes nothing.
+    if let Some(policy) = wanted.policy.as_ref().filter(|_| !iam.is_dry_run)
+        && (policy.text.contains("user/") || policy.text.contains("role/"))
+    {
+        let again = settings.set(Change::Policy(Some(policy.text.clone())));
+        let what = || format!("set the policy of the bucket {name}");
+        again.await.with_context(what)?;
+    }
     set_quota(session, iam, name, wanted, exists).await
 }
 

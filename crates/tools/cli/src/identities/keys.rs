@@ -7,7 +7,9 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 use api::AdminError;
 use api::endpoints::requests::{AccessKeySwitch, WhichAccessKey};
-use api::endpoints::{ACCESS_KEYS, PUT_ACCESS_KEY, REMOVE_ACCESS_KEY, SWITCH_ACCESS_KEY};
+use api::endpoints::{
+    ACCESS_KEYS, INHERIT_ACCOUNT, PUT_ACCESS_KEY, REMOVE_ACCESS_KEY, SWITCH_ACCESS_KEY,
+};
 use api::keys::{AccessKeyInfo, NewAccessKey, access_key_id};
 use bootstrap::client_file::{ClientFile, DEFAULT_REGION};
 use bootstrap::{Secret, SystemEntropy, text};
@@ -37,6 +39,9 @@ account read a bucket of another one.")]
         user: String,
         #[command(flatten)]
         existing: Existing,
+        /// Take over the users, roles, buckets and rights of an earlier account with this name.
+        #[arg(long)]
+        inherit: bool,
     },
     /// Create another key for the user of a key, and print its secret. Both work until you remove
     /// the old one.
@@ -57,7 +62,7 @@ account read a bucket of another one.")]
         id: String,
     },
     /// Remove a key for good. The buckets, objects and rights of its user remain, and a later key
-    /// with the same user name gets them.
+    /// with the same user name gets them. `kvfs account remove` prevents that.
     Remove {
         /// The access key id.
         id: String,
@@ -133,12 +138,22 @@ impl Keys {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         match self {
-            Self::Create { user, existing } => create(session, user, existing).await,
+            Self::Create {
+                user,
+                existing,
+                inherit,
+            } => create(session, user, existing, inherit).await,
             Self::Rotate { id } => {
                 let keys = session.admin()?.fetch(&ACCESS_KEYS).await?;
                 let old = keys.into_iter().find(|key| key.id == id);
                 let missing = || AdminError::NotFound(format!("there is no access key {id:?}"));
-                create(session, old.ok_or_else(missing)?.user, Existing::default()).await
+                create(
+                    session,
+                    old.ok_or_else(missing)?.user,
+                    Existing::default(),
+                    false,
+                )
+                .await
             }
             Self::List => {
                 let keys = session.admin()?.fetch(&ACCESS_KEYS).await?;
@@ -152,7 +167,12 @@ impl Keys {
     }
 }
 
-async fn create(session: &mut Session<'_>, user: String, existing: Existing) -> Result<()> {
+async fn create(
+    session: &mut Session<'_>,
+    user: String,
+    existing: Existing,
+    inherits: bool,
+) -> Result<()> {
     let given = existing.key()?.map(|(_, secret)| secret);
     let is_given = given.is_some();
     let drawn = || String::from_utf8(Secret::draw(&SystemEntropy).expose().to_vec());
@@ -176,7 +196,12 @@ async fn create(session: &mut Session<'_>, user: String, existing: Existing) -> 
         );
         return Err(AdminError::Conflict(message).into());
     }
-    let keys = session.admin()?.send(&PUT_ACCESS_KEY, &key).await?;
+    let endpoint = if inherits {
+        &INHERIT_ACCOUNT
+    } else {
+        &PUT_ACCESS_KEY
+    };
+    let keys = session.admin()?.send(endpoint, &key).await?;
     let is_new_user = keys.iter().filter(|it| it.user == key.user).count() == 1;
     if is_new_user {
         users::warn_about_earlier_rights(session, &key.user).await;
@@ -205,7 +230,7 @@ async fn remove(session: &mut Session<'_>, id: &str) -> Result<()> {
     {
         eprintln!(
             "warning: this was the last key of {user}. A later key with this name gets the same \
-             buckets and rights"
+             buckets and rights. `kvfs account remove {user}` prevents that"
         );
     }
     session.show(&json!({ "removed": id, "keys": keys }), |out, _| {

@@ -47,7 +47,8 @@ pub(crate) async fn warn_about_earlier_rights(session: &Session<'_>, user: &str)
     );
 }
 
-async fn buckets_of(session: &Session<'_>, user: &str) -> Result<Vec<String>> {
+/// Returns the buckets that belong to a name, or have it in their policy or ACL.
+pub(crate) async fn buckets_of(session: &Session<'_>, user: &str) -> Result<Vec<String>> {
     let gateway = crate::identities::kms::gateway_admin(session)?;
     let which = WhichUser { user: user.into() };
     Ok(gateway

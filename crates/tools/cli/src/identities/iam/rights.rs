@@ -356,9 +356,13 @@ pub(crate) fn read_policy(path: &Path) -> Result<String> {
     Ok(text)
 }
 
-/// Returns the error if a text is no identity policy.
+/// Returns the error if a text is no identity policy. Warns about parts that have no effect.
 pub(crate) fn check_policy(text: &str) -> Result<()> {
-    Ok(Policy::of_kind(Kind::Identity, text).map(drop)?)
+    let others: Vec<_> = s3::iam::actions::ALL.iter().map(|it| it.right).collect();
+    for warning in Policy::of_kind(Kind::Identity, text)?.warnings(&others) {
+        eprintln!("warning: {}", crate::output::terminal::OneLine(warning));
+    }
+    Ok(())
 }
 
 fn statements_in(policy: &str) -> Vec<Value> {

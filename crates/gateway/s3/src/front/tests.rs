@@ -13,6 +13,7 @@
 //! line. `wait 2` lets two days pass. In place of a user, `ID/SECRET/TOKEN` are temporary
 //! credentials.
 
+mod ended_access;
 mod events;
 mod failover;
 mod identities;
@@ -349,11 +350,11 @@ macro_rules! scripts {
 
 scripts! {
     Run::simulated() =>
-    access buckets changes copies encryption expiry lists objects other_sites responses rights
+    access buckets changes copies effects encryption expiry lists objects other_sites responses rights
     source_marks spellings temporary uploads users versions
 }
 
-scripts! { Run::dated(None) => lifecycle locks }
+scripts! { Run::dated(None) => former_names lifecycle lock_conditions locks }
 
 #[test]
 fn requests_are_audited() {

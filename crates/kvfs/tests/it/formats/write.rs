@@ -27,6 +27,7 @@ pub fn store(to: &Path) {
         requests.extend(write_s3(&store));
         requests.extend(write_encrypted(&store));
         requests.extend(write_identities(&store));
+        requests.extend(write_former_names(&store));
         requests.extend(write_rewritten(&store));
         requests.extend(write_feeds(&store));
         requests.extend(write_safeguards(&store));
@@ -378,6 +379,45 @@ fn write_feeds(store: &Cluster) -> Vec<Request> {
         command("restore past --snapshot before --delete-new"),
         command("get past/deleted restored"),
     ]
+}
+
+/// Writes policies whose users have given up their names, a removed account, and counted markers.
+fn write_former_names(store: &Cluster) -> Vec<Request> {
+    let owner = User::create(store, "former");
+    let iam = |form: &str| owner.send("POST ", &[], &format!("Action={form}"));
+    let add = |name: &str, id: &str| {
+        iam(&format!("CreateUser&UserName={name}"));
+        iam(&format!(
+            "CreateAccessKey&UserName={name}&KvfsAccessKeyId={id}&KvfsSecretAccessKey=of-a-user"
+        ));
+        let key = (id.into(), "of-a-user".into());
+        User { store, key }
+    };
+    let names_ann = r#""Effect":"Allow","Principal":{"AWS":"arn:aws:iam::former:user/ann"}"#;
+    let first = add("ann", "first-ann");
+    iam("UpdateUser&UserName=ann&NewUserName=bea");
+    let second = add("ann", "second-ann");
+    owner.send("PUT former", &[], "");
+    owner.send("PUT former/k", &[], "for the second");
+    let policy = format!(r#"{{"Statement":{{{names_ann},"Action":"*","Resource":"*"}}}}"#);
+    owner.send("PUT former?policy", &[], &policy);
+    let trust = format!(r#"{{"Statement":{{{names_ann},"Action":"sts:AssumeRole"}}}}"#);
+    iam(&format!(
+        "CreateRole&RoleName=r&AssumeRolePolicyDocument={trust}"
+    ));
+    iam("UpdateUser&UserName=ann&NewUserName=cem");
+    let third = add("ann", "third-ann");
+
+    User::create(store, "removed");
+    run(&store.dir, &["account", "remove", "removed"]);
+    run(&store.dir, &["bucket", "quota", "former", "--objects", "5"]);
+    let enabled = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+    owner.send("PUT former?versioning", &[], enabled);
+    owner.send("DELETE former/missing", &[], "");
+
+    let mut requests = Vec::from([first, second, third].map(|it| it.later("GET former/k")));
+    requests.extend([owner.later("GET former?policy"), command("account list")]);
+    requests
 }
 
 /// Writes a history with a limit in bytes, a restore that has encrypted, and a forgotten key.

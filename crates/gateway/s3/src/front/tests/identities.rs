@@ -7,17 +7,16 @@ use crate::access::acl::{Acl, Permission};
 use crate::access::caller::{Identity, Member, NamedPolicy, Session};
 use crate::access::policy::{Kind, Policy};
 use crate::access::{AccessRequest, Caller, MemberKind};
-use crate::front::authorization::allows;
 use crate::iam::actions;
 use crate::store::Bucket;
 use crate::wire::operation::{Operation, examples};
 
-const ADD_ANN: &str = "\
+pub(super) const ADD_ANN: &str = "\
     alice POST / | Action=CreateUser&UserName=ann -> 200
     alice POST / | Action=CreateAccessKey&UserName=ann&KvfsAccessKeyId=ann\
     &KvfsSecretAccessKey=the+secret+of+ann -> 200";
 
-async fn lines(run: &mut Run, script: &str) {
+pub(super) async fn lines(run: &mut Run, script: &str) {
     for line in script.lines() {
         run.line(line.trim()).await;
     }
@@ -360,6 +359,7 @@ impl Case {
         let caller = Caller::Within(Arc::new(Identity {
             account: self.account.into(),
             member: self.kind.map(member),
+            names: Default::default(),
             policies: Vec::from_iter(own.filter(|_| self.kind.is_some()).map(named)),
             session: Some(Session {
                 name: "s".into(),
@@ -375,17 +375,19 @@ impl Case {
         let is_authorized = |(action, resource)| {
             let grant = (action == "s3:GetObject").then_some((&bucket.acl, Permission::Read));
             let values = &|key: &str, _| (key == "aws:referer").then(|| vec!["ann".to_string()]);
-            allows(
-                &bucket,
+            crate::access::authorize(
+                bucket.scope(),
                 &AccessRequest {
                     caller: &caller,
                     action,
                     resource,
                     grant,
                     has_unknown_tags: false,
+                    budget: &Default::default(),
                     values,
                 },
             )
+            .is_allowed()
         };
         pairs.map(is_authorized).collect()
     }

@@ -218,6 +218,30 @@ pub fn sections() -> Vec<Section> {
             |_| run(programs::script("identities.py")),
         )
         .needs(&[Need::Python("boto3")]),
+        Section::test(
+            "ended-access",
+            "each credential against each way to end it, at each route of three servers",
+            |quick| {
+                run(programs::script(if quick {
+                    "ended_access.py"
+                } else {
+                    "ended_access.py long"
+                }))
+            },
+        )
+        .needs(&[Need::Python("boto3"), Need::Python("cryptography")]),
+        Section::test(
+            "user-check",
+            "`kvfs user check` agrees with real requests, for generated policies",
+            |quick| {
+                run(programs::script(if quick {
+                    "user_check.py 10"
+                } else {
+                    "user_check.py 150"
+                }))
+            },
+        )
+        .needs(&[Need::Python("boto3")]),
         Section::long(
             "single-sign-on",
             "a real OIDC provider, the console in Chromium, and tokens for boto3",

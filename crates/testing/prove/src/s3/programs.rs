@@ -31,6 +31,7 @@ const WITH_OWN_STORES: &[&str] = &[
     "container_users.py",
     "container_volumes.py",
     "encryption.py",
+    "ended_access.py",
     "helm.py",
     "identity_speed.py",
     "import_mock.py",
@@ -42,6 +43,7 @@ const WITH_OWN_STORES: &[&str] = &[
     "restores.py",
     "reports.py",
     "three_servers.py",
+    "user_check.py",
     "webhooks.py",
 ];
 

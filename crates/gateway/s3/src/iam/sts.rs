@@ -26,6 +26,16 @@ const MAX_POLICY_BYTES: usize = 4 << 10;
 /// The longest claim that credentials keep, in bytes. OIDC has this limit for `sub`.
 const MAX_CLAIM_BYTES: usize = 255;
 
+/// The dummies for `RoleArn` in MinIO's manual and in its clients begin like this.
+const DUMMY_BEGINNINGS: [&str; 3] = [
+    "arn:xxx:xxx:xxx:",
+    "arn:x:ignored:by:minio",
+    "arn:minio:iam:::role/",
+];
+
+/// The accounts in dummies that must look like an ARN of AWS: those of AWS's examples, and zero.
+const DUMMY_ACCOUNTS: [&str; 3] = ["123456789012", "111122223333", "000000000000"];
+
 const ASSUME: &str = "sts:AssumeRole";
 pub(super) const ASSUME_WITH_TOKEN: &str = "sts:AssumeRoleWithWebIdentity";
 
@@ -67,23 +77,7 @@ pub(super) fn assume_role(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
         account => Some((arn, request.store.account(account)?)),
     });
     let Some((arn, account)) = named else {
-        // Clients for MinIO send no role or a dummy, and get the caller's own rights. A text that
-        // contains a real account or role is no dummy, but a mistake.
-        let text = request.parameters.get("RoleArn").unwrap_or_default();
-        let words = text.split(|it| !is_in_names(it));
-        let last = words.clone().rfind(|it| !it.is_empty()).unwrap_or_default();
-        let is_account = |word: &str| {
-            !["arn", "aws", "iam", "sts", "minio", "role"].contains(&word)
-                && request.store.account(word).is_some()
-        };
-        if request.account().named(Kind::Role, last).is_some()
-            || words.clone().take(8).any(is_account)
-        {
-            let text = shown(text);
-            return Err(invalid(format!(
-                "RoleArn is {text}; expected arn:aws:iam::ACCOUNT:role/NAME."
-            )));
-        }
+        check_dummy(request)?;
         allow_for_self(request, ASSUME)?;
         request.parameters.raw("RoleSessionName");
         return respond(request, xml, grant, None);
@@ -219,6 +213,40 @@ fn allow_for_self(request: &Request<'_>, action: &str) -> Result<()> {
     let is_denied = request.own_right(action, "*").is_denied();
     if is_denied || request.caller.has_no_policies() || request.caller.account().is_none() {
         return Err(request.denied(action));
+    }
+    Ok(())
+}
+
+/// Returns the error unless `RoleArn`, which names no active account, is missing or a dummy.
+///
+/// Clients for MinIO send these, and get the caller's own rights. Any other text may stand for a
+/// narrow role, so it must not give these rights.
+fn check_dummy(request: &Request<'_>) -> Result<()> {
+    let Some(text) = request.parameters.get("RoleArn") else {
+        return Ok(());
+    };
+    let arn = Arn::parse(text);
+    let is_dummy = match arn {
+        // An account can have digits as its name.
+        Some(arn) => {
+            let roles = || request.directory.account(arn.account).all(Kind::Role);
+            DUMMY_ACCOUNTS.contains(&arn.account) && roles().next().is_none()
+        }
+        None => DUMMY_BEGINNINGS.iter().any(|it| text.starts_with(it)),
+    };
+    if arn.is_some() && !is_dummy {
+        return Err(request.denied(ASSUME));
+    }
+
+    // With the name of a real role, it is a mistake.
+    let mut words = text.split(|it| !is_in_names(it));
+    let last = words.rfind(|it| !it.is_empty()).unwrap_or_default();
+    if !is_dummy || request.account().named(Kind::Role, last).is_some() {
+        return Err(invalid(format!(
+            "RoleArn is {}; expected arn:aws:iam::ACCOUNT:role/NAME, or arn:xxx:xxx:xxx:xxxx for \
+             the caller's own rights.",
+            shown(text)
+        )));
     }
     Ok(())
 }

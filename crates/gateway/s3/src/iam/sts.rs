@@ -47,8 +47,8 @@ pub(super) struct Issued {
     pub rows: Vec<Row>,
 }
 
+/// It needs no permission, and a `Deny` does not stop it: an error would name the caller too.
 pub(super) fn caller_identity(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
-    allow_for_self(request, "sts:GetCallerIdentity")?;
     let number = account_number(request.account_name());
     match request
         .caller
@@ -208,7 +208,7 @@ pub(super) fn issue(
 }
 
 /// Actions about the caller itself add no right, so they need no statement that allows them. But a
-/// user without any policy can do nothing at all.
+/// user without any policy gets no credentials.
 fn allow_for_self(request: &Request<'_>, action: &str) -> Result<()> {
     let is_denied = request.own_right(action, "*").is_denied();
     if is_denied || request.caller.has_no_policies() || request.caller.account().is_none() {

@@ -77,6 +77,7 @@ fn a_user_without_policies_is_refused_everything() {
             for user in ["ann", "-"] {
                 let expected = match name {
                     "AssumeRoleWithWebIdentity" => "400 InvalidIdentityToken",
+                    "GetCallerIdentity" if user == "ann" => "200 user/ann<",
                     _ => "403 AccessDenied",
                 };
                 let all =

@@ -10,6 +10,7 @@
 //! **Guarantee:** each gateway applies a change to all requests that are sent after it was
 //! acknowledged (see [`objects::KeyCheck`]).
 
+mod absent;
 pub mod accounts;
 pub mod actions;
 mod attachments;
@@ -21,6 +22,7 @@ mod keys;
 mod managed;
 pub mod oidc;
 pub mod parameters;
+mod profiles;
 mod providers;
 pub mod request;
 pub mod rows;

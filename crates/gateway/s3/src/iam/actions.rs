@@ -2,11 +2,15 @@
 //!
 //! `RevokeUserSessions` and `RevokeRoleSessions` exist only in kvfs.
 
-use super::request::On::{self, Account, Entity, Policy, Provider, Session, Source, UserOrSelf};
+use super::request::On::{
+    self, Account, Entity, Policy, Profile, Provider, Session, Source, UserOrSelf,
+};
 use super::request::{Request, Rows};
 use super::rows::Kind::{Group, Role, User};
 use super::rows::{Row, host_of};
-use super::{attachments, entities, keys, managed, providers, simulation, sts, tagging};
+use super::{
+    absent, attachments, entities, keys, managed, profiles, providers, simulation, sts, tagging,
+};
 use crate::wire::error::Result;
 use crate::wire::xml::XmlWriter;
 
@@ -82,7 +86,6 @@ actions! {
     "iam" ListGroupsForUser Entity(User), entities::list_groups;
     "iam" UpdateRoleDescription Entity(Role), entities::update_role;
     "iam" UpdateAssumeRolePolicy Entity(Role), entities::update_trust;
-    "iam" ListInstanceProfilesForRole Entity(Role), entities::list_instance_profiles;
     "iam" GetAccountSummary Account, entities::summary;
     "iam" SimulatePrincipalPolicy Source, simulation::simulate;
 
@@ -90,6 +93,22 @@ actions! {
     "iam" ListAccessKeys UserOrSelf, keys::list;
     "iam" UpdateAccessKey UserOrSelf, keys::update;
     "iam" DeleteAccessKey UserOrSelf, keys::delete;
+
+    "iam" GetLoginProfile UserOrSelf, absent::login_profile;
+    "iam" DeleteLoginProfile UserOrSelf, absent::login_profile;
+    "iam" ListMFADevices UserOrSelf, |r, xml| absent::list(r, "MFADevices", xml);
+    "iam" ListVirtualMFADevices Account, absent::list_virtual_devices;
+    "iam" ListSSHPublicKeys UserOrSelf, |r, xml| absent::list(r, "SSHPublicKeys", xml);
+    "iam" ListSigningCertificates UserOrSelf, |r, xml| absent::list(r, "Certificates", xml);
+    "iam" ListServiceSpecificCredentials UserOrSelf, absent::list_service_credentials;
+
+    "iam" CreateInstanceProfile Profile, profiles::create;
+    "iam" GetInstanceProfile Profile, profiles::get;
+    "iam" ListInstanceProfiles Account, profiles::list;
+    "iam" ListInstanceProfilesForRole Entity(Role), profiles::list_for_role;
+    "iam" DeleteInstanceProfile Profile, profiles::delete;
+    "iam" AddRoleToInstanceProfile Profile, profiles::add_role;
+    "iam" RemoveRoleFromInstanceProfile Profile, profiles::remove_role;
 
     "iam" CreatePolicy Policy, managed::create;
     "iam" GetPolicy Policy, managed::get;
@@ -119,6 +138,9 @@ actions! {
     "iam" TagPolicy Policy, |r, _| tagging::add(r, Policy);
     "iam" UntagPolicy Policy, |r, _| tagging::remove(r, Policy);
     "iam" ListPolicyTags Policy, |r, xml| tagging::list(r, Policy, xml);
+    "iam" TagInstanceProfile Profile, |r, _| tagging::add(r, Profile);
+    "iam" UntagInstanceProfile Profile, |r, _| tagging::remove(r, Profile);
+    "iam" ListInstanceProfileTags Profile, |r, xml| tagging::list(r, Profile, xml);
     "iam" TagOpenIDConnectProvider Provider, |r, _| tagging::add(r, Provider);
     "iam" UntagOpenIDConnectProvider Provider, |r, _| tagging::remove(r, Provider);
     "iam" ListOpenIDConnectProviderTags Provider, |r, xml| tagging::list(r, Provider, xml);
@@ -166,6 +188,10 @@ impl Action {
             Policy => match request.policy() {
                 Ok((key, found)) => request.arn_of_policy(&key, found),
                 Err(_) => given("PolicyArn").into(),
+            },
+            Profile => match profiles::named(request) {
+                Ok(found) => profiles::arn(request, found),
+                Err(_) => new("instance-profile", "InstanceProfileName"),
             },
             Provider if creates => request.arn(&format!("oidc-provider/{}", host_of(given("Url")))),
             Provider => match request.provider() {

@@ -68,6 +68,8 @@ pub(super) struct Account {
     by_name: BTreeMap<(Kind, Arc<str>), Arc<Parsed>>,
     /// By the name in lower case.
     pub policies: BTreeMap<String, Arc<ParsedManaged>>,
+    /// By the name in lower case.
+    pub profiles: BTreeMap<String, rows::Profile>,
     /// By their hosts.
     pub providers: BTreeMap<String, Provider>,
 }
@@ -234,6 +236,7 @@ impl Directory {
                 let parsed = Arc::new(ParsedManaged::of(read(value)?));
                 self.own(account).policies.insert(name.into(), parsed);
             }
+            "profile" => drop(self.own(account).profiles.insert(name.into(), read(value)?)),
             "provider" => drop(
                 self.own(account)
                     .providers
@@ -267,6 +270,7 @@ impl Directory {
                 }
             }
             "policy" => drop(self.own(account).policies.remove(name)),
+            "profile" => drop(self.own(account).profiles.remove(name)),
             "provider" => drop(self.own(account).providers.remove(name)),
             "key" => drop(self.keys.remove(name)),
             "issuer" => drop(self.issuers.remove(name)),

@@ -195,12 +195,6 @@ pub(super) fn list_groups(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
     )
 }
 
-/// There are no instance profiles here. OpenTofu asks for them before it deletes a role.
-pub(super) fn list_instance_profiles(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
-    request.entity(Kind::Role)?;
-    write_page(request, xml, "InstanceProfiles", std::iter::empty())
-}
-
 pub(super) fn summary(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
     let account = request.account();
     let numbers = [
@@ -260,7 +254,7 @@ fn write_page<'a>(
     Ok(Vec::new())
 }
 
-fn write(request: &Request<'_>, xml: &mut XmlWriter, entity: &Entity) {
+pub(super) fn write(request: &Request<'_>, xml: &mut XmlWriter, entity: &Entity) {
     let title = entity.kind.title();
     xml.text("Path", &entity.path);
     xml.text(&format!("{title}Name"), &entity.name);

@@ -1,6 +1,7 @@
 //! The request that an action of IAM or STS gets, with the lookups that all actions share.
 
 use domain::id::hex;
+use domain::level::FURTHER_S3_LEVEL;
 use domain::timestamp::rfc3339;
 
 use super::directory::{Account, Parsed};
@@ -24,6 +25,8 @@ pub(super) enum On {
     UserOrSelf,
     /// The managed policy in `PolicyArn`, or the new one in `PolicyName`.
     Policy,
+    /// The instance profile in `InstanceProfileName`.
+    Profile,
     /// The provider in `OpenIDConnectProviderArn`, or the new one in `Url`.
     Provider,
     /// The user or role in `PolicySourceArn`.
@@ -208,6 +211,12 @@ impl<'a> Request<'a> {
     /// Returns the path of a row of the caller's account.
     pub(super) fn path(&self, table: &str, name: &str) -> String {
         rows::path(self.account_name(), table, name)
+    }
+
+    /// Returns the row that keeps gateways below [`FURTHER_S3_LEVEL`] out, unless it is stored.
+    pub(super) fn missing_level_row(&self) -> Option<Row> {
+        let path = rows::path("", "level", &FURTHER_S3_LEVEL.to_string());
+        (!self.directory.has_row(&path)).then(|| rows::row(path, &serde_json::json!({}), None))
     }
 
     pub(super) fn save(&self, entity: &Entity) -> Rows {

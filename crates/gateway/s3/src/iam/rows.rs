@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | `iam/ACCOUNT/entity/ID` | [`Entity`] | |
 //! | `iam/ACCOUNT/policy/NAME` | [`Managed`] | |
+//! | `iam/ACCOUNT/profile/NAME` | [`Profile`] | |
 //! | `iam/ACCOUNT/provider/HOST` | [`Provider`] | |
 //! | `iam//key/ID` | [`UserKey`] | the secret access key |
 //! | `iam//issuer/HOST` | [`Issuer`](api::sign_on::Issuer) | that of the console's client |
@@ -97,6 +98,20 @@ pub struct Managed {
     pub default: u32,
     /// The highest number that was ever used.
     pub last: u32,
+}
+
+/// An instance profile.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[expect(missing_docs, reason = "the other names are those of IAM")]
+pub struct Profile {
+    pub id: String,
+    pub name: String,
+    pub path: String,
+    pub created_ms: u64,
+    pub tags: Tags,
+    /// The id of its role.
+    pub role: Option<String>,
 }
 
 /// An OIDC provider whose tokens an account accepts.

@@ -3,7 +3,7 @@
 use super::request::{On, Request, Rows, members};
 use super::rows::Tags;
 use super::tags::{merge, write_one};
-use super::{managed, providers};
+use super::{managed, profiles, providers};
 use crate::wire::error::Result;
 use crate::wire::xml::XmlWriter;
 
@@ -23,6 +23,7 @@ pub(super) fn list(request: &Request<'_>, on: On, xml: &mut XmlWriter) -> Rows {
     let tags = match on {
         On::Entity(kind) => &request.entity(kind)?.entity.tags,
         On::Policy => &request.policy()?.1.tags,
+        On::Profile => &profiles::named(request)?.tags,
         _ => &request.provider()?.tags,
     };
     let page = request.page(xml, tags.iter().map(|tag| (tag.0.clone(), tag)))?;
@@ -34,6 +35,7 @@ fn edit(request: &Request<'_>, on: On, edit: impl FnOnce(&mut Tags) -> Result<()
     match on {
         On::Entity(kind) => request.edit(kind, |it| edit(&mut it.tags)),
         On::Policy => managed::edit(request, |it| edit(&mut it.tags)),
+        On::Profile => profiles::edit(request, |it| edit(&mut it.tags)),
         _ => providers::edit(request, |it| edit(&mut it.tags)),
     }
 }

@@ -1,4 +1,5 @@
-//! The tags of users, roles, policies and providers. They are labels, and no condition reads them.
+//! The tags of users, roles, policies, instance profiles and providers. They are labels, and no
+//! condition reads them.
 
 use super::parameters::{Parameters, invalid, is_text, shown};
 use super::request::{at_most, members};

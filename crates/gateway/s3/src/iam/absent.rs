@@ -1,0 +1,38 @@
+//! Reads of the credentials that users cannot have here: passwords, MFA devices, SSH keys,
+//! signing certificates, and credentials for other services.
+//!
+//! OpenTofu and Ansible list all of these before they delete a user. The actions that would create
+//! one do not exist.
+
+use super::request::{Request, Rows, missing};
+use crate::wire::xml::XmlWriter;
+
+/// Responds with the empty list `name` of a user.
+pub(super) fn list(request: &Request<'_>, name: &str, xml: &mut XmlWriter) -> Rows {
+    request.user_or_self()?;
+    request.page(xml, std::iter::empty::<(String, ())>())?;
+    xml.element(name, |_| {});
+    Ok(Vec::new())
+}
+
+pub(super) fn list_service_credentials(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
+    // No filter changes an empty list.
+    request.parameters.raw("ServiceName");
+    request.parameters.flag("AllUsers")?;
+    list(request, "ServiceSpecificCredentials", xml)
+}
+
+pub(super) fn list_virtual_devices(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
+    let filters = ["Assigned", "Unassigned", "Any"];
+    request.parameters.choice("AssignmentStatus", &filters)?;
+    request.page(xml, std::iter::empty::<(String, ())>())?;
+    xml.element("VirtualMFADevices", |_| {});
+    Ok(Vec::new())
+}
+
+/// Responds to a read or a removal of a user's password.
+pub(super) fn login_profile(request: &Request<'_>, _: &mut XmlWriter) -> Rows {
+    let user = request.user_or_self()?;
+    let name = user.map_or(request.account_name(), |it| &it.entity.name);
+    Err(missing("login profile of", name))
+}

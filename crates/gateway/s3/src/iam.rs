@@ -18,6 +18,7 @@ pub mod credentials;
 mod directory;
 mod entities;
 pub mod issuers;
+mod jwt;
 mod keys;
 mod managed;
 pub mod oidc;

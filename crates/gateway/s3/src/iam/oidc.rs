@@ -1,8 +1,7 @@
 //! Verifies the tokens of OIDC providers.
 //!
 //! A token is a JWT. It counts if one of its issuer's published keys has signed it, it is for a
-//! client id that the account has registered, and it is valid now. Only RSA, ECDSA and EdDSA are
-//! accepted: with an HMAC, the published key would be the secret.
+//! client id that the account has registered, and it is valid now.
 //!
 //! The keys are fetched when they are first needed, each hour, and for an unknown key id. That
 //! happens at most once a minute, because any client can send a token. While a provider is down,
@@ -18,14 +17,13 @@ use std::time::Duration;
 use api::Clock;
 use api::http_client::HttpClient;
 use bytes::Bytes;
-use jsonwebtoken::jwk::Jwk;
-use jsonwebtoken::{AlgorithmFamily, DecodingKey, Validation};
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
 use super::Directory;
+use super::jwt::{Jwt, PublicKey};
 use super::parameters::shown;
 use super::rows::host_of;
 use crate::access::caller::WebIdentity;
@@ -65,7 +63,7 @@ pub(super) struct Published {
     pub authorization_endpoint: Option<String>,
     pub token_endpoint: Option<String>,
     #[serde(skip)]
-    keys: Vec<(Option<String>, DecodingKey)>,
+    keys: Vec<PublicKey>,
 }
 
 #[derive(Deserialize)]
@@ -93,18 +91,13 @@ impl Providers {
         token: &str,
     ) -> Result<WebIdentity> {
         // Files with tokens often end with a line break.
-        let token = token.trim();
-        let not_signed = |_| refused("it is not a signed JWT");
-        let header = jsonwebtoken::decode_header(token).map_err(not_signed)?;
-        let unverified: Map<String, Value> =
-            jsonwebtoken::dangerous::insecure_decode_claims(token).map_err(not_signed)?;
-        let url = unverified
-            .get("iss")
-            .and_then(Value::as_str)
-            .unwrap_or_default();
+        let token = Jwt::parse(token.trim()).ok_or_else(|| refused("it is not a signed JWT"))?;
+        let url = issuer_of(&token);
         let host = host_of(url);
         let issuer = directory.issuers.get(host).map(|(issuer, _)| issuer);
-        let issuer = issuer.filter(|issuer| is_same_url(&issuer.url, url));
+        // Google leaves out the scheme in some tokens.
+        let has_no_scheme = !url.contains("://");
+        let issuer = issuer.filter(|issuer| has_no_scheme || is_same_url(&issuer.url, url));
         let provider = directory.account(account).providers.get(host);
         let (issuer, provider) = issuer.zip(provider).ok_or_else(|| {
             refused(&format!(
@@ -113,25 +106,14 @@ impl Providers {
             ))
         })?;
 
-        let published = self.published(&issuer.url, header.kid.as_deref()).await;
+        let published = self.published(&issuer.url, token.key_id.as_deref()).await;
         let published = published.map_err(|why| S3Error::new(Code::IDPCommunicationError, why))?;
-        // Times and audiences are checked below, with the gateway's clock.
-        let mut signature_only = Validation::new(header.alg);
-        signature_only.required_spec_claims.clear();
-        signature_only.validate_exp = false;
-        signature_only.validate_aud = false;
-        let mut keys = published.keys.iter();
-        let verified = keys.find_map(|(id, key)| {
-            let fits = header.kid.is_none() || *id == header.kid;
-            let decode = || jsonwebtoken::decode::<Map<String, Value>>(token, key, &signature_only);
-            fits.then(decode)?.ok()
-        });
-        let claims = verified
-            .ok_or_else(|| refused("no key of its issuer has signed it"))?
-            .claims;
-        check_times(&claims, self.clock.wall_ms())?;
+        if !published.keys.iter().any(|key| token.is_signed_by(key)) {
+            return Err(refused("no key of its issuer has signed it"));
+        }
+        check_times(&token.claims, self.clock.wall_ms())?;
 
-        let mut claims = texts_of(claims);
+        let mut claims = texts_of(token.claims.clone());
         let audiences = claims.entry("aud".into()).or_default();
         audiences.retain(|audience| provider.client_ids.contains(audience));
         if audiences.is_empty() {
@@ -162,7 +144,7 @@ impl Providers {
                 published
                     .keys
                     .iter()
-                    .any(|(id, _)| id.as_deref() == Some(wanted))
+                    .any(|key| key.id.as_deref() == Some(wanted))
             };
             age(*at) < MAX_AGE && key_id.is_none_or(has_key)
         });
@@ -204,14 +186,7 @@ impl Providers {
         }
 
         let set: KeySet = self.send_request(url, get(&published.jwks_uri)).await?;
-        let keys = set.keys.into_iter().filter(|key| key["use"] != "enc");
-        let keys = keys.filter_map(|key| {
-            let key: Jwk = serde_json::from_value(key).ok()?;
-            Some((key.common.key_id.clone(), DecodingKey::from_jwk(&key).ok()?))
-        });
-        published.keys = keys
-            .filter(|(_, key)| key.family() != AlgorithmFamily::Hmac)
-            .collect();
+        published.keys = set.keys.into_iter().filter_map(PublicKey::parse).collect();
         if published.keys.is_empty() {
             return Err(format!("{url} publishes no key for RSA, ECDSA or EdDSA"));
         }
@@ -243,6 +218,14 @@ impl Providers {
         let parsed = serde_json::from_slice(response.body());
         parsed.map_err(|error| format!("the response of {url} is invalid: {error}"))
     }
+}
+
+fn issuer_of<'a>(token: &'a Jwt<'_>) -> &'a str {
+    token
+        .claims
+        .get("iss")
+        .and_then(Value::as_str)
+        .unwrap_or_default()
 }
 
 fn check_times(claims: &Map<String, Value>, now_ms: u64) -> Result<()> {

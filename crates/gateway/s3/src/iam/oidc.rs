@@ -62,6 +62,9 @@ pub(super) struct Published {
     jwks_uri: String,
     pub authorization_endpoint: Option<String>,
     pub token_endpoint: Option<String>,
+    /// Usually a list of texts. Any other form must not make the keys unreadable.
+    #[serde(default)]
+    pub token_endpoint_auth_methods_supported: Value,
     #[serde(skip)]
     keys: Vec<PublicKey>,
 }
@@ -199,6 +202,16 @@ impl Providers {
         issuer: &str,
         request: http::Result<http::Request<Bytes>>,
     ) -> std::result::Result<T, String> {
+        let (url, response) = self.send(issuer, request).await?;
+        json_of(&url, &response)
+    }
+
+    /// Returns the URL of a request, and its response.
+    async fn send(
+        &self,
+        issuer: &str,
+        request: http::Result<http::Request<Bytes>>,
+    ) -> std::result::Result<(String, http::Response<Bytes>), String> {
         let request =
             request.map_err(|error| format!("{issuer} has an invalid address: {error}"))?;
         let url = request.uri().to_string();
@@ -210,14 +223,27 @@ impl Providers {
         }
         let response = self.outside.send(request).await;
         let response = response.map_err(|why| format!("no response from {url}: {why}"))?;
-        if !response.status().is_success() {
-            let said: Value = serde_json::from_slice(response.body()).unwrap_or_default();
-            let said = said["error"].as_str().map(shown).unwrap_or_default();
-            return Err(format!("{url} responds with {} {said}", response.status()));
-        }
-        let parsed = serde_json::from_slice(response.body());
-        parsed.map_err(|error| format!("the response of {url} is invalid: {error}"))
+        Ok((url, response))
     }
+}
+
+fn json_of<T: DeserializeOwned>(
+    url: &str,
+    response: &http::Response<Bytes>,
+) -> std::result::Result<T, String> {
+    if !response.status().is_success() {
+        let error: Value = serde_json::from_slice(response.body()).unwrap_or_default();
+        let texts = ["error", "error_description"]
+            .iter()
+            .filter_map(|name| error[name].as_str());
+        let said = texts
+            .map(|it| format!(" {}", shown(it)))
+            .collect::<Vec<_>>()
+            .join(":");
+        return Err(format!("{url} responds with {}{said}", response.status()));
+    }
+    let parsed = serde_json::from_slice(response.body());
+    parsed.map_err(|error| format!("the response of {url} is invalid: {error}"))
 }
 
 fn issuer_of<'a>(token: &'a Jwt<'_>) -> &'a str {

@@ -61,17 +61,32 @@ impl ConsoleSignOn {
         let endpoint = published.token_endpoint.as_deref().unwrap_or_default();
         let mut request = http::Request::post(endpoint);
         request = request.header("content-type", "application/x-www-form-urlencoded");
-        if let Some(secret) = secret {
-            let pair = format!("{}:{}", encode(client_id.as_bytes()), encode(&secret));
-            request = request.header("authorization", format!("Basic {}", STANDARD.encode(pair)));
-        }
-        let form = form(&[
+        request = request.header("accept", "application/json");
+        let mut pairs = vec![
             ("grant_type", "authorization_code"),
             ("code", code),
             ("redirect_uri", &attempt.redirect_uri),
-            ("client_id", &client_id),
             ("code_verifier", &attempt.verifier),
-        ]);
+        ];
+
+        // Some providers refuse a request that names the client in two ways (RFC 6749, 2.3).
+        let methods = published.token_endpoint_auth_methods_supported.as_array();
+        let offers = |method: &str| methods.is_some_and(|all| all.iter().any(|it| it == method));
+        let secret = secret.as_deref().map(String::from_utf8_lossy);
+        match secret.as_deref() {
+            None => pairs.push(("client_id", &client_id)),
+            Some(secret) if offers("client_secret_post") && !offers("client_secret_basic") => {
+                pairs.extend([("client_id", &*client_id), ("client_secret", secret)]);
+            }
+            Some(secret) => {
+                let pair = [&*client_id, secret]
+                    .map(|it| encode(it.as_bytes()))
+                    .join(":");
+                request =
+                    request.header("authorization", format!("Basic {}", STANDARD.encode(pair)));
+            }
+        }
+        let form = form(&pairs);
         let tokens: Tokens = self
             .providers
             .send_request(&issuer.url, request.body(form.into()))

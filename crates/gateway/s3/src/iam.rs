@@ -14,6 +14,7 @@ mod absent;
 pub mod accounts;
 pub mod actions;
 mod attachments;
+pub mod claims;
 pub mod credentials;
 mod directory;
 mod entities;

@@ -5,7 +5,7 @@ use super::parameters::Parameters;
 use super::request::{Request, Rows, at_most, exists, members, missing, write_created};
 use super::rows::{self, Entity, Kind, RoleSettings};
 use super::sts::{DEFAULT_SECONDS, MAX_SECONDS};
-use super::{attachments, keys, tags};
+use super::{attachments, claims, keys, tags};
 use crate::access::policy::{self, Policy};
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::query::encode;
@@ -54,9 +54,11 @@ pub(super) fn create(request: &Request<'_>, kind: Kind, xml: &mut XmlWriter) -> 
         let mut role = RoleSettings {
             trust: trust.text().into(),
             bindings: trust.bindings().into(),
+            sees_all_claims: false,
             description: String::new(),
             max_session_s: DEFAULT_SECONDS,
         };
+        role.sees_all_claims = claims::sees_all(request, &role.trust);
         set_role(&mut role, parameters)?;
         entity.role = Some(role);
     }
@@ -136,6 +138,7 @@ pub(super) fn update_trust(request: &Request<'_>, _: &mut XmlWriter) -> Rows {
             let trust = trust_in(request, "PolicyDocument", old)?;
             role.trust = trust.text().into();
             role.bindings = trust.bindings().into();
+            role.sees_all_claims = claims::sees_all(request, &role.trust);
         }
         Ok(())
     })

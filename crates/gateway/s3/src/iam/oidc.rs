@@ -9,7 +9,7 @@
 //!
 //! Source: OpenID Connect Core 1.0, section 3.1.3.7, and OpenID Connect Discovery 1.0.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,10 +22,10 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
-use super::Directory;
 use super::jwt::{Jwt, PublicKey};
 use super::parameters::shown;
 use super::rows::host_of;
+use super::{Directory, claims};
 use crate::access::caller::WebIdentity;
 use crate::wire::error::{Code, Result, S3Error};
 
@@ -62,6 +62,7 @@ pub(super) struct Published {
     jwks_uri: String,
     pub authorization_endpoint: Option<String>,
     pub token_endpoint: Option<String>,
+    pub userinfo_endpoint: Option<String>,
     /// Usually a list of texts. Any other form must not make the keys unreadable.
     #[serde(default)]
     pub token_endpoint_auth_methods_supported: Value,
@@ -116,12 +117,25 @@ impl Providers {
         }
         check_times(&token.claims, self.clock.wall_ms())?;
 
-        let mut claims = texts_of(token.claims.clone());
-        let audiences = claims.entry("aud".into()).or_default();
-        audiences.retain(|audience| provider.client_ids.contains(audience));
+        // An access token is for other services, and names the client that has requested it.
+        let mut plain = claims::top_level(&token.claims);
+        let clients_in = |name: &str| {
+            let all = plain.get(name).into_iter().flatten().cloned();
+            all.filter(|it| provider.client_ids.contains(it))
+                .collect::<Vec<_>>()
+        };
+        let is_for_client = !clients_in("aud").is_empty();
+        let audiences = clients_in(if is_for_client { "aud" } else { "azp" });
         if audiences.is_empty() {
-            return Err(refused("its audience is no client id of the provider"));
+            let found = plain.get("aud").map(|it| it.join(" ")).unwrap_or_default();
+            let found = shown(&found);
+            return Err(refused(&format!(
+                "its audience {found} is no client id of the provider"
+            )));
         }
+        let mut claims = claims::with_paths(&token.claims);
+        claims.insert("aud".into(), audiences.clone());
+        plain.insert("aud".into(), audiences);
         if claims.get("sub").is_none_or(|it| it.concat().is_empty()) {
             return Err(refused("it has no subject"));
         }
@@ -130,6 +144,7 @@ impl Providers {
             account: account.into(),
             host: host.into(),
             claims,
+            plain_claims: is_for_client.then_some(plain),
         })
     }
 
@@ -266,20 +281,6 @@ fn check_times(claims: &Map<String, Value>, now_ms: u64) -> Result<()> {
         }
         _ => Ok(()),
     }
-}
-
-/// Returns the claims whose values are texts, numbers, truth values, or lists of these.
-fn texts_of(claims: Map<String, Value>) -> BTreeMap<String, Vec<String>> {
-    let text = |value: Value| match value {
-        Value::String(text) => Some(text),
-        Value::Bool(_) | Value::Number(_) => Some(value.to_string()),
-        _ => None,
-    };
-    let all = claims.into_iter().map(|(name, value)| match value {
-        Value::Array(values) => (name, values.into_iter().filter_map(text).collect()),
-        value => (name, Vec::from_iter(text(value))),
-    });
-    all.filter(|(_, values)| !values.is_empty()).collect()
 }
 
 fn is_same_url(one: &str, other: &str) -> bool {

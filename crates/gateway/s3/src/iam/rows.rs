@@ -75,6 +75,9 @@ pub struct RoleSettings {
     /// The holders that the principals in it mean.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub bindings: Vec<Binding>,
+    /// Whether the trust policy sees all [claims](super::claims) of a token.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub sees_all_claims: bool,
     /// A text for people.
     pub description: String,
     /// The longest validity of its credentials, in seconds.

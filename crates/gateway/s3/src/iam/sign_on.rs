@@ -2,8 +2,9 @@
 //!
 //! The page draws a state, a nonce and a verifier, and keeps them in its tab. It sends the person
 //! to the provider, who sends them back with a code. The gateway exchanges the code for an ID
-//! token, and issues temporary credentials for each role that trusts this token. So no gateway has
-//! to remember anything, and there is no cookie.
+//! token, adds the claims from the provider's UserInfo endpoint, and issues temporary credentials
+//! for each role that trusts these claims. So no gateway has to remember anything, and there is no
+//! cookie.
 //!
 //! Only roles of the account `admin` are offered. Any other account could put a role of its own
 //! into each person's list.
@@ -17,12 +18,12 @@ use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
+use super::claims::{self, Claims, Views};
 use super::directory::{ADMIN, WithSecret};
 use super::oidc::Providers;
 use super::rows::{Kind, host_of};
-use super::sts::{self, ASSUME_WITH_TOKEN};
-use super::{Identities, change, credentials};
-use crate::access::{Caller, time_value};
+use super::{Identities, change, credentials, sts};
+use crate::access::time_value;
 use crate::wire::query::encode;
 
 /// The most roles that a person is offered.
@@ -39,6 +40,7 @@ pub struct ConsoleSignOn {
 #[derive(Deserialize)]
 struct Tokens {
     id_token: String,
+    access_token: Option<String>,
 }
 
 impl ConsoleSignOn {
@@ -54,8 +56,8 @@ impl ConsoleSignOn {
         found.ok_or_else(|| "this provider is not set up for the console".into())
     }
 
-    /// Returns the ID token for a code, and the client id that it must be for.
-    async fn exchange(&self, attempt: &Attempt, code: &str) -> Result<(String, String), String> {
+    /// Returns the tokens for a code, and the client id that they must be for.
+    async fn exchange(&self, attempt: &Attempt, code: &str) -> Result<(Tokens, String), String> {
         let ((issuer, secret), client_id) = self.issuer(attempt).await?;
         let published = self.providers.published(&issuer.url, None).await?;
         let endpoint = published.token_endpoint.as_deref().unwrap_or_default();
@@ -91,7 +93,27 @@ impl ConsoleSignOn {
             .providers
             .send_request(&issuer.url, request.body(form.into()))
             .await?;
-        Ok((tokens.id_token, client_id))
+        Ok((tokens, client_id))
+    }
+
+    /// Returns the claims from the UserInfo endpoint, or `None` if the provider has none.
+    async fn user_info(
+        &self,
+        attempt: &Attempt,
+        tokens: &Tokens,
+    ) -> Result<Option<Claims>, String> {
+        let ((issuer, _), _) = self.issuer(attempt).await?;
+        let published = self.providers.published(&issuer.url, None).await?;
+        let (Some(endpoint), Some(token)) = (&published.userinfo_endpoint, &tokens.access_token)
+        else {
+            return Ok(None);
+        };
+        let request = http::Request::get(endpoint)
+            .header("accept", "application/json")
+            .header("authorization", format!("Bearer {token}"));
+        let request = request.body(Default::default());
+        let info = self.providers.send_request(&issuer.url, request).await?;
+        Ok(Some(claims::with_paths(&info)))
     }
 }
 
@@ -155,13 +177,16 @@ impl SignOn for ConsoleSignOn {
     }
 
     async fn finish(&self, attempt: &Attempt, code: &str) -> Result<Vec<RoleSession>, String> {
-        let (token, client_id) = self.exchange(attempt, code).await?;
+        let (tokens, client_id) = self.exchange(attempt, code).await?;
         let verified = self
             .providers
-            .verify(&self.store.directory(), ADMIN, &token)
+            .verify(&self.store.directory(), ADMIN, &tokens.id_token)
             .await;
-        let person = Arc::new(verified.map_err(|it| it.message)?);
-        let has = |name: &str, value| person.claims.get(name).is_some_and(|it| it.contains(value));
+        let mut person = verified.map_err(|it| it.message)?;
+        let has = |name: &str, value| {
+            let values = person.plain_claims.as_ref().and_then(|it| it.get(name));
+            values.is_some_and(|it| it.contains(value))
+        };
         if !has("nonce", &attempt.nonce)
             || !has("aud", &client_id)
             || person.host != host_of(&attempt.issuer)
@@ -169,20 +194,35 @@ impl SignOn for ConsoleSignOn {
             return Err("the provider's token belongs to another attempt to sign in".into());
         }
 
-        let (caller, now_ms) = (
-            Caller::Token(person.clone()),
-            self.providers.clock.wall_ms(),
-        );
+        // Some providers refuse their own access tokens there, and put all claims into the ID token.
+        let mut failure = None;
+        match self.user_info(attempt, &tokens).await {
+            Ok(Some(info)) if info.get("sub") != person.claims.get("sub") => {
+                return Err(
+                    "the provider's UserInfo is about another person than its token".into(),
+                );
+            }
+            Ok(info) => claims::add_user_info(&mut person, info.unwrap_or_default()),
+            Err(why) => {
+                tracing::warn!(why, "failed to read UserInfo, using only the ID token");
+                failure = Some(why);
+            }
+        }
+
+        let views = Views::of(&person);
+        let now_ms = self.providers.clock.wall_ms();
         let sessions = change(&*self.store, |directory| {
             let (mut directory, mut rows, mut sessions) =
                 (directory.clone(), Vec::new(), Vec::new());
             let account = directory.account(ADMIN).clone();
             let values = |key: &str, _| time_value(key, now_ms);
-            let trusts =
-                |role: &&_| sts::trust(role, ADMIN, &caller, ASSUME_WITH_TOKEN, &values).is_some();
-            for role in account.all(Kind::Role).filter(trusts).take(MAX_ROLES) {
+            let trusting = account.all(Kind::Role).filter_map(|role| {
+                let view = views.of_role(role)?;
+                sts::trusts_token(role, view, &values).then_some((role, view))
+            });
+            for (role, view) in trusting.take(MAX_ROLES) {
                 let role = &role.entity;
-                let mut grant = sts::web_grant(&person)?;
+                let mut grant = sts::web_grant(&view.verified)?;
                 grant.role = Some((role.id.clone(), role.revocations));
                 grant.expires_s =
                     now_ms / 1000 + role.role.as_ref().map_or(0, |it| it.max_session_s);
@@ -202,7 +242,15 @@ impl SignOn for ConsoleSignOn {
             }
             Ok((rows, sessions))
         });
-        sessions.await.map_err(|error| error.message.into())
+        let sessions = sessions.await.map_err(|error| error.message)?;
+        if sessions.is_empty()
+            && let Some(cause) = claims::note_refusal(&person).or(failure.as_deref())
+        {
+            return Err(format!(
+                "you have signed in, but no role trusts you: {cause}"
+            ));
+        }
+        Ok(sessions)
     }
 }
 

@@ -2,6 +2,7 @@
 
 use domain::timestamp::rfc3339;
 
+use super::claims::{self, View, Views};
 use super::credentials::{self, Grant, TEMPORARY};
 use super::directory::Parsed;
 use super::parameters::{invalid, is_in_names, shown};
@@ -20,6 +21,9 @@ const MIN_SECONDS: u64 = 15 * 60;
 pub(super) const DEFAULT_SECONDS: u64 = 3600;
 pub(super) const MAX_SECONDS: u64 = 12 * 3600;
 
+/// The longest validity that the holder of a token can ask for: a year, as in MinIO's manual.
+const MAX_ASKED_SECONDS: u64 = 365 * 24 * 3600;
+
 /// The longest session policy, in bytes. Each request carries it in a header.
 const MAX_POLICY_BYTES: usize = 4 << 10;
 
@@ -37,7 +41,7 @@ const DUMMY_BEGINNINGS: [&str; 3] = [
 const DUMMY_ACCOUNTS: [&str; 3] = ["123456789012", "111122223333", "000000000000"];
 
 const ASSUME: &str = "sts:AssumeRole";
-pub(super) const ASSUME_WITH_TOKEN: &str = "sts:AssumeRoleWithWebIdentity";
+const ASSUME_WITH_TOKEN: &str = "sts:AssumeRoleWithWebIdentity";
 
 /// Temporary credentials.
 pub(super) struct Issued {
@@ -97,45 +101,79 @@ pub(super) fn assume_role(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
     respond(request, xml, grant, Some(role))
 }
 
-/// The caller is the holder of a token that was verified for the account in `RoleArn`.
+/// The caller is the holder of a token that was verified for the account in `RoleArn`. Clients for
+/// MinIO name no role, and get the only one that trusts the token.
 pub(super) fn assume_with_token(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
-    let denied = || {
-        let message = "The role does not exist, or its trust policy does not accept this token.";
-        S3Error::new(Code::AccessDenied, message)
-    };
     let Caller::Token(token) = request.caller else {
-        return Err(denied());
+        return Err(request.denied(ASSUME_WITH_TOKEN));
     };
-    let arn = Arn::parse(request.parameters.required("RoleArn")?);
-    let role = arn
-        .and_then(|arn| role_in(request, &token.account, arn))
-        .ok_or_else(denied)?;
-    let mut grant = web_grant(token)?;
-    if request.parameters.get("RoleSessionName").is_some() {
-        grant.name = request.parameters.name("RoleSessionName", 64)?.into();
+    let session_name = match request.parameters.get("RoleSessionName") {
+        Some(_) => Some(request.parameters.name("RoleSessionName", 64)?),
+        None => None,
+    };
+    let roles: Vec<_> = match request.parameters.get("RoleArn") {
+        Some(arn) => {
+            Vec::from_iter(Arn::parse(arn).and_then(|arn| role_in(request, &token.account, arn)))
+        }
+        None => request
+            .directory
+            .account(&token.account)
+            .all(Kind::Role)
+            .collect(),
+    };
+
+    let views = Views::of(token);
+    let mut trusting = Vec::new();
+    for role in roles {
+        let Some(view) = views.of_role(role) else {
+            continue;
+        };
+        let mut grant = web_grant(&view.verified)?;
+        if let Some(name) = session_name {
+            grant.name = name.into();
+        }
+        let values = |key: &str, any_case| match key {
+            "sts:rolesessionname" => Some(vec![grant.name.clone()]),
+            _ => (request.values)(key, any_case),
+        };
+        if trusts_token(role, view, &values) {
+            trusting.push((role, grant));
+        }
     }
-    let values = |key: &str, any_case| match key {
-        "sts:rolesessionname" => Some(vec![grant.name.clone()]),
-        _ => (request.values)(key, any_case),
+    if let [(one, _), (other, _), ..] = &trusting[..] {
+        let [one, other] = [one, other].map(|it| arn_of(&token.account, it));
+        return Err(invalid(format!(
+            "Several roles trust this token, such as {one} and {other}. Name one in RoleArn."
+        )));
+    }
+    let Some((role, grant)) = trusting.pop() else {
+        let message = "The role does not exist, or its trust policy does not accept this token.";
+        let cause = claims::note_refusal(token).unwrap_or_default();
+        return Err(S3Error::new(
+            Code::AccessDenied,
+            format!("{message} {cause}").trim_end().to_string(),
+        ));
     };
-    trust(
-        role,
-        &token.account,
-        request.caller,
-        ASSUME_WITH_TOKEN,
-        &values,
-    )
-    .ok_or_else(denied)?;
 
     xml.text("Provider", &token.host);
+    if let Some(audience) = token.claims.get("aud").and_then(|all| all.first()) {
+        xml.text("Audience", audience);
+    }
     if let Some(subject) = grant.claims.get("sub") {
         xml.text("SubjectFromWebIdentityToken", subject);
     }
     respond(request, xml, grant, Some(role))
 }
 
+/// Returns whether the trust policy of a role accepts its view of a token.
+pub(super) fn trusts_token(role: &Parsed, view: &View, values: Values<'_>) -> bool {
+    let account = &view.verified.account;
+    let mut callers = view.callers.iter();
+    callers.all(|caller| trust(role, account, caller, ASSUME_WITH_TOKEN, values).is_some())
+}
+
 /// Returns `None` unless a caller may assume a role with this action.
-pub(super) fn trust(
+fn trust(
     role: &Parsed,
     account: &str,
     caller: &Caller,
@@ -287,10 +325,16 @@ fn respond(
     let most = role
         .and_then(|it| it.role.as_ref())
         .map_or(MAX_SECONDS, |it| it.max_session_s);
+    // MinIO's clients ask for the remaining time of their token, and read the actual end.
+    let most_asked = if grant.provider.is_some() {
+        MAX_ASKED_SECONDS
+    } else {
+        most
+    };
     let seconds = request
         .parameters
-        .number("DurationSeconds", MIN_SECONDS..=most)?;
-    grant.expires_s = request.now_ms / 1000 + seconds.unwrap_or(DEFAULT_SECONDS);
+        .number("DurationSeconds", MIN_SECONDS..=most_asked)?;
+    grant.expires_s = request.now_ms / 1000 + seconds.unwrap_or(DEFAULT_SECONDS).min(most);
     grant.role = role.map(|it| (it.id.clone(), it.revocations));
     let policy = request.parameters.get("Policy").unwrap_or_default();
     if policy.len() > MAX_POLICY_BYTES {

@@ -90,8 +90,10 @@ pub struct WebIdentity {
     pub host: String,
     /// Trust policies from before this revision are for an earlier provider with this host.
     pub since: u64,
-    /// Its claims. Those of nested objects are left out.
+    /// Its claims. Those of nested objects have their paths as names.
     pub claims: BTreeMap<String, Vec<String>>,
+    /// The claims at its top level. `None` if only its `azp` is a client id.
+    pub plain_claims: Option<BTreeMap<String, Vec<String>>>,
 }
 
 /// An identity policy, and how people find it.

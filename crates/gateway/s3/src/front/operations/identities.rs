@@ -106,7 +106,7 @@ pub(in crate::front) async fn respond_to(
         front.store.forget_unused_names().await;
     }
     let now_ms = front.clock.wall_ms();
-    let text = iam::change(&*front.store, |directory| {
+    let plan = |directory: &iam::Directory| {
         // The permission must come from a directory that is as new as the one that is changed.
         let current = signer.as_ref().map(Signer::current_caller).transpose()?;
         let request = Request {
@@ -122,8 +122,19 @@ pub(in crate::front) async fn respond_to(
         seen.resource
             .get_or_init(|| action.resource(&request).chars().take(700).collect());
         action.run(&request, request_id)
-    });
-    Ok(document(text.await?))
+    };
+    if iam::claims::saves_trust(action.name, &parameters) {
+        // Only a request that would succeed can keep older gateways out.
+        plan(&*front.store.fresh_directory().await?)?;
+        match iam::require_level(&*front.store, domain::level::FURTHER_S3_LEVEL).await {
+            Err(error) if error.code == Code::InvalidRequest => tracing::warn!(
+                cause = %error.message,
+                "a trust policy sees only top-level claims until it is saved after the upgrade"
+            ),
+            raised => raised?,
+        }
+    }
+    Ok(document(iam::change(&*front.store, plan).await?))
 }
 
 /// Returns the response for an error, in the form of these APIs.
@@ -217,17 +228,20 @@ async fn authenticate(front: &Front, parts: &Parts, body: &Bytes, seen: &Seen) -
 
 async fn token_holder(front: &Front, parameters: &Parameters) -> Result<Caller> {
     let token = parameters.required("WebIdentityToken")?;
-    let text = parameters.required("RoleArn")?;
-    let wrong = || {
+    let wrong = |text| {
         invalid(format!(
             "RoleArn is {}; expected arn:aws:iam::{ADMIN}:role/NAME.",
             shown(text)
         ))
     };
-    let arn = Arn::parse(text).ok_or_else(wrong)?;
+    let account = match parameters.get("RoleArn") {
+        Some(text) => Arn::parse(text).ok_or_else(|| wrong(text))?.account,
+        // Any other account could add a role that trusts the same tokens.
+        None => ADMIN,
+    };
     let directory = front.store.fresh_directory().await?;
     // An unknown account has no provider.
-    let account = front.store.account(arn.account).unwrap_or_default();
+    let account = front.store.account(account).unwrap_or_default();
     let providers = front.providers.as_ref().ok_or(Code::InvalidIdentityToken)?;
     let holder = providers.verify(&directory, &account, token).await?;
     Ok(Caller::Token(Arc::new(holder)))

@@ -1,0 +1,186 @@
+//! The claims of a verified token, as each role sees them.
+//!
+//! A trust policy keeps the meaning that it had when it was saved. So there are two views:
+//!
+//! | Trust policy | Sees |
+//! |---|---|
+//! | saved with [`RoleSettings::sees_all_claims`] | also nested claims as `realm_access.roles`, the claims from UserInfo, and `azp` as the audience |
+//! | any other | the claims at the top level of a token whose `aud` is a client id |
+//!
+//! An e-mail address that is marked as unverified opens nothing. It can still close something, so
+//! a policy must accept the token both with and without it.
+//!
+//! Source: OpenID Connect Core 1.0, sections 5.1, 5.3 and 5.7.
+//!
+//! [`RoleSettings::sees_all_claims`]: super::rows::RoleSettings::sees_all_claims
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde_json::{Map, Value};
+
+use super::directory::Parsed;
+use super::parameters::Parameters;
+use super::request::Request;
+use crate::access::Caller;
+use crate::access::caller::WebIdentity;
+
+/// The longest path of a nested claim, in bytes. It bounds the memory for the paths of a token.
+const MAX_PATH_BYTES: usize = 255;
+
+/// The most names of claims in a log line.
+const MAX_LOGGED: usize = 50;
+
+/// Claims that describe a token and not a person, so that UserInfo cannot add them.
+const OF_TOKENS: [&str; 7] = ["iss", "aud", "azp", "nonce", "acr", "amr", "auth_time"];
+
+/// Names of claims, and their values.
+pub(super) type Claims = BTreeMap<String, Vec<String>>;
+
+/// Both views of a token.
+pub(super) struct Views {
+    all: View,
+    plain: Option<View>,
+}
+
+/// A token as some roles see it.
+pub(super) struct View {
+    /// The token without an unverified address. Credentials keep claims of this one.
+    pub verified: Arc<WebIdentity>,
+    /// A trust policy must accept each of these.
+    pub callers: Vec<Caller>,
+}
+
+impl Views {
+    pub fn of(token: &WebIdentity) -> Self {
+        let is_unverified = is_unverified(&token.claims);
+        let view = |claims: &Claims| {
+            let mut seen = WebIdentity {
+                claims: claims.clone(),
+                ..token.clone()
+            };
+            let mut callers = Vec::new();
+            if is_unverified {
+                callers.push(Caller::Token(Arc::new(seen.clone())));
+                seen.claims.remove("email");
+            }
+            let verified = Arc::new(seen);
+            callers.push(Caller::Token(verified.clone()));
+            View { verified, callers }
+        };
+        Self {
+            all: view(&token.claims),
+            plain: token.plain_claims.as_ref().map(view),
+        }
+    }
+
+    /// Returns the view of a role, or `None` if the token does not count for it.
+    pub fn of_role(&self, role: &Parsed) -> Option<&View> {
+        if role.entity.role.as_ref()?.sees_all_claims {
+            Some(&self.all)
+        } else {
+            self.plain.as_ref()
+        }
+    }
+}
+
+/// Returns whether a request saves a trust policy that names a provider.
+pub fn saves_trust(action: &str, parameters: &Parameters) -> bool {
+    let policy = match action {
+        "CreateRole" => parameters.get("AssumeRolePolicyDocument"),
+        "UpdateAssumeRolePolicy" => parameters.get("PolicyDocument"),
+        _ => None,
+    };
+    policy.is_some_and(names_provider)
+}
+
+/// Returns whether a trust policy that is saved now sees all claims. Older gateways could not read
+/// such a role.
+pub(super) fn sees_all(request: &Request<'_>, trust: &str) -> bool {
+    names_provider(trust) && request.missing_level_row().is_none()
+}
+
+/// Returns the claims at the top level whose values are texts, numbers, truth values, or lists of
+/// these.
+pub(super) fn top_level(claims: &Map<String, Value>) -> Claims {
+    let all = claims
+        .iter()
+        .map(|(name, value)| (name.clone(), texts_of(value)));
+    all.filter(|(_, values)| !values.is_empty()).collect()
+}
+
+/// Returns the same as [`top_level`], and the nested claims by their paths.
+pub(super) fn with_paths(claims: &Map<String, Value>) -> Claims {
+    let mut all = top_level(claims);
+    for (name, value) in claims {
+        add_members(&mut all, name, value);
+    }
+    all
+}
+
+/// Adds the claims from UserInfo that a token lacks.
+pub(super) fn add_user_info(token: &mut WebIdentity, info: Claims) {
+    if is_unverified(&info) {
+        token
+            .claims
+            .insert("email_verified".into(), vec!["false".into()]);
+    }
+    for (name, values) in info {
+        if !OF_TOKENS.contains(&name.as_str()) {
+            token.claims.entry(name).or_insert(values);
+        }
+    }
+}
+
+/// Logs the names of the claims of a token that no role trusts. Returns a likely cause, if the
+/// token shows one.
+pub(super) fn note_refusal(token: &WebIdentity) -> Option<&'static str> {
+    let claims: Vec<_> = token.claims.keys().take(MAX_LOGGED).collect();
+    tracing::info!(subject = ?token.subject(), ?claims, "no role trusts an OIDC token");
+
+    let has = |name: &str| token.claims.contains_key(name);
+    if has("_claim_names.groups") || has("hasgroups") {
+        return Some(
+            "The provider has left out the groups, because there are too many (_claim_names). Let \
+             it send only those that are assigned to this application.",
+        );
+    }
+    (has("email") && is_unverified(&token.claims))
+        .then_some("The claim email does not count, because the provider has not verified it.")
+}
+
+fn names_provider(trust: &str) -> bool {
+    trust.contains("\"Federated\"")
+}
+
+fn is_unverified(claims: &Claims) -> bool {
+    let mut marks = claims.get("email_verified").into_iter().flatten();
+    marks.any(|it| it.eq_ignore_ascii_case("false"))
+}
+
+fn add_members(all: &mut Claims, path: &str, value: &Value) {
+    for (name, member) in value.as_object().into_iter().flatten() {
+        if path.len() + 1 + name.len() > MAX_PATH_BYTES {
+            continue;
+        }
+        let path = format!("{path}.{name}");
+        add_members(all, &path, member);
+        let values = texts_of(member);
+        if !values.is_empty() {
+            // A claim that has dots in its own name takes precedence.
+            all.entry(path).or_insert(values);
+        }
+    }
+}
+
+fn texts_of(value: &Value) -> Vec<String> {
+    let text = |value: &Value| match value {
+        Value::String(text) => Some(text.clone()),
+        Value::Bool(_) | Value::Number(_) => Some(value.to_string()),
+        _ => None,
+    };
+    match value {
+        Value::Array(values) => values.iter().filter_map(text).collect(),
+        value => Vec::from_iter(text(value)),
+    }
+}

@@ -28,6 +28,7 @@ mod profiles;
 mod providers;
 pub mod request;
 pub mod rows;
+mod session_policy;
 mod sessions;
 pub mod sign_on;
 mod simulation;

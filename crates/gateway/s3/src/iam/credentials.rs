@@ -64,6 +64,9 @@ pub(super) struct Grant {
     pub provider: Option<String>,
     #[serde(rename = "c", default, skip_serializing_if = "BTreeMap::is_empty")]
     pub claims: BTreeMap<String, String>,
+    /// The managed policies that are part of the session policy.
+    #[serde(rename = "m", default, skip_serializing_if = "Vec::is_empty")]
+    pub managed: Vec<super::session_policy::Reference>,
     /// The name of the session.
     #[serde(rename = "n")]
     pub name: String,
@@ -233,6 +236,7 @@ fn verify(
         None => signer.first()?.user,
     };
 
+    let policy = &super::session_policy::text(account, policy, &grant.managed)?;
     let session = Some(Session {
         name: grant.name,
         policy: (!policy.is_empty()).then(|| Policy::stored(Kind::Identity, policy)),

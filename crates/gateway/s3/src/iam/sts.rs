@@ -8,10 +8,10 @@ use super::directory::Parsed;
 use super::parameters::{invalid, is_in_names, shown};
 use super::request::{Request, Rows};
 use super::rows::{self, Kind, Row};
-use super::{Directory, Identities};
+use super::{Directory, Identities, session_policy};
 use crate::access::arn::{Arn, account_number};
 use crate::access::caller::WebIdentity;
-use crate::access::policy::{self, Policy, SESSION_CLAIMS};
+use crate::access::policy::SESSION_CLAIMS;
 use crate::access::{AccessRequest, Budget, Caller, Scope, Values, authorize};
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::xml::XmlWriter;
@@ -23,9 +23,6 @@ pub(super) const MAX_SECONDS: u64 = 12 * 3600;
 
 /// The longest validity that the holder of a token can ask for: a year, as in MinIO's manual.
 const MAX_ASKED_SECONDS: u64 = 365 * 24 * 3600;
-
-/// The longest session policy, in bytes. Each request carries it in a header.
-const MAX_POLICY_BYTES: usize = 4 << 10;
 
 /// The longest claim that credentials keep, in bytes. OIDC has this limit for `sub`.
 const MAX_CLAIM_BYTES: usize = 255;
@@ -336,17 +333,13 @@ fn respond(
         .number("DurationSeconds", MIN_SECONDS..=most_asked)?;
     grant.expires_s = request.now_ms / 1000 + seconds.unwrap_or(DEFAULT_SECONDS).min(most);
     grant.role = role.map(|it| (it.id.clone(), it.revocations));
-    let policy = request.parameters.get("Policy").unwrap_or_default();
-    if policy.len() > MAX_POLICY_BYTES {
-        return Err(invalid(format!(
-            "Policy is longer than {MAX_POLICY_BYTES} bytes."
-        )));
-    }
-    if !policy.is_empty() {
-        Policy::of_kind(policy::Kind::Identity, policy)?;
-    }
+    let (policy, managed) = session_policy::requested(request, &grant.account)?;
+    grant.managed = managed;
 
-    let issued = issue(request.store, request.directory, &mut grant, policy)?;
+    let mut issued = issue(request.store, request.directory, &mut grant, policy)?;
+    if !grant.managed.is_empty() {
+        issued.rows.extend(request.missing_level_row());
+    }
     xml.element("Credentials", |xml| {
         xml.text("AccessKeyId", &grant.id);
         xml.text("SecretAccessKey", &issued.secret);

@@ -61,6 +61,8 @@ pub struct GatewayConfig {
     pub oidc_ca: Option<PathBuf>,
     /// Those of webhooks.
     pub webhook_ca: Option<PathBuf>,
+    /// The file with a token for the OIDC provider that has issued it.
+    pub oidc_token: Option<PathBuf>,
     /// Whether the console is served.
     pub has_console: bool,
     /// The id of an access key that signs in to the console as the administrator.
@@ -189,6 +191,7 @@ impl Default for GatewayConfig {
             audit_log: None,
             is_audit_required: false,
             oidc_ca: None,
+            oidc_token: None,
             webhook_ca: None,
             has_console: true,
             root_key: None,

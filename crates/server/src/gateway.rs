@@ -15,7 +15,7 @@ use edge::{Auth, Counts, Edge, UrlKeys};
 use objects::Objects;
 use s3::cluster::{ADMIN, Cluster, Notifier};
 use s3::front::Front;
-use s3::iam::oidc::Providers;
+use s3::iam::oidc::{OwnToken, Providers};
 use s3::iam::sign_on::ConsoleSignOn;
 use web::Console;
 
@@ -84,7 +84,13 @@ impl<'a> Gateway<'a> {
             platform.entropy.clone(),
         ));
         let to_providers = ExternalClient::new(settings.oidc_ca.clone(), PROVIDER_WITHIN);
-        let providers = Arc::new(Providers::new(Arc::new(to_providers), clock.clone()));
+        // A kubelet replaces the file before the token expires.
+        let own_token = settings
+            .oidc_token
+            .clone()
+            .map(|path| Box::new(move || bootstrap::text::read(&path)) as OwnToken);
+        let providers = Providers::new(Arc::new(to_providers), clock.clone());
+        let providers = Arc::new(providers.with_own_token(own_token));
         let mut s3 = s3::front::router(Front {
             store: buckets.clone(),
             settings: Arc::new(settings.front.clone()),

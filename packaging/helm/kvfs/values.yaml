@@ -26,6 +26,9 @@ apply: ""
 # A ConfigMap whose key ca.crt has the CA of OIDC providers. For the tokens of this cluster's
 # service accounts, that is kube-root-ca.crt.
 oidcCaConfigMap: ""
+# Whether the servers get the token of their service account, with which they can read the keys of
+# this cluster's issuer.
+oidcSendsToken: false
 
 # Continuous copies of buckets, each with `name`, `from`, `to`, `existingSecret` and optionally `args`.
 # The Secret has KVFS_ACCESS_KEY_ID and KVFS_SECRET_ACCESS_KEY for the source, and AWS_ACCESS_KEY_ID

@@ -205,7 +205,12 @@ fn needs(settings: &Settings) -> Vec<(PathBuf, Access)> {
     let mut read: Vec<_> = entries.map(|it| it.path()).collect();
     read.retain(|it| !it.ends_with("lost+found"));
     read.push(home.server_file());
-    read.extend([&s3.oidc_ca, &s3.webhook_ca].into_iter().flatten().cloned());
+    read.extend(
+        [&s3.oidc_ca, &s3.oidc_token, &s3.webhook_ca]
+            .into_iter()
+            .flatten()
+            .cloned(),
+    );
     // Certificates are read again when they change.
     if let Some(tls) = &settings.tls.server {
         read.extend([tls.pair.cert.clone(), tls.pair.key.clone()]);

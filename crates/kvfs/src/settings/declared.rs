@@ -162,6 +162,9 @@ const S3: &[Setting] = &[
     setting("OIDC_CA_FILE", "", "",
         "PEM file with the authorities of the certificates of OIDC providers. Without it, those of \
         the system"),
+    setting("OIDC_TOKEN_FILE", "", "",
+        "File with a token of the server's service account. Its issuer gets it if that refuses to \
+        show its keys otherwise"),
     setting("WEBHOOK_CA_FILE", "", "",
         "PEM file with the authorities of the certificates of webhooks. Without it, those of the \
         system"),

@@ -50,6 +50,7 @@ pub fn gateway(reader: &mut RoleReader, is_tls: bool) -> GatewayConfig {
         audit_log: audit_log.map(PathBuf::from),
         is_audit_required,
         oidc_ca: authorities(reader, "OIDC_CA_FILE"),
+        oidc_token: reader.path("OIDC_TOKEN_FILE"),
         webhook_ca: authorities(reader, "WEBHOOK_CA_FILE"),
 
         has_console: reader.switch("UI"),

@@ -21,7 +21,7 @@ spec:
     spec:
       # A Service named kvfs would set variables that begin with KVFS_.
       enableServiceLinks: false
-      automountServiceAccountToken: false
+      automountServiceAccountToken: {{ .Values.oidcSendsToken | default false }}
       securityContext: {{ include "kvfs.podSecurityContext" $ }}
       terminationGracePeriodSeconds: {{ add 30 $preStop }}
       imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
@@ -68,6 +68,9 @@ spec:
               value: {{ join "," .Values.buckets | quote }}
             {{- if .Values.oidcCaConfigMap }}
             - { name: KVFS_OIDC_CA_FILE, value: /oidc/ca.crt }
+            {{- end }}
+            {{- if .Values.oidcSendsToken }}
+            - { name: KVFS_OIDC_TOKEN_FILE, value: /var/run/secrets/kubernetes.io/serviceaccount/token }
             {{- end }}
             {{- if $tls }}
             - { name: KVFS_TLS_DIR, value: /tls }

@@ -39,10 +39,14 @@ const MAX_AGE: Duration = Duration::from_secs(3600);
 const PAUSE: Duration = Duration::from_secs(60);
 const FIRST_PAUSE: Duration = Duration::from_secs(2);
 
+/// Reads the present token of the gateway's own service account.
+pub type OwnToken = Box<dyn Fn() -> std::io::Result<String> + Send + Sync>;
+
 /// The providers that a gateway has contacted.
 pub struct Providers {
     outside: Arc<dyn HttpClient>,
     pub(super) clock: Arc<dyn Clock>,
+    own_token: Option<OwnToken>,
     /// By the URL of the issuer. Requests for the same one wait for one fetch.
     known: Mutex<HashMap<String, Arc<tokio::sync::Mutex<Known>>>>,
 }
@@ -83,8 +87,15 @@ impl Providers {
         Self {
             outside,
             clock,
+            own_token: None,
             known,
         }
+    }
+
+    /// Sets the token for an issuer that shows its keys only to those who have one of its tokens,
+    /// as Kubernetes does. No other issuer gets it.
+    pub fn with_own_token(self, own_token: Option<OwnToken>) -> Self {
+        Self { own_token, ..self }
     }
 
     /// Returns the holder of a token, if `account` accepts it.
@@ -190,12 +201,11 @@ impl Providers {
 
     /// Asks an issuer for its description and its keys.
     pub(super) async fn fetch(&self, url: &str) -> std::result::Result<Published, String> {
-        let get = |url: &str| http::Request::get(url).body(Bytes::new());
         let described = format!(
             "{}/.well-known/openid-configuration",
             url.trim_end_matches('/')
         );
-        let mut published: Published = self.send_request(url, get(&described)).await?;
+        let mut published: Published = self.get(url, &described).await?;
         if !is_same_url(&published.issuer, url) {
             return Err(format!(
                 "{url} calls itself {}; use that URL",
@@ -203,12 +213,38 @@ impl Providers {
             ));
         }
 
-        let set: KeySet = self.send_request(url, get(&published.jwks_uri)).await?;
+        let set: KeySet = self.get(url, &published.jwks_uri).await?;
         published.keys = set.keys.into_iter().filter_map(PublicKey::parse).collect();
         if published.keys.is_empty() {
             return Err(format!("{url} publishes no key for RSA, ECDSA or EdDSA"));
         }
         Ok(published)
+    }
+
+    /// Returns a document of an issuer. Sends the gateway's own token only after a refusal.
+    async fn get<T: DeserializeOwned>(
+        &self,
+        issuer: &str,
+        url: &str,
+    ) -> std::result::Result<T, String> {
+        let request = || http::Request::get(url);
+        let (_, response) = self.send(issuer, request().body(Bytes::new())).await?;
+        let refusal = match json_of(url, &response) {
+            Err(refusal) if matches!(response.status().as_u16(), 401 | 403) => refusal,
+            other => return other,
+        };
+
+        let token = self.own_token.as_ref().map(|read| read()).transpose();
+        let token =
+            token.map_err(|error| format!("{refusal}; failed to read OIDC_TOKEN_FILE: {error}"))?;
+        let token = token.as_deref().unwrap_or_default().trim();
+        if !Jwt::parse(token).is_some_and(|it| is_same_url(issuer_of(&it), issuer)) {
+            return Err(format!(
+                "{refusal}; if it needs one of its own tokens, set OIDC_TOKEN_FILE"
+            ));
+        }
+        let request = request().header("authorization", format!("Bearer {token}"));
+        self.send_request(issuer, request.body(Bytes::new())).await
     }
 
     /// Sends a request to an address of an issuer. Returns the JSON of its response.

@@ -26,6 +26,8 @@ for values, version, counts in [
     ({"env": {"A": 134217728, "B": 0.5, "C": False, "D": "4+2"}}, "1.35.0", {'"134217728"': 1, '"0.5"': 1, '"false"': 1, '"4+2"': 1}),
     ({"podSecurityContext": {"runAsNonRoot": True}}, "1.35.0", {"10001": 0, "RuntimeDefault": 3}),
     (TLS, "1.35.0", {"scheme: HTTPS": 3, "KVFS_TLS_DIR": 1, "KVFS_TLS_CA": 3, "backend-protocol": 1, "tlsConfig": 1}),
+    ({}, "1.35.0", {"KVFS_OIDC_TOKEN_FILE": 0, "AccountToken: true": 0}),
+    ({"oidcSendsToken": True}, "1.35.0", {"KVFS_OIDC_TOKEN_FILE": 1, "AccountToken: true": 1}),
     (MASTER_KEY, "1.35.0", {'"name":"master"': 2}),
     ({"zones": True}, "1.35.0", {"topologySpreadConstraints": 1, "KVFS_DOMAIN": 1}),
 ]:

@@ -311,6 +311,8 @@ impl Summary {
 pub struct Incoming {
     /// Its length, if the client has announced it.
     pub length: Option<u64>,
+    /// The algorithm of the checksum that is computed from its bytes.
+    pub algorithm: Option<Algorithm>,
     /// Its bytes. The stream fails if they do not match their checksums.
     pub bytes: Body,
     /// Returns the summary. Call it after the end of `bytes`.

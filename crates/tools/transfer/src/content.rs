@@ -175,7 +175,7 @@ impl Job {
         if let Some((algorithm, value)) = checksum(&found).filter(|_| new.mark.is_some()) {
             let is_full = text(&found, "x-amz-checksum-type")
                 .map_or(!value.contains('-'), |it| it == "FULL_OBJECT");
-            if is_full && !matches!(algorithm, Algorithm::Sha1 | Algorithm::Sha256) {
+            if is_full && algorithm.can_be_full() {
                 request = request.header("x-amz-checksum-type", "FULL_OBJECT")?;
             }
         }

@@ -23,10 +23,12 @@ use super::attributes::{self, StoredAttributes, body_request, divide, lock, stor
 use super::{
     Cluster, Content, ObjectLookup, Opened, Reader, refused, refused_condition, unexpected,
 };
+use crate::iam::require_level;
 use crate::store::{
     Attribute, Attributes, Bucket, DecidedAt, Deleted, Deletion, Incoming, ListRequest, NewMarker,
     Object, Page, Stored, Summary, VersionId,
 };
+use crate::wire::checksum::Algorithm;
 use crate::wire::error::{Code, Result};
 
 impl Cluster {
@@ -105,6 +107,7 @@ impl Cluster {
             }
         };
 
+        self.require_checksum(incoming.algorithm).await?;
         let mut request = body_request(bucket, incoming.length);
         request.encryption = encryption.cloned();
         let checked = self.objects.check_quota(to, incoming.length).await;
@@ -120,6 +123,15 @@ impl Cluster {
             Ok((outcome, stored)) => (Ok(outcome), stored.size, found),
             Err(error) => (Err(error), 0, found),
         })
+    }
+
+    /// Keeps out the gateways that could not read a checksum of this algorithm.
+    pub(super) async fn require_checksum(&self, algorithm: Option<Algorithm>) -> Result<()> {
+        match algorithm.and_then(Algorithm::level) {
+            // Boxed, so that the future of each put stays small.
+            Some(level) => Box::pin(require_level(self, level)).await,
+            None => Ok(()),
+        }
     }
 
     /// Returns the current version of an object, or the given one, and its bucket as of the same
@@ -323,6 +335,7 @@ async fn copied(source: Opened, range: Option<std::ops::Range<u64>>) -> Result<I
     };
     Ok(Incoming {
         length: Some(length),
+        algorithm: None,
         bytes: frames.boxed(),
         summary: Box::new(summary),
     })

@@ -41,6 +41,8 @@ impl Cluster {
         checksum: Option<(Algorithm, bool)>,
         mut attributes: Attributes,
     ) -> Result<String> {
+        self.require_checksum(checksum.map(|(algorithm, _)| algorithm))
+            .await?;
         let secret = || format!("{SECRET}-{:032x}", self.entropy.u128());
         attributes.request = self.are_gateways_new().await?.then(secret);
         let decided_at = attributes.decided_at;

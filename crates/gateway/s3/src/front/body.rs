@@ -115,6 +115,7 @@ impl CheckedBody {
     pub fn into_incoming(self) -> (Incoming, Outcome) {
         let outcome = Outcome::default();
         let (length, ended) = (self.length, outcome.clone());
+        let algorithm = self.digests.as_ref().and_then(Digests::algorithm);
         let bytes = try_unfold(self, move |mut body| {
             let ended = ended.clone();
             async move {
@@ -131,6 +132,7 @@ impl CheckedBody {
         let result = outcome.clone();
         let incoming = Incoming {
             length,
+            algorithm,
             bytes: bytes.boxed(),
             summary: Box::new(move || match &*result.0.lock() {
                 Some(Ok(digested)) => summary(digested),

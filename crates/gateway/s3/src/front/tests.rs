@@ -17,6 +17,7 @@ mod ended_access;
 mod events;
 mod failover;
 mod identities;
+mod levels;
 mod limits;
 mod model;
 mod quotas;
@@ -350,8 +351,8 @@ macro_rules! scripts {
 
 scripts! {
     Run::simulated() =>
-    access buckets changes copies effects encryption expiry lists objects other_sites responses rights
-    source_marks spellings temporary uploads users versions
+    access buckets changes checksums copies effects encryption expiry lists objects other_sites
+    responses rights source_marks spellings temporary uploads users versions
 }
 
 scripts! { Run::dated(None) => former_names lifecycle lock_conditions locks }

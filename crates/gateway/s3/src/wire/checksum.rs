@@ -7,16 +7,20 @@
 //! the bytes.
 
 use std::fmt;
+use std::hash::Hasher as _;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use crc_fast::{CrcAlgorithm, Digest as Crc, checksum_combine};
+use domain::level::FURTHER_S3_LEVEL;
 use domain::sha256::Sha256;
+use md5::Md5;
 use serde::{Deserialize, Serialize};
-use sha1::Digest;
-use sha1::Sha1;
+use sha1::{Digest, Sha1};
+use sha2::Sha512;
+use twox_hash::{XxHash3_64, XxHash3_128, XxHash64};
 
-/// The algorithm of a checksum.
+/// The algorithm of a checksum. Stored records have its position, so a new one goes to the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the names are those of the algorithms")]
 pub enum Algorithm {
@@ -25,38 +29,72 @@ pub enum Algorithm {
     Crc64Nvme,
     Sha1,
     Sha256,
+    Sha512,
+    Md5,
+    XxHash64,
+    XxHash3,
+    XxHash128,
+}
+
+/// The properties of an algorithm.
+struct Properties {
+    name: &'static str,
+    header: &'static str,
+    length: usize,
+    level: Option<u32>,
 }
 
 impl Algorithm {
-    /// All algorithms.
-    pub const ALL: [Self; 5] = [
+    /// All values of `ChecksumAlgorithm` in the reference of the S3 API.
+    pub const ALL: [Self; 10] = [
         Self::Crc32,
         Self::Crc32c,
         Self::Crc64Nvme,
         Self::Sha1,
         Self::Sha256,
+        Self::Sha512,
+        Self::Md5,
+        Self::XxHash64,
+        Self::XxHash3,
+        Self::XxHash128,
     ];
+
+    fn properties(self) -> Properties {
+        let further = Some(FURTHER_S3_LEVEL);
+        #[rustfmt::skip]
+        let (name, header, length, level) = match self {
+            Self::Crc32     => ("CRC32",     "x-amz-checksum-crc32",      4, None),
+            Self::Crc32c    => ("CRC32C",    "x-amz-checksum-crc32c",     4, None),
+            Self::Crc64Nvme => ("CRC64NVME", "x-amz-checksum-crc64nvme",  8, None),
+            Self::Sha1      => ("SHA1",      "x-amz-checksum-sha1",      20, None),
+            Self::Sha256    => ("SHA256",    "x-amz-checksum-sha256",    32, None),
+            Self::Sha512    => ("SHA512",    "x-amz-checksum-sha512",    64, further),
+            Self::Md5       => ("MD5",       "x-amz-checksum-md5",       16, further),
+            Self::XxHash64  => ("XXHASH64",  "x-amz-checksum-xxhash64",   8, further),
+            Self::XxHash3   => ("XXHASH3",   "x-amz-checksum-xxhash3",    8, further),
+            Self::XxHash128 => ("XXHASH128", "x-amz-checksum-xxhash128", 16, further),
+        };
+        Properties {
+            name,
+            header,
+            length,
+            level,
+        }
+    }
 
     /// Returns the name in documents and in `x-amz-checksum-algorithm`.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Crc32 => "CRC32",
-            Self::Crc32c => "CRC32C",
-            Self::Crc64Nvme => "CRC64NVME",
-            Self::Sha1 => "SHA1",
-            Self::Sha256 => "SHA256",
-        }
+        self.properties().name
     }
 
     /// Returns the header with the value.
     pub fn header(self) -> &'static str {
-        match self {
-            Self::Crc32 => "x-amz-checksum-crc32",
-            Self::Crc32c => "x-amz-checksum-crc32c",
-            Self::Crc64Nvme => "x-amz-checksum-crc64nvme",
-            Self::Sha1 => "x-amz-checksum-sha1",
-            Self::Sha256 => "x-amz-checksum-sha256",
-        }
+        self.properties().header
+    }
+
+    /// Returns the level from which gateways can read such a checksum. `None` if all can.
+    pub fn level(self) -> Option<u32> {
+        self.properties().level
     }
 
     /// Returns the algorithm with this [`Self::name`], in any letter case.
@@ -72,12 +110,12 @@ impl Algorithm {
 
     /// Returns the length of a checksum in bytes.
     pub fn length(self) -> usize {
-        match self {
-            Self::Crc32 | Self::Crc32c => 4,
-            Self::Crc64Nvme => 8,
-            Self::Sha1 => 20,
-            Self::Sha256 => 32,
-        }
+        self.properties().length
+    }
+
+    /// Returns whether an upload with parts can have a full-object checksum.
+    pub fn can_be_full(self) -> bool {
+        self.crc().is_some()
     }
 
     fn crc(self) -> Option<CrcAlgorithm> {
@@ -85,7 +123,7 @@ impl Algorithm {
             Self::Crc32 => Some(CrcAlgorithm::Crc32IsoHdlc),
             Self::Crc32c => Some(CrcAlgorithm::Crc32Iscsi),
             Self::Crc64Nvme => Some(CrcAlgorithm::Crc64Nvme),
-            Self::Sha1 | Self::Sha256 => None,
+            _ => None,
         }
     }
 
@@ -158,6 +196,16 @@ pub enum Hasher {
     Sha1(Sha1),
     /// SHA-256.
     Sha256(Sha256),
+    /// SHA-512.
+    Sha512(Box<Sha512>),
+    /// MD5.
+    Md5(Md5),
+    /// XXH64.
+    XxHash64(XxHash64),
+    /// XXH3 with 64 bits.
+    XxHash3(Box<XxHash3_64>),
+    /// XXH3 with 128 bits.
+    XxHash128(Box<XxHash3_128>),
 }
 
 impl Hasher {
@@ -166,6 +214,11 @@ impl Hasher {
         match (algorithm, algorithm.crc()) {
             (_, Some(crc)) => Self::Crc(algorithm, Box::new(Crc::new(crc))),
             (Algorithm::Sha1, None) => Self::Sha1(Sha1::new()),
+            (Algorithm::Sha512, None) => Self::Sha512(Box::default()),
+            (Algorithm::Md5, None) => Self::Md5(Md5::new()),
+            (Algorithm::XxHash64, None) => Self::XxHash64(XxHash64::with_seed(0)),
+            (Algorithm::XxHash3, None) => Self::XxHash3(Box::default()),
+            (Algorithm::XxHash128, None) => Self::XxHash128(Box::default()),
             (_, None) => Self::Sha256(Sha256::new()),
         }
     }
@@ -176,6 +229,11 @@ impl Hasher {
             Self::Crc(_, crc) => crc.update(bytes),
             Self::Sha1(hash) => hash.update(bytes),
             Self::Sha256(hash) => hash.update(bytes),
+            Self::Sha512(hash) => hash.update(bytes),
+            Self::Md5(hash) => hash.update(bytes),
+            Self::XxHash64(hash) => hash.write(bytes),
+            Self::XxHash3(hash) => hash.write(bytes),
+            Self::XxHash128(hash) => hash.write(bytes),
         }
     }
 
@@ -185,6 +243,11 @@ impl Hasher {
             Self::Crc(algorithm, crc) => return algorithm.with_crc(crc.finalize()),
             Self::Sha1(hash) => (Algorithm::Sha1, hash.finalize().to_vec()),
             Self::Sha256(hash) => (Algorithm::Sha256, hash.finalize().to_vec()),
+            Self::Sha512(hash) => (Algorithm::Sha512, hash.finalize().to_vec()),
+            Self::Md5(hash) => (Algorithm::Md5, hash.finalize().to_vec()),
+            Self::XxHash64(hash) => (Algorithm::XxHash64, hash.finish().to_be_bytes().into()),
+            Self::XxHash3(hash) => (Algorithm::XxHash3, hash.finish().to_be_bytes().into()),
+            Self::XxHash128(hash) => (Algorithm::XxHash128, hash.finish_128().to_be_bytes().into()),
         };
         Checksum { algorithm, value }
     }
@@ -212,7 +275,17 @@ mod tests {
                 Algorithm::Sha256,
                 "FeKw08M4keuw8e9gnsQZQgwg4yDOlMZfvIwzEkSOsiU=",
             ),
+            (
+                Algorithm::Sha512,
+                "2eZ2LdHI6vbWGzxhkvxAjU1tXxF20MKRabwk5xw/J0rSf81YEbMT1oH35V7ALXPUmclUVba1u1A6z1dP\
+                 uo/+hQ==",
+            ),
+            (Algorithm::Md5, "JfnnlDI7RTiF9RgfG2JNCw=="),
+            (Algorithm::XxHash64, "jLhB20DmroM="),
+            (Algorithm::XxHash3, "ctyxi2ehff8="),
+            (Algorithm::XxHash128, "MxGUd+3l3NXpcWQnaB1YYA=="),
         ];
+        assert_eq!(table.map(|(algorithm, _)| algorithm), Algorithm::ALL);
         for (algorithm, expected) in table {
             let checksum = of(algorithm, b"123456789");
             assert_eq!(checksum.to_string(), expected, "{algorithm:?}");
@@ -251,5 +324,12 @@ mod tests {
         let values = [&parts[0].value[..], &parts[1].value].concat();
         let composite = Checksum::composite(Algorithm::Sha256, &parts);
         assert_eq!(composite, of(Algorithm::Sha256, &values));
+    }
+
+    #[test]
+    fn algorithms_keep_their_stored_numbers() {
+        for (number, algorithm) in (0..).zip(Algorithm::ALL) {
+            assert_eq!(domain::codec::encode(&algorithm)[1..], [number]);
+        }
     }
 }

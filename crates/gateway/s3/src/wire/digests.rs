@@ -26,7 +26,7 @@ pub struct Digests {
     payload: Option<([u8; 32], Sha256)>,
     checksum: Option<(Expected, Hasher)>,
     /// The checksum to store, if the client has not sent it.
-    computed: Option<Hasher>,
+    computed: Option<(Algorithm, Hasher)>,
 }
 
 /// Where the client says what the checksum is.
@@ -75,8 +75,19 @@ impl Digests {
     /// Makes the result contain a checksum of this algorithm, if one is given.
     pub fn with(mut self, algorithm: Option<Algorithm>) -> Self {
         let sent = self.checksum.as_ref().map(|(sent, _)| sent.algorithm());
-        self.computed = algorithm.filter(|_| algorithm != sent).map(Hasher::new);
+        self.computed = algorithm
+            .filter(|_| algorithm != sent)
+            .map(|it| (it, Hasher::new(it)));
         self
+    }
+
+    /// Returns the algorithm of the checksum that the result will have.
+    pub fn algorithm(&self) -> Option<Algorithm> {
+        let sent = self.checksum.as_ref().map(|(sent, _)| sent.algorithm());
+        self.computed
+            .as_ref()
+            .map(|(algorithm, _)| *algorithm)
+            .or(sent)
     }
 
     /// Adds bytes of the body.
@@ -88,7 +99,7 @@ impl Digests {
         if let Some((_, hasher)) = &mut self.checksum {
             hasher.update(bytes);
         }
-        if let Some(hasher) = &mut self.computed {
+        if let Some((_, hasher)) = &mut self.computed {
             hasher.update(bytes);
         }
     }
@@ -119,7 +130,7 @@ impl Digests {
         };
         Ok(Digested {
             md5: hex(&md5),
-            checksum: self.computed.map(Hasher::finish).or(checksum),
+            checksum: self.computed.map(|(_, it)| it.finish()).or(checksum),
         })
     }
 }

@@ -80,12 +80,11 @@ fn wanted_checksum(call: &RequestContext<'_>) -> Result<Option<(Algorithm, bool)
         };
     };
     let name = algorithm.name();
-    let can_be_full = Checksum::full_object(algorithm, &[]).is_some();
     let can_be_composite = algorithm != Algorithm::Crc64Nvme;
     let is_composite = match kind {
         None => can_be_composite,
         Some("COMPOSITE") if can_be_composite => true,
-        Some("FULL_OBJECT") if can_be_full => false,
+        Some("FULL_OBJECT") if algorithm.can_be_full() => false,
         Some(kind) => return Err(invalid(format!("{name} cannot have the type {kind}."))),
     };
     Ok(Some((algorithm, is_composite)))

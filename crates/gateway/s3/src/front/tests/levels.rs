@@ -1,0 +1,32 @@
+//! Requests that store something that older gateways cannot read.
+
+use domain::level::FURTHER_S3_LEVEL;
+
+use super::*;
+use crate::iam::Identities;
+
+/// Checks that `old` leaves older gateways in the cluster, and that `new` keeps them out.
+fn only_the_second_requires_the_level(old: &str, new: &str) {
+    on_one_thread(async {
+        let mut run = Run::simulated().await;
+        run.line("alice PUT /docs -> 200").await;
+        let row = format!("iam//level/{FURTHER_S3_LEVEL}");
+        for (request, is_required) in [(old, false), (new, true)] {
+            run.line(&format!("alice {request} -> 200")).await;
+            let directory = run.store.fresh_directory().await.unwrap();
+            assert_eq!(directory.has_row(&row), is_required, "{request}");
+        }
+    });
+}
+
+#[test]
+fn further_checksums_keep_older_gateways_out() {
+    for request in ["PUT /docs/a", "POST /docs/a?uploads"] {
+        let with = |name| format!("{request} x-amz-checksum-algorithm:{name}");
+        only_the_second_requires_the_level(&with("SHA256"), &with("SHA512"));
+    }
+    only_the_second_requires_the_level(
+        "PUT /docs/a x-amz-checksum-crc32:NhCmhg== | hello",
+        "PUT /docs/a x-amz-checksum-xxhash3:lVXoVVxi3P0= | hello",
+    );
+}

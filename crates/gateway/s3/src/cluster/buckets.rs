@@ -16,8 +16,10 @@ use parking_lot::Mutex;
 
 use super::attributes::{self, Outline};
 use super::{Cluster, refused};
+use crate::iam::require_level;
 use crate::store::{Bucket, DecidedAt, ListRequest, Listed, ListedBucket, Setting};
 use crate::wire::error::{Code, Result};
+use crate::wire::lifecycle::Rule;
 
 /// The most buckets that a gateway remembers. Most have less than 1 KiB of settings.
 const MAX_RECENT: usize = 4096;
@@ -110,6 +112,11 @@ impl Cluster {
         if let Setting::Encryption(Some(default)) = &setting {
             // Once the key exists, all coordinators and gateways obey the default.
             self.new_envelope(Some(&default.encryption())).await?;
+        }
+        if let Setting::Lifecycle(rules, _) = &setting
+            && let Some(level) = rules.iter().filter_map(Rule::level).max()
+        {
+            require_level(self, level).await?;
         }
         let mut bucket = seen.clone();
         bucket.set(setting);

@@ -4,10 +4,13 @@
 //! so each delete names the version that was seen, and changes nothing if there is a newer one. It
 //! also names the settings, so a pass ends when the rules are changed.
 //!
+//! If all versions of a key expire, the current one goes last, and only if the others are gone.
+//! Otherwise, an older version that is locked would become the current one.
+//!
 //! Rules only count time that the cluster ticks confirm (see [`domain::clock_history`]). So no wall
 //! clock can make them delete early, be it that of a gateway or that of the leader.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Weak;
 use std::time::Duration;
 
@@ -62,6 +65,40 @@ struct Listing {
     /// `None` for a delete marker.
     size: Option<u64>,
     tags: Tags,
+}
+
+impl Listing {
+    fn deletion(&self, key: &ObjectKey, version: Option<VersionId>) -> Deletion {
+        Deletion {
+            key: key.clone(),
+            version,
+            when: Default::default(),
+            seen: Some(self.at),
+            bypass: false,
+        }
+    }
+}
+
+/// The key whose versions are being listed.
+#[derive(Default)]
+struct ListedKey {
+    name: Vec<u8>,
+    /// At most a page of its versions.
+    versions: Vec<Listing>,
+    /// The number of its versions before these.
+    newer: usize,
+    /// If all its versions expire, the deletions of the current one.
+    last: Vec<Deletion>,
+}
+
+/// The deletions that a pass has found, and not yet made.
+#[derive(Default)]
+struct Found {
+    first: Vec<Deletion>,
+    /// Those of current versions, which follow all others of their keys.
+    last: Vec<Deletion>,
+    /// The keys of which a version could not be deleted.
+    kept: BTreeSet<ObjectKey>,
 }
 
 impl Cluster {
@@ -136,43 +173,61 @@ impl Cluster {
         bucket: &Bucket,
         pass: &mut Pass,
     ) -> Result<()> {
-        let mut key = Vec::new();
-        let mut versions = Vec::new();
-        let mut newer = 0;
-        let mut deletions = Vec::new();
+        let mut key = ListedKey::default();
+        let mut found = Found::default();
         let mut pages = Pages::new(Listed::Versions);
         while let Some(entry) = pages.next(self, name).await? {
-            if entry.name() != key {
-                deletions.extend(Self::expired(bucket, &key, &versions, newer, pass));
-                versions.clear();
-                (key, newer) = (entry.name().to_vec(), 0);
-            } else if versions.len() >= PAGE {
+            if entry.name() != key.name {
+                found.first.extend(Self::expired(bucket, &mut key, pass));
+                found.last.append(&mut key.last);
+                key = ListedKey {
+                    name: entry.name().to_vec(),
+                    ..ListedKey::default()
+                };
+            } else if key.versions.len() >= PAGE {
                 // The last one stays: its time is when the next one stopped being current.
-                deletions.extend(Self::expired(bucket, &key, &versions, newer, pass));
-                newer += versions.drain(..versions.len() - 1).count();
+                found.first.extend(Self::expired(bucket, &mut key, pass));
+                key.newer += key.versions.drain(..key.versions.len() - 1).count();
             }
-            versions.extend(listing(entry));
-            if deletions.len() >= PAGE {
-                self.delete_expired(name, bucket, &mut deletions, pass)
-                    .await?;
+            key.versions.extend(listing(entry));
+            if found.first.len() + found.last.len() >= PAGE {
+                self.delete_found(name, bucket, &mut found, pass).await?;
+                found.kept.retain(|it| it.as_bytes() == key.name);
             }
         }
-        deletions.extend(Self::expired(bucket, &key, &versions, newer, pass));
-        self.delete_expired(name, bucket, &mut deletions, pass)
-            .await
+        found.first.extend(Self::expired(bucket, &mut key, pass));
+        found.last.append(&mut key.last);
+        self.delete_found(name, bucket, &mut found, pass).await
     }
 
-    /// Returns what the rules delete now of some versions of a key, which follow `newer` others.
-    fn expired(
-        bucket: &Bucket,
-        key: &[u8],
-        versions: &[Listing],
-        newer: usize,
-        pass: &Pass,
-    ) -> Vec<Deletion> {
-        let Ok(key) = ObjectKey::parse(key) else {
+    /// Returns what the rules delete now of the listed versions of a key. What has to wait for its
+    /// further versions goes into [`ListedKey::last`].
+    fn expired(bucket: &Bucket, listed: &mut ListedKey, pass: &Pass) -> Vec<Deletion> {
+        let Ok(key) = ObjectKey::parse(&listed.name) else {
             return Vec::new();
         };
+        let versions = &listed.versions;
+        let due = Self::due(bucket, listed, pass);
+        let removal = |version: &Listing| version.deletion(&key, Some(version.id));
+        let deletion = |due: &Due| match *due {
+            Due::Object => versions[0].deletion(&key, None),
+            Due::Version(at) => removal(&versions[at]),
+            Due::AllVersions => removal(&versions[0]),
+        };
+        if due.contains(&Due::AllVersions) {
+            // If the current version has to stay, another rule can still hide it behind a marker.
+            let of_current = due.iter().filter(|it| !matches!(it, Due::Version(_)));
+            listed.last = of_current.map(deletion).collect();
+        }
+        if listed.last.is_empty() {
+            due.iter().map(deletion).collect()
+        } else {
+            versions.iter().skip(1).map(removal).collect()
+        }
+    }
+
+    fn due(bucket: &Bucket, listed: &ListedKey, pass: &Pass) -> Vec<Due> {
+        let versions = &listed.versions;
         let seen = versions.iter().map(|version| Seen {
             modified_ms: pass.confirmed(version.at, version.modified_ms),
             size: version.size,
@@ -194,30 +249,33 @@ impl Cluster {
             date_ms: pass.now_ms.saturating_sub(unconfirmed.max().unwrap_or(0)),
             day_ms: pass.day_ms,
         };
-        let due = lifecycle::due(&bucket.lifecycle, key.as_bytes(), &seen, newer, now);
-        let deletion = |due| {
-            let (at, version) = match due {
-                Due::Object => (0, None),
-                Due::Version(at) => (at, Some(versions[at].id)),
-            };
-            Deletion {
-                key: key.clone(),
-                version,
-                when: Default::default(),
-                seen: Some(versions[at].at),
-                bypass: false,
-            }
-        };
-        due.into_iter().map(deletion).collect()
+        lifecycle::due(&bucket.lifecycle, &listed.name, &seen, listed.newer, now)
     }
 
+    async fn delete_found(
+        &self,
+        name: &BucketName,
+        bucket: &Bucket,
+        found: &mut Found,
+        pass: &mut Pass,
+    ) -> Result<()> {
+        let Found { first, last, kept } = found;
+        kept.extend(self.delete_expired(name, bucket, first, pass).await?);
+        last.retain(|it| it.version.is_none() || !kept.contains(&it.key));
+        self.delete_expired(name, bucket, last, pass)
+            .await
+            .map(drop)
+    }
+
+    /// Makes the deletions. Returns the keys of those that were refused.
     async fn delete_expired(
         &self,
         name: &BucketName,
         bucket: &Bucket,
         found: &mut Vec<Deletion>,
         pass: &mut Pass,
-    ) -> Result<()> {
+    ) -> Result<Vec<ObjectKey>> {
+        let mut kept = Vec::new();
         while !found.is_empty() {
             let first: Vec<Deletion> = found.drain(..found.len().min(MAX_DELETIONS)).collect();
             let keys = first.iter().map(|deletion| NamedKey {
@@ -228,10 +286,12 @@ impl Cluster {
             let mut keys: Vec<NamedKey> = keys.collect();
             let line = reserve(pass.audit.as_ref(), &self.clock)?;
             let outcome = self
-                .delete(name, NewMarker::default(), first, bucket.changed_at)
+                .delete(name, NewMarker::default(), first.clone(), bucket.changed_at)
                 .await;
             if let Ok(results) = &outcome {
                 // A locked version stays until its lock ends, and a new one until the next pass.
+                let refused = first.into_iter().zip(results).filter(|it| it.1.is_err());
+                kept.extend(refused.map(|(deletion, _)| deletion.key));
                 let mut results = results.iter();
                 keys.retain(|_| results.next().is_some_and(Result::is_ok));
                 pass.versions += keys.len();
@@ -244,7 +304,7 @@ impl Cluster {
             };
             record(line.filter(|_| !action.keys.is_empty()), action, outcome)?;
         }
-        Ok(())
+        Ok(kept)
     }
 
     async fn expire_uploads(

@@ -123,6 +123,7 @@ fn lifecycle_rules_survive_writing() {
         "Disabled", "rule-2", "9999", "1969", "-12-31", "23", "-01:00", "<Prefix>q</Prefix>", "<Filter/>",
         "<Transition/>", "<ExpiredObjectDeleteMarker>true</ExpiredObjectDeleteMarker>",
         "<ObjectSizeGreaterThan>1</ObjectSizeGreaterThan>",
+        "<ExpiredObjectAllVersions>true</ExpiredObjectAllVersions>",
         "<AbortIncompleteMultipartUpload><DaysAfterInitiation>1</DaysAfterInitiation>\
          </AbortIncompleteMultipartUpload>",
     ];

@@ -4,9 +4,13 @@
 //! versions, delete markers without any other version, and uploads that were not completed. Moving
 //! objects to another storage class is not supported.
 //!
+//! Two forms come from MinIO: `NewerNoncurrentVersions` without days, and
+//! `ExpiredObjectAllVersions`.
+//!
 //! The time is rounded up to the next midnight (UTC), as S3 does. The length of a day is an
 //! argument, so that tests and demos can use a short one.
 
+use domain::level::FURTHER_S3_LEVEL;
 use domain::timestamp::parse_rfc3339;
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +26,9 @@ const MAX_RULES: usize = 1000;
 /// The longest name of a rule.
 const MAX_ID: usize = 255;
 
+/// The element of an `Expiration` for [`Rule::all_versions`].
+const ALL_VERSIONS: &str = "ExpiredObjectAllVersions";
+
 /// A rule.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rule {
@@ -36,13 +43,29 @@ pub struct Rule {
     pub is_old_form: bool,
     /// When it deletes current versions.
     pub expire: Option<Expire>,
+    /// Whether an object that expires is removed with all its versions, and leaves no marker.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub all_versions: bool,
     /// The age in days at which it deletes older versions, counted from the time when they were
     /// replaced.
     pub old_versions: Option<u32>,
-    /// The number of older versions that it keeps in any case.
+    /// The number of older versions that it keeps in any case. If this is above 0 and there is no
+    /// age, it deletes all others.
     pub keep_versions: u32,
     /// The age in days at which it aborts uploads.
     pub uploads: Option<u32>,
+}
+
+impl Rule {
+    /// Returns the level from which gateways apply it correctly. `None` if all do.
+    pub fn level(&self) -> Option<u32> {
+        let only_counts = self.old_versions.is_none() && self.keep_versions > 0;
+        (self.all_versions || only_counts).then_some(FURTHER_S3_LEVEL)
+    }
+
+    fn deletes_old_versions(&self) -> bool {
+        self.old_versions.is_some() || self.keep_versions > 0
+    }
 }
 
 /// When a rule deletes current versions.
@@ -87,6 +110,8 @@ pub enum Due {
     Object,
     /// Remove the version with this index, counted from the newest.
     Version(usize),
+    /// Remove all older versions, and then the current one.
+    AllVersions,
 }
 
 /// Parses the document of `PutBucketLifecycleConfiguration`.
@@ -140,31 +165,28 @@ fn rule(element: &Element<'_>) -> Result<Rule> {
 
     let old = element.child("NoncurrentVersionExpiration")?;
     let uploads = element.child("AbortIncompleteMultipartUpload")?;
-    if let Some(old) = old {
-        old.only(&["NoncurrentDays", "NewerNoncurrentVersions"])?;
-    }
     if let Some(uploads) = uploads {
         uploads.only(&["DaysAfterInitiation"])?;
     }
+    let (old_versions, keep_versions) = old.map_or(Ok((None, 0)), old_versions)?;
+    let expiration = element.child("Expiration")?;
     let rule = Rule {
         id,
         is_enabled,
         filter: filter(element)?,
         is_old_form: element.child("Filter")?.is_none(),
-        expire: element.child("Expiration")?.map_or(Ok(None), expire)?,
-        old_versions: old.map(|old| days(old, "NoncurrentDays")).transpose()?,
-        keep_versions: match old
-            .map(|old| old.text_of("NewerNoncurrentVersions"))
-            .transpose()?
-        {
-            Some(Some(text)) => number("NewerNoncurrentVersions", text)?,
-            _ => 0,
-        },
+        expire: expiration.map_or(Ok(None), expire)?,
+        all_versions: expiration.map_or(Ok(false), |it| it.flag(ALL_VERSIONS))?,
+        old_versions,
+        keep_versions,
         uploads: uploads
             .map(|uploads| days(uploads, "DaysAfterInitiation"))
             .transpose()?,
     };
-    if rule.expire.is_none() && rule.old_versions.is_none() && rule.uploads.is_none() {
+    if rule.all_versions && !matches!(rule.expire, Some(Expire::Days(_))) {
+        return Err(malformed(format!("{ALL_VERSIONS} needs Days")));
+    }
+    if rule.expire.is_none() && !rule.deletes_old_versions() && rule.uploads.is_none() {
         return Err(malformed("a rule has no action"));
     }
     Ok(rule)
@@ -217,8 +239,19 @@ fn number<T: std::str::FromStr>(name: &str, text: &str) -> Result<T> {
     found.map_err(|_| malformed(format!("{name} is {text}; expected a whole number")))
 }
 
+/// Returns the age of the older versions that are deleted, and the number that is kept.
+fn old_versions(element: &Element<'_>) -> Result<(Option<u32>, u32)> {
+    element.only(&["NoncurrentDays", "NewerNoncurrentVersions"])?;
+    let keep = element.text_of("NewerNoncurrentVersions")?;
+    let keep = keep.map_or(Ok(0), |text| number("NewerNoncurrentVersions", text))?;
+    if keep > 0 && element.child("NoncurrentDays")?.is_none() {
+        return Ok((None, keep));
+    }
+    Ok((Some(days(element, "NoncurrentDays")?), keep))
+}
+
 fn expire(element: &Element<'_>) -> Result<Option<Expire>> {
-    element.only(&["Days", "Date", "ExpiredObjectDeleteMarker"])?;
+    element.only(&["Days", "Date", "ExpiredObjectDeleteMarker", ALL_VERSIONS])?;
     let found = (
         element.text_of("Days")?,
         element.text_of("Date")?,
@@ -270,15 +303,22 @@ pub fn write(rules: &[Rule], xml: &mut XmlWriter) {
                 },
             );
             if let Some(expire) = rule.expire {
-                xml.element("Expiration", |xml| match expire {
-                    Expire::Days(days) => xml.text("Days", days),
-                    Expire::Date(date) => xml.text("Date", domain::timestamp::rfc3339(date)),
-                    Expire::OnlyMarkers => xml.text("ExpiredObjectDeleteMarker", true),
+                xml.element("Expiration", |xml| {
+                    match expire {
+                        Expire::Days(days) => xml.text("Days", days),
+                        Expire::Date(date) => xml.text("Date", domain::timestamp::rfc3339(date)),
+                        Expire::OnlyMarkers => xml.text("ExpiredObjectDeleteMarker", true),
+                    }
+                    if rule.all_versions {
+                        xml.text(ALL_VERSIONS, true);
+                    }
                 });
             }
-            if let Some(days) = rule.old_versions {
+            if rule.deletes_old_versions() {
                 xml.element("NoncurrentVersionExpiration", |xml| {
-                    xml.text("NoncurrentDays", days);
+                    if let Some(days) = rule.old_versions {
+                        xml.text("NoncurrentDays", days);
+                    }
                     if rule.keep_versions > 0 {
                         xml.text("NewerNoncurrentVersions", rule.keep_versions);
                     }
@@ -379,29 +419,39 @@ pub fn due(
     let enabled = || rules.iter().filter(|rule| rule.is_enabled);
     if let (0, [newest, older @ ..]) = (skipped, versions) {
         let is_marker = newest.size.is_none();
-        let mut fitting = enabled().filter(|rule| rule.filter.holds(key, newest));
-        let is_expired = fitting.any(|rule| match rule.expire {
-            Some(Expire::Days(days)) => has_passed(days, newest.modified_ms),
-            Some(Expire::Date(date)) => date <= now.date_ms,
-            Some(Expire::OnlyMarkers) | None => false,
-        });
+        let is_expired_by = |rule: &&Rule| {
+            let has_come = match rule.expire {
+                Some(Expire::Days(days)) => has_passed(days, newest.modified_ms),
+                Some(Expire::Date(date)) => date <= now.date_ms,
+                Some(Expire::OnlyMarkers) | None => false,
+            };
+            has_come && rule.filter.holds(key, newest)
+        };
+        let expiring = || enabled().filter(is_expired_by);
         let removes_markers = || {
             enabled().any(|rule| {
                 rule.expire == Some(Expire::OnlyMarkers) && rule.filter.holds(key, newest)
             })
         };
-        if !is_marker && is_expired {
-            due.push(Due::Object);
-        } else if is_marker && older.is_empty() && (is_expired || removes_markers()) {
+        if !is_marker {
+            due.extend(
+                expiring()
+                    .find(|it| it.all_versions)
+                    .map(|_| Due::AllVersions),
+            );
+            due.extend(expiring().find(|it| !it.all_versions).map(|_| Due::Object));
+        } else if older.is_empty() && (expiring().next().is_some() || removes_markers()) {
             due.push(Due::Version(0));
         }
     }
     for (at, pair) in versions.windows(2).enumerate() {
         let [newer, old] = pair else { continue };
         let is_due = enabled().any(|rule| {
-            let days = rule.old_versions.filter(|_| rule.filter.holds(key, old));
-            let is_old = days.is_some_and(|days| has_passed(days, newer.modified_ms));
-            is_old && skipped + at >= rule.keep_versions as usize
+            let is_old = |days| has_passed(days, newer.modified_ms);
+            rule.deletes_old_versions()
+                && rule.filter.holds(key, old)
+                && rule.old_versions.is_none_or(is_old)
+                && skipped + at >= rule.keep_versions as usize
         });
         if is_due {
             due.push(Due::Version(at + 1));
@@ -476,6 +526,17 @@ mod tests {
             ),
             ("<Days>2</Days>", "", Code::MalformedXML),
             (
+                "<Days>2</Days>",
+                "<ExpiredObjectAllVersions>true</ExpiredObjectAllVersions>",
+                Code::MalformedXML,
+            ),
+            (
+                "<Status>",
+                "<NoncurrentVersionExpiration><NewerNoncurrentVersions>0</NewerNoncurrentVersions>\
+                 </NoncurrentVersionExpiration><Status>",
+                Code::MalformedXML,
+            ),
+            (
                 "<Expiration><Days>2</Days></Expiration>",
                 "",
                 Code::MalformedXML,
@@ -544,7 +605,15 @@ mod tests {
             keep_versions,
             ..rule.clone()
         };
-        use Due::{Object, Version};
+        let newest = |keep_versions| Rule {
+            keep_versions,
+            ..rule.clone()
+        };
+        let all = Rule {
+            all_versions: true,
+            ..expire(Expire::Days(2))
+        };
+        use Due::{AllVersions, Object, Version};
         #[rustfmt::skip]
         let table = [
             // rule, versions, now, due
@@ -559,6 +628,12 @@ mod tests {
             (old(1, 0), "25 15 5", 39, vec![Version(2)]),
             (old(1, 0), "25 15 5", 40, vec![Version(1), Version(2)]),
             (old(1, 1), "25 15 5", 90, vec![Version(2)]),
+            (newest(2), "5 4 3 2 1", 5, vec![Version(3), Version(4)]),
+            (newest(2), "m5 4 3", 90, vec![]),
+            (all.clone(), "5 1", 29, vec![]),
+            (all.clone(), "5 m2 1", 30, vec![AllVersions]),
+            (all.clone(), "m5 1", 90, vec![]),
+            (all, "m5", 90, vec![Version(0)]),
             (Rule { is_enabled: false, ..old(1, 0) }, "25 5", 90, vec![]),
         ];
         for (rule, versions, now, expected) in table {

@@ -30,3 +30,27 @@ fn further_checksums_keep_older_gateways_out() {
         "PUT /docs/a x-amz-checksum-xxhash3:lVXoVVxi3P0= | hello",
     );
 }
+
+#[test]
+fn further_rules_keep_older_gateways_out() {
+    let request = |action: &str| {
+        format!(
+            "PUT /docs?lifecycle | <LifecycleConfiguration><Rule><Status>Enabled</Status>{action}\
+             </Rule></LifecycleConfiguration>"
+        )
+    };
+    let keep = |days| {
+        request(&format!(
+            "<NoncurrentVersionExpiration>{days}<NewerNoncurrentVersions>2\
+             </NewerNoncurrentVersions></NoncurrentVersionExpiration>"
+        ))
+    };
+    only_the_second_requires_the_level(&keep("<NoncurrentDays>1</NoncurrentDays>"), &keep(""));
+    let all = |flag| {
+        request(&format!(
+            "<Expiration><Days>1</Days>\
+             <ExpiredObjectAllVersions>{flag}</ExpiredObjectAllVersions></Expiration>"
+        ))
+    };
+    only_the_second_requires_the_level(&all(false), &all(true));
+}

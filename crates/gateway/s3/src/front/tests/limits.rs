@@ -206,6 +206,34 @@ fn rules_apply_to_more_versions_than_a_page_has() {
 }
 
 #[test]
+fn a_lock_on_any_page_of_versions_keeps_the_current_one() {
+    on_one_thread(async {
+        let (mut run, _) = gateway(None, None).await;
+        run.line("alice PUT /docs x-amz-bucket-object-lock-enabled:true -> 200")
+            .await;
+        // The deletions of the first two pages are sent before the list of the key ends.
+        run.line("alice PUT /docs/a -> 200").await;
+        let markers = "<Object><Key>a</Key></Object>".repeat(1000);
+        let markers = format!("alice POST /docs?delete | <Delete>{markers}</Delete> -> 200");
+        for line in [
+            &markers,
+            &markers,
+            "alice PUT /docs/a x-amz-object-lock-legal-hold:ON -> 200 held=x-amz-version-id",
+            "alice PUT /docs/a | new -> 200",
+            &rules(
+                "<Expiration><Days>1</Days>\
+                <ExpiredObjectAllVersions>true</ExpiredObjectAllVersions></Expiration>",
+            ),
+            "wait 3",
+            "alice GET /docs?versions&max-keys=2 -> 200 >$held< <IsTruncated>false",
+            "alice GET /docs/a -> 200 new",
+        ] {
+            run.line(line).await;
+        }
+    });
+}
+
+#[test]
 fn the_id_of_an_upload_cannot_be_guessed() {
     on_one_thread(async {
         let (mut run, _) = gateway(None, None).await;

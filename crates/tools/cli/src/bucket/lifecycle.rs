@@ -105,8 +105,12 @@ struct Shown {
     expire: Option<u32>,
     /// Date at which objects are deleted.
     expire_date: Option<String>,
+    /// Whether objects are deleted with all their versions.
+    all_versions: bool,
     /// Days after which old versions are deleted.
     old_versions: Option<u32>,
+    /// The number of old versions that stay in any case.
+    keep_versions: u32,
     /// Days after which unfinished uploads are aborted.
     uploads: Option<u32>,
 }
@@ -123,7 +127,9 @@ impl From<Rule> for Shown {
             is_enabled: rule.is_enabled,
             expire,
             expire_date: date,
+            all_versions: rule.all_versions,
             old_versions: rule.old_versions,
+            keep_versions: rule.keep_versions,
             uploads: rule.uploads,
         }
     }
@@ -136,12 +142,24 @@ fn show(out: &mut dyn Write, bucket: &str, rules: &[Shown]) -> std::io::Result<(
     for rule in rules {
         let after =
             |what: &str, days: Option<u32>| days.map(|it| format!("{what} after {it} days"));
+        let objects = if rule.all_versions {
+            "objects with all their versions"
+        } else {
+            "objects"
+        };
+        let old = match rule.keep_versions {
+            0 => after("old versions", rule.old_versions),
+            count => {
+                let old = format!("all but the newest {count} old versions");
+                after(&old, rule.old_versions).or(Some(old))
+            }
+        };
         let parts = [
-            after("objects", rule.expire),
+            after(objects, rule.expire),
             rule.expire_date
                 .as_ref()
                 .map(|date| format!("objects from {date}")),
-            after("old versions", rule.old_versions),
+            old,
             after("unfinished uploads", rule.uploads),
         ];
         let parts: Vec<String> = parts.into_iter().flatten().collect();
@@ -170,5 +188,27 @@ mod tests {
         for wrong in ["0", "0d", "36h", "-1", "1 month"] {
             assert!(days(wrong).is_err(), "{wrong}");
         }
+    }
+
+    #[test]
+    fn rules_are_shown_with_the_versions_that_they_delete() {
+        let rules = [
+            Rule {
+                keep_versions: 2,
+                ..Rule::default()
+            },
+            Rule {
+                expire: Some(Expire::Days(3)),
+                all_versions: true,
+                ..Rule::default()
+            },
+        ];
+        let mut out = Vec::new();
+        show(&mut out, "b", &rules.map(Shown::from)).unwrap();
+        assert_eq!(
+            String::from_utf8(out).unwrap(),
+            "b/: deletes all but the newest 2 old versions (disabled)\n\
+             b/: deletes objects with all their versions after 3 days (disabled)\n"
+        );
     }
 }

@@ -15,7 +15,7 @@ export const NUMBERS = {
 /** The elements that `describe` covers. */
 const DESCRIBED = new Set([
   'ID', 'Status', 'Filter', 'And', 'Prefix', 'Tag', 'Key', 'Value', 'ObjectSizeGreaterThan', 'ObjectSizeLessThan',
-  'Date', 'ExpiredObjectDeleteMarker', ...Object.values(NUMBERS).flat(),
+  'Date', 'ExpiredObjectDeleteMarker', 'ExpiredObjectAllVersions', ...Object.values(NUMBERS).flat(),
 ]);
 
 /**
@@ -120,10 +120,12 @@ export function describe(rule) {
   return [
     `Applies to ${scope(rule)}.`,
     days(NUMBERS.days) && `Deletes them after ${days(NUMBERS.days)}.`,
+    textAt(rule, 'Expiration', 'ExpiredObjectAllVersions') === 'true' && 'Deletes all their versions with them.',
     date && `Deletes them from ${date} on.`,
     textAt(rule, 'Expiration', 'ExpiredObjectDeleteMarker') === 'true' && 'Removes delete markers without versions.',
     days(NUMBERS.oldDays) && `Deletes old versions after ${days(NUMBERS.oldDays)}${
       kept && `, except the newest ${kept}`}.`,
+    kept && !days(NUMBERS.oldDays) && `Deletes old versions of any age, except the newest ${kept}.`,
     days(NUMBERS.uploadDays) && `Aborts incomplete uploads after ${days(NUMBERS.uploadDays)}.`,
     unknown.length > 0 && `Has settings that this page cannot show: ${[...new Set(unknown)].join(', ')}.`,
   ].filter(Boolean).join(' ');

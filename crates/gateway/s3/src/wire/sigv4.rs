@@ -42,6 +42,14 @@ const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 
 const CREDENTIAL_FORM: &str = "The credential must have the form KEY/DAY/REGION/s3/aws4_request.";
 
+/// Headers that some clients sign, and that proxies often change.
+const CHANGED_BY_PROXIES: [&str; 4] = [
+    "accept-encoding",
+    "connection",
+    "user-agent",
+    "x-forwarded-for",
+];
+
 /// The service of requests for buckets and objects.
 pub(super) const S3: &[&str] = &["s3"];
 
@@ -295,7 +303,8 @@ impl<'a> Signature<'a> {
         let Some(key) = day_keys::accepted(secret, &self.scope, is_right) else {
             let canonical = self.canonical(request, Spelling::Uniform);
             let lines = self.string_to_sign(request, Spelling::Uniform);
-            let error = mismatch(request, lines);
+            let mut error = mismatch(request, lines);
+            self.blame_header(request, &mut error);
             return Err(error.detail("CanonicalRequest", without_secrets(&canonical)));
         };
         Ok(Seed {
@@ -304,6 +313,24 @@ impl<'a> Signature<'a> {
             scope: self.scope.clone(),
             signature: self.signature,
         })
+    }
+
+    /// Names a signed header in the error for a wrong signature, if that can be its cause.
+    fn blame_header(&self, request: &Request<'_>, error: &mut S3Error) {
+        let names = || self.signed_headers.split(';');
+        let is_missing = |name: &&str| {
+            !request.headers.contains_key(*name) && in_query(request.query, name).is_none()
+        };
+        if let Some(name) = names().find(is_missing) {
+            let message = format!(
+                "The signature covers the header {name}, which has not arrived. The client must \
+                 send it, and a proxy must pass it on unchanged."
+            );
+            error.message = message.into();
+        } else if let Some(name) = names().find(|name| CHANGED_BY_PROXIES.contains(name)) {
+            let hint = format!("It must also keep the signed header {name} as it is.");
+            error.message = format!("{} {hint}", error.message).into();
+        }
     }
 
     fn string_to_sign(&self, request: &Request<'_>, spelling: Spelling) -> String {

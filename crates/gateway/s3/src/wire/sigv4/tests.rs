@@ -356,3 +356,39 @@ fn values_of_a_repeated_parameter_can_be_signed_in_their_order() {
         "events=b&events=a&ping=10"
     );
 }
+
+#[test]
+fn a_wrong_signature_names_the_header_that_a_proxy_has_touched() {
+    #[rustfmt::skip]
+    let table = [
+        // header, value after the proxy, in the message, blames the secret
+        ("accept-encoding", None, "the header accept-encoding, which has not arrived", false),
+        ("content-type", None, "the header content-type, which has not arrived", false),
+        ("accept-encoding", Some("gzip"), "keep the signed header accept-encoding", true),
+    ];
+    for (name, arrived, expected, blames_secret) in table {
+        let mut headers = headers(&[("host", HOST), (name, "identity")]);
+        sign(
+            "GET",
+            ("/", ""),
+            &mut headers,
+            (KEY, SECRET),
+            NOW as u64 * 1000,
+        );
+        match arrived {
+            Some(value) => headers.insert(name, value.parse().unwrap()),
+            None => headers.remove(name),
+        };
+        let request = Request {
+            method: "GET",
+            path: "/",
+            query: "",
+            headers: &headers,
+        };
+        let signature = Signature::find(&request).unwrap().unwrap();
+        let error = signature.verify(&request, SECRET, None, NOW).err().unwrap();
+        assert_eq!(error.code, Code::SignatureDoesNotMatch);
+        assert!(error.message.contains(expected), "{error}");
+        assert_eq!(error.message.contains("secret"), blames_secret, "{error}");
+    }
+}

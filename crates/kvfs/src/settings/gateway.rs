@@ -39,6 +39,15 @@ pub fn gateway(reader: &mut RoleReader, is_tls: bool) -> GatewayConfig {
         let origins = text.split(',').map(|it| it.trim().trim_end_matches('/'));
         cors::Rule::for_sites(&origins.filter(|it| !it.is_empty()).collect::<Vec<_>>())
     });
+    let origins = cors.iter().flat_map(|rule| &rule.origins);
+    for origin in origins.filter(|it| !cors::can_match(it)) {
+        tracing::warn!(
+            name = reader.role.variable("CORS_ORIGINS"),
+            origin,
+            "no browser sends this origin; expected SCHEME://HOST or SCHEME://HOST:PORT, without \
+             quotes, and an international name in its form with xn--"
+        );
+    }
     GatewayConfig {
         front: s3::front::Settings {
             region,

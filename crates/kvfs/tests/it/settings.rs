@@ -82,6 +82,19 @@ fn sizes_and_durations_have_units() {
 }
 
 #[test]
+fn an_origin_that_no_browser_sends_gets_a_warning() {
+    for (origin, warns) in [
+        ("https://App.example.org:443/", false),
+        ("https://bücher.example", true),
+        ("'https://app.example.org'", true),
+    ] {
+        let shown = show("SERVER", &[("KVFS_CORS_ORIGINS", origin)]);
+        assert_eq!(shown.code, Some(0), "{shown:?}");
+        assert_eq!(shown.log.contains("KVFS_CORS_ORIGINS"), warns, "{shown:?}");
+    }
+}
+
+#[test]
 fn each_variable_of_the_go_version_is_read_or_reported() {
     for name in GO_VARIABLES.split_whitespace() {
         let unset = show(name, &[]);

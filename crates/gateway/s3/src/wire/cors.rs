@@ -153,11 +153,13 @@ pub fn allow(
     if headers.len() > MAX_HEADERS {
         return None;
     }
+    let spellings = spellings(origin);
+    let is_for_origin = |pattern: &&String| {
+        let lower = pattern.trim_end_matches('/').to_ascii_lowercase();
+        matches(pattern, origin) || spellings.iter().any(|it| matches(&lower, it))
+    };
     let (rule, pattern) = rules.iter().find_map(|rule| {
-        let pattern = rule
-            .origins
-            .iter()
-            .find(|pattern| matches(pattern, origin))?;
+        let pattern = rule.origins.iter().find(is_for_origin)?;
         let is_known = |header: &String| {
             let mut patterns = rule.headers.iter();
             patterns.any(|pattern| matches(&pattern.to_ascii_lowercase(), header))
@@ -189,6 +191,30 @@ pub fn allow(
         allowed.push(("access-control-max-age", seconds.to_string()));
     }
     Some(allowed)
+}
+
+/// Returns an origin in lower case, with and without the default port of its scheme (RFC 6454).
+/// Removing the port from a pattern instead would let `https://*:443` match every port.
+fn spellings(origin: &str) -> Vec<String> {
+    let origin = origin.to_ascii_lowercase();
+    let (host, port) = match origin.split_once("://") {
+        Some(("http", host)) => (host, ":80"),
+        Some(("https", host)) => (host, ":443"),
+        _ => return vec![origin],
+    };
+    let has_port = !host.ends_with(']') && host.contains(':');
+    let other = if has_port {
+        origin.strip_suffix(port).map(String::from)
+    } else {
+        Some(format!("{origin}{port}"))
+    };
+    other.into_iter().chain([origin]).collect()
+}
+
+/// Returns whether a browser can send an origin that matches this pattern.
+pub fn can_match(pattern: &str) -> bool {
+    let is_allowed = |it: char| it.is_ascii_alphanumeric() || "*+-._:/[]".contains(it);
+    pattern.chars().all(is_allowed) && !pattern.starts_with(':') && !pattern.ends_with(':')
 }
 
 #[cfg(test)]
@@ -253,6 +279,32 @@ mod tests {
                 header.unwrap().1.as_str()
             });
             assert_eq!(found, expected, "{origin} {method} {headers}");
+        }
+    }
+
+    #[test]
+    fn spellings_of_an_origin_are_the_same_site() {
+        #[rustfmt::skip]
+        let table = [
+            ("https://app.example.org:443", "https://app.example.org",      true),
+            ("http://[::1]:80",             "http://[::1]",                 true),
+            ("HTTPS://App.Example.org",     "https://app.example.org",      true),
+            ("https://app.example.org/",    "https://app.example.org",      true),
+            ("https://app.example.org",     "https://app.example.org:443",  true),
+            ("https://*.example.org:443",   "https://app.example.org",      true),
+            ("https://*:443",               "https://app.example.org:8443", false),
+            ("https://app.example.org:80",  "https://app.example.org",      false),
+            ("http://app.example.org:443",  "https://app.example.org",      false),
+            ("https://app.example.org",     "https://app.example.org:8443", false),
+        ];
+        for (pattern, origin, expected) in table {
+            let rule = Rule {
+                methods: vec!["GET".into()],
+                origins: vec![pattern.into()],
+                ..Rule::default()
+            };
+            let is_allowed = allow(&[rule], origin, "GET", "").is_some();
+            assert_eq!(is_allowed, expected, "{pattern} {origin}");
         }
     }
 }

@@ -33,7 +33,7 @@ def is_refused(store):
 with open("password", "w") as file:
     file.write("\ufeffminioadmin\r\n")
 one = Machine("one", MINIO_ROOT_USER="minioadmin", MINIO_ROOT_PASSWORD_FILE=os.path.abspath("password"))
-one.settings |= dict(KVFS_BUCKETS="uploads, assets:public", KVFS_CORS_ORIGINS="https://app.test/")
+one.settings |= dict(KVFS_BUCKETS="uploads, assets:public", KVFS_CORS_ORIGINS="https://app.test:443/")
 s3 = one.start().ready().store("minioadmin", "minioadmin").s3
 for bucket in "uploads", "assets":
     s3.put_object(Bucket=bucket, Key="a", Body=b"hello")

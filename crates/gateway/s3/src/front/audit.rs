@@ -5,6 +5,7 @@ use std::sync::OnceLock;
 use axum::http::request::Parts;
 use axum::response::Response;
 use bootstrap::audit::{Action, NamedKey};
+use domain::record::ObjectName;
 use parking_lot::Mutex;
 
 use super::Front;
@@ -29,6 +30,8 @@ pub(super) struct Seen {
     pub signer: SignerSlot,
     /// The key of a form, which is not in the path.
     pub form_key: OnceLock<String>,
+    /// The object that a copy reads. Its header can stand for two names.
+    pub source: Mutex<Option<ObjectName>>,
     /// The keys of DeleteObjects.
     pub keys: Mutex<Vec<NamedKey>>,
 }
@@ -40,6 +43,10 @@ impl Seen {
         self.caller
             .set((signer.caller.clone(), signer.id.clone(), signature))
             .ok();
+    }
+
+    pub fn note_source(&self, name: &ObjectName) {
+        *self.source.lock() = Some(name.clone());
     }
 
     /// Returns the name of the operation in metrics and logs.
@@ -76,6 +83,10 @@ impl Seen {
         let source = text("x-amz-copy-source");
         let source = parse_source(&source).ok();
         let operation = self.name().unwrap_or_default();
+        let read = self
+            .source
+            .into_inner()
+            .or_else(|| Some(source.as_ref()?.0.clone()));
         let signed = self.caller.into_inner();
         let (caller, id, signature) = signed.unwrap_or((Caller::Anonymous, String::new(), ""));
         let (user, principal) = match &caller {
@@ -93,7 +104,7 @@ impl Seen {
             key: self.form_key.into_inner().or(key.map(|it| it.to_string())),
             version: version.map(|id| String::from_utf8_lossy(&id).into_owned()),
             keys: self.keys.into_inner(),
-            source: source.as_ref().map(|(name, _)| name.to_string()),
+            source: read.map(|name| name.to_string()),
             source_version: source.and_then(|(_, version)| version.map(String::from)),
             error: error.map(Code::name),
         }

@@ -52,7 +52,8 @@ impl RequestContext<'_> {
             "s3:versionid" => target.version?.to_string(),
             "s3:x-amz-copy-source" => {
                 let (source, _) = parse_source(self.header("x-amz-copy-source")?).ok()?;
-                source.to_string()
+                let read = self.seen.source.lock().clone();
+                read.unwrap_or(source).to_string()
             }
             "s3:objectcreationoperation" => creates_object(self.operation).to_string(),
             // Any other entity tag would let the put replace an object.

@@ -30,37 +30,38 @@ struct Source {
     opened: Box<Opened>,
 }
 
+/// The result of looking for the source under one name.
+struct Lookup {
+    /// The source, or why the caller does not get it.
+    source: Result<Source>,
+    exists: bool,
+    /// Whether the caller may know if it exists.
+    may_know: bool,
+}
+
 impl Source {
     /// Finds the source, if the caller may read it and the conditions hold.
     async fn find(call: &RequestContext<'_>) -> Result<Self> {
-        let (name, version) = parse_source(call.header("x-amz-copy-source").unwrap_or_default())?;
+        let header = call.header("x-amz-copy-source").unwrap_or_default();
+        let (name, version) = parse_source(header)?;
         let version: Option<VersionId> = version.map(str::parse).transpose().map_err(|()| {
             let message = "x-amz-copy-source has an invalid version id.";
             S3Error::new(Code::InvalidArgument, message)
         })?;
-        let (bucket, found) = call.store().find(&name, version).await?;
-        call.check_owner(&bucket, "x-amz-source-expected-bucket-owner")?;
-        let ObjectLookup::Object(opened) = found else {
-            let read = Some((&bucket.acl, Permission::Read));
-            let target = target(&name, version, &[]);
-            let may_know = call.is_authorized(&bucket, "s3:ListBucket", read, target);
-            return Err(match version {
-                _ if !may_know => Code::AccessDenied,
-                Some(_) => Code::NoSuchVersion,
-                None => Code::NoSuchKey,
+        let mut found = Self::look_up(call, &name, version).await?;
+
+        // Some clients send `+` for a space, as AWS reads it. Others send it for itself.
+        if !found.exists && header.contains('+') {
+            let (spaced, _) = parse_source(&header.replace('+', "%20"))?;
+            let other = Self::look_up(call, &spaced, version).await?;
+            if other.source.is_ok() || other.exists && other.may_know {
+                found = other;
+            } else {
+                call.seen.note_source(&name);
             }
-            .into());
-        };
-        let mut source = Self {
-            bucket,
-            name,
-            version,
-            opened,
-        };
-        let acl = &source.opened.object.attributes.acl;
-        if !source.is_authorized(call, "s3:GetObject", Some((acl, Permission::Read))) {
-            return Err(Code::AccessDenied.into());
         }
+
+        let mut source = found.source?;
         encryption::unlock(call, &mut source.opened, SOURCE)?;
         let object = &source.opened.object;
         let (etag, modified_ms) = (&object.etag, object.modified_ms);
@@ -70,6 +71,50 @@ impl Source {
                 Err(Code::PreconditionFailed.into())
             }
         }
+    }
+
+    /// Looks for the source under one name. From now on, policies and the audit log see that name.
+    async fn look_up(
+        call: &RequestContext<'_>,
+        name: &ObjectName,
+        version: Option<VersionId>,
+    ) -> Result<Lookup> {
+        call.seen.note_source(name);
+        let (bucket, found) = call.store().find(name, version).await?;
+        call.check_owner(&bucket, "x-amz-source-expected-bucket-owner")?;
+        let read = Some((&bucket.acl, Permission::Read));
+        let may_know =
+            call.is_authorized(&bucket, "s3:ListBucket", read, target(name, version, &[]));
+        let ObjectLookup::Object(opened) = found else {
+            let code = match version {
+                _ if !may_know => Code::AccessDenied,
+                Some(_) => Code::NoSuchVersion,
+                None => Code::NoSuchKey,
+            };
+            return Ok(Lookup {
+                source: Err(code.into()),
+                exists: false,
+                may_know,
+            });
+        };
+
+        let source = Self {
+            bucket,
+            name: name.clone(),
+            version,
+            opened,
+        };
+        let read = Some((&source.opened.object.attributes.acl, Permission::Read));
+        let source = if source.is_authorized(call, "s3:GetObject", read) {
+            Ok(source)
+        } else {
+            Err(Code::AccessDenied.into())
+        };
+        Ok(Lookup {
+            source,
+            exists: true,
+            may_know,
+        })
     }
 
     /// Returns the version that is read, if its bucket has versions.
@@ -183,8 +228,10 @@ fn keeps(call: &RequestContext<'_>, name: &str) -> Result<bool> {
 }
 
 pub(in crate::front) async fn part(call: &RequestContext<'_>) -> Result<Response> {
+    // Conditions on the right to write need the name of the source, but its errors come second.
+    let source = Source::find(call).await;
     let bucket = super::uploads::bucket_of_upload(call).await?;
-    let source = Source::find(call).await?;
+    let source = source?;
     let range = match call.header("x-amz-copy-source-range") {
         None => None,
         Some(text) => {

@@ -62,6 +62,15 @@ fn each_change_has_a_line_with_its_keys() {
             .await;
         assert_eq!(next().await["source"], "docs/a");
 
+        for line in [
+            "alice PUT /docs/c%20d | x -> 200",
+            "alice PUT /docs/b x-amz-copy-source:/docs/c+d -> 200",
+            "alice DELETE /docs/c%20d -> 204",
+        ] {
+            run.line(line).await;
+            assert_eq!(next().await["source"] == "docs/c d", line.contains('+'));
+        }
+
         // The client hangs up as soon as it has sent its request.
         let keys = "<Delete><Object><Key>a</Key></Object><Object><Key>b</Key></Object></Delete>";
         let request = run.request("alice POST /docs?delete", keys);

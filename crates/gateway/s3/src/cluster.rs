@@ -151,6 +151,10 @@ fn refused(error: ObjectError) -> S3Error {
             };
             return S3Error::new(code, why.clone());
         }
+        ObjectError::TooLarge { limit } => {
+            let error = S3Error::new(Code::EntityTooLarge, error.to_string());
+            return error.detail("MaxSizeAllowed", limit);
+        }
         ObjectError::Refused(Refusal::NoSuchUpload) => Code::NoSuchUpload,
         ObjectError::Refused(Refusal::PartDiffers { .. }) => Code::InvalidPart,
         error => match error.code() {

@@ -158,7 +158,7 @@ async fn handle(listener: Arc<Listener>, request: Request) -> Response {
     let mut response = match answer {
         Ok(response) => response,
         Err(error) if is_for_identities => identities::refusal(&id, error),
-        Err(error) => refusal(&parts, &id, error),
+        Err(error) => refusal(front, &parts, &id, error),
     };
     if let Some(operation) = seen.name() {
         let name = OperationName(operation);

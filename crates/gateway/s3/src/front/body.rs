@@ -153,7 +153,8 @@ impl CheckedBody {
         let mut all = Vec::new();
         while let Some(frame) = self.next(&outcome).await? {
             if all.len() + frame.len() > most {
-                return Err(Code::MaxMessageLengthExceeded.into());
+                let error = S3Error::from(Code::MaxMessageLengthExceeded);
+                return Err(error.detail("MaxMessageLengthBytes", most));
             }
             all.extend_from_slice(&frame);
         }
@@ -192,7 +193,9 @@ impl CheckedBody {
         }
         self.received += data.len() as u64;
         if self.received > *self.allowed.end() {
-            return Err(Code::EntityTooLarge.into());
+            return Err(S3Error::from(Code::EntityTooLarge)
+                .detail("ProposedSize", self.received)
+                .detail("MaxSizeAllowed", self.allowed.end()));
         }
         Ok(())
     }
@@ -211,7 +214,9 @@ impl CheckedBody {
         };
         if self.received < *self.allowed.start() {
             let message = "The file is shorter than the form allows.";
-            return Err(S3Error::new(Code::EntityTooSmall, message));
+            return Err(S3Error::new(Code::EntityTooSmall, message)
+                .detail("ProposedSize", self.received)
+                .detail("MinSizeAllowed", self.allowed.start()));
         }
         if let Some(digests) = self.digests.take() {
             *outcome.0.lock() = Some(Ok(digests.finish(&trailers)?));

@@ -335,7 +335,7 @@ impl<'a> RequestContext<'a> {
         };
         value.parse().map(Some).map_err(|_| {
             let message = format!("{name}={value}: expected a whole number.");
-            S3Error::new(Code::InvalidArgument, message)
+            S3Error::argument(name, value, message)
         })
     }
 
@@ -348,10 +348,7 @@ impl<'a> RequestContext<'a> {
             return Ok(None);
         };
         value.parse().map(Some).map_err(|()| {
-            S3Error::new(
-                Code::InvalidArgument,
-                format!("Invalid version id {value}."),
-            )
+            S3Error::argument("versionId", value, format!("Invalid version id {value}."))
         })
     }
 
@@ -365,7 +362,7 @@ impl<'a> RequestContext<'a> {
         let value = self.header(name).unwrap_or("false").to_ascii_lowercase();
         value.parse().map_err(|_| {
             let message = format!("{name} is {value}; expected true or false.");
-            S3Error::new(Code::InvalidArgument, message)
+            S3Error::argument(name, &value, message)
         })
     }
 

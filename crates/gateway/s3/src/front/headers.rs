@@ -121,7 +121,8 @@ pub(super) fn admit(headers: &HeaderMap, query: &str) -> Result<()> {
     let counted = headers.iter().filter(|(name, _)| *name != COOKIE);
     let lengths = counted.map(|(name, value)| name.as_str().len() + value.len());
     if lengths.sum::<usize>() + query.len() > MAX_REQUEST {
-        return Err(Code::RequestHeaderSectionTooLarge.into());
+        let error = S3Error::from(Code::RequestHeaderSectionTooLarge);
+        return Err(error.detail("MaxSizeAllowed", MAX_REQUEST));
     }
     Ok(())
 }
@@ -173,7 +174,7 @@ pub(super) fn check(headers: &HeaderMap) -> Result<()> {
     let mut names = headers.keys().map(|name| name.as_str());
     if let Some(name) = names.find(|name| REFUSED.iter().any(|refused| name.starts_with(refused))) {
         let message = format!("This store does not support {name}.");
-        return Err(S3Error::new(Code::NotImplemented, message));
+        return Err(S3Error::new(Code::NotImplemented, message).detail("Header", name));
     }
     let namespace = headers.get("x-amz-bucket-namespace");
     if namespace.is_some_and(|it| it != "global") {
@@ -209,7 +210,7 @@ pub(super) fn check_limits(operation: Operation, headers: &HeaderMap) -> Result<
     {
         Some((name, _)) => {
             let message = format!("This store does not support {name} in {operation:?}.");
-            Err(S3Error::new(Code::NotImplemented, message))
+            Err(S3Error::new(Code::NotImplemented, message).detail("Header", name))
         }
         None => Ok(()),
     }
@@ -257,7 +258,13 @@ pub(super) fn stored(headers: &HeaderMap) -> Result<Vec<(String, String)>> {
         .map(|(name, value)| name.len() + value.len())
         .sum();
     if length > MAX_METADATA || all > MAX_STORED {
-        return Err(Code::MetadataTooLarge.into());
+        let (size, most) = if length > MAX_METADATA {
+            (length, MAX_METADATA)
+        } else {
+            (all, MAX_STORED)
+        };
+        let error = S3Error::from(Code::MetadataTooLarge);
+        return Err(error.detail("Size", size).detail("MaxSizeAllowed", most));
     }
     Ok(found)
 }

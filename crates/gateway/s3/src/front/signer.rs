@@ -39,8 +39,15 @@ impl Signer {
         verify: impl FnOnce(&[u8], i64) -> Result<T>,
     ) -> Result<(Self, T)> {
         let begun_ms = front.clock.wall_ms();
-        let credential = identify(&*front.store, id, token.as_deref(), begun_ms)?;
-        let verified = verify(&credential.secret, (begun_ms / 1000) as i64)?;
+        let with_id = |error: S3Error| match error.code {
+            Code::InvalidAccessKeyId | Code::SignatureDoesNotMatch => {
+                error.detail("AWSAccessKeyId", id)
+            }
+            _ => error,
+        };
+        let credential =
+            identify(&*front.store, id, token.as_deref(), begun_ms).map_err(with_id)?;
+        let verified = verify(&credential.secret, (begun_ms / 1000) as i64).map_err(with_id)?;
         let signer = Self {
             store: front.store.clone(),
             id: id.into(),

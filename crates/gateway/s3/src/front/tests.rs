@@ -351,7 +351,7 @@ macro_rules! scripts {
 
 scripts! {
     Run::simulated() =>
-    access buckets changes checksums copies effects encryption expiry lists objects other_sites
+    access buckets changes checksums copies effects encryption errors expiry lists objects other_sites
     responses rights source_marks spellings temporary uploads users versions
 }
 

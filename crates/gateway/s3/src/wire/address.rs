@@ -37,13 +37,13 @@ impl Address {
         let bucket = decode(bucket)?;
         let bucket = BucketName::parse(&bucket).map_err(|error| {
             let message = format!("The name of the bucket is invalid: {error}.");
-            S3Error::new(Code::InvalidBucketName, message)
+            S3Error::new(Code::InvalidBucketName, message).detail("BucketName", &bucket)
         })?;
         let key = decode(key)?;
         if key.is_empty() {
             return Ok(Self::Bucket(bucket));
         }
-        let key = ObjectKey::parse(key.as_bytes()).map_err(|_| Code::KeyTooLongError)?;
+        let key = ObjectKey::parse(key.as_bytes()).map_err(|_| S3Error::long_key(key.len()))?;
         Ok(Self::Object(bucket, key))
     }
 }
@@ -67,10 +67,11 @@ pub fn parse_source(text: &str) -> Result<(ObjectName, Option<&str>)> {
     let path = decode(path)?;
     let path = path.trim_start_matches('/');
     let message = "x-amz-copy-source must have the form BUCKET/KEY.";
-    let invalid = || S3Error::new(Code::InvalidArgument, message);
+    let invalid = || S3Error::argument("x-amz-copy-source", text, message);
     let (bucket, key) = path.split_once('/').ok_or_else(invalid)?;
     let name = ObjectName {
-        bucket: BucketName::parse(bucket).map_err(|_| Code::InvalidBucketName)?,
+        bucket: BucketName::parse(bucket)
+            .map_err(|_| S3Error::from(Code::InvalidBucketName).detail("BucketName", bucket))?,
         key: ObjectKey::parse(key.as_bytes()).map_err(|_| invalid())?,
     };
     Ok((name, version))

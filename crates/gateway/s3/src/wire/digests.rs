@@ -107,13 +107,18 @@ impl Digests {
     /// Compares all digests at the end of the body. `trailers` are the headers behind it.
     pub fn finish(self, trailers: &[(String, String)]) -> Result<Digested> {
         let md5: [u8; 16] = self.md5.finalize().into();
-        if self.expected_md5.is_some_and(|expected| expected != md5) {
-            return Err(Code::BadDigest.into());
+        if let Some(expected) = self.expected_md5.filter(|expected| *expected != md5) {
+            // AWS writes the first in hex, and the second in base64.
+            return Err(S3Error::from(Code::BadDigest)
+                .detail("ExpectedDigest", hex(&expected))
+                .detail("CalculatedDigest", STANDARD.encode(md5)));
         }
-        if let Some((expected, hash)) = self.payload
-            && expected != hash.finalize()
+        if let Some((expected, found)) = self.payload.map(|(it, hash)| (it, hash.finalize()))
+            && expected != found
         {
-            return Err(Code::XAmzContentSHA256Mismatch.into());
+            return Err(S3Error::from(Code::XAmzContentSHA256Mismatch)
+                .detail("ClientComputedContentSHA256", hex(&expected))
+                .detail("S3ComputedContentSHA256", hex(&found)));
         }
 
         let checksum = match self.checksum {

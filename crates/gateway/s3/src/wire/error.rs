@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::fmt;
 
+use domain::ObjectKey;
 use http::StatusCode;
 
 macro_rules! codes {
@@ -170,9 +171,23 @@ impl S3Error {
     }
 
     /// Adds an element to the document.
-    pub fn detail(mut self, name: &'static str, text: impl Into<String>) -> Self {
-        self.details.push((name, text.into()));
+    pub fn detail(mut self, name: &'static str, text: impl fmt::Display) -> Self {
+        self.details.push((name, text.to_string()));
         self
+    }
+
+    /// Returns `InvalidArgument` for the value of a header or a parameter.
+    pub fn argument(name: &str, value: &str, message: impl Into<Cow<'static, str>>) -> Self {
+        Self::new(Code::InvalidArgument, message)
+            .detail("ArgumentName", name)
+            .detail("ArgumentValue", value)
+    }
+
+    /// Returns the error for a key of this length in bytes.
+    pub fn long_key(length: usize) -> Self {
+        Self::from(Code::KeyTooLongError)
+            .detail("Size", length)
+            .detail("MaxSizeAllowed", ObjectKey::MAX_BYTES)
     }
 }
 

@@ -52,7 +52,7 @@ impl Fields {
             }
             *value = value.replace(MARK, &self.file_name);
             if name == "key" && value.len() > ObjectKey::MAX_BYTES {
-                return Err(Code::KeyTooLongError.into());
+                return Err(S3Error::long_key(value.len()));
             }
         }
         Ok(())

@@ -121,7 +121,7 @@ impl SigV2 {
     fn time_line(&self, request: &Request<'_>, now: i64) -> Result<String> {
         if let Some(expires) = self.expires {
             if now > expires {
-                return Err(denied("The URL has expired."));
+                return Err(sigv4::expired_url(expires, now));
             }
             if expires - now > MAX_EXPIRES {
                 let message = format!("A URL can be valid for at most {MAX_EXPIRES} seconds.");

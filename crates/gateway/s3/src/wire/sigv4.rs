@@ -348,7 +348,7 @@ impl<'a> Signature<'a> {
         }
         match self.expires {
             Some(expires) if now > self.time + expires => {
-                Err(S3Error::new(Code::AccessDenied, "The URL has expired."))
+                Err(expired_url(self.time + expires, now).detail("X-Amz-Expires", expires))
             }
             _ => Ok(()),
         }
@@ -385,7 +385,7 @@ impl<'a> Signature<'a> {
             unsigned => {
                 let name = unsigned.unwrap_or("host");
                 let message = format!("The header {name} must be signed.");
-                Err(S3Error::new(Code::AccessDenied, message))
+                Err(S3Error::new(Code::AccessDenied, message).detail("HeadersNotSigned", name))
             }
         }
     }
@@ -429,10 +429,21 @@ pub(super) fn mismatch(request: &Request<'_>, string_to_sign: String) -> S3Error
 
 /// Returns the error for a request from another time, with both clocks.
 pub(super) fn skewed_clock(request_time: i64, now: i64) -> S3Error {
-    let shown = |seconds: i64| time::rfc3339(seconds.max(0) as u64 * 1000);
     S3Error::from(Code::RequestTimeTooSkewed)
-        .detail("RequestTime", shown(request_time))
-        .detail("ServerTime", shown(now))
+        .detail("RequestTime", shown_time(request_time))
+        .detail("ServerTime", shown_time(now))
+        .detail("MaxAllowedSkewMilliseconds", MAX_SKEW * 1000)
+}
+
+/// Returns the error for a URL that was valid until `end`.
+pub(super) fn expired_url(end: i64, now: i64) -> S3Error {
+    S3Error::new(Code::AccessDenied, "The URL has expired.")
+        .detail("Expires", shown_time(end))
+        .detail("ServerTime", shown_time(now))
+}
+
+fn shown_time(seconds: i64) -> String {
+    time::rfc3339((seconds.max(0) as u64).saturating_mul(1000))
 }
 
 /// Returns a canonical request without the values that a browser or a proxy may have added. A

@@ -212,7 +212,8 @@ pub(in crate::front) async fn create(call: &RequestContext<'_>) -> Result<Respon
         if !is_region(location) || location != own {
             let own = call.front.settings.own_region();
             let message = format!("The location {location} is invalid; expected {own}.");
-            return Err(S3Error::new(Code::InvalidLocationConstraint, message));
+            let error = S3Error::new(Code::InvalidLocationConstraint, message);
+            return Err(error.detail("LocationConstraint", location));
         }
     }
 

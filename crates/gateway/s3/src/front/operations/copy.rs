@@ -46,7 +46,7 @@ impl Source {
         let (name, version) = parse_source(header)?;
         let version: Option<VersionId> = version.map(str::parse).transpose().map_err(|()| {
             let message = "x-amz-copy-source has an invalid version id.";
-            S3Error::new(Code::InvalidArgument, message)
+            S3Error::argument("x-amz-copy-source", header, message)
         })?;
         let mut found = Self::look_up(call, &name, version).await?;
 
@@ -65,12 +65,15 @@ impl Source {
         encryption::unlock(call, &mut source.opened, SOURCE)?;
         let object = &source.opened.object;
         let (etag, modified_ms) = (&object.etag, object.modified_ms);
-        match conditions::evaluate(call.headers, conditions::SOURCE, etag, modified_ms) {
-            ConditionResult::Holds => Ok(source),
-            ConditionResult::NotModified | ConditionResult::Failed => {
-                Err(Code::PreconditionFailed.into())
-            }
-        }
+        let result = conditions::evaluate(call.headers, conditions::SOURCE, etag, modified_ms);
+        let (by_tag, by_time) = match result {
+            ConditionResult::Holds => return Ok(source),
+            ConditionResult::Failed => ("If-Match", "If-Unmodified-Since"),
+            ConditionResult::NotModified => ("If-None-Match", "If-Modified-Since"),
+        };
+        let names = [by_tag, by_time].map(|it| format!("x-amz-copy-source-{it}"));
+        let failed = &names[usize::from(call.header(&names[0]).is_none())];
+        Err(S3Error::from(Code::PreconditionFailed).detail("Condition", failed))
     }
 
     /// Looks for the source under one name. From now on, policies and the audit log see that name.
@@ -80,19 +83,25 @@ impl Source {
         version: Option<VersionId>,
     ) -> Result<Lookup> {
         call.seen.note_source(name);
-        let (bucket, found) = call.store().find(name, version).await?;
+        let (bucket, found) = match call.store().find(name, version).await {
+            Err(error) if error.code == Code::NoSuchBucket => {
+                return Err(error.detail("BucketName", &name.bucket));
+            }
+            found => found?,
+        };
         call.check_owner(&bucket, "x-amz-source-expected-bucket-owner")?;
         let read = Some((&bucket.acl, Permission::Read));
         let may_know =
             call.is_authorized(&bucket, "s3:ListBucket", read, target(name, version, &[]));
         let ObjectLookup::Object(opened) = found else {
-            let code = match version {
-                _ if !may_know => Code::AccessDenied,
-                Some(_) => Code::NoSuchVersion,
-                None => Code::NoSuchKey,
+            let missing = |code| S3Error::from(code).detail("Key", &name.key);
+            let error = match version {
+                _ if !may_know => Code::AccessDenied.into(),
+                Some(id) => missing(Code::NoSuchVersion).detail("VersionId", id),
+                None => missing(Code::NoSuchKey),
             };
             return Ok(Lookup {
-                source: Err(code.into()),
+                source: Err(error),
                 exists: false,
                 may_know,
             });
@@ -220,8 +229,9 @@ fn keeps(call: &RequestContext<'_>, name: &str) -> Result<bool> {
     match call.header(name) {
         None | Some("COPY") => Ok(true),
         Some("REPLACE") => Ok(false),
-        Some(other) => Err(S3Error::new(
-            Code::InvalidArgument,
+        Some(other) => Err(S3Error::argument(
+            name,
+            other,
             format!("{name}: {other}; expected COPY or REPLACE."),
         )),
     }
@@ -237,12 +247,13 @@ pub(in crate::front) async fn part(call: &RequestContext<'_>) -> Result<Response
         Some(text) => {
             let part = ReadPart::parse(text).ok_or_else(|| {
                 let message = "x-amz-copy-source-range must have the form bytes=FIRST-LAST.";
-                S3Error::new(Code::InvalidArgument, message)
+                S3Error::argument("x-amz-copy-source-range", text, message)
             })?;
             let range = super::objects::within(part, source.opened.object.size)?;
             // A shorter part than requested would be a silent error.
             if part != ReadPart::From(range.start, Some(range.end - 1)) {
-                return Err(Code::InvalidRange.into());
+                let size = source.opened.object.size;
+                return Err(S3Error::from(Code::InvalidRange).detail("ActualObjectSize", size));
             }
             Some(range)
         }

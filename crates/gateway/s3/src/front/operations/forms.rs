@@ -60,7 +60,7 @@ pub(in crate::front) async fn post(call: &RequestContext<'_>) -> Result<Response
     let (signer, lengths) = with_new_keys(call.front, || check(call, &fields)).await?;
     let key = fields.get("key").filter(|key| !key.is_empty());
     let key = key.ok_or(Code::UserKeyMustBeSpecified)?;
-    let key = ObjectKey::parse(key.as_bytes()).map_err(|_| Code::KeyTooLongError)?;
+    let key = ObjectKey::parse(key.as_bytes()).map_err(|_| S3Error::long_key(key.len()))?;
     let headers = headers(call.headers, &fields)?;
     admit(&headers, "")?;
     let tags = match fields.get("tagging") {

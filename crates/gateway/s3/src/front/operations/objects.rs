@@ -303,7 +303,9 @@ fn hide_attributes(
 /// Returns the bytes of a part of an object. Fails if it has none of them.
 pub(in crate::front) fn within(part: ReadPart, size: u64) -> Result<Range<u64>> {
     part.of(size).ok_or_else(|| {
-        S3Error::from(Code::InvalidRange).with("content-range", format!("bytes */{size}"))
+        S3Error::from(Code::InvalidRange)
+            .with("content-range", format!("bytes */{size}"))
+            .detail("ActualObjectSize", size)
     })
 }
 
@@ -330,6 +332,8 @@ fn wanted<'p>(
     let at = at.ok_or_else(|| {
         let message = format!("The object has no part {number}.");
         S3Error::new(Code::InvalidPart, message)
+            .detail("PartNumberRequested", number)
+            .detail("ActualPartCount", parts.len().max(1))
     })?;
     let start = parts[..at].iter().map(|part| part.size).sum();
     let part = &parts[at];
@@ -373,7 +377,7 @@ pub(in crate::front) async fn attributes(call: &RequestContext<'_>) -> Result<Re
         None => Ok(default),
         Some(value) => value.parse::<usize>().map_err(|_| {
             let message = format!("{name} is {value}; expected a whole number.");
-            S3Error::new(Code::InvalidArgument, message)
+            S3Error::argument(name, value, message)
         }),
     };
     let parts = if names.contains(&"ObjectParts") {

@@ -98,7 +98,11 @@ pub(in crate::front) fn part_number(call: &RequestContext<'_>) -> Result<u16> {
     let number = number.and_then(|number| u16::try_from(number).ok());
     number.ok_or_else(|| {
         let message = format!("partNumber must be between 1 and {MAX_PARTS}.");
-        S3Error::new(Code::InvalidArgument, message)
+        S3Error::argument(
+            "partNumber",
+            call.parameter("partNumber").unwrap_or_default(),
+            message,
+        )
     })
 }
 
@@ -316,7 +320,11 @@ fn choose<'p>(named: &[NamedPart], parts: &'p [Part]) -> Result<Vec<&'p Part>> {
             "Part {} was not uploaded, or it is another one.",
             named.number
         );
-        find(named).ok_or_else(|| S3Error::new(Code::InvalidPart, message))
+        find(named).ok_or_else(|| {
+            S3Error::new(Code::InvalidPart, message)
+                .detail("PartNumber", named.number)
+                .detail("ETag", &named.etag)
+        })
     });
     let chosen = chosen.collect::<Result<Vec<_>>>()?;
     let but_last = &chosen[..chosen.len().saturating_sub(1)];
@@ -324,14 +332,20 @@ fn choose<'p>(named: &[NamedPart], parts: &'p [Part]) -> Result<Vec<&'p Part>> {
     let shortest = SHORTEST_PART.get();
     #[cfg(not(test))]
     let shortest = MIN_PART;
-    if but_last.iter().any(|part| part.size < shortest) {
-        return Err(Code::EntityTooSmall.into());
+    if let Some(part) = but_last.iter().find(|part| part.size < shortest) {
+        return Err(S3Error::from(Code::EntityTooSmall)
+            .detail("ProposedSize", part.size)
+            .detail("MinSizeAllowed", shortest)
+            .detail("PartNumber", part.number)
+            .detail("ETag", &part.etag));
     }
     let size = chosen
         .iter()
         .fold(0, |sum, part| part.size.saturating_add(sum));
     if size > MAX_OBJECT_BYTES {
-        return Err(Code::EntityTooLarge.into());
+        return Err(S3Error::from(Code::EntityTooLarge)
+            .detail("ProposedSize", size)
+            .detail("MaxSizeAllowed", MAX_OBJECT_BYTES));
     }
     Ok(chosen)
 }

@@ -149,7 +149,7 @@ pub fn read_master_keys(path: &Path) -> Result<MasterKeys> {
     parsed.with_context(|| format!("reading the keys in {}", path.display()))
 }
 
-/// Reads a small file.
+/// Reads a small file. Text is returned as UTF-8, and a raw key of 32 bytes as it is.
 pub(crate) fn read_key_file(path: &Path) -> Result<Vec<u8>> {
     let mut bytes = Vec::new();
     let file = std::fs::File::open(path);
@@ -160,7 +160,12 @@ pub(crate) fn read_key_file(path: &Path) -> Result<Vec<u8>> {
         "{} has more than 64 KiB, so it is no file with keys",
         path.display()
     );
-    Ok(bytes)
+    // A raw key can begin with the bytes of a byte order mark.
+    if bytes.len() == 32 {
+        return Ok(bytes);
+    }
+    // The caller says what it expects in place of other bytes.
+    Ok(bootstrap::text::decode(bytes.clone()).map_or(bytes, String::into_bytes))
 }
 
 /// Returns a sentence about the roots of the keys. `None` if there is no key.
@@ -226,4 +231,32 @@ fn show_usage(out: &mut dyn Write, usage: &KeyUsage) -> io::Result<()> {
         out,
         "old versions, histories and uploads are counted; backups of the metadata are not"
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn master_keys_are_read_as_windows_saves_them() {
+        let key = "9f86d081884c7d659a2feaa0c55ad015";
+        let text = format!("\u{feff}# new\r\n{key}\r\n");
+        let raw = [&[0xff, 0xfe][..], &[b'a'; 30]].concat();
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (bytes, expected) in [
+            (
+                text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+                key.as_bytes(),
+            ),
+            (
+                text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+                key.as_bytes(),
+            ),
+            (raw.clone(), &raw[..]),
+        ] {
+            std::fs::write(file.path(), bytes).unwrap();
+            let keys = read_master_keys(file.path()).unwrap();
+            assert_eq!(keys.all().collect::<Vec<_>>(), [expected]);
+        }
+    }
 }

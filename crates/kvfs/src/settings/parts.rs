@@ -13,6 +13,18 @@ use super::{Read, Settings, declared};
 /// The variable with the cluster secret before the last change.
 pub const OLD_SECRET: &str = "KVFS_OLD_CLUSTER_SECRET";
 
+/// Returns the place of a file with a secret. A name without a directory that is not in the working
+/// directory is also looked up where Docker and Podman mount secrets.
+pub fn secret_file(path: &Path) -> PathBuf {
+    let mounted = Path::new("/run/secrets").join(path);
+    let is_bare = path.parent() == Some(Path::new(""));
+    if is_bare && !path.exists() && mounted.exists() {
+        mounted
+    } else {
+        path.into()
+    }
+}
+
 pub fn finish(reader: RoleReader, settings: Settings) -> Read {
     Ok((settings, reader.reader.finish()?))
 }
@@ -92,7 +104,7 @@ pub fn objects(reader: &mut RoleReader) -> objects::Settings {
 fn keys(reader: &mut RoleReader) -> objects::encryption::KeySettings {
     let mut master_keys = objects::encryption::MasterKeys::default();
     if let Some(path) = reader.path("MASTER_KEY_FILE") {
-        match cli::read_master_keys(&path) {
+        match cli::read_master_keys(&secret_file(&path)) {
             Ok(keys) => master_keys = keys,
             Err(error) => {
                 let expected = format!("a file with master keys: {}", error.root_cause());

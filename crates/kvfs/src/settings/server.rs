@@ -168,7 +168,7 @@ fn read_files(RoleReader { reader, .. }: &mut RoleReader) {
         let Some(path) = reader.optional_unlisted(&of_file) else {
             continue;
         };
-        match text::read(Path::new(&path)) {
+        match text::read(&parts::secret_file(Path::new(&path))) {
             _ if reader.optional_unlisted(name).is_some() => {
                 reader.problem(&of_file, &path, &format!("either this or {name}"))
             }

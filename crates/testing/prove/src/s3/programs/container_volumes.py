@@ -1,4 +1,5 @@
 """A new container finds the store on the volumes that the user has named, wherever they are."""
+import secrets
 import shutil
 import subprocess
 
@@ -45,6 +46,14 @@ shutil.copytree(both["/data"], both["/export"] / ".kvfs")
 with image.run("server /export", both) as twice:
     assert "/data,/export/.kvfs" in twice.refusal()
 image.read("server /export", {"/export": both["/export"]})
+
+# A secret is found by its name, as in MinIO.
+mounted = volume()
+names = dict(MINIO_ROOT_USER_FILE="s3_user", MINIO_ROOT_PASSWORD_FILE="s3_password", KVFS_MASTER_KEY_FILE="master")
+for name, value in dict(s3_user="ann", s3_password="a long password", master=secrets.token_hex(32)).items():
+    (mounted / name).write_text(value)
+with image.run("server", {"/run/secrets": mounted}, **names) as named:
+    assert "ann" in named.ready().kvfs("keys list").split()
 
 small = volume()
 subprocess.run(["mount", "-t", "tmpfs", "-o", "size=100m", "none", small], check=True)

@@ -11,7 +11,7 @@ use s3::iam::parameters::is_in_names;
 use serde::Deserialize;
 
 use crate::identities::iam::rights;
-use crate::identities::keys::read_secret;
+use crate::identities::keys::read_given_secret;
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -183,7 +183,8 @@ impl Entity {
             path.is_some() != key.secret_env.is_some(),
             "a key needs either `secret_env` or `secret_file`"
         );
-        key.secret = read_secret(key.secret_env.as_deref(), path.as_deref())?.unwrap_or_default();
+        key.secret =
+            read_given_secret(key.secret_env.as_deref(), path.as_deref())?.unwrap_or_default();
         let checked = NewAccessKey {
             id: key.id.clone(),
             secret: key.secret.clone(),

@@ -12,7 +12,7 @@ use domain::BucketName;
 use serde_json::json;
 
 use crate::history::describe;
-use crate::identities::keys::read_secret;
+use crate::identities::keys::read_given_secret;
 use crate::identities::kms::gateway_admin;
 use crate::output::terminal::OneLine;
 use crate::session::Session;
@@ -78,7 +78,7 @@ impl Webhooks {
                         url,
                         accounts,
                     },
-                    token: read_secret(token_env.as_deref(), token_file.as_deref())?,
+                    token: read_given_secret(token_env.as_deref(), token_file.as_deref())?,
                 };
                 gateway()?.call(&PUT_TARGET, &Nothing {}, &new).await?
             }

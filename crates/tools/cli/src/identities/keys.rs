@@ -92,10 +92,22 @@ pub struct Existing {
 impl Existing {
     /// Returns the id and the secret, if they are given.
     pub fn key(&self) -> Result<Option<(String, String)>> {
-        let secret = read_secret(self.secret_env.as_deref(), self.secret_file.as_deref())?;
+        let secret = read_given_secret(self.secret_env.as_deref(), self.secret_file.as_deref())?;
         let id = |secret: &str| self.id.clone().unwrap_or_else(|| access_key_id(secret));
         Ok(secret.map(|secret| (id(&secret), secret)))
     }
+}
+
+/// Does the same as [`read_secret`], and fails if the file is empty.
+pub(crate) fn read_given_secret(
+    variable: Option<&str>,
+    path: Option<&Path>,
+) -> Result<Option<String>> {
+    let secret = read_secret(variable, path)?;
+    if let (Some(""), Some(path)) = (secret.as_deref(), path) {
+        anyhow::bail!("{} is empty; expected a secret", path.display());
+    }
+    Ok(secret)
 }
 
 /// Returns the secret in a variable or a file, if one is named. `-` is standard input.

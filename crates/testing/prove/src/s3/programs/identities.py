@@ -162,7 +162,16 @@ key = {{ id = "app", secret_env = "SECRET" }}
     print(f"`kvfs apply` made {len(planned)} changes, and none when it was repeated")
 
 
+def mistakes():
+    with open("blank", "w") as file:
+        file.write("\n")
+    for command in "user add half --id half --secret-file", "target add half http://127.0.0.1:1/ --token-file":
+        assert "blank is empty" in kvfs(*command.split(), "blank", code=1)
+    print("a mistake in a command is named")
+
+
 temporary(one_bucket())
+mistakes()
 together()
 no_administration()
 apply()

@@ -34,7 +34,7 @@ use crate::access::policy::{Kind, Policy};
 use crate::wire::error::{Code, Result, S3Error};
 
 /// The beginning of the ids of temporary keys, as in AWS.
-pub(super) const TEMPORARY: &str = "ASIA";
+pub const TEMPORARY: &str = "ASIA";
 
 /// The secret of an access key id, and its caller.
 pub struct Credential {

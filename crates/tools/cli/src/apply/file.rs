@@ -5,13 +5,13 @@ use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use api::keys::NewAccessKey;
 use bootstrap::{sizes, text};
 use s3::iam::parameters::is_in_names;
 use serde::Deserialize;
 
 use crate::identities::iam::rights;
 use crate::identities::keys::read_given_secret;
+use crate::identities::user::check_key;
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -185,13 +185,6 @@ impl Entity {
         );
         key.secret =
             read_given_secret(key.secret_env.as_deref(), path.as_deref())?.unwrap_or_default();
-        let checked = NewAccessKey {
-            id: key.id.clone(),
-            secret: key.secret.clone(),
-            user: s3::iam::ADMIN.into(),
-        };
-        checked
-            .problem()
-            .map_or(Ok(()), |problem| Err(anyhow!(problem)))
+        check_key(&key.id, &key.secret)
     }
 }

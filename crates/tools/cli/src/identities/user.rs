@@ -5,7 +5,9 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
+use api::keys::NewAccessKey;
 use clap::{Args, Subcommand};
+use s3::iam::credentials::TEMPORARY;
 use serde::Serialize;
 use serde_json::json;
 
@@ -188,26 +190,77 @@ impl Add {
         };
         let attached = rights::resolve(&all, &names)?;
         let given = self.existing.key()?;
+        if let Some((id, secret)) = &given {
+            check_key(id, secret)?;
+        }
 
+        // The store can still refuse a step, for example if the id of the key is taken.
         let user = Holder::user(&self.name);
-        user.create(&mut iam).await?;
-        for (name, text) in &inline {
-            user.set_inline(&mut iam, name, Some(text)).await?;
+        let mut created = Vec::new();
+        let steps = async {
+            let groups = self.group.iter().map(|it| Holder::group(it));
+            for holder in [user].into_iter().chain(groups) {
+                let before = iam.changes.len();
+                holder.create(&mut iam).await?;
+                created.extend((iam.changes.len() > before).then_some(holder));
+            }
+            for (name, text) in &inline {
+                user.set_inline(&mut iam, name, Some(text)).await?;
+            }
+            user.attach(&mut iam, &attached).await?;
+            user.join(&mut iam, &self.group).await?;
+            user.add_buckets(&mut iam, &new_rights).await?;
+            match &given {
+                Some((id, secret)) => set_key(&mut iam, &self.name, id, secret).await,
+                None => Ok(()),
+            }
+        };
+        if let Err(error) = steps.await {
+            return Err(undo(&mut iam, &created, error).await);
         }
-        user.attach(&mut iam, &attached).await?;
-        for group in &self.group {
-            Holder::group(group).create(&mut iam).await?;
-        }
-        user.join(&mut iam, &self.group).await?;
-        user.add_buckets(&mut iam, &new_rights).await?;
 
-        if let Some((id, secret)) = given {
-            set_key(&mut iam, &self.name, &id, &secret).await?;
-        } else if key_ids(&iam, &self.name).await?.is_empty() {
+        if given.is_none() && key_ids(&iam, &self.name).await?.is_empty() {
             return new_key(session, &iam, &self.name).await;
         }
         show_changes(session, &iam)
     }
+}
+
+/// Removes a new user and its new groups after `error`. Adds the changes that stay to the error.
+async fn undo(iam: &mut Iam, created: &[Holder<'_>], error: anyhow::Error) -> anyhow::Error {
+    let done = iam.changes.join(", ");
+    if let [user @ Holder { kind: "User", .. }, groups @ ..] = created {
+        let steps = async {
+            remove(iam, *user).await?;
+            for group in groups {
+                iam.call("DeleteGroup", &[group.pair()]).await?;
+            }
+            anyhow::Ok(())
+        };
+        // The first error is the one to report.
+        if steps.await.is_ok() {
+            return error;
+        }
+    }
+    if done.is_empty() {
+        error
+    } else {
+        error.context(format!("stopped after these changes: {done}"))
+    }
+}
+
+/// Fails if no user can have this key.
+pub(crate) fn check_key(id: &str, secret: &str) -> Result<()> {
+    ensure!(
+        !id.starts_with(TEMPORARY),
+        "{id:?} is the id of a temporary key, because it begins with {TEMPORARY}"
+    );
+    let key = NewAccessKey {
+        id: id.into(),
+        secret: secret.into(),
+        user: s3::iam::ADMIN.into(),
+    };
+    key.problem().map_or(Ok(()), |problem| bail!(problem))
 }
 
 /// Gives a user a key that an application has already.

@@ -167,7 +167,21 @@ def mistakes():
         file.write("\n")
     for command in "user add half --id half --secret-file", "target add half http://127.0.0.1:1/ --token-file":
         assert "blank is empty" in kvfs(*command.split(), "blank", code=1)
-    print("a mistake in a command is named")
+
+    # Only the store knows that the last id is taken.
+    iam = client(root.key, root.secret, service="iam")
+    for key, secret, group, named in (
+        ("a b", "a long secret", "new", "a b"),
+        ("ASIA1", "a long secret", "new", "ASIA1"),
+        ("half", "short", "new", "8 to 1024"),
+        ("half", "a long secret", "a b", "a b"),
+        (root.key, "a long secret", "new", root.key),
+    ):
+        flags = "--read", "docs", "--group", group, "--id", key, "--secret-env", "SECRET"
+        done = subprocess.run([KVFS, "user", "add", "half", *flags], env=os.environ | dict(SECRET=secret), capture_output=True, text=True, check=False)
+        assert done.returncode != 0 and named in done.stderr, done
+        assert refusal(iam.get_user, UserName="half") == refusal(iam.get_group, GroupName="new") == "NoSuchEntity", flags
+    print("a mistake in a command is named, and leaves no user behind")
 
 
 temporary(one_bucket())

@@ -3,7 +3,7 @@
 mod access;
 mod encrypt;
 mod history;
-mod lifecycle;
+pub(crate) mod lifecycle;
 mod limit;
 pub(crate) mod quota;
 mod rewrite;

@@ -147,14 +147,8 @@ fn with_rule(mut rules: Vec<Rule>, wanted: &Bucket) -> Option<Change> {
     let mut rule = old.clone().unwrap_or_default();
     rule.id = id;
     rule.is_enabled = true;
-    rule.expire = wanted
-        .expire_days
-        .map(|days| Expire::Days(days.get()))
-        .or(rule.expire);
-    rule.old_versions = wanted
-        .old_versions_days
-        .map(u32::from)
-        .or(rule.old_versions);
+    rule.expire = wanted.expire_days.map(Expire::Days).or(rule.expire);
+    rule.old_versions = wanted.old_versions_days.or(rule.old_versions);
     if old.as_ref() == Some(&rule) {
         return None;
     }

@@ -1,14 +1,14 @@
 //! The file of `kvfs apply`. All of it is read and checked before the first change.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use bootstrap::{sizes, text};
 use s3::iam::parameters::is_in_names;
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 
+use crate::bucket::lifecycle;
 use crate::identities::iam::rights;
 use crate::identities::keys::read_given_secret;
 use crate::identities::user::check_key;
@@ -28,8 +28,10 @@ pub(super) struct File {
 pub(super) struct Bucket {
     pub versions: Option<bool>,
     pub encrypt: Option<bool>,
-    pub expire_days: Option<NonZeroU32>,
-    pub old_versions_days: Option<NonZeroU32>,
+    #[serde(deserialize_with = "days")]
+    pub expire_days: Option<u32>,
+    #[serde(deserialize_with = "days")]
+    pub old_versions_days: Option<u32>,
     /// A size such as `"500GiB"`, or a number of bytes.
     quota: Option<toml::Value>,
     #[serde(skip)]
@@ -72,14 +74,15 @@ impl File {
     /// Reads the file, and the policies and secrets that it names. Paths in it are relative to it.
     pub fn read(path: &Path) -> Result<Self> {
         let text = text::read(path).with_context(|| format!("reading {}", path.display()))?;
-        // The parser's own text would quote the line, which can contain a misplaced secret.
         let mut file: Self = toml::from_str(&text).map_err(|error| {
             let before = error
                 .span()
                 .and_then(|span| text.get(..span.start))
                 .unwrap_or_default();
             let line = before.matches('\n').count() + 1;
-            anyhow!("{}, line {line}: {}", path.display(), error.message())
+            let content = text.lines().nth(line - 1).unwrap_or_default();
+            let why = explain(error.message(), content);
+            anyhow!("{}, line {line}: {why}", path.display())
         })?;
         let checked = file.complete(path.parent().unwrap_or(Path::new("")));
         checked.with_context(|| path.display().to_string())?;
@@ -121,6 +124,55 @@ impl File {
         }
         Ok(())
     }
+}
+
+/// Reads days as the flags of `kvfs bucket lifecycle` do: `30`, `"30d"` or `"2w"`.
+fn days<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u32>, D::Error> {
+    let days = match toml::Value::deserialize(deserializer)? {
+        toml::Value::String(text) => lifecycle::days(&text),
+        other => lifecycle::days(&other.to_string()),
+    };
+    days.map(Some).map_err(serde::de::Error::custom)
+}
+
+/// Rewords a message of the parser about a line. It quotes no value, which can be a misplaced
+/// secret.
+fn explain(message: &str, line: &str) -> String {
+    let is_about_value =
+        message.starts_with("invalid type") || message.starts_with("invalid value");
+    if is_about_value && let Some((_, expected)) = message.rsplit_once(", expected ") {
+        let expected = match expected {
+            "a boolean" => "true or false, without quotes",
+            "u64" => "a whole number of 0 or more, without quotes",
+            "a string" | "path string" => "a text in quotes",
+            "a sequence" => "a list such as [\"a\", \"b\"]",
+            "struct Key" => "a table such as { id = \"app\", secret_env = \"SECRET\" }",
+            "struct Policy" => "a table such as { file = \"policy.json\" }",
+            _ => "a table such as [users.NAME] or [buckets.NAME], with its settings below it",
+        };
+        return format!("expected {expected}");
+    }
+    match with_quoted_name(line) {
+        Some(header) => format!("{message}; if this is one name, it needs quotes: {header}"),
+        None => message.into(),
+    }
+}
+
+/// Returns `[users."ann.lee"]` for `[users.ann.lee]`. `None` if the line needs no such quotes.
+fn with_quoted_name(line: &str) -> Option<String> {
+    let (header, _) = line.trim_start().strip_prefix('[')?.split_once(']')?;
+    let (kind, rest) = header.split_once('.')?;
+    let inner = match kind {
+        "users" => ".key",
+        "buckets" => ".policy",
+        "groups" | "policies" => "",
+        _ => return None,
+    };
+    let (name, inner) = rest
+        .strip_suffix(inner)
+        .map_or((rest, ""), |it| (it, inner));
+    let needs_quotes = name.contains(['.', '@', '+', '=', ',']) && !name.contains(['"', '\'']);
+    needs_quotes.then(|| format!("[{kind}.\"{name}\"{inner}]"))
 }
 
 /// Returns the error if IAM would refuse a name, or take two for the same.
@@ -186,5 +238,49 @@ impl Entity {
         key.secret =
             read_given_secret(key.secret_env.as_deref(), path.as_deref())?.unwrap_or_default();
         check_key(&key.id, &key.secret)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(text: &str) -> Result<File> {
+        let file = tempfile::NamedTempFile::new()?;
+        std::fs::write(file.path(), text)?;
+        File::read(file.path())
+    }
+
+    #[test]
+    fn errors_say_what_to_write() {
+        #[rustfmt::skip]
+        let table = [
+            ("[users.ann.lee]",                     r#"needs quotes: [users."ann.lee"]"#),
+            ("[users.ann@example.org]",             r#"[users."ann@example.org"]"#),
+            ("[buckets.example.org.policy]",        r#"[buckets."example.org".policy]"#),
+            ("[buckets.logs]\nexpire_days = 0",     "line 2: expected one or more whole days"),
+            ("[buckets.logs]\nmax_objects = -1",    "line 2: expected a whole number"),
+            ("[buckets.logs]\nversions = 'yes'",    "expected true or false"),
+            ("[buckets.logs]\npolicy = 'a.json'",   "expected a table such as { file"),
+            ("[users.ann]\nread = 'logs'",          "expected a list"),
+            ("[users.ann]\nread = [1]",             "expected a text in quotes"),
+            ("[users.ann]\nkey = 'sesame'",         "expected a table such as { id"),
+            ("[[users]]\nname = 'ann'",             "expected a table such as [users.NAME]"),
+        ];
+        for (text, expected) in table {
+            let error = read(text).err().unwrap().to_string();
+            assert!(error.contains(expected), "{text}: {error}");
+            assert!(!error.contains("sesame"), "{error}");
+        }
+    }
+
+    #[test]
+    fn days_are_numbers_or_durations() {
+        let file = read("[buckets.logs]\nexpire_days = 30\nold_versions_days = '2w'").unwrap();
+        let bucket = &file.buckets["logs"];
+        assert_eq!(
+            [bucket.expire_days, bucket.old_versions_days],
+            [Some(30), Some(14)]
+        );
     }
 }

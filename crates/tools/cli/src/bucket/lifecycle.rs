@@ -84,7 +84,7 @@ impl Lifecycle {
 }
 
 /// Parses a number of days, or a duration of whole days.
-fn days(text: &str) -> Result<u32, &'static str> {
+pub(crate) fn days(text: &str) -> Result<u32, &'static str> {
     const DAY: Duration = Duration::from_hours(24);
     let of_duration = || {
         let duration = durations::parse(text).ok()?;

@@ -45,6 +45,12 @@ pub fn sections() -> Vec<Section> {
         )
         .needs(&[Need::Python("boto3")]),
         Section::long(
+            "common-runtime",
+            "awscrt reads an empty object, and each checksum of botocore's model works",
+            |_| run(programs::common_runtime()),
+        )
+        .needs(&[Need::Python("ensurepip")]),
+        Section::long(
             "applications",
             "mc, OpenTofu, minio-js, the JavaScript SDK and django-storages",
             |_| run(programs::applications()),

@@ -28,6 +28,7 @@ const PORTS: usize = 100;
 /// Scripts that start their own stores, or test a command and not the cluster. They get one server.
 const WITH_OWN_STORES: &[&str] = &[
     "chart.py",
+    "common_runtime.py",
     "container_users.py",
     "container_volumes.py",
     "encryption.py",
@@ -56,6 +57,13 @@ pub async fn members(quick: bool) -> Result<()> {
         python_with(home.path(), &["boto3"]).await?
     };
     run(&python, "members.py", home.path(), &[]).await
+}
+
+/// Reads objects with the AWS Common Runtime, and uses each checksum of the newest botocore.
+pub async fn common_runtime() -> Result<()> {
+    let home = tempfile::tempdir()?;
+    let python = python_with(home.path(), &["boto3", "awscrt"]).await?;
+    run(&python, "common_runtime.py", home.path(), &[]).await
 }
 
 /// Runs the programs that people bring from MinIO and AWS.

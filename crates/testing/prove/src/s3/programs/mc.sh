@@ -30,7 +30,11 @@ has REDUCED_REDUNDANCY mc ls s/docs/red
 
 mc -q ilm rule add --expire-days 7 --prefix tmp/ --noncurrent-expire-days 3 s/docs > /dev/null
 mc -q ilm rule add --expire-delete-marker --prefix old/ s/docs > /dev/null
+mc -q ilm rule add --noncurrent-expire-newer 2 --prefix few/ s/docs > /dev/null
+mc -q ilm rule add --expire-days 9 --expire-all-object-versions --prefix all/ s/docs > /dev/null
 has tmp/ mc ilm rule ls s/docs
+has '"NewerNoncurrentVersions":2' mc ilm rule export s/docs
+has '"ExpiredObjectAllVersions":true' mc ilm rule export s/docs
 mc -q ilm rule rm --all --force s/docs > /dev/null
 
 test "$(status "$AWS_ENDPOINT_URL/docs/a.txt")" = 403

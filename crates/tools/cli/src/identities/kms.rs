@@ -165,7 +165,7 @@ pub(crate) fn read_key_file(path: &Path) -> Result<Vec<u8>> {
         return Ok(bytes);
     }
     // The caller says what it expects in place of other bytes.
-    Ok(bootstrap::text::decode(bytes.clone()).map_or(bytes, String::into_bytes))
+    Ok(bootstrap::text::read(path).map_or(bytes, String::into_bytes))
 }
 
 /// Returns a sentence about the roots of the keys. `None` if there is no key.

@@ -138,6 +138,9 @@ fn days<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u32>, D::Er
 /// Rewords a message of the parser about a line. It quotes no value, which can be a misplaced
 /// secret.
 fn explain(message: &str, line: &str) -> String {
+    if line.trim_start().starts_with("[[") {
+        return "expected a table in single brackets, such as [users.NAME]".into();
+    }
     let is_about_value =
         message.starts_with("invalid type") || message.starts_with("invalid value");
     if is_about_value && let Some((_, expected)) = message.rsplit_once(", expected ") {
@@ -151,6 +154,12 @@ fn explain(message: &str, line: &str) -> String {
             _ => "a table such as [users.NAME] or [buckets.NAME], with its settings below it",
         };
         return format!("expected {expected}");
+    }
+    let is_typographic =
+        |it: &char| !it.is_ascii() && (it.is_whitespace() || "‘’“”„".contains(*it));
+    if let Some(found) = line.chars().find(is_typographic) {
+        let code = u32::from(found);
+        return format!("{message}; the line has U+{code:04X} in place of a plain space or quote");
     }
     match with_quoted_name(line) {
         Some(header) => format!("{message}; if this is one name, it needs quotes: {header}"),
@@ -265,7 +274,10 @@ mod tests {
             ("[users.ann]\nread = 'logs'",          "expected a list"),
             ("[users.ann]\nread = [1]",             "expected a text in quotes"),
             ("[users.ann]\nkey = 'sesame'",         "expected a table such as { id"),
-            ("[[users]]\nname = 'ann'",             "expected a table such as [users.NAME]"),
+            ("[[users]]\nname = 'ann'",             "in single brackets"),
+            ("users = 'ann'",                       "expected a table such as [users.NAME]"),
+            ("[buckets.logs]\nversions =\u{a0}true", "U+00A0"),
+            ("[buckets.logs]\nquota = “5GB”",       "U+201C"),
         ];
         for (text, expected) in table {
             let error = read(text).err().unwrap().to_string();

@@ -77,6 +77,10 @@ export function append(configuration, id) {
  */
 export function change(rule, values) {
   const old = valuesOf(rule);
+  // Who clears the days wants to keep old versions, but the rule would then delete them at once.
+  if (old.oldDays && !values.oldDays && values.oldKept) {
+    throw new Error('Without days, old versions beyond that number would be deleted at once. Clear the number too.');
+  }
   if (values.isEnabled !== old.isEnabled) child(rule, 'Status').textContent = values.isEnabled ? 'Enabled' : 'Disabled';
 
   const prefix = rule.querySelector('Prefix');

@@ -165,7 +165,7 @@ fn document(error: &S3Error, resource: &str, request_id: &str) -> String {
     })
 }
 
-/// Replaces the characters that XML 1.0 forbids. With one of them, a client would not find the code.
+/// Replaces the characters that XML 1.0 forbids. Clients could not parse a document with them.
 fn readable(text: &str) -> String {
     let is_forbidden =
         |it| matches!(it, '\0'..' ' | '\u{fffe}' | '\u{ffff}') && !"\t\n\r".contains(it);

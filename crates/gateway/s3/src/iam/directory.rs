@@ -178,7 +178,7 @@ impl Directory {
         [paths, own].concat()
     }
 
-    pub(super) fn has_row(&self, path: &str) -> bool {
+    pub(crate) fn has_row(&self, path: &str) -> bool {
         self.rows.contains_key(path)
     }
 

@@ -33,6 +33,10 @@ pub async fn put(
         issuer,
         client_secret,
     } = new;
+    let issuer = &Issuer {
+        url: super::oidc::issuer_url(&issuer.url).into(),
+        ..issuer.clone()
+    };
     check_url(&issuer.url)?;
     let mut texts = client_secret
         .iter()

@@ -29,6 +29,9 @@ use super::{Directory, claims};
 use crate::access::caller::WebIdentity;
 use crate::wire::error::{Code, Result, S3Error};
 
+/// The path of the discovery document below the URL of its issuer.
+const DISCOVERY: &str = "/.well-known/openid-configuration";
+
 /// The allowed lead of the provider's clock, in seconds.
 const MAX_SKEW_S: f64 = 60.0;
 
@@ -201,10 +204,7 @@ impl Providers {
 
     /// Asks an issuer for its description and its keys.
     pub(super) async fn fetch(&self, url: &str) -> std::result::Result<Published, String> {
-        let described = format!(
-            "{}/.well-known/openid-configuration",
-            url.trim_end_matches('/')
-        );
+        let described = format!("{}{DISCOVERY}", url.trim_end_matches('/'));
         let mut published: Published = self.get(url, &described).await?;
         if !is_same_url(&published.issuer, url) {
             return Err(format!(
@@ -276,6 +276,13 @@ impl Providers {
         let response = response.map_err(|why| format!("no response from {url}: {why}"))?;
         Ok((url, response))
     }
+}
+
+/// Returns the URL of an issuer, given that or the URL of its discovery document.
+pub fn issuer_url(url: &str) -> &str {
+    url.trim_end_matches('/')
+        .strip_suffix(DISCOVERY)
+        .unwrap_or(url)
 }
 
 fn json_of<T: DeserializeOwned>(

@@ -8,8 +8,10 @@ use api::endpoints::requests::Nothing;
 use api::endpoints::{ISSUERS, PUT_ISSUER, REMOVE_ISSUER};
 use api::sign_on::{Issuer, NewIssuer, WhichIssuer};
 use clap::{Args, Subcommand};
+use s3::iam::oidc::issuer_url;
 use s3::iam::rows::host_of;
 use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
 
 use crate::identities::iam::Iam;
 use crate::identities::iam::rights::{self, BucketRights, Holder};
@@ -23,6 +25,13 @@ use crate::session::Session;
 /// The longest session of a role for people: a working day, in seconds.
 const WORKING_DAY_S: &str = "28800";
 
+/// The operators of trust policies, for an exact value and for a pattern.
+const EQUALS: &str = "ForAnyValue:StringEquals";
+const LIKE: &str = "ForAnyValue:StringLike";
+
+/// The longest name of a role, in characters.
+const MAX_NAME: usize = 64;
+
 /// Providers for single sign-on and service accounts: add, list, remove.
 #[derive(Subcommand)]
 pub enum Oidc {
@@ -30,11 +39,14 @@ pub enum Oidc {
     #[command(after_help = "\
 RIGHTS is a list with commas of: readonly, readwrite, admin, the name of a managed policy, \
 read:BUCKET and write:BUCKET. The command can be repeated, and removes no role or right.
+In a GROUP or SUBJECT, * stands for any text, and \\* for the character itself.
 At the provider, allow the redirect URI https://YOUR-GATEWAY/ui/
 Examples:
   kvfs oidc add https://id.example.org --client-id kvfs --group storage-admins=admin
   kvfs oidc add https://kubernetes.example.org --client-id kvfs --no-console \\
-      --subject system:serviceaccount:logs:loki=write:logs")]
+      --subject system:serviceaccount:logs:loki=write:logs
+  kvfs oidc add https://token.actions.githubusercontent.com --client-id kvfs --no-console \\
+      --subject 'repo:ORG/REPO:*=write:builds'")]
     Add(Add),
     /// List the providers that gateways may contact.
     List,
@@ -48,7 +60,7 @@ Examples:
 /// The arguments of `kvfs oidc add`.
 #[derive(Args)]
 pub struct Add {
-    /// The URL of the issuer, as in the claim `iss` of its tokens.
+    /// The URL of the issuer, as in the claim `iss` of its tokens, or of its discovery document.
     url: String,
     /// The client id of this store there. Tokens must have it as their audience.
     #[arg(long)]
@@ -68,7 +80,7 @@ pub struct Add {
     /// Create a role for the members of a group.
     #[arg(long, value_name = "GROUP=RIGHTS")]
     group: Vec<String>,
-    /// The claim that lists a person's groups.
+    /// The claim that lists a person's groups. A nested one has dots: `realm_access.roles`.
     #[arg(long, value_name = "CLAIM", default_value = "groups")]
     groups_claim: String,
     /// Create a role for one subject, such as a service account.
@@ -92,6 +104,7 @@ impl Oidc {
             Self::Add(add) => return add.run(session).await,
             Self::List => gateway.fetch(&ISSUERS).await?,
             Self::Remove { url } => {
+                let url = issuer_url(&url).into();
                 gateway
                     .call(&REMOVE_ISSUER, &WhichIssuer { url }, &Nothing {})
                     .await?
@@ -102,7 +115,8 @@ impl Oidc {
 }
 
 impl Add {
-    async fn run(self, session: &mut Session<'_>) -> Result<()> {
+    async fn run(mut self, session: &mut Session<'_>) -> Result<()> {
+        self.url = issuer_url(&self.url).into();
         let mut iam = Iam::new(session.s3()?);
         let all = rights::all_policies(&iam).await?;
         let groups = self
@@ -148,17 +162,28 @@ impl Add {
 
         for role in roles {
             let key = format!("{host}:{}", role.claim);
-            let value = role.value.replace('$', "${$}");
-            let statement = json!({
-                "Effect": "Allow",
-                "Principal": { "Federated": provider },
-                "Action": "sts:AssumeRoleWithWebIdentity",
-                "Condition": {
-                    "StringEquals": { format!("{host}:aud"): self.client_id },
-                    "ForAnyValue:StringEquals": { key: value },
-                },
-            });
-            role.set_up(&mut iam, account, statement).await?;
+            let trust = |operator: &str, value: &str| {
+                let statement = json!({
+                    "Effect": "Allow",
+                    "Principal": { "Federated": provider },
+                    "Action": "sts:AssumeRoleWithWebIdentity",
+                    "Condition": {
+                        "StringEquals": { format!("{host}:aud"): self.client_id },
+                        operator: { &key: value },
+                    },
+                });
+                json!({ "Version": "2012-10-17", "Statement": [statement] })
+            };
+            // Such a role is for another group or subject, whose name only looks the same.
+            let is_for_another = |known: &Value| {
+                [EQUALS, LIKE].into_iter().any(|operator| {
+                    let value = known["Statement"][0]["Condition"][operator][&key].as_str();
+                    value.is_some_and(|value| *known == trust(operator, value))
+                })
+            };
+            let (operator, value) = role.condition();
+            role.set_up(&mut iam, account, &trust(operator, &value), is_for_another)
+                .await?;
         }
         show_changes(session, &iam)
     }
@@ -187,8 +212,27 @@ impl<'a> Role<'a> {
         })
     }
 
-    /// Creates the role with a statement of trust, and gives it its rights.
-    async fn set_up(self, iam: &mut Iam, account: &str, statement: Value) -> Result<()> {
+    /// Returns the operator and the value of the condition on the claim.
+    fn condition(&self) -> (&'static str, String) {
+        let value = self.value.replace('$', "${$}");
+        let parts: Vec<_> = value.split("\\*").collect();
+        if !parts.iter().any(|it| it.contains('*')) {
+            return (EQUALS, parts.join("*"));
+        }
+        // A public provider gives tokens to any person.
+        if value.chars().all(|it| it == '*') {
+            eprintln!(
+                "warning: {value} alone is no pattern, because it would trust all tokens of the \
+                 provider. Add a fixed part, as in repo:ORG/*"
+            );
+            return (EQUALS, value);
+        }
+        let parts: Vec<_> = parts.iter().map(|it| it.replace('?', "${?}")).collect();
+        (LIKE, parts.join("${*}"))
+    }
+
+    /// Returns the usual name of the role, and one that no other value has.
+    fn names(&self) -> [String; 2] {
         let name = self
             .value
             .trim_start_matches("system:serviceaccount:")
@@ -197,34 +241,76 @@ impl<'a> Role<'a> {
             |it: char| !it.is_ascii_alphanumeric() && !".@_-".contains(it),
             "-",
         );
-        let role = Holder {
-            kind: "Role",
-            name: &name[name.len().saturating_sub(64)..],
+        let end = |text: &str| text[text.len().saturating_sub(MAX_NAME)..].to_string();
+        let hash = domain::id::hex(&Sha256::digest(self.value)[..4]);
+        let stem = Some(name.trim_matches('-')).filter(|it| !it.is_empty());
+        [
+            end(&name),
+            end(&format!("{}-{hash}", stem.unwrap_or("role"))),
+        ]
+    }
+
+    /// Creates the role with a trust policy, and gives it its rights.
+    async fn set_up(
+        self,
+        iam: &mut Iam,
+        account: &str,
+        trust: &Value,
+        is_for_another: impl Fn(&Value) -> bool,
+    ) -> Result<()> {
+        let [usual, unique] = self.names();
+        let of_usual = trust_of(iam, &usual).await?;
+        let of_unique = trust_of(iam, &unique).await?;
+        let keeps_usual = match &of_usual {
+            Some(known) => known == trust || !is_for_another(known),
+            None => self.value.is_ascii() && of_unique.is_none(),
         };
-        let trust = json!({ "Version": "2012-10-17", "Statement": [statement] });
-        match iam.find("GetRole", &[role.pair()]).await? {
+        let (name, known) = if keeps_usual {
+            (&usual, of_usual)
+        } else {
+            (&unique, of_unique)
+        };
+        let role = Holder { kind: "Role", name };
+
+        let text = trust.to_string();
+        match known {
             None => {
-                let what = format!("create the role arn:aws:iam::{account}:role/{}", role.name);
-                let trust = trust.to_string();
+                let what = format!("create the role arn:aws:iam::{account}:role/{name}");
+                // The name may not show whom it is for.
+                let description: String = format!("{}: {}", self.claim, self.value)
+                    .chars()
+                    .filter(|it| !it.is_control())
+                    .take(255)
+                    .collect();
                 let pairs = [
                     role.pair(),
-                    ("AssumeRolePolicyDocument", &trust),
+                    ("AssumeRolePolicyDocument", &text),
                     ("MaxSessionDuration", WORKING_DAY_S),
+                    ("Description", &description),
                 ];
                 iam.change(what, "CreateRole", &pairs).await?;
             }
-            // Otherwise, the subjects that it trusts now would get the new rights.
-            Some(found) => {
-                let known = found.child("Role").policy("AssumeRolePolicyDocument");
+            Some(known) => {
+                // Otherwise, the subjects that it trusts now would get the new rights.
                 anyhow::ensure!(
-                    serde_json::from_str::<Value>(&known)? == trust,
+                    known == *trust,
                     "the {role} exists with another trust policy; change it with `aws iam`"
                 );
+                // A policy of an earlier release sees all claims once it is saved again.
+                let pairs = [role.pair(), ("PolicyDocument", &text)];
+                iam.call("UpdateAssumeRolePolicy", &pairs).await?;
             }
         }
         role.add_buckets(iam, &self.buckets).await?;
         role.attach(iam, &self.policies).await
     }
+}
+
+/// Returns the trust policy of a role, or `None` if there is no such role.
+async fn trust_of(iam: &Iam, name: &str) -> Result<Option<Value>> {
+    let found = iam.find("GetRole", &[("RoleName", name)]).await?;
+    let text = found.map(|it| it.child("Role").policy("AssumeRolePolicyDocument"));
+    Ok(text.map(|it| serde_json::from_str(&it)).transpose()?)
 }
 
 fn table(out: &mut dyn Write, issuers: &[Issuer]) -> io::Result<()> {

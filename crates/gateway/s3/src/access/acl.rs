@@ -49,12 +49,13 @@ pub enum Permission {
 }
 
 impl Permission {
+    /// In the order of the headers in AWS's guide, which the grants from headers keep.
     const ALL: [Self; 5] = [
-        Self::FullControl,
         Self::Read,
         Self::Write,
         Self::ReadAcp,
         Self::WriteAcp,
+        Self::FullControl,
     ];
 
     /// Returns the name in documents.
@@ -433,7 +434,12 @@ mod tests {
             for pairs in spellings {
                 let pairs: Vec<_> = pairs.iter().map(|(name, it)| (*name, &**it)).collect();
                 let parsed = Acl::in_headers(&headers(&pairs), "alice", bucket_owner, &is_user);
-                assert_eq!(parsed.unwrap().unwrap_or(Acl::private("alice")), acl);
+                let parsed = parsed.unwrap().unwrap_or(Acl::private("alice"));
+                assert_eq!(parsed.owner, acl.owner);
+                assert_eq!(
+                    BTreeSet::from_iter(&parsed.grants),
+                    BTreeSet::from_iter(&acl.grants)
+                );
             }
         }
         let native = Acl::default().spellings("bob");

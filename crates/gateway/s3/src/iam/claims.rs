@@ -2,10 +2,9 @@
 //!
 //! A trust policy keeps the meaning that it had when it was saved. So there are two views:
 //!
-//! | Trust policy | Sees |
-//! |---|---|
-//! | saved with [`RoleSettings::sees_all_claims`] | also nested claims as `realm_access.roles`, the claims from UserInfo, and `azp` as the audience |
-//! | any other | the claims at the top level of a token whose `aud` is a client id |
+//! - A policy that was saved with [`RoleSettings::sees_all_claims`] sees nested claims such as
+//!   `realm_access.roles`, the claims from UserInfo, and `azp` as the audience.
+//! - Any other sees only the claims at the top level of a token whose `aud` is a client id.
 //!
 //! An e-mail address that is marked as unverified opens nothing. It can still close something, so
 //! a policy must accept the token both with and without it.

@@ -194,7 +194,7 @@ impl SignOn for ConsoleSignOn {
             return Err("the provider's token belongs to another attempt to sign in".into());
         }
 
-        // Some providers refuse their own access tokens there, and put all claims into the ID token.
+        // Some providers refuse their access tokens at UserInfo. Their ID token has all claims.
         let mut failure = None;
         match self.user_info(attempt, &tokens).await {
             Ok(Some(info)) if info.get("sub") != person.claims.get("sub") => {

@@ -77,7 +77,8 @@ fn a_user_without_policies_is_refused_everything() {
             for user in ["ann", "-"] {
                 let expected = match name {
                     "AssumeRoleWithWebIdentity" => "400 InvalidIdentityToken",
-                    "GetCallerIdentity" if user == "ann" => "200 user/ann<",
+                    // It needs no permission, and takes none of these parameters.
+                    "GetCallerIdentity" if user == "ann" => continue,
                     _ => "403 AccessDenied",
                 };
                 let all =
@@ -86,6 +87,8 @@ fn a_user_without_policies_is_refused_everything() {
                     .await;
             }
         }
+        run.line("ann POST / | Action=GetCallerIdentity -> 200 user/ann<")
+            .await;
         run.line("ann POST / | Action=AssumeRole -> 403 AccessDenied")
             .await;
     });
@@ -221,6 +224,11 @@ fn all_gateways_follow_and_temporary_credentials_write_nothing() {
         // waits: as above.
         tokio::time::sleep(Duration::from_secs(1)).await;
         second.line("ann GET /docs -> 403 InvalidAccessKeyId").await;
+        for account in ["alice", &crate::access::arn::account_number("alice")] {
+            let role = format!("RoleArn=arn:aws:iam::{account}:role/r&RoleSessionName=s");
+            let line = format!("bob POST / | Action=AssumeRole&{role} -> 403 AccessDenied");
+            second.line(&line).await;
+        }
         second
             .line("$id/$secret/$token GET /docs -> 400 InvalidToken")
             .await;

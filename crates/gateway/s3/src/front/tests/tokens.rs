@@ -12,7 +12,7 @@ use testkit::fuzz_target;
 
 use super::*;
 use crate::iam::oidc::Providers;
-use crate::iam::{Identities, credentials, issuers};
+use crate::iam::{Identities, credentials, issuers, rows};
 
 const URL: &str = "https://id.test";
 
@@ -167,6 +167,46 @@ fn only_valid_tokens_of_known_issuers_assume_a_role() {
         issuers::remove(&*store, URL).await.unwrap();
         run.line("$id/$secret/$token GET /docs/ann/a -> 400 InvalidToken")
             .await;
+    });
+}
+
+#[test]
+fn a_stored_trust_policy_sees_further_claims_only_after_it_is_saved_again() {
+    on_one_thread(async {
+        let (mut run, store) = store().await;
+        let condition = json!({"StringEquals": {"id.test:realm.roles": "staff"}});
+        let trust = json!({"Statement": {
+            "Effect": "Allow", "Action": "sts:AssumeRoleWithWebIdentity", "Condition": condition,
+            "Principal": {"Federated": "arn:aws:iam::alice:oidc-provider/id.test"},
+        }});
+        // This is all that release 9fb3279 stores for a role.
+        let role = json!({
+            "kind": "Role", "id": "AROA1", "name": "old", "path": "/", "created_ms": 0,
+            "revocations": 0,
+            "role": {"trust": trust.to_string(), "description": "", "max_session_s": 3600},
+        });
+        let row = rows::row(rows::path("alice", "entity", "AROA1"), &role, None);
+        crate::iam::change(&*store, |_| Ok((vec![row.clone()], ())))
+            .await
+            .unwrap();
+
+        let line = |claims, expected| {
+            assume(&signed(0, 0, claims), expected).replace("role/r", "role/old")
+        };
+        let flat = json!({"realm.roles": "staff"});
+        let nested = json!({"realm": {"roles": ["staff"]}});
+        let for_others = json!({"realm.roles": "staff", "aud": "account", "azp": "kvfs"});
+        let save = format!("UpdateAssumeRolePolicy&RoleName=old&PolicyDocument={trust}");
+        for (action, expected) in [
+            ("UpdateRole&RoleName=old&Description=x", "403 AccessDenied"),
+            (&save, "200"),
+        ] {
+            run.line(&format!("alice POST / | Action={action} -> 200"))
+                .await;
+            run.line(&line(flat.clone(), "200")).await;
+            run.line(&line(nested.clone(), expected)).await;
+            run.line(&line(for_others.clone(), expected)).await;
+        }
     });
 }
 

@@ -1,5 +1,7 @@
 // A real OIDC provider on loopback: node oidc_provider.mjs PORT REDIRECT_URI
 //
+// It sets only what each installation must: clients, keys, accounts with their claims, and a page to sign in.
+//
 // `oidc-provider` must be installed in the working directory. People sign in with their name alone. `POST /sign` signs
 // any claims with the provider's key, so that a test gets an expired token without waiting.
 import { generateKeyPairSync, randomUUID, sign } from 'node:crypto';
@@ -26,9 +28,7 @@ const provider = new Provider(`http://127.0.0.1:${port}`, {
   ],
   jwks: { keys: [{ ...privateKey.export({ format: 'jwk' }), kid: 'first' }] },
   cookies: { keys: [randomUUID()] },
-  pkce: { required: () => true },
   claims: { openid: ['sub'], profile: ['preferred_username', 'groups'], email: ['email'] },
-  conformIdTokenClaims: false,
   features: { devInteractions: { enabled: false } },
   findAccount: (_, name) => ({
     accountId: name,

@@ -263,7 +263,7 @@ def administrator():
     browser.click("audit")
     browser.shows(rows("Buckets and folders"), "ledger")
     browser.open(f"{CONSOLE}#/keys")
-    browser.shows("h1", "1 access key")
+    browser.shows("h1", f"{len(kvfs('keys', 'list'))} access keys")
     for nth in range(100):
         iam.create_user(UserName=f"user-{nth:03}")
     browser.click("Users")
@@ -319,8 +319,10 @@ def id_token(issuer, client, person):
 
 
 def tokens(issuer, foreign):
-    role = iam.get_role(RoleName="design")["Role"]["Arn"]
-    token = id_token(issuer, "kvfs", "ann")
+    # This provider's ID tokens have no groups. Only the console can ask UserInfo for them.
+    kvfs("oidc", "add", issuer, "--client-id", "kvfs", "--subject", "job=write:drawings")
+    role = iam.get_role(RoleName="job")["Role"]["Arn"]
+    token = id_token(issuer, "kvfs", "job")
     pathlib.Path("token").write_text(f"{token}\n")
     variables = {name: value for name, value in os.environ.items() if "ACCESS_KEY" not in name}
     variables |= dict(AWS_WEB_IDENTITY_TOKEN_FILE="token", AWS_ROLE_ARN=role, AWS_DEFAULT_REGION="us-east-1")
@@ -348,11 +350,11 @@ def tokens(issuer, foreign):
         ("unsigned", f"{encoded({'alg': 'none'})}.{body}.", invalid),
         ("without its signature", f"{header}.{body}.", invalid),
         ("with the public key as a secret", f"{with_hmac}.{encoded(hmac.digest(modulus, with_hmac.encode(), 'sha256'))}", invalid),
-        ("of another issuer", id_token(foreign, "kvfs", "ann"), invalid),
+        ("of another issuer", id_token(foreign, "kvfs", "job"), invalid),
         ("signed by another issuer", signed(foreign), invalid),
-        ("for another audience", id_token(issuer, "other", "ann"), invalid),
+        ("for another audience", id_token(issuer, "other", "job"), invalid),
         ("altered", f"{header}.{encoded(claims | {'sub': 'root'})}.{signature}", invalid),
-        ("of a person in another group", of_bob, "AccessDenied"),
+        ("of another person", of_bob, "AccessDenied"),
     ]
     for case, sent, expected in cases:
         assert outcome(sent) == expected, f"a token {case}: {outcome(sent)}, not {expected}"

@@ -1,8 +1,7 @@
 //! Runs ceph/s3-tests, the tests that other S3 servers use.
 //!
-//! They are not part of this repository: `S3_TESTS` is the path of a checkout. The *core* tests are
-//! those that do not need what only AWS or Ceph has, or accounts. There were 485 at
-//! commit 8f0ae7b.
+//! They are not part of this repository: `S3_TESTS` is the path of a checkout. The numbers here are
+//! those of its commit 8f0ae7b.
 
 use std::path::Path;
 use std::process::{Output, Stdio};
@@ -10,76 +9,66 @@ use std::process::{Output, Stdio};
 use anyhow::{Context, Result, ensure};
 use api::endpoints::PUT_ACCESS_KEY;
 use api::keys::NewAccessKey;
-use harness::{Cluster, Role};
+use harness::Servers;
 use tokio::process::Command;
 
 use crate::report::number;
 
-/// Tests with these marks need something that does not belong to S3, or is not supported.
-const EXCLUDED: [&str; 15] = [
-    "auth_aws2",
-    "bucket_logging",
-    "bucket_logging_cleanup",
-    "cloud_restore",
-    "cloud_transition",
-    "encryption",
-    "fails_on_aws",
-    "fails_on_rgw",
-    "iam_account",
-    "iam_cross_account",
-    "iam_role",
-    "iam_tenant",
-    "iam_user",
-    "lifecycle_transition",
-    "sse_s3",
-];
+/// The fewest tests that must pass in `test_s3.py` and `test_headers.py`, of 883.
+const S3_PASSES: u32 = 714;
 
-/// The core tests at commit 8f0ae7b.
-const CORE_TESTS: u32 = 485;
+/// The same for the 61 tests of users, groups and roles within accounts, in `test_iam.py`.
+const IAM_PASSES: u32 = 55;
 
-/// Further tests, by their names: those of Signature Version 2, and of conditional deletes.
-const FURTHER: &str = "aws2 or (test_delete_object and if_match)";
-const FURTHER_TESTS: u32 = 39;
-
-/// The tests of encryption. Those with storage classes or transitions need more than that.
-const ENCRYPTION: &str = "(encryption or sse_s3 or bucket_encryption) and not lifecycle_transition";
-const ENCRYPTION_TESTS: u32 = 146;
-
-/// The tests of users, groups and roles within accounts, in `test_iam.py`.
-const IAM_TESTS: u32 = 61;
-
-const OWN_KEYS: &str = "an account creates a key for itself; here, only the operator can";
-const USER_IN_ACL: &str = "an ACL names a user by its id; here, ACLs name accounts";
-const TENANTS: &str = "needs tenants, which only Ceph has";
-const NOT_SENT: &str = "botocore replaces the header that the test changes; fails on Ceph too";
-const OTHER_KEY: &str = "expects that a part can name another key, which is ignored";
-const MISSING: &str = "expects 204 for If-Match on a missing object; AWS gives 404";
-
-/// The tests that cannot pass, and why. Any other failure fails the section.
+/// The tests that cannot pass, by their reasons, which `docs/s3.md` explains. A name can have one
+/// `*`. Any other failure fails the section.
 #[rustfmt::skip]
-const EXPECTED_FAILURES: [(&str, &str); 22] = [
-    ("test_account_current_user_access_key_create", OWN_KEYS),
-    ("test_account_current_user_access_key_update", OWN_KEYS),
-    ("test_account_current_user_access_key_delete", OWN_KEYS),
-    ("test_cross_account_bucket_acl_user_policy_grant_user_id", USER_IN_ACL),
-    ("test_cross_account_user_policy_bucket_acl_grant_user_id", USER_IN_ACL),
-    ("test_account_role_policy_allow_create_bucket", "expects the account's number as an owner's id"),
-    ("test_bucket_policy_different_tenant", TENANTS),
-    ("test_bucket_policy_tenanted_bucket", TENANTS),
-    ("test_get_object_torrent", "expects 404 for a feature that does not exist"),
-    ("test_bucket_create_bad_authorization_invalid_aws2", NOT_SENT),
-    ("test_bucket_create_bad_date_none_aws2", NOT_SENT),
-    ("test_object_create_bad_authorization_incorrect_aws2", NOT_SENT),
-    ("test_object_create_bad_authorization_invalid_aws2", NOT_SENT),
-    ("test_object_create_bad_date_none_aws2", NOT_SENT),
-    ("test_delete_object_current_if_match", MISSING),
-    ("test_delete_object_if_match", MISSING),
-    ("test_delete_object_version_if_match", MISSING),
-    ("test_copy_part_enc", "the four cases with SSE-C expect that a completion needs the key"),
-    ("test_multipart_sse_c_get_part", "expects InvalidPart for a request without the key"),
-    ("test_sse_kms_multipart_invalid_chunks_1", OTHER_KEY),
-    ("test_sse_kms_multipart_invalid_chunks_2", OTHER_KEY),
-    ("test_sse_kms_no_key", "expects an error for aws:kms without a key id; AWS uses its default"),
+const EXPECTED_FAILURES: &[(&str, &[&str])] = &[
+    ("access logs and torrents are not supported", &[
+        "test_bucket_logging_*", "test_put_bucket_logging*", "test_rm_bucket_logging",
+        "test_get_object_torrent",
+    ]),
+    ("only Ceph has this", &[
+        "test_account_usage", "test_head_bucket_usage", "test_bucket_head_extended",
+        "test_bucket_list*_unordered", "test_list_buckets_anonymous",
+        "test_bucket_policy_different_tenant", "test_bucket_policy_tenanted_bucket",
+    ]),
+    ("a lifecycle filter has several conditions outside And, which AWS refuses", &[
+        "test_lifecycle_expiration_tags*", "test_lifecycle_expiration_versioned_tags2",
+        "test_lifecycle_expiration_noncur_tags1", "test_lifecycle_expiration_size_*",
+    ]),
+    ("expects Ceph's rules of encryption", &[
+        "test_copy_part_enc[*-sse-c-STANDARD-STANDARD-8388608]", "test_multipart_sse_c_get_part",
+        "test_sse_kms_multipart_invalid_chunks_*", "test_sse_kms_no_key",
+    ]),
+    ("expects 204 for If-Match on a missing object; AWS gives 404", &[
+        "test_delete_object_if_match", "test_delete_object_current_if_match",
+        "test_delete_object_version_if_match",
+    ]),
+    ("expects that an account can lock itself out of a bucket policy", &[
+        "test_bucket_policy_deny_self_denied_policy_confirm_header",
+    ]),
+    ("botocore does not send what the test means; fails on Ceph too", &[
+        "test_*_create_bad_authorization_empty", "test_*_create_bad_authorization_none",
+        "test_*_create_bad_authorization_invalid_aws2", "test_*_create_bad_date_none_aws2",
+        "test_object_create_bad_authorization_incorrect_aws2",
+        "test_object_create_bad_contentlength_none", "test_object_read_unreadable",
+        "test_object_set_get_unicode_metadata",
+    ]),
+    ("the test has a mistake; fails on Ceph too", &[
+        "test_bucket_policy_set_condition_operator_end_with_IfExists",
+        "test_bucket_policy_put_obj_request_obj_tag",
+    ]),
+    ("an account creates a key for itself; here, only the operator can", &[
+        "test_account_current_user_access_key_create",
+        "test_account_current_user_access_key_update",
+        "test_account_current_user_access_key_delete",
+    ]),
+    ("an ACL has the id of a user or the number of an account; here, it has an account's name", &[
+        "test_cross_account_bucket_acl_user_policy_grant_user_id",
+        "test_cross_account_user_policy_bucket_acl_grant_user_id",
+        "test_account_role_policy_allow_create_bucket",
+    ]),
 ];
 
 /// A day of lifecycle rules. The tests expect ten seconds.
@@ -95,7 +84,7 @@ const USERS: [(&str, &str); 6] = [
     ("iam alt root", "iamaltroot"),
 ];
 
-/// Runs the core tests in the checkout `tests`, against a `kvfs up`.
+/// Runs the tests in the checkout `tests`, against a `kvfs server`.
 pub async fn run(tests: &Path) -> Result<()> {
     let requirements = tests.join("requirements.txt");
     ensure!(
@@ -107,11 +96,10 @@ pub async fn run(tests: &Path) -> Result<()> {
     let tools = place.path().join("python/bin");
     install(&tools, &["-r", &requirements.display().to_string()]).await?;
 
-    let up = Cluster::up()
-        .variables(Role::Up, &[("UP_S3_DAY", DAY)])
-        .start(place.path())
-        .await?;
-    let admin = up.admin();
+    let mut servers = Servers::new_in(place.path(), 1, 1)?;
+    servers.set("KVFS_S3_DAY", DAY);
+    servers.start().await?;
+    let admin = servers[0].admin()?;
     for (_, user) in USERS {
         let key = NewAccessKey {
             id: user.into(),
@@ -131,10 +119,9 @@ pub async fn run(tests: &Path) -> Result<()> {
             .await?;
     }
     let settings = place.path().join("s3tests.conf");
-    std::fs::write(&settings, configuration(&up.edge().address)?)?;
+    std::fs::write(&settings, configuration(&servers[0].address)?)?;
 
-    let marks = EXCLUDED.map(|mark| format!("not {mark}")).join(" and ");
-    let pytest = async |files: &[&str], selection: [&str; 2]| {
+    let pytest = async |files: &[&str], selection: &[&str]| {
         let mut pytest = Command::new(tools.join("python"));
         pytest.current_dir(tests).env("S3TEST_CONF", &settings);
         pytest.env("AWS_EC2_METADATA_DISABLED", "true");
@@ -143,19 +130,13 @@ pub async fn run(tests: &Path) -> Result<()> {
         pytest.args(files.iter().map(|it| format!("s3tests/functional/{it}")));
         pytest.output().await.context("running pytest")
     };
-    let iam = judge(
-        &pytest(&["test_iam.py"], ["-m", "iam_account"]).await?,
-        IAM_TESTS,
-    );
-    let files = &["test_s3.py", "test_headers.py"];
-    let further = judge(&pytest(files, ["-k", FURTHER]).await?, FURTHER_TESTS);
-    let core = judge(&pytest(files, ["-m", &marks]).await?, CORE_TESTS);
-    let encryption = judge(&pytest(files, ["-m", ENCRYPTION]).await?, ENCRYPTION_TESTS);
-    up.stop().await?;
-    iam.map_err(|error| error.context(format!("others: {core:?}, {further:?}, {encryption:?}")))?;
-    encryption.map_err(|error| error.context(format!("others: {core:?}, {further:?}")))?;
-    further.map_err(|error| error.context(format!("core tests: {core:?}")))?;
-    core
+    let iam = pytest(&["test_iam.py"], &["-m", "iam_account"]).await?;
+    let iam = judge(&iam, IAM_PASSES);
+    let s3 = pytest(&["test_s3.py", "test_headers.py"], &[]).await?;
+    let s3 = judge(&s3, S3_PASSES);
+    servers.stop().await?;
+    iam.with_context(|| format!("in the tests of IAM; those of S3: {s3:?}"))?;
+    s3
 }
 
 /// Creates a Python environment whose programs are in `tools`, and installs packages in it.
@@ -202,19 +183,14 @@ fn configuration(address: &str) -> Result<String> {
     Ok(text)
 }
 
-fn judge(output: &Output, expected: u32) -> Result<()> {
+fn judge(output: &Output, least: u32) -> Result<()> {
     let text = String::from_utf8_lossy(&output.stdout);
     let mut unexpected = Vec::new();
     // For example `FAILED s3tests/functional/test_s3.py::test_name - the reason`.
     for line in text.lines() {
         if line.starts_with("FAILED") || line.starts_with("ERROR") {
             let name = line.split([' ', ':']).find(|it| it.starts_with("test_"));
-            // Of a test with parameters, only the cases with SSE-C as the target may fail.
-            let name = name.and_then(|name| match name.split_once('[') {
-                Some((name, case)) => case.contains("-sse-c-STANDARD").then_some(name),
-                None => Some(name),
-            });
-            match EXPECTED_FAILURES.iter().find(|(it, _)| Some(*it) == name) {
+            match name.and_then(|name| Some((name, reason_for(name)?))) {
                 Some((name, why)) => number(name, format!("fails as expected: {why}")),
                 None => unexpected.push(line),
             }
@@ -235,11 +211,21 @@ fn judge(output: &Output, expected: u32) -> Result<()> {
     };
     let (passed, failed) = (count("passed"), count("failed") + count("error"));
     number("tests passed, failed", format!("{passed}, {failed}"));
+    ensure!(unexpected.is_empty(), "{}", unexpected.join("\n"));
     ensure!(
-        passed + failed >= expected,
-        "fewer than {expected} tests ran: {summary}\n{}",
+        passed >= least,
+        "fewer than {least} tests passed: {summary}\n{}",
         String::from_utf8_lossy(&output.stderr)
     );
-    ensure!(unexpected.is_empty(), "{}", unexpected.join("\n"));
     Ok(())
+}
+
+/// Returns why a test is expected to fail, if it is.
+fn reason_for(test: &str) -> Option<&'static str> {
+    let fits = |name: &&str| match name.split_once('*') {
+        Some((start, end)) => test.starts_with(start) && test.ends_with(end),
+        None => test == *name,
+    };
+    let mut groups = EXPECTED_FAILURES.iter();
+    Some(groups.find(|(_, names)| names.iter().any(fits))?.0)
 }

@@ -23,7 +23,7 @@ const MINIO: Need = Need::Variable("MINIO", "the server of MinIO");
 /// Returns the sections of this suite.
 pub fn sections() -> Vec<Section> {
     vec![
-        Section::long("conformance", "the core tests of ceph/s3-tests", |_| {
+        Section::long("conformance", "ceph/s3-tests on `kvfs server`", |_| {
             run(conformance::run(&path_in("S3_TESTS")))
         })
         .needs(&[Need::Variable("S3_TESTS", "a checkout of ceph/s3-tests")]),
@@ -248,6 +248,24 @@ pub fn sections() -> Vec<Section> {
             },
         )
         .needs(&[Need::Python("boto3")]),
+        Section::test(
+            "providers",
+            "the defaults of common OIDC providers, in a mock",
+            |_| run(programs::providers()),
+        )
+        .needs(&[Need::Python("boto3"), Need::Python("cryptography")]),
+        Section::long(
+            "opentofu",
+            "OpenTofu creates and destroys users, roles and policies",
+            |_| run(programs::opentofu()),
+        )
+        .needs(&[Need::Conda("tofu")]),
+        Section::long(
+            "ansible",
+            "Ansible creates and destroys users, roles and policies",
+            |_| run(programs::ansible()),
+        )
+        .needs(&[Need::Python("ensurepip")]),
         Section::long(
             "single-sign-on",
             "a real OIDC provider, the console in Chromium, and tokens for boto3",

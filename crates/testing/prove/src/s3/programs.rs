@@ -41,6 +41,7 @@ const WITH_OWN_STORES: &[&str] = &[
     "mirror_recovery.py",
     "mirror_round_trip.py",
     "one_server.py",
+    "providers.py",
     "restores.py",
     "reports.py",
     "three_servers.py",
@@ -81,7 +82,6 @@ pub async fn applications() -> Result<()> {
     for (program, script) in [
         (Path::new("bash"), "mc.sh"),
         (Path::new("bash"), "opentofu.sh"),
-        (Path::new("bash"), "opentofu_users.sh"),
         (Path::new("node"), "javascript.mjs"),
         (&python, "django_static.py"),
     ] {
@@ -124,16 +124,39 @@ pub async fn events_mc() -> Result<()> {
         return script("events_mc.py").await;
     }
     let tools = tempfile::tempdir()?;
-    let words = "create --yes --quiet --override-channels --channel conda-forge minio-client";
-    let prefix = tools.path().join("mc");
-    let mut micromamba = Command::new("micromamba");
-    micromamba
-        .args(words.split(' '))
-        .arg("--prefix")
-        .arg(&prefix);
-    let installed = micromamba.output().await?;
-    ensure!(installed.status.success(), "micromamba: {installed:?}");
+    let prefix = from_conda(tools.path(), &["minio-client"]).await?;
     script(&format!("events_mc.py {}/bin", prefix.display())).await
+}
+
+/// Manages identities with OpenTofu. Installs it from conda-forge, unless `TOFU_PLUGINS` is set.
+pub async fn opentofu() -> Result<()> {
+    let home = tempfile::tempdir()?;
+    let mut script = "opentofu_users.sh".to_string();
+    if std::env::var_os("TOFU_PLUGINS").is_none() {
+        let prefix = from_conda(home.path(), &["opentofu", "terraform-provider-aws"]).await?;
+        script += &format!(" {}", prefix.display());
+    }
+    run(Path::new("bash"), &script, home.path(), &[]).await
+}
+
+/// Manages identities with Ansible.
+pub async fn ansible() -> Result<()> {
+    let home = tempfile::tempdir()?;
+    let python = python_with(home.path(), &["ansible", "boto3"]).await?;
+    run(&python, "ansible_users.py", home.path(), &[]).await
+}
+
+/// Uses a mock with the rules of common OIDC providers.
+pub async fn providers() -> Result<()> {
+    let home = tempfile::tempdir()?;
+    let token = [("KVFS_OIDC_TOKEN_FILE", "own-token")];
+    run(
+        Path::new("/usr/bin/python3"),
+        "providers.py",
+        home.path(),
+        &token,
+    )
+    .await
 }
 
 /// Parses events with AWS's library for Lambda functions.
@@ -154,6 +177,20 @@ pub(super) async fn python_with(home: &Path, packages: &[&str]) -> Result<PathBu
     let tools = home.join("python/bin");
     install(&tools, packages).await?;
     Ok(tools.join("python"))
+}
+
+/// Returns an environment below `home` with these packages from conda-forge.
+async fn from_conda(home: &Path, packages: &[&str]) -> Result<PathBuf> {
+    let words = "create --yes --quiet --override-channels --channel conda-forge --prefix";
+    let prefix = home.join("conda");
+    let mut micromamba = Command::new("micromamba");
+    micromamba
+        .args(words.split(' '))
+        .arg(&prefix)
+        .args(packages);
+    let installed = micromamba.output().await?;
+    ensure!(installed.status.success(), "micromamba: {installed:?}");
+    Ok(prefix)
 }
 
 /// Runs a script in the directory of the first server, below `home`. The servers have these

@@ -1,6 +1,11 @@
 #!/bin/bash
-# OpenTofu creates users, groups, roles and policies, and changes them. Each second plan must be empty.
+# OpenTofu creates users, groups, roles and policies, changes them, and destroys them. Each second plan must be empty.
+# An argument names an environment from conda-forge with OpenTofu and the AWS provider.
 set -euo pipefail
+if [ $# -gt 0 ]; then
+  PATH="$1/bin:$PATH"
+  TOFU_PLUGINS="$1/plugins"
+fi
 export CHECKPOINT_DISABLE=1
 cat > main.tf << END
 terraform {
@@ -25,9 +30,10 @@ data "aws_iam_policy_document" "write" {
   }
 }
 resource "aws_iam_user" "ci" {
-  name = "ci"
-  path = "/robots/"
-  tags = { bucket = var.bucket }
+  name          = "ci"
+  path          = "/robots/"
+  tags          = { bucket = var.bucket }
+  force_destroy = true
 }
 resource "aws_iam_access_key" "ci" { user = aws_iam_user.ci.name }
 resource "aws_iam_user_policy" "ci" {
@@ -69,6 +75,11 @@ resource "aws_iam_role" "reader" {
     ]
   })
 }
+resource "aws_iam_instance_profile" "reader" {
+  name = "reader"
+  role = aws_iam_role.reader.name
+  tags = { bucket = var.bucket }
+}
 resource "aws_iam_role_policy" "reader" {
   role   = aws_iam_role.reader.name
   policy = data.aws_iam_policy_document.write.json
@@ -86,6 +97,8 @@ for bucket in logs other; do
   quietly plan -detailed-exitcode -var "bucket=$bucket"
   "$KVFS" user check ci s3:PutObject "$bucket/ci/a" > /dev/null
 done
+# OpenTofu does not know this key, and must remove it with its user.
+"$KVFS" user key ci > /dev/null
 quietly destroy -auto-approve
 test "$("$KVFS" user list --output json)" = "[]"
-echo "created and changed 11 resources of IAM; each second plan was empty"
+echo "created, changed and destroyed 12 resources of IAM; each second plan was empty"

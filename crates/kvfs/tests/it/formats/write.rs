@@ -28,6 +28,7 @@ pub fn store(to: &Path) {
         requests.extend(write_encrypted(&store));
         requests.extend(write_identities(&store));
         requests.extend(write_former_names(&store));
+        requests.extend(write_further_rules(&store));
         requests.extend(write_rewritten(&store));
         requests.extend(write_feeds(&store));
         requests.extend(write_safeguards(&store));
@@ -417,6 +418,42 @@ fn write_former_names(store: &Cluster) -> Vec<Request> {
 
     let mut requests = Vec::from([first, second, third].map(|it| it.later("GET former/k")));
     requests.extend([owner.later("GET former?policy"), command("account list")]);
+    requests
+}
+
+/// Writes the checksums and the lifecycle rules of level 12.
+fn write_further_rules(store: &Cluster) -> Vec<Request> {
+    let owner = User::create(store, "further");
+    owner.send("PUT further", &[], "");
+    owner.send("PUT further/source", &[], "content");
+    let mut requests = Vec::new();
+    for name in ["SHA512", "MD5", "XXHASH64", "XXHASH3", "XXHASH128"] {
+        let algorithm = ("x-amz-checksum-algorithm", name);
+        let copy = [("x-amz-copy-source", "/further/source"), algorithm];
+        owner.send(&format!("PUT further/{name}"), &copy, "");
+        owner.send(&format!("POST further/{name}?uploads"), &[algorithm], "");
+        let mode = [("x-amz-checksum-mode", "ENABLED")];
+        requests.push(Request::S3(owner.request(
+            &format!("GET further/{name}"),
+            &mode,
+            "",
+        )));
+    }
+
+    let rules = [
+        "<NoncurrentVersionExpiration><NewerNoncurrentVersions>2</NewerNoncurrentVersions>\
+         </NoncurrentVersionExpiration>",
+        "<Expiration><Days>1</Days><ExpiredObjectAllVersions>true</ExpiredObjectAllVersions>\
+         </Expiration>",
+    ];
+    let rule = |(action, id)| {
+        let filter = "<Filter><Prefix>none/</Prefix></Filter>";
+        format!("<Rule><ID>{id}</ID><Status>Enabled</Status>{filter}{action}</Rule>")
+    };
+    let rules: String = rules.into_iter().zip(1..).map(rule).collect();
+    let document = format!("<LifecycleConfiguration>{rules}</LifecycleConfiguration>");
+    owner.send("PUT further?lifecycle", &[], &document);
+    requests.extend(["GET further?lifecycle", "GET further?uploads"].map(|it| owner.later(it)));
     requests
 }
 

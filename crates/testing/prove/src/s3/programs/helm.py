@@ -46,7 +46,7 @@ def ask(path, document=None, method=None):
 
 
 def prepare(pod, container):
-    """Returns the arguments and variables of a container. Its ConfigMaps become directories below this one."""
+    """Returns the arguments and variables of a container. Its ConfigMaps and its token become directories below this one."""
     places = {}
     for volume in (it for it in pod.get("volumes", []) if "configMap" in it):
         (mount,) = (it["mountPath"] for it in container["volumeMounts"] if it["name"] == volume["name"])
@@ -54,6 +54,10 @@ def prepare(pod, container):
         places[mount].mkdir(exist_ok=True)
         for name, text in ask(f"{OWN}/configmaps/{volume['configMap']['name']}")["data"].items():
             (places[mount] / name).write_text(text)
+    if pod["automountServiceAccountToken"]:
+        place = places["/var/run/secrets/kubernetes.io/serviceaccount"] = pathlib.Path("volume-account").absolute()
+        place.mkdir(exist_ok=True)
+        (place / "token").write_text(ask(f"{OWN}/serviceaccounts/default/token", {"spec": {}})["status"]["token"])
 
     def moved(text):
         directory, name = os.path.split(text)
@@ -109,13 +113,6 @@ def can_write(store, bucket):
 
 def use_service_account(pod):
     """Follows the manual, and gives boto3 the tokens of two service accounts, of which one has a role."""
-    binding = {
-        "metadata": {"name": "oidc-discovery"},
-        "roleRef": {"kind": "ClusterRole", "name": "system:service-account-issuer-discovery"},
-        "subjects": [{"kind": "Group", "name": "system:unauthenticated"}],
-    }
-    ask("/apis/rbac.authorization.k8s.io/v1/clusterrolebindings", binding)
-    until(lambda: urllib.request.urlopen(f"{API}/openid/v1/jwks", context=ssl.create_default_context(cafile="certs/apiserver.crt")))
     added = pod.kvfs("oidc", "add", API, "--client-id", "kvfs", "--no-console", "--subject", "system:serviceaccount:default:loki=write:logs")
     (role,) = (it.split()[-1] for it in added["changes"] if it.startswith("create the role"))
 
@@ -133,14 +130,15 @@ def use_service_account(pod):
 with running(etcd), running(api):
     data = {name: base64.b64encode(value.encode()).decode() for name, value in SECRET.items()}
     until(lambda: ask(f"{OWN}/secrets", {"metadata": {"name": "secret"}, "data": data}))
-    # A controller creates this in a real cluster.
+    # A controller creates these in a real cluster.
+    ask(f"{OWN}/serviceaccounts", {"metadata": {"name": "default"}})
     ask(f"{OWN}/configmaps", {"metadata": {"name": "kube-root-ca.crt"}, "data": {"ca.crt": pathlib.Path("certs/apiserver.crt").read_text()}})
     assert b"existingSecret" in subprocess.run(helm, capture_output=True, check=False).stderr
     plain = subprocess.check_output(["helm", "template", *helm[3:5], "--set", "existingSecret=secret"], text=True)
     assert "kvfs-apply" not in plain and "oidc" not in plain, plain
 
     helm += ["--set", "existingSecret=secret,disks.count=2,buckets={uploads},ingress.enabled=true,ingress.host=s3.test"]
-    helm += ["--set", "oidcCaConfigMap=kube-root-ca.crt", "--set-file", "apply=store.toml"]
+    helm += ["--set", "oidcCaConfigMap=kube-root-ca.crt,oidcSendsToken=true", "--set-file", "apply=store.toml"]
     pathlib.Path("store.toml").write_text(APPLY)
     with running(helm) as install:
         pods = start_servers()

@@ -56,7 +56,7 @@ export async function load() {
 
 const keyId = () => /^key\.(.+)$/.exec(subject() ?? '')?.[1];
 
-/** @returns {Promise<string>} Empty if the request is refused, as for a user without policies. */
+/** @returns {Promise<string>} Empty if the request is refused, as an older server does for a user without policies. */
 async function ownArn() {
   const identity = await ifAllowed(call('GetCallerIdentity'));
   return identity ? text(identity, 'Arn') : '';

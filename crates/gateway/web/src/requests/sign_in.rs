@@ -67,7 +67,25 @@ impl Server {
     }
 
     /// Returns who has sent a request, or `None` if it has no session.
-    pub(super) fn subject(&self, headers: &HeaderMap) -> Result<Option<Subject>, Refusal> {
+    ///
+    /// Another gateway may just have changed the keys. So they are read before a refusal, and
+    /// before a success unless the request `goes_to_s3`, which compares its keys itself.
+    pub(super) async fn subject(
+        &self,
+        headers: &HeaderMap,
+        goes_to_s3: bool,
+    ) -> Result<Option<Subject>, Refusal> {
+        match self.known_subject(headers) {
+            Ok(subject @ (None | Some(Subject::Admin))) => Ok(subject),
+            Ok(subject) if goes_to_s3 => Ok(subject),
+            _ => {
+                self.refresh_keys().await;
+                self.known_subject(headers)
+            }
+        }
+    }
+
+    fn known_subject(&self, headers: &HeaderMap) -> Result<Option<Subject>, Refusal> {
         let sent = headers.get(header::AUTHORIZATION);
         let sent = sent.and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
         let Some(token) = sent.filter(|token| token.starts_with(Kind::Session.prefix())) else {
@@ -78,20 +96,6 @@ impl Server {
         });
         let ended = || Refusal::new(ErrorCode::Unsigned, "the session has ended: sign in again");
         found.map(Some).ok_or_else(ended)
-    }
-
-    /// Returns the same, and also notices a change of the keys that another gateway has just made.
-    pub(super) async fn current_subject(
-        &self,
-        headers: &HeaderMap,
-    ) -> Result<Option<Subject>, Refusal> {
-        match self.subject(headers)? {
-            subject @ (None | Some(Subject::Admin)) => Ok(subject),
-            Some(_) => {
-                self.refresh_keys().await;
-                self.subject(headers)
-            }
-        }
     }
 
     /// Returns the id and the secret of the root key, while it is enabled. If the operator has

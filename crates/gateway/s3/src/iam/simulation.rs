@@ -1,8 +1,8 @@
 //! `SimulatePrincipalPolicy`: how a request of a user or role would be decided, and why.
 //!
 //! It uses the same code as real requests, with the present policy of the bucket. An object is
-//! taken to be private and without tags. Conditions see the values in `ContextEntries`, and
-//! otherwise those of this request.
+//! taken to be private and without tags, and the signature to be in a header. Conditions see the
+//! values in `ContextEntries`, and otherwise those of this request.
 
 use std::net::IpAddr;
 
@@ -38,6 +38,9 @@ pub(super) fn simulate(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
     let values =
         |key: &str, any_case| match context.iter().find(|it| it.0.eq_ignore_ascii_case(key)) {
             Some((_, values)) => Some(values.iter().map(|it| it.to_string()).collect()),
+            // The commands sign this request in its URL, and most clients sign in a header.
+            None if key == "s3:authtype" => Some(vec!["REST-HEADER".into()]),
+            None if key == "s3:signatureage" => None,
             None if key == "s3:requestobjecttagkeys" => tag_keys(&context),
             None => (request.values)(key, any_case),
         };

@@ -96,13 +96,7 @@ pub(in crate::front) async fn respond_to(
 
     let mut origin = Origin::of(front, parts);
     if signer.is_some() {
-        let is_in_header = parts.headers.contains_key("authorization");
-        let place = if is_in_header {
-            Place::Header
-        } else {
-            Place::Url
-        };
-        origin.signing = Some(Signing::v4(place, None));
+        origin.signing = Some(signing(parts));
         front.store.forget_unused_names().await;
     }
     let now_ms = front.clock.wall_ms();
@@ -193,6 +187,18 @@ fn parameters(parts: &Parts, body: &Bytes) -> Result<Parameters> {
     }
 }
 
+/// Returns the form of a signature that was verified.
+fn signing(parts: &Parts) -> Signing {
+    if parts.headers.contains_key("authorization") {
+        return Signing::v4(Place::Header, None);
+    }
+    let mut pairs = query::raw_pairs(parts.uri.query().unwrap_or_default());
+    Signing::v4(
+        Place::Url,
+        pairs.find(|it| it.0 == "X-Amz-Date").map(|it| it.1),
+    )
+}
+
 async fn authenticate(front: &Front, parts: &Parts, body: &Bytes, seen: &Seen) -> Result<Signer> {
     let request = sigv4::Request {
         method: parts.method.as_str(),
@@ -215,14 +221,7 @@ async fn authenticate(front: &Front, parts: &Parts, body: &Bytes, seen: &Seen) -
         Signer::verify(front, signature.access_key(), token, verify)
     };
     let (signer, _) = with_new_keys(front, verify).await?;
-    seen.note_signer(
-        &signer,
-        if signature.is_presigned() {
-            "url"
-        } else {
-            "header"
-        },
-    );
+    seen.note_signer(&signer, signing(parts).name());
     Ok(signer)
 }
 

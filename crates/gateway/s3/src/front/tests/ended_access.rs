@@ -140,7 +140,7 @@ fn a_user_can_be_removed_during_an_upgrade() {
 #[test]
 fn costly_policies_are_refused_and_ordinary_ones_are_not() {
     on_one_thread(async {
-        let many = |pattern: &dyn Fn(usize) -> String| Vec::from_iter((0..500).map(pattern));
+        let many = |pattern: &dyn Fn(usize) -> String| Vec::from_iter((0..400).map(pattern));
         let pairs = "a?".repeat(250);
         #[rustfmt::skip]
         let table = [

@@ -51,7 +51,7 @@ def iam_routes():
 
 def other_routes():
     for method, path in re.findall(r"^route server (\w+) (\S+)$", source("kvfs/tests/interface.txt"), re.MULTILINE):
-        if path.startswith("/v1/admin/") or path == "/metrics":
+        if path.startswith(("/v1/admin/", "/v1/coord/admin/")) or path == "/metrics":
             yield Route("metrics" if path == "/metrics" else "admin", method, re.sub("{.*?}", "x", path))
         elif path == "/v1/session/link":
             yield Route("console", method, path, b'{"path": "/", "seconds": 60}')

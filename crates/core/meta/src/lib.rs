@@ -61,6 +61,7 @@ mod stamps;
 pub mod tables;
 pub mod totals;
 mod units;
+mod unsized_rows;
 mod uploads;
 pub mod usage;
 mod versions;

@@ -24,6 +24,7 @@ use crate::keys;
 use crate::limits::within;
 use crate::machine::{self, CommandError, Machine, contradiction};
 use crate::tables::Table;
+use crate::unsized_rows::Unsized;
 
 /// The most bodies that a lease may have under construction. Removing the lease must clear them in
 /// one command.
@@ -225,6 +226,10 @@ impl Machine<'_> {
         info.lock = self.with_default(info.lock, self.check_replaced(name)?);
         self.check_encryption(&name.bucket, &put.body)?;
         self.check_quota_of_version(put)?;
+        // A restore has checked its plan, and must not fail halfway.
+        if label.is_none_or(|it| it.restored.is_none()) {
+            self.check_unsized(&name.bucket, Unsized::Marker)?;
+        }
         let label = label.unwrap_or_else(|| Label::of_body(&put.body));
         let feed = self.feed_with_room(name, label.needs())?;
         let body =

@@ -23,7 +23,7 @@ use crate::limits::within;
 use crate::machine::{self, CommandError, Machine, contradiction, damaged_key, decode};
 use crate::objects::stored_size;
 use crate::tables::{StorageError, Table, Tables};
-use crate::usage::Unsized;
+use crate::unsized_rows::Unsized;
 
 /// Returns an upload.
 pub fn upload(

@@ -13,8 +13,6 @@
 //!
 //! Each write costs two more reads and one more write of a small row.
 
-mod unsized_rows;
-
 use domain::change::{PutObject, PutPart, Refusal};
 use domain::level::USAGE_LEVEL;
 use domain::record::ObjectName;
@@ -22,7 +20,6 @@ use domain::usage::{Destination, Progress, Quota, Usage, UsageRow};
 use domain::version::{PartRow, VersionId, Versioning};
 use domain::{BucketName, LogPosition};
 
-pub(crate) use self::unsized_rows::Unsized;
 use crate::bucket_settings::owner_in;
 use crate::command::Reply;
 use crate::machine::{self, CommandError, Machine, damaged_key, decode_version};
@@ -157,7 +154,6 @@ type Operation = fn(Usage, Usage) -> Usage;
 impl Machine<'_> {
     /// Refuses a new version that exceeds the quota.
     pub(crate) fn check_quota_of_version(&self, put: &PutObject) -> Result<(), CommandError> {
-        self.check_unsized(&put.name.bucket, Unsized::Marker)?;
         Ok(check_version(
             &*self.tables,
             &put.name,

@@ -32,7 +32,7 @@ use crate::limits::within;
 use crate::machine::{self, CommandError, Machine, contradiction};
 use crate::objects::signed;
 use crate::tables::{StorageError, Table, Tables};
-use crate::usage::Unsized;
+use crate::unsized_rows::Unsized;
 
 /// Returns the settings of a bucket that the state machine interprets.
 pub fn bucket_info(tables: &dyn Tables, bucket: &BucketName) -> Result<BucketInfo, StorageError> {

@@ -2,8 +2,8 @@
 //!
 //! A token is signed with the secret that its owner has used to sign in. All gateways know these
 //! secrets, so a session works on each of them, and none has to remember it. If the secret changes
-//! or is removed, its sessions end. They do not come back with the same secret, because a token also
-//! has the revision since which its key counts (see [`domain::former`]), unless that is 0.
+//! or is removed, its sessions end. They do not come back with the same secret, because a token
+//! also has the revision since which its key counts (see [`domain::former`]), unless that is 0.
 //!
 //! Browsers remember the addresses of all pages. So `kvfs ui` does not print a session, but a
 //! *link*, for which the page gets a session. It is valid for two minutes.

@@ -3,16 +3,16 @@
 //! They take room on the coordinators, so a quota on objects must limit them too. A bucket may have
 //! as many uploads as that quota has objects, plus [`SLACK`]. The same holds for its markers,
 //! beyond one for each version. The marker of an existing object always fits, so that a full bucket
-//! can be emptied. It can leave too many markers, and then puts are refused.
+//! can be emptied. It can leave too many markers, and then puts are refused, but no restores.
 //!
 //! The count begins with the first such row under a quota. Older rows do not count.
 
 use domain::feed::Problem;
 use domain::level::MARKER_QUOTA_LEVEL;
+use domain::usage::UsageRow;
 use domain::{BucketName, LogPosition};
 use serde::{Deserialize, Serialize};
 
-use super::stored;
 use crate::keys;
 use crate::machine::{CommandError, Machine};
 use crate::tables::Table;
@@ -51,7 +51,7 @@ impl Machine<'_> {
         bucket: &BucketName,
         kind: Unsized,
     ) -> Result<(), CommandError> {
-        let Some(row) = stored(&*self.tables, bucket)? else {
+        let Some(row) = self.usage_row(bucket)? else {
             return Ok(());
         };
         let Some(limit) = row.quota.objects.map(|it| it.saturating_add(SLACK)) else {
@@ -110,7 +110,7 @@ impl Machine<'_> {
     }
 
     /// Removes the counts of a bucket that is removed.
-    pub(super) fn forget_unsized(&mut self, bucket: &BucketName) -> Result<(), CommandError> {
+    pub(crate) fn forget_unsized(&mut self, bucket: &BucketName) -> Result<(), CommandError> {
         if self.counts(bucket)?.is_none() {
             return Ok(());
         }
@@ -118,8 +118,14 @@ impl Machine<'_> {
     }
 
     fn begins_to_count(&self, bucket: &BucketName) -> Result<bool, CommandError> {
-        let has_limit = stored(&*self.tables, bucket)?.is_some_and(|it| it.quota.objects.is_some());
+        let has_limit = self
+            .usage_row(bucket)?
+            .is_some_and(|it| it.quota.objects.is_some());
         Ok(has_limit && self.has_level(MARKER_QUOTA_LEVEL)?)
+    }
+
+    fn usage_row(&self, bucket: &BucketName) -> Result<Option<UsageRow>, CommandError> {
+        self.get(Table::Usage, &keys::bucket(bucket))
     }
 
     fn counts(&self, bucket: &BucketName) -> Result<Option<Counts>, CommandError> {

@@ -15,6 +15,12 @@ use crate::wire::error::{Code, Result, S3Error};
 /// The ACL that can give a right, and the name of the right there.
 type Grant<'a> = Option<(&'a Acl, Permission)>;
 
+/// The beginnings of the headers that describe a new object, and that conditions can ask for.
+#[rustfmt::skip]
+const OF_OBJECTS: [&str; 4] = [
+    "x-amz-acl", "x-amz-grant-", "x-amz-server-side-encryption", STORAGE_CLASS,
+];
+
 impl RequestContext<'_> {
     /// Returns whether the caller has a right. The ACL in `grant` can give it, if there is one.
     pub fn is_authorized(
@@ -78,18 +84,18 @@ impl RequestContext<'_> {
         let (write, target) = (Some((&bucket.acl, Permission::Write)), self.target()?);
         let may_put =
             |put: &RequestContext<'_>| put.is_authorized(bucket, "s3:PutObject", write, target);
-        let envelope = upload.and_then(|it| it.envelope.as_ref());
-        if let Some(envelope) = envelope {
-            // A second attempt finds the same one.
-            self.envelope.set(envelope.clone()).ok();
-        }
-        if may_put(self) {
-            return Ok(true);
-        }
         let (Some(upload), Some(key)) = (upload, target.key) else {
-            return Ok(false);
+            return Ok(may_put(self));
         };
+        // These headers have no effect here, so they must not satisfy a condition.
+        let mut others = self.headers.clone();
+        for name in self.headers.keys() {
+            if OF_OBJECTS.iter().any(|it| name.as_str().starts_with(it)) {
+                others.remove(name);
+            }
+        }
 
+        let envelope = upload.envelope.as_ref();
         // The first request need not have named the default of the bucket.
         let default = bucket.encryption.as_ref().map(|it| it.encryption());
         let is_default =
@@ -100,7 +106,7 @@ impl RequestContext<'_> {
                 attributes: &upload.attributes,
                 envelope,
             };
-            let is_allowed = self.any_put_of(bucket, self.headers, object, |mut put| {
+            let is_allowed = self.any_put_of(bucket, &others, object, |mut put| {
                 put.operation = self.operation;
                 may_put(&put)
             })?;

@@ -2,6 +2,7 @@
 
 use std::cmp::Ordering;
 
+use domain::encryption::key_name;
 use domain::network::Network;
 use domain::timestamp::parse_rfc3339;
 use serde_json::Value;
@@ -83,7 +84,7 @@ impl Condition {
                     Some(value.clone())
                 }
                 "aws:resourceaccount" | "s3:resourceaccount" => as_number(value),
-                KMS_KEY => Some(name_of_kms_key(value)),
+                KMS_KEY => Some(kms_pattern(value)),
                 "aws:principalarn" | "iam:policyarn" => with_account_number(value).map(Into::into),
                 _ => Some(value.clone()),
             };
@@ -177,6 +178,12 @@ impl Condition {
             Operator::EqualsIgnoreCase | Operator::Bool => {
                 expected.filled(values)?.eq_ignore_ascii_case(value)
             }
+            Operator::Like if self.key == KMS_KEY && expected.text().contains([':', '/']) => {
+                let mut spellings = kms_spellings(value, values).into_iter();
+                spellings.try_fold(false, |hit, it| {
+                    Some(hit || expected.matches(&it, values, budget)?)
+                })?
+            }
             Operator::Like => expected.matches(value, values, budget)?,
             Operator::Address => match (Network::parse(expected.text()), value.parse()) {
                 (Some(net), Ok(address)) => net.contains(address),
@@ -241,12 +248,31 @@ fn operator(name: &str) -> Option<(Operator, bool)> {
     })
 }
 
-/// Returns a pattern for the names of KMS keys, which is how requests are compared with it.
-fn name_of_kms_key(pattern: &str) -> String {
+/// Returns the name of the KMS key that a policy spells in some way. A pattern for several keys
+/// stays as it is, because its region and account limit it.
+fn kms_pattern(pattern: &str) -> String {
     // A variable can contain colons.
     let (start, rest) = pattern.split_at(pattern.find("${").unwrap_or(pattern.len()));
     let last = start.rsplit(':').next().unwrap_or(start);
-    format!("{}{rest}", domain::encryption::key_name(last))
+    let name = key_name(last).trim_start_matches("*/");
+    let name = format!("{name}{rest}");
+    // Each key has an alias here, so `alias/*` would stand for all of them.
+    if name.contains(['*', '?']) && !pattern.ends_with("alias/*") {
+        return pattern.replacen("alias/", "key/", 1);
+    }
+    if name == "*" { pattern.into() } else { name }
+}
+
+/// Returns the spellings of a KMS key that such a pattern is compared with.
+fn kms_spellings(name: &str, values: Values<'_>) -> [String; 4] {
+    let [region, account] = ["aws:requestedregion", "aws:resourceaccount"]
+        .map(|it| values(it, false).unwrap_or_default().concat());
+    [
+        name.into(),
+        format!("key/{name}"),
+        format!("arn:aws:kms:{name}"),
+        format!("arn:aws:kms:{region}:{account}:key/{name}"),
+    ]
 }
 
 fn number(text: &str) -> Option<f64> {

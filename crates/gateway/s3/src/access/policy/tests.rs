@@ -309,3 +309,53 @@ fn a_stored_principal_keeps_its_meaning() {
     assert!(new.names("admin") && !new.names("alice"));
     assert_eq!(new.text(), text);
 }
+
+#[test]
+fn patterns_for_kms_keys_keep_their_limits() {
+    #[rustfmt::skip]
+    let table = [
+        ("arn:aws:kms:eu-west-1:999999999999:key/two", true),
+        ("arn:aws:kms:*:*:alias/two",                  true),
+        ("arn:aws:kms:*:*:key/${aws:username}",        true),
+        ("*/two",                                      true),
+        ("*/one",                                      false),
+        ("t*",                                         true),
+        ("alias/t*",                                   true),
+        ("alias/o*",                                   false),
+        ("alias/*",                                    false),
+        ("arn:aws:kms:t*",                             true),
+        ("arn:aws:kms:us-east-1:111122223333:key/*",   true),
+        ("arn:aws:kms:*:111122223333:*",               true),
+        ("arn:aws:kms:*:999999999999:*",               false),
+        ("arn:aws:kms:eu-west-1:*:key/*",              false),
+    ];
+    let values = |key: &str, _| {
+        let value = match key {
+            KMS_KEY => "two",
+            "aws:requestedregion" => "us-east-1",
+            _ => "111122223333",
+        };
+        Some(vec![value.to_string()])
+    };
+    for (pattern, matches) in table {
+        let statement = serde_json::json!({"Statement": {
+            "Effect": "Deny", "Action": "s3:PutObject", "Resource": "*",
+            "Condition": {"StringLike": {KMS_KEY: pattern}},
+        }});
+        let policy = Policy::of_kind(Kind::Identity, &statement.to_string()).unwrap();
+        let access = AccessRequest {
+            caller: &Caller::Account("two".into()),
+            action: "s3:PutObject",
+            resource: "arn:aws:s3:::b/k",
+            grant: None,
+            has_unknown_tags: false,
+            values: &values,
+            budget: &Default::default(),
+        };
+        assert_eq!(
+            decide(&policy, &access) == Decision::Deny,
+            matches,
+            "{pattern}"
+        );
+    }
+}

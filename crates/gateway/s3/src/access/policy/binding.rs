@@ -5,10 +5,15 @@
 //! while its statement stays the same. Writing the very same policy again binds its `Allow`
 //! statements anew, except those for a holder that lives on under another name.
 
+use std::collections::BTreeMap;
+
+use domain::former::Holder;
+
 use super::document::Effect;
 use super::principal::Name;
-use super::{Policy, Principal};
+use super::{Policy, Principal, Statement};
 use crate::access::Caller;
+use crate::access::arn::{as_number, is_account};
 
 /// A principal whose name had an earlier holder: the index of its statement, its index there, and
 /// the revision. Policies list them in this order. All other principals have the revision 0.
@@ -27,24 +32,25 @@ impl Policy {
     #[must_use]
     pub fn bound(self, old: Option<&Policy>, names: &dyn Names) -> Self {
         let is_repeated = old.is_some_and(|old| old.text == self.text);
+        let earlier = old.map(Policy::bindings_by_name).unwrap_or_default();
         let mut bindings = Vec::new();
         for (at, statement) in self.statements().iter().enumerate() {
             let is_denial = statement.effect == Effect::Deny;
-            let mut earlier = Vec::new();
-            if let Some(old) = old {
-                for (at, it) in old.statements().iter().enumerate() {
-                    if it.has_same_right(statement) || is_denial && it.effect == Effect::Deny {
-                        earlier.extend(old.principals_of(at));
-                    }
-                }
-            }
+            let is_same = |it: &Statement| {
+                it.has_same_right(statement) || is_denial && it.effect == Effect::Deny
+            };
+            let earlier: Vec<_> = earlier.iter().filter(|it| is_same(it.0)).collect();
 
             for (nth, principal) in statement.principals.iter().enumerate() {
                 let Some(name) = principal.name() else {
                     continue;
                 };
-                let same = earlier.iter().filter(|it| it.0 == principal).map(|it| it.1);
-                let kept = same.min();
+                let key = spelling(name);
+                let kept = earlier
+                    .iter()
+                    .filter_map(|it| it.1.get(&key))
+                    .min()
+                    .copied();
                 let kept =
                     kept.filter(|it| is_denial || !is_repeated || names.is_renamed(name, *it));
                 let revision = kept.unwrap_or_else(|| names.since(name));
@@ -80,7 +86,7 @@ impl Policy {
             principal.name().is_some_and(|it| {
                 it.holder == member.kind.holder()
                     && it.name.eq_ignore_ascii_case(&member.name)
-                    && crate::access::arn::is_account(&identity.account, it.account)
+                    && is_account(&identity.account, it.account)
                     && revision < identity.names.since
             })
         };
@@ -98,10 +104,33 @@ impl Policy {
         found.map_or(0, |at| self.bindings[at].2)
     }
 
+    /// Returns each statement with the revisions of its principals.
+    fn bindings_by_name(&self) -> Vec<(&Statement, BTreeMap<Spelling, u64>)> {
+        let of_statement = |at| {
+            let all = self.principals_of(at);
+            all.filter_map(|(it, revision)| Some((spelling(it.name()?), revision)))
+                .collect()
+        };
+        let statements = self.statements().iter().enumerate();
+        statements.map(|(at, it)| (it, of_statement(at))).collect()
+    }
+
     fn principals_of(&self, at: usize) -> impl Iterator<Item = (&Principal, u64)> {
         let principals = self.statements()[at].principals.iter().enumerate();
         principals.map(move |(nth, principal)| (principal, self.written_at(at, nth)))
     }
+}
+
+/// The number of an account, a kind, and a name in lower case.
+type Spelling = (Option<String>, Holder, String);
+
+/// Returns what all spellings of a name have in common.
+fn spelling(name: Name<'_>) -> Spelling {
+    (
+        as_number(name.account),
+        name.holder,
+        name.name.to_ascii_lowercase(),
+    )
 }
 
 /// Returns a binding as a line of a stored bucket policy. No ARN begins like it.

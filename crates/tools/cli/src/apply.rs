@@ -85,11 +85,16 @@ async fn apply(session: &Session<'_>, iam: &mut Iam, file: &File) -> Result<()> 
     }
 
     // The policy of a bucket can name these users.
+    let mut new_users = Vec::new();
     for (holder, _) in &holders {
+        let before = iam.changes.len();
         holder.create(iam).await?;
+        if iam.changes.len() > before && holder.kind == "User" {
+            new_users.push(holder.name);
+        }
     }
     for (name, wanted) in &file.buckets {
-        buckets::apply(session, iam, name, wanted).await?;
+        buckets::apply(session, iam, name, wanted, &new_users).await?;
     }
     for (name, policy) in &file.policies {
         let arn = all

@@ -22,6 +22,7 @@ pub(super) async fn apply(
     iam: &mut Iam,
     name: &str,
     wanted: &Bucket,
+    new_users: &[&str],
 ) -> Result<()> {
     let reading = || format!("reading the bucket {name}");
     let mut settings = Settings::of(&iam.s3, name);
@@ -41,7 +42,15 @@ pub(super) async fn apply(
         }
         iam.changes.push(format!("create the bucket {name}"));
     }
-    for change in differences(&settings, wanted).await.with_context(reading)? {
+    let mut changes = differences(&settings, wanted).await.with_context(reading)?;
+    // Its statements may be bound to earlier users with these names.
+    if let Some(policy) = &wanted.policy
+        && new_users.iter().any(|it| names_user(&policy.text, it))
+        && !changes.iter().any(|it| matches!(it, Change::Policy(_)))
+    {
+        changes.push(Change::Policy(Some(policy.text.clone())));
+    }
+    for change in changes {
         let setting = match change {
             Change::Versioning { .. } => "versioning",
             Change::Encryption(_) => "encryption",
@@ -54,16 +63,14 @@ pub(super) async fn apply(
         }
         iam.changes.push(what);
     }
-    // A user may have been created again since the policy was written. Otherwise, the store sees
-    // that this changes nothing.
-    if let Some(policy) = wanted.policy.as_ref().filter(|_| !iam.is_dry_run)
-        && (policy.text.contains("user/") || policy.text.contains("role/"))
-    {
-        let again = settings.set(Change::Policy(Some(policy.text.clone())));
-        let what = || format!("set the policy of the bucket {name}");
-        again.await.with_context(what)?;
-    }
     set_quota(session, iam, name, wanted, exists).await
+}
+
+/// Returns whether a policy has an ARN that ends with the name of a user.
+fn names_user(policy: &str, name: &str) -> bool {
+    let end = format!("/{}", name.to_ascii_lowercase());
+    let mut texts = policy.split('"').map(str::to_ascii_lowercase);
+    texts.any(|it| it.contains(":user/") && it.ends_with(&end))
 }
 
 async fn set_quota(

@@ -184,8 +184,28 @@ def mistakes():
     print("a mistake in a command is named, and leaves no user behind")
 
 
+def successors():
+    """Only a user that the file creates gets the rights of an earlier one, and the output says so."""
+    allow = {"Statement": {"Effect": "Allow", "Principal": {"AWS": "arn:aws:iam::admin:user/fay"}, "Action": "s3:ListBucket", "Resource": "*"}}
+
+    def run(more):
+        with open("fay.toml", "w") as file:
+            file.write(f"[buckets.fay]\npolicy.document = '{json.dumps(allow)}'\n{more}")
+        return kvfs("apply", "fay.toml")["changes"]
+
+    run("[users.fay]")
+    kvfs("user", "remove", "fay")
+    kvfs("user", "add", "fay")
+    assert run("") == []
+    assert "earlier holder" in kvfs("user", "check", "fay", "s3:ListBucket", "fay", code=1)["reason"]
+    kvfs("user", "remove", "fay")
+    assert run("[users.fay]") == ["create the user fay", "set the policy of the bucket fay"]
+    kvfs("user", "check", "fay", "s3:ListBucket", "fay")
+
+
 temporary(one_bucket())
 mistakes()
 together()
 no_administration()
 apply()
+successors()

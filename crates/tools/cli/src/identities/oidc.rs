@@ -20,6 +20,7 @@ use crate::identities::kms::gateway_admin;
 use crate::identities::user::show_changes;
 use crate::output::Column::Left;
 use crate::output::Table;
+use crate::output::terminal::OneLine;
 use crate::session::Session;
 
 /// The longest session of a role for people: a working day, in seconds.
@@ -299,10 +300,34 @@ impl<'a> Role<'a> {
                 // A policy of an earlier release sees all claims once it is saved again.
                 let pairs = [role.pair(), ("PolicyDocument", &text)];
                 iam.call("UpdateAssumeRolePolicy", &pairs).await?;
+                self.warn_about_other_rights(iam, role).await?;
             }
         }
         role.add_buckets(iam, &self.buckets).await?;
         role.attach(iam, &self.policies).await
+    }
+
+    /// Names the rights of an existing role that the command line lacks. The role can be that of a
+    /// provider that was removed.
+    async fn warn_about_other_rights(&self, iam: &Iam, role: Holder<'_>) -> Result<()> {
+        let mut buckets = role.buckets(iam).await?;
+        buckets.retain(|place, right| self.buckets.get(place) < Some(right));
+        let mut attached = role.attached(iam).await?;
+        attached.retain(|_, arn| self.policies.iter().all(|it| it.1 != *arn));
+        let mut inline = role.inline_names(iam).await?;
+        inline.retain(|it| it != rights::BUCKETS);
+
+        let policies = attached.into_keys().chain(inline);
+        let mut others: Vec<_> = policies.map(|it| format!("policy {it}")).collect();
+        others.extend((!buckets.is_empty()).then(|| rights::describe(&buckets)));
+        if !others.is_empty() {
+            let others = OneLine(others.join(", "));
+            eprintln!(
+                "warning: the {role} also keeps these rights: {others}. Remove them in the \
+                 console, or with `aws iam`"
+            );
+        }
+        Ok(())
     }
 }
 

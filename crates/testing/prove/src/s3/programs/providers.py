@@ -264,7 +264,18 @@ def closed_keys():
     print("an issuer that refuses anonymous requests gets the server's token, and no other issuer does")
 
 
+def added_again():
+    issuer = Issuer("again")
+    issuer.add("--group=again=admin")
+    subprocess.run([KVFS, "oidc", "remove", issuer.url], capture_output=True, check=True)
+    issuer.add()
+    assert outcome(issuer.token(groups=["again"])) != "again"
+    assert "IAMFullAccess" in issuer.add("--group=again=readonly")[1]
+    assert outcome(issuer.token(groups=["again"])) == "again"
+    print("a role trusts a provider that was added again only when the command names it")
+
+
 mock = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler)
 threading.Thread(target=mock.serve_forever, daemon=True).start()
-for part in sign_in, user_info, keycloak, patterns_and_names, addresses, tokens, closed_keys:
+for part in sign_in, user_info, keycloak, patterns_and_names, addresses, tokens, closed_keys, added_again:
     part()

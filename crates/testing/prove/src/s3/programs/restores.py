@@ -56,6 +56,19 @@ def full_history():
     assert restore("full", "--delete-new")["deleted"] == 1
 
 
+def full_of_markers():
+    """Delete markers of missing keys stop puts, and no restore."""
+    s3.create_bucket(Bucket="marked")
+    s3.put_bucket_versioning(Bucket="marked", VersioningConfiguration={"Status": "Enabled"})
+    kvfs("bucket", "quota", "marked", "--objects", "5")
+    emptied("marked", {"a": b"x"})
+    missing = [{"Key": str(nth)} for nth in range(1000)]
+    errors = [s3.delete_objects(Bucket="marked", Delete={"Objects": missing[:count]}).get("Errors", []) for count in (1000, 20)]
+    assert [it["Code"] for it in errors[0] + errors[1]] == ["QuotaExceeded"] * 15
+    assert refusal(s3.put_object, Bucket="marked", Key="b") == "QuotaExceeded"
+    assert restore("marked")["undeleted"] == 1
+
+
 def obstacles():
     emptied("moved", {"old": b"content"})
     kvfs("bucket", "encrypt", "moved")
@@ -140,6 +153,7 @@ def denied_keys(access_key):
 
 
 full_history()
+full_of_markers()
 obstacles()
 unreadable_and_old_versions()
 undo_beside_a_client()

@@ -47,8 +47,8 @@ use audit::Seen;
 use budget::DocumentBudget;
 use context::RequestContext;
 use operations::{
-    buckets, changes, copy, deletes, forms, identities, list, notifications, objects, properties,
-    revert, uploads,
+    bucket_policy, buckets, changes, copy, deletes, forms, identities, list, notifications,
+    objects, properties, revert, uploads,
 };
 use refusal::{drain, refusal};
 use signer::{RequestCredentials, with_new_keys};
@@ -291,7 +291,7 @@ async fn carry_out(
         GetBucketVersioning | PutBucketVersioning => buckets::versioning(call).await,
         GetBucketAcl | PutBucketAcl => buckets::acl(call).await,
         GetBucketPolicy | PutBucketPolicy | DeleteBucketPolicy | GetBucketPolicyStatus => {
-            buckets::policy(call).await
+            bucket_policy::policy(call).await
         }
         GetBucketTagging | PutBucketTagging | DeleteBucketTagging => buckets::tagging(call).await,
         GetBucketOwnershipControls | PutBucketOwnershipControls | DeleteBucketOwnershipControls => {

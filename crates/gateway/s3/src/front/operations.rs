@@ -1,5 +1,6 @@
 //! The handlers of the operations, by subject.
 
+pub(super) mod bucket_policy;
 pub(super) mod buckets;
 pub(super) mod changes;
 pub(super) mod copy;

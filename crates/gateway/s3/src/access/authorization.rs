@@ -73,7 +73,7 @@ pub enum Verdict<'a> {
 }
 
 impl Verdict<'_> {
-    /// Returns whether the request may go on.
+    /// Returns whether the request is allowed.
     pub fn is_allowed(self) -> bool {
         matches!(self, Self::AllowedBy(_) | Self::AllowedByAcl)
     }

@@ -277,7 +277,7 @@ impl<'a> Role<'a> {
         match known {
             None => {
                 let what = format!("create the role arn:aws:iam::{account}:role/{name}");
-                // The name may not show whom it is for.
+                // The name may not show who can assume it.
                 let description: String = format!("{}: {}", self.claim, self.value)
                     .chars()
                     .filter(|it| !it.is_control())

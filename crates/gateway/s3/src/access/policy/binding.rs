@@ -3,7 +3,7 @@
 //! Clients change a policy by reading it and writing it back. That must not pass a right on to a
 //! new user with an old name, or lift the `Deny` of a renamed one. So a principal keeps its binding
 //! while its statement stays the same. Writing the very same policy again binds its `Allow`
-//! statements anew, except those for a holder that lives on under another name.
+//! statements again, except those for a holder that was renamed.
 
 use std::collections::BTreeMap;
 

@@ -10,7 +10,7 @@ const GROUPS: [(&str, &[&str]); 9] = [
     ("Objects", &["put", "get", "cp", "ls", "stat", "rm", "sign", "import"]),
     ("Buckets and keys", &["mb", "rb", "bucket", "usage", "keys", "urlkey", "kms"]),
     ("Changes", &["restore", "snapshot", "watch", "target", "mirror"]),
-    ("Users", &["user", "oidc", "apply"]),
+    ("Users", &["account", "user", "oidc", "apply"]),
     ("Repair and backup",
         &["node", "repair", "gc", "inspect", "meta", "fsck", "recover", "migrate"]),
     ("Separate processes", &["dn", "coord", "edge", "dns", "heartbeat", "role", "certs"]),

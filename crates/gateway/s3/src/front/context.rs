@@ -78,7 +78,7 @@ pub(super) struct RequestContext<'a> {
     /// Those in the header. A policy can ask for them for each condition and key.
     header_tags: OnceLock<Result<Tags>>,
     /// That of the upload that the request continues, or of the object that it restores.
-    envelope: OnceLock<Envelope>,
+    envelope: Option<Envelope>,
     /// The lock that an object gets, if it is not in the headers.
     new_lock: OnceLock<ObjectLock>,
     /// The location in the document of a new bucket.
@@ -124,7 +124,7 @@ impl<'a> RequestContext<'a> {
             seen,
             new_tags: OnceLock::new(),
             header_tags: OnceLock::new(),
-            envelope: OnceLock::new(),
+            envelope: None,
             new_lock: OnceLock::new(),
             location: OnceLock::new(),
             budget: Arc::default(),
@@ -276,7 +276,7 @@ impl<'a> RequestContext<'a> {
             seen: self.seen,
             new_tags: tags.map_or_else(OnceLock::new, OnceLock::from),
             header_tags: OnceLock::new(),
-            envelope: OnceLock::new(),
+            envelope: None,
             new_lock: OnceLock::new(),
             location: OnceLock::new(),
             budget: self.budget.clone(),

@@ -66,7 +66,7 @@ impl RequestContext<'_> {
                 self.header("if-match")?.replace('"', "")
             }
             _ if name.starts_with("s3:object-lock-") => self.lock_value(name)?,
-            _ if name.starts_with(ENCRYPTION) && self.envelope.get().is_some() => {
+            _ if name.starts_with(ENCRYPTION) && self.envelope.is_some() => {
                 self.envelope_value(name)?.into()
             }
             _ => return self.value_of_request(name),
@@ -96,7 +96,7 @@ impl RequestContext<'_> {
     }
 
     fn envelope_value(&self, name: &str) -> Option<&str> {
-        match (name, &self.envelope.get()?.parent) {
+        match (name, &self.envelope.as_ref()?.parent) {
             (ENCRYPTION, Parent::Named { is_kms: true, .. }) => Some("aws:kms"),
             (ENCRYPTION, Parent::Named { .. }) | (CLIENT_ALGORITHM, Parent::Client { .. }) => {
                 Some("AES256")

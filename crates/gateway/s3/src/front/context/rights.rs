@@ -136,7 +136,7 @@ impl RequestContext<'_> {
             let mut put =
                 self.as_put(&headers, Some(attributes.tags.clone()), object.key.clone())?;
             put.new_lock = attributes.lock.into();
-            put.envelope = object.envelope.cloned().map(Into::into).unwrap_or_default();
+            put.envelope = object.envelope.cloned();
             if accepts(put) {
                 return Ok(true);
             }

@@ -126,6 +126,17 @@ impl Cluster {
         self.objects.confirm_keys().await.map_err(refused)
     }
 
+    /// Requires a level, or returns `false` while older coordinators or gateways run.
+    pub(crate) async fn try_require_level(&self, level: u32) -> Result<bool> {
+        if self.query(Query::cluster()).await?.level < level {
+            return Ok(false);
+        }
+        match crate::iam::require_level(self, level).await {
+            Err(error) if error.code == Code::InvalidRequest => Ok(false),
+            result => result.map(|()| true),
+        }
+    }
+
     /// Removes the former names that no session and no policy needs, at most once an hour. Only
     /// requests for IAM add many, so they call this.
     pub(crate) async fn forget_unused_names(&self) {

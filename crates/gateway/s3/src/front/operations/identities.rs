@@ -120,12 +120,11 @@ pub(in crate::front) async fn respond_to(
     if iam::claims::saves_trust(action.name, &parameters) {
         // Only a request that would succeed can keep older gateways out.
         plan(&*front.store.fresh_directory().await?)?;
-        match iam::require_level(&*front.store, domain::level::FURTHER_S3_LEVEL).await {
-            Err(error) if error.code == Code::InvalidRequest => tracing::warn!(
-                cause = %error.message,
+        let level = domain::level::FURTHER_S3_LEVEL;
+        if !front.store.try_require_level(level).await? {
+            tracing::warn!(
                 "a trust policy sees only top-level claims until it is saved after the upgrade"
-            ),
-            raised => raised?,
+            );
         }
     }
     Ok(document(iam::change(&*front.store, plan).await?))

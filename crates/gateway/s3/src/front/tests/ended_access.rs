@@ -130,6 +130,7 @@ fn a_user_can_be_removed_during_an_upgrade() {
             [directory.key_since("ann"), directory.key_since("bob")],
             [0, 0]
         );
+        assert!(!run.store.try_require_level(BOUND_LEVEL).await.unwrap());
         let refusal = crate::iam::require_level(&*run.store, BOUND_LEVEL)
             .await
             .unwrap_err();

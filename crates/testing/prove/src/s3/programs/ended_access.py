@@ -6,27 +6,21 @@ With `long`, each ended credential is tried at all of its routes, and otherwise 
 import atexit
 import collections
 import concurrent.futures
-import http.server
 import itertools
 import json
 import re
 import sys
-import threading
-import time
 import urllib.parse
 
 import credentials
 import machines
-from credentials import ROUTES, Bearer, Key, SignInLink, Url, base64url, is_ended
-from cryptography.hazmat.primitives import serialization
-from cryptography.hazmat.primitives.asymmetric import ed25519
+from credentials import ROUTES, Bearer, Key, SignInLink, Url, is_ended
+from group_provider import PROVIDER, id_token, start_provider
 from machines import ROOT, Machine
-from stores import free_address
 
 IS_LONG = "long" in sys.argv
 SECRET, TOKEN = "a secret of a key", "the first admin token"
 ALL_OF_S3 = "arn:aws:iam::aws:policy/AmazonS3FullAccess"
-PROVIDER, PROVIDER_KEY = free_address(), ed25519.Ed25519PrivateKey.generate()
 counts, turns, pool = collections.Counter(), itertools.count(), concurrent.futures.ThreadPoolExecutor(64)
 
 # A new variant here is a new kind of credential, which `World` must get.
@@ -37,34 +31,6 @@ assert credentials.variants("gateway/s3/src/front/origin.rs", "Place") == {"Head
 assert set(re.findall(r'"sts" (\w+)', credentials.source("gateway/s3/src/iam/actions.rs"))) == {
     "AssumeRole", "AssumeRoleWithWebIdentity", "GetCallerIdentity", "GetSessionToken",
 }
-
-
-def id_token(issuer, group):
-    claims = dict(iss=issuer, aud="kvfs", sub="ann", groups=[group], nonce="n" * 32, exp=int(time.time()) + 3600)
-    text = ".".join(base64url(json.dumps(it).encode()) for it in (dict(alg="EdDSA", kid="1"), claims))
-    return f"{text}.{base64url(PROVIDER_KEY.sign(text.encode()))}"
-
-
-class Provider(http.server.BaseHTTPRequestHandler):
-    """Each first segment of a path is an issuer, whose people are in the group of that name."""
-
-    def answer(self):
-        self.rfile.read(int(self.headers.get("Content-Length", 0)))
-        _, name, rest = self.path.split("/", 2)
-        url = f"http://{PROVIDER}/{name}"
-        public = PROVIDER_KEY.public_key().public_bytes(serialization.Encoding.Raw, serialization.PublicFormat.Raw)
-        documents = {"keys": {"keys": [dict(kty="OKP", crv="Ed25519", kid="1", x=base64url(public))]}, "token": {"id_token": id_token(url, name)}}
-        about = dict(issuer=url, jwks_uri=f"{url}/keys", token_endpoint=f"{url}/token", authorization_endpoint=f"{url}/page")
-        body = json.dumps(documents.get(rest, about)).encode()
-        self.send_response(200)
-        self.send_header("Content-Length", str(len(body)))
-        self.end_headers()
-        self.wfile.write(body)
-
-    do_GET = do_POST = answer
-
-    def log_message(self, *_):
-        pass
 
 
 def post(path, document, token=None):
@@ -258,8 +224,7 @@ def a_refusal_is_no_ending():
 
 
 atexit.register(machines.end_all)
-host, port = PROVIDER.split(":")
-threading.Thread(target=http.server.ThreadingHTTPServer((host, int(port)), Provider).serve_forever, daemon=True).start()
+start_provider()
 shared = dict(ROOT, KVFS_ADMIN_TOKEN=TOKEN, KVFS_CLUSTER_SECRET="ab" * 32)
 a = Machine("a", **shared, KVFS_BUCKETS="data").start().ready()
 servers = [a, *(Machine(name, **shared, KVFS_JOIN=a.place.cluster).start() for name in "bc")]

@@ -236,6 +236,16 @@ pub fn sections() -> Vec<Section> {
             },
         )
         .needs(&[Need::Python("boto3"), Need::Python("cryptography")]),
+        Section::long(
+            "upgraded-access",
+            "policies and live credentials keep their meaning in a rolling upgrade",
+            |_| run(programs::upgraded_access(path_in("KVFS_OLD_BIN"))),
+        )
+        .needs(&[
+            Need::Python("boto3"),
+            Need::Python("cryptography"),
+            Need::Variable("KVFS_OLD_BIN", "a kvfs of the release 9fb3279"),
+        ]),
         Section::test(
             "user-check",
             "`kvfs user check` agrees with real requests, for generated policies",

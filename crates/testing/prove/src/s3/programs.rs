@@ -45,6 +45,7 @@ const WITH_OWN_STORES: &[&str] = &[
     "restores.py",
     "reports.py",
     "three_servers.py",
+    "upgraded_access.py",
     "user_check.py",
     "webhooks.py",
 ];
@@ -157,6 +158,12 @@ pub async fn providers() -> Result<()> {
         &token,
     )
     .await
+}
+
+/// Upgrades three servers from the binary `old`, while their credentials are in use.
+pub async fn upgraded_access(old: PathBuf) -> Result<()> {
+    let old = old.canonicalize().context("KVFS_OLD_BIN")?;
+    script(&format!("upgraded_access.py {}", old.display())).await
 }
 
 /// Parses events with AWS's library for Lambda functions.

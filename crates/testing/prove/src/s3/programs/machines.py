@@ -48,6 +48,7 @@ class Machine:
 
     def __init__(self, name, disks=0, **settings):
         self.name, self.settings, self.place, self.process = name, settings, Place(), None
+        self.binary = KVFS
         self.disks = [os.path.abspath(f"{name}/disk{nth}") for nth in range(disks)]
         open(f"{name}.log", "a").close()
         for path in [name, *self.disks]:
@@ -56,7 +57,7 @@ class Machine:
     def start(self):
         variables = {**os.environ, **FAST, **self.place.listen, "KVFS_NAME": self.name, **self.settings}
         with open(f"{self.name}.log", "a") as log:
-            self.process = subprocess.Popen([*self.place.prefix, KVFS, "server", *self.disks], cwd=self.name, env=variables, stdout=log, stderr=log)
+            self.process = subprocess.Popen([*self.place.prefix, self.binary, "server", *self.disks], cwd=self.name, env=variables, stdout=log, stderr=log)
         started.append(self.process)
         return self
 
@@ -88,7 +89,7 @@ class Machine:
             return log.read()
 
     def kvfs(self, *arguments, code=0):
-        done = subprocess.run([*self.place.prefix, KVFS, *arguments, "--output", "json"], cwd=self.name, capture_output=True, text=True, timeout=240, check=False)
+        done = subprocess.run([*self.place.prefix, self.binary, *arguments, "--output", "json"], cwd=self.name, capture_output=True, text=True, timeout=240, check=False)
         assert done.returncode == code, f"{self.name}: kvfs {arguments}: {done.returncode} {done.stdout}{done.stderr[-2000:]}\n{self.log()[-3000:]}"
         return json.loads(done.stdout) if done.stdout else done.stderr
 

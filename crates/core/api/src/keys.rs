@@ -90,7 +90,7 @@ pub struct AccessKeyInfo {
 pub struct AccountInfo {
     /// Its name.
     pub name: String,
-    /// Whether it has an enabled key. Otherwise its users and roles are suspended.
+    /// Whether the account has an enabled key. If not, its users and roles are suspended.
     pub is_enabled: bool,
     /// Its users.
     pub users: Vec<String>,

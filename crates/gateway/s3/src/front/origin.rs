@@ -30,7 +30,7 @@ pub(super) struct Origin {
 pub(super) struct Signing {
     place: Place,
     is_v4: bool,
-    /// Unix seconds. The old signature of a URL or a form does not say when it was made.
+    /// Unix seconds. Signature version 2 has no such time in a URL or a form.
     signed_s: Option<i64>,
 }
 

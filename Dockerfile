@@ -1,6 +1,8 @@
 # The image of `kvfs server`: docker build --tag kvfs .
-# The base needs Rust, a C compiler and the CA bundle of Debian.
+# The image with MinIO's command line: docker build --target minio --tag kvfs:minio .
+# BASE needs Rust, a C compiler and the CA bundle of Debian. SLIM is the same release of Debian.
 ARG BASE=rust:1.95-bookworm
+ARG SLIM=debian:bookworm-slim
 FROM ${BASE} AS build
 WORKDIR /source
 COPY . .
@@ -14,6 +16,25 @@ RUN cargo build --release --locked --package kvfs \
  && install -d -m 1777 /image/tmp \
  && rm -rf target
 
+# Entrypoints and health checks that were written for MinIO need sh, bash, coreutils and curl.
+FROM ${SLIM} AS minio
+RUN apt-get update \
+ && apt-get install --yes --no-install-recommends ca-certificates curl \
+ && rm -rf /var/lib/apt/lists/* \
+ && ln -s kvfs /usr/bin/minio \
+ && ln -s kvfs /usr/bin/mc \
+ && ln -s kvfs /usr/bin/docker-entrypoint.sh \
+ && install -d -m 777 /data
+COPY --from=build /image/usr/bin/kvfs /usr/bin/kvfs
+COPY --from=build /image/usr/share/doc/kvfs /usr/share/doc/kvfs
+# Like MinIO's image, this one stays root, exposes one port, and has no health check of its own.
+ENV KVFS_IMAGE_VOLUME=/data
+VOLUME /data
+EXPOSE 9000
+ENTRYPOINT ["minio"]
+CMD ["server"]
+
+# The last stage is the default target.
 FROM scratch
 COPY --from=build /image /
 # The server begins as root, and becomes the owner of its data directory. Without capabilities it

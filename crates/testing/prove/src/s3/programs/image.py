@@ -3,6 +3,7 @@
 The variables and the owner of /data come from the Dockerfile. `DOCKERFILE` can name another one.
 """
 import contextlib
+import json
 import os
 import re
 import secrets
@@ -31,6 +32,30 @@ def volume(name: str = "") -> Path:
     path.mkdir(parents=True)
     path.chmod(0o755)
     return path
+
+
+class Stage:
+    """The instructions of one stage of a Dockerfile. The default is the last stage."""
+
+    def __init__(self, name: str = "", dockerfile: Path = DOCKERFILE) -> None:
+        text = re.sub(r"^#.*\n", "", dockerfile.read_text(), flags=re.M).replace("\\\n", "")
+        stages = re.split(r"^FROM ", text, flags=re.M)[1:]
+        (self.text,) = [it for it in stages if it.splitlines()[0].endswith(f" AS {name}")] if name else stages[-1:]
+
+    def arguments(self, instruction: str) -> list[str]:
+        return re.findall(rf"^{instruction} (.*)", self.text, re.M)
+
+    def variables(self) -> dict[str, str]:
+        return dict(it.split("=", 1) for line in self.arguments("ENV") for it in line.split())
+
+    def words(self, instruction: str) -> list[str]:
+        """Returns the list of `ENTRYPOINT` or `CMD`."""
+        return json.loads(self.arguments(instruction)[-1])
+
+    def commands(self, start: str) -> list[list[str]]:
+        """Returns the words of each command of `RUN` that begins with `start`."""
+        commands = [it.strip() for line in self.arguments("RUN") for it in line.split("&&")]
+        return [it.split() for it in commands if it.startswith(start)]
 
 
 class Container:
@@ -73,12 +98,11 @@ class Container:
 
 
 class Image:
-    """A binary, with what a Dockerfile says about it."""
+    """A binary, with what the last stage of a Dockerfile says about it."""
 
     def __init__(self, binary: str = os.environ["KVFS"], dockerfile: Path = DOCKERFILE) -> None:
-        text = dockerfile.read_text()
-        self.variables = dict(it.split("=") for line in re.findall(r"^ENV (.*)", text, re.M) for it in line.split())
-        (self.make_data,) = re.findall(r"(install -d .*) /image/data", text)
+        self.variables = Stage(dockerfile=dockerfile).variables()
+        (self.make_data,) = [it[:-1] for it in Stage("build", dockerfile).commands("install -d") if it[-1] == "/image/data"]
         # The last two do the engine's part.
         programs = {"kvfs": binary, "setpriv": str(shutil.which("setpriv")), "env": str(shutil.which("env"))}
         libraries = re.findall(r"\s(/\S+) \(", subprocess.check_output(["ldd", *programs.values()], text=True))
@@ -88,7 +112,7 @@ class Image:
     def data_volume(self, is_anonymous: bool = False) -> Path:
         """Creates a volume for /data, which gets its owner and mode from the image."""
         path = volume(secrets.token_hex(32) if is_anonymous else "")
-        subprocess.run([*self.make_data.split(), path], check=True)
+        subprocess.run([*self.make_data, path], check=True)
         return path
 
     @contextlib.contextmanager

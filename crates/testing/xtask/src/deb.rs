@@ -1,7 +1,7 @@
 //! Makes a Debian package of the files that `cargo xtask dist` has collected.
 //!
 //! The unit, the settings and the scripts are in `packaging`. The package starts nothing, and its
-//! removal keeps all data. It needs the C library of this machine or a newer one. So build it on
+//! removal keeps all data. It depends on the glibc that the binary needs. So build the binary on
 //! the oldest release that it should run on.
 
 use std::fs;
@@ -11,6 +11,7 @@ use anyhow::{Context, Result};
 
 use crate::needs::is_there;
 use crate::notices;
+use crate::platform::Release;
 use crate::steps::{self, command};
 
 /// Files of the package, and their sources below `target/dist/NAME`.
@@ -34,7 +35,7 @@ const FILES: [(&str, &str); 7] = [
 ];
 
 /// Packs the files in `dist`, next to that directory. Returns `None` if there is no `dpkg-deb`.
-pub fn pack(root: &Path, dist: &Path, version: &str) -> Result<Option<PathBuf>> {
+pub fn pack(root: &Path, dist: &Path, version: &str, glibc: Release) -> Result<Option<PathBuf>> {
     if !is_there(root, &["dpkg-deb", "--version"]) {
         return Ok(None);
     }
@@ -61,9 +62,6 @@ pub fn pack(root: &Path, dist: &Path, version: &str) -> Result<Option<PathBuf>> 
     )?;
     let packed = ["-9nr", "usr/share/man", "usr/share/doc/kvfs/changelog"];
     steps::run(command(&tree, "gzip", &packed))?;
-    if fs::read(tree.join("usr/bin/kvfs"))?.starts_with(b"\x7fELF") {
-        steps::run(command(&tree, "strip", &["usr/bin/kvfs"]))?;
-    }
     let unit = "kvfs@.service";
     copy(
         &packaging.join(unit),
@@ -82,11 +80,10 @@ pub fn pack(root: &Path, dist: &Path, version: &str) -> Result<Option<PathBuf>> 
         copy(&packaging.join("debian").join(name), &scripts.join(name))?;
     }
     let architecture = output(root, "dpkg", &["--print-architecture"])?;
-    let libc = output(root, "getconf", &["GNU_LIBC_VERSION"])?;
     let control = fs::read_to_string(packaging.join("debian/control"))?
         .replace("VERSION", version)
         .replace("ARCHITECTURE", &architecture)
-        .replace("GLIBC", libc.trim_start_matches("glibc "));
+        .replace("GLIBC", &glibc.to_string());
     fs::write(scripts.join("control"), control)?;
     // An upgrade keeps the operator's changes of these files.
     let conffiles = settings.iter().map(|name| format!("/etc/kvfs/{name}\n"));
@@ -149,7 +146,7 @@ mod tests {
             };
             copy(&root.join(fake), &dist.join(file)).unwrap();
         }
-        if let Some(package) = pack(&root, &dist, "0.1.0").unwrap() {
+        if let Some(package) = pack(&root, &dist, "0.1.0", Release(2, 28)).unwrap() {
             let package = package.to_string_lossy();
             let contents = output(&root, "dpkg-deb", &["--contents", &package]).unwrap();
             let has = |mode: &str, path: &str| {
@@ -166,6 +163,8 @@ mod tests {
 
             let conffiles = output(&root, "dpkg-deb", &["--info", &package, "conffiles"]).unwrap();
             assert!(conffiles.contains("/etc/kvfs/dn.env"));
+            let depends = output(&root, "dpkg-deb", &["--field", &package, "Depends"]).unwrap();
+            assert!(depends.contains("libc6 (>= 2.28)"), "{depends}");
         }
         fs::remove_dir_all(home).unwrap();
     }

@@ -1,5 +1,5 @@
 //! `cargo xtask dist`: packs the binary, its manual pages and completions, the licences and the
-//! texts into `target/dist`, as an archive and as a Debian package.
+//! texts into `target/dist`, as an archive, a Debian package and a wheel. All have the same binary.
 //!
 //! The binary creates the pages and completions from its own command line definition, so they
 //! always match.
@@ -10,8 +10,10 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
+use crate::needs::is_there;
+use crate::platform::Platform;
 use crate::prove::target;
-use crate::{deb, notices, steps};
+use crate::{deb, notices, steps, wheel};
 
 /// Shells with completions, and the file name that each shell expects.
 const COMPLETIONS: [(&str, &str); 3] = [
@@ -34,9 +36,13 @@ pub fn run(root: &Path) -> Result<bool> {
             target.join("dist").join("kvfs")
         }
     };
-    let version = output(&binary, &["--version"])?;
-    let version = version.trim().trim_start_matches("kvfs ");
-    let name = format!("kvfs-{version}-{}", std::env::consts::ARCH);
+    let version = version(&binary)?;
+    let platform = Platform::of(&binary)?;
+    let name = match platform {
+        Platform::Linux { architecture, .. } => format!("kvfs-{version}-{architecture}"),
+        Platform::MacOs(_) => format!("kvfs-{version}-macos-arm64"),
+    };
+
     let dist = target.join("dist").join(&name);
     fs::remove_dir_all(&dist).ok();
     fs::create_dir_all(dist.join("completions"))
@@ -45,7 +51,8 @@ pub fn run(root: &Path) -> Result<bool> {
     for file in ["README.md", "LICENSE", "CHANGELOG.md"] {
         fs::copy(root.join(file), dist.join(file)).with_context(|| format!("copying {file}"))?;
     }
-    fs::write(dist.join(notices::FILE), notices::text(root)?)?;
+    let notices = notices::text(root)?;
+    fs::write(dist.join(notices::FILE), &notices)?;
     for (shell, file) in COMPLETIONS {
         fs::write(
             dist.join("completions").join(file),
@@ -61,11 +68,50 @@ pub fn run(root: &Path) -> Result<bool> {
         .current_dir(target.join("dist"));
     steps::run(tar)?;
     println!("packed {}", target.join("dist").join(archive).display());
-    match deb::pack(root, &dist, version)? {
-        Some(package) => println!("packed {}", package.display()),
-        None => println!("made no Debian package, because dpkg-deb is not installed"),
+
+    if let Platform::Linux { glibc, .. } = platform {
+        match deb::pack(root, &dist, &version, glibc)? {
+            Some(package) => println!("packed {}", package.display()),
+            None => println!("made no Debian package, because dpkg-deb is not installed"),
+        }
+    }
+
+    if is_there(root, &["python3", "--version"]) {
+        let contents = wheel::Contents {
+            binary: &binary,
+            version: &version,
+            notices: &notices,
+        };
+        let wheel = wheel::pack(root, &contents, &target.join("dist"))?;
+        println!("packed {}", wheel.display());
+    } else {
+        println!("made no wheel, because python3 is not installed");
     }
     Ok(true)
+}
+
+/// Packs only a wheel, into `directory` or else `target/dist`. Always returns true.
+pub fn run_wheel(root: &Path, binary: &str, directory: Option<&str>) -> Result<bool> {
+    let binary = std::path::absolute(binary)?;
+    let directory = match directory {
+        Some(directory) => std::path::absolute(directory)?,
+        None => target(root)?.join("dist"),
+    };
+    let contents = wheel::Contents {
+        binary: &binary,
+        version: &version(&binary)?,
+        notices: &notices::text(root)?,
+    };
+    let wheel = wheel::pack(root, &contents, &directory)?;
+    println!("packed {}", wheel.display());
+    Ok(true)
+}
+
+fn version(binary: &Path) -> Result<String> {
+    let line = output(binary, &["--version"])?;
+    let version = line.trim().strip_prefix("kvfs ");
+    let version = version.with_context(|| format!("{} is not kvfs", binary.display()))?;
+    Ok(version.into())
 }
 
 fn output(binary: &Path, arguments: &[&str]) -> Result<String> {

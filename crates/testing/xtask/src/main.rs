@@ -13,12 +13,14 @@ mod markdown;
 mod needs;
 mod nightly;
 mod notices;
+mod platform;
 mod prove;
 mod site;
 mod steps;
 mod summary;
 mod test;
 mod tidy;
+mod wheel;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -47,7 +49,9 @@ usage: cargo xtask COMMAND
   docs --check          check the copied code and output, and all links, as CI does
   docs --site           build a website of the book and all other pages in target/book
   dist                  pack the binary, manual pages and completions into target/dist, as an
-                        archive and as a Debian package
+                        archive, a Debian package and a wheel; KVFS_BIN names a binary to pack
+  wheel BINARY [DIRECTORY]
+                        pack this binary as a wheel for pip and uvx, by default into target/dist
   notices               print the licence notices of the dependencies, which each package contains";
 
 fn main() -> ExitCode {
@@ -99,6 +103,8 @@ fn run(words: &[&str]) -> Result<bool> {
         }
         ["docs", "--site"] => site::run(&root),
         ["dist"] => dist::run(&root),
+        ["wheel", binary] => dist::run_wheel(&root, binary, None),
+        ["wheel", binary, directory] => dist::run_wheel(&root, binary, Some(directory)),
         ["notices"] => {
             print!("{}", notices::text(&root)?);
             Ok(true)

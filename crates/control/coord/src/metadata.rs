@@ -401,6 +401,9 @@ fn adds_rows(change: &Change) -> bool {
     if let Change::Guarded { change, .. } = change {
         return adds_rows(&change.unguarded());
     }
+    if let Change::Dated { change, .. } = change {
+        return adds_rows(&change.undated());
+    }
     matches!(
         change,
         Change::PutObject(_)

@@ -4,6 +4,7 @@
 //! change has a lease and a request number, and is carried out only once, even if it is sent twice.
 
 mod body;
+pub mod dated;
 pub mod guarded;
 mod of_feed;
 pub mod rewrite;
@@ -13,6 +14,7 @@ pub use self::of_feed::{FeedChange, Forecast};
 use serde::{Deserialize, Serialize};
 
 pub use self::body::{EncryptedContent, NewBody};
+use self::dated::DatedChange;
 use self::guarded::BucketChange;
 use self::rewrite::Rewrite;
 use crate::backup::{BackupInfo, LogPiece};
@@ -20,8 +22,8 @@ pub use crate::condition::Precondition;
 use crate::feed;
 use crate::keys_version::KeysVersion;
 use crate::level::{
-    ENCRYPTION_LEVEL, ENFORCING_LEVEL, FALLBACK_LEVEL, FEED_LEVEL, LOWEST_LEVEL, SCALE_LEVEL,
-    VERSIONS_LEVEL,
+    DATED_LEVEL, ENCRYPTION_LEVEL, ENFORCING_LEVEL, FALLBACK_LEVEL, FEED_LEVEL, LOWEST_LEVEL,
+    SCALE_LEVEL, VERSIONS_LEVEL,
 };
 use crate::record::{BodyKind, ChunkRef, ObjectName, RepairCause};
 use crate::stripe::{StripeRef, Unit, rows_of};
@@ -398,6 +400,13 @@ pub enum Change {
         /// One stripe for each chunk, with the same bytes.
         stripes: Vec<WrittenStripe>,
     },
+    /// Writes versions that [keep their time](dated).
+    Dated {
+        /// The wall clock of the other store, in milliseconds.
+        created_ms: u64,
+        /// The change.
+        change: DatedChange,
+    },
 }
 
 impl Change {
@@ -420,6 +429,7 @@ impl Change {
                 deletions.iter().map(named).collect()
             }
             Change::Guarded { change, .. } => change.unguarded().objects(),
+            Change::Dated { change, .. } => change.undated().objects(),
             Change::Feed(FeedChange::Put(_, put)) => vec![put.put.name.clone()],
             Change::Feed(FeedChange::RevertAs { bucket, key, .. }) => vec![ObjectName {
                 bucket: bucket.clone(),
@@ -450,7 +460,18 @@ impl Change {
                 ..
             } => Some(&put.body),
             Change::PutBackup(put) => Some(&put.body),
-            Change::Feed(FeedChange::Put(_, put)) => Some(&put.put.body),
+            Change::Feed(FeedChange::Put(_, put))
+            | Change::Dated {
+                change: DatedChange::Put(put),
+                ..
+            } => Some(&put.put.body),
+            Change::Dated {
+                change: DatedChange::Delete(_, change),
+                ..
+            } => match &**change {
+                BucketChange::PutPart(put) => Some(&put.body),
+                _ => None,
+            },
             Change::Feed(FeedChange::RevertAs { body, .. }) => Some(body),
             _ => None,
         }
@@ -459,6 +480,7 @@ impl Change {
     /// Returns the level that a coordinator must have to apply the change.
     pub fn level(&self) -> u32 {
         match self {
+            Change::Dated { .. } => DATED_LEVEL,
             Change::Feed(change) if change.level() > FEED_LEVEL => change.level(),
             Change::Convert { .. }
             | Change::Append {

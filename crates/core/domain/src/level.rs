@@ -13,7 +13,7 @@
 
 /// The highest level that this version knows. A new command raises it. So does a change of what an
 /// existing command does, and a feature that older gateways would ignore.
-pub const LEVEL: u32 = 12;
+pub const LEVEL: u32 = 13;
 
 /// The level that every version with this record format knows.
 pub const LOWEST_LEVEL: u32 = 1;
@@ -81,6 +81,17 @@ pub const MARKER_QUOTA_LEVEL: u32 = 12;
 /// From this level on, gateways know further condition keys, lifecycle rules, checksums and
 /// settings of OIDC providers. They need it as soon as one of these is stored.
 pub const FURTHER_S3_LEVEL: u32 = 12;
+
+/// From this level on, an imported version can [keep its time](crate::change::dated).
+pub const DATED_LEVEL: u32 = 13;
+
+/// From this level on, the [id of an account's key](crate::secret::is_access_key_id) can have
+/// further characters.
+pub const KEY_ID_LEVEL: u32 = 13;
+
+/// From this level on, a key of a user can have a policy and a description, and there are further
+/// built-in policies. Gateways need it as soon as one of these is used.
+pub const KEY_POLICY_LEVEL: u32 = 13;
 
 /// The longest name of a lease's holder, in characters, including its level.
 pub const MAX_HOLDER_CHARS: usize = 128;

@@ -7,7 +7,7 @@ use domain::event::Event;
 use domain::keys_version::KeysVersion;
 use domain::level::{
     BOUND_LEVEL, ENCRYPTION_LEVEL, EVENTS_LEVEL, FALLBACK_LEVEL, FEED_LEVEL, HISTORY_LEVEL,
-    IDENTITY_LEVEL, KEYED_LEVEL, LOWEST_LEVEL, NAMED_LEVEL, SCALE_LEVEL, USAGE_LEVEL,
+    IDENTITY_LEVEL, KEY_ID_LEVEL, KEYED_LEVEL, LOWEST_LEVEL, NAMED_LEVEL, SCALE_LEVEL, USAGE_LEVEL,
 };
 use domain::policy::StoragePolicy;
 use domain::record::{RepairSettings, ScanRow};
@@ -431,9 +431,17 @@ impl Command {
             } => HISTORY_LEVEL,
             Self::SetFeed { .. } | Self::TrimFeed { .. } => FEED_LEVEL,
             Self::DropCopies { .. } => FALLBACK_LEVEL,
+            Self::PutCredential { access_key, .. } if has_further_characters(access_key) => {
+                KEY_ID_LEVEL
+            }
             _ => LOWEST_LEVEL,
         }
     }
+}
+
+/// Returns whether only [`KEY_ID_LEVEL`] accepts the id of an access key.
+pub(crate) fn has_further_characters(id: &str) -> bool {
+    domain::secret::is_access_key_id(id) && !domain::secret::is_key_name(id)
 }
 
 /// Returns the level that a change of these rows of the configuration needs.

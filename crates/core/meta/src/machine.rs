@@ -266,6 +266,8 @@ pub(crate) struct Machine<'a> {
     pub at: LogPosition,
     /// Wall clock of the entry. Only stored as data.
     pub now_ms: u64,
+    /// The time of new versions. It is `now_ms`, except during a dated change.
+    pub version_ms: u64,
     /// Cluster ticks of the entry. The row of the cluster has them in whole seconds.
     pub ticks_ms: u64,
     /// The row of the cluster, with the changes of this entry.
@@ -294,6 +296,7 @@ impl<'a> Machine<'a> {
             tables,
             at,
             now_ms,
+            version_ms: now_ms,
             ticks_ms: cluster.ticks_ms,
             cluster,
             totals,

@@ -89,6 +89,12 @@ impl Machine<'_> {
                 self.check_settings(change.bucket(), Some(*settings))?;
                 return self.change(lease, &change.unguarded());
             }
+            Change::Dated { created_ms, change } => {
+                self.version_ms = self.now_ms.min(*created_ms);
+                let outcome = self.change(lease, &change.undated());
+                self.version_ms = self.now_ms;
+                return outcome;
+            }
             Change::Confirm { late } => {
                 within("late answers", late.len(), MAX_CONFIRM)?;
                 self.confirm(late)?;
@@ -251,7 +257,7 @@ impl Machine<'_> {
             user_metadata: put.user_metadata.clone(),
             body,
             revision,
-            created_ms: self.now_ms,
+            created_ms: self.version_ms,
         };
 
         let id = self.recorded(feed, name, label, |machine| {

@@ -205,7 +205,7 @@ impl Machine<'_> {
         let (_, id) = self.write_object(lease, &put.put, info, kind.map(Label::from))?;
         Ok(Outcome::Stored {
             version: Some(id),
-            created_ms: self.now_ms,
+            created_ms: self.version_ms,
         })
     }
 
@@ -399,7 +399,7 @@ impl Machine<'_> {
                 user_metadata: Vec::new(),
                 body: LogPosition(0),
                 revision: 0,
-                created_ms: self.now_ms,
+                created_ms: self.version_ms,
             },
             info: VersionInfo {
                 has_id: versioning == Versioning::Enabled,

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use domain::change::dated::DatedChange;
+use domain::change::guarded::BucketChange;
 use domain::change::{Change, NewBody, Outcome, Precondition, PutVersion, Refusal, SetVersion};
 use domain::version::{
     Deleted, Deletion, Entry, ListRequest, Listed, Lock, VersionId, VersionInfo, Versioning,
@@ -57,6 +59,48 @@ pub(crate) fn delete(cluster: &mut Cluster, deletion: Deletion) -> Result<Delete
         Outcome::Deleted(mut results) => results.remove(0),
         other => panic!("{other:?}"),
     }
+}
+
+#[test]
+fn an_imported_version_keeps_a_time_in_the_past() {
+    let mut cluster = Cluster::new();
+    cluster.put("first", b"a").unwrap();
+    set_versioning(&mut cluster, Versioning::Enabled);
+    let Change::PutVersion(put) = put_version("k", b'a', Lock::default()) else {
+        unreachable!()
+    };
+    let put = DatedChange::Put(Box::new(put));
+    let marker = BucketChange::DeleteVersions {
+        bucket: name("a").bucket,
+        deletions: vec![deletion("k", None)],
+        attributes: vec![],
+    };
+    let marker = DatedChange::Delete(None, Box::new(marker));
+    let mut expected = Vec::new();
+    for (change, time) in [
+        (&put, Some(3)),
+        (&marker, Some(5)),
+        (&put, Some(u64::MAX)),
+        (&put, None),
+    ] {
+        cluster.change(change.clone().at(time)).unwrap();
+        expected.insert(0, time.unwrap_or(u64::MAX).min(cluster.index * 10));
+    }
+
+    let request = ListRequest {
+        what: Listed::Versions,
+        prefix: b"k".into(),
+        delimiter: vec![],
+        after: vec![],
+        after_place: None,
+        limit: 10,
+    };
+    let listed = query::browse(&cluster.tables, &name("a").bucket, &request).unwrap();
+    let time = |entry: &Entry| match entry {
+        Entry::Version { row, .. } => row.object.created_ms,
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(Vec::from_iter(listed.entries.iter().map(time)), expected);
 }
 
 /// All versions of a key, newest first: the id, and the entity tag unless it is a delete marker.

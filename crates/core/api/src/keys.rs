@@ -1,7 +1,7 @@
 //! Administration of keys: URL keys, and access keys for S3. Answers never contain a secret.
 
 use domain::ChunkId;
-use domain::secret::is_key_name;
+use domain::secret::{ACCESS_KEY_ID_FORM, is_access_key_id, is_key_name};
 use domain::urlkey::MIN_SECRET_BYTES;
 use serde::{Deserialize, Serialize};
 
@@ -129,10 +129,10 @@ impl NewAccessKey {
     /// Returns why the key is invalid.
     pub fn problem(&self) -> Option<String> {
         let shown = |text: &str| text.chars().take(80).collect::<String>();
-        if !is_key_name(&self.id) {
+        if !is_access_key_id(&self.id) {
             let id = shown(&self.id);
             return Some(format!(
-                "{id:?} is no access key id; expected 1 to 64 letters, digits, '.', '_' or '-'"
+                "{id:?} is no access key id; expected {ACCESS_KEY_ID_FORM}"
             ));
         }
         if !is_key_name(&self.user) {

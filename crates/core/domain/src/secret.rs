@@ -64,3 +64,11 @@ pub fn is_key_name(name: &str) -> bool {
             .chars()
             .all(|char| char.is_ascii_alphanumeric() || "._-".contains(char))
 }
+
+/// The valid ids of access keys, for messages.
+pub const ACCESS_KEY_ID_FORM: &str = "1 to 64 letters, digits or characters of ._-@+/=";
+
+/// Returns whether `id` is a valid id of an access key. It can be a mail address, or base64.
+pub fn is_access_key_id(id: &str) -> bool {
+    is_key_name(&id.replace(['@', '+', '/', '='], "-"))
+}

@@ -9,7 +9,7 @@ use domain::secret::{
     UrlKeyRow, is_key_name,
 };
 
-use crate::command::Reply;
+use crate::command::{Reply, has_further_characters};
 use crate::machine::{CommandError, Machine};
 use crate::tables::Table;
 
@@ -132,7 +132,12 @@ impl Machine<'_> {
         user: &str,
         state: CredentialState,
     ) -> Result<Reply, CommandError> {
-        if let Some(problem) = problem(access_key, secret) {
+        let problem = if has_further_characters(access_key) {
+            problem_with_secret(secret)
+        } else {
+            problem(access_key, secret)
+        };
+        if let Some(problem) = problem {
             return Ok(Reply::Refused(problem));
         }
         if user.len() > 256 {
@@ -199,6 +204,10 @@ fn problem(name: &str, secret: &Sealed) -> Option<String> {
             "{shown:?} cannot name a key; expected 1 to 64 letters, digits, '.', '_' or '-'"
         ));
     }
+    problem_with_secret(secret)
+}
+
+fn problem_with_secret(secret: &Sealed) -> Option<String> {
     (secret.0.len() > MAX_SEALED_BYTES)
         .then(|| format!("a sealed secret has at most {MAX_SEALED_BYTES} bytes"))
 }

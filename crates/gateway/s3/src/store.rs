@@ -155,6 +155,9 @@ pub struct Attributes {
     /// Its source mark, if an import has written it. An upload gets one when it is completed.
     #[serde(skip)]
     pub source: Option<SourceMark>,
+    /// The time that a new version had in the source of an import, in milliseconds.
+    #[serde(skip)]
+    pub original_ms: Option<u64>,
     /// The encryption that a new object or upload gets. Stored ones have an envelope instead.
     #[serde(skip)]
     pub encryption: Option<Encryption>,
@@ -473,6 +476,8 @@ pub struct Completion {
     pub summary: Summary,
     /// Its source mark.
     pub source: Option<SourceMark>,
+    /// See [`Attributes::original_ms`].
+    pub original_ms: Option<u64>,
     /// The object is written only if this holds.
     pub when: Precondition,
     /// The settings that have allowed it.
@@ -486,6 +491,8 @@ pub struct NewMarker {
     pub owner: String,
     /// Their source mark.
     pub source: Option<SourceMark>,
+    /// See [`Attributes::original_ms`].
+    pub original_ms: Option<u64>,
 }
 
 /// The state of a key before a change.

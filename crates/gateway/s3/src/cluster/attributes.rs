@@ -214,6 +214,7 @@ pub(super) fn object(at: LogPosition, row: &VersionRow) -> Result<Object> {
             },
             request,
             source,
+            original_ms: None,
             decided_at: None,
             encryption: None,
             is_from_form: false,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use ::objects::{ObjectError, StoredBody};
 use api::Query;
 use domain::BucketName;
+use domain::change::dated::DatedChange;
 use domain::change::guarded::BucketChange;
 use domain::change::{
     Change, FeedChange, NewBody, Outcome, Precondition, PutObject, PutVersion, Refusal, SetVersion,
@@ -227,12 +228,15 @@ impl Cluster {
             deletion.when = with_stored_tags(std::mem::take(&mut deletion.when));
         }
         let conditions: Vec<_> = deletions.iter().map(|it| it.when.clone()).collect();
+        let original_ms = marker.original_ms;
         let change = BucketChange::DeleteVersions {
             bucket: bucket.clone(),
             deletions,
             attributes: attributes::of_marker(marker),
         };
-        let results = match self.commit(change, decided_at).await? {
+        let settings = self.guard(bucket, decided_at).await?;
+        let change = DatedChange::Delete(settings, Box::new(change)).at(original_ms);
+        let results = match self.objects.commit(change).await.map_err(refused)? {
             Outcome::Deleted(results) => results,
             other => return Err(unexpected(&other)),
         };
@@ -265,7 +269,7 @@ pub(super) fn new_version(
 ) -> Change {
     let (content_type, user_metadata) = divide(&attributes.headers);
     let upload = body.upload();
-    Change::PutVersion(PutVersion {
+    let put = PutVersion {
         put: PutObject {
             name: name.clone(),
             make_bucket: false,
@@ -279,7 +283,11 @@ pub(super) fn new_version(
         lock: lock(&attributes.lock),
         attributes: StoredAttributes::new(attributes, summary.checksum.clone(), upload).encode(),
         settings: attributes.decided_at,
-    })
+    };
+    match attributes.original_ms {
+        None => Change::PutVersion(put),
+        time => DatedChange::Put(Box::new(put)).at(time),
+    }
 }
 
 /// Returns the description of a version that was written.

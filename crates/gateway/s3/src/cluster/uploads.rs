@@ -141,6 +141,7 @@ impl Cluster {
             parts,
             summary,
             source,
+            original_ms,
             when,
             decided_at,
         } = completion;
@@ -148,6 +149,7 @@ impl Cluster {
         // The decision to complete it is new, and based on the present settings.
         upload.attributes.decided_at = decided_at;
         upload.attributes.source = source;
+        upload.attributes.original_ms = original_ms;
         self.add_default_retention(&name.bucket, &mut upload.attributes)
             .await?;
         let found = self.query(Query::parts(position(&id)?)).await?;

@@ -11,6 +11,9 @@ use crate::wire::xml::XmlWriter;
 
 pub(super) const HEADER: &str = "x-amz-kvfs-source";
 
+/// The header with the time of the original, in Unix milliseconds.
+const TIME: &str = "x-amz-kvfs-source-time";
+
 /// The longest mark, in bytes. A version id of AWS can have 1,024.
 const MAX_BYTES: usize = 1200;
 
@@ -29,6 +32,19 @@ pub(super) fn sent(call: &RequestContext<'_>, bucket: &Bucket) -> Result<Option<
         return Err(S3Error::new(Code::AccessDenied, message));
     }
     Ok(Some(SourceMark::new(id)))
+}
+
+/// Returns the time that a new version keeps. It needs a mark, whose right [`sent`] checks: with an
+/// early time, a writer could have lifecycle rules delete the older versions.
+pub(super) fn original_ms(call: &RequestContext<'_>) -> Result<Option<u64>> {
+    let Some(text) = call.header(TIME) else {
+        return Ok(None);
+    };
+    let time = text.parse().ok().filter(|_| call.header(HEADER).is_some());
+    time.map(Some).ok_or_else(|| {
+        let message = format!("{TIME} needs {HEADER}, and a time in Unix milliseconds.");
+        S3Error::argument(TIME, text, message)
+    })
 }
 
 /// Returns the change that a request makes to `object`. That of an import only applies to an

@@ -26,7 +26,7 @@ use std::cell::RefCell;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::actions::{s3_action, with_version, without_version};
+pub use self::actions::{names_action, s3_action, with_version, without_version};
 pub use self::binding::{Binding, Names};
 use self::condition::Condition;
 use self::document::{Document, Effect};

@@ -351,11 +351,11 @@ macro_rules! scripts {
 
 scripts! {
     Run::simulated() =>
-    access buckets changes checksums copies effects encryption errors expiry lists objects
-    other_sites responses rights source_marks spellings temporary uploads users versions
+    access buckets changes checksums copies effects encryption errors expiry key_policies lists
+    objects other_sites responses rights source_marks spellings temporary uploads users versions
 }
 
-scripts! { Run::dated(None) => former_names lifecycle lock_conditions locks }
+scripts! { Run::dated(None) => former_names lifecycle lock_conditions locks source_times }
 
 #[test]
 fn requests_are_audited() {

@@ -1,5 +1,8 @@
 //! The policies of users, groups and roles: their own (inline), and attached ones.
 
+use domain::level::KEY_POLICY_LEVEL;
+
+use super::directory::is_later_built_in;
 use super::request::{Request, Rows, at_most, members, missing};
 use super::rows::Kind;
 use crate::access::policy::{self, Policy};
@@ -59,10 +62,14 @@ pub(super) fn delete(request: &Request<'_>, kind: Kind) -> Rows {
 }
 
 pub(super) fn attach(request: &Request<'_>, kind: Kind) -> Rows {
-    request.edit(kind, |entity| {
+    let mut rows = request.edit(kind, |entity| {
         entity.attached.insert(request.policy()?.0);
         at_most(entity.attached.len(), MAX_POLICIES, "attached policies")
-    })
+    })?;
+    if is_later_built_in(&request.policy()?.0) {
+        rows.extend(request.missing_level_row(KEY_POLICY_LEVEL));
+    }
+    Ok(rows)
 }
 
 pub(super) fn detach(request: &Request<'_>, kind: Kind) -> Rows {

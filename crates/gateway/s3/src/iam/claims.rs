@@ -96,7 +96,10 @@ pub fn saves_trust(action: &str, parameters: &Parameters) -> bool {
 /// Returns whether a trust policy that is saved now sees all claims. Older gateways could not read
 /// such a role.
 pub(super) fn sees_all(request: &Request<'_>, trust: &str) -> bool {
-    names_provider(trust) && request.missing_level_row().is_none()
+    names_provider(trust)
+        && request
+            .missing_level_row(domain::level::FURTHER_S3_LEVEL)
+            .is_none()
 }
 
 /// Returns the claims at the top level whose values are texts, numbers, truth values, or lists of

@@ -101,8 +101,13 @@ pub fn identify(
     match token {
         None => {
             let key = permanent(store, &directory, id).ok_or(Code::InvalidAccessKeyId)?;
+            let limit = directory.key_policies.get(id).map(|policy| Session {
+                name: id.into(),
+                policy: Some(policy.clone()),
+                claims: BTreeMap::new(),
+            });
             let caller = match key.user {
-                Some(user) => directory.caller(&key.account, user, None),
+                Some(user) => directory.caller(&key.account, user, limit),
                 None => Caller::Account(key.account),
             };
             let secret = key.secret;
@@ -172,14 +177,17 @@ fn permanent<'d>(
     })
 }
 
-/// Returns the key that has requested a grant, or no key for an OIDC token. `None` if it is gone.
+/// Returns the key that has requested a grant, or no key for an OIDC token. `None` if it is gone,
+/// or has got a policy, which the grant would escape.
 fn signer_of<'d>(
     store: &dyn Identities,
     directory: &'d Directory,
     grant: &Grant,
 ) -> Option<Vec<Permanent<'d>>> {
     let ids = grant.signer.iter();
-    ids.map(|id| permanent(store, directory, id)).collect()
+    let is_unlimited = |id: &str| !directory.key_policies.contains_key(id);
+    ids.map(|id| permanent(store, directory, id).filter(|_| is_unlimited(id)))
+        .collect()
 }
 
 /// Returns temporary credentials that are valid, except perhaps for their end.

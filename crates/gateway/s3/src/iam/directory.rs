@@ -28,12 +28,25 @@ pub const ADMIN: &str = domain::usage::NATIVE_OWNER;
 
 /// Names and actions of the policies that every account has.
 #[rustfmt::skip]
-const BUILT_IN: [(&str, &[&str]); 4] = [
+const BUILT_IN: [(&str, &[&str]); 7] = [
     ("AmazonS3FullAccess", &["s3:*"]),
     ("AmazonS3ReadOnlyAccess", &["s3:Get*", "s3:List*"]),
     ("IAMFullAccess", &["iam:*"]),
     ("IAMReadOnlyAccess", &["iam:Get*", "iam:List*", "iam:SimulatePrincipalPolicy"]),
+    ("AdministratorAccess", &["s3:*", "iam:*", "sts:*"]),
+    ("ObjectReadAccess", &["s3:GetObject", "s3:GetObjectVersion", "s3:GetBucketLocation"]),
+    ("ObjectWriteAccess", &["s3:PutObject"]),
 ];
+
+/// The number of these that gateways below [`domain::level::KEY_POLICY_LEVEL`] know.
+const EARLIER_BUILT_INS: usize = 4;
+
+/// Returns whether older gateways lack a policy, as [`Entity::attached`] names it.
+pub(super) fn is_later_built_in(key: &str) -> bool {
+    let name = key.strip_prefix("aws/").unwrap_or_default();
+    let mut later = BUILT_IN[EARLIER_BUILT_INS..].iter();
+    later.any(|it| it.0.eq_ignore_ascii_case(name))
+}
 
 /// All identities at one revision of the configuration.
 #[derive(Clone, Default)]
@@ -49,6 +62,8 @@ pub struct Directory {
     former: Arc<FormerNames>,
     /// The keys of users by their ids, with their secrets if these can be opened.
     pub(super) keys: HashMap<Arc<str>, Arc<WithSecret<UserKey>>>,
+    /// The policies that limit some of these keys.
+    pub(super) key_policies: HashMap<Arc<str>, Policy>,
     /// The issuers by their hosts, with the secret of the console's client.
     pub(super) issuers: BTreeMap<String, WithSecret<Issuer>>,
     /// The webhooks by their names, with their tokens.
@@ -156,6 +171,12 @@ impl Directory {
         self.account(account).named(kind, name).is_some()
     }
 
+    /// Returns the name of the user who has an access key in this account.
+    pub fn user_of_key(&self, account: &str, id: &str) -> Option<&str> {
+        let (key, _) = &**self.keys.get(id).filter(|it| it.0.account == account)?;
+        Some(&self.account(account).with_id(&key.user)?.entity.name)
+    }
+
     /// Returns the names of all accounts that have had identities.
     pub(super) fn account_names(&self) -> impl Iterator<Item = &String> {
         self.accounts.keys()
@@ -242,10 +263,14 @@ impl Directory {
                     .providers
                     .insert(name.into(), read(value)?),
             ),
-            "key" => drop(
-                self.keys
-                    .insert(name.into(), Arc::new((read(value)?, secret))),
-            ),
+            "key" => {
+                let key: UserKey = read(value)?;
+                if let Some(text) = &key.policy {
+                    let policy = Policy::stored(policy::Kind::Identity, text);
+                    self.key_policies.insert(name.into(), policy);
+                }
+                self.keys.insert(name.into(), Arc::new((key, secret)));
+            }
             "issuer" => drop(self.issuers.insert(name.into(), (read(value)?, secret))),
             "target" => drop(self.targets.insert(name.into(), (read(value)?, secret))),
             "token" => self.token_key = secret,
@@ -272,7 +297,10 @@ impl Directory {
             "policy" => drop(self.own(account).policies.remove(name)),
             "profile" => drop(self.own(account).profiles.remove(name)),
             "provider" => drop(self.own(account).providers.remove(name)),
-            "key" => drop(self.keys.remove(name)),
+            "key" => {
+                self.keys.remove(name);
+                self.key_policies.remove(name);
+            }
             "issuer" => drop(self.issuers.remove(name)),
             "target" => drop(self.targets.remove(name)),
             "token" => self.token_key = None,

@@ -1,10 +1,12 @@
 //! The access keys of users.
 //!
 //! `CreateAccessKey` also takes `KvfsAccessKeyId` and `KvfsSecretAccessKey`, so that an application
-//! can keep the key that it had in another store.
+//! can keep the key that it had in another store. `KvfsPolicy` limits a key like a session policy,
+//! and `Description` names its purpose. A key with a policy cannot obtain other credentials.
 
 use api::keys::NewAccessKey;
 use domain::id::hex;
+use domain::level::KEY_POLICY_LEVEL;
 use subtle::ConstantTimeEq;
 
 use super::credentials::TEMPORARY;
@@ -12,11 +14,13 @@ use super::directory::WithSecret;
 use super::parameters::invalid;
 use super::request::{Request, Rows, at_most, exists, members, missing, write_created};
 use super::rows::{self, Entity, UserKey};
+use crate::access::policy::{Kind, Policy};
 use crate::wire::error::{Code, Result, S3Error};
+use crate::wire::query::encode;
 use crate::wire::xml::XmlWriter;
 
 /// The most keys of a user.
-pub(super) const MAX_KEYS: usize = 10;
+pub(super) const MAX_KEYS: usize = 1000;
 
 /// Returns the keys of a user, in the order of their ids.
 pub(super) fn of<'a>(
@@ -32,7 +36,8 @@ pub(super) fn of<'a>(
 
 pub(super) fn create(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
     if request.caller.session().is_some() {
-        let message = "Temporary credentials cannot create a permanent key.";
+        let message = "Temporary credentials cannot create a permanent key, and neither can a \
+                       key with a policy of its own.";
         return Err(S3Error::new(Code::AccessDenied, message));
     }
     let user = user(request)?;
@@ -51,17 +56,21 @@ pub(super) fn create(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
         }
         at_most(own.len() + 1, MAX_KEYS, "access keys for a user")?;
     }
-    let key = known.map_or_else(
+    let mut key = known.map_or_else(
         || UserKey {
             account: request.account_name().into(),
             user: user.id.clone(),
             is_active: true,
             created_ms: request.now_ms,
+            policy: None,
+            description: String::new(),
         },
         |(key, _)| key.clone(),
     );
+    let is_described = describe(request, &mut key)?;
     let old_secret = known.and_then(|(_, secret)| secret.as_ref());
-    let is_same = old_secret.is_some_and(|old| old.ct_eq(secret.as_bytes()).into());
+    let is_same =
+        old_secret.is_some_and(|old| old.ct_eq(secret.as_bytes()).into()) && !is_described;
     xml.element("AccessKey", |xml| {
         write(xml, user, &id, &key);
         xml.text("SecretAccessKey", &secret);
@@ -72,7 +81,11 @@ pub(super) fn create(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
     if is_same {
         return Ok(Vec::new());
     }
-    Ok(vec![rows::row(path, &key, Some(secret.into_bytes()))])
+    let mut rows = vec![rows::row(path, &key, Some(secret.into_bytes()))];
+    if is_described {
+        rows.extend(request.missing_level_row(KEY_POLICY_LEVEL));
+    }
+    Ok(rows)
 }
 
 pub(super) fn list(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
@@ -105,6 +118,19 @@ pub(super) fn update(request: &Request<'_>, _: &mut XmlWriter) -> Rows {
 
 pub(super) fn delete(request: &Request<'_>, _: &mut XmlWriter) -> Rows {
     Ok(vec![rows::removal(named(request)?.0)])
+}
+
+/// Gives a key the policy and the description in a request. Without them, it keeps its own, so no
+/// repeated request widens its rights. Returns whether it has changed.
+fn describe(request: &Request<'_>, key: &mut UserKey) -> Result<bool> {
+    let before = (key.policy.clone(), key.description.clone());
+    if let Some(text) = request.parameters.get("KvfsPolicy") {
+        key.policy = Some(Policy::of_kind(Kind::Identity, text)?.text().into());
+    }
+    if let Some(text) = request.parameters.description()? {
+        key.description = text.into();
+    }
+    Ok(before.0 != key.policy || before.1 != key.description)
 }
 
 /// Returns the user of the keys. Those of an account stay with the operator, who can then be sure
@@ -147,4 +173,10 @@ fn write(xml: &mut XmlWriter, user: &Entity, id: &str, key: &UserKey) {
     xml.text("AccessKeyId", id);
     xml.text("Status", if key.is_active { "Active" } else { "Inactive" });
     write_created(xml, key.created_ms);
+    if let Some(policy) = &key.policy {
+        xml.text("KvfsPolicy", encode(policy.as_bytes()));
+    }
+    if !key.description.is_empty() {
+        xml.text("Description", &key.description);
+    }
 }

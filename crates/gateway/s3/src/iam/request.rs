@@ -1,7 +1,6 @@
 //! The request that an action of IAM or STS gets, with the lookups that all actions share.
 
 use domain::id::hex;
-use domain::level::FURTHER_S3_LEVEL;
 use domain::timestamp::rfc3339;
 
 use super::directory::{Account, Parsed};
@@ -213,9 +212,9 @@ impl<'a> Request<'a> {
         rows::path(self.account_name(), table, name)
     }
 
-    /// Returns the row that keeps gateways below [`FURTHER_S3_LEVEL`] out, unless it is stored.
-    pub(super) fn missing_level_row(&self) -> Option<Row> {
-        let path = rows::path("", "level", &FURTHER_S3_LEVEL.to_string());
+    /// Returns the row that keeps gateways below a level out, unless it is stored.
+    pub(super) fn missing_level_row(&self, level: u32) -> Option<Row> {
+        let path = rows::path("", "level", &level.to_string());
         (!self.directory.has_row(&path)).then(|| rows::row(path, &serde_json::json!({}), None))
     }
 

@@ -143,6 +143,12 @@ pub struct UserKey {
     pub is_active: bool,
     /// Wall clock at its creation, in milliseconds.
     pub created_ms: u64,
+    /// The text of a policy that limits it, like a session policy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub policy: Option<String>,
+    /// A text for people.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub description: String,
 }
 
 /// The document of a target's row.

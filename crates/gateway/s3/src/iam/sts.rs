@@ -289,7 +289,8 @@ fn check_dummy(request: &Request<'_>) -> Result<()> {
 /// Returns the beginning of a grant for the key that has signed the request.
 fn signed_grant(request: &Request<'_>) -> Result<Grant> {
     if request.caller.session().is_some() {
-        let message = "Temporary credentials cannot request new ones. Use a permanent key.";
+        let message = "Temporary credentials cannot request new ones. Use a permanent key \
+                       without a policy of its own.";
         return Err(S3Error::new(Code::AccessDenied, message));
     }
     Ok(Grant {
@@ -338,7 +339,9 @@ fn respond(
 
     let mut issued = issue(request.store, request.directory, &mut grant, policy)?;
     if !grant.managed.is_empty() {
-        issued.rows.extend(request.missing_level_row());
+        issued
+            .rows
+            .extend(request.missing_level_row(domain::level::FURTHER_S3_LEVEL));
     }
     xml.element("Credentials", |xml| {
         xml.text("AccessKeyId", &grant.id);

@@ -165,6 +165,12 @@ pub(super) fn is_named(action: &str, pattern: &Template) -> bool {
     pattern.matches(&action, &|_, _| None, &Budget::default()) == Some(true)
 }
 
+/// Returns whether an entry of `Action` stands for an action.
+pub fn names_action(entry: &str, action: &str) -> bool {
+    let pattern = Template::parse(&entry.to_ascii_lowercase(), true, &|_| None);
+    pattern.is_ok_and(|it| is_named(action, &it))
+}
+
 /// Returns the actions on buckets and objects that a pattern stands for, and requests can need.
 pub(super) fn actions_of(pattern: &Template) -> impl Iterator<Item = (&'static str, On)> {
     checked().filter(move |(action, on)| *on != Account && is_named(action, pattern))

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use domain::former::Holder;
 
-use super::{Decision, Policy};
+use super::{Decision, Effect, Policy};
 use crate::access::arn::account_number;
 use crate::access::{AccessRequest, Budget};
 
@@ -38,7 +38,7 @@ pub struct Identity {
     pub names: NameHistory,
     /// The policies of the member and of its groups.
     pub policies: Vec<Arc<NamedPolicy>>,
-    /// `None` for a permanent key.
+    /// `None` for a permanent key without a policy of its own.
     pub session: Option<Session>,
 }
 
@@ -70,7 +70,7 @@ pub enum MemberKind {
     Role,
 }
 
-/// The part of an identity that only temporary credentials have.
+/// The part of an identity that only temporary credentials and keys with a policy have.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Session {
     /// The name that their holder has chosen.
@@ -146,7 +146,7 @@ impl Caller {
         self.identity()?.member.as_deref()
     }
 
-    /// Returns the session, if the caller has temporary credentials.
+    /// Returns the session, if the caller has temporary credentials or a key with a policy.
     pub fn session(&self) -> Option<&Session> {
         self.identity()?.session.as_ref()
     }
@@ -155,6 +155,20 @@ impl Caller {
     pub fn has_no_policies(&self) -> bool {
         let identity = self.identity();
         identity.is_some_and(|it| it.member.is_some() && it.policies.is_empty())
+    }
+
+    /// Returns whether one of the caller's own statements allows an action, on any resource and
+    /// under any condition. If not, no request for it within the account is allowed.
+    pub fn has_statement_for(&self, action: &str) -> bool {
+        let allows = |policy: &Policy| {
+            let mut statements = policy.statements().iter();
+            statements.any(|it| it.effect == Effect::Allow && it.actions.has_action(action))
+        };
+        let limit = self.session().and_then(|it| it.policy.as_ref());
+        let policies = self.identity().map_or(&[][..], |it| &it.policies);
+        self.account().is_some()
+            && limit.is_none_or(allows)
+            && (self.member().is_none() || policies.iter().any(|it| allows(&it.policy)))
     }
 
     /// Returns each range of revisions in which the member has had a name.

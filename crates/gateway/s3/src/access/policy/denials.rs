@@ -39,8 +39,26 @@ impl Policy {
                 let found = problem_with_action(statement, pattern, others);
                 warnings.extend(found.map(|it| format!("{}: {it}", self.describe(at))));
             }
+            if self.lists_in_vain(statement) {
+                warnings.push(format!(
+                    "{}: lists need the resource arn:aws:s3:::BUCKET, and not only BUCKET/*",
+                    self.describe(at)
+                ));
+            }
         }
         warnings
+    }
+
+    /// Returns whether a statement allows lists only on objects, and no other on a bucket.
+    fn lists_in_vain(&self, statement: &Statement) -> bool {
+        let allows_lists =
+            |it: &Statement| it.effect == Effect::Allow && it.actions.has_action("s3:ListBucket");
+        let has_bucket = |it: &Statement| {
+            let mut resources = it.resources.patterns.iter();
+            it.resources.is_negated || resources.any(|it| !it.widened().contains('/'))
+        };
+        let mut all = self.statements().iter();
+        allows_lists(statement) && !all.any(|it| allows_lists(it) && has_bucket(it))
     }
 }
 
@@ -170,6 +188,9 @@ mod tests {
             ("Allow", "s3:ListObjects",     "b",   "no action s3:listobjects"),
             ("Deny",  "s3:DeleteObject",    "b",   "needs the resource arn:aws:s3:::BUCKET/*"),
             ("Deny",  "s3:ListBucket",      "b/*", "needs the resource arn:aws:s3:::BUCKET"),
+            ("Allow", "s3:*",               "b/*", "lists need the resource arn:aws:s3:::BUCKET"),
+            ("Allow", "s3:*",               "b*",  ""),
+            ("Allow", "s3:GetObject",       "b/*", ""),
             ("Deny",  "s3:DeleteObject",    "b*",  ""),
             ("Deny",  "s3:ReplicateDelete", "b/*", ""),
             ("Deny",  "iam:Create*",        "*",   ""),

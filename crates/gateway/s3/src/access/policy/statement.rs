@@ -203,7 +203,7 @@ impl List {
         }
     }
 
-    fn has_action(&self, action: &str) -> bool {
+    pub fn has_action(&self, action: &str) -> bool {
         self.patterns.iter().any(|it| is_named(action, it)) != self.is_negated
     }
 

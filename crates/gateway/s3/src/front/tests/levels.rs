@@ -1,16 +1,22 @@
 //! Requests that store something that older gateways cannot read.
 
-use domain::level::FURTHER_S3_LEVEL;
+use domain::level::{FURTHER_S3_LEVEL, KEY_POLICY_LEVEL};
 
 use super::*;
 use crate::iam::Identities;
 
 /// Checks that `old` leaves older gateways in the cluster, and that `new` keeps them out.
 fn only_the_second_requires_the_level(old: &str, new: &str) {
+    only_the_second_requires(FURTHER_S3_LEVEL, old, new);
+}
+
+fn only_the_second_requires(level: u32, old: &str, new: &str) {
     on_one_thread(async {
         let mut run = Run::simulated().await;
         run.line("alice PUT /docs -> 200").await;
-        let row = format!("iam//level/{FURTHER_S3_LEVEL}");
+        run.line("alice POST / | Action=CreateUser&UserName=ann -> 200")
+            .await;
+        let row = format!("iam//level/{level}");
         for (request, is_required) in [(old, false), (new, true)] {
             run.line(&format!("alice {request} -> 200")).await;
             let directory = run.store.fresh_directory().await.unwrap();
@@ -53,4 +59,23 @@ fn further_rules_keep_older_gateways_out() {
         ))
     };
     only_the_second_requires_the_level(&all(false), &all(true));
+}
+
+#[test]
+fn policies_of_keys_keep_older_gateways_out() {
+    let create = "POST / | Action=CreateAccessKey&UserName=ann";
+    let policy = r#"{"Statement":{"Effect":"Allow","Action":"s3:*","Resource":"*"}}"#;
+    for more in [&format!("KvfsPolicy={policy}"), "Description=x"] {
+        only_the_second_requires(KEY_POLICY_LEVEL, create, &format!("{create}&{more}"));
+    }
+    let attach = |name| {
+        format!(
+            "POST / | Action=AttachUserPolicy&UserName=ann&PolicyArn=arn:aws:iam::aws:policy/{name}"
+        )
+    };
+    only_the_second_requires(
+        KEY_POLICY_LEVEL,
+        &attach("IAMFullAccess"),
+        &attach("ObjectReadAccess"),
+    );
 }

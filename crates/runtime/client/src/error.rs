@@ -97,6 +97,7 @@ error_codes! {
     AccessDenied,
     BadDigest,
     ConcurrentModification,
+    EntityAlreadyExists,
     ExpiredToken,
     InvalidObjectState,
     MetadataTooLarge,

@@ -20,6 +20,7 @@ pub mod error;
 mod external;
 mod frames;
 pub mod http;
+pub mod iam;
 mod leader;
 pub mod metadata;
 mod names;

@@ -112,6 +112,20 @@ impl S3 {
         self
     }
 
+    /// Returns a client that signs with another key.
+    pub fn with_key(mut self, id: &str, secret: &[u8]) -> Self {
+        let key = &mut Arc::make_mut(&mut self.settings).key;
+        key.id = id.into();
+        key.secret = secret.into();
+        self
+    }
+
+    /// Returns a client that sends its signatures in a header.
+    pub fn signing_headers(mut self) -> Self {
+        Arc::make_mut(&mut self.settings).is_presigned = false;
+        self
+    }
+
     /// Sends a request with a document, which may be empty. Returns the headers and the document of
     /// the response.
     pub async fn send_request(

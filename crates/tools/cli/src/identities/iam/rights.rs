@@ -42,12 +42,14 @@ pub(crate) const WRITE: &[&str] = &[
 /// Attempts of a change. Each one fails only if another change has succeeded.
 const ATTEMPTS: usize = 50;
 
-/// Short names for built-in policies. The last two are MinIO's.
+/// Short names for built-in policies. All but the first are MinIO's.
 #[rustfmt::skip]
-const ALIASES: [(&str, &[&str]); 3] = [
+const ALIASES: [(&str, &[&str]); 5] = [
     ("admin", &["AmazonS3FullAccess", "IAMFullAccess"]),
     ("readwrite", &["AmazonS3FullAccess"]),
     ("readonly", &["AmazonS3ReadOnlyAccess"]),
+    ("writeonly", &["ObjectWriteAccess"]),
+    ("consoleAdmin", &["AdministratorAccess"]),
 ];
 
 /// A right for a bucket.
@@ -338,7 +340,7 @@ pub(crate) fn resolve(all: &[(String, String)], names: &[String]) -> Result<Vec<
             (Some(policy), _) => found.push(policy),
             (None, Some((_, built_in))) => found.extend(built_in.iter().filter_map(|it| find(it))),
             (None, None) => bail!(
-                "there is no policy {name:?}; expected readonly, readwrite, admin, \
+                "there is no policy {name:?}; expected readonly, writeonly, readwrite, admin, \
                  or the name of a managed policy"
             ),
         }

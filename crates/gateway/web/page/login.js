@@ -36,12 +36,17 @@ const credentials = () => html`<form @submit=${submit}>
 
 /** Without encryption, everybody on the way could read the secret. */
 const refusal = () => html`<p class="risk">This page came over a connection without encryption, so it does not ask for
-  secrets. Use the link of <code>kvfs ui</code>, or set up TLS.</p>`;
+  secrets. Use the link of <code>kvfs ui</code>, set up TLS, or set <code>KVFS_UI_PLAIN_HTTP=true</code>.</p>`;
+
+const withoutTls = () => provider.allowsPlainHttp
+  ? html`<p class="risk">This connection has no encryption, so others on the network can read your secret.</p>
+    ${credentials()}`
+  : refusal();
 
 export const view = reason => html`<main id="main" class="login">
   <h1>Sign in</h1>
   ${reason ? html`<p>${reason}</p>` : nothing}
   ${provider.view()}
   <p>Run <code>kvfs ui</code> where the store runs. It prints a link that signs you in.</p>
-  ${isSecureContext ? credentials() : refusal()}
+  ${isSecureContext ? credentials() : withoutTls()}
 </main>`;

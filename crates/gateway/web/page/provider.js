@@ -24,9 +24,14 @@ let issuers = [];
 /** @type {Offer[]} The roles to choose from. They are never stored. */
 let offers = [];
 
+/** Whether the operator allows signing in without TLS. */
+export let allowsPlainHttp = false;
+
 /** Fetches the providers. If that fails, the page still offers the other ways to sign in. */
 export async function load() {
-  issuers = await ask('GET', ROUTE).then(it => it.issuers, () => []);
+  const ways = await ask('GET', ROUTE).catch(() => ({ issuers: [] }));
+  issuers = ways.issuers;
+  allowsPlainHttp = ways.plain_http === true;
 }
 
 /** Continues to sign in, if a provider has sent the person back to this page. */

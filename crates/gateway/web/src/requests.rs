@@ -32,7 +32,8 @@ pub const SESSION: &str = "/v1/session";
 /// Creates a link to an object: POST with its `path`, a `query`, and the `seconds` of its validity.
 pub const LINK: &str = "/v1/session/link";
 
-/// Single sign-on. GET lists the issuers. POST with an [`Attempt`](api::sign_on::Attempt) returns
+/// Single sign-on. GET lists the issuers, and says whether `plain_http` is allowed.
+/// POST with an [`Attempt`](api::sign_on::Attempt) returns
 /// the `url` of the provider's page, and with its `code` as well, a session for each role.
 pub const PROVIDER: &str = "/v1/session/provider";
 
@@ -60,6 +61,8 @@ pub struct Console {
     pub admin_user: &'static str,
     /// The id of an access key that signs in as the administrator.
     pub root_key: Option<String>,
+    /// Whether the page asks for secrets without TLS.
+    pub allows_plain_http: bool,
     /// The access keys of accounts.
     pub access_keys: watch::Receiver<Arc<Vec<Credential>>>,
     /// The keys of users, and single sign-on.
@@ -373,6 +376,7 @@ mod tests {
             admin_token: Some("the admin token".into()),
             admin_user: "admin",
             root_key: None,
+            allows_plain_http: false,
             sign_on: None,
             access_keys: watch::channel(Arc::new(keys)).1,
             region: "us-east-1".into(),

@@ -24,7 +24,10 @@ impl Server {
         let sign_on = self.console.sign_on.as_ref();
         if request.method() == Method::GET {
             let issuers = sign_on.map(|it| it.issuers()).unwrap_or_default();
-            return Ok(Json(json!({ "issuers": issuers })));
+            let plain_http = self.console.allows_plain_http;
+            return Ok(Json(
+                json!({ "issuers": issuers, "plain_http": plain_http }),
+            ));
         }
         let expected =
             r#"{"issuer": "…", "redirect_uri": "…", "state": "…", "nonce": "…", "verifier": "…"}"#;

@@ -35,6 +35,7 @@ mod serving;
 mod start;
 mod state;
 mod status;
+pub mod store;
 mod voting;
 
 pub use calls::flush_backups;

@@ -1,12 +1,15 @@
 //! Says which parts a process runs, and how it finds the others.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::keys::NewAccessKey;
 use bootstrap::Secret;
 use bootstrap::proxies::TrustedProxies;
 use http::HeaderValue;
+
+use crate::extension::Extension;
 
 /// The parts of a process.
 #[derive(Clone, Default)]
@@ -65,6 +68,8 @@ pub struct GatewayConfig {
     pub oidc_token: Option<PathBuf>,
     /// Whether the console is served.
     pub has_console: bool,
+    /// Whether it asks for secrets without TLS.
+    pub allows_plain_sign_in: bool,
     /// The id of an access key that signs in to the console as the administrator.
     pub root_key: Option<String>,
     /// The proxies whose headers about the client count.
@@ -110,6 +115,10 @@ pub struct Member {
 pub struct ClusterConfig {
     /// The address of the listener for other servers.
     pub cluster_addr: String,
+    /// Whether a server that is alone takes a free port if another program has that one.
+    pub may_move_cluster_port: bool,
+    /// A second address for all that the main listener serves.
+    pub second_addr: Option<String>,
     /// Whether servers use mutual TLS.
     pub has_cluster_tls: bool,
     /// The address at which others reach that listener, if they cannot see it themselves.
@@ -128,6 +137,8 @@ pub struct ClusterConfig {
     pub root: Option<NewAccessKey>,
     /// The buckets to create, and whether each allows anonymous reads.
     pub buckets: Vec<(String, bool)>,
+    /// Further paths, and further steps of the start.
+    pub extension: Option<Arc<dyn Extension>>,
     /// A mistake that the simulated operator must find. No setting leads to one.
     pub flaw: Option<Flaw>,
 }
@@ -194,6 +205,7 @@ impl Default for GatewayConfig {
             oidc_token: None,
             webhook_ca: None,
             has_console: true,
+            allows_plain_sign_in: false,
             root_key: None,
             proxies: TrustedProxies::default(),
             idle_timeout: Duration::from_secs(75),

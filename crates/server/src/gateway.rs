@@ -40,7 +40,8 @@ pub struct Gateway<'a> {
     settings: &'a GatewayConfig,
     objects: &'a Objects,
     auth: Auth,
-    buckets: Arc<Cluster>,
+    pub buckets: Arc<Cluster>,
+    audit: Option<audit::Audit>,
     providers: Arc<Providers>,
     /// The native API, which also has the health checks.
     pub native: Router,
@@ -101,10 +102,6 @@ impl<'a> Gateway<'a> {
 
         let loops = &process.loops;
         loops.spawn("named keys", objects.follow_named_keys());
-        loops.spawn(
-            "lifecycle rules",
-            Cluster::apply_rules(Arc::downgrade(&buckets), settings.day, audit),
-        );
         if let Some(primary) = &settings.writes_go_to {
             s3 = read_only(s3, primary.clone());
         } else {
@@ -128,6 +125,7 @@ impl<'a> Gateway<'a> {
             objects,
             auth,
             buckets,
+            audit,
             providers,
             native,
             s3,
@@ -185,8 +183,11 @@ impl<'a> Gateway<'a> {
         }
     }
 
-    /// Begins to serve objects.
+    /// Begins to serve objects, and to apply lifecycle rules.
     pub fn serve(&self) {
+        let store = Arc::downgrade(&self.buckets);
+        let rules = Cluster::apply_rules(store, self.settings.day, self.audit.clone());
+        self.process.loops.spawn("lifecycle rules", rules);
         self.deferred_native.set(self.native.clone());
         self.deferred_s3.set(self.s3.clone());
     }
@@ -196,6 +197,7 @@ impl<'a> Gateway<'a> {
             admin_token: admin_token.map(|token| token.expose_text().into()),
             admin_user: ADMIN,
             root_key: self.settings.root_key.clone(),
+            allows_plain_http: self.settings.allows_plain_sign_in,
             access_keys: self.buckets.access_keys(),
             sign_on: Some(Arc::new(ConsoleSignOn {
                 store: self.buckets.clone(),

@@ -19,6 +19,7 @@ pub mod config;
 mod coordinator_mode;
 pub mod data_dir;
 mod disks;
+pub mod extension;
 mod fixed;
 mod gateway;
 mod handle;

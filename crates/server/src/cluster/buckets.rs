@@ -1,36 +1,17 @@
 //! Creates the buckets that the settings name.
 
-use std::io;
-use std::sync::Arc;
-
 use anyhow::{Context, Result};
-use async_trait::async_trait;
-use axum::Router;
-use bootstrap::server::{ServerOptions, serve_stream};
 use client::s3::S3Path;
-use client::{Connector, NativeError, S3, Stream};
-use domain::sigv4::AccessKey;
+use client::{NativeError, S3};
 use http::{HeaderMap, Method, StatusCode};
 use serde_json::json;
-use tokio_util::sync::CancellationToken;
 
 use super::seed;
 use super::state::State;
 
-/// Creates the missing buckets through `router`, which is that of S3. A public bucket gets its
-/// policy once, so a restart does not bring back one that was deleted.
-pub async fn create(
-    state: &State,
-    router: Router,
-    key: AccessKey,
-    buckets: &[(String, bool)],
-) -> Result<()> {
-    let s3 = S3::new(
-        Arc::new(InMemory(router)),
-        state.platform.clock.clone(),
-        "127.0.0.1:9000",
-        key.clone(),
-    );
+/// Creates the missing buckets. A public bucket gets its policy once, so a restart does not bring
+/// back one that was deleted.
+pub async fn create(state: &State, s3: &S3, buckets: &[(String, bool)]) -> Result<()> {
     // An unknown key would be taken for one that may not see the bucket.
     s3.send_request(Method::GET, S3Path::default(), HeaderMap::new(), "")
         .await
@@ -49,12 +30,13 @@ pub async fn create(
             if is_new {
                 ask(Method::PUT, &[], String::new()).await?;
             }
-            if *is_public && (is_new || !seed::was_public(state, bucket).await?) {
+            let mark = format!("public/{bucket}");
+            if *is_public && (is_new || seed::mark(state, &mark).await?.is_none()) {
                 if is_missing(ask(Method::GET, &[("policy", "")], String::new()).await)? {
                     ask(Method::PUT, &[("policy", "")], public_policy(bucket)).await?;
                 }
                 // This comes last, so that a start that is interrupted sets the policy again.
-                seed::mark_public(state, bucket).await?;
+                seed::set_mark(state, &mark, "").await?;
             }
             anyhow::Ok(())
         };
@@ -87,21 +69,4 @@ fn public_policy(bucket: &str) -> String {
         "Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": objects,
     });
     json!({ "Version": "2012-10-17", "Statement": [statement] }).to_string()
-}
-
-/// Connects to a router in this process.
-struct InMemory(Router);
-
-#[async_trait]
-impl Connector for InMemory {
-    async fn connect(&self, _: &str) -> io::Result<Box<dyn Stream>> {
-        let (near, far) = tokio::io::duplex(1 << 16);
-        tokio::spawn(serve_stream(
-            far,
-            self.0.clone(),
-            ServerOptions::default(),
-            CancellationToken::new(),
-        ));
-        Ok(Box::new(near))
-    }
 }

@@ -92,8 +92,9 @@ impl Layout {
         for path in disks.iter().chain([&home.path]) {
             ensure!(
                 !home.disk.exists(&path.join(".minio.sys")),
-                "{} has the data of MinIO, which kvfs cannot read. Use an empty directory, and \
-                 copy the buckets from the running MinIO: kvfs import --from http://minio:9000 s3://",
+                "{0} has the data of MinIO. Start the image kvfs:minio on it. Or use an empty \
+                 directory, and copy the buckets: kvfs import --from-dir {0} s3://, or from the \
+                 running MinIO: kvfs import --from http://minio:9000 s3://",
                 path.display()
             );
         }

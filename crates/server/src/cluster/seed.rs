@@ -34,9 +34,6 @@ const ROOT_KEYS: &str = "servers/root-keys";
 /// The most hashes there.
 const KEPT_ROOT_KEYS: usize = 32;
 
-/// The name of a bucket follows. The row exists once `NAME:public` was applied to it.
-const PUBLIC_BUCKETS: &str = "servers/public/";
-
 /// Registers the keys, and completes the file for commands. Can be repeated.
 pub async fn register(state: &State) -> Result<()> {
     // This comes first, so that nothing is ever sealed with a wrong secret.
@@ -96,18 +93,20 @@ pub async fn confirm_secret(state: &State) -> Result<bool> {
     Ok(is_new)
 }
 
-/// Returns whether any server has called [`mark_public`] for a bucket.
-pub async fn was_public(state: &State, bucket: &str) -> Result<bool> {
-    let row = Row::read(state, &format!("{PUBLIC_BUCKETS}{bucket}")).await?;
-    Ok(row.exists)
+/// Returns the text that any server has given to [`set_mark`] for this name.
+pub async fn mark(state: &State, name: &str) -> Result<Option<String>> {
+    let row = Row::read(state, &format!("{ROWS}{name}")).await?;
+    Ok(row.exists.then(|| row.name.unwrap_or_default()))
 }
 
-/// Records that `NAME:public` was applied to a bucket.
-pub async fn mark_public(state: &State, bucket: &str) -> Result<()> {
-    let row = Row::read(state, &format!("{PUBLIC_BUCKETS}{bucket}")).await?;
+/// Records a step that must not be repeated, unless it is recorded. `public/BUCKET` says that
+/// `BUCKET:public` was applied.
+pub async fn set_mark(state: &State, name: &str, text: &str) -> Result<()> {
+    let mut row = Row::read(state, &format!("{ROWS}{name}")).await?;
     if row.exists {
         return Ok(());
     }
+    row.name = (!text.is_empty()).then(|| text.into());
     row.write(state).await
 }
 

@@ -22,6 +22,7 @@ use super::layout::Disk;
 use super::part::Part;
 use super::ports::{CAN_READ, Routers};
 use super::state::State;
+use super::store::Store;
 use super::{admin, buckets, report, seed};
 use crate::gateway::Gateway;
 use crate::gateway::admin::refusal;
@@ -77,7 +78,7 @@ impl Serving {
             state.clone().label_disks(objects.views()),
         );
         // The administration opens before the keys, so that the status can explain a wait.
-        let gateway = self.open_gateway(objects);
+        let (gateway, store) = self.open_gateway(objects);
         self.repeat("registering the keys", || seed::register(state))
             .await;
         // The disks get the fingerprint of the secret only after that has opened the keys.
@@ -93,7 +94,12 @@ impl Serving {
                 .ok();
         }
 
+        if let Some(extension) = &settings.extension {
+            extension.fill(&store).await?;
+        }
+
         // With too few disks for writes, reads still work.
+        self.routers.store.get_or_init(|| store.clone());
         gateway.serve();
         let part = Arc::new(Part::new(state.clone()));
         loops.spawn("part", part.clone().follow());
@@ -121,10 +127,15 @@ impl Serving {
             let key = key.context(
                 "KVFS_BUCKETS needs an access key: set KVFS_ROOT_USER and a new KVFS_ROOT_PASSWORD",
             )?;
+            let s3 = store.s3(key, None);
             self.repeat("KVFS_BUCKETS", || {
-                buckets::create(state, gateway.s3.clone(), key.clone(), &settings.buckets)
+                buckets::create(state, &s3, &settings.buckets)
             })
             .await;
+        }
+        if let Some(extension) = &settings.extension {
+            self.repeat("applying the settings", || extension.configure(&store))
+                .await;
         }
 
         let is_unconfirmed = self
@@ -141,7 +152,7 @@ impl Serving {
     }
 
     /// Opens the administration and the console. Objects are not served yet.
-    fn open_gateway<'a>(&'a self, objects: &'a Objects) -> Gateway<'a> {
+    fn open_gateway<'a>(&'a self, objects: &'a Objects) -> (Gateway<'a>, Store) {
         let state = &self.state;
         let gateway = Gateway::new(
             &state.process,
@@ -157,8 +168,15 @@ impl Serving {
         let router = gateway.router(Some(&state.keys.admin), is_secret_with_data, |front| {
             front.with_admin(admin::router(state))
         });
-        self.routers.gateway.set(router);
-        gateway
+        self.routers.gateway.set(router.clone());
+        let store = Store {
+            state: state.clone(),
+            objects: objects.clone(),
+            buckets: gateway.buckets.clone(),
+            s3: gateway.s3.clone(),
+            front: router,
+        };
+        (gateway, store)
     }
 
     /// Repeats a step of the start until it succeeds.

@@ -1,6 +1,7 @@
 //! The start of a server: it listens, finds its cluster, and opens its metadata.
 
 use std::collections::BTreeSet;
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
@@ -30,7 +31,8 @@ use crate::data_dir::DataDir;
 use crate::platform::Platform;
 use crate::process::{CoordinatorKeys, Exit, Port, Process, coordinator_routes, with_group_routes};
 use crate::routing::deferred::DeferredRouter;
-use crate::routing::paths::PathRouter;
+use crate::routing::landing::Landing;
+use crate::routing::paths::{PathRouter, Respond};
 
 /// Starts all parts, and runs until the server must end. `state` is set for the stop.
 pub async fn run(
@@ -75,7 +77,8 @@ impl Listening {
 
         // This calls the addresses of --join, so it would wait for a port of its own that is bound.
         let mut checked = preflight::check(machine, config, &home, settings).await?;
-        let mut sockets = Sockets::bind(machine, &config.addr, settings).await?;
+        let is_alone = checked.layout.servers.is_empty();
+        let mut sockets = Sockets::bind(machine, &config.addr, settings, is_alone).await?;
 
         // The metadata of `kvfs up` and of `kvfs meta restore` belong to no group yet.
         let name = checked.layout.name.clone();
@@ -293,25 +296,44 @@ impl Listening {
 /// The bound ports of a server.
 struct Sockets {
     public: Server,
+    second: Option<Server>,
     /// A certificate is rarely valid for 127.0.0.1, so commands get a port without TLS.
     plain: Option<Server>,
     cluster: Server,
 }
 
 impl Sockets {
-    async fn bind(machine: &Platform, address: &str, settings: &ClusterConfig) -> Result<Self> {
+    async fn bind(
+        machine: &Platform,
+        address: &str,
+        settings: &ClusterConfig,
+        is_alone: bool,
+    ) -> Result<Self> {
         let listeners = &machine.listeners;
         let public = listeners.bind(address).await.context("KVFS_ADDR")?;
-        let cluster = listeners
-            .bind(&settings.cluster_addr)
-            .await
-            .context("KVFS_CLUSTER_ADDR")?;
+        let second = match &settings.second_addr {
+            Some(address) => Some(listeners.bind(address).await.context("KVFS_UI_ADDR")?),
+            None => None,
+        };
+        let may_move = is_alone && settings.may_move_cluster_port;
+        let cluster = match listeners.bind(&settings.cluster_addr).await {
+            Err(error) if may_move && error.kind() == ErrorKind::AddrInUse => {
+                tracing::warn!(
+                    "another program has the cluster port, so this server takes a free one on \
+                     loopback; set KVFS_CLUSTER_ADDR before other servers join"
+                );
+                listeners.bind("127.0.0.1:0").await
+            }
+            bound => bound,
+        };
+        let cluster = cluster.context("KVFS_CLUSTER_ADDR")?;
         let plain = match machine.tls {
             Some(_) => Some(listeners.bind("127.0.0.1:0").await?),
             None => None,
         };
         Ok(Self {
             public: public.with_tls(machine.tls.clone()),
+            second: second.map(|it| it.with_tls(machine.tls.clone())),
             plain,
             cluster,
         })
@@ -331,9 +353,21 @@ impl Sockets {
             admin::early_router(&recovery),
             |checks| check::with_maintenance(state.clone(), checks),
             state.gateway.front.domain.as_deref(),
+            state.settings.extension.clone(),
         );
-        let mut access = process.config.metrics.clone();
-        access.token.get_or_insert_with(|| keys.admin.clone());
+        let access = state.metrics_access();
+        if let Some(server) = self.second {
+            let landing = Landing {
+                process: process.clone(),
+                rest: router.clone(),
+            };
+            process.listen(
+                platform,
+                Port::Main(access.clone()),
+                server,
+                landing.into_router(),
+            );
+        }
         for server in [self.public].into_iter().chain(self.plain) {
             process.listen(platform, Port::Main(access.clone()), server, router.clone());
         }

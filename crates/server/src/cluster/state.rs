@@ -23,7 +23,7 @@ use super::layout::Layout;
 use super::leader::ToLeader;
 use super::marks::Marks;
 use super::ports::UnreadyReason;
-use crate::config::{ClusterConfig, GatewayConfig};
+use crate::config::{ClusterConfig, GatewayConfig, MetricsAccess};
 use crate::data_dir::DataDir;
 use crate::disks::Disks;
 use crate::platform::Platform;
@@ -76,6 +76,13 @@ impl State {
     /// Returns the metadata of the cluster.
     pub fn meta(&self) -> Arc<dyn Metadata> {
         Arc::new(Remote(self.leader.clone()))
+    }
+
+    /// Returns who may read the metrics. Without a token of their own, they need the admin token.
+    pub fn metrics_access(&self) -> MetricsAccess {
+        let mut access = self.process.config.metrics.clone();
+        access.token.get_or_insert_with(|| self.keys.admin.clone());
+        access
     }
 
     /// Changes `server.toml`.

@@ -4,11 +4,12 @@ use std::sync::{Arc, OnceLock};
 
 use axum::Router;
 use axum::extract::Request;
-use axum::http::StatusCode;
+use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use futures_util::future::BoxFuture;
+use s3::wire::xml::XmlWriter;
 
-use crate::routing::paths::Respond;
+use crate::routing::paths::{Respond, is_for_bucket};
 
 /// A router that is set later.
 #[derive(Clone)]
@@ -51,8 +52,17 @@ impl Respond for DeferredRouter {
         if let Some(router) = self.router.get() {
             return router.respond(request);
         }
-        let error = serde_json::json!({ "error": format!("not ready: {}", (self.why)()) });
-        let response = (StatusCode::SERVICE_UNAVAILABLE, axum::Json(error)).into_response();
+        let message = format!("not ready: {}", (self.why)());
+        let mut response = if is_for_bucket(&request, None) {
+            let error = XmlWriter::document("Error", "", |xml| {
+                xml.text("Code", "ServiceUnavailable");
+                xml.text("Message", &message);
+            });
+            ([(header::CONTENT_TYPE, "application/xml")], error).into_response()
+        } else {
+            axum::Json(serde_json::json!({ "error": message })).into_response()
+        };
+        *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
         Box::pin(std::future::ready(response))
     }
 }

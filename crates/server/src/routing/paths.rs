@@ -92,7 +92,7 @@ impl PathRouter {
 
     /// Returns the router of the listener.
     pub fn router(self) -> Router {
-        Router::new().fallback(dispatch).with_state(Arc::new(self))
+        self.into_router()
     }
 }
 
@@ -133,21 +133,23 @@ pub async fn forward(router: &Router, request: Request) -> Response {
     }
 }
 
-async fn dispatch(State(front): State<Arc<PathRouter>>, request: Request) -> Response {
-    if is_for_bucket(&request, front.domain.as_deref()) {
-        return front.rest.respond(request).await;
-    }
-    let path = request.uri().path();
-    // A prefix without a slash is a whole path: `/readyzone/key` is an object of S3.
-    let matches = |prefix: &str| {
-        if prefix.ends_with('/') {
-            path.starts_with(prefix)
-        } else {
-            path == prefix
+impl Respond for PathRouter {
+    fn respond(&self, request: Request) -> BoxFuture<'_, Response> {
+        if is_for_bucket(&request, self.domain.as_deref()) {
+            return self.rest.respond(request);
         }
-    };
-    match front.by_prefix.iter().find(|(prefix, _)| matches(prefix)) {
-        Some((_, router)) => forward(router, request).await,
-        None => front.rest.respond(request).await,
+        let path = request.uri().path();
+        // A prefix without a slash is a whole path: `/readyzone/key` is an object of S3.
+        let matches = |prefix: &str| {
+            if prefix.ends_with('/') {
+                path.starts_with(prefix)
+            } else {
+                path == prefix
+            }
+        };
+        match self.by_prefix.iter().find(|(prefix, _)| matches(prefix)) {
+            Some((_, router)) => router.respond(request),
+            None => self.rest.respond(request),
+        }
     }
 }

@@ -1,0 +1,131 @@
+//! The store of a server, for clients in its own process.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use axum::Router;
+use axum::extract::Request;
+use axum::middleware::map_request;
+use bootstrap::proxies::ForwardedTls;
+use client::{Connector, Http, HttpAdmin, S3};
+use domain::sigv4::AccessKey;
+use http::Extensions;
+use objects::Objects;
+use s3::cluster::Cluster;
+
+use super::seed;
+use super::state::State;
+use crate::config::GatewayConfig;
+use crate::routing::in_memory::InMemory;
+use crate::routing::metrics_route;
+
+/// The address in the requests of these clients. No connection goes there.
+const ADDRESS: &str = "127.0.0.1:9000";
+
+/// Time between two looks at the store, while it cannot write.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+/// The APIs of a server. They work before it serves other clients.
+#[derive(Clone)]
+pub struct Store {
+    pub(super) state: Arc<State>,
+    pub(super) objects: Objects,
+    pub(super) buckets: Arc<Cluster>,
+    pub(super) s3: Router,
+    /// The router with the admin API.
+    pub(super) front: Router,
+}
+
+impl Store {
+    /// Returns the buckets and the identities, without a check of any right.
+    pub fn buckets(&self) -> &Cluster {
+        &self.buckets
+    }
+
+    /// Returns the settings of the gateway.
+    pub fn settings(&self) -> &GatewayConfig {
+        &self.state.gateway
+    }
+
+    /// Returns whether the server has been ready since its start.
+    pub fn was_ready(&self) -> bool {
+        self.state.process.ready.initialized()
+    }
+
+    /// Returns a key of the account `admin`.
+    pub async fn own_key(&self) -> Result<AccessKey> {
+        seed::admin_key(&self.state).await?.context(
+            "the account admin has no access key: set KVFS_ROOT_USER and a new KVFS_ROOT_PASSWORD",
+        )
+    }
+
+    /// Returns a connector to S3 and IAM. With `origin`, the extensions of a client's request, the
+    /// conditions of policies see that client's connection.
+    pub fn connector(&self, origin: Option<&Extensions>) -> Arc<dyn Connector> {
+        let origin = origin.cloned().unwrap_or_else(|| {
+            // Nobody can read these requests.
+            let mut own = Extensions::new();
+            own.insert(ForwardedTls(true));
+            own
+        });
+        let add = move |mut request: Request| {
+            request.extensions_mut().extend(origin.clone());
+            std::future::ready(request)
+        };
+        Arc::new(InMemory(self.s3.clone().layer(map_request(add))))
+    }
+
+    /// Returns a client on [`Self::connector`].
+    pub fn s3(&self, key: AccessKey, origin: Option<&Extensions>) -> S3 {
+        let clock = self.state.platform.clock.clone();
+        S3::new(self.connector(origin), clock, ADDRESS, key).signing_headers()
+    }
+
+    /// Returns a client for the admin API, with the admin token.
+    pub fn admin(&self) -> HttpAdmin {
+        let connector = Arc::new(InMemory(self.front.clone()));
+        let http = Http::new(connector, self.state.platform.clock.clone(), None);
+        let token = self.state.keys.admin.expose_text();
+        HttpAdmin::new(http, vec![ADDRESS.into()], token)
+    }
+
+    /// Returns a router for `/metrics`. It demands the token, unless `is_public`.
+    pub fn metrics(&self, is_public: bool) -> Router {
+        let mut access = self.state.metrics_access();
+        access.token.take_if(|_| is_public);
+        metrics_route::serve(&self.state.process.metrics, Router::new(), &access, None)
+    }
+
+    /// Waits until the store accepts writes.
+    pub async fn until_writable(&self) {
+        while let Some(reason) = self.objects.not_ready() {
+            self.wait_for(reason);
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    }
+
+    /// Logs why the server is not ready, and lets its health checks say so.
+    pub fn wait_for(&self, reason: impl Into<String>) {
+        self.state.waiting.set(reason);
+    }
+
+    /// Logs a warning once, and adds it to the status until the server stops.
+    pub fn warn(&self, text: String) {
+        let mut warnings = self.state.warnings.lock();
+        if !warnings.contains(&text) {
+            tracing::warn!("{text}");
+            warnings.push(text);
+        }
+    }
+
+    /// Returns the text of a mark, if it was ever set in this store.
+    pub async fn mark(&self, name: &str) -> Result<Option<String>> {
+        seed::mark(&self.state, name).await
+    }
+
+    /// Records in the metadata that a step is done. A mark keeps its first text.
+    pub async fn set_mark(&self, name: &str, text: &str) -> Result<()> {
+        seed::set_mark(&self.state, name, text).await
+    }
+}

@@ -1,0 +1,41 @@
+//! The first page on the second address of a server.
+//!
+//! Programs wait for that port with `GET /`, and expect a page. S3 would refuse them.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::Request;
+use axum::http::{Method, StatusCode, header};
+use axum::response::{Html, IntoResponse, Response};
+use futures_util::future::BoxFuture;
+
+use crate::process::Process;
+use crate::routing::paths::Respond;
+
+const PAGE: &str = "<!doctype html><html lang=en><title>kvfs</title>\
+    <meta http-equiv=refresh content=0;url=/ui/><a href=/ui/>Open the console</a></html>\n";
+
+/// Sends visitors to the console, and all other requests to `rest`.
+pub struct Landing {
+    pub process: Arc<Process>,
+    pub rest: Router,
+}
+
+impl Respond for Landing {
+    fn respond(&self, request: Request) -> BoxFuture<'_, Response> {
+        let is_visit = [Method::GET, Method::HEAD].contains(request.method())
+            && request.uri().path() == "/"
+            && request.uri().query().is_none()
+            && !request.headers().contains_key(header::AUTHORIZATION);
+        if !is_visit {
+            return self.rest.respond(request);
+        }
+        let response = if self.process.ready.initialized() {
+            Html(PAGE).into_response()
+        } else {
+            (StatusCode::SERVICE_UNAVAILABLE, "the server starts\n").into_response()
+        };
+        Box::pin(std::future::ready(response))
+    }
+}

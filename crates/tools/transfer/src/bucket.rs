@@ -86,10 +86,7 @@ pub async fn surplus_buckets(transfer: &Transfer, present: &[&str]) -> Result<Ve
                 break;
             };
             if versions.iter().any(|it| it.origin == origin) {
-                let mut report = Report {
-                    bucket: bucket.clone(),
-                    ..Report::default()
-                };
+                let mut report = Report::new(&bucket);
                 report.differ(format!(
                     "{bucket}: the source no longer lists this bucket; \
                     keep it, or delete it yourself"
@@ -104,10 +101,7 @@ pub async fn surplus_buckets(transfer: &Transfer, present: &[&str]) -> Result<Ve
 
 /// Makes the keys below `prefix`, and the settings of their bucket, equal to those in the source.
 pub async fn transfer(transfer: &Transfer, bucket: &str, prefix: &str) -> Report {
-    let mut report = Report {
-        bucket: bucket.into(),
-        ..Report::default()
-    };
+    let mut report = Report::new(bucket);
     if let Err(error) = rounds(transfer, bucket, prefix, &mut report).await {
         report.problems.push(format!("{bucket}: {error}"));
         report.failure = Some(error);

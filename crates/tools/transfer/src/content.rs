@@ -2,7 +2,8 @@
 //!
 //! An object in parts is copied in the same parts, so that it keeps its entity tag. Where that tag
 //! is a hash of the content, it is checked before the copy becomes visible. If it does not fit, the
-//! source is read again: a tag can be something else, but two reads must agree.
+//! source is read again: a tag can be something else, but two reads must agree. In the files of a
+//! store, such a version is damaged.
 
 use std::ops::Range;
 
@@ -48,6 +49,8 @@ pub(crate) struct NewCopy<'a> {
     pub version: &'a Version,
     /// `None` for a mirror, which uses only what every S3 store has, and overwrites.
     pub mark: Option<String>,
+    /// The time that the copy keeps, in Unix milliseconds.
+    pub original_ms: Option<i64>,
     /// The [stamp] of a mirror.
     pub stamp: Option<String>,
     /// `None` follows the original.
@@ -71,7 +74,10 @@ impl NewCopy<'_> {
         let Some(mark) = &self.mark else {
             return Ok(request);
         };
-        let request = request.header(MARK, mark)?;
+        let mut request = request.header(MARK, mark)?;
+        if let Some(time) = self.original_ms {
+            request = request.header("x-amz-kvfs-source-time", &time.to_string())?;
+        }
         match self.newest.filter(|it| !it.is_marker) {
             Some(newest) => request.header("if-match", &format!("\"{}\"", newest.etag)),
             None => request.header("if-none-match", "*"),
@@ -109,10 +115,22 @@ impl Job {
         match source.retrying(|| self.copy_whole(new, None)).await {
             Err(error) if error.is_one_of(&[ErrorCode::BadDigest]) => {
                 let md5 = self.hash::<Md5>(source, new.key, version, None).await?;
+                if hex(&md5) != version.etag {
+                    self.accept_other_tag()?;
+                }
                 source.retrying(|| self.copy_whole(new, Some(&md5))).await
             }
             copied => copied,
         }
+    }
+
+    /// Fails if a version whose bytes do not match its entity tag is damaged.
+    fn accept_other_tag(&self) -> Result<()> {
+        if self.transfer.options.is_from_files {
+            let message = "it is damaged: its bytes do not match its entity tag";
+            return Err(TransferError::Invalid(message.into()));
+        }
+        Ok(())
     }
 
     /// `md5` is that of an earlier read. Without it, the digests of the source are checked.
@@ -262,6 +280,7 @@ impl Job {
         let tags: Vec<String> = parts.into_iter().map(|it| it.etag).collect();
 
         if is_checkable && tag_of_parts(&tags) != new.version.etag {
+            self.accept_other_tag()?;
             for (at, tag) in tags.iter().enumerate() {
                 let again = self.hash::<Md5>(source, new.key, new.version, Some(range(at)));
                 if hex(&again.await?) != *tag {

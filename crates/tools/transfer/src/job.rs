@@ -45,6 +45,9 @@ pub struct Options {
     pub deletes: bool,
     /// Whether the source replaces what clients have written or set here.
     pub overwrites: bool,
+    /// Whether the source is the files of a store. Nothing has checked them, so each version must
+    /// match its entity tag. The copies replace that store, so they keep their times.
+    pub is_from_files: bool,
     /// The things that are neither copied nor compared.
     pub skipped: Vec<Skipped>,
 }
@@ -72,6 +75,33 @@ pub enum Skipped {
     PublicAccessBlock,
     /// All settings of the bucket. Objects keep their tags and their encryption.
     Settings,
+    /// The users of a MinIO, with their groups, policies and keys.
+    Users,
+    /// The quotas of a MinIO.
+    Quotas,
+}
+
+impl Skipped {
+    /// The names that users write.
+    pub const NAMES: [(&str, Self); 12] = [
+        ("archived", Self::Archived),
+        ("versions", Self::Versions),
+        ("tags", Self::Tags),
+        ("locks", Self::Locks),
+        ("policy", Self::Policy),
+        ("lifecycle", Self::Lifecycle),
+        ("cors", Self::Cors),
+        ("encryption", Self::Encryption),
+        ("public-access-block", Self::PublicAccessBlock),
+        ("settings", Self::Settings),
+        ("users", Self::Users),
+        ("quotas", Self::Quotas),
+    ];
+
+    /// Returns the one with this name.
+    pub fn named(name: &str) -> Option<Self> {
+        Self::NAMES.iter().find(|it| it.0 == name).map(|it| it.1)
+    }
 }
 
 /// The changes that an import may make to the settings of a bucket, which apply to all its keys.

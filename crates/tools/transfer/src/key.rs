@@ -208,6 +208,11 @@ impl KeyWork<'_> {
             mark: Some(job.mark(&version.identity())),
             properties,
             newest: self.here.last(),
+            original_ms: job
+                .transfer
+                .options
+                .is_from_files
+                .then_some(version.modified_ms),
             stamp: None,
             encryption: None,
         };

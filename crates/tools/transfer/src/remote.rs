@@ -18,7 +18,7 @@ use client::error::{ErrorDocument, MAX_ERROR_BYTES};
 use client::s3::S3Path;
 use client::{Connector, Download, Endpoint, ErrorCode, HttpError, Payload, S3, Transport};
 use futures_util::{Stream, TryStreamExt};
-use http::{HeaderMap, StatusCode};
+use http::{HeaderMap, Method, StatusCode};
 use parking_lot::Mutex;
 use s3::wire::xml::Element;
 
@@ -82,6 +82,34 @@ impl Remote {
             is_unordered: AtomicBool::new(false),
             clock: Arc::new(SystemClock::new()),
         }))
+    }
+
+    /// Returns whether the store is Amazon S3.
+    pub fn is_aws(&self) -> bool {
+        self.0.settings.endpoint.is_aws()
+    }
+
+    /// Returns the id of the access key.
+    pub async fn key_id(&self) -> Result<String> {
+        Ok(self
+            .0
+            .settings
+            .credentials
+            .get()
+            .await?
+            .access_key_id
+            .clone())
+    }
+
+    /// Returns a short object, or another document with such a path.
+    pub async fn get(&self, bucket: &str, key: &str, query: &[(&str, &str)]) -> Result<Bytes> {
+        let request = Request::new(Method::GET, bucket, key);
+        self.fetch(
+            &query
+                .iter()
+                .fold(request, |request, it| request.with(it.0, it.1)),
+        )
+        .await
     }
 
     pub(crate) fn settings(&self) -> &Settings {

@@ -52,6 +52,14 @@ pub struct Report {
 }
 
 impl Report {
+    /// Returns a report without any work or finding.
+    pub fn new(bucket: &str) -> Self {
+        Self {
+            bucket: bucket.into(),
+            ..Self::default()
+        }
+    }
+
     /// Returns the number of differences.
     pub fn differences(&self) -> u64 {
         self.newer_here + self.missing + self.surplus + self.different
@@ -66,7 +74,13 @@ impl Report {
         self.copied + self.updated + self.deleted > 0
     }
 
-    pub(crate) fn differ(&mut self, message: impl Display) {
+    /// Names something that is not copied. It does not count as a difference.
+    pub fn leave_behind(&mut self, message: impl Display) {
+        push(&mut self.not_carried, message);
+    }
+
+    /// Adds a difference.
+    pub fn differ(&mut self, message: impl Display) {
         self.different += 1;
         push(&mut self.differences, message);
     }

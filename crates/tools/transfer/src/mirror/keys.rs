@@ -267,6 +267,7 @@ impl Copier {
             key,
             version,
             mark: None,
+            original_ms: None,
             stamp: Some(format!("{}/{}", self.timeline, version.etag)),
             encryption: Some(encryption),
             properties: Properties::default(),

@@ -68,6 +68,7 @@ const REAL: &[&str] = &[
     "bootstrap",
     "kvfs",
     "cli",
+    "minio",
     "transfer",
     "demos",
     "fsck",

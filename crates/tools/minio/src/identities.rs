@@ -1,0 +1,236 @@
+//! The users, groups, policies and service accounts of a MinIO, from its export or its volume.
+
+use std::collections::BTreeMap;
+use std::io::{Cursor, Read};
+
+use anyhow::{Context, Result, ensure};
+use base64::Engine;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use zip::ZipArchive;
+
+use crate::account::Key;
+use crate::policy;
+use crate::volume::Volume;
+
+/// The longest file of an export, in bytes.
+const MAX_FILE: u64 = 64 << 20;
+
+/// The keys of these objects in a volume begin like this.
+const IN_VOLUME: &str = "config/iam/";
+
+/// All identities, by their names. It has no `Debug`, because of the secrets.
+#[derive(Default)]
+pub(crate) struct Identities {
+    pub policies: BTreeMap<String, Value>,
+    pub users: BTreeMap<String, User>,
+    pub groups: BTreeMap<String, Group>,
+    pub service_accounts: BTreeMap<String, ServiceAccount>,
+    pub of_users: BTreeMap<String, Mapping>,
+    pub of_groups: BTreeMap<String, Mapping>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct User {
+    pub secret_key: String,
+    status: String,
+}
+
+#[derive(Deserialize)]
+pub(crate) struct Group {
+    status: String,
+    pub members: Option<Vec<String>>,
+}
+
+/// The policies of a user or a group.
+#[derive(Deserialize)]
+pub(crate) struct Mapping {
+    /// Their names, separated by commas.
+    policy: String,
+}
+
+/// A service account in an export, in a volume, or in a request.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ServiceAccount {
+    #[serde(default, alias = "parentUser")]
+    pub parent: String,
+    access_key: Option<String>,
+    secret_key: Option<String>,
+    status: Option<String>,
+    #[serde(alias = "sessionPolicy")]
+    policy: Option<Value>,
+    expiration: Option<String>,
+    name: Option<String>,
+    #[serde(alias = "comment")]
+    description: Option<String>,
+}
+
+impl Identities {
+    /// Reads the response to `export-iam`.
+    pub fn in_export(zip: &[u8]) -> Result<Self> {
+        let mut zip = ZipArchive::new(Cursor::new(zip)).context("its export is no ZIP file")?;
+        Ok(Self {
+            policies: exported(&mut zip, "policies")?,
+            users: exported(&mut zip, "users")?,
+            groups: exported(&mut zip, "groups")?,
+            service_accounts: exported(&mut zip, "svcaccts")?,
+            of_users: exported(&mut zip, "user_mappings")?,
+            of_groups: exported(&mut zip, "group_mappings")?,
+        })
+    }
+
+    /// Reads the objects in a volume. It blocks.
+    pub fn in_volume(volume: &Volume) -> Result<Self> {
+        let mut all = Self::default();
+        for key in volume.own_keys(IN_VOLUME)? {
+            let path = &key[IN_VOLUME.len()..];
+            // Temporary credentials end with MinIO.
+            if !path.starts_with("sts/")
+                && let Some(document) = volume.own_json(&key)?
+            {
+                all.add(path, document)
+                    .with_context(|| format!("{key} has an unknown format"))?;
+            }
+        }
+        Ok(all)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.users.is_empty()
+            && self.groups.is_empty()
+            && self.service_accounts.is_empty()
+            && self.own_policies().next().is_none()
+    }
+
+    /// Returns the policies that the operator has written.
+    pub fn own_policies(&self) -> impl Iterator<Item = (&String, &Value)> {
+        let is_own = |(name, text): &(&String, &Value)| {
+            *name != "diagnostics" && !policy::is_canned(name, text)
+        };
+        self.policies.iter().filter(is_own)
+    }
+
+    /// Returns `None` if the document is not what its path promises.
+    fn add(&mut self, path: &str, mut document: Value) -> Option<()> {
+        let (table, rest) = path.split_once('/').unwrap_or_default();
+        let name = rest.rsplit_once('/').unwrap_or_default().0.to_string();
+        let mapped = |kind: &str| Some(rest.strip_prefix(kind)?.strip_suffix(".json")?.to_string());
+        match table {
+            "users" => drop(
+                self.users
+                    .insert(name, parse(document.get_mut("credentials")?)?),
+            ),
+            "groups" => drop(self.groups.insert(name, parse(&mut document)?)),
+            "policies" => {
+                // Older releases store the policy alone.
+                let policy = document.get("Policy").cloned().unwrap_or(document);
+                self.policies.insert(name, policy);
+            }
+            "service-accounts" => {
+                let credentials = document.get_mut("credentials")?;
+                let policy = policy_in_token(credentials["sessionToken"].as_str()?)?;
+                let account = ServiceAccount {
+                    policy,
+                    ..parse(credentials)?
+                };
+                self.service_accounts.insert(name, account);
+            }
+            "policydb" => {
+                if let Some(name) = mapped("users/") {
+                    self.of_users.insert(name, parse(&mut document)?);
+                } else if let Some(name) = mapped("groups/") {
+                    self.of_groups.insert(name, parse(&mut document)?);
+                }
+            }
+            _ => {}
+        }
+        Some(())
+    }
+}
+
+impl User {
+    pub fn is_enabled(&self) -> bool {
+        is_enabled(&self.status)
+    }
+}
+
+impl Group {
+    pub fn is_enabled(&self) -> bool {
+        is_enabled(&self.status)
+    }
+}
+
+impl Mapping {
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.policy
+            .split(',')
+            .map(str::trim)
+            .filter(|it| !it.is_empty())
+    }
+}
+
+impl ServiceAccount {
+    /// Returns its key, with all its limits.
+    pub fn key(&self) -> Key {
+        let text = |it: &Option<String>| it.clone().unwrap_or_default();
+        let description = format!(
+            "{}\n{}",
+            text(&self.name).replace('\n', " "),
+            text(&self.description)
+        );
+        Key {
+            id: text(&self.access_key),
+            secret: text(&self.secret_key),
+            is_enabled: self.status.as_deref().is_none_or(is_enabled),
+            policy: policy::of_key(self.policy.clone(), self.expiration.as_deref()),
+            description: description.trim_end().into(),
+        }
+    }
+}
+
+fn is_enabled(status: &str) -> bool {
+    ["on", "enabled", ""].contains(&status)
+}
+
+/// Returns the policy of a service account, or `Some(None)` if it has all rights of its user.
+#[expect(
+    clippy::option_option,
+    reason = "an unreadable token must not count as one without limits"
+)]
+fn policy_in_token(token: &str) -> Option<Option<Value>> {
+    let claims = URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
+    let claims: Value = serde_json::from_slice(&claims).ok()?;
+    match claims["sessionPolicy"].as_str().filter(|it| !it.is_empty()) {
+        Some(policy) => serde_json::from_slice(&STANDARD.decode(policy).ok()?).ok(),
+        None => (claims["sa-policy"] == "inherited-policy").then_some(None),
+    }
+}
+
+fn parse<T: DeserializeOwned>(document: &mut Value) -> Option<T> {
+    serde_json::from_value(document.take()).ok()
+}
+
+fn exported<T: DeserializeOwned + Default>(
+    zip: &mut ZipArchive<Cursor<&[u8]>>,
+    name: &str,
+) -> Result<T> {
+    let name = format!("iam-assets/{name}.json");
+    let about = || format!("reading {name} in its export");
+    let mut text = Vec::new();
+    zip.by_name(&name)
+        .with_context(about)?
+        .take(MAX_FILE + 1)
+        .read_to_end(&mut text)
+        .with_context(about)?;
+    ensure!(
+        text.len() as u64 <= MAX_FILE,
+        "{name} has more than {MAX_FILE} bytes"
+    );
+    // The text of the error could quote a secret.
+    let parsed: Option<Option<T>> = serde_json::from_slice(&text).ok();
+    Ok(parsed.with_context(about)?.unwrap_or_default())
+}

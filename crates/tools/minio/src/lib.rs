@@ -1,0 +1,33 @@
+//! Translates what people have set up for MinIO: its command line, its admin API and its volume.
+//!
+//! | Module | From | To |
+//! |---|---|---|
+//! | [`launch`] | the arguments and variables of `minio server` | the settings of `kvfs server` |
+//! | [`mc`] | four commands of its client | requests for S3 |
+//! | `admin` | the calls of `mc admin` | actions of IAM, and the admin API |
+//! | [`volume`] | the files of one drive | a source for `transfer` |
+//! | [`extras`] | users, quotas and webhooks of a source | the same as `admin` |
+//!
+//! The crate stores nothing itself. [`Compatibility`] adds it to a server, which does not know it.
+//!
+//! The formats were learned from MinIO's manual, from its Python client, and by watching the
+//! programs. This crate contains none of their code.
+
+mod account;
+mod admin;
+mod compatibility;
+mod error;
+pub mod extras;
+mod first_start;
+pub mod folders;
+#[cfg(test)]
+mod fuzz;
+mod identities;
+pub mod launch;
+pub mod mc;
+mod policy;
+pub mod variables;
+pub mod volume;
+mod webhooks;
+
+pub use compatibility::Compatibility;

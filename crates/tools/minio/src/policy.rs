@@ -1,0 +1,272 @@
+//! Gives a policy of MinIO the same meaning here.
+
+use s3::access::policy::names_action;
+use serde_json::{Value, json};
+
+/// MinIO's own policies: their names, their actions of S3, and the built-in policy for each.
+#[rustfmt::skip]
+pub(crate) const CANNED: [(&str, &[&str], &str); 4] = [
+    ("consoleAdmin", &["s3:*"],                                 "AdministratorAccess"),
+    ("readonly",     &["s3:GetBucketLocation", "s3:GetObject"], "ObjectReadAccess"),
+    ("readwrite",    &["s3:*"],                                 "AmazonS3FullAccess"),
+    ("writeonly",    &["s3:PutObject"],                         "ObjectWriteAccess"),
+];
+
+const ARN: &str = "arn:aws:s3:::";
+
+/// The `Sid` of the statement that ends a service account.
+const EXPIRY: &str = "kvfs-expiry";
+
+/// In MinIO, the first action also decides the requests that need the second one here.
+#[rustfmt::skip]
+const IMPLIED: [(&str, &str); 8] = [
+    ("s3:DeleteObject",        "s3:DeleteObjectVersion"),
+    ("s3:DeleteObjectTagging", "s3:DeleteObjectVersionTagging"),
+    ("s3:GetObject",           "s3:GetObjectVersion"),
+    ("s3:GetObjectVersion",    "s3:GetObject"),
+    ("s3:GetObjectAttributes", "s3:GetObjectVersionAttributes"),
+    ("s3:GetObjectTagging",    "s3:GetObjectVersionTagging"),
+    ("s3:PutObjectTagging",    "s3:PutObjectVersionTagging"),
+    ("s3:ListBucket",          "s3:ListBucketVersions"),
+];
+
+/// Returns a policy with the actions and the resources that MinIO implies.
+pub(crate) fn translate(mut policy: Value) -> Value {
+    let statements = match policy.get_mut("Statement") {
+        Some(Value::Array(several)) => several.iter_mut().collect(),
+        one => Vec::from_iter(one),
+    };
+    for statement in statements {
+        add_actions(statement);
+        add_buckets(statement);
+    }
+    policy
+}
+
+fn add_actions(statement: &mut Value) {
+    for field in ["Action", "NotAction"] {
+        // Our version ids can be guessed, so a public bucket would show all its old versions.
+        let gives_rights = (statement["Effect"] == "Allow") == (field == "Action");
+        if gives_rights && statement.get("Principal").is_some() {
+            continue;
+        }
+        let mut actions = texts(&statement[field]);
+        let has = |action| actions.iter().any(|it| names_action(it, action));
+        let missing = IMPLIED.iter().filter(|it| has(it.0) && !has(it.1));
+        let missing: Vec<_> = missing.map(|it| it.1).collect();
+        if !missing.is_empty() {
+            actions.extend(missing);
+            statement[field] = json!(actions);
+        }
+    }
+}
+
+/// Adds the resource `BUCKET` beside each `BUCKET/*`, if the statement is about a bucket. MinIO lets
+/// that pattern match the bucket itself, for `Allow` and for `Deny`.
+fn add_buckets(statement: &mut Value) {
+    let is_on_bucket =
+        |it: &&str| it.contains(['*', '?']) || it.contains("Bucket") || it.ends_with("tion");
+    let is_about_buckets = statement.get("NotAction").is_some()
+        || texts(&statement["Action"]).iter().any(is_on_bucket);
+    for field in ["Resource", "NotResource"] {
+        let mut resources = texts(&statement[field]);
+        let buckets = resources.iter().filter_map(|it| it.strip_suffix("/*"));
+        let mut buckets: Vec<_> = buckets.filter(|it| !it.contains('/')).collect();
+        buckets.retain(|it| it.starts_with(ARN) && !resources.contains(it));
+        if is_about_buckets && !buckets.is_empty() {
+            resources.extend(buckets);
+            statement[field] = json!(resources);
+        }
+    }
+}
+
+/// Returns a policy in which the order of lists does not matter. MinIO shuffles them.
+pub(crate) fn sorted(policy: &Value) -> Value {
+    match policy {
+        Value::Array(items) => {
+            let mut items: Vec<_> = items.iter().map(sorted).collect();
+            items.sort_by_key(Value::to_string);
+            Value::Array(items)
+        }
+        Value::Object(fields) => fields
+            .iter()
+            .map(|it| (it.0.clone(), sorted(it.1)))
+            .collect(),
+        other => other.clone(),
+    }
+}
+
+/// Returns whether a policy is MinIO's own one of that name. Operators can replace those.
+pub(crate) fn is_canned(name: &str, policy: &Value) -> bool {
+    let Some((_, actions, _)) = CANNED.iter().find(|it| it.0 == name) else {
+        return false;
+    };
+    let (on_s3, others): (Vec<_>, Vec<_>) = statements(policy).iter().partition(|it| {
+        let named = texts(&it["Action"]);
+        named.is_empty() || !named.iter().all(|it| is_of_minio(it))
+    });
+    let usual = json!({"Effect": "Allow", "Action": actions, "Resource": [format!("{ARN}*")]});
+    let is_admin = others.contains(&&json!({"Effect": "Allow", "Action": ["admin:*"]}))
+        && others.iter().all(|it| it["Effect"] == "Allow");
+    matches!(on_s3[..], [one] if sorted(one) == usual) && is_admin == (name == "consoleAdmin")
+}
+
+/// Returns whether a policy allows one of MinIO's administrative actions, which do not exist here.
+pub(crate) fn allows_administration(policy: &Value) -> bool {
+    let mut allowing = statements(policy)
+        .iter()
+        .filter(|it| it["Effect"] == "Allow");
+    allowing.any(|it| texts(&it["Action"]).into_iter().any(is_of_minio))
+}
+
+/// Returns the policy of a key that has these limits. `None` if it has none.
+pub(crate) fn of_key(policy: Option<Value>, expiration: Option<&str>) -> Option<Value> {
+    // Clients send an empty policy for a key with all rights of its user.
+    let policy = policy.filter(|it| !it.is_null() && *it != json!({}) && !is_blank(it));
+    let policy = policy.map(translate);
+    // Go writes a missing time as the year 1, and MinIO as the year 1970.
+    let Some(end) = expiration.filter(|it| !it.starts_with("0001-") && !it.starts_with("1970-"))
+    else {
+        return policy;
+    };
+
+    let mut all = policy
+        .as_ref()
+        .map_or_else(|| vec![everything()], |it| statements(it).into());
+    all.push(json!({
+        "Sid": EXPIRY, "Effect": "Deny", "Action": "*", "Resource": "*",
+        "Condition": {"DateGreaterThan": {"aws:CurrentTime": end}},
+    }));
+    Some(json!({"Version": "2012-10-17", "Statement": all}))
+}
+
+/// The reverse of [`of_key`]: returns the policy and the expiration.
+pub(crate) fn limits_of_key(policy: &Value) -> (Option<Value>, Option<String>) {
+    let (ends, others): (Vec<_>, Vec<_>) = statements(policy)
+        .iter()
+        .partition(|it| it["Sid"] == EXPIRY);
+    let end = ends
+        .first()
+        .map(|it| &it["Condition"]["DateGreaterThan"]["aws:CurrentTime"]);
+    let is_limited = !others.is_empty() && others != [&everything()];
+    (
+        is_limited.then(|| json!({"Version": "2012-10-17", "Statement": others})),
+        end.and_then(Value::as_str).map(Into::into),
+    )
+}
+
+/// Returns the statements of a policy, which can be one without a list.
+pub(crate) fn statements(policy: &Value) -> &[Value] {
+    items(&policy["Statement"])
+}
+
+/// Returns the texts in a list, or a single one.
+pub(crate) fn texts(value: &Value) -> Vec<&str> {
+    items(value).iter().filter_map(Value::as_str).collect()
+}
+
+fn items(value: &Value) -> &[Value] {
+    match value {
+        Value::Null => &[],
+        Value::Array(several) => several,
+        one => std::slice::from_ref(one),
+    }
+}
+
+fn is_blank(policy: &Value) -> bool {
+    policy["Version"] == "" && statements(policy).is_empty()
+}
+
+fn is_of_minio(action: &str) -> bool {
+    action.starts_with("admin:") || action.starts_with("kms:")
+}
+
+fn everything() -> Value {
+    json!({"Effect": "Allow", "Action": "*", "Resource": "*"})
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn policy(action: &str, resources: &str) -> Value {
+        let resources: Vec<_> = resources
+            .split(' ')
+            .map(|it| format!("{ARN}{it}"))
+            .collect();
+        json!({"Statement": [{"Effect": "Allow", "Action": [action], "Resource": resources}]})
+    }
+
+    #[test]
+    fn only_statements_about_a_whole_bucket_get_the_bucket() {
+        #[rustfmt::skip]
+        let cases = [
+            ("s3:List*",     "b/*",     "b/* b"),
+            ("s3:*",         "b/* c/*", "b/* c/* b c"),
+            ("s3:*",         "b b/*",   "b b/*"),
+            ("s3:*",         "b/in/*",  "b/in/*"),
+            ("s3:PutObject", "b/*",     "b/*"),
+        ];
+        for (action, before, after) in cases {
+            assert_eq!(translate(policy(action, before)), policy(action, after));
+        }
+    }
+
+    #[test]
+    fn an_action_covers_versions_unless_that_would_publish_them() {
+        #[rustfmt::skip]
+        let cases = [
+            // effect  field        of a bucket  actions            afterwards
+            ("Deny",  "Action",    false, "s3:DeleteObject", "s3:DeleteObject s3:DeleteObjectVersion"),
+            ("Deny",  "Action",    true,  "s3:Del*Object",   "s3:Del*Object s3:DeleteObjectVersion"),
+            ("Allow", "Action",    false, "s3:GetObject",    "s3:GetObject s3:GetObjectVersion"),
+            ("Allow", "Action",    true,  "s3:GetObject",    "s3:GetObject"),
+            ("Allow", "NotAction", true,  "s3:GetObject",    "s3:GetObject s3:GetObjectVersion"),
+            ("Allow", "Action",    false, "s3:Get*",         "s3:Get*"),
+        ];
+        for (effect, field, is_of_bucket, before, after) in cases {
+            let mut statement = json!({"Effect": effect, field: before});
+            if is_of_bucket {
+                statement["Principal"] = "*".into();
+            }
+            let once = translate(json!({"Statement": statement}));
+            assert_eq!(texts(&once["Statement"][field]).join(" "), after);
+            assert_eq!(translate(once.clone()), once);
+        }
+    }
+
+    #[test]
+    fn a_replaced_canned_policy_is_no_longer_canned() {
+        assert!(is_canned("readwrite", &policy("s3:*", "*")));
+        assert!(!is_canned("readwrite", &policy("s3:*", "b/*")));
+        assert!(!is_canned("consoleAdmin", &policy("s3:*", "*")));
+        assert!(!is_canned("other", &policy("s3:*", "*")));
+    }
+
+    #[test]
+    fn a_key_keeps_each_of_its_limits() {
+        let mut own = policy("s3:PutObject", "b/*");
+        own["Version"] = "2012-10-17".into();
+        let end = "2030-01-01T00:00:00Z";
+        for (own, end) in [
+            (Some(own.clone()), Some(end)),
+            (None, Some(end)),
+            (Some(own), None),
+        ] {
+            let whole = of_key(own.clone(), end).unwrap();
+            assert_eq!(limits_of_key(&whole), (own, end.map(Into::into)));
+        }
+        assert_eq!(
+            of_key(Some(Value::Null), Some("1970-01-01T00:00:00Z")),
+            None
+        );
+        // A policy that allows nothing is a limit too.
+        assert!(
+            of_key(
+                Some(json!({"Version": "2012-10-17", "Statement": []})),
+                None
+            )
+            .is_some()
+        );
+    }
+}

@@ -1,0 +1,150 @@
+//! The calls of MinIO's admin API that init scripts use.
+//!
+//! A call about identities becomes actions of IAM, which are signed with the caller's key. So IAM
+//! checks the rights, and the audit log has each action. The other calls need the root key.
+
+mod call;
+mod cipher;
+mod operator;
+mod policies;
+mod service_accounts;
+mod users;
+
+use axum::Json;
+use axum::extract::Request;
+use axum::response::{IntoResponse, Response};
+use futures_util::future::BoxFuture;
+use http::StatusCode;
+use serde_json::json;
+use server::extension::Store;
+
+use self::call::Call;
+pub(crate) use self::cipher::Cipher;
+use crate::error::{Refusal, Result};
+
+/// The beginning of all paths.
+pub(crate) const PREFIX: &str = "/minio/admin/";
+
+/// Who may make a call.
+enum Needs {
+    /// A caller with a statement that allows one of these actions. This keeps others from making
+    /// the server derive a key. IAM decides about each action later.
+    AnyOf(&'static [&'static str]),
+    RootKey,
+}
+
+struct Route {
+    method: &'static str,
+    path: &'static str,
+    needs: Needs,
+    run: for<'a> fn(&'a Call<'a>) -> BoxFuture<'a, Result<Response>>,
+}
+
+macro_rules! routes {
+    ($($method:ident $path:literal $needs:expr, $run:path;)*) => {
+        static ROUTES: &[Route] = &[$(Route {
+            method: stringify!($method),
+            path: $path,
+            needs: $needs,
+            run: |call| Box::pin($run(call)),
+        },)*];
+    };
+}
+
+const ATTACH: Needs = Needs::AnyOf(&["iam:AttachUserPolicy", "iam:AttachGroupPolicy"]);
+const DETACH: Needs = Needs::AnyOf(&["iam:DetachUserPolicy", "iam:DetachGroupPolicy"]);
+const MEMBERS: Needs = Needs::AnyOf(&["iam:AddUserToGroup", "iam:RemoveUserFromGroup"]);
+const CREATE_KEY: Needs = Needs::AnyOf(&["iam:CreateAccessKey"]);
+const UPDATE_KEY: Needs = Needs::AnyOf(&["iam:UpdateAccessKey"]);
+const LIST_KEYS: Needs = Needs::AnyOf(&["iam:ListAccessKeys"]);
+const PUT_POLICY: Needs = Needs::AnyOf(&["iam:CreatePolicy", "iam:CreatePolicyVersion"]);
+
+routes! {
+    PUT "add-user" CREATE_KEY, users::add;
+    GET "user-info" Needs::AnyOf(&["iam:GetUser"]), users::info;
+    GET "list-users" Needs::AnyOf(&["iam:ListUsers"]), users::list;
+    PUT "set-user-status" UPDATE_KEY, users::set_status;
+    DELETE "remove-user" Needs::AnyOf(&["iam:DeleteUser"]), users::remove;
+    PUT "update-group-members" MEMBERS, users::update_group;
+    GET "group" Needs::AnyOf(&["iam:GetGroup"]), users::group;
+    GET "groups" Needs::AnyOf(&["iam:ListGroups"]), users::groups;
+
+    PUT "add-canned-policy" PUT_POLICY, policies::add;
+    GET "info-canned-policy" Needs::AnyOf(&["iam:GetPolicy"]), policies::info;
+    GET "list-canned-policies" Needs::AnyOf(&["iam:ListPolicies"]), policies::list;
+    DELETE "remove-canned-policy" Needs::AnyOf(&["iam:DeletePolicy"]), policies::remove;
+    POST "idp/builtin/policy/attach" ATTACH, policies::attach;
+    POST "idp/builtin/policy/detach" DETACH, policies::detach;
+    PUT "set-user-or-group-policy" ATTACH, policies::set;
+
+    PUT "add-service-account" CREATE_KEY, service_accounts::add;
+    GET "info-service-account" LIST_KEYS, service_accounts::info;
+    GET "list-service-accounts" LIST_KEYS, service_accounts::list;
+    GET "list-access-keys-bulk" LIST_KEYS, service_accounts::list_many;
+    POST "update-service-account" UPDATE_KEY, service_accounts::update;
+    DELETE "delete-service-account" Needs::AnyOf(&["iam:DeleteAccessKey"]), service_accounts::delete;
+
+    PUT "set-bucket-quota" Needs::RootKey, operator::set_quota;
+    GET "get-bucket-quota" Needs::RootKey, operator::quota;
+    PUT "set-config-kv" Needs::RootKey, operator::set_config;
+    POST "service" Needs::RootKey, operator::service;
+    GET "info" Needs::RootKey, operator::info;
+}
+
+/// Responds to a request below [`PREFIX`]. `store` is `None` while the server starts.
+pub(crate) async fn respond(store: Option<&Store>, cipher: &Cipher, request: Request) -> Response {
+    let mut response = carry_out(store, cipher, request)
+        .await
+        .unwrap_or_else(|refusal| {
+            let document = json!({"Code": refusal.code, "Message": refusal.message});
+            (refusal.status, Json(document)).into_response()
+        });
+    let name = api::routes::OperationName("minio.Admin");
+    response.extensions_mut().insert(name);
+    response
+}
+
+async fn carry_out(store: Option<&Store>, cipher: &Cipher, request: Request) -> Result<Response> {
+    let path = request
+        .uri()
+        .path()
+        .strip_prefix(PREFIX)
+        .unwrap_or_default();
+    let Some(path) = path.strip_prefix("v3/") else {
+        // Newer clients then repeat the call with this version.
+        let (status, code) = (StatusCode::UPGRADE_REQUIRED, "XMinioAdminVersionMismatch");
+        return Err(Refusal::new(
+            status,
+            code,
+            "Expected version v3 of the admin API.",
+        ));
+    };
+    let method = request.method().as_str();
+    let route = ROUTES
+        .iter()
+        .find(|it| it.path == path && it.method == method);
+    let route = route.ok_or_else(|| {
+        Refusal::unsupported(format!(
+            "This store is kvfs, which lacks the call {path:.80} of MinIO. See `kvfs --help`."
+        ))
+    })?;
+    let store = store.ok_or_else(|| {
+        let (status, code) = (
+            StatusCode::SERVICE_UNAVAILABLE,
+            "XMinioServerNotInitialized",
+        );
+        Refusal::new(status, code, "The server is not ready yet. Try again.")
+    })?;
+
+    let call = Call::begin(store, cipher, request).await?;
+    match route.needs {
+        Needs::RootKey if !call.is_root() => Err(Refusal::denied("This call needs the root key.")),
+        Needs::AnyOf(actions) if !actions.iter().any(|it| call.caller.has_statement_for(it)) => {
+            Err(Refusal::denied(format!(
+                "No policy of the caller allows {}.",
+                actions[0]
+            )))
+        }
+        _ => (route.run)(&call).await,
+    }
+}

@@ -1,0 +1,152 @@
+//! A call of the admin API whose signature was checked.
+
+use axum::body::Bytes;
+use axum::extract::Request;
+use axum::response::{IntoResponse, Response};
+use domain::ChunkId;
+use domain::sigv4::AccessKey;
+use s3::access::Caller;
+use s3::iam::credentials::identify;
+use s3::iam::{ADMIN, Identities};
+use s3::wire::error::{Code, S3Error};
+use s3::wire::query;
+use s3::wire::sigv4::{self, Payload, Signature};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use server::extension::Store;
+
+use super::cipher::Cipher;
+use crate::account::Account;
+use crate::error::{Refusal, Result};
+
+/// The longest body, in bytes. It has room for the longest policy.
+const MAX_BODY: usize = 128 << 10;
+
+/// A call.
+pub(super) struct Call<'a> {
+    pub store: &'a Store,
+    /// Acts with the caller's key, and from the caller's address.
+    pub account: Account,
+    pub caller: Caller,
+    key: AccessKey,
+    query: String,
+    body: Bytes,
+    cipher: &'a Cipher,
+}
+
+impl<'a> Call<'a> {
+    /// Checks the signature, and then reads the body.
+    pub async fn begin(store: &'a Store, cipher: &'a Cipher, request: Request) -> Result<Self> {
+        let (parts, body) = request.into_parts();
+        let signed = sigv4::Request {
+            method: parts.method.as_str(),
+            path: parts.uri.path(),
+            query: parts.uri.query().unwrap_or_default(),
+            headers: &parts.headers,
+        };
+        let signature = Signature::find(&signed)?.filter(|it| !it.is_presigned());
+        let signature = signature
+            .filter(|_| !parts.headers.contains_key("x-amz-security-token"))
+            .ok_or_else(|| Refusal::denied("Sign this call in a header, with a permanent key."))?;
+        let verify = async || -> Result<_> {
+            let keys = store.buckets();
+            keys.fresh_directory().await?;
+            let found = identify(keys, signature.access_key(), None, keys.now_ms())?;
+            // `mc` signs with an empty region.
+            signature.verify(&signed, &found.secret, None, (keys.now_ms() / 1000) as i64)?;
+            Ok(found)
+        };
+        verify().await?;
+
+        let body = axum::body::to_bytes(body, MAX_BODY).await.map_err(|_| {
+            Refusal::invalid(format!(
+                "The body is incomplete, or longer than {MAX_BODY} bytes."
+            ))
+        })?;
+        let digest = Payload::Digest(*ChunkId::of(&body).as_bytes());
+        if ![Payload::Unsigned, digest].contains(&signature.payload()) {
+            return Err(S3Error::from(Code::XAmzContentSHA256Mismatch).into());
+        }
+
+        // A client can hold its body back until its key is removed.
+        let credential = verify().await?;
+        let key = AccessKey {
+            id: signature.access_key().into(),
+            secret: credential.secret,
+            region: store.settings().front.own_region().into(),
+        };
+        Ok(Self {
+            store,
+            account: Account(store.s3(key.clone(), Some(&parts.extensions))),
+            caller: credential.caller,
+            key,
+            query: signed.query.into(),
+            body,
+            cipher,
+        })
+    }
+
+    /// Returns the id of the key that has signed.
+    pub fn key_id(&self) -> &str {
+        &self.key.id
+    }
+
+    /// Returns whether the caller has the root key. Other keys of its account are no operators.
+    pub fn is_root(&self) -> bool {
+        self.caller == Caller::Account(ADMIN.into())
+            && self.store.settings().root_key.as_ref() == Some(&self.key.id)
+    }
+
+    /// Returns all values of a parameter.
+    pub fn all(&self, name: &str) -> Vec<String> {
+        let found = query::pairs(&self.query).filter(|it| it.0 == name.as_bytes());
+        found
+            .map(|it| String::from_utf8_lossy(&it.1).into_owned())
+            .collect()
+    }
+
+    /// Returns a parameter, which is empty if it is missing.
+    pub fn optional(&self, name: &str) -> String {
+        self.all(name).into_iter().next().unwrap_or_default()
+    }
+
+    pub fn required(&self, name: &str) -> Result<String> {
+        let value = Some(self.optional(name)).filter(|it| !it.is_empty());
+        value.ok_or_else(|| Refusal::invalid(format!("The parameter {name} is missing.")))
+    }
+
+    /// Returns the JSON in a plain body.
+    pub fn json<T: DeserializeOwned>(&self) -> Result<T> {
+        parse(&self.body)
+    }
+
+    pub async fn decrypted(&self) -> Result<Vec<u8>> {
+        self.cipher.decrypt(&self.key.secret, &self.body).await
+    }
+
+    /// Returns the JSON in an encrypted body.
+    pub async fn decrypted_json<T: DeserializeOwned>(&self) -> Result<T> {
+        parse(&self.decrypted().await?)
+    }
+
+    /// Returns a response with encrypted JSON.
+    pub async fn encrypted(&self, value: &Value) -> Result<Response> {
+        let text = value.to_string();
+        Ok(self
+            .cipher
+            .encrypt(&self.key.secret, text.as_bytes())
+            .await?
+            .into_response())
+    }
+}
+
+fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T> {
+    let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
+    // The text of the error could quote a secret.
+    serde_json::from_slice(body).map_err(|error| {
+        let (line, column) = (error.line(), error.column());
+        Refusal::invalid(format!(
+            "The body is not the expected JSON: line {line}, column {column}."
+        ))
+    })
+}

@@ -1,0 +1,94 @@
+//! The calls that need the root key: quotas, webhooks, and the state of the store.
+
+use api::endpoints::SERVERS;
+use api::usage::BucketUsage;
+use axum::Json;
+use axum::response::{IntoResponse, Response};
+use domain::view::Health;
+use serde_json::{Value, json};
+
+use super::call::Call;
+use crate::error::{Refusal, Result};
+use crate::extras::quota;
+use crate::webhooks::Webhook;
+
+pub(super) async fn set_quota(call: &Call<'_>) -> Result<Response> {
+    let bytes = quota::in_document(&call.json()?)?;
+    quota::set(&call.store.admin(), &call.required("bucket")?, bytes).await?;
+    Ok(().into_response())
+}
+
+pub(super) async fn quota(call: &Call<'_>) -> Result<Response> {
+    let found = quota::of(&call.store.admin(), &call.required("bucket")?).await?;
+    let bytes = found.bytes.unwrap_or(0);
+    let mut document = json!({"quota": bytes, "size": bytes});
+    if bytes > 0 {
+        document["quotatype"] = "hard".into();
+    }
+    Ok(Json(document).into_response())
+}
+
+pub(super) async fn set_config(call: &Call<'_>) -> Result<Response> {
+    let text = call.decrypted().await?;
+    for webhook in Webhook::in_config(&String::from_utf8_lossy(&text))? {
+        webhook.apply(&call.store.admin()).await?;
+    }
+    // Without this header, `mc` asks for a restart.
+    Ok([("x-minio-config-applied", "true")].into_response())
+}
+
+/// Scripts restart MinIO so that its settings apply. Here they do at once.
+pub(super) async fn service(call: &Call<'_>) -> Result<Response> {
+    if call.optional("action") != "restart" {
+        return Err(Refusal::unsupported("Stop the server with a signal."));
+    }
+    let servers = call.store.admin().fetch(&SERVERS).await?.servers;
+    let results: Vec<_> = servers.iter().map(|it| json!({"host": it.name})).collect();
+    let is_dry_run = call.optional("dry-run") == "true";
+    Ok(
+        Json(json!({"action": "restart", "dryRun": is_dry_run, "results": results}))
+            .into_response(),
+    )
+}
+
+pub(super) async fn info(call: &Call<'_>) -> Result<Response> {
+    let admin = call.store.admin();
+    let buckets = quota::usage(&admin).await?;
+    let sum = |of: fn(&BucketUsage) -> u64| buckets.iter().map(of).fold(0, u64::saturating_add);
+    let servers = admin.fetch(&SERVERS).await?.servers;
+    let disks = || servers.iter().flat_map(|it| &it.disks);
+    let up = disks().filter(|it| it.health == Health::Up).count();
+
+    let state = |is_up: bool| if is_up { "online" } else { "offline" };
+    let network: Value = servers
+        .iter()
+        .map(|it| (it.name.clone(), state(it.is_up)))
+        .collect();
+    let described = servers.iter().map(|server| {
+        let drives = server.disks.iter().map(|disk| {
+            let state = if disk.health == Health::Up {
+                "ok"
+            } else {
+                "offline"
+            };
+            json!({"endpoint": disk.addr, "state": state, "availspace": disk.free_bytes})
+        });
+        json!({
+            "endpoint": server.name,
+            "state": state(server.is_up),
+            "version": concat!("kvfs ", env!("CARGO_PKG_VERSION")),
+            "network": network,
+            "drives": drives.collect::<Vec<_>>(),
+        })
+    });
+    let info = json!({
+        "mode": "online",
+        "buckets": {"count": buckets.len()},
+        "objects": {"count": sum(|it| it.objects)},
+        "usage": {"size": sum(|it| it.bytes)},
+        // With the type `Erasure`, `mc` would show a parity that says nothing about this store.
+        "backend": {"backendType": "FS", "onlineDisks": up, "offlineDisks": disks().count() - up},
+        "servers": described.collect::<Vec<_>>(),
+    });
+    Ok(Json(info).into_response())
+}

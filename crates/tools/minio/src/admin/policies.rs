@@ -1,0 +1,133 @@
+//! The calls about policies.
+
+use axum::Json;
+use axum::response::{IntoResponse, Response};
+use http::StatusCode;
+use serde::Deserialize;
+use serde_json::{Map, json};
+
+use super::call::Call;
+use crate::account::Holder;
+use crate::error::{Refusal, Result};
+use crate::policy::{self, CANNED};
+
+#[derive(Deserialize)]
+struct Association {
+    policies: Vec<String>,
+    user: Option<String>,
+    group: Option<String>,
+}
+
+pub(super) async fn add(call: &Call<'_>) -> Result<Response> {
+    let name = call.required("name")?;
+    // Clients separate names with it.
+    if name.contains(',') {
+        return Err(Refusal::invalid(
+            "The name of a policy cannot contain a comma.",
+        ));
+    }
+    call.account
+        .put_policy(&name, &policy::translate(call.json()?))
+        .await?;
+    Ok(().into_response())
+}
+
+pub(super) async fn info(call: &Call<'_>) -> Result<Response> {
+    let (account, name) = (&call.account, call.required("name")?);
+    let mut found = account.document(&account.policy_arn(&name).await?).await?;
+    if call.optional("v") == "2" {
+        found = json!({"PolicyName": name, "Policy": found});
+    }
+    Ok(Json(found).into_response())
+}
+
+pub(super) async fn list(call: &Call<'_>) -> Result<Response> {
+    let account = &call.account;
+    let mut all = Map::new();
+    let canned = CANNED.iter().map(|it| it.0.to_string());
+    for name in account.policy_names().await?.into_iter().chain(canned) {
+        match account.policy_arn(&name).await {
+            // A policy of the account has this name in another case.
+            Err(error) if error.is_taken() => {}
+            arn => drop(all.insert(name, account.document(&arn?).await?)),
+        }
+    }
+    Ok(Json(all).into_response())
+}
+
+pub(super) async fn remove(call: &Call<'_>) -> Result<Response> {
+    let arn = call.account.policy_arn(&call.required("name")?).await?;
+    call.account
+        .0
+        .iam("DeletePolicy", &[("PolicyArn", &arn)])
+        .await?;
+    Ok(().into_response())
+}
+
+pub(super) async fn attach(call: &Call<'_>) -> Result<Response> {
+    let changed = associate(call, true).await?;
+    call.encrypted(&json!({"policiesAttached": changed})).await
+}
+
+pub(super) async fn detach(call: &Call<'_>) -> Result<Response> {
+    let changed = associate(call, false).await?;
+    call.encrypted(&json!({"policiesDetached": changed})).await
+}
+
+/// Replaces all policies of a user or a group, for older clients.
+pub(super) async fn set(call: &Call<'_>) -> Result<Response> {
+    let name = call.required("userOrGroup")?;
+    let holder = if call.optional("isGroup") == "true" {
+        Holder::Group(&name)
+    } else {
+        Holder::User(&name)
+    };
+    call.account.require(holder).await?;
+    let mut arns = Vec::new();
+    for policy in call.optional("policyName").split(',').map(str::trim) {
+        if !policy.is_empty() {
+            arns.push(call.account.policy_arn(policy).await?);
+        }
+    }
+    call.account.set_policies(holder, &arns).await?;
+    Ok(().into_response())
+}
+
+/// Attaches or detaches the policies in the body. Returns the names of those that have changed.
+async fn associate(call: &Call<'_>, attaches: bool) -> Result<Vec<String>> {
+    let account = &call.account;
+    let wanted: Association = call.decrypted_json().await?;
+    let given = |name: Option<String>| name.filter(|it| !it.is_empty());
+    let (user, group) = (given(wanted.user), given(wanted.group));
+    let holder = match (&user, &group) {
+        (Some(user), None) => Holder::User(user),
+        (None, Some(group)) => Holder::Group(group),
+        _ => return Err(Refusal::invalid("Name either a user or a group.")),
+    };
+    account.require(holder).await?;
+
+    // One unknown name changes nothing.
+    let attached = account.attached(holder).await?;
+    let mut changes = Vec::new();
+    for name in wanted.policies {
+        let arn = account.policy_arn(&name).await?;
+        if attached.contains(&arn) != attaches && changes.iter().all(|(it, _)| *it != name) {
+            changes.push((name, arn));
+        }
+    }
+    if changes.is_empty() {
+        let code = "XMinioAdminPolicyChangeAlreadyApplied";
+        // Scripts search the output of `mc` for "already in effect".
+        let message = "This change of policies is already in effect.";
+        return Err(Refusal::new(StatusCode::BAD_REQUEST, code, message));
+    }
+
+    for (_, arn) in &changes {
+        if attaches {
+            account.attach(holder, arn).await?;
+        } else {
+            account.detach(holder, arn).await?;
+        }
+    }
+    Ok(changes.into_iter().map(|(name, _)| name).collect())
+}

@@ -1,0 +1,184 @@
+//! The calls about service accounts, which are further keys of a user.
+
+use axum::response::{IntoResponse, Response};
+use domain::id::hex;
+use http::StatusCode;
+use s3::iam::Identities;
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+use super::call::Call;
+use crate::account::{Holder, Key, OF_ROOT};
+use crate::error::{Refusal, Result};
+use crate::identities::ServiceAccount;
+use crate::policy;
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct New {
+    target_user: Option<String>,
+    #[serde(flatten)]
+    account: ServiceAccount,
+}
+
+pub(super) async fn add(call: &Call<'_>) -> Result<Response> {
+    let New {
+        target_user,
+        account,
+    } = call.decrypted_json().await?;
+    let user = user_named(call, &target_user.unwrap_or_default()).await?;
+    let keys = call.store.buckets();
+    let mut key = account.key();
+    if key.id.is_empty() {
+        key.id = hex(&keys.draw()[..10]).to_ascii_uppercase();
+    }
+    if key.secret.is_empty() {
+        key.secret = hex(&keys.draw()[..20]);
+    }
+    // IAM would give the key of that user a new secret.
+    if key.id == user || owner_of(call, &key.id).is_some() {
+        let code = "XMinioIAMServiceAccountNotAllowed";
+        return Err(Refusal::new(
+            StatusCode::BAD_REQUEST,
+            code,
+            "This access key is already taken.",
+        ));
+    }
+
+    if user == OF_ROOT && call.caller.member().is_none() {
+        call.account.create_user_of_root().await?;
+    }
+    call.account.put_key(&user, &key).await?;
+    let credentials = json!({
+        "accessKey": key.id,
+        "secretKey": key.secret,
+        "expiration": describe(call, &user, &key)["expiration"],
+    });
+    call.encrypted(&json!({ "credentials": credentials })).await
+}
+
+pub(super) async fn info(call: &Call<'_>) -> Result<Response> {
+    let (user, key) = named(call).await?;
+    call.encrypted(&describe(call, &user, &key)).await
+}
+
+pub(super) async fn list(call: &Call<'_>) -> Result<Response> {
+    let user = user_named(call, &call.optional("user")).await?;
+    let accounts = of_user(call, &user).await?;
+    call.encrypted(&json!({ "accounts": accounts })).await
+}
+
+/// Lists those of several users, for `mc admin accesskey list`. Temporary keys are not stored.
+pub(super) async fn list_many(call: &Call<'_>) -> Result<Response> {
+    let mut users = call.all("users");
+    if call.optional("all") == "true" {
+        users = call.account.names("User").await?;
+    } else if users.is_empty() {
+        users.push(call.key_id().into());
+    }
+    let mut all = Map::new();
+    for name in users {
+        let user = user_named(call, &name).await?;
+        let mut accounts = of_user(call, &user).await?;
+        accounts.retain(|_| call.optional("listType") != "sts-only");
+        let keys = json!({"serviceAccounts": accounts, "stsKeys": []});
+        all.insert(shown_user(call, &user).into(), keys);
+    }
+    call.encrypted(&all.into()).await
+}
+
+pub(super) async fn update(call: &Call<'_>) -> Result<Response> {
+    let (user, key) = named(call).await?;
+    let mut change: Map<String, Value> = call.decrypted_json().await?;
+    change.retain(|_, value| !value.is_null() && value != "");
+    let is_enabled = match change.get("newStatus").and_then(Value::as_str) {
+        Some("on" | "enabled") if change.len() == 1 => true,
+        Some("off" | "disabled") if change.len() == 1 => false,
+        _ => {
+            return Err(Refusal::unsupported(
+                "A service account can only be enabled or disabled. Remove it, and add it again.",
+            ));
+        }
+    };
+    call.account.switch_key(&user, &key.id, is_enabled).await?;
+    Ok(StatusCode::NO_CONTENT.into_response())
+}
+
+pub(super) async fn delete(call: &Call<'_>) -> Result<Response> {
+    let (user, key) = named(call).await?;
+    call.account.remove_key(&user, &key.id).await?;
+    Ok(StatusCode::NO_CONTENT.into_response())
+}
+
+/// Returns the user that a client names. Without a name, or with its own key, it means itself.
+async fn user_named(call: &Call<'_>, name: &str) -> Result<String> {
+    if name.is_empty() || name == call.key_id() {
+        return Ok(call.caller.member().map_or(OF_ROOT, |it| &it.name).into());
+    }
+    call.account.require(Holder::User(name)).await?;
+    Ok(name.into())
+}
+
+/// Returns the service account in the query, and its user.
+async fn named(call: &Call<'_>) -> Result<(String, Key)> {
+    let id = call.required("accessKey")?;
+    let missing = || {
+        let code = "XMinioInvalidIAMCredentials";
+        Refusal::new(
+            StatusCode::NOT_FOUND,
+            code,
+            "This service account does not exist.",
+        )
+    };
+    let user = owner_of(call, &id)
+        .filter(|it| *it != id)
+        .ok_or_else(missing)?;
+    let key = call
+        .account
+        .keys(&user)
+        .await?
+        .into_iter()
+        .find(|it| it.id == id);
+    Ok((user, key.ok_or_else(missing)?))
+}
+
+async fn of_user(call: &Call<'_>, user: &str) -> Result<Vec<Value>> {
+    let keys = call.account.keys(user).await?;
+    let further = keys.iter().filter(|it| it.id != user);
+    Ok(further.map(|it| describe(call, user, it)).collect())
+}
+
+/// The root key sees itself as the parent of its service accounts.
+fn shown_user<'a>(call: &'a Call<'_>, user: &'a str) -> &'a str {
+    let is_of_caller = user == OF_ROOT && call.caller.member().is_none();
+    if is_of_caller { call.key_id() } else { user }
+}
+
+fn owner_of(call: &Call<'_>, id: &str) -> Option<String> {
+    let directory = call.store.buckets().directory();
+    directory
+        .user_of_key(call.caller.account()?, id)
+        .map(Into::into)
+}
+
+fn describe(call: &Call<'_>, user: &str, key: &Key) -> Value {
+    let (policy, end) = key
+        .policy
+        .as_ref()
+        .map(policy::limits_of_key)
+        .unwrap_or_default();
+    let (name, description) = key
+        .description
+        .split_once('\n')
+        .unwrap_or((&key.description, ""));
+    json!({
+        "accessKey": key.id,
+        "parentUser": shown_user(call, user),
+        "accountStatus": if key.is_enabled { "on" } else { "off" },
+        "impliedPolicy": policy.is_none(),
+        "policy": policy.map(|it| it.to_string()).unwrap_or_default(),
+        "name": name,
+        "description": description,
+        "expiration": end.as_deref().unwrap_or("1970-01-01T00:00:00Z"),
+    })
+}

@@ -1,0 +1,280 @@
+//! Answers the requests of an import with the files of a volume. Only this process can send them.
+
+use std::collections::HashMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use axum::Router;
+use axum::body::Body;
+use axum::extract::{Request, State};
+use axum::response::{IntoResponse, Response};
+use client::Endpoint;
+use http::request::Parts;
+use http::{HeaderName, HeaderValue, StatusCode};
+use s3::wire::address::Address;
+use s3::wire::query;
+use s3::wire::xml::{NAMESPACE, XmlWriter};
+use server::extension::InMemory;
+use transfer::remote::{Credentials, Remote, Settings};
+
+use super::content::Blocks;
+use super::listing::{Listings, Wanted};
+use super::xl_meta::{HOLD, MODE, Object, TAGS, UNTIL};
+use super::{Volume, versions, walk};
+use crate::policy;
+
+/// The longest time without a byte. A page of a list reads a thousand files, perhaps over NFS.
+const TIMEOUT: Duration = Duration::from_secs(600);
+
+/// The subresources of a bucket, and the names of their documents in its settings.
+const SUBRESOURCES: [(&str, &str); 7] = [
+    ("encryption", "EncryptionConfigXML"),
+    ("lifecycle", "LifecycleConfigXML"),
+    ("object-lock", "ObjectLockConfigXML"),
+    ("policy", "PolicyConfigJSON"),
+    ("replication", "ReplicationConfigXML"),
+    ("tagging", "TaggingConfigXML"),
+    ("versioning", "VersioningConfigXML"),
+];
+
+type Query = HashMap<String, String>;
+
+struct Source {
+    volume: Arc<Volume>,
+    listings: Listings,
+}
+
+impl Volume {
+    /// Returns a client for a store with the contents of this volume.
+    pub fn remote(self: &Arc<Self>) -> Remote {
+        let source = Source {
+            volume: self.clone(),
+            listings: Listings::default(),
+        };
+        let router = Router::new().fallback(respond).with_state(Arc::new(source));
+        let endpoint = Endpoint::at(&format!("{}.invalid", self.id), false);
+        Remote::new(Settings {
+            name: format!("the volume {}", self.root.display()),
+            endpoint: endpoint.expect("the id has only digits and dashes"),
+            connector: Arc::new(InMemory(router)),
+            credentials: Credentials::fixed("volume".into(), "unchecked".into()),
+            region: bootstrap::client_file::DEFAULT_REGION.into(),
+            is_virtual: Some(false),
+            bucket: None,
+            timeout: TIMEOUT,
+        })
+    }
+}
+
+async fn respond(State(source): State<Arc<Source>>, request: Request) -> Response {
+    let (parts, _) = request.into_parts();
+    let read = tokio::task::spawn_blocking(move || source.respond(&parts)).await;
+    // Unlike a server error, this status is not repeated.
+    let failed = |error| refusal(StatusCode::CONFLICT, "Unreadable", &format!("{error:#}"));
+    read.unwrap_or_else(|error| Err(error.into()))
+        .unwrap_or_else(failed)
+}
+
+impl Source {
+    fn respond(&self, request: &Parts) -> Result<Response> {
+        let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
+        let query = query::pairs(request.uri.query().unwrap_or_default());
+        let query: Query = query
+            .map(|(name, value)| (text(name), text(value)))
+            .collect();
+        let (bucket, key) = match Address::parse(request.uri.path(), "", None)? {
+            Address::Service => return self.buckets(),
+            Address::Bucket(bucket) => (bucket, None),
+            Address::Object(bucket, key) => (bucket, Some(text(key.as_bytes().into()))),
+        };
+        let directory = self.volume.root.join(bucket.as_str());
+        if !directory.is_dir() {
+            return Ok(missing("NoSuchBucket"));
+        }
+        if let Some(key) = key {
+            return version(walk::place(&directory, &key), request, &query);
+        }
+
+        let has_versions = query.contains_key("versions");
+        if !has_versions && !query.contains_key("list-type") {
+            return self.setting(bucket.as_str(), &query);
+        }
+        let given = |name: &str| query.get(name).map_or("", String::as_str);
+        let token = text(query::decode(given("continuation-token")));
+        let page = self.listings.page(&Wanted {
+            bucket: &directory,
+            prefix: given("prefix"),
+            has_versions,
+            after: if has_versions {
+                given("key-marker")
+            } else {
+                &token
+            },
+            after_version: given("version-id-marker"),
+            most: given("max-keys").parse().ok(),
+        });
+        Ok(page?.into_response())
+    }
+
+    fn buckets(&self) -> Result<Response> {
+        let names = self.volume.buckets()?;
+        Ok(document("ListAllMyBucketsResult", |xml| {
+            xml.element("Buckets", |xml| {
+                for name in names {
+                    xml.element("Bucket", |xml| xml.text("Name", name));
+                }
+            });
+        }))
+    }
+
+    fn setting(&self, bucket: &str, query: &Query) -> Result<Response> {
+        let Some(subresource) = query.keys().next() else {
+            return Ok(().into_response());
+        };
+        let mut settings = self.volume.settings(bucket)?;
+        let name = SUBRESOURCES.iter().find(|it| it.0 == subresource);
+        let stored = name.and_then(|it| settings.remove(it.1));
+        Ok(match (subresource.as_str(), stored) {
+            ("versioning", None) => document("VersioningConfiguration", |_| {}),
+            (_, None) => missing("NoSuchConfiguration"),
+            ("policy", Some(text)) => policy::translate(serde_json::from_slice(&text)?)
+                .to_string()
+                .into_response(),
+            ("lifecycle", Some(text)) => {
+                // MinIO keeps this element to itself.
+                let mut text = String::from_utf8(text)?;
+                let end = "</ExpiryUpdatedAt>";
+                if let Some((from, to)) = text
+                    .find("<ExpiryUpdatedAt>")
+                    .zip(text.find(end))
+                    .filter(|it| it.0 < it.1)
+                {
+                    text.replace_range(from..to + end.len(), "");
+                }
+                // It also keeps that element after the last rule was removed.
+                if text.contains("<Rule") {
+                    text.into_response()
+                } else {
+                    missing("NoSuchConfiguration")
+                }
+            }
+            (_, Some(text)) => text.into_response(),
+        })
+    }
+}
+
+/// Answers a request about a version of the key with this directory.
+fn version(place: PathBuf, request: &Parts, query: &Query) -> Result<Response> {
+    if query.contains_key("uploadId") || !place.join(walk::META).try_exists()? {
+        return Ok(missing("NoSuchKey"));
+    }
+    let id = query.get("versionId");
+    let found = versions(&place)?
+        .into_iter()
+        .find(|it| id.is_none_or(|id| *id == it.id));
+    let object = match found.map(|it| it.object) {
+        Some(Some(object)) => object,
+        // A delete marker exists.
+        Some(None) if id.is_some() => return Ok(().into_response()),
+        _ => return Ok(missing("NoSuchKey")),
+    };
+    if let Some(response) = property(&object, query) {
+        return Ok(response);
+    }
+    object.check(&place)?;
+
+    let mut response = Response::new(Body::empty());
+    let headers = response.headers_mut();
+    for (name, value) in object
+        .metadata
+        .iter()
+        .filter(|it| it.0 != "transfer-encoding")
+    {
+        let header = HeaderName::try_from(name)
+            .ok()
+            .zip(HeaderValue::from_bytes(value).ok());
+        let (name, value) =
+            header.with_context(|| format!("its metadata {name:?} is no header"))?;
+        headers.insert(name, value);
+    }
+    if let Some((name, value)) = &object.checksum {
+        headers.insert(*name, value.parse()?);
+    }
+    let range = match (query.get("partNumber"), request.headers.get("range")) {
+        // Only its length is needed.
+        (Some(number), _) => {
+            let at = number.parse::<usize>()?.wrapping_sub(1);
+            0..object.parts.get(at).context("it has no such part")?.1
+        }
+        (None, Some(range)) => {
+            let ends = range.to_str()?.trim_start_matches("bytes=").split_once('-');
+            let (first, last) = ends.context("expected a closed range")?;
+            first.parse()?..object.size.min(last.parse::<u64>()? + 1)
+        }
+        (None, None) => 0..object.size,
+    };
+    headers.insert(
+        "content-length",
+        range.end.saturating_sub(range.start).into(),
+    );
+    *response.body_mut() = body(object.read(place, range));
+    Ok(response)
+}
+
+/// Returns the response if the request is for the tags or a lock.
+fn property(object: &Object, query: &Query) -> Option<Response> {
+    Some(match query.keys().find(|it| *it != "versionId")?.as_str() {
+        "tagging" => document("Tagging", |xml| {
+            xml.element("TagSet", |xml| {
+                for (key, value) in query::pairs(object.text(TAGS)) {
+                    xml.element("Tag", |xml| {
+                        xml.text("Key", String::from_utf8_lossy(&key));
+                        xml.text("Value", String::from_utf8_lossy(&value));
+                    });
+                }
+            });
+        }),
+        "retention" => document("Retention", |xml| {
+            xml.text("Mode", object.text(MODE));
+            xml.text("RetainUntilDate", object.text(UNTIL));
+        }),
+        "legal-hold" => document("LegalHold", |xml| xml.text("Status", object.text(HOLD))),
+        _ => return None,
+    })
+}
+
+fn body(blocks: Blocks) -> Body {
+    Body::from_stream(futures_util::stream::try_unfold(
+        blocks,
+        async |mut blocks| {
+            let (block, blocks) = if blocks.is_in_memory() {
+                (blocks.next(), blocks)
+            } else {
+                tokio::task::spawn_blocking(move || (blocks.next(), blocks)).await?
+            };
+            // The client only sees that the connection breaks.
+            let block = block
+                .transpose()
+                .inspect_err(|error| tracing::warn!("{error:#}"))?;
+            anyhow::Ok(block.map(|it| (it, blocks)))
+        },
+    ))
+}
+
+fn document(root: &str, content: impl FnOnce(&mut XmlWriter)) -> Response {
+    XmlWriter::document(root, NAMESPACE, content).into_response()
+}
+
+fn missing(code: &str) -> Response {
+    refusal(StatusCode::NOT_FOUND, code, "The volume does not have it.")
+}
+
+fn refusal(status: StatusCode, code: &str, message: &str) -> Response {
+    let error = document("Error", |xml| {
+        xml.text("Code", code);
+        xml.text("Message", message);
+    });
+    (status, error).into_response()
+}

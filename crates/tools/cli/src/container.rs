@@ -10,15 +10,7 @@ use std::path::PathBuf;
 
 use bootstrap::mounts::Mounts;
 use bootstrap::text::variable;
-
-/// The name of a data directory that is on a disk.
-pub const ON_DISK: &str = ".kvfs";
-
-/// The volume of Bitnami's image of MinIO.
-pub const BITNAMI: &str = "/bitnami/minio/data";
-
-/// The variables in which set-ups for MinIO name its disks. The first one that is set counts.
-pub const MINIO_DISKS: [&str; 2] = ["MINIO_VOLUMES", "MINIO_DATA_DIR"];
+use minio::launch::{BITNAMI, MINIO_DISKS, ON_DISK};
 
 /// Returns `None` outside of the image, and until a server has written the file.
 pub fn client_file() -> Option<PathBuf> {

@@ -3,11 +3,18 @@
 mod progress;
 
 use std::io::Write;
+use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
-use clap::{Args, ValueEnum};
+use bootstrap::text::variable;
+use clap::Args;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use client::Endpoint;
+use minio::extras::{Extras, Source, USERS};
+use minio::volume::Volume;
 use tokio::task::JoinSet;
 use transfer::remote::Remote;
 use transfer::{Options, Report, Skipped, Transfer};
@@ -30,17 +37,22 @@ Examples:
   kvfs import --from http://minio:9000 s3://                all buckets
   kvfs import --from http://minio:9000 --delete s3://       the last run, after writes have stopped
   kvfs import --from http://minio:9000 --compare s3://      show all differences
+  kvfs import --from-dir /mnt/minio s3://                   the volume of a MinIO that is stopped
 
 Versions, delete markers, metadata, tags, object locks, checksums and the settings of buckets are \
-copied. An import can be interrupted and repeated at any time. What clients have written here is \
+copied, and from MinIO also its quotas and, with s3://, its users. An import can be interrupted and \
+repeated at any time. What clients have written here is \
 kept. The exit code is 0 if both sides are equal, and 10 if differences remain.")]
 pub struct Import {
     /// What to copy: s3://BUCKET, s3://BUCKET/PREFIX, or s3:// for all buckets.
     #[arg(required = true, value_name = "S3-URL")]
     sources: Vec<String>,
     /// Address of the other store, for example http://minio:9000 or https://s3.amazonaws.com.
-    #[arg(long, value_name = "URL")]
-    from: String,
+    #[arg(long, value_name = "URL", required_unless_present = "from_dir")]
+    from: Option<String>,
+    /// Read the volume of a stopped MinIO with one drive. Versions keep their times.
+    #[arg(long, value_name = "DIR", conflicts_with = "from")]
+    from_dir: Option<PathBuf>,
     #[command(flatten)]
     other: OtherStore,
     /// Number of keys to copy at the same time.
@@ -60,49 +72,24 @@ pub struct Import {
     #[arg(long, conflicts_with = "compare")]
     overwrite: bool,
     /// Neither copy nor compare these things. Separate them with commas.
-    #[arg(long, value_delimiter = ',', value_name = "WHAT")]
-    skip: Vec<Skip>,
+    #[arg(long, value_delimiter = ',', value_name = "WHAT", value_parser = skipped())]
+    skip: Vec<Skipped>,
 }
 
-#[derive(Clone, Copy, ValueEnum)]
-enum Skip {
-    Archived,
-    Versions,
-    Tags,
-    Locks,
-    Policy,
-    Lifecycle,
-    Cors,
-    Encryption,
-    PublicAccessBlock,
-    Settings,
-}
-
-impl From<Skip> for Skipped {
-    fn from(skip: Skip) -> Self {
-        match skip {
-            Skip::Archived => Self::Archived,
-            Skip::Versions => Self::Versions,
-            Skip::Tags => Self::Tags,
-            Skip::Locks => Self::Locks,
-            Skip::Policy => Self::Policy,
-            Skip::Lifecycle => Self::Lifecycle,
-            Skip::Cors => Self::Cors,
-            Skip::Encryption => Self::Encryption,
-            Skip::PublicAccessBlock => Self::PublicAccessBlock,
-            Skip::Settings => Self::Settings,
-        }
-    }
+fn skipped() -> impl TypedValueParser<Value = Skipped> {
+    let names = PossibleValuesParser::new(Skipped::NAMES.map(|it| it.0));
+    names.try_map(|name| Skipped::named(&name).ok_or("unknown"))
 }
 
 impl Import {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
-        let endpoint = Endpoint::parse(&self.from);
-        let endpoint =
-            endpoint.context("--from: expected http://HOST:PORT or https://HOST:PORT")?;
+        let volume = self.from_dir.as_deref().map(Volume::open).transpose()?;
         let transfer = Transfer {
-            source: self.other.remote("source", endpoint, None).await?,
+            source: match &volume {
+                Some(volume) => volume.remote(),
+                None => self.running_source().await?,
+            },
             target: own_store(session)?,
             options: Options {
                 jobs: self.jobs.into(),
@@ -110,14 +97,28 @@ impl Import {
                 compares_content: self.content,
                 deletes: self.delete,
                 overwrites: self.overwrite,
-                skipped: self.skip.iter().copied().map(Skipped::from).collect(),
+                skipped: self.skip.clone(),
+                is_from_files: volume.is_some(),
             },
             tally: Arc::default(),
         };
         let buckets = self.buckets(&transfer.source).await?;
 
         let is_text = session.output == Output::Text;
+        let is_whole = self.sources.iter().any(|url| url == "s3://");
         let progress = Progress::of_text().delayed();
+        if let Some(volume) = volume.clone() {
+            let only = (!is_whole).then(|| buckets.clone());
+            scan(volume, only, is_text.then_some(&progress)).await?;
+        }
+        let extras = extras(session, &transfer, volume).await?;
+        let mut reports = Vec::new();
+        // The rules of buckets need their webhooks.
+        let of_server = match &extras {
+            Some(extras) if is_whole => extras.of_server().await,
+            _ => None,
+        };
+
         // Dropping the set aborts its task.
         let mut estimating = JoinSet::new();
         if is_text {
@@ -127,9 +128,11 @@ impl Import {
                 progress.clone(),
             ));
         }
-        let mut reports = Vec::new();
         for (bucket, prefix) in &buckets {
-            let report = transfer::transfer(&transfer, bucket, prefix).await;
+            let mut report = transfer::transfer(&transfer, bucket, prefix).await;
+            if let Some(extras) = extras.as_ref().filter(|_| prefix.is_empty()) {
+                extras.of_bucket(&mut report).await;
+            }
             if is_text {
                 progress.suspend(|| show(session.out, &report))?;
             }
@@ -137,9 +140,10 @@ impl Import {
         }
         estimating.shutdown().await;
         drop(progress);
-        if self.sources.iter().any(|url| url == "s3://") {
+        if is_whole {
             let present: Vec<&str> = buckets.iter().map(|it| it.0.as_str()).collect();
-            for report in transfer::surplus_buckets(&transfer, &present).await? {
+            let surplus = transfer::surplus_buckets(&transfer, &present).await?;
+            for report in surplus.into_iter().chain(of_server) {
                 if is_text {
                     show(session.out, &report)?;
                 }
@@ -158,6 +162,13 @@ impl Import {
             return Ok(());
         }
         Err(DifferentCopies(reports.iter().map(Report::differences).sum()).into())
+    }
+
+    async fn running_source(&self) -> Result<Remote> {
+        let endpoint = self.from.as_deref().and_then(Endpoint::parse);
+        let endpoint =
+            endpoint.context("--from: expected http://HOST:PORT or https://HOST:PORT")?;
+        self.other.remote("source", endpoint, None).await
     }
 
     /// Returns the buckets to copy, with the prefix of their keys.
@@ -179,6 +190,53 @@ impl Import {
     }
 }
 
+/// Fails if a part of the volume cannot be copied.
+async fn scan(
+    volume: Arc<Volume>,
+    only: Option<Vec<(String, String)>>,
+    progress: Option<&Progress>,
+) -> Result<()> {
+    let seen = Arc::new(AtomicU64::new(0));
+    let counter = seen.clone();
+    let mut scanning = tokio::task::spawn_blocking(move || volume.scan(only.as_deref(), &counter));
+    loop {
+        if let Ok(scanned) = tokio::time::timeout(Duration::from_millis(250), &mut scanning).await {
+            return scanned?.map(drop);
+        }
+        if let Some(progress) = progress {
+            progress.show(format!(
+                "checking the volume: {} versions",
+                seen.load(Ordering::Relaxed)
+            ));
+        }
+    }
+}
+
+/// Returns the users and quotas of the source, if that is a MinIO.
+async fn extras(
+    session: &Session<'_>,
+    transfer: &Transfer,
+    volume: Option<Arc<Volume>>,
+) -> Result<Option<Extras>> {
+    let (source, root) = match volume {
+        Some(volume) => (Some(Source::Volume(volume)), variable("MINIO_ROOT_USER")),
+        None => (
+            Source::detect(&transfer.source).await,
+            Some(transfer.source.key_id().await?),
+        ),
+    };
+    let Some(source) = source else {
+        return Ok(None);
+    };
+    Ok(Some(Extras {
+        source,
+        root,
+        s3: session.s3()?,
+        admin: session.admin()?,
+        options: transfer.options.clone(),
+    }))
+}
+
 fn show(out: &mut dyn Write, report: &Report) -> std::io::Result<()> {
     for (label, lines) in [
         ("not copied", &report.problems),
@@ -189,6 +247,18 @@ fn show(out: &mut dyn Write, report: &Report) -> std::io::Result<()> {
         lines
             .iter()
             .try_for_each(|line| writeln!(out, "{label}: {}", OneLine(line)))?;
+    }
+    if report.bucket == USERS {
+        let Report {
+            copied,
+            equal,
+            deleted,
+            ..
+        } = report;
+        return writeln!(
+            out,
+            "users, groups and policies: copied {copied}, {equal} are equal, {deleted} were deleted"
+        );
     }
     let (bucket, size) = (OneLine(&report.bucket), human(report.copied_bytes));
     write!(

@@ -1,0 +1,236 @@
+//! Copies what MinIO has besides buckets and objects: users, quotas, webhooks and their rules.
+//!
+//! As with the settings of a bucket, what is missing here is added. What differs is reported, and
+//! replaced only on request.
+
+pub(crate) mod quota;
+mod users;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use anyhow::{Context, Result};
+use api::endpoints::TARGETS;
+use client::s3::S3Path;
+use client::{HttpAdmin, S3};
+use http::{HeaderMap, Method, StatusCode};
+use serde_json::Value;
+use transfer::remote::Remote;
+use transfer::{Options, Report, Skipped, TransferError};
+
+use crate::identities::Identities;
+use crate::volume::Volume;
+use crate::webhooks::{self, Webhook};
+
+/// The name of the report about all that belongs to no bucket.
+pub const USERS: &str = "(users)";
+
+/// The settings of MinIO that name another service. One with a value is in use.
+#[rustfmt::skip]
+const ADDRESSES: [&str; 9] = [
+    "endpoint", "url", "config_url", "server_addr", "brokers", "broker", "address",
+    "connection_string", "dsn_string",
+];
+
+/// A MinIO.
+pub enum Source {
+    /// Its files.
+    Volume(Arc<Volume>),
+    /// Its admin API.
+    Running(Remote),
+}
+
+/// A MinIO, and the store that gets its extras.
+pub struct Extras {
+    /// The MinIO.
+    pub source: Source,
+    /// The id of its root key, which can have service accounts.
+    pub root: Option<String>,
+    /// A client for the account that gets the users.
+    pub s3: S3,
+    /// A client for quotas and targets.
+    pub admin: HttpAdmin,
+    /// The options of the import.
+    pub options: Options,
+}
+
+impl Source {
+    /// Returns a store if it is a MinIO. Others take this signed request for one about an object.
+    pub async fn detect(remote: &Remote) -> Option<Self> {
+        let is_minio = !remote.is_aws() && remote.get("minio", "health/live", &[]).await.is_ok();
+        is_minio.then(|| Self::Running(remote.clone()))
+    }
+}
+
+impl Extras {
+    /// Copies the users and the webhooks. Returns `None` if there is nothing to say.
+    pub async fn of_server(&self) -> Option<Report> {
+        let mut report = Report::new(USERS);
+        if !self.skips(Skipped::Users) {
+            match self.identities().await {
+                Ok(all) if all.is_empty() && !self.options.deletes => {}
+                Ok(all) => users::carry(self, &all, &mut report).await,
+                Err(error) if is_denied(&error) => {
+                    report.leave_behind("users, if any: the key may not read them");
+                }
+                Err(error) => report.differ(format!("users: {error:#}; --skip users accepts that")),
+            }
+        }
+        if let Source::Volume(volume) = &self.source
+            && !self.skips(Skipped::Settings)
+            && !self.options.only_compares
+            && let Err(error) = self.carry_config(volume, &mut report).await
+        {
+            report.leave_behind(format!("the settings of the server: {error:#}"));
+        }
+        let counts = report.copied + report.equal + report.deleted + report.differences();
+        (counts > 0 || !report.not_carried.is_empty()).then_some(report)
+    }
+
+    /// Copies the quota and the notification rules of a whole bucket. Call it after the objects,
+    /// which would send events, and can exceed the quota.
+    pub async fn of_bucket(&self, report: &mut Report) {
+        let bucket = report.bucket.clone();
+        if report.failure.is_some() || self.skips(Skipped::Settings) {
+            return;
+        }
+        if !self.skips(Skipped::Quotas) {
+            match self.carry_quota(&bucket, report).await {
+                Ok(()) => {}
+                Err(error) if is_denied(&error) => {
+                    report.leave_behind(format!("{bucket}: its quota, if any: {error:#}"));
+                }
+                Err(error) => report.differ(format!(
+                    "{bucket}: its quota: {error:#}; --skip quotas accepts that"
+                )),
+            }
+        }
+        if let Source::Volume(volume) = &self.source
+            && let Err(error) = self.carry_rules(volume, &bucket).await
+        {
+            report.leave_behind(format!("{bucket}: event notifications: {error:#}"));
+        }
+    }
+
+    fn skips(&self, what: Skipped) -> bool {
+        self.options.skipped.contains(&what)
+    }
+
+    async fn identities(&self) -> Result<Identities> {
+        match &self.source {
+            Source::Running(remote) => {
+                Identities::in_export(&remote.get("minio", "admin/v3/export-iam", &[]).await?)
+            }
+            Source::Volume(volume) => {
+                let volume = volume.clone();
+                tokio::task::spawn_blocking(move || Identities::in_volume(&volume)).await?
+            }
+        }
+    }
+
+    async fn carry_quota(&self, bucket: &str, report: &mut Report) -> Result<()> {
+        let document = match &self.source {
+            Source::Running(remote) => {
+                let asked = remote
+                    .get("minio", "admin/v3/get-bucket-quota", &[("bucket", bucket)])
+                    .await;
+                match asked {
+                    Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => None,
+                    found => Some(found?.to_vec()),
+                }
+            }
+            Source::Volume(volume) => volume.settings(bucket)?.remove("QuotaConfigJSON"),
+        };
+        let document = serde_json::from_slice(document.as_deref().unwrap_or(b"null"))?;
+        // A quota that only exists here stays.
+        let Some(theirs) = quota::in_document(&document)? else {
+            return Ok(());
+        };
+
+        let ours = quota::of(&self.admin, bucket).await?.bytes;
+        if ours == Some(theirs) {
+            return Ok(());
+        }
+        anyhow::ensure!(
+            !self.options.only_compares && (ours.is_none() || self.options.overwrites),
+            "not the same here, and --overwrite replaces it"
+        );
+        quota::set(&self.admin, bucket, Some(theirs)).await?;
+        if ours.is_some() {
+            report.replaced.push(format!("{bucket}: its quota"));
+        }
+        Ok(())
+    }
+
+    /// Copies the notification rules, unless the bucket has some here.
+    async fn carry_rules(&self, volume: &Volume, bucket: &str) -> Result<()> {
+        let has_rules = |it: &[u8]| String::from_utf8_lossy(it).contains("<Event>");
+        let theirs = volume.settings(bucket)?.remove("NotificationConfigXML");
+        let Some(theirs) = theirs.filter(|it| has_rules(it) && !self.options.only_compares) else {
+            return Ok(());
+        };
+        let target = S3Path {
+            bucket,
+            key: b"",
+            query: &[("notification", "")],
+        };
+        let (_, ours) = self
+            .s3
+            .send_request(Method::GET, target, HeaderMap::new(), "")
+            .await?;
+        if !has_rules(&ours) {
+            self.s3
+                .send_request(Method::PUT, target, HeaderMap::new(), theirs)
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Adds the webhooks of `mc admin config set`, and names the other services in there.
+    async fn carry_config(&self, volume: &Volume, report: &mut Report) -> Result<()> {
+        let config = volume.own_json("config/config.json")?.unwrap_or_default();
+        for (subsystem, entries) in config.as_object().into_iter().flatten() {
+            for (id, pairs) in entries.as_object().into_iter().flatten() {
+                let text = |it: &Value| it.as_str().unwrap_or_default().to_string();
+                let pairs = pairs.as_array().into_iter().flatten();
+                let settings: BTreeMap<_, _> = pairs
+                    .map(|it| (text(&it["key"]), text(&it["value"])))
+                    .collect();
+                let value = |name: &str| settings.get(name).map_or("", String::as_str);
+                if value("root_access") == "off" {
+                    report.leave_behind("the setting api root_access=off: the root key works here");
+                }
+                if value("enable") == "off" || ADDRESSES.iter().all(|it| value(it).is_empty()) {
+                    continue;
+                }
+                if subsystem != webhooks::SUBSYSTEM {
+                    report.leave_behind(format!("the setting {subsystem}:{id}"));
+                } else if let Err(error) = self.add_webhook(id, settings).await {
+                    report.leave_behind(format!("the webhook {id}: {error:#}"));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn add_webhook(&self, id: &str, settings: BTreeMap<String, String>) -> Result<()> {
+        let known = self
+            .admin
+            .fetch(&TARGETS)
+            .await
+            .context("listing the targets")?;
+        if known.iter().all(|it| it.name != id) {
+            Webhook::new(id, settings)?.apply(&self.admin).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns whether one of the stores has refused the key.
+fn is_denied(error: &anyhow::Error) -> bool {
+    let of_source = error.downcast_ref().and_then(TransferError::status);
+    let of_target = error
+        .downcast_ref::<crate::error::Refusal>()
+        .map(|it| it.status);
+    of_source.or(of_target) == Some(StatusCode::FORBIDDEN)
+}

@@ -1,0 +1,210 @@
+//! Adds this crate to a server.
+
+use std::sync::Once;
+
+use anyhow::{Context, Result};
+use api::endpoints::{CHANGE_NAMED_KEYS, NAMED_KEYS};
+use api::kms::KeyChange;
+use async_trait::async_trait;
+use axum::extract::Request;
+use axum::response::{IntoResponse, Response};
+use domain::BucketName;
+use futures_util::future::BoxFuture;
+use http::{StatusCode, Uri};
+use s3::iam::Identities;
+use s3::wire::address::bucket_in;
+use s3::wire::error::Code;
+use server::extension::{Extension, Respond, Store};
+
+use crate::admin::{self, Cipher};
+use crate::first_start::FirstStart;
+use crate::folders::Folders;
+use crate::webhooks::Webhook;
+
+/// The id and the secret of MinIO's default root key.
+pub(crate) const DEFAULT_KEY: &str = "minioadmin";
+
+const LIVE: &str = "/minio/health/live";
+
+/// The beginnings of the paths of MinIO's metrics.
+const METRICS: [&str; 3] = [
+    "/minio/v2/metrics/",
+    "/minio/metrics/v3",
+    "/minio/prometheus/metrics",
+];
+
+/// The extension. Its default has only the admin API, for `kvfs server`.
+pub struct Compatibility {
+    cipher: Cipher,
+    has_warned: Once,
+    /// `None` unless the binary runs under the name `minio`.
+    in_place: Option<InPlace>,
+}
+
+/// What a server does in MinIO's place, besides its settings.
+pub(crate) struct InPlace {
+    pub first_start: Option<FirstStart>,
+    pub folders: Folders,
+    pub named_key: Option<String>,
+    pub webhooks: Vec<Webhook>,
+    pub has_public_metrics: bool,
+}
+
+impl Default for Compatibility {
+    fn default() -> Self {
+        Self::new(None)
+    }
+}
+
+impl Compatibility {
+    pub(crate) fn new(in_place: Option<InPlace>) -> Self {
+        Self {
+            cipher: Cipher::default(),
+            has_warned: Once::new(),
+            in_place,
+        }
+    }
+
+    async fn administer(
+        &self,
+        store: Option<&Store>,
+        request: Request,
+        next: &dyn Respond,
+    ) -> Response {
+        if let Some(store) = store {
+            let host = request
+                .headers()
+                .get("host")
+                .and_then(|it| it.to_str().ok());
+            let names = host.zip(store.settings().front.domain.as_deref());
+            let is_subdomain =
+                names.is_some_and(|(host, domain)| bucket_in(host, domain).is_some());
+            if is_subdomain || self.in_place.is_none() && self.has_bucket(store).await {
+                return next.respond(request).await;
+            }
+        }
+        admin::respond(store, &self.cipher, request).await
+    }
+
+    /// Returns whether a bucket `minio` may exist. Its keys below `admin/` must stay reachable.
+    async fn has_bucket(&self, store: &Store) -> bool {
+        let name = BucketName::parse("minio").expect("it is a valid name");
+        let found = store.buckets().bucket(&name).await;
+        if found.is_ok() {
+            self.has_warned.call_once(|| {
+                tracing::warn!(
+                    "requests below /minio/admin/ go to the bucket minio, so `mc admin` stores \
+                     objects there and changes no user"
+                );
+            });
+        }
+        found.err().is_none_or(|it| it.code != Code::NoSuchBucket)
+    }
+}
+
+impl InPlace {
+    async fn respond(
+        &self,
+        store: Option<&Store>,
+        mut request: Request,
+        next: &dyn Respond,
+    ) -> Response {
+        let path = request.uri().path();
+        // Set-ups take this check for readiness.
+        if path == LIVE && !store.is_some_and(Store::was_ready) {
+            return (StatusCode::SERVICE_UNAVAILABLE, "the server starts\n").into_response();
+        }
+        let Some(store) = store else {
+            return next.respond(request).await;
+        };
+        if METRICS.iter().any(|it| path.starts_with(it)) {
+            *request.uri_mut() = Uri::from_static("/metrics");
+            let metrics = store.metrics(self.has_public_metrics);
+            let mut response = metrics.respond(request).await;
+            if response.status() == StatusCode::UNAUTHORIZED {
+                *response.status_mut() = StatusCode::FORBIDDEN;
+            }
+            return response;
+        }
+        self.folders.respond(store, request, next).await
+    }
+
+    async fn create_named_key(&self, store: &Store) -> Result<()> {
+        let Some(name) = self.named_key.clone() else {
+            return Ok(());
+        };
+        let admin = store.admin();
+        if admin
+            .fetch(&NAMED_KEYS)
+            .await?
+            .keys
+            .iter()
+            .all(|it| it.name != name)
+        {
+            let created = admin
+                .send(&CHANGE_NAMED_KEYS, &KeyChange::Create { name })
+                .await;
+            created.context("creating the key of MINIO_KMS_SECRET_KEY")?;
+        }
+        Ok(())
+    }
+
+    /// Creates the named key and the targets, which buckets can refer to.
+    async fn apply_variables(&self, store: &Store) -> Result<()> {
+        self.create_named_key(store).await?;
+        for webhook in &self.webhooks {
+            let applied = webhook.apply(&store.admin()).await;
+            applied.with_context(|| format!("MINIO_NOTIFY_WEBHOOK_ENDPOINT_{}", webhook.id))?;
+        }
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl Extension for Compatibility {
+    fn respond<'a>(
+        &'a self,
+        store: Option<&'a Store>,
+        request: Request,
+        next: &'a dyn Respond,
+    ) -> BoxFuture<'a, Response> {
+        if request.uri().path().starts_with(admin::PREFIX) {
+            return Box::pin(self.administer(store, request, next));
+        }
+        match &self.in_place {
+            Some(in_place) => Box::pin(in_place.respond(store, request, next)),
+            None => next.respond(request),
+        }
+    }
+
+    async fn fill(&self, store: &Store) -> Result<()> {
+        let Some(
+            in_place @ InPlace {
+                first_start: Some(first),
+                ..
+            },
+        ) = &self.in_place
+        else {
+            return Ok(());
+        };
+        first.run(store, in_place.apply_variables(store)).await
+    }
+
+    async fn configure(&self, store: &Store) -> Result<()> {
+        let Some(in_place) = &self.in_place else {
+            return Ok(());
+        };
+        in_place.apply_variables(store).await?;
+        in_place.folders.adopt_all(store).await;
+
+        store.buckets().fresh_directory().await?;
+        let key = store.buckets().access_key(DEFAULT_KEY);
+        if key.is_some_and(|it| it.secret == DEFAULT_KEY.as_bytes()) {
+            store.warn(format!(
+                "everybody knows the root key {DEFAULT_KEY} with the password {DEFAULT_KEY}; set \
+                 MINIO_ROOT_USER and MINIO_ROOT_PASSWORD to others"
+            ));
+        }
+        Ok(())
+    }
+}

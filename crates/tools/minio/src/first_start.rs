@@ -1,0 +1,289 @@
+//! Copies MinIO's volume into a new store, before that serves any client.
+//!
+//! Two marks in the metadata say that the copy has begun, and that it is complete. In between, each
+//! start continues it. Afterwards no start reads the volume, so deleted objects stay deleted. A
+//! store that had buckets before the first mark is never changed.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, UNIX_EPOCH};
+
+use anyhow::{Context, Result, ensure};
+use api::Disk;
+use bootstrap::RealDisk;
+use client::s3::S3Path;
+use client::{Endpoint, S3};
+use http::{HeaderMap, Method};
+use s3::wire::xml::Element;
+use server::extension::Store;
+use transfer::remote::{Credentials, Remote, Settings};
+use transfer::{Amount, Options, Report, Skipped, Transfer};
+
+use crate::extras::{Extras, Source, quota};
+use crate::folders;
+use crate::volume::{OTHER_WAY, SYSTEM, Volume};
+
+/// The variable with the things that are left out, as for `kvfs import --skip`.
+pub(crate) const SKIP: &str = "KVFS_IMPORT_SKIP";
+
+const BEGUN: &str = "import/begun";
+
+/// Its text is the time of MinIO's last start.
+const COMPLETE: &str = "import/complete";
+
+/// Keys that are copied at the same time. Their commits share their syncs.
+const JOBS: usize = 32;
+
+/// Time between two lines about the progress.
+const REPORT_EVERY: Duration = Duration::from_secs(5);
+
+/// The space of a version besides its bytes: its rows, the log, and their backups. It is a guess.
+const VERSION_BYTES: u64 = 4096;
+
+/// The most differences that an error names.
+const MAX_NAMED: usize = 20;
+
+/// The import of a volume.
+pub(crate) struct FirstStart {
+    pub volume: Arc<Volume>,
+    pub skipped: Vec<Skipped>,
+}
+
+impl FirstStart {
+    /// Copies the volume, unless that is done. `prepare` runs before the first object.
+    pub async fn run(
+        &self,
+        store: &Store,
+        prepare: impl Future<Output = Result<()>>,
+    ) -> Result<()> {
+        let root = self.volume.root().display();
+        if let Some(then) = store.mark(COMPLETE).await? {
+            if then != self.last_start() {
+                store.warn(format!(
+                    "MinIO may have run on {root} since the import. `kvfs import --from-dir {root} \
+                     s3://` copies what it has written. Remove MinIO's directories to end this warning"
+                ));
+            }
+            return Ok(());
+        }
+        store.until_writable().await;
+        let present = quota::usage(&store.admin()).await?;
+        if !present.is_empty() && store.mark(BEGUN).await?.is_none() {
+            store.warn(format!(
+                "the data of MinIO in {root} is not served, because this store already had buckets; \
+                 copy it with `kvfs import --from-dir {root} s3://`"
+            ));
+            return Ok(());
+        }
+
+        let amount = self.scan(store).await?;
+        let s3 = store.s3(store.own_key().await?, None);
+        for bucket in &present {
+            abort_uploads(&s3, &bucket.bucket).await?;
+        }
+        let stored =
+            |it: &api::usage::BucketUsage| it.bytes - it.upload_bytes + it.objects * VERSION_BYTES;
+        self.check_room(amount, present.iter().map(stored).sum())?;
+        store.set_mark(BEGUN, "").await?;
+        prepare.await?;
+
+        let transfer = self.transfer(store).await?;
+        let progress = || {
+            let (moved, passed) = (*transfer.tally.moved.lock(), *transfer.tally.passed.lock());
+            let versions = amount.versions.min(moved.versions + passed.versions);
+            let bytes = amount.bytes.min(moved.bytes + passed.bytes);
+            format!(
+                "copying MinIO's volume: {versions} of {} versions, {} of {} MiB",
+                amount.versions,
+                bytes >> 20,
+                amount.bytes >> 20
+            )
+        };
+        let buckets = reporting(store, progress, self.copy(store, &transfer, s3)).await?;
+
+        for folder in folders::find(self.volume.root()) {
+            store.set_mark(&folders::mark_of(&folder.name), "").await?;
+        }
+        store.set_mark(COMPLETE, &self.last_start()).await?;
+        tracing::info!(
+            versions = amount.versions,
+            directories = [&[SYSTEM.into()], &buckets[..]].concat().join(" "),
+            "MinIO's volume is copied, with new version ids; when you no longer need the way back, \
+             remove its directories in {root}"
+        );
+        Ok(())
+    }
+
+    async fn scan(&self, store: &Store) -> Result<Amount> {
+        let seen = Arc::new(AtomicU64::new(0));
+        let (volume, counter) = (self.volume.clone(), seen.clone());
+        let scanning = tokio::task::spawn_blocking(move || volume.scan(None, &counter));
+        let progress = || {
+            format!(
+                "checking MinIO's volume: {} versions",
+                seen.load(Ordering::Relaxed)
+            )
+        };
+        reporting(store, progress, scanning).await?
+    }
+
+    /// `stored` is the space of the versions that earlier starts have copied.
+    fn check_room(&self, amount: Amount, stored: u64) -> Result<()> {
+        let root = self.volume.root();
+        let space = RealDisk
+            .space(&root.join(".kvfs"))
+            .context("reading the free space")?;
+        // A data node keeps this much free.
+        let reserve = (1 << 30).clamp(space.total / 50, space.total / 10);
+        let whole = amount.bytes.saturating_add(amount.versions * VERSION_BYTES);
+        let missing = whole.saturating_sub(stored);
+        let needed = missing.saturating_add(reserve);
+        ensure!(
+            missing == 0 || needed <= space.free,
+            "the copy of MinIO's volume needs {} MiB of free space in {1}, which has {2} MiB. \
+             Enlarge the volume, or mount another one at {1}/.kvfs.\n{OTHER_WAY}",
+            needed.div_ceil(1 << 20),
+            root.display(),
+            space.free >> 20
+        );
+        Ok(())
+    }
+
+    async fn transfer(&self, store: &Store) -> Result<Transfer> {
+        let key = store.own_key().await?;
+        let target = Remote::new(Settings {
+            name: "kvfs".into(),
+            endpoint: Endpoint::at("127.0.0.1:9000", false).context("the address")?,
+            connector: store.connector(None),
+            credentials: Credentials::fixed(key.id, String::from_utf8(key.secret)?),
+            region: key.region,
+            is_virtual: Some(false),
+            bucket: None,
+            timeout: client::request::GATEWAY_TIMEOUT,
+        });
+        Ok(Transfer {
+            source: self.volume.remote(),
+            target,
+            // No client has written yet, and MinIO may have run since the last attempt.
+            options: Options {
+                jobs: JOBS,
+                deletes: true,
+                overwrites: true,
+                is_from_files: true,
+                skipped: self.skipped.clone(),
+                ..Options::default()
+            },
+            tally: Arc::default(),
+        })
+    }
+
+    /// Copies everything, and returns the names of the buckets. Fails if a difference remains.
+    async fn copy(&self, store: &Store, transfer: &Transfer, s3: S3) -> Result<Vec<String>> {
+        let extras = Extras {
+            source: Source::Volume(self.volume.clone()),
+            root: store.settings().root_key.clone(),
+            s3,
+            admin: store.admin(),
+            options: transfer.options.clone(),
+        };
+        // The users come first: they are few, and can be the reason to stop.
+        if let Some(report) = extras.of_server().await {
+            check(store, &report)?;
+        }
+        let buckets = self.volume.buckets()?;
+        for bucket in &buckets {
+            let mut report = transfer::transfer(transfer, bucket, "").await;
+            if report.is_equal() {
+                extras.of_bucket(&mut report).await;
+            }
+            check(store, &report)?;
+        }
+        Ok(buckets)
+    }
+
+    /// Returns a text that changes when MinIO starts, because that replaces a directory in here.
+    fn last_start(&self) -> String {
+        let changed = self
+            .volume
+            .root()
+            .join(SYSTEM)
+            .metadata()
+            .and_then(|it| it.modified());
+        let since = changed
+            .ok()
+            .and_then(|it| it.duration_since(UNIX_EPOCH).ok());
+        since.unwrap_or_default().as_secs().to_string()
+    }
+}
+
+/// Runs `work`, and says meanwhile how far it is.
+async fn reporting<T>(
+    store: &Store,
+    progress: impl Fn() -> String,
+    work: impl Future<Output = T>,
+) -> T {
+    let report = async {
+        loop {
+            store.wait_for(progress());
+            tokio::time::sleep(REPORT_EVERY).await;
+        }
+    };
+    tokio::select! {
+        done = work => done,
+        never = report => never,
+    }
+}
+
+/// Warns about what is left behind, and fails for any difference.
+fn check(store: &Store, report: &Report) -> Result<()> {
+    let printable = |line: &String| line.replace(char::is_control, "?");
+    for (at, line) in report.not_carried.iter().map(printable).enumerate() {
+        if at < MAX_NAMED {
+            store.warn(format!("left behind in MinIO's volume: {line}"));
+        } else {
+            tracing::warn!("left behind in MinIO's volume: {line}");
+        }
+    }
+    let lines = report
+        .problems
+        .iter()
+        .chain(&report.differences)
+        .take(MAX_NAMED);
+    let lines = lines
+        .map(printable)
+        .map(|it| it.replace("--skip ", &format!("{SKIP}=")));
+    let lines: Vec<_> = lines.collect();
+    ensure!(
+        report.is_equal(),
+        "MinIO's volume cannot be copied whole:\n  {}\n{OTHER_WAY}",
+        lines.join("\n  ")
+    );
+    Ok(())
+}
+
+/// Removes the parts that an interrupted copy has left in a bucket.
+async fn abort_uploads(s3: &S3, bucket: &str) -> Result<()> {
+    let query = &[("uploads", ""), ("encoding-type", "url")];
+    let list = S3Path {
+        bucket,
+        key: b"",
+        query,
+    };
+    // One start leaves fewer than a page of them.
+    let (_, page) = s3
+        .send_request(Method::GET, list, HeaderMap::new(), "")
+        .await?;
+    let page = Element::parse(&page, "ListMultipartUploadsResult")?;
+    for upload in page.all("Upload") {
+        let key = &s3::wire::query::decode(upload.required("Key")?);
+        let query = &[("uploadId", upload.required("UploadId")?)];
+        s3.send_request(
+            Method::DELETE,
+            S3Path { bucket, key, query },
+            HeaderMap::new(),
+            "",
+        )
+        .await?;
+    }
+    Ok(())
+}

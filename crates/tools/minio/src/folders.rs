@@ -1,0 +1,244 @@
+//! Turns empty directories on a disk into buckets. Many set-ups create theirs with `mkdir`.
+//!
+//! The directory itself stays empty. A mark in the metadata records its name, so that the bucket
+//! does not come back after it was deleted.
+
+use std::collections::HashSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::Result;
+use axum::extract::Request;
+use axum::response::Response;
+use bootstrap::mounts::Mounts;
+use client::s3::S3Path;
+use http::{HeaderMap, Method, StatusCode};
+use parking_lot::Mutex;
+use s3::wire::address::{Address, problem_with_name};
+use server::extension::{Respond, Store};
+
+use crate::volume::SYSTEM;
+
+/// The directories of a store that uses a disk itself, and not its `.kvfs`.
+const OWN: [&str; 4] = ["kvfs", "meta", "nodes", "secrets"];
+
+/// The most directories that are looked at on a disk. Each gets a row of the configuration.
+const MAX_FOLDERS: usize = 1000;
+
+/// The most buckets that are remembered to exist.
+const MAX_KNOWN: usize = 10_000;
+
+/// A directory with the name of a bucket.
+pub struct Folder {
+    /// Its name.
+    pub name: String,
+    /// Its place.
+    pub path: PathBuf,
+    /// Why it cannot become a bucket.
+    pub obstacle: Option<&'static str>,
+}
+
+/// Returns the directories on a disk that MinIO would take for buckets.
+pub fn find(disk: &Path) -> Vec<Folder> {
+    // A disk that cannot be read has an error of its own.
+    let entries = fs::read_dir(disk).into_iter().flatten().flatten();
+    let names = entries.filter_map(|it| it.file_name().into_string().ok());
+    names
+        .filter_map(|it| folder(disk, &it))
+        .take(MAX_FOLDERS)
+        .collect()
+}
+
+/// Returns whether a store keeps its files on a disk outside of `.kvfs`, as `kvfs server` does.
+pub(crate) fn has_plain_store(disk: &Path) -> bool {
+    ["kvfs.label", "server.toml"]
+        .iter()
+        .any(|it| disk.join(it).exists())
+}
+
+/// Returns the name of the mark for a directory.
+pub(crate) fn mark_of(name: &str) -> String {
+    format!("folder/{name}")
+}
+
+fn folder(disk: &Path, name: &str) -> Option<Folder> {
+    let path = disk.join(name);
+    if problem_with_name(name).is_some()
+        || !path.is_dir()
+        || OWN.contains(&name) && has_plain_store(disk)
+    {
+        return None;
+    }
+    let obstacle = if path.is_symlink() {
+        Some("it is a link")
+    } else if !fs::read_dir(&path).is_ok_and(|mut it| it.next().is_none()) {
+        // The import has read the directories of MinIO's buckets.
+        if disk.join(SYSTEM).exists() {
+            return None;
+        }
+        Some("it is not empty")
+    } else {
+        let is_mounted = Mounts::of_process().points().any(|it| it == path);
+        is_mounted.then_some("it is a mount point, which would not get the objects")
+    };
+    Some(Folder {
+        name: name.into(),
+        path,
+        obstacle,
+    })
+}
+
+/// The directories of a server.
+pub(crate) struct Folders {
+    disks: Vec<PathBuf>,
+    /// The buckets of requests that have succeeded. Further ones need no look at the disks.
+    known: Mutex<HashSet<String>>,
+    /// The names that have their mark. It is locked while a bucket is created.
+    marked: tokio::sync::Mutex<HashSet<String>>,
+}
+
+impl Folders {
+    pub fn new(disks: Vec<PathBuf>) -> Self {
+        Self {
+            disks,
+            known: Mutex::default(),
+            marked: Default::default(),
+        }
+    }
+
+    /// Creates the buckets that a request could miss, and then lets `next` respond. A body cannot
+    /// be sent twice, so this cannot wait for the error `NoSuchBucket`.
+    pub async fn respond(&self, store: &Store, request: Request, next: &dyn Respond) -> Response {
+        let host = request
+            .headers()
+            .get("host")
+            .and_then(|it| it.to_str().ok());
+        let domain = store.settings().front.domain.as_deref();
+        let (bucket, may_end) =
+            match Address::parse(request.uri().path(), host.unwrap_or_default(), domain) {
+                Ok(Address::Bucket(bucket)) => (bucket, request.method() == Method::DELETE),
+                Ok(Address::Object(bucket, _)) => (bucket, false),
+                Ok(Address::Service) if request.method() == Method::GET => {
+                    self.adopt_all(store).await;
+                    return next.respond(request).await;
+                }
+                _ => return next.respond(request).await,
+            };
+        let name = bucket.as_str();
+        if !may_end && self.known.lock().contains(name) {
+            return next.respond(request).await;
+        }
+
+        let wanted = name.to_string();
+        self.adopt_found(store, move |disk| Vec::from_iter(folder(disk, &wanted)))
+            .await;
+        let response = next.respond(request).await;
+        let mut known = self.known.lock();
+        if may_end {
+            known.remove(name);
+        } else if response.status().is_success() && known.len() < MAX_KNOWN {
+            known.insert(name.into());
+        }
+        response
+    }
+
+    pub async fn adopt_all(&self, store: &Store) {
+        self.adopt_found(store, find).await;
+    }
+
+    async fn adopt_found(
+        &self,
+        store: &Store,
+        find: impl Fn(&Path) -> Vec<Folder> + Send + 'static,
+    ) {
+        let disks = self.disks.clone();
+        let search = move || disks.iter().flat_map(|it| find(it)).collect::<Vec<_>>();
+        // The search only fails while the runtime stops.
+        for folder in tokio::task::spawn_blocking(search)
+            .await
+            .unwrap_or_default()
+        {
+            if let Err(error) = self.adopt(store, &folder).await {
+                let path = folder.path.display();
+                tracing::warn!(%path, %error, "failed to create the bucket for a directory, will retry");
+            }
+        }
+    }
+
+    async fn adopt(
+        &self,
+        store: &Store,
+        Folder {
+            name,
+            path,
+            obstacle,
+        }: &Folder,
+    ) -> Result<()> {
+        let mut marked = self.marked.lock().await;
+        if marked.contains(name) {
+            return Ok(());
+        }
+        let mark = mark_of(name);
+        if store.mark(&mark).await?.is_none() {
+            let s3 = store.s3(store.own_key().await?, None);
+            let target = S3Path {
+                bucket: name,
+                ..S3Path::default()
+            };
+            let send = |method| s3.send_request(method, target, HeaderMap::new(), "");
+            let is_missing = match send(Method::HEAD).await {
+                Err(client::NativeError::Refused { status, .. }) if status.is_client_error() => {
+                    status == StatusCode::NOT_FOUND
+                }
+                found => found.map(|_| false)?,
+            };
+            if let (true, Some(obstacle)) = (is_missing, obstacle) {
+                store.warn(format!(
+                    "the directory {} did not become a bucket, because {obstacle}; create the \
+                     bucket with MINIO_DEFAULT_BUCKETS, and copy files with `kvfs cp`",
+                    path.display()
+                ));
+                return Ok(());
+            }
+            if is_missing {
+                send(Method::PUT).await?;
+                tracing::info!(bucket = name, "created the bucket for a directory");
+            }
+            store.set_mark(&mark, "").await?;
+        }
+        marked.insert(name.clone());
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_empty_directories_of_the_user_become_buckets() {
+        let disk = tempfile::tempdir().unwrap();
+        for name in [
+            "empty",
+            "full/file",
+            "meta",
+            ".kvfs",
+            "No_Name",
+            "lost+found",
+        ] {
+            fs::create_dir_all(disk.path().join(name)).unwrap();
+        }
+        std::os::unix::fs::symlink("empty", disk.path().join("link")).unwrap();
+        let found = || {
+            let all = find(disk.path()).into_iter();
+            let mut all: Vec<_> = all
+                .map(|it| format!("{} {}", it.name, it.obstacle.is_none()))
+                .collect();
+            all.sort();
+            all.join(", ")
+        };
+        assert_eq!(found(), "empty true, full false, link false, meta true");
+        fs::write(disk.path().join("server.toml"), "").unwrap();
+        assert_eq!(found(), "empty true, full false, link false");
+    }
+}

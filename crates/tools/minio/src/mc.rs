@@ -1,0 +1,267 @@
+//! The four commands of `mc` that health checks and start scripts use in MinIO's own container.
+
+mod aliases;
+mod anonymous;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use bootstrap::{SystemClock, text};
+use client::s3::S3Path;
+use client::{ErrorCode, Http, HttpRequest, NativeError, S3};
+use http::{HeaderMap, HeaderValue, Method, StatusCode};
+
+use self::aliases::{Alias, Aliases};
+
+/// The name under which the binary is `mc`.
+pub const NAME: &str = "mc";
+
+const HELP: &str = "\
+This is kvfs, with four commands of MinIO's client. It is not made by MinIO.
+
+  mc ready ALIAS
+  mc alias set ALIAS URL ACCESS_KEY SECRET_KEY
+  mc mb [--ignore-existing] [--with-lock] [--with-versioning] ALIAS/BUCKET...
+  mc anonymous set private|download|upload|public ALIAS/BUCKET[/PREFIX]
+
+The alias `local` is the server in this container. For all other commands, use the real mc, or `kvfs`.";
+
+/// The flags that take a value.
+const WITH_VALUE: [&str; 5] = ["api", "path", "region", "config-dir", "C"];
+
+#[rustfmt::skip]
+const SWITCHES: [&str; 10] = [
+    "p", "ignore-existing", "l", "with-lock", "with-versioning", "q", "quiet", "no-color", "insecure",
+    "disable-pager",
+];
+
+/// Time between two checks of `mc ready`.
+const CHECK_EVERY: Duration = Duration::from_millis(250);
+
+struct Mc {
+    aliases: Aliases,
+    flags: BTreeMap<String, String>,
+}
+
+/// Runs the command in these words, and returns its output. `own_server` returns the client file
+/// of the server in this container.
+pub async fn run(words: &[String], own_server: fn() -> Option<PathBuf>) -> Result<String> {
+    let mut flags = BTreeMap::new();
+    let mut plain = Vec::new();
+    let mut words = words.iter().map(String::as_str);
+    while let Some(word) = words.next() {
+        let flag = word.trim_start_matches('-');
+        let (name, value) = flag
+            .split_once('=')
+            .map_or((flag, None), |it| (it.0, Some(it.1)));
+        if !word.starts_with('-') {
+            plain.push(word);
+        } else if ["help", "h", "version", "v"].contains(&name) {
+            return Ok(HELP.into());
+        } else if word == "--" {
+            plain.extend(words.by_ref());
+        } else {
+            let value = value.or_else(|| WITH_VALUE.contains(&name).then(|| words.next())?);
+            flags.insert(name.to_string(), value.unwrap_or_default().to_string());
+        }
+    }
+    let named = flags
+        .get("config-dir")
+        .or(flags.get("C"))
+        .cloned()
+        .or(text::variable("MC_CONFIG_DIR"));
+    let directory =
+        named.unwrap_or_else(|| format!("{}/.mc", text::variable("HOME").unwrap_or_default()));
+    let file = PathBuf::from(directory).join("config.json");
+    // A secret can begin with a dash, so the flag is not shown.
+    let are_known = flags
+        .keys()
+        .all(|it| WITH_VALUE.iter().chain(&SWITCHES).any(|known| it == known));
+    ensure!(are_known, "one of these flags does not exist here.\n{HELP}");
+    let mc = Mc {
+        aliases: Aliases { file, own_server },
+        flags,
+    };
+
+    match plain[..] {
+        ["ready", name] => mc.ready(name.trim_end_matches('/')).await,
+        ["alias", "set" | "s", name, url, id, secret]
+        | ["config", "host", "add", name, url, id, secret]
+        | ["config", "host", "add", name, url, id, secret, _] => {
+            let alias = Alias {
+                url: url.into(),
+                id: id.into(),
+                secret: secret.into(),
+            };
+            mc.set_alias(name, &alias).await
+        }
+        ["mb", _, ..] => {
+            let mut lines = Vec::new();
+            for target in &plain[1..] {
+                mc.make_bucket(target)
+                    .await
+                    .with_context(|| format!("making {target}"))?;
+                lines.push(format!("Bucket created successfully `{target}`."));
+            }
+            Ok(lines.join("\n"))
+        }
+        ["anonymous" | "policy", "set", permission, target] => {
+            mc.set_anonymous(permission, target).await
+        }
+        _ => bail!(
+            "`mc {}` does not exist here in this form.\n{HELP}",
+            plain.first().unwrap_or(&"")
+        ),
+    }
+}
+
+impl Mc {
+    fn has(&self, names: &[&str]) -> bool {
+        names.iter().any(|it| self.flags.contains_key(*it))
+    }
+
+    /// Waits until a store can write, without a deadline.
+    async fn ready(&self, name: &str) -> Result<String> {
+        let mut said = String::new();
+        loop {
+            // The address of `local` is only known once the server has started.
+            let alias = self
+                .aliases
+                .find(name)?
+                .with_context(|| format!("there is no alias {name:?}"))?;
+            let (address, connector) = self.aliases.reach(&alias)?;
+            let http = Http::new(connector, Arc::new(SystemClock::new()), None);
+            let problem = match http
+                .send(
+                    &address,
+                    &HttpRequest::new(Method::GET, "/minio/health/cluster"),
+                )
+                .await
+            {
+                Ok(reply) if reply.status == StatusCode::OK => {
+                    return Ok(format!("The cluster '{name}' is ready"));
+                }
+                Ok(reply) => format!("it responds with {}", reply.status),
+                Err(error) => error.to_string(),
+            };
+            if std::mem::replace(&mut said, problem.clone()) != problem {
+                eprintln!("The cluster '{name}' is not ready: {problem}");
+            }
+            tokio::time::sleep(CHECK_EVERY).await;
+        }
+    }
+
+    /// Scripts repeat this command until the store is up, so it must fail before that.
+    async fn set_alias(&self, name: &str, alias: &Alias) -> Result<String> {
+        let s3 = self.aliases.client(alias)?;
+        match s3
+            .send_request(Method::GET, S3Path::default(), HeaderMap::new(), "")
+            .await
+        {
+            Err(error) if error.code() != Some(&ErrorCode::AccessDenied) => {
+                return Err(error.into());
+            }
+            _ => self.aliases.save(name, alias)?,
+        }
+        Ok(format!("Added `{name}` successfully."))
+    }
+
+    async fn make_bucket(&self, target: &str) -> Result<()> {
+        let Some((s3, bucket, folder)) = self.open(target)? else {
+            return Ok(std::fs::create_dir_all(target)?);
+        };
+        let mut headers = HeaderMap::new();
+        if self.has(&["l", "with-lock"]) {
+            headers.insert(
+                "x-amz-bucket-object-lock-enabled",
+                HeaderValue::from_static("true"),
+            );
+        }
+        let path = S3Path {
+            bucket,
+            ..S3Path::default()
+        };
+        match s3
+            .send_request(Method::HEAD, path, HeaderMap::new(), "")
+            .await
+        {
+            Ok(_) => ensure!(
+                self.has(&["p", "ignore-existing"]) || !folder.is_empty(),
+                "you already own it; --ignore-existing accepts that"
+            ),
+            Err(NativeError::Refused { .. }) => {
+                drop(s3.send_request(Method::PUT, path, headers, "").await?)
+            }
+            Err(error) => return Err(error.into()),
+        }
+
+        if self.has(&["with-versioning"]) {
+            let text =
+                "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+            let path = S3Path {
+                query: &[("versioning", "")],
+                ..path
+            };
+            s3.send_request(Method::PUT, path, HeaderMap::new(), text)
+                .await?;
+        }
+        if !folder.is_empty() {
+            let key = format!("{}/", folder.trim_end_matches('/'));
+            s3.send_request(
+                Method::PUT,
+                S3Path {
+                    key: key.as_bytes(),
+                    ..path
+                },
+                HeaderMap::new(),
+                "",
+            )
+            .await?;
+        }
+        Ok(())
+    }
+
+    async fn set_anonymous(&self, permission: &str, target: &str) -> Result<String> {
+        let (s3, bucket, prefix) = self
+            .open(target)?
+            .with_context(|| format!("{target}: expected ALIAS/BUCKET"))?;
+        let path = S3Path {
+            bucket,
+            key: b"",
+            query: &[("policy", "")],
+        };
+        let old = match s3
+            .send_request(Method::GET, path, HeaderMap::new(), "")
+            .await
+        {
+            Err(error) if error.code() == Some(&ErrorCode::NoSuchBucketPolicy) => {
+                serde_json::Value::Null
+            }
+            found => serde_json::from_slice(&found?.1)?,
+        };
+        let (method, text) =
+            match anonymous::set(&old, permission, bucket, prefix.trim_end_matches('*'))? {
+                Some(new) => (Method::PUT, new.to_string()),
+                None => (Method::DELETE, String::new()),
+            };
+        s3.send_request(method, path, HeaderMap::new(), text)
+            .await?;
+        Ok(format!(
+            "Access permission for `{target}` is set to `{permission}`"
+        ))
+    }
+
+    /// Splits `ALIAS/BUCKET/REST`. Returns `None` for a path that begins with no alias.
+    fn open<'t>(&self, target: &'t str) -> Result<Option<(S3, &'t str, &'t str)>> {
+        let (name, path) = target.split_once('/').unwrap_or((target, ""));
+        let Some(alias) = self.aliases.find(name)? else {
+            return Ok(None);
+        };
+        let (bucket, rest) = path.split_once('/').unwrap_or((path, ""));
+        ensure!(!bucket.is_empty(), "{target}: expected ALIAS/BUCKET");
+        Ok(Some((self.aliases.client(&alias)?, bucket, rest)))
+    }
+}

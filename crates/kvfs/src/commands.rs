@@ -5,6 +5,7 @@ pub mod config_show;
 pub mod demo;
 pub mod lab;
 pub mod manual;
+pub mod minio;
 pub mod owner;
 pub mod processes;
 pub mod serve;

@@ -10,7 +10,9 @@ mod runtime;
 mod settings;
 mod variables;
 
+use std::collections::BTreeMap;
 use std::io::Write;
+use std::path::Path;
 use std::process::ExitCode;
 
 use clap::FromArgMatches;
@@ -27,17 +29,48 @@ use crate::variables::ignored;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    let cli = Cli::from_arg_matches(&help::command().get_matches());
-    let cli = cli.unwrap_or_else(|error| error.exit());
+    start().unwrap_or_else(|error| report(&error))
+}
+
+fn start() -> anyhow::Result<ExitCode> {
+    let mut words = std::env::args_os().map(|it| it.to_string_lossy().into_owned());
+    let program = words.next().unwrap_or_default();
+    let name = Path::new(&program).file_name().unwrap_or_default();
+    let words: Vec<_> = words.collect();
+    if name == minio::mc::NAME {
+        // Its file has secrets.
+        keep_files_private();
+        return runtime::block_on(commands::minio::client(&words));
+    }
+
+    let is_minio = minio::launch::NAMES.iter().any(|it| name == *it);
+    let matches = if is_minio {
+        help::command().get_matches_from(["kvfs", "server"])
+    } else {
+        help::command().get_matches()
+    };
+    let mut cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     bootstrap::system::raise_file_limit();
     if role(&cli.verb).is_some() {
-        // Files of a server contain secrets and user data, so other users must not read them.
-        rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
+        // Files of a server contain secrets and user data.
+        keep_files_private();
     } else if cli.client.client.is_none() {
         owner::follow_server();
     }
-    let server = prepare_server(&cli);
-    runtime::block_on(run(cli, server)).unwrap_or_else(|error| report(&error))
+
+    if !is_minio {
+        let server = prepare_server(&cli);
+        return runtime::block_on(run(cli, server, variables::of_process()));
+    }
+    match commands::minio::translate(&words, &mut cli)? {
+        Some(start) => runtime::block_on(run(cli, Some(start.prepared), start.variables)),
+        None => Ok(ExitCode::SUCCESS),
+    }
+}
+
+/// Keeps other users from reading the files that this process creates.
+fn keep_files_private() {
+    rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
 }
 
 /// Does the part of `kvfs server` that comes before all threads. `None` for other commands.
@@ -61,7 +94,11 @@ fn prepare_server(cli: &Cli) -> Option<Read> {
     }))
 }
 
-async fn run(cli: Cli, server: Option<Read>) -> anyhow::Result<ExitCode> {
+async fn run(
+    cli: Cli,
+    server: Option<Read>,
+    variables: BTreeMap<String, String>,
+) -> anyhow::Result<ExitCode> {
     let config = cli.config.as_deref();
     let Some(role) = role(&cli.verb) else {
         return command(cli).await;
@@ -94,7 +131,7 @@ async fn run(cli: Cli, server: Option<Read>) -> anyhow::Result<ExitCode> {
                 );
             }
             let prepared = server.expect("each server is prepared");
-            server::run(ignored::report(prepared))
+            server::run(ignored::report(prepared, variables))
         }
         Verb::Up {
             flags,

@@ -31,6 +31,10 @@ pub struct Settings {
     pub ready_file: Option<PathBuf>,
     /// Whether root becomes the owner of the data directory.
     pub drops_root: bool,
+    /// Whether the binary runs under the name `minio`.
+    pub is_minio: bool,
+    /// Whether all output must be JSON, so that only the log says when it is ready.
+    pub only_logs: bool,
 }
 
 /// The settings of a role, and the source of each.

@@ -6,7 +6,7 @@
 
 pub mod ignored;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::sync::mpsc;
 
@@ -35,7 +35,7 @@ const OTHERS: [&str; 5] = [
 /// prefixes.
 pub fn warn_about_unknown() {
     let known = known();
-    for (name, _) in present() {
+    for (name, _) in present(of_process()) {
         let name = &*name;
         if !has_our_prefix(name) || known.contains(name) {
             continue;
@@ -50,11 +50,18 @@ pub fn warn_about_unknown() {
     }
 }
 
-/// Returns the variables of this process, without empty ones and those of Kubernetes services.
-pub fn present() -> impl Iterator<Item = (String, String)> {
+/// Returns the variables of this process.
+pub fn of_process() -> BTreeMap<String, String> {
     let text = |it: OsString| it.to_string_lossy().into_owned();
-    let all = std::env::vars_os().map(move |(name, value)| (text(name), text(value)));
-    all.filter(|(name, value)| !value.is_empty() && !is_service_link(name, value))
+    std::env::vars_os()
+        .map(|(name, value)| (text(name), text(value)))
+        .collect()
+}
+
+/// Returns the variables without empty ones and those of Kubernetes services.
+pub fn present(all: BTreeMap<String, String>) -> impl Iterator<Item = (String, String)> {
+    all.into_iter()
+        .filter(|(name, value)| !value.is_empty() && !is_service_link(name, value))
 }
 
 /// Returns whether a variable is meant for kvfs.

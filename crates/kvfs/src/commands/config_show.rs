@@ -15,7 +15,8 @@ pub fn show(session: &mut Session<'_>, role: args::Role, config: Option<&Path>) 
     let sources = declared::sources(config)?;
     let resolved = match role {
         args::Role::Server => {
-            let (settings, resolved) = ignored::report(server::read(sources))?;
+            let (settings, resolved) =
+                ignored::report(server::read(sources), crate::variables::of_process())?;
             settings.announce();
             resolved
         }

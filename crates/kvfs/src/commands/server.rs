@@ -1,12 +1,14 @@
 //! `kvfs server`.
 
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::Instant;
 
 use anyhow::{Context, Result};
 use bootstrap::settings::Sources;
 use bootstrap::shutdown;
-use server::{Exit, Handle};
+use server::data_dir::DataDir;
+use server::{Config, Exit, Handle, Peers};
 
 use super::{owner, serve};
 use crate::runtime;
@@ -30,6 +32,9 @@ pub fn prepare(sources: Sources) -> Read {
 pub fn run(prepared: Read) -> Result<ExitCode> {
     let (settings, resolved) = prepared?;
     settings.announce();
+    if !settings.is_minio {
+        warn_about_folders(&settings.config);
+    }
     serve::log_quietly(&resolved);
 
     let stop = shutdown::on_signals()?;
@@ -63,6 +68,10 @@ async fn say_ready(settings: &Settings, handle: &Handle) -> Result<()> {
         "http"
     };
     let url = format!("{scheme}://{address}");
+    if settings.only_logs {
+        tracing::info!("{}", minio::launch::ready_line(&url));
+        return Ok(());
+    }
     let took = begun.elapsed().as_millis();
     println!(
         "kvfs is ready on {url} after {took} ms, as the server {}",
@@ -84,5 +93,27 @@ async fn say_ready(settings: &Settings, handle: &Handle) -> Result<()> {
     if let Some(advice) = ready.secret_advice {
         println!("secret:   {advice}");
     }
+    if settings.is_minio {
+        eprintln!("{}", minio::launch::ready_line(&url));
+    }
     Ok(())
+}
+
+/// Names the directories that MinIO would have taken for buckets, when a new store finds some.
+fn warn_about_folders(config: &Config) {
+    let Peers::Gossip(cluster) = &config.peers else {
+        return;
+    };
+    if DataDir::real(&config.data_dir).server_file().exists() {
+        return;
+    }
+    let disks: BTreeSet<_> = config.disks.iter().chain([&config.data_dir]).collect();
+    for folder in disks.into_iter().flat_map(|it| minio::folders::find(it)) {
+        if folder.obstacle.is_none() && cluster.buckets.iter().all(|it| it.0 != folder.name) {
+            tracing::warn!(
+                "the directory {} does not become a bucket; name it in KVFS_BUCKETS",
+                folder.path.display()
+            );
+        }
+    }
 }

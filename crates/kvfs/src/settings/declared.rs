@@ -178,6 +178,8 @@ const S3: &[Setting] = &[
     setting("CORS_ORIGINS", "", "",
         "Sites whose pages can use buckets without CORS rules, separated by commas; * for all"),
     setting("UI", "", "true", "Whether the console is served at /ui/"),
+    setting("UI_PLAIN_HTTP", "", "false",
+        "Whether the console asks for secrets without TLS. Others on the network can read them"),
 ];
 
 /// `kvfs server`.
@@ -186,6 +188,8 @@ pub const SERVER: Role = Role {
     prefix: "KVFS",
     settings: &[&[
         setting("ADDR", "addr", ":9000", "Where to listen for S3, the console and administration"),
+        setting("UI_ADDR", "", "",
+            "A second address that serves the same, for programs that expect the console there"),
         setting("DATA_DIR", "data-dir", "./kvfs-data",
             "Directory for metadata and secrets. Without disks, it also holds the objects"),
         setting("DISKS", "", "",
@@ -195,7 +199,9 @@ pub const SERVER: Role = Role {
             the same list"),
         setting("NAME", "name", "",
             "Name of this server, which never changes. Default: the host name at the first start"),
-        setting("CLUSTER_ADDR", "cluster-addr", ":9002", "Where to listen for other servers"),
+        setting("CLUSTER_ADDR", "cluster-addr", ":9002",
+            "Where to listen for other servers. If the default is taken, a single server uses a \
+            free port"),
         setting("CLUSTER_TLS", "", "true",
             "Whether servers use TLS with each other. Without it, others on the network can read \
             objects and keys. All servers need the same value"),

@@ -63,6 +63,7 @@ pub fn gateway(reader: &mut RoleReader, is_tls: bool) -> GatewayConfig {
         webhook_ca: authorities(reader, "WEBHOOK_CA_FILE"),
 
         has_console: reader.switch("UI"),
+        allows_plain_sign_in: reader.switch("UI_PLAIN_HTTP"),
         proxies: proxies.unwrap_or_default(),
         idle_timeout,
         ..GatewayConfig::default()

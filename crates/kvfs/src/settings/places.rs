@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use bootstrap::mounts::{Lifetime, Mounts};
 use bootstrap::settings::Problem;
 use bootstrap::{RealDisk, text};
-use cli::container::{BITNAMI, MINIO_DISKS, ON_DISK};
 use consensus::Identity;
+use minio::launch::{BITNAMI, MINIO_DISKS, ON_DISK};
 use server::data_dir::DataDir;
 
 use crate::settings::parts;
@@ -128,7 +128,8 @@ impl Given {
             // Only a new store fails for a wrong list, see below.
             disks = self.of_minio.clone().unwrap_or_default();
         }
-        if disks.is_empty() && self.mounts.is_some() && has_label(&self.usual) {
+        let is_used = has_label(&self.usual) || has_node_inside(&self.usual);
+        if disks.is_empty() && self.mounts.is_some() && is_used {
             disks.push(self.usual.clone());
         }
         let data_dir = match &self.data_dir {
@@ -144,6 +145,16 @@ impl Given {
                 self.of_minio.clone()?;
             } else if !disks.iter().any(|it| belongs_to(it, &data_dir)) {
                 disks.clear();
+            }
+        }
+        // Such a disk would get a second node. One with MinIO's data stays, and is refused: only
+        // the name `minio` knows whether its import is complete.
+        for disk in &mut disks {
+            if disk.join(ON_DISK) == data_dir
+                && has_node_inside(disk)
+                && !minio::volume::Volume::is_in(disk)
+            {
+                disk.clone_from(&data_dir);
             }
         }
         Ok(Places {
@@ -231,7 +242,9 @@ impl Given {
             ));
         }
 
-        let is_used = |it: &PathBuf| disks.contains(it) || it == data_dir;
+        let is_used = |it: &PathBuf| {
+            disks.contains(it) || [it, &it.join(ON_DISK)].contains(&&data_dir.to_path_buf())
+        };
         let unused = match &self.of_minio {
             Ok(paths) if paths.iter().all(is_used) => return notices,
             Ok(paths) => show(paths),
@@ -277,6 +290,11 @@ fn belongs_to(disk: &Path, data_dir: &Path) -> bool {
     has_label(disk) || disk.join(ON_DISK) == data_dir || is_listed() == Some(true)
 }
 
+/// Returns whether the objects of a disk are in its data directory, as under the name `minio`.
+fn has_node_inside(disk: &Path) -> bool {
+    !has_label(disk) && DataDir::real(disk.join(ON_DISK)).nodes() > 0
+}
+
 fn absolute(path: impl AsRef<Path>) -> PathBuf {
     std::path::absolute(&path).unwrap_or_else(|_| path.as_ref().into())
 }
@@ -298,6 +316,7 @@ mod tests {
         let files = files
             .replace("+meta", "/meta/identity")
             .replace("+begun", "/server.toml")
+            .replace("+node", "/nodes/node-1/stamp")
             .replace("+label", "/kvfs.label");
         for file in paths(&files) {
             std::fs::create_dir_all(file.parent().unwrap()).unwrap();
@@ -343,6 +362,8 @@ mod tests {
             ("a",       "a+begun a+meta",              "a",    "",     "a: a"),
             ("data",    "data/.kvfs+meta data+label",  "",     "",     "data/.kvfs: data"),
             ("data",    "data+label",                  "",     "",     "data/.kvfs: data"),
+            ("a",       "a/.kvfs+meta a/.kvfs+node",   "a",    "",     "a/.kvfs: a/.kvfs"),
+            ("data",    "data/.kvfs+meta data/.kvfs+node", "", "",     "data/.kvfs: data/.kvfs"),
             ("host",    "",                            "a",    "",     "data: a"),
             ("host",    "a/.kvfs+meta",                "a",    "",     "a/.kvfs: a"),
         ];

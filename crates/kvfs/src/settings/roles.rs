@@ -313,7 +313,7 @@ fn common(reader: &mut RoleReader, risk: &str) -> Settings {
         config,
         tls,
         ready_file: reader.path("READY_FILE"),
-        drops_root: false,
+        ..Settings::default()
     }
 }
 

@@ -1,6 +1,7 @@
 //! The settings of `kvfs server`, also under the names that MinIO gives them.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use api::Disk;
 use api::keys::NewAccessKey;
@@ -9,6 +10,7 @@ use bootstrap::tls::{Pair, ServerFiles};
 use bootstrap::{RealDisk, system, text};
 use domain::policy::Redundancy;
 use domain::registry::NodeLabels;
+use minio::variables::ALIASES;
 use s3::cluster::ADMIN;
 use s3::wire::address::problem_with_name;
 use server::config::{ClusterConfig, GatewayConfig, Secrets};
@@ -21,17 +23,6 @@ use super::places::{self, Places};
 use super::role_reader::RoleReader;
 use super::tls::TlsFiles;
 use super::{Read, Settings, declared, election};
-
-/// Other names of settings. The first one that is set counts.
-#[rustfmt::skip]
-const ALIASES: [(&str, &[&str]); 6] = [
-    ("KVFS_ROOT_USER", &["MINIO_ROOT_USER", "MINIO_ACCESS_KEY"]),
-    (ROOT_PASSWORD, &["MINIO_ROOT_PASSWORD", "MINIO_SECRET_KEY"]),
-    ("KVFS_BUCKETS", &["MINIO_DEFAULT_BUCKETS"]),
-    ("KVFS_CORS_ORIGINS", &["MINIO_API_CORS_ALLOW_ORIGIN"]),
-    ("KVFS_S3_REGION", &["MINIO_SITE_REGION", "MINIO_REGION", "MINIO_REGION_NAME"]),
-    ("KVFS_S3_DOMAIN", &["MINIO_DOMAIN"]),
-];
 
 const ROOT_PASSWORD: &str = "KVFS_ROOT_PASSWORD";
 
@@ -120,6 +111,7 @@ fn read_all(reader: &mut RoleReader, root_names: [&str; 2], places: Places) -> S
         },
         ready_file: reader.path("READY_FILE"),
         drops_root: reader.switch("DROP_ROOT"),
+        ..Settings::default()
     }
 }
 
@@ -139,6 +131,13 @@ fn cluster(reader: &mut RoleReader, root: Option<NewAccessKey>) -> ClusterConfig
     ClusterConfig {
         flaw: None,
         cluster_addr: parts::listener(reader, "CLUSTER_ADDR"),
+        may_move_cluster_port: ["CLUSTER_ADDR", "JOIN", "ADVERTISE"]
+            .iter()
+            .all(|it| reader.given(it).is_none()),
+        second_addr: Some(reader.text("UI_ADDR"))
+            .filter(|it| !it.is_empty())
+            .map(|_| parts::listener(reader, "UI_ADDR")),
+        extension: Some(Arc::new(minio::Compatibility::default())),
         has_cluster_tls: reader.switch("CLUSTER_TLS"),
         advertise: reader.optional("ADVERTISE", "host:port", cluster_port),
         join: reader
@@ -263,12 +262,8 @@ fn root_key(
         secret: text::trimmed(&secret).into(),
         user: ADMIN.into(),
     };
-    if !domain::secret::is_key_name(&key.id) {
-        reader.problem(
-            user_name,
-            &key.id,
-            "1 to 64 letters, digits, '.', '_' or '-'",
-        );
+    if !domain::secret::is_access_key_id(&key.id) {
+        reader.problem(user_name, &key.id, domain::secret::ACCESS_KEY_ID_FORM);
     } else if let Some(problem) = key.problem() {
         reader.problem(password_name, "(secret)", &format!("a password: {problem}"));
     }

@@ -1,22 +1,29 @@
 //! Finds the variables that a server ignores: those of MinIO, those of other roles, and misspelled
 //! ones. Values are never shown, because they can be secrets.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use bootstrap::settings::{Origin, Resolved};
 use bootstrap::text;
+use minio::variables::Support::{Harmless, Protective, Unsupported};
+use minio::variables::support;
 
 use crate::settings::Read;
 use crate::variables;
-use Support::{Harmless, Protective, Unsupported};
 
 /// Logs what a server ignores. Whatever protects data becomes a warning of its settings instead.
-pub fn report(read: Read) -> Read {
+/// In MinIO's place it is an error, because the user expects MinIO's behaviour there.
+pub fn report(read: Read, all: BTreeMap<String, String>) -> Read {
     // A misspelled name can be the cause of an error.
     let (mut settings, resolved) = read.inspect_err(|_| variables::warn_about_unknown())?;
-    for ignored in find(&resolved) {
-        if ignored.protects_data {
+    for ignored in find(&resolved, all) {
+        if ignored.protects_data && settings.is_minio {
+            anyhow::bail!(
+                "{}. It protects data, so the server does not start with it",
+                ignored.text
+            );
+        } else if ignored.protects_data {
             settings.config.warnings.push(ignored.text);
         } else {
             tracing::warn!("{}", ignored.text);
@@ -33,66 +40,17 @@ struct Ignored {
     protects_data: bool,
 }
 
-/// Returns what a server with these settings ignores in the environment of this process.
-fn find(resolved: &[Resolved]) -> Vec<Ignored> {
+/// Returns what a server with these settings ignores among these variables.
+fn find(resolved: &[Resolved], all: BTreeMap<String, String>) -> Vec<Ignored> {
     let chosen = resolved.iter().filter(|it| it.origin != Origin::Default);
     let names = Names {
         read: variables::of_server(),
         known: variables::known(),
         chosen: chosen.map(|it| it.name.clone()).collect(),
     };
-    let found = variables::present().filter_map(|(name, value)| names.check(&name, &value));
+    let found = variables::present(all).filter_map(|(name, value)| names.check(&name, &value));
     found.chain(names.certificate_of_minio()).collect()
 }
-
-/// The treatment of a variable of MinIO that no setting reads.
-#[derive(Clone, Copy)]
-enum Support {
-    /// Its effect is not needed.
-    Harmless,
-    /// It gets a warning that names this replacement, unless that is empty.
-    Unsupported(&'static str),
-    /// The same, and the status warns too, until the replacement is set.
-    Protective(&'static str),
-}
-
-/// The beginnings of names, after `MINIO_`. The first match counts, and any other name is
-/// unsupported. A name with `=off` only matches a switch that is off.
-#[rustfmt::skip]
-const MINIO: &[(&str, Support)] = &[
-    ("UPDATE",                      Harmless),
-    ("CALLHOME_",                   Harmless),
-    ("SUBNET_",                     Harmless),
-    ("LICENSE",                     Harmless),
-    ("CI_CD",                       Harmless),
-    ("SKIP_CLIENT",                 Harmless),
-    ("FORCE_NEW_KEYS",              Harmless),
-    ("BROWSER_LOGIN_ANIMATION",     Harmless),
-    ("KMS_AUTO_ENCRYPTION",         Protective("KVFS_ENCRYPT_NEW_BUCKETS")),
-    ("KMS_",                        Protective("KVFS_MASTER_KEY_FILE")),
-    ("SSE_",                        Protective("KVFS_MASTER_KEY_FILE")),
-    ("AUDIT_",                      Protective("KVFS_S3_AUDIT_LOG")),
-    ("POLICY_",                     Protective("the policies of users and buckets")),
-    ("IDENTITY_PLUGIN_",            Protective("`kvfs oidc`")),
-    ("API_ROOT_ACCESS=off",         Protective("`kvfs keys remove`, and set no root key")),
-    ("API_ROOT_ACCESS",             Harmless),
-    ("WORM",                        Protective("object lock")),
-    ("SCHEME",                      Protective("KVFS_TLS_DIR")),
-    ("CERT",                        Protective("KVFS_TLS_DIR")),
-    ("CONFIG_ENV_FILE",             Protective("variables, or KVFS_CONFIG")),
-    ("STORAGE_CLASS_",              Unsupported("KVFS_REDUNDANCY")),
-    ("ADDRESS",                     Unsupported("KVFS_ADDR")),
-    ("API_PORT_NUMBER",             Unsupported("KVFS_ADDR")),
-    ("OPTS",                        Unsupported("the flags of `kvfs server`")),
-    ("CONSOLE_",                    Unsupported("/ui/ on the S3 port")),
-    ("BROWSER_",                    Unsupported("")),
-    ("BROWSER=off",                 Unsupported("KVFS_UI=false")),
-    ("BROWSER",                     Harmless),
-    ("DISTRIBUTED_",                Unsupported("KVFS_JOIN")),
-    ("IDENTITY_OPENID_",            Unsupported("`kvfs oidc`")),
-    ("NOTIFY_WEBHOOK_",             Unsupported("`kvfs target add`")),
-    ("PROMETHEUS_",                 Unsupported("/metrics with KVFS_METRICS_TOKEN")),
-];
 
 /// Settings of other roles whose counterparts in a server differ in more than the prefix.
 #[rustfmt::skip]
@@ -175,15 +133,6 @@ impl Names {
             text,
             protects_data: is_protective && !self.chosen.contains(instead),
         }
-    }
-}
-
-fn support(name: &str, is_off: bool) -> Support {
-    let entry = format!("{name}={}", if is_off { "off" } else { "" });
-    match MINIO.iter().find(|(start, _)| entry.starts_with(start)) {
-        Some((start, Protective(_))) if is_off && !start.ends_with("=off") => Harmless,
-        Some((_, support)) => *support,
-        None => Unsupported(""),
     }
 }
 

@@ -1,0 +1,85 @@
+//! The binary under the names `minio` and `mc`. The crate `minio` translates their arguments.
+
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::process::ExitCode;
+
+use anyhow::{Context, Result, anyhow};
+use bootstrap::settings::{Resolved, Sources};
+use cli::terminal::Filter;
+use minio::launch::{self, Command, Launch};
+use objects::encryption::MasterKeys;
+use server::Peers;
+
+use super::server::prepare;
+use crate::args::{Cli, LogFormat};
+use crate::settings::{Read, Settings, declared};
+
+/// A server in MinIO's place.
+pub struct Start {
+    /// The result of [`prepare`].
+    pub prepared: Read,
+    /// The variables that are left after the translation.
+    pub variables: BTreeMap<String, String>,
+}
+
+/// Runs `mc`.
+pub async fn client(words: &[String]) -> Result<ExitCode> {
+    let output = minio::mc::run(words, cli::container::client_file).await?;
+    // The work is done, also if nobody reads this.
+    writeln!(Filter(std::io::stdout()), "{output}").ok();
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Translates the arguments of `minio` for `cli`, which is `kvfs server` without any. Returns `None`
+/// if there is nothing to start.
+pub fn translate(words: &[String], cli: &mut Cli) -> Result<Option<Start>> {
+    let sources = declared::sources(cli.config.as_deref())?;
+    // MinIO's defaults must not hide the settings file.
+    let mut variables = sources.file.clone();
+    variables.extend(crate::variables::of_process());
+    let launch = match launch::translate(words, variables)? {
+        Command::Server(launch) => launch,
+        Command::Print(text) => {
+            println!("{text}");
+            return Ok(None);
+        }
+    };
+    if launch.is_json {
+        cli.log_format = LogFormat::Json;
+    }
+
+    let variables = launch.variables.clone();
+    let lookup = variables.clone();
+    let env = Box::new(move |name: &str| lookup.get(name).cloned());
+    let prepared = prepare(Sources { env, ..sources }).and_then(|read| complete(read, launch));
+    Ok(Some(Start {
+        prepared,
+        variables,
+    }))
+}
+
+/// Adds what no setting can say.
+fn complete((mut settings, resolved): (Settings, Vec<Resolved>), launch: Launch) -> Read {
+    settings.is_minio = true;
+    settings.only_logs = launch.is_json;
+    let config = &mut settings.config;
+    config.warnings.extend(launch.warnings);
+    if let Peers::Gossip(cluster) = &mut config.peers {
+        cluster.extension = Some(launch.extension);
+    }
+    if let Some(gateway) = &mut config.gateway {
+        gateway
+            .root_key
+            .get_or_insert(launch.default_root_key.into());
+    }
+    if let Some(line) = launch.master_key {
+        let keys = config.objects.as_mut().and_then(|it| it.keys.as_mut());
+        let keys = keys.context("a server has keys")?;
+        keys.master_keys = MasterKeys::parse(line.as_bytes()).map_err(|why| anyhow!(why))?;
+        keys.master_keys
+            .check_first()
+            .map_err(|why| anyhow!("MINIO_KMS_SECRET_KEY: {why}"))?;
+    }
+    Ok((settings, resolved))
+}

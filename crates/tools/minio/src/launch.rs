@@ -1,0 +1,456 @@
+//! Turns the arguments and the variables of `minio server` into the settings of `kvfs server`.
+//!
+//! Each variable that is translated is removed, so that the server can name all others. MinIO's
+//! defaults only fill what the user has not set.
+
+mod arguments;
+mod disks;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::{Context, Result, bail, ensure};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bootstrap::text;
+use transfer::Skipped;
+
+use self::arguments::Arguments;
+use self::disks::Disks;
+pub use self::disks::{BITNAMI, MINIO_DISKS, ON_DISK};
+use crate::compatibility::{Compatibility, DEFAULT_KEY, InPlace};
+use crate::first_start::{FirstStart, SKIP};
+use crate::folders::Folders;
+use crate::variables::{ALIASES, is_on};
+use crate::volume::Volume;
+use crate::webhooks::{self, Webhook};
+
+/// The names under which the binary is `minio`. The image has links with these names.
+pub const NAMES: [&str; 2] = ["minio", "docker-entrypoint.sh"];
+
+/// Where Docker and Podman mount secrets.
+const SECRETS: &str = "/run/secrets";
+
+/// The result of a command line.
+pub enum Command {
+    /// Print this, and end.
+    Print(String),
+    /// Start a server.
+    Server(Launch),
+}
+
+/// The start of a server.
+pub struct Launch {
+    /// All variables, with ours in place of those of MinIO.
+    pub variables: BTreeMap<String, String>,
+    /// Whether the log is JSON.
+    pub is_json: bool,
+    /// A master key, as a line of the key file.
+    pub master_key: Option<String>,
+    /// The id of the root key if no variable names one.
+    pub default_root_key: &'static str,
+    /// Problems for the log and the status.
+    pub warnings: Vec<String>,
+    /// The extension for the server.
+    pub extension: Arc<Compatibility>,
+}
+
+/// Returns the line for standard error when the server is ready. Programs wait for it.
+pub fn ready_line(url: &str) -> String {
+    format!("API: {url}")
+}
+
+/// Translates the words after the name of the program. Creates the directories of a new store.
+pub fn translate(words: &[String], variables: BTreeMap<String, String>) -> Result<Command> {
+    let arguments = arguments::parse(words)?;
+    if let Some(text) = arguments.text {
+        return Ok(Command::Print(text));
+    }
+    let mut variables = Variables(variables);
+    variables.read_file()?;
+
+    let disks = variables.disks(&arguments)?;
+    let volume = disks.named.iter().find(|it| Volume::is_in(it));
+    let volume = volume.map(|it| Volume::open(it)).transpose()?;
+    let skipped = variables.skipped()?;
+    variables.root_key(&disks, volume.is_some())?;
+    variables.listeners(&arguments);
+    let warnings = variables.certificates(&arguments);
+    let (named_key, master_key) = variables.encryption()?.unzip();
+    let in_place = InPlace {
+        first_start: volume.map(|volume| FirstStart { volume, skipped }),
+        folders: Folders::new(disks.named.clone()),
+        named_key,
+        webhooks: variables.webhooks()?,
+        has_public_metrics: variables.take("MINIO_PROMETHEUS_AUTH_TYPE").as_deref()
+            == Some("public"),
+    };
+
+    disks.create()?;
+    Ok(Command::Server(Launch {
+        variables: variables.0,
+        is_json: arguments.is_json,
+        master_key,
+        default_root_key: DEFAULT_KEY,
+        warnings,
+        extension: Arc::new(Compatibility::new(Some(in_place))),
+    }))
+}
+
+struct Variables(BTreeMap<String, String>);
+
+impl Variables {
+    fn has(&self, name: &str) -> bool {
+        self.0.get(name).is_some_and(|it| !it.is_empty())
+    }
+
+    /// Removes a variable, and returns its value unless that is empty.
+    fn take(&mut self, name: &str) -> Option<String> {
+        // `docker run --env-file` keeps the quotes that MinIO's files have.
+        let value = unquoted(text::trimmed(&self.0.remove(name)?)).to_string();
+        (!value.is_empty()).then_some(value)
+    }
+
+    fn set(&mut self, name: &str, value: impl Into<String>) {
+        self.0.insert(name.into(), value.into());
+    }
+
+    /// Sets a variable that the user has not set.
+    fn fill(&mut self, name: &str, value: impl Into<String>) {
+        if !self.has(name) {
+            self.set(name, value);
+        }
+    }
+
+    /// Adds the lines `NAME=VALUE` of `MINIO_CONFIG_ENV_FILE`. They replace other variables.
+    fn read_file(&mut self) -> Result<()> {
+        let Some(path) = self.take("MINIO_CONFIG_ENV_FILE") else {
+            return Ok(());
+        };
+        let about = || format!("MINIO_CONFIG_ENV_FILE: reading {path}");
+        let content = text::read(Path::new(&path)).with_context(about)?;
+        for (line, number) in content.lines().map(str::trim).zip(1..) {
+            if !line.is_empty() && !line.starts_with('#') {
+                let pair = line.trim_start_matches("export ").split_once('=');
+                let (name, value) =
+                    pair.with_context(|| format!("{path}, line {number}: expected NAME=VALUE"))?;
+                self.set(name.trim(), unquoted(value.trim()));
+            }
+        }
+        Ok(())
+    }
+
+    fn disks(&mut self, arguments: &Arguments) -> Result<Disks> {
+        let words = |list: &str, separator| {
+            Vec::from_iter(
+                list.split(separator)
+                    .filter(|it| !it.is_empty())
+                    .map(String::from),
+            )
+        };
+        let listed = MINIO_DISKS
+            .map(|it| self.take(it))
+            .into_iter()
+            .flatten()
+            .next();
+        let usual = if Path::new(BITNAMI).is_dir() {
+            Some(BITNAMI.into())
+        } else {
+            self.0.get("KVFS_IMAGE_VOLUME").cloned()
+        };
+        let sources = [
+            Some(arguments.directories.clone()),
+            self.take("KVFS_DISKS").map(|it| words(&it, ',')),
+            listed.map(|it| words(&it, ' ')),
+            usual.map(|it| vec![it]),
+        ];
+        let patterns = sources.into_iter().flatten().find(|it| !it.is_empty());
+        let mut disks = Disks::find(&patterns.context("name a directory: minio server /data")?)?;
+
+        let shown = |path: &PathBuf| path.to_string_lossy().into_owned();
+        self.set(
+            "KVFS_DISKS",
+            Vec::from_iter(disks.disks.iter().map(shown)).join(","),
+        );
+        if let Some(named) = self.0.get("KVFS_DATA_DIR") {
+            disks.is_new &= !Path::new(named).join("server.toml").exists();
+        }
+        if let Some(data_dir) = &disks.data_dir {
+            self.fill("KVFS_DATA_DIR", shown(data_dir));
+        }
+        if disks.named.len() > 1 {
+            // The status names the disks that share a file system.
+            self.fill("KVFS_ALLOW_SHARED_DISK", "true");
+        }
+        Ok(disks)
+    }
+
+    fn skipped(&mut self) -> Result<Vec<Skipped>> {
+        let list = self.take(SKIP).unwrap_or_default();
+        let names = list.split(',').map(str::trim).filter(|it| !it.is_empty());
+        let named = |it| {
+            Skipped::named(it).with_context(|| {
+                format!("{SKIP} has {it:?}; expected the words of `kvfs import --skip`")
+            })
+        };
+        names.map(named).collect()
+    }
+
+    /// Gives a new store MinIO's default key, if nothing says that the user meant another one.
+    fn root_key(&mut self, disks: &Disks, has_volume: bool) -> Result<()> {
+        let names = ALIASES[..2]
+            .iter()
+            .flat_map(|(own, others)| std::iter::once(own).chain(*others));
+        let names: Vec<_> = names
+            .flat_map(|it| [it.to_string(), format!("{it}_FILE")])
+            .collect();
+        if names.iter().any(|it| self.has(it)) {
+            return Ok(());
+        }
+        // MinIO's image looks for secrets with these names.
+        if Path::new(SECRETS).join("access_key").exists() {
+            self.set("MINIO_ROOT_USER_FILE", format!("{SECRETS}/access_key"));
+            self.set("MINIO_ROOT_PASSWORD_FILE", format!("{SECRETS}/secret_key"));
+            return Ok(());
+        }
+        if let Some(empty) = names.iter().find(|it| self.0.contains_key(*it)) {
+            bail!("{empty} is empty; give it a value, or remove it");
+        }
+        if !disks.is_new || self.has("KVFS_JOIN") {
+            return Ok(());
+        }
+
+        ensure!(
+            !has_volume,
+            "set MINIO_ROOT_USER and MINIO_ROOT_PASSWORD: MinIO's volume does not say which key \
+             has protected it. If MinIO had none, set both to {DEFAULT_KEY}"
+        );
+        self.set("KVFS_ROOT_USER", DEFAULT_KEY);
+        self.set("KVFS_ROOT_PASSWORD", DEFAULT_KEY);
+        Ok(())
+    }
+
+    fn listeners(&mut self, arguments: &Arguments) {
+        let mut given = |flag: &Option<String>, name, port_name| {
+            let (address, port) = (self.take(name), self.take(port_name));
+            flag.clone().or(address).or(port.map(|it| format!(":{it}")))
+        };
+        let address = given(&arguments.address, "MINIO_ADDRESS", "MINIO_API_PORT_NUMBER");
+        let console = given(
+            &arguments.console_address,
+            "MINIO_CONSOLE_ADDRESS",
+            "MINIO_CONSOLE_PORT_NUMBER",
+        );
+        let console = console.or(Path::new(BITNAMI).is_dir().then(|| ":9001".into()));
+        if let Some(address) = address {
+            self.set("KVFS_ADDR", address);
+        }
+        if self.take("MINIO_BROWSER").is_some_and(|it| !is_on(&it)) {
+            self.fill("KVFS_UI", "false");
+        } else if let Some(console) = console {
+            self.set("KVFS_UI_ADDR", console);
+        }
+        // MinIO opens no other port, and another program may want 9002.
+        if !self.has("KVFS_JOIN") && !self.has("KVFS_ADVERTISE") {
+            self.fill("KVFS_CLUSTER_ADDR", "127.0.0.1:0");
+        }
+
+        self.fill("KVFS_UI_PLAIN_HTTP", "true");
+        if !self.has("MINIO_API_CORS_ALLOW_ORIGIN") {
+            self.fill("KVFS_CORS_ORIGINS", "*");
+        }
+    }
+
+    /// Switches TLS on if there is a certificate. Returns warnings about the other files.
+    fn certificates(&mut self, arguments: &Arguments) -> Vec<String> {
+        let of_bitnami = self.0.get("MINIO_SCHEME").is_some_and(|it| it == "https");
+        let home = self.0.get("HOME").cloned().unwrap_or("/root".into());
+        let named = arguments.certs_dir.clone().or(self.take("MINIO_CERTS_DIR"));
+        let directory = match named {
+            Some(named) => PathBuf::from(named),
+            None if of_bitnami => "/certs".into(),
+            None => Path::new(&home).join(".minio/certs"),
+        };
+        // A file that this user cannot see must not mean plain HTTP, if the user has named it.
+        let has_certificate = directory.join("public.crt").try_exists();
+        if has_certificate.unwrap_or(arguments.certs_dir.is_some()) {
+            self.fill("KVFS_TLS_DIR", directory.to_string_lossy());
+            self.take("MINIO_SCHEME");
+        }
+
+        let entries = std::fs::read_dir(&directory)
+            .into_iter()
+            .flatten()
+            .flatten();
+        let has_files =
+            |it: &PathBuf| std::fs::read_dir(it).is_ok_and(|mut it| it.next().is_some());
+        // Kubernetes keeps the files of a secret in directories that begin with two dots.
+        let inner = entries.filter(|it| !it.file_name().to_string_lossy().starts_with(".."));
+        let warning = |it: PathBuf| {
+            format!(
+                "the certificates in {} are ignored: the server has only one, and the authorities of \
+             webhooks come from KVFS_WEBHOOK_CA_FILE",
+                it.display()
+            )
+        };
+        inner
+            .map(|it| it.path())
+            .filter(has_files)
+            .map(warning)
+            .collect()
+    }
+
+    /// Returns the name and the text of the master key.
+    fn encryption(&mut self) -> Result<Option<(String, String)>> {
+        if self
+            .take("MINIO_KMS_AUTO_ENCRYPTION")
+            .is_some_and(|it| is_on(&it))
+        {
+            self.fill("KVFS_ENCRYPT_NEW_BUCKETS", "true");
+        }
+        let usual =
+            Some("kms_master_key".to_string()).filter(|it| Path::new(SECRETS).join(it).exists());
+        let file = self.take("MINIO_KMS_SECRET_KEY_FILE").or(usual);
+        let value = match (self.take("MINIO_KMS_SECRET_KEY"), file) {
+            (Some(value), _) => value,
+            (None, Some(file)) => {
+                let path = Some(PathBuf::from(&file)).filter(|it| it.exists());
+                let content = text::read(&path.unwrap_or_else(|| Path::new(SECRETS).join(&file)));
+                content.with_context(|| format!("MINIO_KMS_SECRET_KEY_FILE: reading {file}"))?
+            }
+            (None, None) => return Ok(None),
+        };
+        let is_valid = |(name, key): &(&str, &str)| {
+            domain::secret::is_key_name(name) && STANDARD.decode(key).is_ok_and(|it| it.len() == 32)
+        };
+        let (name, key) = text::trimmed(&value).split_once(':').filter(is_valid).context(
+            "MINIO_KMS_SECRET_KEY: expected NAME:KEY, with a key from `openssl rand -base64 32`",
+        )?;
+        ensure!(
+            !self.has("KVFS_MASTER_KEY_FILE"),
+            "set either MINIO_KMS_SECRET_KEY or KVFS_MASTER_KEY_FILE"
+        );
+        Ok(Some((name.into(), key.into())))
+    }
+
+    /// Reads `MINIO_NOTIFY_WEBHOOK_SETTING_ID`. The server warns about other settings.
+    fn webhooks(&mut self) -> Result<Vec<Webhook>> {
+        let mut by_id = BTreeMap::<String, BTreeMap<String, String>>::new();
+        for name in Vec::from_iter(self.0.keys().cloned()) {
+            let found = webhooks::KEYS.into_iter().find_map(|key| {
+                let rest = name
+                    .strip_prefix("MINIO_NOTIFY_WEBHOOK_")?
+                    .strip_prefix(&key.to_uppercase())?;
+                Some((
+                    key,
+                    rest.strip_prefix('_')
+                        .or(rest.is_empty().then_some(webhooks::NO_ID))?,
+                ))
+            });
+            if let Some((key, id)) = found
+                && let Some(value) = self.take(&name)
+            {
+                by_id
+                    .entry(id.into())
+                    .or_default()
+                    .insert(key.into(), value);
+            }
+        }
+        let webhook = |(id, mut settings): (String, BTreeMap<_, _>)| {
+            // Among variables, a webhook is off by default.
+            settings
+                .entry("enable".to_string())
+                .or_insert("off".to_string());
+            Webhook::new(&id, settings).context("MINIO_NOTIFY_WEBHOOK_…")
+        };
+        by_id.into_iter().map(webhook).collect()
+    }
+}
+
+fn unquoted(value: &str) -> &str {
+    let inside = |quote| value.strip_prefix(quote)?.strip_suffix(quote);
+    inside('"').or(inside('\'')).unwrap_or(value)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the variables after a translation, or the error. `files` exist in the directory.
+    fn translated(files: &str, variables: &str) -> String {
+        let disk = tempfile::tempdir().unwrap();
+        for file in files.split_whitespace().map(|it| disk.path().join(it)) {
+            std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+            let format = r#"{"format": "xl-single", "id": "1", "xl": {"sets": [["1"]]}}"#;
+            std::fs::write(file, format).unwrap();
+        }
+        let pairs = variables
+            .split_whitespace()
+            .map(|it| it.split_once('=').unwrap());
+        let variables = pairs
+            .map(|(name, value)| (name.into(), value.into()))
+            .collect();
+        let words = ["server".into(), disk.path().display().to_string()];
+        match translate(&words, variables) {
+            Ok(Command::Server(launch)) => launch
+                .variables
+                .iter()
+                .map(|(name, value)| format!("{name}={value} "))
+                .collect(),
+            Ok(Command::Print(text)) => text,
+            Err(error) => format!("error: {error:#}"),
+        }
+    }
+
+    #[test]
+    fn only_a_new_and_empty_store_gets_the_default_key() {
+        #[rustfmt::skip]
+        let cases = [
+            // files                   variables                     has it  error
+            ("",                       "",                           true,   ""),
+            ("",                       "MINIO_ROOT_PASSWORD=secret", false,  ""),
+            ("",                       "MINIO_ACCESS_KEY_FILE=f",    false,  ""),
+            ("",                       "KVFS_JOIN=a",                false,  ""),
+            ("",                       "MINIO_ROOT_USER=",           false,  "is empty"),
+            (".kvfs/server.toml",      "",                           false,  ""),
+            ("kvfs.label",             "",                           false,  ""),
+            ("server.toml",            "",                           false,  ""),
+            (".minio.sys/format.json", "",                           false,  "set MINIO_ROOT_USER"),
+        ];
+        for (files, variables, has_it, error) in cases {
+            let found = translated(files, variables);
+            assert_eq!(
+                found.contains("KVFS_ROOT_PASSWORD=minioadmin"),
+                has_it,
+                "{files} {variables}: {found}"
+            );
+            assert_eq!(found.starts_with("error"), !error.is_empty(), "{found}");
+            assert!(found.contains(error), "{found}");
+        }
+    }
+
+    #[test]
+    fn variables_are_translated_or_left_for_a_warning() {
+        #[rustfmt::skip]
+        let cases = [
+            // variables                              the result has                   and lacks
+            ("MINIO_BROWSER=off",                     "KVFS_UI=false",                 "MINIO_"),
+            ("MINIO_CONSOLE_ADDRESS=\":9001\"",       "KVFS_UI_ADDR=:9001",            "MINIO_"),
+            ("MINIO_KMS_AUTO_ENCRYPTION=on",          "KVFS_ENCRYPT_NEW_BUCKETS=true", "MINIO_"),
+            ("MINIO_API_CORS_ALLOW_ORIGIN=http://a",  "ORIGIN=http://a",               "KVFS_CORS"),
+            ("KVFS_UI_PLAIN_HTTP=false",              "KVFS_UI_PLAIN_HTTP=false",      "MINIO_"),
+            ("MINIO_SCHEME=https",                    "MINIO_SCHEME",                  "KVFS_TLS"),
+            ("MINIO_NOTIFY_WEBHOOK_CLIENT_CERT_A=c",  "CLIENT_CERT_A",                 "error"),
+            ("MINIO_NOTIFY_WEBHOOK_ENABLE_A=on",      "needs an endpoint",             "KVFS_"),
+            ("MINIO_KMS_SECRET_KEY=name:c2hvcnQ=",    "expected NAME:KEY",             "c2hv"),
+        ];
+        for (variables, has, lacks) in cases {
+            let found = translated("", variables);
+            assert!(
+                found.contains(has) && !found.contains(lacks),
+                "{variables}: {found}"
+            );
+        }
+    }
+}

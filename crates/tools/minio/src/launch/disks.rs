@@ -1,0 +1,163 @@
+//! Turns the directories of `minio server` into the disks and the data directory of a store.
+//!
+//! With one directory, the whole store is in its `.kvfs`. So no name of a bucket is taken, and
+//! MinIO's files can stay beside it.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, bail, ensure};
+
+use crate::folders::has_plain_store;
+use crate::volume::{OTHER_WAY, Volume};
+
+/// The name of a data directory that is on a disk.
+pub const ON_DISK: &str = ".kvfs";
+
+/// The volume of Bitnami's image of MinIO.
+pub const BITNAMI: &str = "/bitnami/minio/data";
+
+/// The variables in which set-ups for MinIO name its disks. The first one that is set counts.
+pub const MINIO_DISKS: [&str; 2] = ["MINIO_VOLUMES", "MINIO_DATA_DIR"];
+
+/// The most directories that patterns can stand for.
+const MAX_DISKS: usize = 256;
+
+/// The places of a store.
+pub(super) struct Disks {
+    /// The directories that the user has named.
+    pub named: Vec<PathBuf>,
+    /// The value for `KVFS_DISKS`.
+    pub disks: Vec<PathBuf>,
+    /// `None` for a store that `kvfs server` finds by itself.
+    pub data_dir: Option<PathBuf>,
+    /// Whether this start creates the store.
+    pub is_new: bool,
+}
+
+impl Disks {
+    /// Finds the places, and writes nothing.
+    pub fn find(patterns: &[String]) -> Result<Self> {
+        let mut named = Vec::new();
+        for pattern in patterns {
+            ensure!(
+                !pattern.contains("://"),
+                "{pattern}: kvfs forms a cluster in another way. Give each server its own \
+                 directories, and set KVFS_JOIN: see docs/operations/cluster.md"
+            );
+            ensure!(
+                !pattern.contains(','),
+                "{pattern}: the name of a disk cannot contain a comma"
+            );
+            for path in expand(pattern)? {
+                named.push(
+                    std::path::absolute(&path)
+                        .with_context(|| format!("the directory {path:?}"))?,
+                );
+            }
+        }
+        let first = named.first().context("expected a directory")?.join(ON_DISK);
+        if let Some(used) = named.iter().find(|it| Volume::is_in(it))
+            && named.len() > 1
+        {
+            bail!(
+                "{} is one of several drives of MinIO, which kvfs cannot read.\n{OTHER_WAY}",
+                used.display()
+            );
+        }
+
+        let is_plain = named.iter().any(|it| has_plain_store(it));
+        let is_begun = |it: &PathBuf| {
+            has_plain_store(&it.join(ON_DISK)) || it.join(ON_DISK).join("meta").exists()
+        };
+        let begun = named.iter().find(|it| is_begun(it));
+        Ok(Self {
+            disks: if is_plain || named.len() > 1 {
+                named.clone()
+            } else {
+                vec![first.clone()]
+            },
+            data_dir: (!is_plain).then(|| begun.map_or(first, |it| it.join(ON_DISK))),
+            is_new: !is_plain && begun.is_none(),
+            named,
+        })
+    }
+
+    /// Creates the directories of a new store. Later, a missing one is a disk that is not mounted.
+    pub fn create(&self) -> Result<()> {
+        for disk in self.disks.iter().filter(|_| self.is_new) {
+            fs::create_dir_all(disk).with_context(|| {
+                let owner = disk.ancestors().find_map(owner).unwrap_or_default();
+                format!(
+                    "creating {}. If this user may not write there, run the server as the owner \
+                     (`--user {owner}` for a container), or give it the directory with `chown`",
+                    disk.display()
+                )
+            })?;
+        }
+        Ok(())
+    }
+}
+
+fn owner(path: &Path) -> Option<String> {
+    use std::os::unix::fs::MetadataExt;
+    path.metadata()
+        .ok()
+        .map(|it| format!("{}:{}", it.uid(), it.gid()))
+}
+
+/// Returns the names that a pattern such as `/data{1...4}` stands for.
+fn expand(pattern: &str) -> Result<Vec<String>> {
+    let Some((before, rest)) = pattern.split_once('{') else {
+        return Ok(vec![pattern.into()]);
+    };
+    let parts = || {
+        let (range, after) = rest.split_once('}')?;
+        let (first, last) = range.split_once("...")?;
+        let numbers = first.parse::<u16>().ok()?..=last.parse().ok()?;
+        let width = if first.starts_with('0') {
+            first.len()
+        } else {
+            0
+        };
+        (!numbers.is_empty()).then_some((numbers, width, after))
+    };
+    let (numbers, width, after) = parts().with_context(|| {
+        format!("{pattern}: expected a range with three dots, as in /data{{1...4}}")
+    })?;
+    let endings = expand(after)?;
+    ensure!(
+        numbers.len() * endings.len() <= MAX_DISKS,
+        "{pattern}: expected at most {MAX_DISKS} disks"
+    );
+    let names = numbers.flat_map(|number| {
+        endings
+            .iter()
+            .map(move |it| format!("{before}{number:0width$}{it}"))
+    });
+    Ok(names.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn patterns_are_expanded_or_refused() {
+        #[rustfmt::skip]
+        let cases = [
+            ("/data",              Some("/data")),
+            ("/d{1...3}/x",        Some("/d1/x /d2/x /d3/x")),
+            ("/{09...10}{1...2}",  Some("/091 /092 /101 /102")),
+            ("/d{1..4}",           None),
+            ("/d{4...1}",          None),
+            ("/d{1...9999}",       None),
+        ];
+        for (pattern, expected) in cases {
+            assert_eq!(
+                expand(pattern).ok().map(|it| it.join(" ")).as_deref(),
+                expected
+            );
+        }
+    }
+}

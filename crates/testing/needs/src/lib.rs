@@ -53,6 +53,10 @@ pub const PACKAGES: &[(Need, &str)] = &[
     (Need::Program("restic"), "restic"),
     (Need::Python("boto3"), "python3-boto3"),
     (Need::Python("cryptography"), "python3-cryptography"),
+    // MinIO's encrypted calls, and its files.
+    (Need::Python("argon2"), "python3-argon2"),
+    (Need::Python("msgpack"), "python3-msgpack"),
+    (Need::Python("xxhash"), "python3-xxhash"),
     // The console and the lab.
     (Need::Program("chromedriver"), "chromium-driver"),
     // The linters.

@@ -1,0 +1,133 @@
+"""The admin API of MinIO gives no caller more than its rights, on `kvfs server` and under the name `minio`."""
+import json
+import os
+import re
+from pathlib import Path
+
+import boto3
+import stores
+from minio_tools import InPlace, admin, encrypted, policy, send, status, with_key
+
+SOURCE = Path(os.environ["MANUAL"], "../crates/tools/minio/src/admin.rs").read_text()
+ROUTES = re.findall(r'^    ([A-Z]+) "(\S+)" (Needs::RootKey)?', SOURCE, re.M)
+assert len(ROUTES) > 20
+
+
+def ok(store, line, document=None, is_encrypted=False):
+    body = b"" if document is None else encrypted(store, document) if is_encrypted else json.dumps(document).encode()
+    code, text, _ = admin(store, line, body)
+    assert code in (200, 204), f"{line}: {code} {text}"
+    return text
+
+
+def add_user(store, name, policies):
+    ok(store, f"PUT add-user?accessKey={name}", dict(secretKey=f"secret-of-{name}", status="enabled"), True)
+    ok(store, f"PUT set-user-or-group-policy?userOrGroup={name}&policyName={policies}")
+    return with_key(store, name)
+
+
+def add_key(store, name, **more):
+    ok(store, "PUT add-service-account", dict(accessKey=name, secretKey=f"secret-of-{name}", **more), True)
+    return with_key(store, name)
+
+
+def reads(store, key="a"):
+    return status(store.s3.get_object, Bucket="docs", Key=key) == 200
+
+
+def each_call_needs_its_right(root):
+    writer, manager = add_user(root, "writer", "readwrite"), add_user(root, "manager", "consoleAdmin")
+    limited = add_key(root, "limited", policy=policy("Allow s3:GetObject docs/a"))
+    assert reads(limited) and not reads(limited, "b")
+    sts = boto3.client("sts", endpoint_url=root.url, aws_access_key_id=root.key, aws_secret_access_key=root.secret, region_name="us-east-1")
+    session = sts.get_session_token()["Credentials"]
+    temporary = with_key(root, session["AccessKeyId"], session["SecretAccessKey"])
+    for method, path, needs_root in ROUTES:
+        line = f"{method} {path}?accessKey=writer&name=x&bucket=docs&action=restart"
+        for caller in [writer, limited, with_key(root, root.key), *[manager] * bool(needs_root)]:
+            assert admin(caller, line)[0] == 403, (caller.key, line)
+        assert admin(temporary, line, token=session["SessionToken"])[0] == 403, line
+        assert send(f"{root.url}/minio/admin/v3/{path}", method)[0] == 403, line
+    add_user(manager, "by-manager", "readonly")
+
+    # The conditions of a policy see the address of the client.
+    denial = dict(Effect="Deny", Action="iam:*", Resource="*", Condition={"IpAddress": {"aws:SourceIp": "127.0.0.0/8"}})
+    ok(root, "PUT add-canned-policy?name=not-here", {"Version": "2012-10-17", "Statement": [denial]})
+    assert admin(add_user(root, "remote", "consoleAdmin,not-here"), "GET groups")[0] == 403
+    ok(manager, "GET groups")
+
+
+def keys_keep_their_limits(root):
+    ann = add_user(root, "ann", "readonly")
+    job = add_key(root, "job", targetUser="ann")
+    assert reads(job) and status(job.s3.list_objects_v2, Bucket="docs") == 403
+    assert not reads(add_key(root, "ended", targetUser="ann", expiration="2020-01-01T00:00:00Z"))
+    assert reads(add_key(root, "lasting", targetUser="ann", expiration="2090-01-01T00:00:00Z"))
+
+    # A name that is taken changes nothing.
+    other = dict(secretKey="another-secret", status="enabled")
+    for line, document in [
+        ("PUT add-service-account", other | dict(accessKey="job", targetUser="ann")),
+        ("PUT add-service-account", other | dict(accessKey="ann", targetUser="ann")),
+        ("PUT add-user?accessKey=job", other),
+        ("PUT add-user?accessKey=Ann", other),
+        ("PUT add-user?accessKey=ops%40example.org", other),
+    ]:
+        assert admin(root, line, encrypted(root, document))[0] in (400, 409), line
+    assert reads(ann) and reads(job) and reads(root) and admin(root, "GET user-info?accessKey=job")[0] == 404
+
+    for state in "disabled", "enabled":
+        ok(root, f"PUT set-user-status?accessKey=ann&status={state}")
+        assert reads(ann) == reads(job) == (state == "enabled")
+    ok(root, "DELETE remove-user?accessKey=ann")
+    assert not reads(add_user(root, "ann", "")) and not reads(job)
+
+
+def bad_input_changes_nothing(root):
+    text = json.dumps(policy("Allow s3:GetObject docs/*")).encode()
+    body = encrypted(root, dict(secretKey="secret-of-eve", status="enabled"))
+    assert admin(root, "PUT add-canned-policy?name=swapped", text, sent=text.replace(b"docs", b"****"))[0] == 400
+    for wrong in b"", body[:41], body[:-1], body + b"x", bytes(129 << 10), encrypted(with_key(root, "x"), {}):
+        assert admin(root, "PUT add-user?accessKey=eve", wrong)[0] == 400
+    assert admin(root, "GET info-canned-policy?name=swapped")[0] == admin(root, "GET user-info?accessKey=eve")[0] == 404
+    assert admin(root, "PUT set-config-kv", encrypted(root, "api root_access=off"))[0] == admin(root, "POST heal/")[0] == 501
+
+    # Any site may use buckets, and none the admin API. A bucket `minio` does not change that.
+    root.s3.create_bucket(Bucket="minio")
+    origin = {"Origin": "https://example.org"}
+    assert "access-control-allow-origin" in send(f"{root.url}/docs/a", headers=origin)[2]
+    assert "access-control-allow-origin" not in admin(root, "GET info", headers=origin)[2]
+    assert "access-control-allow-origin" not in send(f"{root.url}/?Action=GetCallerIdentity", headers=origin)[2]
+
+
+def directories_become_buckets_once(server):
+    s3 = server.store.s3
+    (server.directory / "later").mkdir()
+    s3.put_object(Bucket="later", Key="a")
+    s3.delete_object(Bucket="later", Key="a")
+    s3.delete_bucket(Bucket="later")
+    assert status(s3.head_bucket, Bucket="later") == 404
+
+
+with InPlace("volume") as server:
+    root = server.ready()
+    root.s3.create_bucket(Bucket="docs")
+    for key in "a", "b":
+        root.s3.put_object(Bucket="docs", Key=key)
+    for check in each_call_needs_its_right, keys_keep_their_limits, bad_input_changes_nothing:
+        check(root)
+    directories_become_buckets_once(server)
+with InPlace("volume") as server:
+    assert status(server.ready().s3.head_bucket, Bucket="later") == 404
+    assert reads(with_key(server.store, "limited")) and not reads(with_key(server.store, "limited"), "b")
+with InPlace("refused", MINIO_AUDIT_WEBHOOK_ENABLE="on") as server:
+    assert "MINIO_AUDIT_WEBHOOK_ENABLE" in server.refusal()
+
+# `kvfs server` has the calls too, until it has a bucket `minio`. It has no root key here.
+here = stores.here()
+add_user(here, "ann", "readwrite").s3.create_bucket(Bucket="docs")
+assert admin(here, "GET info")[0] == 403
+here.s3.create_bucket(Bucket="minio")
+here.s3.put_object(Bucket="minio", Key="admin/v3/groups", Body=b"an object")
+assert admin(here, "GET groups")[1] == b"an object"
+print("each call needs its right, and a key keeps its limits")

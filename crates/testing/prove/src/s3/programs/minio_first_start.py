@@ -1,0 +1,146 @@
+"""A new store copies MinIO's volume whole, or does not start. This script writes the volumes itself."""
+import base64
+import hashlib
+import json
+import shutil
+import subprocess
+import uuid
+from pathlib import Path
+
+import msgpack
+import stores
+import xxhash
+from minio_tools import InPlace, hashes, policy, status, with_key
+from stores import KVFS, until
+
+BLOCK, TIME_S = 1 << 16, 1_600_000_000
+LONG = bytes(range(256)) * 1000
+FORMAT = {"format": "xl-single", "id": "0a", "xl": {"sets": [["0b"]]}}
+
+
+def write(place, *contents, has_ids=False, system=None):
+    """Writes the versions of a key, the oldest first. `None` is a delete marker."""
+    place.mkdir(parents=True, exist_ok=True)
+    listed, inline = [], {}
+    for nth, content in enumerate(contents):
+        name, directory = uuid.UUID(int=(nth + 1) * has_ids), uuid.UUID(int=100 + nth)
+        fields = dict(ID=name.bytes, MTime=(TIME_S + nth) * 10**9, MetaSys=system or {})
+        if content is not None:
+            fields |= dict(DDir=directory.bytes, EcM=1, EcBSize=BLOCK, PartNums=[1], PartSizes=[len(content)], Size=len(content))
+            fields["MetaUsr"] = {"etag": hashlib.md5(content).hexdigest(), "X-Amz-Tagging": "a=b", "X-Amz-Meta-N": str(nth)}
+            blocks = b"".join(bytes(32) + content[at : at + BLOCK] for at in range(0, len(content), BLOCK))
+            if len(content) < BLOCK:
+                inline[str(name) if has_ids else "null"] = blocks
+            else:
+                (place / str(directory)).mkdir(exist_ok=True)
+                (place / str(directory) / "part.1").write_bytes(blocks)
+        listed[:0] = b"header", msgpack.packb({"DelObj" if content is None else "V2Obj": fields})
+    versions = b"".join(map(msgpack.packb, [3, 3, len(contents), *listed]))
+    head = b"XL2 \1\0\3\0" + msgpack.packb(versions) + msgpack.packb(xxhash.xxh64_intdigest(versions) % 2**32)
+    (place / "xl.meta").write_bytes(head + b"\1" + msgpack.packb(inline))
+
+
+def service_account(name, claims):
+    token = "x." + base64.urlsafe_b64encode(json.dumps(claims).encode()).decode().rstrip("=") + ".y"
+    return {"credentials": dict(accessKey=name, secretKey=f"secret-of-{name}", status="on", parentUser="ann", sessionToken=token)}
+
+
+def volume(name, many=0):
+    root = Path(name)
+    write(root / "docs/a", b"short")
+    write(root / "docs/a/long", LONG)
+    write(root / "docs/folder__XLDIR__", b"")
+    write(root / "kept/k", b"one", None, b"three", *[None] * many, has_ids=True)
+    (root / "empty").mkdir()
+    settings = {"VersioningConfigXML": b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"}
+    settings["QuotaConfigJSON"] = b'{"quota": 1, "quotatype": "hard"}'
+    write(root / ".minio.sys/buckets/kept/.metadata.bin", b"\1\0\1\0" + msgpack.packb(settings))
+    (root / ".minio.sys/format.json").write_text(json.dumps(FORMAT))
+
+    limit = base64.b64encode(json.dumps(policy("Allow s3:GetObject docs/a")).encode()).decode()
+    for key, document in {
+        "users/ann/identity.json": {"credentials": dict(accessKey="ann", secretKey="secret-of-ann", status="on")},
+        "policies/own/policy.json": {"Policy": policy("Allow s3:* docs/*")},
+        "policydb/users/ann.json": {"policy": "own"},
+        "service-accounts/job/identity.json": service_account("job", {"sa-policy": "embedded-policy", "sessionPolicy": limit}),
+    }.items():
+        write(root / ".minio.sys/config/iam" / key, json.dumps(document).encode())
+    return root
+
+
+def check(store, many=0):
+    s3 = store.s3
+    found = s3.get_object(Bucket="docs", Key="a/long")
+    assert (found["Body"].read(), found["LastModified"].timestamp(), found["Metadata"], found["TagCount"]) == (LONG, TIME_S, {"n": "0"}, 1)
+    pages = list(s3.get_paginator("list_object_versions").paginate(Bucket="kept"))
+    times = [[it["LastModified"].timestamp() - TIME_S for page in pages for it in page.get(kind, [])] for kind in ("Versions", "DeleteMarkers")]
+    assert times == [[2, 0], [*range(many + 2, 2, -1), 1]], times
+    assert status(s3.put_object, Bucket="kept", Key="over", Body=b"the quota") == 403
+
+    ann, job = with_key(store, "ann").s3, with_key(store, "job").s3
+    assert [it["Key"] for it in ann.list_objects_v2(Bucket="docs", Prefix="f")["Contents"]] == ["folder/"]
+    assert status(ann.list_objects_v2, Bucket="kept") == status(job.get_object, Bucket="docs", Key="a/long") == 403
+    assert status(job.get_object, Bucket="docs", Key="a") == 200
+
+
+def change_byte(path, at):
+    content = bytearray(path.read_bytes())
+    content[at] ^= 1
+    path.write_bytes(content)
+
+
+# The versions of one key fill more than a page.
+root = volume("whole", many=1000)
+before = hashes(root)
+with InPlace(root) as server:
+    check(server.ready(), many=1000)
+    server.store.s3.delete_object(Bucket="docs", Key="a")
+    server.store.s3.delete_bucket(Bucket="empty")
+with InPlace(root) as server:
+    s3 = server.ready().s3
+    assert status(s3.head_object, Bucket="docs", Key="a") == status(s3.head_bucket, Bucket="empty") == 404
+assert hashes(root) == before
+done = subprocess.run([KVFS, "server", root, "--addr", "127.0.0.1:0"], env={"KVFS_DATA_DIR": "other"}, capture_output=True, text=True, check=False, timeout=120)
+assert done.returncode != 0 and "kvfs:minio" in done.stderr, done.stderr
+
+PART, IAM = f"docs/a/long/{uuid.UUID(int=100)}/part.1", ".minio.sys/config/iam"
+FAULTS = {
+    "docs/a/long: it is damaged: its bytes do not match": lambda root: change_byte(root / PART, 70_000),
+    "docs/a/long: it is damaged: ": lambda root: (root / PART).unlink(),
+    "its checksum is wrong": lambda root: change_byte(root / "docs/a/xl.meta", 40),
+    "docs/x: it is encrypted": lambda root: write(root / "docs/x", b"x", system={"X-Minio-Internal-Server-Side-Encryption-Iv": b"x"}),
+    "docs/x: it is compressed": lambda root: write(root / "docs/x", b"x", system={"X-Minio-Internal-compression": b"s2"}),
+    "docs/x: it is in a remote tier": lambda root: write(root / "docs/x", b"x", system={"x-minio-internal-transition-status": b"complete"}),
+    "settings of its bucket are missing": lambda root: shutil.rmtree(root / ".minio.sys/buckets"),
+    "one of 2 drives": lambda root: (root / ".minio.sys/format.json").write_text(json.dumps(FORMAT | {"format": "xl", "xl": {"sets": [["a", "b"]]}})),
+    "job/identity.json has an unknown format": lambda root: write(root / IAM / "service-accounts/job/identity.json", json.dumps(service_account("job", {})).encode()),
+    "KVFS_IMPORT_SKIP=users": lambda root: write(root / IAM / "users/ann/identity.json", b"\1encrypted"),
+}
+for nth, (message, fault) in enumerate(FAULTS.items()):
+    root = volume(f"fault-{nth}")
+    fault(root)
+    with InPlace(root) as server:
+        assert message in server.refusal() and "kvfs import --from" in server.output(), message
+with InPlace(root, KVFS_IMPORT_SKIP="users") as server:
+    assert status(server.ready().s3.head_object, Bucket="docs", Key="a") == 200
+
+# After a repair, the next start continues.
+change_byte(Path("fault-0", PART), 70_000)
+with InPlace("fault-0") as server:
+    check(server.ready())
+
+# A store that is in use stays as it is.
+with InPlace("used") as server:
+    server.ready().s3.create_bucket(Bucket="docs")
+    server.store.s3.put_object(Bucket="docs", Key="a", Body=b"newer")
+volume("used")
+with InPlace("used") as server:
+    assert server.ready().s3.get_object(Bucket="docs", Key="a")["Body"].read() == b"newer"
+    until(lambda: "already had buckets" in server.kvfs("status")[1])
+
+# The command does the same for a running store.
+for copied in 8, 0:
+    reports = json.loads(subprocess.check_output([KVFS, "import", "--output", "json", "--from-dir", "fault-0", "s3://"]))
+    assert sum(it["copied"] for it in reports) == copied, reports
+check(stores.here())
+print(f"a volume is copied whole, and {len(FAULTS)} faults stop the start")

@@ -6,6 +6,7 @@ mod conformance;
 mod delivery;
 mod first_minute;
 mod lists;
+mod minio;
 mod programs;
 mod upgrade;
 
@@ -22,7 +23,7 @@ const MINIO: Need = Need::Variable("MINIO", "the server of MinIO");
 
 /// Returns the sections of this suite.
 pub fn sections() -> Vec<Section> {
-    vec![
+    let mut sections = vec![
         Section::long("conformance", "ceph/s3-tests on `kvfs server`", |_| {
             run(conformance::run(&path_in("S3_TESTS")))
         })
@@ -376,7 +377,15 @@ pub fn sections() -> Vec<Section> {
             "KVFS_OLD_BIN",
             "a kvfs of an earlier release",
         )]),
-    ]
+        Section::long(
+            "wheel",
+            "the wheel works in a new virtual environment, without root and Rust",
+            |_| run(programs::wheel()),
+        )
+        .needs(&[Need::Python("ensurepip")]),
+    ];
+    sections.extend(minio::sections());
+    sections
 }
 
 /// Returns the path in an environment variable that the section needs.

@@ -20,7 +20,14 @@ use crate::report::number;
 const WITHIN: Duration = Duration::from_secs(1800);
 
 /// Variables that scripts inherit: the places of programs.
-const INHERITED: [&str; 5] = ["PATH", "GARAGE", "MINIO", "WEED", "TOFU_PLUGINS"];
+const INHERITED: [&str; 6] = [
+    "PATH",
+    "GARAGE",
+    "MINIO",
+    "MINIO_ROOTFS",
+    "WEED",
+    "TOFU_PLUGINS",
+];
 
 /// Ports that are reserved for the programs that a script starts.
 const PORTS: usize = 100;
@@ -38,6 +45,15 @@ const WITH_OWN_STORES: &[&str] = &[
     "import_mock.py",
     "import_protections.py",
     "import_speed.py",
+    "installed_wheel.py",
+    "minio_actions.py",
+    "minio_admin.py",
+    "minio_console.py",
+    "minio_first_start.py",
+    "minio_guards.py",
+    "minio_habits.py",
+    "minio_setups.py",
+    "minio_volume.py",
     "mirror_recovery.py",
     "mirror_round_trip.py",
     "one_server.py",
@@ -171,6 +187,29 @@ pub async fn events_powertools() -> Result<()> {
     let home = tempfile::tempdir()?;
     let python = python_with(home.path(), &["boto3", "aws-lambda-powertools[parser]"]).await?;
     run(&python, "events_powertools.py", home.path(), &[]).await
+}
+
+/// Uses MinIO's clients for its admin API, with both stores.
+pub async fn minio_admin() -> Result<()> {
+    let home = tempfile::tempdir()?;
+    let python = python_with(home.path(), &["boto3", "minio"]).await?;
+    run(&python, "minio_admin.py", home.path(), &[]).await
+}
+
+/// Packs the binary into a wheel, and installs that.
+pub async fn wheel() -> Result<()> {
+    let wheels = tempfile::tempdir()?;
+    let mut cargo = Command::new("cargo");
+    cargo
+        .args(["xtask", "wheel"])
+        .arg(harness::binary()?)
+        .arg(wheels.path());
+    let packed = cargo
+        .current_dir(env!("CARGO_MANIFEST_DIR"))
+        .output()
+        .await?;
+    ensure!(packed.status.success(), "cargo xtask wheel: {packed:?}");
+    script(&format!("installed_wheel.py {}", wheels.path().display())).await
 }
 
 /// Runs a script that needs no other package than boto3.

@@ -9,6 +9,9 @@ from stores import free_address, running, until
 
 FLAGS = "headless=new remote-debugging-pipe disable-background-networking disable-component-update disable-gpu disable-quic disable-sync"
 
+# A name for loopback that the browser does not trust as it trusts loopback.
+OTHER_HOST = "store.test"
+
 
 class Refused(OSError):
     """An error of the driver. `until` tries again after it, because a page may still be loading."""
@@ -84,7 +87,7 @@ class Browser:
 @contextlib.contextmanager
 def chromium():
     address = free_address()
-    flags = [f"--{flag}" for flag in FLAGS.split()] + ["--window-size=1280,1000", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"]
+    flags = [f"--{flag}" for flag in FLAGS.split()] + ["--window-size=1280,1000", f"--host-resolver-rules=MAP {OTHER_HOST} 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"]
     # Chromium does not start as root with its sandbox.
     flags += ["--no-sandbox"] * (os.geteuid() == 0)
     wanted = {"goog:chromeOptions": {"args": flags}, "goog:loggingPrefs": {"browser": "ALL"}}

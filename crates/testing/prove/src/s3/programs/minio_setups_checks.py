@@ -187,10 +187,10 @@ class Preflight:
 
 @dataclass
 class Puts:
-    """A put gets this status. The default key is the application's."""
+    """A put gets this status, or one of these. The default key is the application's."""
 
     bucket: str
-    status: int = 200
+    status: int | tuple[int, ...] = 200
     size: int = 1
     key: tuple[str, str] | None = None
 
@@ -200,7 +200,8 @@ class Puts:
             response = s3.put_object(Bucket=self.bucket, Key="probe", Body=bytes(self.size))
         except ClientError as error:
             response = error.response
-        assert response["ResponseMetadata"]["HTTPStatusCode"] == self.status, f"{self}: {response}"
+        expected = self.status if isinstance(self.status, tuple) else (self.status,)
+        assert response["ResponseMetadata"]["HTTPStatusCode"] in expected, f"{self}: {response}"
 
 
 @dataclass

@@ -375,7 +375,8 @@ INIT_CONTAINERS = [
         mc mb -p store/uploads
         mc quota set store/uploads --size 64KiB
         mc quota info store/uploads | grep '64 KiB'""",
-        checks=(Puts("uploads", 400, size=128 << 10),),
+        # A full quota is 400 in MinIO, and 403 here.
+        checks=(Puts("uploads", (400, 403), size=128 << 10),),
     ),
     with_init(
         "init-webhook-and-restart",

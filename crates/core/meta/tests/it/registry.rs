@@ -617,7 +617,7 @@ fn credentials_come_and_go() {
         (1, CredentialState::Disabled, "alice")
     );
     refused(
-        cluster.run(put("a/b", CredentialState::Active)),
+        cluster.run(put("a:b", CredentialState::Active)),
         "cannot name a key",
     );
     assert_eq!(cluster.run(remove("A")), Reply::Done);

@@ -196,6 +196,7 @@ impl Default for GatewayConfig {
                 region: None,
                 domain: None,
                 is_tls: false,
+                ignores_acl_headers: false,
                 cors: Vec::new(),
             },
             day: Duration::from_secs(24 * 3600),

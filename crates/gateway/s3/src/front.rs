@@ -64,6 +64,8 @@ pub struct Settings {
     pub is_tls: bool,
     /// The CORS rules of buckets that have none.
     pub cors: Vec<cors::Rule>,
+    /// Whether new objects and buckets are private, whatever their headers say.
+    pub ignores_acl_headers: bool,
 }
 
 impl Settings {

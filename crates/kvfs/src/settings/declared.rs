@@ -177,6 +177,8 @@ const S3: &[Setting] = &[
         balancer"),
     setting("CORS_ORIGINS", "", "",
         "Sites whose pages can use buckets without CORS rules, separated by commas; * for all"),
+    setting("IGNORE_ACL_HEADERS", "", "false",
+        "Whether new objects and buckets are private, even with a header such as x-amz-acl"),
     setting("UI", "", "true", "Whether the console is served at /ui/"),
     setting("UI_PLAIN_HTTP", "", "false",
         "Whether the console asks for secrets without TLS. Others on the network can read them"),

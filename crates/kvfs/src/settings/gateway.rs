@@ -54,6 +54,7 @@ pub fn gateway(reader: &mut RoleReader, is_tls: bool) -> GatewayConfig {
             domain,
             is_tls,
             cors: cors.into_iter().collect(),
+            ignores_acl_headers: reader.switch("IGNORE_ACL_HEADERS"),
         },
         day,
         audit_log: audit_log.map(PathBuf::from),

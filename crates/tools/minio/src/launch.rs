@@ -257,6 +257,8 @@ impl Variables {
         }
 
         self.fill("KVFS_UI_PLAIN_HTTP", "true");
+        // Many applications send `public-read`, and rely on the policy of the bucket.
+        self.fill("KVFS_IGNORE_ACL_HEADERS", "true");
         if !self.has("MINIO_API_CORS_ALLOW_ORIGIN") {
             self.fill("KVFS_CORS_ORIGINS", "*");
         }

@@ -97,6 +97,7 @@ fn new_acl(call: &RequestContext<'_>, bucket: &Bucket) -> Result<Acl> {
         Some(name) => name,
     };
     let acl = Acl::in_headers(call.headers, writer, owner, &is_user)?;
+    let acl = acl.filter(|_| !call.front.settings.ignores_acl_headers);
     refuse_public(bucket, acl.as_ref())?;
     // The right to upload does not include the right to publish.
     let needs_right = acl

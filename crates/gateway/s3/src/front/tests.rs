@@ -168,6 +168,7 @@ impl Run {
                 region: None,
                 domain: None,
                 is_tls: false,
+                ignores_acl_headers: false,
             }),
             clock: clock.clone(),
             audit,

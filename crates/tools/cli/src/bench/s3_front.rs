@@ -70,6 +70,7 @@ fn measure(effort: Effort) -> Result<Vec<S3FrontResult>> {
             region: None,
             domain: None,
             is_tls: false,
+            ignores_acl_headers: false,
         }),
         clock: clock.clone(),
         audit: None,

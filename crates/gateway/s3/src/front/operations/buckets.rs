@@ -179,6 +179,7 @@ pub(in crate::front) async fn create(call: &RequestContext<'_>) -> Result<Respon
     let acl = Acl::in_headers(call.headers, &user, &user, &|name| {
         call.store().is_user(name)
     })?;
+    let acl = acl.filter(|_| !call.front.settings.ignores_acl_headers);
     let is_private = acl.as_ref().is_none_or(|acl| *acl == Acl::private(&user));
     if ownership == Some(Ownership::BucketOwnerEnforced) && !is_private {
         return Err(Code::InvalidBucketAclWithObjectOwnership.into());

@@ -19,19 +19,26 @@ const EXPIRY: &str = "kvfs-expiry";
 
 /// In MinIO, the first action also decides the requests that need the second one here.
 #[rustfmt::skip]
-const IMPLIED: [(&str, &str); 8] = [
+const IMPLIED: [(&str, &str); 7] = [
     ("s3:DeleteObject",        "s3:DeleteObjectVersion"),
     ("s3:DeleteObjectTagging", "s3:DeleteObjectVersionTagging"),
     ("s3:GetObject",           "s3:GetObjectVersion"),
     ("s3:GetObjectVersion",    "s3:GetObject"),
-    ("s3:GetObjectAttributes", "s3:GetObjectVersionAttributes"),
     ("s3:GetObjectTagging",    "s3:GetObjectVersionTagging"),
     ("s3:PutObjectTagging",    "s3:PutObjectVersionTagging"),
     ("s3:ListBucket",          "s3:ListBucketVersions"),
 ];
 
 /// Returns a policy with the actions and the resources that MinIO implies.
-pub(crate) fn translate(mut policy: Value) -> Value {
+pub(crate) fn translate(policy: Value) -> Value {
+    // In MinIO, the id of a user is its name. The other spelling keeps a condition on both keys.
+    let text = policy
+        .to_string()
+        .replace("${aws:userid}", "${aws:username}");
+    let text = text.replace(r#""aws:userid":"#, r#""aws:UserName":"#);
+    let mut policy = serde_json::from_str(&text).unwrap_or(policy);
+    deny_administration(&mut policy);
+
     let statements = match policy.get_mut("Statement") {
         Some(Value::Array(several)) => several.iter_mut().collect(),
         one => Vec::from_iter(one),
@@ -41,6 +48,23 @@ pub(crate) fn translate(mut policy: Value) -> Value {
         add_buckets(statement);
     }
     policy
+}
+
+/// Denies all of IAM if a policy denies any of MinIO's actions on identities. The rights that
+/// remain could give the denied one back.
+fn deny_administration(policy: &mut Value) {
+    const SUBJECTS: [&str; 6] = ["*", "User", "Group", "Polic", "ServiceAccount", "IAM"];
+    let is_on_identities = |action: &str| {
+        action.starts_with("admin:") && SUBJECTS.iter().any(|it| action.contains(it))
+    };
+    let all = statements(policy);
+    let mut denying = all.iter().filter(|it| it["Effect"] == "Deny");
+    let added = json!({"Effect": "Deny", "Action": "iam:*", "Resource": "*"});
+    if denying.any(|it| texts(&it["Action"]).into_iter().any(is_on_identities))
+        && !all.contains(&added)
+    {
+        policy["Statement"] = json!([all, &[added]].concat());
+    }
 }
 
 fn add_actions(statement: &mut Value) {

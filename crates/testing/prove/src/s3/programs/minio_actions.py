@@ -25,6 +25,7 @@ PAGE = Path(os.environ["MANUAL"], "operations/replace-minio.md").read_text()
 DIFFERENCES = {
     "a put with tags": r"(Allow PutObject|Deny PutObjectTagging): \w+ with tags is refused",
     "an action for versions alone": r"Allow \w+Version\w*: \w+ of a version is allowed|Deny \w+Version\w*: (\w+ of a version|list_object_versions) is refused",
+    "the attributes of a version": "Deny GetObject: get_object_attributes of a version is refused",
     "a `Deny` of `s3:ListBucket`": "Deny ListBucket: list_object_versions is refused",
     "the list of buckets": "(Allow GetBucketLocation|Deny ListAllMyBuckets): list_buckets is refused",
     "HeadBucket": "Allow GetBucketLocation: head_bucket is allowed",

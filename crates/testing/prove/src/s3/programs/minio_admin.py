@@ -151,6 +151,6 @@ for create in by_python, by_mc:
         mc(source, "admin user remove s writer")
         assert source.imported("s3://", code=10)["(users)"]["different"] == 2
         compare(expected, responses(here()), "imported")
-        source.imported("--overwrite", "--delete", "--skip", "versions,settings", "s3://", code=10)
+        source.imported("--overwrite", "--delete", "--skip", "versions,settings", "s3://")
         for key, secret, code in ("reader", "another-secret", 200), ("reader", None, 403), ("writer", None, 403):
             assert status(with_key(here(), key, secret).s3.get_object, Bucket="docs", Key="top") == code

@@ -100,6 +100,21 @@ def bad_input_changes_nothing(root):
     assert "access-control-allow-origin" not in send(f"{root.url}/?Action=GetCallerIdentity", headers=origin)[2]
 
 
+def denials_keep_their_meaning(root):
+    by_id = dict(Effect="Deny", Action="s3:*", Resource="arn:aws:s3:::docs/a", Condition={"StringEquals": {"aws:userid": "denied"}})
+    statements = [by_id, dict(Effect="Deny", Action="admin:*")]
+    ok(root, "PUT add-canned-policy?name=denials", {"Version": "2012-10-17", "Statement": statements})
+    user = add_user(root, "denied", "consoleAdmin,denials")
+    assert reads(user, "b") and not reads(user)
+    assert admin(user, "GET list-users")[0] == admin(user, "PUT set-user-or-group-policy?policyName=consoleAdmin&userOrGroup=denied&isGroup=false")[0] == 403
+
+
+def acl_headers_publish_nothing(root):
+    root.s3.create_bucket(Bucket="acls", ACL="public-read-write")
+    root.s3.put_object(Bucket="acls", Key="a", ACL="public-read")
+    assert [send(f"{root.url}/acls{it}")[0] for it in ("", "/a")] == [403, 403]
+
+
 def directories_become_buckets_once(server):
     s3 = server.store.s3
     (server.directory / "later").mkdir()
@@ -114,7 +129,7 @@ with InPlace("volume") as server:
     root.s3.create_bucket(Bucket="docs")
     for key in "a", "b":
         root.s3.put_object(Bucket="docs", Key=key)
-    for check in each_call_needs_its_right, keys_keep_their_limits, bad_input_changes_nothing:
+    for check in each_call_needs_its_right, keys_keep_their_limits, bad_input_changes_nothing, denials_keep_their_meaning, acl_headers_publish_nothing:
         check(root)
     directories_become_buckets_once(server)
 with InPlace("volume") as server:

@@ -41,7 +41,7 @@ with Path("log").open("w") as log, subprocess.Popen([KVFS, "server", "disk"], en
         ROOT.s3.get_object(Bucket="docs", Key="a")
         assert status(writer.get_object, Bucket="docs", Key="a") == 403
         _, warning = add_user("whole", policy_file("Allow s3:* docs/*"))
-        assert "arn:aws:s3:::docs" in warning, warning
+        assert "lists need the resource" in warning, warning
     finally:
         server.kill()
 print("`kvfs server` takes them, or says what to do")

@@ -17,7 +17,7 @@ use s3::wire::error::Code;
 use server::extension::{Extension, Respond, Store};
 
 use crate::admin::{self, Cipher};
-use crate::first_start::FirstStart;
+use crate::first_start::{self, FirstStart};
 use crate::folders::Folders;
 use crate::webhooks::Webhook;
 
@@ -178,16 +178,13 @@ impl Extension for Compatibility {
     }
 
     async fn fill(&self, store: &Store) -> Result<()> {
-        let Some(
-            in_place @ InPlace {
-                first_start: Some(first),
-                ..
-            },
-        ) = &self.in_place
-        else {
+        let Some(in_place) = &self.in_place else {
             return Ok(());
         };
-        first.run(store, in_place.apply_variables(store)).await
+        match &in_place.first_start {
+            Some(first) => first.run(store, in_place.apply_variables(store)).await,
+            None => first_start::check_none_is_open(store).await,
+        }
     }
 
     async fn configure(&self, store: &Store) -> Result<()> {

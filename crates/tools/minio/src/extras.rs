@@ -200,6 +200,9 @@ impl Extras {
                 if value("root_access") == "off" {
                     report.leave_behind("the setting api root_access=off: the root key works here");
                 }
+                if !["", "*"].contains(&value("cors_allow_origin")) {
+                    report.leave_behind("the setting api cors_allow_origin: set KVFS_CORS_ORIGINS");
+                }
                 if value("enable") == "off" || ADDRESSES.iter().all(|it| value(it).is_empty()) {
                     continue;
                 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use api::Disk;
 use bootstrap::RealDisk;
 use client::s3::S3Path;
@@ -28,8 +28,10 @@ pub(crate) const SKIP: &str = "KVFS_IMPORT_SKIP";
 
 const BEGUN: &str = "import/begun";
 
-/// Its text is the time of MinIO's last start.
+/// Its text is the time of MinIO's last write.
 const COMPLETE: &str = "import/complete";
+
+const START_AGAIN: &str = "remove the directory .kvfs, which no client has used yet";
 
 /// Keys that are copied at the same time. Their commits share their syncs.
 const JOBS: usize = 32;
@@ -58,10 +60,12 @@ impl FirstStart {
     ) -> Result<()> {
         let root = self.volume.root().display();
         if let Some(then) = store.mark(COMPLETE).await? {
-            if then != self.last_start() {
+            if then != self.last_write() {
+                // Without `--skip`, a removed user or a public policy would come back.
                 store.warn(format!(
                     "MinIO may have run on {root} since the import. `kvfs import --from-dir {root} \
-                     s3://` copies what it has written. Remove MinIO's directories to end this warning"
+                     --skip users,settings s3://` copies its objects that are missing here, also \
+                     deleted ones. Remove MinIO's directories to end this warning"
                 ));
             }
             return Ok(());
@@ -76,7 +80,15 @@ impl FirstStart {
             return Ok(());
         }
 
+        let last_write = self.last_write();
         let amount = self.scan(store).await?;
+        let in_volume = self.volume.buckets()?;
+        if let Some(gone) = present.iter().find(|it| !in_volume.contains(&it.bucket)) {
+            bail!(
+                "the bucket {} has left MinIO's volume since an interrupted copy; {START_AGAIN}",
+                gone.bucket
+            );
+        }
         let s3 = store.s3(store.own_key().await?, None);
         for bucket in &present {
             abort_uploads(&s3, &bucket.bucket).await?;
@@ -101,10 +113,14 @@ impl FirstStart {
         };
         let buckets = reporting(store, progress, self.copy(store, &transfer, s3)).await?;
 
+        ensure!(
+            last_write == self.last_write(),
+            "MinIO has written to {root} during the copy; stop it, and start kvfs again"
+        );
         for folder in folders::find(self.volume.root()) {
             store.set_mark(&folders::mark_of(&folder.name), "").await?;
         }
-        store.set_mark(COMPLETE, &self.last_start()).await?;
+        store.set_mark(COMPLETE, &last_write).await?;
         tracing::info!(
             versions = amount.versions,
             directories = [&[SYSTEM.into()], &buckets[..]].concat().join(" "),
@@ -201,19 +217,25 @@ impl FirstStart {
         Ok(buckets)
     }
 
-    /// Returns a text that changes when MinIO starts, because that replaces a directory in here.
-    fn last_start(&self) -> String {
-        let changed = self
-            .volume
-            .root()
-            .join(SYSTEM)
-            .metadata()
-            .and_then(|it| it.modified());
-        let since = changed
-            .ok()
-            .and_then(|it| it.duration_since(UNIX_EPOCH).ok());
-        since.unwrap_or_default().as_secs().to_string()
+    /// Returns a text that changes when MinIO starts or writes. It prepares each file in `tmp`.
+    fn last_write(&self) -> String {
+        let changed = |name: &str| {
+            let found = self.volume.root().join(SYSTEM).join(name).metadata().ok()?;
+            found.modified().ok()?.duration_since(UNIX_EPOCH).ok()
+        };
+        let last = changed(".").max(changed("tmp"));
+        last.unwrap_or_default().as_millis().to_string()
     }
+}
+
+/// Fails if a copy was begun and is not complete. Call it if there is no volume to continue it.
+pub(crate) async fn check_none_is_open(store: &Store) -> Result<()> {
+    ensure!(
+        store.mark(BEGUN).await?.is_none() || store.mark(COMPLETE).await?.is_some(),
+        "the copy of MinIO's volume is not complete, and its {SYSTEM} is gone; put that back, or \
+         {START_AGAIN}"
+    );
+    Ok(())
 }
 
 /// Runs `work`, and says meanwhile how far it is.

@@ -124,10 +124,30 @@ for nth, (message, fault) in enumerate(FAULTS.items()):
 with InPlace(root, KVFS_IMPORT_SKIP="users") as server:
     assert status(server.ready().s3.head_object, Bucket="docs", Key="a") == 200
 
+# An interrupted copy is not served, and does not keep what MinIO has deleted since.
+Path("fault-0/docs").rename("docs")
+with InPlace("fault-0") as server:
+    assert "the bucket docs has left" in server.refusal()
+Path("docs").rename("fault-0/docs")
+Path("fault-0/.minio.sys").rename("system")
+with InPlace("fault-0") as server:
+    assert "is not complete" in server.refusal()
+Path("system").rename("fault-0/.minio.sys")
+
 # After a repair, the next start continues.
 change_byte(Path("fault-0", PART), 70_000)
 with InPlace("fault-0") as server:
     check(server.ready())
+
+# A MinIO that still runs prepares its files in this directory.
+root = volume("shared")
+(root / ".minio.sys/tmp").mkdir()
+with InPlace(root) as server:
+    server.ready()
+    (root / ".minio.sys/tmp/late").touch()
+with InPlace(root) as server:
+    server.ready()
+    assert "MinIO may have run" in server.output()
 
 # A store that is in use stays as it is.
 with InPlace("used") as server:

@@ -194,6 +194,6 @@ with InPlace("volume", MINIO, ADDRESS) as real:
 with InPlace("volume", address=ADDRESS) as server:
     assert status(server.ready().s3.head_object, Bucket="plain", Key="meanwhile") == 404
     until(lambda: "MinIO may have run" in server.kvfs("status")[1])
-    assert server.kvfs("import", "--from-dir", "volume", "s3://plain")[0] == 0
+    assert server.kvfs("import", "--from-dir", "volume", "--skip", "users,settings", "s3://plain")[0] == 0
     server.store.s3.head_object(Bucket="plain", Key="meanwhile")
 print("MinIO starts on the volume again, and kvfs notices that")

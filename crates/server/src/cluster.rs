@@ -16,7 +16,9 @@ mod admin;
 mod buckets;
 mod calls;
 mod check;
+pub mod extension;
 mod keys;
+mod landing;
 mod layout;
 mod leader;
 mod links;
@@ -35,7 +37,7 @@ mod serving;
 mod start;
 mod state;
 mod status;
-pub mod store;
+mod store;
 mod voting;
 
 pub use calls::flush_backups;

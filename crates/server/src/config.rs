@@ -1,15 +1,12 @@
 //! Says which parts a process runs, and how it finds the others.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
 use api::keys::NewAccessKey;
 use bootstrap::Secret;
 use bootstrap::proxies::TrustedProxies;
 use http::HeaderValue;
-
-use crate::extension::Extension;
 
 /// The parts of a process.
 #[derive(Clone, Default)]
@@ -137,8 +134,6 @@ pub struct ClusterConfig {
     pub root: Option<NewAccessKey>,
     /// The buckets to create, and whether each allows anonymous reads.
     pub buckets: Vec<(String, bool)>,
-    /// Further paths, and further steps of the start.
-    pub extension: Option<Arc<dyn Extension>>,
     /// A mistake that the simulated operator must find. No setting leads to one.
     pub flaw: Option<Flaw>,
 }

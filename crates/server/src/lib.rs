@@ -19,7 +19,6 @@ pub mod config;
 mod coordinator_mode;
 pub mod data_dir;
 mod disks;
-pub mod extension;
 mod fixed;
 mod gateway;
 mod handle;
@@ -34,6 +33,8 @@ use std::sync::{Arc, OnceLock};
 use anyhow::Result;
 use futures_util::future::BoxFuture;
 
+pub use crate::cluster::extension;
+use crate::cluster::extension::Extension;
 pub use crate::config::{Config, Peers};
 pub use crate::handle::Handle;
 pub use crate::platform::{DirectCalls, Listen, Platform};
@@ -44,18 +45,36 @@ use crate::process::{KillOnDrop, Process};
 ///
 /// [`Handle::stop`] stops it in order. Dropping the future ends it at once, like `kill -9`.
 pub fn start(config: Config, platform: Platform) -> (Handle, BoxFuture<'static, Result<Exit>>) {
-    let process = Process::new(config);
-    (Handle(process.clone()), Box::pin(run(process, platform)))
+    start_with(config, platform, None)
 }
 
-async fn run(process: Arc<Process>, platform: Platform) -> Result<Exit> {
+/// The same as [`start`]. A server of a cluster gets the extension, and other roles ignore it.
+pub fn start_with(
+    config: Config,
+    platform: Platform,
+    extension: Option<Arc<dyn Extension>>,
+) -> (Handle, BoxFuture<'static, Result<Exit>>) {
+    let process = Process::new(config);
+    (
+        Handle(process.clone()),
+        Box::pin(run(process, platform, extension)),
+    )
+}
+
+async fn run(
+    process: Arc<Process>,
+    platform: Platform,
+    extension: Option<Arc<dyn Extension>>,
+) -> Result<Exit> {
     let _kill = KillOnDrop(process.clone());
     let member = OnceLock::new();
 
     let serving = async {
         match &process.config.peers {
             Peers::Fixed(peers) => fixed::run(&process, &platform, peers).await,
-            Peers::Gossip(settings) => cluster::run(&process, &platform, settings, &member).await,
+            Peers::Gossip(settings) => {
+                cluster::run(&process, &platform, settings, extension, &member).await
+            }
         }
     };
     let end = process

@@ -3,7 +3,6 @@
 pub mod bearer;
 pub mod deferred;
 pub mod in_memory;
-pub mod landing;
 pub mod metrics_route;
 pub mod minio_health;
 pub mod paths;

@@ -9,7 +9,6 @@ use bootstrap::settings::{Resolved, Sources};
 use cli::terminal::Filter;
 use minio::launch::{self, Command, Launch};
 use objects::encryption::MasterKeys;
-use server::Peers;
 
 use super::server::prepare;
 use crate::args::{Cli, LogFormat};
@@ -31,8 +30,8 @@ pub async fn client(words: &[String]) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Translates the arguments of `minio` for `cli`, which is `kvfs server` without any. Returns `None`
-/// if there is nothing to start.
+/// Translates the arguments of `minio` for `cli`, which is `kvfs server` without any.
+/// Returns `None` if there is nothing to start.
 pub fn translate(words: &[String], cli: &mut Cli) -> Result<Option<Start>> {
     let sources = declared::sources(cli.config.as_deref())?;
     // MinIO's defaults must not hide the settings file.
@@ -62,12 +61,10 @@ pub fn translate(words: &[String], cli: &mut Cli) -> Result<Option<Start>> {
 /// Adds what no setting can say.
 fn complete((mut settings, resolved): (Settings, Vec<Resolved>), launch: Launch) -> Read {
     settings.is_minio = true;
+    settings.extension = launch.extension;
     settings.only_logs = launch.is_json;
     let config = &mut settings.config;
     config.warnings.extend(launch.warnings);
-    if let Peers::Gossip(cluster) = &mut config.peers {
-        cluster.extension = Some(launch.extension);
-    }
     if let Some(gateway) = &mut config.gateway {
         gateway
             .root_key

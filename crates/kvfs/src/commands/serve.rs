@@ -41,7 +41,8 @@ pub async fn run(
     watch: impl AsyncFnOnce(&Handle) -> Result<()>,
 ) -> Result<Exit> {
     let platform = Tls::open(&settings.tls)?.platform();
-    let (handle, mut running) = server::start(settings.config.clone(), platform);
+    let (config, extension) = (settings.config.clone(), settings.extension.clone());
+    let (handle, mut running) = server::start_with(config, platform, Some(extension));
 
     let watched = tokio::select! {
         exit = &mut running => return exit,

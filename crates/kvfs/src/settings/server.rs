@@ -1,7 +1,6 @@
 //! The settings of `kvfs server`, also under the names that MinIO gives them.
 
 use std::path::Path;
-use std::sync::Arc;
 
 use api::Disk;
 use api::keys::NewAccessKey;
@@ -137,7 +136,6 @@ fn cluster(reader: &mut RoleReader, root: Option<NewAccessKey>) -> ClusterConfig
         second_addr: Some(reader.text("UI_ADDR"))
             .filter(|it| !it.is_empty())
             .map(|_| parts::listener(reader, "UI_ADDR")),
-        extension: Some(Arc::new(minio::Compatibility::default())),
         has_cluster_tls: reader.switch("CLUSTER_TLS"),
         advertise: reader.optional("ADVERTISE", "host:port", cluster_port),
         join: reader

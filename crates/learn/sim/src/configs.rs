@@ -124,7 +124,6 @@ fn server(options: &Options, entropy: Arc<dyn Entropy>, common: Config) -> Confi
         cluster_addr: ":9002".into(),
         may_move_cluster_port: false,
         second_addr: None,
-        extension: None,
         has_cluster_tls: true,
         advertise: None,
         join: (0..options.servers)

@@ -1,7 +1,7 @@
 //! The two listeners of a server. Both answer from its first moment, and say what it waits for.
 
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use api::endpoints::{LOCAL_STATUS, RECOVER};
 use axum::extract::{Request, State};
@@ -9,17 +9,14 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
-use futures_util::future::BoxFuture;
 use membership::names;
 use parking_lot::Mutex;
 use serde_json::json;
 
-use super::store::Store;
 use crate::disks::Disks;
-use crate::extension::Extension;
 use crate::routing::deferred::DeferredRouter;
 use crate::routing::minio_health;
-use crate::routing::paths::{PathRouter, Respond, forward};
+use crate::routing::paths::{PathRouter, forward};
 
 /// The reason why a server is not ready yet. Clones share it.
 #[derive(Clone, Default)]
@@ -65,8 +62,6 @@ pub struct Routers {
     /// The health checks that need writes.
     pub writable: DeferredRouter,
     pub coordinator: DeferredRouter,
-    /// The store for the extension, as soon as S3 is served.
-    pub store: Arc<OnceLock<Store>>,
 }
 
 impl Routers {
@@ -76,7 +71,6 @@ impl Routers {
             readable: waiting.router(),
             writable: waiting.router(),
             coordinator: waiting.router(),
-            store: Arc::default(),
         }
     }
 
@@ -87,8 +81,7 @@ impl Routers {
         early: Router,
         maintenance: impl FnOnce(Router) -> Router,
         domain: Option<&str>,
-        extension: Option<Arc<dyn Extension>>,
-    ) -> Router {
+    ) -> PathRouter {
         let alive = get(|| async { Json(json!({ "status": "ok" })) });
         let health = Router::new()
             .route("/healthz", alive)
@@ -107,31 +100,7 @@ impl Routers {
             .with("/readyz", health)
             .with(RECOVER.route.path, early.clone())
             .with(LOCAL_STATUS.route.path, early);
-        let next = paths.fold(front, |front, path| front.with(path, checks.clone()));
-        let Some(extension) = extension else {
-            return next.router();
-        };
-        let store = self.store.clone();
-        Extended {
-            extension,
-            store,
-            next,
-        }
-        .into_router()
-    }
-}
-
-/// The paths of the S3 port behind an extension.
-struct Extended {
-    extension: Arc<dyn Extension>,
-    store: Arc<OnceLock<Store>>,
-    next: PathRouter,
-}
-
-impl Respond for Extended {
-    fn respond(&self, request: Request) -> BoxFuture<'_, Response> {
-        self.extension
-            .respond(self.store.get(), request, &self.next)
+        paths.fold(front, |front, path| front.with(path, checks.clone()))
     }
 }
 

@@ -17,6 +17,7 @@ use membership::names;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use super::extension::Added;
 use super::keys::Origin;
 use super::layout::Disk;
 use super::part::Part;
@@ -36,6 +37,7 @@ pub struct Serving {
     pub state: Arc<State>,
 
     pub routers: Routers,
+    pub added: Option<Arc<Added>>,
 }
 
 impl Serving {
@@ -94,12 +96,12 @@ impl Serving {
                 .ok();
         }
 
-        if let Some(extension) = &settings.extension {
-            extension.fill(&store).await?;
+        if let Some(added) = &self.added {
+            added.extension.fill(&store).await?;
+            added.store.get_or_init(|| store.clone());
         }
 
         // With too few disks for writes, reads still work.
-        self.routers.store.get_or_init(|| store.clone());
         gateway.serve();
         let part = Arc::new(Part::new(state.clone()));
         loops.spawn("part", part.clone().follow());
@@ -133,7 +135,7 @@ impl Serving {
             })
             .await;
         }
-        if let Some(extension) = &settings.extension {
+        if let Some(Added { extension, .. }) = self.added.as_deref() {
             self.repeat("applying the settings", || extension.configure(&store))
                 .await;
         }

@@ -16,6 +16,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::extension::{Added, Extended, Extension};
+use super::landing::Landing;
 use super::leader::ToLeader;
 use super::links::Links;
 use super::ports::{self, Routers, UnreadyReason};
@@ -31,7 +33,6 @@ use crate::data_dir::DataDir;
 use crate::platform::Platform;
 use crate::process::{CoordinatorKeys, Exit, Port, Process, coordinator_routes, with_group_routes};
 use crate::routing::deferred::DeferredRouter;
-use crate::routing::landing::Landing;
 use crate::routing::paths::{PathRouter, Respond};
 
 /// Starts all parts, and runs until the server must end. `state` is set for the stop.
@@ -39,9 +40,12 @@ pub async fn run(
     process: &Arc<Process>,
     machine: &Platform,
     settings: &ClusterConfig,
+    extension: Option<Arc<dyn Extension>>,
     state: &OnceLock<Arc<State>>,
 ) -> Result<Exit> {
-    let server = Listening::open(process, machine, settings).await?;
+    let store = OnceLock::new();
+    let added = extension.map(|extension| Arc::new(Added { extension, store }));
+    let server = Listening::open(process, machine, settings, added).await?;
     let state = state.get_or_init(|| server.state.clone());
 
     tokio::select! {
@@ -66,6 +70,7 @@ impl Listening {
         process: &Arc<Process>,
         machine: &Platform,
         settings: &ClusterConfig,
+        added: Option<Arc<Added>>,
     ) -> Result<Self> {
         let config = &process.config;
         let home = DataDir {
@@ -150,10 +155,14 @@ impl Listening {
         report::refresh(&state);
 
         let routers = Routers::new(&state.waiting);
-        sockets.listen(&state, &routers)?;
+        sockets.listen(&state, &routers, added.clone())?;
         Ok(Self {
             state: state.clone(),
-            serving: Serving { state, routers },
+            serving: Serving {
+                state,
+                routers,
+                added,
+            },
             creates_from: checked.creates_from,
         })
     }
@@ -339,7 +348,12 @@ impl Sockets {
         })
     }
 
-    fn listen(self, state: &Arc<State>, routers: &Routers) -> Result<()> {
+    fn listen(
+        self,
+        state: &Arc<State>,
+        routers: &Routers,
+        added: Option<Arc<Added>>,
+    ) -> Result<()> {
         let State {
             process,
             platform,
@@ -349,12 +363,15 @@ impl Sockets {
         let recovery = Arc::new(Recovery::new(state.clone()));
         process.address.set(ports::local(self.public.address()))?;
 
-        let router = routers.public(
+        let next = routers.public(
             admin::early_router(&recovery),
             |checks| check::with_maintenance(state.clone(), checks),
             state.gateway.front.domain.as_deref(),
-            state.settings.extension.clone(),
         );
+        let router = match added {
+            Some(added) => Extended { added, next }.into_router(),
+            None => next.router(),
+        };
         let access = state.metrics_access();
         if let Some(server) = self.second {
             let landing = Landing {

@@ -56,6 +56,7 @@ const DETACH: Needs = Needs::AnyOf(&["iam:DetachUserPolicy", "iam:DetachGroupPol
 const MEMBERS: Needs = Needs::AnyOf(&["iam:AddUserToGroup", "iam:RemoveUserFromGroup"]);
 const CREATE_KEY: Needs = Needs::AnyOf(&["iam:CreateAccessKey"]);
 const UPDATE_KEY: Needs = Needs::AnyOf(&["iam:UpdateAccessKey"]);
+const DELETE_KEY: Needs = Needs::AnyOf(&["iam:DeleteAccessKey"]);
 const LIST_KEYS: Needs = Needs::AnyOf(&["iam:ListAccessKeys"]);
 const PUT_POLICY: Needs = Needs::AnyOf(&["iam:CreatePolicy", "iam:CreatePolicyVersion"]);
 
@@ -82,7 +83,7 @@ routes! {
     GET "list-service-accounts" LIST_KEYS, service_accounts::list;
     GET "list-access-keys-bulk" LIST_KEYS, service_accounts::list_many;
     POST "update-service-account" UPDATE_KEY, service_accounts::update;
-    DELETE "delete-service-account" Needs::AnyOf(&["iam:DeleteAccessKey"]), service_accounts::delete;
+    DELETE "delete-service-account" DELETE_KEY, service_accounts::delete;
 
     PUT "set-bucket-quota" Needs::RootKey, operator::set_quota;
     GET "get-bucket-quota" Needs::RootKey, operator::quota;

@@ -74,8 +74,8 @@ impl FirstStart {
         let present = quota::usage(&store.admin()).await?;
         if !present.is_empty() && store.mark(BEGUN).await?.is_none() {
             store.warn(format!(
-                "the data of MinIO in {root} is not served, because this store already had buckets; \
-                 copy it with `kvfs import --from-dir {root} s3://`"
+                "the data of MinIO in {root} is not served, because this store already had \
+                 buckets; copy it with `kvfs import --from-dir {root} s3://`"
             ));
             return Ok(());
         }

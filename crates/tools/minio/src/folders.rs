@@ -160,7 +160,7 @@ impl Folders {
         {
             if let Err(error) = self.adopt(store, &folder).await {
                 let path = folder.path.display();
-                tracing::warn!(%path, %error, "failed to create the bucket for a directory, will retry");
+                tracing::warn!(%path, %error, "failed to create a directory's bucket, will retry");
             }
         }
     }

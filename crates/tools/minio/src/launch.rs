@@ -291,8 +291,8 @@ impl Variables {
         let inner = entries.filter(|it| !it.file_name().to_string_lossy().starts_with(".."));
         let warning = |it: PathBuf| {
             format!(
-                "the certificates in {} are ignored: the server has only one, and the authorities of \
-             webhooks come from KVFS_WEBHOOK_CA_FILE",
+                "the certificates in {} are ignored: the server has only one, and the authorities \
+                 of webhooks come from KVFS_WEBHOOK_CA_FILE",
                 it.display()
             )
         };

@@ -27,7 +27,8 @@ This is kvfs, with four commands of MinIO's client. It is not made by MinIO.
   mc mb [--ignore-existing] [--with-lock] [--with-versioning] ALIAS/BUCKET...
   mc anonymous set private|download|upload|public ALIAS/BUCKET[/PREFIX]
 
-The alias `local` is the server in this container. For all other commands, use the real mc, or `kvfs`.";
+The alias `local` is the server in this container.
+For all other commands, use the real mc, or `kvfs`.";
 
 /// The flags that take a value.
 const WITH_VALUE: [&str; 5] = ["api", "path", "region", "config-dir", "C"];

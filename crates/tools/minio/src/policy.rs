@@ -85,8 +85,8 @@ fn add_actions(statement: &mut Value) {
     }
 }
 
-/// Adds the resource `BUCKET` beside each `BUCKET/*`, if the statement is about a bucket. MinIO lets
-/// that pattern match the bucket itself, for `Allow` and for `Deny`.
+/// Adds the resource `BUCKET` beside each `BUCKET/*`, if the statement is about a bucket. MinIO
+/// lets that pattern match the bucket itself, for `Allow` and for `Deny`.
 fn add_buckets(statement: &mut Value) {
     let is_on_bucket =
         |it: &&str| it.contains(['*', '?']) || it.contains("Bucket") || it.ends_with("tion");

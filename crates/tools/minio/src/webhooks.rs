@@ -75,7 +75,8 @@ impl Webhook {
         let (subsystem, id) = first.split_once(':').unwrap_or((first, NO_ID));
         if subsystem != SUBSYSTEM {
             return Err(Refusal::unsupported(format!(
-                "This store is kvfs, which has no setting {subsystem:.80}. Only {SUBSYSTEM} can be set."
+                "This store is kvfs, which has no setting {subsystem:.80}. Only {SUBSYSTEM} \
+                 can be set."
             )));
         }
 

@@ -363,7 +363,8 @@ impl Work<'_> {
             without_user.partition(|it| Some(&*it.1.parent) == root);
         for (id, account) in others {
             self.report.leave_behind(format!(
-                "the service account {id}: {} is no user of MinIO, and not the root key of this import",
+                "the service account {id}: {} is no user of MinIO, and not the root key \
+                 of this import",
                 account.parent
             ));
         }

@@ -47,7 +47,8 @@ pub(super) fn set(
 
     let mut allow = |actions: &[&str], resource: &str, condition: Option<&Value>| {
         let mut statement = json!({
-            "Effect": "Allow", "Principal": {"AWS": ["*"]}, "Action": actions, "Resource": [resource],
+            "Effect": "Allow", "Principal": {"AWS": ["*"]},
+            "Action": actions, "Resource": [resource],
         });
         if let Some(condition) = condition {
             statement["Condition"] = condition.clone();

@@ -1,6 +1,7 @@
 //! Reads the bytes of a version. Each part consists of blocks, and each block follows its hash.
 //!
-//! These hashes are skipped. The entity tag covers the same bytes, and the copy is compared with it.
+//! These hashes are skipped. The entity tag covers the same bytes, and the copy is compared
+//! with it.
 
 use std::fs::File;
 use std::ops::Range;

@@ -23,6 +23,8 @@ from minio_setups_checks import (
     logs_json,
 )
 
+# The home directory in the container.
+HOME = "/root"
 ROOT = ("keeper", "orchard-gate-42")
 ROOT_VARIABLES = {"MINIO_ROOT_USER": ROOT[0], "MINIO_ROOT_PASSWORD": ROOT[1]}
 GENERATED = ("ops+s3@example.org", "q8/Zk+3vT1x=@Lm0pW==")
@@ -247,7 +249,7 @@ COMMAND_LINES = [
         "certificates-in-the-home",
         command=SERVER,
         variables=ROOT_VARIABLES | {"MC_HOST_secure": f"https://{ROOT[0]}:{ROOT[1]}@localhost:9000"},
-        files={"/root/.minio/certs/public.crt": CERTIFICATE, "/root/.minio/certs/private.key": PRIVATE_KEY},
+        files={f"{HOME}/.minio/certs/public.crt": CERTIFICATE, f"{HOME}/.minio/certs/private.key": PRIVATE_KEY},
         health=Succeeds("mc ready secure --insecure"),
         key=ROOT,
         creates_bucket=True,

@@ -1,7 +1,9 @@
-//! Lets the caller of [`start`](crate::start) add to a server: paths, and steps of its start.
+//! Lets the caller of [`start_with`](crate::start_with) add paths, and steps of the start.
 //!
 //! An extension is a client inside the process. It calls S3, IAM and the admin API like any other,
 //! so all rights are checked and all requests are audited.
+
+use std::sync::{Arc, OnceLock};
 
 use anyhow::Result;
 use async_trait::async_trait;
@@ -9,8 +11,9 @@ use axum::extract::Request;
 use axum::response::Response;
 use futures_util::future::BoxFuture;
 
-pub use crate::cluster::store::Store;
+pub use super::store::Store;
 pub use crate::routing::in_memory::InMemory;
+use crate::routing::paths::PathRouter;
 pub use crate::routing::paths::Respond;
 
 /// An addition to a server. It must not keep the [`Store`], because that holds the disks, and a
@@ -31,4 +34,24 @@ pub trait Extension: Send + Sync {
 
     /// Runs when writes work, before the server is ready. It is repeated until it succeeds.
     async fn configure(&self, store: &Store) -> Result<()>;
+}
+
+/// The extension of one start.
+pub(super) struct Added {
+    pub extension: Arc<dyn Extension>,
+    /// It is set as soon as S3 is served.
+    pub store: OnceLock<Store>,
+}
+
+/// The paths of the S3 port behind an extension.
+pub(super) struct Extended {
+    pub added: Arc<Added>,
+    pub next: PathRouter,
+}
+
+impl Respond for Extended {
+    fn respond(&self, request: Request) -> BoxFuture<'_, Response> {
+        let Added { extension, store } = &*self.added;
+        extension.respond(store.get(), request, &self.next)
+    }
 }

@@ -64,9 +64,10 @@ fn check(file: &Path) -> Result<()> {
 
     let mut taken = Vec::new();
     let services = project["services"].as_object().into_iter().flatten();
-    for (name, service) in
-        services.filter(|(_, it)| it["image"] == "kvfs" || it["build"].is_object())
-    {
+    let is_ours = |it: &Value| {
+        it["image"] == "kvfs" || it["image"] == "kvfs:minio" || it["build"].is_object()
+    };
+    for (name, service) in services.filter(|(_, it)| is_ours(it)) {
         for directory in directories(service) {
             let mut mounts = service["volumes"].as_array().into_iter().flatten();
             let mount = mounts.find(|it| it["type"] == "volume" && it["target"] == directory);

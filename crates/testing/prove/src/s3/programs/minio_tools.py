@@ -13,6 +13,7 @@ from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
+from botocore.handlers import add_expect_header
 from stores import KVFS, Store, free_address, until
 
 ROOT = ("ops@example.org", "root+secret/1")
@@ -29,6 +30,8 @@ class InPlace:
                 program.symlink_to(KVFS)
         address = address or free_address()
         self.directory, self.store = Path(directory), Store(f"http://{address}", *ROOT)
+        # After an empty body with `Expect`, boto3 and MinIO wait for each other on that connection.
+        self.store.s3.meta.events.unregister("before-call.s3", add_expect_header)
         self.log = Path(f"{self.directory.name}.log")
         settings = dict(MINIO_ROOT_USER=ROOT[0], MINIO_ROOT_PASSWORD=ROOT[1], MINIO_UPDATE="off", MINIO_CALLHOME_ENABLE="off", MINIO_BROWSER="off")
         with self.log.open("w") as log:

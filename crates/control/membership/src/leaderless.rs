@@ -57,7 +57,8 @@ pub fn status(roster: &Roster, has_cluster: bool) -> LocalStatus {
 
 /// Returns the cause and the next step. `newest` is the report of the server with the newest log.
 fn without_leader(roster: &Roster, newest: &Report) -> (String, Option<Step>) {
-    if newest.log.is_none() {
+    // A server that has joined a moment ago has a log without any entry.
+    if newest.log.is_none() || newest.members.is_empty() {
         let advice = "start all servers with their data directories. If those are lost, run";
         let step = Step::run(advice, "kvfs cluster recover");
         return ("no server that answers has the metadata".into(), Some(step));
@@ -118,4 +119,31 @@ fn without_leader(roster: &Roster, newest: &Report) -> (String, Option<Step>) {
         )
     };
     (cause, Some(step))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::LogEnd;
+
+    #[test]
+    fn empty_log_is_no_election() {
+        let report = Report {
+            log: Some(LogEnd {
+                generation: 1,
+                term: 0,
+                index: 0,
+            }),
+            ..Report::default()
+        };
+        let roster = Roster {
+            own: "b".into(),
+            ..Roster::default()
+        };
+        let (cause, next) = without_leader(&roster, &report);
+        assert!(
+            cause.contains("has the metadata") && next.is_some(),
+            "{cause}"
+        );
+    }
 }

@@ -127,7 +127,7 @@ def first_start(directory):
 
 def copied(server):
     """Returns the number of versions in a store that is not ready yet."""
-    code, text = server.kvfs("bucket", "usage", "--output", "json")
+    code, text = server.kvfs("usage", "--output", "json")
     return sum(map(int, re.findall(r'"objects": (\d+)', text))) if code == 0 else 0
 
 

@@ -16,12 +16,13 @@ use anyhow::Result;
 use cli::bench::native::Measured;
 use client::Native;
 use harness::{Cluster, Shape};
+use needs::Need;
 use prove::report::{goal, number, run};
 use prove::section::Section;
 use prove::speed::{SMALL, measure_for, median};
 
 use self::bare_server::BareServer;
-use self::peers::Setup;
+use self::peers::{Setup, limits};
 
 pub use bare_server::serve;
 
@@ -35,7 +36,22 @@ pub fn sections() -> Vec<Section> {
             run(peers::compare(Setup::One))
         }),
         Section::bench("three", "three servers, and other stores", |_| {
-            run(peers::compare(Setup::Three))
+            peers::with_own_network("three", || run(peers::compare(Setup::Three)))
+        })
+        .needs(&[Need::Namespaces]),
+        Section::bench("coded", "three servers with 4+2, and MinIO", |_| {
+            peers::with_own_network("coded", || run(peers::compare(Setup::Coded)))
+        })
+        .needs(&[Need::Namespaces]),
+        Section::bench("slow-disks", "syncs of 8 ms", |_| run(limits::slow_disks())),
+        Section::bench("long-links", "a round trip of 20 ms", |_| {
+            run(limits::long_links())
+        }),
+        Section::bench("beside-uploads", "small gets under load", |_| {
+            run(limits::beside_uploads())
+        }),
+        Section::bench("idle", "the writes of an idle server", |_| {
+            run(limits::idle())
         }),
         Section::bench("tls", "one server with TLS, and other stores", |_| {
             run(peers::compare(Setup::Tls))

@@ -3,13 +3,17 @@
 //! One load generator sends S3 requests to all of them. Each run starts a new store. The stores
 //! take turns, every second round in reverse order, and the median of a store's runs counts.
 //! `BENCH_RUNS` and `BENCH_SECONDS` change the number of rounds and the time for a row.
+//! `BENCH_ONLY_LARGE` leaves out the small objects.
 
 mod connection;
+pub mod limits;
 mod load;
+mod long_link;
 mod rows;
 mod stores;
 
 use std::collections::BTreeMap;
+use std::process::Command;
 
 use anyhow::Result;
 use prove::report::{goal, number};
@@ -21,6 +25,25 @@ use super::{RUNS, median};
 
 /// The medians of a row.
 type Medians = BTreeMap<Program, f64>;
+
+/// Runs a section again in a network namespace, where loopback also has [`stores::OTHER_HOST`].
+pub fn with_own_network(section: &str, inside: impl FnOnce() -> Result<()>) -> Result<()> {
+    const IS_INSIDE: &str = "BENCH_HAS_OWN_NETWORK";
+    if std::env::var_os(IS_INSIDE).is_some() {
+        return inside();
+    }
+    let script = format!(
+        "ip link set lo up && ip address add {}/32 dev lo && exec \"$0\" speed {section}",
+        stores::OTHER_HOST
+    );
+    let status = Command::new("unshare")
+        .args(["--net", "sh", "-c", &script])
+        .arg(std::env::current_exe()?)
+        .env(IS_INSIDE, "1")
+        .status()?;
+    goal("the goals above", status, "all are met", status.success());
+    Ok(())
+}
 
 /// Measures all stores in a set-up, and prints a table and the goals.
 pub async fn compare(setup: Setup) -> Result<()> {
@@ -74,7 +97,11 @@ fn state_goal(row: Row, setup: Setup, medians: &Medians) {
     let (name, unit, goals) = row.about();
     let (own, wanted) = (
         medians[&Program::Kvfs],
-        goals[usize::from(setup == Setup::Three)],
+        goals[match setup {
+            Setup::One | Setup::Tls => 0,
+            Setup::Three => 1,
+            Setup::Coded => 2,
+        }],
     );
     if row == Row::Memory {
         let most = format!("at most {wanted}");
@@ -96,17 +123,15 @@ fn state_goal(row: Row, setup: Setup, medians: &Medians) {
     }
 }
 
-/// Returns the best peer of a row, and the ratio of kvfs to it. Large writes are compared by the
-/// bytes that reach the disks.
+/// Returns the best peer of a row, and the ratio of kvfs to it. Large puts are only compared
+/// with peers that write as many bytes.
 fn ratio_to_best(row: Row, setup: Setup, medians: &Medians) -> Option<(Program, f64)> {
-    let is_large_write = matches!(row, Row::LargePut | Row::Upload);
+    let is_large_write = matches!(row, Row::LargePut | Row::Stream | Row::Upload);
     let value = |program: Program| {
-        let factor = if is_large_write {
-            program.overhead(setup)
-        } else {
-            1.0
-        };
-        Some(medians.get(&program)? * factor)
+        let writes_less = program == Program::Minio && setup == Setup::Three;
+        medians
+            .get(&program)
+            .filter(|_| !(is_large_write && writes_less))
     };
     let own = value(Program::Kvfs)?;
     let ratios = Program::PEERS
@@ -132,6 +157,7 @@ mod tests {
         assert_eq!(ratio(Row::Get, Setup::Three), Some((Minio, 2.0)));
         assert_eq!(ratio(Row::Percentile, Setup::One), Some((Garage, 2.5)));
         assert_eq!(ratio(Row::LargePut, Setup::One), Some((Minio, 2.0)));
+        assert_eq!(ratio(Row::LargePut, Setup::Coded), Some((Minio, 2.0)));
         assert_eq!(ratio(Row::LargePut, Setup::Three), Some((Garage, 2.5)));
         let alone = Medians::from([(Kvfs, 100.0), (Bare, 999.0)]);
         assert_eq!(ratio_to_best(Row::Get, Setup::One, &alone), None);

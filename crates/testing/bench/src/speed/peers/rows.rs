@@ -11,14 +11,17 @@ use super::connection::Payload;
 use super::load::{BUCKET, Load, Measured, Operation};
 use super::stores::{Program, Setup, Store};
 
-const SMALL: u64 = 4 << 10;
-const LARGE: u64 = 64 << 20;
+pub const SMALL: u64 = 4 << 10;
+pub const LARGE: u64 = 64 << 20;
 
 /// Time for a row, unless `BENCH_SECONDS` is set.
 const LENGTH: Duration = Duration::from_secs(2);
 
 /// Time in which a store must be ready.
 const READY_WITHIN: Duration = Duration::from_secs(90);
+
+/// Number of objects that show whether a store is ready.
+const FIRST_PUTS: u64 = 30;
 
 /// A row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,7 +33,10 @@ pub enum Row {
     SingleGet,
     Head,
     Delete,
+    LongerPut,
+    MediumPut,
     LargePut,
+    Stream,
     Upload,
     LargeGet,
     FirstGet,
@@ -39,24 +45,27 @@ pub enum Row {
 }
 
 impl Row {
-    /// Returns its name, its unit, and the goals for one server and for three. These are ratios to
-    /// the best peer, and MiB for the memory.
+    /// Returns its name, its unit, and the goals for one server, for three, and for three with 4+2.
+    /// These are ratios to the best peer, and MiB for the memory.
     #[rustfmt::skip]
-    pub fn about(self) -> (&'static str, &'static str, [f64; 2]) {
+    pub fn about(self) -> (&'static str, &'static str, [f64; 3]) {
         match self {
-            Self::Put =>        ("PUT 4 KiB × 16",                     "/s",    [3.0, 3.0]),
-            Self::SignedPut =>  ("PUT 4 KiB × 16, signed payload",     "/s",    [1.0, 1.0]),
-            Self::Get =>        ("GET 4 KiB × 16",                     "/s",    [3.0, 2.0]),
-            Self::SinglePut =>  ("PUT 4 KiB × 1",                      "/s",    [1.2, 1.2]),
-            Self::SingleGet =>  ("GET 4 KiB × 1",                      "/s",    [2.5, 1.2]),
-            Self::Head =>       ("HEAD × 16",                          "/s",    [1.2, 1.0]),
-            Self::Delete =>     ("DELETE × 16",                        "/s",    [3.0, 2.0]),
-            Self::LargePut =>   ("PUT 64 MiB × 8",                     "MiB/s", [1.0, 1.2]),
-            Self::Upload =>     ("64 MiB in signed parts × 8",         "MiB/s", [1.0, 1.0]),
-            Self::LargeGet =>   ("GET 64 MiB × 8",                     "MiB/s", [1.3, 1.0]),
-            Self::FirstGet =>   ("first GET of 64 MiB × 8",            "MiB/s", [0.9, 0.9]),
-            Self::Percentile => ("99th percentile of PUT 4 KiB × 16",  "ms",    [1.0, 1.0]),
-            Self::Memory =>     ("idle memory of a server",            "MiB",   [40.0, 48.0]),
+            Self::Put =>        ("PUT 4 KiB × 16",                     "/s",    [3.0, 3.0, 3.0]),
+            Self::SignedPut =>  ("PUT 4 KiB × 16, signed payload",     "/s",    [1.0, 1.0, 1.0]),
+            Self::Get =>        ("GET 4 KiB × 16",                     "/s",    [3.0, 2.0, 2.0]),
+            Self::SinglePut =>  ("PUT 4 KiB × 1",                      "/s",    [1.2, 1.2, 1.2]),
+            Self::SingleGet =>  ("GET 4 KiB × 1",                      "/s",    [2.5, 1.2, 1.2]),
+            Self::Head =>       ("HEAD × 16",                          "/s",    [1.2, 1.1, 1.1]),
+            Self::Delete =>     ("DELETE × 16",                        "/s",    [3.0, 2.0, 2.0]),
+            Self::LongerPut =>  ("PUT 65 KiB × 16",                    "/s",    [1.0, 1.0, 1.0]),
+            Self::MediumPut =>  ("PUT 1 MiB × 16",                     "/s",    [1.0, 1.0, 1.0]),
+            Self::LargePut =>   ("PUT 64 MiB × 8",                     "MiB/s", [1.0, 1.2, 1.0]),
+            Self::Stream =>     ("PUT 64 MiB × 1",                     "MiB/s", [1.0, 1.0, 1.0]),
+            Self::Upload =>     ("64 MiB in signed parts × 8",         "MiB/s", [1.0, 1.0, 1.0]),
+            Self::LargeGet =>   ("GET 64 MiB × 8",                     "MiB/s", [1.3, 1.0, 1.2]),
+            Self::FirstGet =>   ("first GET of 64 MiB × 8",            "MiB/s", [0.9, 0.9, 0.9]),
+            Self::Percentile => ("99th percentile of PUT 4 KiB × 16",  "ms",    [1.0, 1.0, 1.0]),
+            Self::Memory =>     ("idle memory of a server",            "MiB",   [40.0, 48.0, 48.0]),
         }
     }
 
@@ -81,7 +90,7 @@ pub async fn measure(program: Program, setup: Setup) -> Result<BTreeMap<Row, f64
     let mut run = Run {
         store: &store,
         program,
-        next: 0,
+        next: FIRST_PUTS,
         values: BTreeMap::new(),
     };
     let measured = run.all(setup).await;
@@ -92,14 +101,54 @@ pub async fn measure(program: Program, setup: Setup) -> Result<BTreeMap<Row, f64
     Ok(values)
 }
 
+/// Creates the bucket, and waits until a put at each port reaches all its disks.
+pub async fn until_ready(store: &Store, is_bare: bool) -> Result<()> {
+    let (endpoint, begun) = (&store.endpoint, Instant::now());
+    let puts = Load {
+        operation: Operation::Put,
+        size: SMALL,
+        connections: endpoint.addresses.len(),
+        objects: 0..FIRST_PUTS,
+        count: (FIRST_PUTS, FIRST_PUTS),
+        length: LENGTH,
+        is_bare,
+    };
+    let mut has_bucket = false;
+    loop {
+        let attempt = async {
+            if !has_bucket {
+                let mut connection = endpoint.connect(0).await?;
+                connection
+                    .send(Method::PUT, (BUCKET, &[]), Payload::default())
+                    .await?;
+                has_bucket = true;
+            }
+            puts.clone().run(endpoint).await?;
+            store.check_drives(&format!("{BUCKET}/{SMALL}/objects"), FIRST_PUTS)
+        };
+        match attempt.await {
+            // waits: for another program to start
+            Err(_) if begun.elapsed() < READY_WITHIN => tokio::time::sleep(LENGTH / 10).await,
+            result => return result,
+        }
+    }
+}
+
 impl Run<'_> {
     async fn all(&mut self, setup: Setup) -> Result<()> {
-        use Operation::{Delete, Get, Head, Put, SignedPut, Upload};
-        self.until_ready().await?;
+        until_ready(self.store, self.program == Program::Bare).await?;
         // waits: until the work of the start is over, which no store tells
         tokio::time::sleep(LENGTH).await;
-        self.values.insert(Row::Memory, self.store.memory_mib()?);
+        // Small objects are copies with 4+2 too.
+        if setup != Setup::Coded && std::env::var_os("BENCH_ONLY_LARGE").is_none() {
+            self.values.insert(Row::Memory, self.store.memory_mib()?);
+            self.small(setup).await?;
+        }
+        self.large().await
+    }
 
+    async fn small(&mut self, setup: Setup) -> Result<()> {
+        use Operation::{Delete, Get, Head, Put, SignedPut};
         let (small, measured) = self.write(Row::Put, self.load(Put, SMALL, 16)).await?;
         self.values.insert(Row::Percentile, measured.p99_ms);
         self.row(Row::Get, self.load(Get, SMALL, 16), &small)
@@ -116,8 +165,16 @@ impl Run<'_> {
             let mut deletes = self.load(Delete, SMALL, 16);
             deletes.count = (1, self.next - small.start);
             self.row(Row::Delete, deletes, &small).await?;
+            self.write(Row::LongerPut, self.load(Put, 65 << 10, 16))
+                .await?;
+            self.write(Row::MediumPut, self.load(Put, 1 << 20, 16))
+                .await?;
         }
+        Ok(())
+    }
 
+    async fn large(&mut self) -> Result<()> {
+        use Operation::{Get, Put, Upload};
         let mut puts = self.load(Put, LARGE, 8);
         puts.count = (8, 16);
         let (large, measured) = self.write(Row::LargePut, puts).await?;
@@ -126,35 +183,10 @@ impl Run<'_> {
         self.row(Row::FirstGet, once, &large).await?;
         self.row(Row::LargeGet, self.load(Get, LARGE, 8), &large)
             .await?;
+        self.write(Row::Stream, self.load(Put, LARGE, 1)).await?;
         let mut uploads = self.load(Upload, LARGE, 8);
         uploads.count = (8, 8);
         self.write(Row::Upload, uploads).await.map(drop)
-    }
-
-    /// Creates the bucket, and waits until each port stores objects.
-    async fn until_ready(&mut self) -> Result<()> {
-        let (endpoint, begun) = (&self.store.endpoint, Instant::now());
-        let mut puts = self.load(Operation::Put, SMALL, endpoint.addresses.len());
-        puts.count = (30, 30);
-        self.next = 30;
-        let mut has_bucket = false;
-        loop {
-            let attempt = async {
-                if !has_bucket {
-                    let mut connection = endpoint.connect(0).await?;
-                    connection
-                        .send(Method::PUT, (BUCKET, &[]), Payload::default())
-                        .await?;
-                    has_bucket = true;
-                }
-                puts.clone().run(endpoint).await
-            };
-            match attempt.await {
-                // waits: for another program to start
-                Err(_) if begun.elapsed() < READY_WITHIN => tokio::time::sleep(LENGTH / 10).await,
-                result => return result.map(drop),
-            }
-        }
     }
 
     fn load(&self, operation: Operation, size: u64, connections: usize) -> Load {
@@ -183,12 +215,14 @@ impl Run<'_> {
         let (name, unit, _) = row.about();
         load.objects = objects.clone();
         let factor = if load.size == LARGE { LARGE >> 20 } else { 1 };
-        let before = self.store.processor_ms()?;
+        let (before, written) = (self.store.processor_ms()?, self.store.written_bytes()?);
         let measured = load.run(&self.store.endpoint).await.context(name)?;
         let each_ms = (self.store.processor_ms()? - before) / measured.count as f64;
+        let each_kb = (self.store.written_bytes()? - written) / measured.count as f64 / 1e3;
         let value = measured.per_second * factor as f64;
         println!(
-            "     {:<12} {name:<32} {value:>7.0} {unit:<5} {each_ms:>8.3} ms of processor each",
+            "     {:<12} {name:<32} {value:>7.0} {unit:<5} {each_ms:>8.3} ms of processor and \
+             {each_kb:.0} KB written each",
             self.program.name()
         );
         self.values.insert(row, value);

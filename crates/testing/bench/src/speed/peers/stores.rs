@@ -1,6 +1,7 @@
 //! Starts the stores: on loopback, with an empty environment, without update checks or telemetry.
 //!
-//! None logs its requests. kvfs and Garage would do so by default.
+//! kvfs has its defaults, with mTLS between its servers and a log of its requests. The others have
+//! neither.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -23,14 +24,30 @@ use super::connection::Endpoint;
 const KEY_ID: &str = "GK00112233445566778899aabb";
 const SECRET: &str = "00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff";
 
+/// A further address of loopback. MinIO refuses several servers in 127.0.0.0/8.
+pub const OTHER_HOST: &str = "10.99.0.1";
+
+/// The servers and disks of kvfs.
+#[derive(Clone, Copy, Default)]
+pub struct Shape {
+    /// With 0, there is one that joins no cluster.
+    pub servers: usize,
+    /// The disks of each. With 0, its data directory has the objects.
+    pub disks: usize,
+    pub has_slow_disks: bool,
+    /// Puts a proxy with this delay between the servers.
+    pub round_trip: Option<Duration>,
+}
+
 /// The servers and disks of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Setup {
     /// One server with one disk.
     One,
-    /// Three servers with a disk each. MinIO refuses several servers on loopback, so it is one
-    /// process with four disks.
+    /// Three servers with three copies. MinIO has no copies, and is set up as in [`Self::Coded`].
     Three,
+    /// Three servers with two disks each, and erasure coding 4+2.
+    Coded,
     /// One server with one disk, and TLS for its clients.
     Tls,
 }
@@ -50,6 +67,8 @@ pub enum Program {
 pub struct Store {
     pub endpoint: Endpoint,
     processes: Vec<Child>,
+    /// The drives of several MinIO servers.
+    drives: Vec<PathBuf>,
     setup: Setup,
     home: TempDir,
 }
@@ -72,52 +91,69 @@ impl Program {
     pub fn missing(self, setup: Setup) -> Option<String> {
         match self {
             Self::Garage | Self::Bare if setup == Setup::Tls => Some("has no TLS".into()),
+            Self::Seaweed | Self::Garage | Self::Bare if setup == Setup::Coded => {
+                Some("puts have no erasure coding".into())
+            }
             Self::Kvfs | Self::Bare => None,
             Self::Minio => Need::Program("minio").missing(),
             Self::Seaweed => Need::Program("weed").missing(),
             Self::Garage => Need::Program("garage").missing(),
         }
     }
-
-    /// Returns how many bytes it writes to disks for each byte of a large object.
-    pub fn overhead(self, setup: Setup) -> f64 {
-        match (setup, self) {
-            (Setup::Three, Self::Minio) => 2.0,
-            (Setup::Three, _) => 3.0,
-            _ => 1.0,
-        }
-    }
 }
 
 impl Setup {
     pub fn servers(self) -> usize {
-        if self == Self::Three { 3 } else { 1 }
+        if matches!(self, Self::Three | Self::Coded) {
+            3
+        } else {
+            1
+        }
     }
 }
 
 impl Store {
-    /// Starts the processes. They may not be ready yet.
-    pub async fn start(program: Program, setup: Setup) -> Result<Self> {
+    fn new(setup: Setup) -> Result<Self> {
         let key = AccessKey {
             id: KEY_ID.into(),
             secret: SECRET.into(),
             region: "us-east-1".into(),
         };
-        let mut store = Self {
+        Ok(Self {
             endpoint: Endpoint {
                 addresses: Vec::new(),
                 key,
                 connector: Arc::new(TcpConnector),
             },
             processes: Vec::new(),
+            drives: Vec::new(),
             setup,
             home: tempfile::tempdir()?,
-        };
+        })
+    }
+
+    /// Starts kvfs in this shape.
+    pub async fn of_shape(shape: Shape) -> Result<Self> {
+        let mut store = Self::new(Setup::One)?;
+        store.kvfs(shape).await?;
+        Ok(store)
+    }
+
+    /// Starts the processes. They may not be ready yet.
+    pub async fn start(program: Program, setup: Setup) -> Result<Self> {
+        let mut store = Self::new(setup)?;
         if setup == Setup::Tls {
             store.make_certificate().await?;
         }
         match program {
-            Program::Kvfs => store.kvfs()?,
+            Program::Kvfs => {
+                let shape = Shape {
+                    servers: setup.servers(),
+                    disks: if setup == Setup::Coded { 2 } else { 0 },
+                    ..Shape::default()
+                };
+                store.kvfs(shape).await?;
+            }
             Program::Minio => store.minio()?,
             Program::Seaweed => store.seaweed()?,
             Program::Garage => store.garage().await?,
@@ -156,6 +192,24 @@ impl Store {
             let ticks = text.rsplit_once(')')?.1.split_whitespace().skip(11).take(2);
             ticks.map(|it| Some(it.parse::<f64>().ok()? * 10.0)).sum()
         })
+    }
+
+    /// Returns the bytes that all processes have sent to the disk so far.
+    pub fn written_bytes(&self) -> Result<f64> {
+        self.sum("io", |text| {
+            let line = text.lines().find_map(|it| it.strip_prefix("write_bytes: "));
+            line?.parse().ok()
+        })
+    }
+
+    /// Fails unless each drive of MinIO has this many objects below a path. Its servers accept puts
+    /// before they have reached all drives.
+    pub fn check_drives(&self, path: &str, objects: u64) -> Result<()> {
+        for drive in &self.drives {
+            let found = std::fs::read_dir(drive.join(&path[1..]))?.count() as u64;
+            ensure!(found == objects, "{drive:?} has only {found} objects");
+        }
+        Ok(())
     }
 
     /// Returns the last lines that the processes have written.
@@ -251,32 +305,58 @@ impl Store {
         }
     }
 
-    fn kvfs(&mut self) -> Result<()> {
-        let address = |_| Ok(format!("127.0.0.1:{}", free_port()?));
-        let cluster: Vec<_> = (0..self.setup.servers())
-            .map(address)
-            .collect::<Result<_>>()?;
-        let mut variables = vec![
-            ("KVFS_ROOT_USER", KEY_ID),
-            ("KVFS_ROOT_PASSWORD", SECRET),
-            ("KVFS_LOG", "warn"),
-        ];
-        let all = cluster.join(",");
-        if self.setup == Setup::Three {
+    /// Builds a library for `LD_PRELOAD`, and returns its path.
+    async fn library(&self, source: &str) -> Result<String> {
+        std::fs::write(self.path("preload.c"), source)?;
+        self.call("cc", "-shared -fPIC -o preload.so preload.c")
+            .await?;
+        Ok(self.path("preload.so").display().to_string())
+    }
+
+    async fn kvfs(&mut self, shape: Shape) -> Result<()> {
+        let (mut own, mut reached) = (Vec::new(), Vec::new());
+        for _ in 0..shape.servers.max(1) {
+            let address = format!("127.0.0.1:{}", free_port()?);
+            reached.push(match shape.round_trip {
+                Some(round_trip) => super::long_link::to(address.clone(), round_trip).await?,
+                None => address.clone(),
+            });
+            own.push(address);
+        }
+
+        let mut variables = vec![("KVFS_ROOT_USER", KEY_ID), ("KVFS_ROOT_PASSWORD", SECRET)];
+        let all = reached[..reached.len().min(3)].join(",");
+        if shape.servers > 1 {
             variables.extend([
                 ("KVFS_JOIN", all.as_str()),
                 ("KVFS_CLUSTER_SECRET", CLUSTER_SECRET),
-                ("KVFS_CLUSTER_TLS", "false"),
             ]);
         }
+        variables.extend((shape.disks > 0).then_some(("KVFS_ALLOW_SHARED_DISK", "true")));
+        variables.extend((self.setup == Setup::Coded).then_some(("KVFS_REDUNDANCY", "4+2")));
+        let library;
+        if shape.has_slow_disks {
+            library = self.library(include_str!("slow_sync.c")).await?;
+            variables.push(("LD_PRELOAD", &library));
+        }
+
         let program = std::path::absolute(binary()?)?.display().to_string();
-        for (nth, own) in cluster.iter().enumerate() {
+        for (nth, (own, reached)) in own.iter().zip(&reached).enumerate() {
             let (port, tls) = (self.s3_port()?, self.with_tls("--tls-dir tls"));
-            let arguments = format!(
+            let mut arguments = format!(
                 "server --name s{nth} --data-dir s{nth} --addr 127.0.0.1:{port} \
-                 --cluster-addr {own} {tls}"
+                 --cluster-addr {own} --advertise {reached} {tls}"
             );
+            for disk in nth * shape.disks..(nth + 1) * shape.disks {
+                std::fs::create_dir(self.path(&format!("disk{disk}")))?;
+                arguments += &format!(" disk{disk}");
+            }
             self.spawn(&program, &arguments, &variables)?;
+        }
+        // Before that, puts would fall back to copies, or use only some of the servers.
+        for nth in 0..own.len() {
+            let arguments = format!("--client s{nth}/client.toml ready --wait 50s");
+            self.call(&program, &arguments).await?;
         }
         Ok(())
     }
@@ -291,14 +371,28 @@ impl Store {
             // Allows its disks on one file system.
             ("MINIO_CI_CD", "1"),
         ];
-        let disks = if self.setup == Setup::Three {
-            "d0 d1 d2 d3"
-        } else {
-            "d0"
-        };
-        let (port, tls) = (self.s3_port()?, self.with_tls("--certs-dir tls"));
-        let arguments = format!("server --quiet --address 127.0.0.1:{port} {tls} {disks}");
-        self.spawn("minio", &arguments, &variables)
+        if self.setup.servers() == 1 {
+            let (port, tls) = (self.s3_port()?, self.with_tls("--certs-dir tls"));
+            let arguments = format!("server --quiet --address 127.0.0.1:{port} {tls} d0");
+            return self.spawn("minio", &arguments, &variables);
+        }
+
+        let mut urls = String::new();
+        for _ in 0..self.setup.servers() {
+            let address = format!("{OTHER_HOST}:{}", free_port()?);
+            for _ in 0..2 {
+                let drive = self.path(&format!("d{}", self.drives.len()));
+                urls += &format!(" http://{address}{}", drive.display());
+                self.drives.push(drive);
+            }
+            self.endpoint.addresses.push(address);
+        }
+        let variables = [&variables[..], &[("MINIO_STORAGE_CLASS_STANDARD", "EC:2")]].concat();
+        for address in self.endpoint.addresses.clone() {
+            let arguments = format!("server --quiet --address {address} {urls}");
+            self.spawn("minio", &arguments, &variables)?;
+        }
+        Ok(())
     }
 
     fn seaweed(&mut self) -> Result<()> {
@@ -357,10 +451,7 @@ impl Store {
     }
 
     async fn garage(&mut self) -> Result<()> {
-        std::fs::write(self.path("nodelay.c"), include_str!("nodelay.c"))?;
-        self.call("cc", "-shared -fPIC -o nodelay.so nodelay.c")
-            .await?;
-        let library = self.path("nodelay.so").display().to_string();
+        let library = self.library(include_str!("nodelay.c")).await?;
 
         let (servers, home) = (self.setup.servers(), self.home.path().display().to_string());
         for nth in 0..servers {

@@ -2,8 +2,9 @@
 
 use anyhow::{Context, Result};
 
-/// Number of threads for blocking functions. Each may hold a chunk, so this limits memory.
-const BLOCKING_THREADS: usize = 64;
+/// Each disk limits its own jobs, and a thread starts only when one needs it. This is enough for
+/// 250 slow disks, so that they never make the log or the tables wait for a thread.
+const BLOCKING_THREADS: usize = 4096;
 
 /// Runs `work` in a new runtime, and then ends all tasks that it has left.
 pub fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {

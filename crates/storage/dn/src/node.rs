@@ -39,8 +39,8 @@ use crate::error::OpenError;
 use crate::segments::SegmentSizes;
 use crate::store::{Callback, FilesStore};
 
-/// The most disk jobs of one node at the same time. In `kvfs up`, all nodes and the coordinator
-/// share 64 threads for their disks: a disk that hangs must not take them all.
+/// The most disk jobs of one node at the same time. Each has a thread, also while the disk
+/// hangs.
 const MAX_JOBS: usize = 16;
 
 /// The most of these jobs for background requests.

@@ -10,9 +10,8 @@
 //! | only one process uses a directory | `flock` on the directory, which the system releases when
 //! the process ends |
 //!
-//! Segments and the log write with `O_DIRECT`, because each of their short writes is synced at
-//! once. Long chunks go through the page cache. That takes more processor time, but their first
-//! reader then does not wait for the disk.
+//! Segments, long chunks and the log write with `O_DIRECT`, because each of their writes is synced
+//! at once. So the first reader of a chunk waits for the disk.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;

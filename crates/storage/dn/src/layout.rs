@@ -370,7 +370,11 @@ impl Layout {
     }
 
     fn write_temporary(&self, path: &Path, bytes: &[u8]) -> Result<(), DiskError> {
-        let file = self.disk.create(path).map_err(DiskError::Io)?;
+        let mut file = self.disk.create(path).map_err(DiskError::Io)?;
+        // The sync follows at once, so the page cache would only add a copy into fresh pages.
+        if bytes.len() >= api::pages::POOLED_FROM {
+            file = self.disk.open_for_blocks(path).map_err(DiskError::Io)?;
+        }
         file.write_at(bytes, 0).map_err(DiskError::Io)?;
         file.sync_data().map_err(DiskError::Sync)
     }

@@ -15,8 +15,9 @@
 //! | `avx512` | the same look-ups | 64 | AVX-512F, AVX-512BW |
 //! | `avx2-gfni` | a matrix of bits (`vgf2p8affineqb`) | 32 | AVX2, GFNI |
 //! | `avx512-gfni` | the same | 64 | AVX-512F, GFNI |
+//! | `neon` | two look-ups of 16 bytes (`tbl`) | 16 | NEON |
 //!
-//! The four vector kernels share the loop in `vector`.
+//! The vector kernels share the loop in `vector`.
 //!
 //! Computing several rows at once saves loads, which limit the speed. With one row at a time, each
 //! source byte would be loaded once for each row. With four rows, one load is enough for four
@@ -33,8 +34,8 @@
 //! 50 % faster with vectors of 64 bytes. Shards that are shorter than a vector are processed by
 //! `scalar`.
 //!
-//! There are no kernels for SSSE3 (all server CPUs since 2013 have AVX2), NEON and SVE (on Arm, the
-//! compiler vectorizes `scalar`). Stores do not bypass the cache, because the shards are usually
+//! There are no kernels for SSSE3 (all server CPUs since 2013 have AVX2) and SVE.
+//! Stores do not bypass the cache, because the shards are usually
 //! sent right after encoding. Sources: ISA-L, <https://github.com/intel/isa-l>, `erasure_code/`,
 //! for computing several rows at once; klauspost/reedsolomon for GFNI with bit matrices.
 
@@ -46,12 +47,14 @@ mod avx512;
 mod gfni256;
 #[cfg(target_arch = "x86_64")]
 mod gfni512;
+#[cfg(target_arch = "aarch64")]
+mod neon;
 #[cfg(target_arch = "x86_64")]
 mod prefetch;
 mod scalar;
-#[cfg(target_arch = "x86_64")]
+#[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
 mod tables;
-#[cfg(target_arch = "x86_64")]
+#[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
 mod vector;
 
 use std::fmt;
@@ -138,7 +141,7 @@ impl Kernel {
         AVAILABLE.get_or_init(detect)
     }
 
-    /// Returns `scalar`, `avx2`, `avx512`, `avx2-gfni` or `avx512-gfni`.
+    /// Returns `scalar`, `avx2`, `avx512`, `avx2-gfni`, `avx512-gfni` or `neon`.
     pub fn name(self) -> &'static str {
         self.0.name
     }
@@ -227,8 +230,16 @@ fn detect() -> Vec<Kernel> {
     found
 }
 
+#[cfg(target_arch = "aarch64")]
+fn detect() -> Vec<Kernel> {
+    let has_neon = std::arch::is_aarch64_feature_detected!("neon");
+    let mut found = vec![Kernel::scalar()];
+    found.extend(has_neon.then_some(Kernel(&neon::ENTRY)));
+    found
+}
+
 /// Other CPUs use only the `scalar` kernel.
-#[cfg(not(target_arch = "x86_64"))]
+#[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
 fn detect() -> Vec<Kernel> {
     vec![Kernel::scalar()]
 }

@@ -27,6 +27,7 @@ use crate::gf;
 pub(super) static NIBBLES: [[u8; 32]; 256] = nibbles();
 
 /// For each c: the matrix that multiplies by c, in the format of `gf2p8affineqb`.
+#[cfg_attr(not(target_arch = "x86_64"), allow(dead_code))]
 pub(super) static MATRICES: [u64; 256] = matrices();
 
 const fn nibbles() -> [[u8; 32]; 256] {

@@ -8,7 +8,7 @@
     reason = "vector loads and stores through pointers, and instructions that the CPU must support"
 )]
 
-use super::{Group, prefetch, scalar};
+use super::{Group, scalar};
 
 /// A register of bytes, with the instructions of one kernel. It is loaded and stored as plain
 /// memory. All functions need a CPU that supports these instructions.
@@ -21,7 +21,8 @@ pub(super) unsafe trait Vector: Copy {
     const WIDTH: usize = size_of::<Self>();
     /// Size of the table of one coefficient in a [`Group`].
     const TABLE_BYTES: usize;
-    /// Whether the kernel is faster with [`prefetch`].
+    /// Whether the kernel is faster with `prefetch`, which only exists for x86-64.
+    #[cfg_attr(not(target_arch = "x86_64"), expect(dead_code))]
     const PREFETCHES: bool;
 
     /// Bytes of a source, in the form that all rows share.
@@ -122,9 +123,10 @@ unsafe fn columns<V: Vector, const R: usize, const N: usize>(
     let zero: V = unsafe { std::mem::zeroed() };
     let mut sums = [[zero; N]; R];
     for (j, source) in sources.iter().enumerate() {
+        #[cfg(target_arch = "x86_64")]
         if V::PREFETCHES {
             // SAFETY: every x86-64 CPU has SSE.
-            unsafe { prefetch::ahead(source, from + at, N * V::WIDTH) };
+            unsafe { super::prefetch::ahead(source, from + at, N * V::WIDTH) };
         }
 
         // SAFETY: the CPU supports the instructions.

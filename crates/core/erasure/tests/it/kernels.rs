@@ -162,6 +162,13 @@ fn scalar_is_the_first_available_kernel() {
         .collect();
     assert_eq!(names[0], Kernel::scalar().name());
     assert_eq!(names.last(), Some(&Kernel::best().name()));
-    let known = ["scalar", "avx2", "avx512", "avx2-gfni", "avx512-gfni"];
+    let known = [
+        "scalar",
+        "avx2",
+        "avx512",
+        "avx2-gfni",
+        "avx512-gfni",
+        "neon",
+    ];
     assert!(names.iter().all(|name| known.contains(name)), "{names:?}");
 }

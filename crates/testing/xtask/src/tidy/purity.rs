@@ -3,13 +3,14 @@
 use super::Finding;
 use super::tree::Tree;
 
-const PURE: &[&str] = &["domain", "erasure", "meta", "plan"];
+const PURE: &[&str] = &["domain", "erasure", "lanes", "meta", "plan"];
 
 /// Libraries that pure crates may use.
 const LIBRARIES: &[&str] = &[
     "serde",
     "serde_json",
     "postcard",
+    "md-5",
     "sha2",
     "aws-lc-rs",
     "hmac",

@@ -7,6 +7,7 @@
 //! This crate does not use URLs, buckets or leases.
 
 mod budget;
+pub mod compute;
 mod fetch;
 mod hedges;
 mod nodes;

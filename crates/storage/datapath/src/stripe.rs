@@ -2,17 +2,19 @@
 //!
 //! One buffer contains the whole stripe, with the data shards first. So the received bytes are not
 //! copied. Zeros fill the last data shard, and parity follows. Hashing and encoding take some
-//! milliseconds. They run in short steps with a yield in between, so that other requests on the
-//! same thread are not delayed.
+//! milliseconds, so callers run them with [`compute`](crate::compute).
 
 use std::sync::Arc;
 
 use api::pages::Gathered;
 use bytes::Bytes;
+use domain::record::ChunkRef;
 use domain::stripe::StripeRef;
 use domain::{ChunkId, Crc32c, Scheme, StripeId};
 use erasure::{Codec, Rebuild};
 use parking_lot::Mutex;
+
+use crate::compute::describe_each;
 
 /// Number of bytes of each shard that are encoded at once. K + M such pieces fit into a
 /// second-level cache.
@@ -65,7 +67,7 @@ pub(crate) struct Shard {
 
 /// Creates a stripe from `payload`, which has 1 to K × `shard_bytes` bytes. Its buffer should have
 /// room for K + M shards.
-pub(crate) async fn cut(
+pub(crate) fn cut(
     codec: &Codec,
     scheme: Scheme,
     mut payload: Gathered,
@@ -84,20 +86,15 @@ pub(crate) async fn cut(
             .map(|shard| &mut shard[within.clone()])
             .collect();
         codec.encode(&data, &mut parity)?;
-        tokio::task::yield_now().await;
     }
 
     let whole = payload.finish();
-    let mut shards = Vec::with_capacity(scheme.shards());
-    for from in (0..whole.len()).step_by(shard) {
-        let bytes = whole.slice(from..from + shard);
-        shards.push(Shard {
-            id: ChunkId::of(&bytes),
-            crc: Crc32c::of(&bytes),
-            bytes,
-        });
-        tokio::task::yield_now().await;
-    }
+    let starts = (0..whole.len()).step_by(shard);
+    let shards: Vec<_> = starts.map(|from| whole.slice(from..from + shard)).collect();
+    let described = describe_each(&shards).into_iter().zip(shards);
+    let shards: Vec<_> = described
+        .map(|(ChunkRef { id, crc, .. }, bytes)| Shard { id, crc, bytes })
+        .collect();
 
     let id = StripeId::of(scheme, shards.iter().map(|shard| &shard.id));
     Ok(Stripe {
@@ -113,10 +110,7 @@ pub(crate) async fn cut(
 }
 
 /// Computes the shards that `rebuild` was prepared for. All sources have the same length.
-pub(crate) async fn rebuild(
-    rebuild: &Rebuild,
-    sources: &[Bytes],
-) -> Result<Vec<Bytes>, erasure::Error> {
+pub(crate) fn rebuild(rebuild: &Rebuild, sources: &[Bytes]) -> Result<Vec<Bytes>, erasure::Error> {
     let length = sources.first().map_or(0, Bytes::len);
     let zeroed = |_| {
         let mut shard = Gathered::new(length);
@@ -132,7 +126,6 @@ pub(crate) async fn rebuild(
             .map(|shard| &mut shard.as_mut()[within.clone()])
             .collect();
         rebuild.run(&sources, &mut outputs)?;
-        tokio::task::yield_now().await;
     }
 
     Ok(made.into_iter().map(Gathered::finish).collect())
@@ -143,8 +136,8 @@ mod tests {
     use super::*;
 
     /// The parity test vector of the format: 4+2 with shards of 16 bytes, repeated to 64 bytes.
-    #[tokio::test]
-    async fn a_stripe_has_the_parity_of_the_format() {
+    #[test]
+    fn a_stripe_has_the_parity_of_the_format() {
         let scheme: Scheme = "4+2".parse().unwrap();
         let codec = Codecs::default().get(scheme).unwrap();
         let byte = |i: usize, j: usize| ((131 * i + 17 * j + 1) % 256) as u8;
@@ -152,7 +145,7 @@ mod tests {
             .flat_map(|i| (0..64).map(move |j| byte(i, j % 16)))
             .collect();
         let gathered = |data: &[u8]| Gathered::Heap(data.into());
-        let stripe = cut(&codec, scheme, gathered(&data), 64).await.unwrap();
+        let stripe = cut(&codec, scheme, gathered(&data), 64).unwrap();
         let hex = |bytes: &[u8]| domain::id::hex(&bytes[..16]);
         assert_eq!(
             hex(&stripe.shards[4].bytes),
@@ -164,9 +157,7 @@ mod tests {
         );
         assert_eq!((stripe.stripe.length, stripe.shards.len()), (256, 6));
 
-        let short = cut(&codec, scheme, gathered(&data[..200]), 64)
-            .await
-            .unwrap();
+        let short = cut(&codec, scheme, gathered(&data[..200]), 64).unwrap();
         assert_eq!(
             (short.stripe.length, &short.shards[3].bytes[8..]),
             (200, &[0u8; 56][..]),

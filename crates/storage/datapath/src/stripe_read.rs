@@ -342,7 +342,8 @@ impl<'a> Reading<'a> {
             .iter()
             .filter_map(|index| self.have.get(&index).cloned())
             .collect();
-        let made = stripe::rebuild(&rebuild, &sources)
+        let bytes = sources.iter().map(Bytes::len).sum();
+        let made = crate::compute::run(bytes, move || stripe::rebuild(&rebuild, &sources))
             .await
             .map_err(|error| error.to_string())?;
         for (index, bytes) in missing

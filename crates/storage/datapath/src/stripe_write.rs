@@ -70,9 +70,9 @@ impl Nodes {
                 reason: error.to_string(),
             };
             let codec = self.codecs.get(scheme).map_err(encode)?;
-            stripe::cut(&codec, scheme, payload, shard_bytes)
-                .await
-                .map_err(encode)
+            let bytes = payload.len();
+            let cut = move || stripe::cut(&codec, scheme, payload, shard_bytes);
+            crate::compute::run(bytes, cut).await.map_err(encode)
         })
     }
 

@@ -3,12 +3,11 @@
 //! The stripe is computed in both cases. So the entity tag does not depend on which nodes were up.
 //! The shards of a failed attempt have no record. An audit deletes them.
 
-use datapath::{LateAck, Nodes, StripeWrite, WriteError, WriteRequest};
+use datapath::{LateAck, Nodes, StripeWrite, WriteError, WriteRequest, compute};
+use domain::Scheme;
 use domain::change::{WrittenChunk, WrittenStripe};
 use domain::chunking::MAX_CHUNK_BYTES;
-use domain::record::ChunkRef;
 use domain::stripe::StripeRef;
-use domain::{ChunkId, Crc32c, Scheme};
 use tokio::sync::mpsc;
 
 /// A piece of a body that is durable.
@@ -63,13 +62,8 @@ impl Fallback {
         let mut chunks = Vec::new();
         while !payload.is_empty() {
             let bytes = payload.split_to(payload.len().min(MAX_CHUNK_BYTES as usize));
-            let chunk = ChunkRef {
-                id: ChunkId::of(&bytes),
-                length: bytes.len() as u32,
-                crc: Crc32c::of(&bytes),
-            };
             let request = WriteRequest {
-                chunk,
+                chunk: compute::describe(bytes.clone()).await,
                 class,
                 bytes,
                 copies: scheme.small_copies(),

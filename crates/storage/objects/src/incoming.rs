@@ -1,15 +1,11 @@
-//! Receives a body: splits it into chunks, hashes it, and checks the speed of the client.
+//! Receives a body: splits it into chunks, and checks the speed of the client.
 
 use std::time::Duration;
 
 use api::pace::{self, Pace};
 use api::pages::Gathered;
 use bytes::{Bytes, BytesMut};
-use domain::ChunkId;
 use domain::cdc::{Cutter, Profile};
-use domain::id::CrcStream;
-use domain::record::ChunkRef;
-use domain::sha256::Sha256;
 use futures_util::{Stream, StreamExt};
 use tokio::time::{Instant, timeout};
 
@@ -46,7 +42,7 @@ impl<'a> Incoming<'a> {
     pub async fn next_chunk(
         &mut self,
         room: &mut UploadRoom,
-    ) -> Result<Option<(ChunkRef, Bytes)>, ObjectError> {
+    ) -> Result<Option<Bytes>, ObjectError> {
         let bytes = room.bytes;
         let mut gathered = Arriving::new(bytes, self.cutter.is_some());
         while gathered.missing() > 0 {
@@ -143,29 +139,24 @@ impl<'a> Incoming<'a> {
     }
 }
 
-/// A chunk that is being received and hashed.
+/// A chunk that is being received.
 struct Arriving {
     wanted: usize,
     is_cut_by_content: bool,
     one: Bytes,
     many: Option<Gathered>,
     length: usize,
-    sha: Sha256,
-    crc: CrcStream,
 }
 
 impl Arriving {
     /// Creates a chunk of at most `wanted` bytes.
     fn new(wanted: usize, is_cut_by_content: bool) -> Self {
-        let (sha, crc) = (Sha256::new(), CrcStream::new());
         Self {
             wanted,
             is_cut_by_content,
             one: Bytes::new(),
             many: None,
             length: 0,
-            sha,
-            crc,
         }
     }
 
@@ -174,8 +165,6 @@ impl Arriving {
     }
 
     fn add(&mut self, frame: Bytes) {
-        self.sha.update(&frame);
-        self.crc.update(&frame);
         self.length += frame.len();
         if self.length == frame.len() {
             self.one = frame;
@@ -195,21 +184,15 @@ impl Arriving {
         many.push(&frame);
     }
 
-    fn finish(self) -> Option<(ChunkRef, Bytes)> {
+    fn finish(self) -> Option<Bytes> {
         if self.length == 0 {
             return None;
         }
-        let bytes = match self.many {
+        Some(match self.many {
             None => self.one,
             Some(Gathered::Heap(bytes)) => fitting(bytes),
             Some(pooled) => pooled.finish(),
-        };
-        let chunk = ChunkRef {
-            id: ChunkId::from_digest(self.sha),
-            length: self.length as u32,
-            crc: self.crc.finish(),
-        };
-        Some((chunk, bytes))
+        })
     }
 }
 
@@ -225,6 +208,8 @@ fn fitting(bytes: BytesMut) -> Bytes {
 
 #[cfg(test)]
 mod tests {
+    use domain::ChunkId;
+
     use super::*;
 
     /// Returns the result of a body of `pieces` pieces, one each second, with or without requests
@@ -280,11 +265,10 @@ mod tests {
             let mut found = Vec::new();
             loop {
                 let mut room = memory.upload(Profile::DEFAULT.max() as usize, None).await;
-                let Some((chunk, bytes)) = incoming.next_chunk(&mut room).await.unwrap() else {
+                let Some(bytes) = incoming.next_chunk(&mut room).await.unwrap() else {
                     break;
                 };
-                assert!(chunk.id.names(&bytes) && chunk.length as usize == bytes.len());
-                found.push(chunk.id);
+                found.push(ChunkId::of(&bytes));
             }
             assert_eq!(found, expected, "frames of {frame} bytes");
         }

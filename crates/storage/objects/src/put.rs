@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use api::request_id;
 use bytes::Bytes;
-use datapath::{KeepAlive, Reservation, WriteError, WriteRequest};
+use datapath::{KeepAlive, Reservation, WriteError, WriteRequest, compute};
 use domain::cdc::{Cutter, Profile};
 use domain::change::{Change, NewBody, Outcome, Precondition, PutObject, WrittenUnits};
 use domain::chunking::{ChunkMode, MAX_CHUNK_BYTES};
@@ -24,7 +24,7 @@ use domain::encryption::{Encryption, Envelope};
 use domain::etag::EtagHasher;
 use domain::fallback::max_chunks;
 use domain::policy::Redundancy;
-use domain::record::{ChunkRef, MAX_EXTENT_CHUNKS, ObjectName};
+use domain::record::{MAX_EXTENT_CHUNKS, ObjectName};
 use domain::stripe::{MAX_EXTENT_ROWS, rows_of};
 use domain::usage::Destination;
 use domain::version::MAX_OBJECT_BYTES;
@@ -266,7 +266,7 @@ pub(crate) struct Upload<'a> {
     pub fallback: Fallback,
     pub announced: Option<u64>,
     pub received: u64,
-    pub etag: EtagHasher,
+    etag: EtagHasher,
     in_flight: VecDeque<JoinHandle<Result<WrittenUnit, WriteError>>>,
     written: WrittenUnits,
     pub late: LateAnswers,
@@ -352,13 +352,12 @@ impl<'a> Upload<'a> {
             // The memory comes before the bytes, so that a full budget slows the client down.
             let mut room = self.room(self.left().min(longest.into()) as usize).await?;
             let next = body.next_chunk(&mut room);
-            let Some((chunk, bytes)) = self.until_received(next).await? else {
+            let Some(bytes) = self.until_received(next).await? else {
                 break;
             };
             let room = self.in_time(room.keep(bytes.len())).await?;
             self.count_received(bytes.len())?;
-            self.etag.add(&chunk.id);
-            self.send_chunk(chunk, bytes, room)?;
+            self.send_chunk(bytes, room)?;
             self.commit_extent_if_due().await?;
         }
 
@@ -441,28 +440,29 @@ impl<'a> Upload<'a> {
             })
     }
 
+    /// Starts to hash and to write a chunk.
     pub fn send_chunk(
         &mut self,
-        chunk: ChunkRef,
         bytes: Bytes,
         reservation: Reservation,
     ) -> Result<(), ObjectError> {
         let hold = self.new_floor()?;
         let room = Arc::new(reservation);
         let ((copies, quorum), class) = (self.copies, self.class);
-        let request = WriteRequest {
-            chunk,
-            class,
-            bytes,
-            copies,
-            quorum,
-            room,
-            hold,
-        };
-
         let nodes = self.objects.inner.nodes.clone();
         let late = self.late.sender();
-        self.spawn_write(async move { nodes.write(request, &late).await.map(WrittenUnit::Chunk) });
+        self.spawn_write(async move {
+            let request = WriteRequest {
+                chunk: compute::describe(bytes.clone()).await,
+                class,
+                bytes,
+                copies,
+                quorum,
+                room,
+                hold,
+            };
+            nodes.write(request, &late).await.map(WrittenUnit::Chunk)
+        });
         Ok(())
     }
 
@@ -494,7 +494,10 @@ impl<'a> Upload<'a> {
             .await
             .map_err(|error| ObjectError::NotReady(format!("a write was cut short: {error}")))??;
         match unit {
-            WrittenUnit::Chunk(written) => self.add(WrittenUnits::Chunks(vec![written])).await?,
+            WrittenUnit::Chunk(written) => {
+                self.etag.add(&written.chunk.id);
+                self.add(WrittenUnits::Chunks(vec![written])).await?;
+            }
             WrittenUnit::Stripe(scheme, written) => {
                 self.etag.add_stripe(&written.stripe);
                 self.add(WrittenUnits::Stripes(scheme, vec![written]))

@@ -11,15 +11,14 @@ use std::time::Duration;
 
 use api::pages::Gathered;
 use datapath::{Reservation, StripeWrite};
+use domain::Scheme;
 use domain::cdc::Profile;
 use domain::chunking::{ChunkMode, MAX_CHUNK_BYTES};
 use domain::level::FALLBACK_LEVEL;
 use domain::policy::Redundancy;
-use domain::record::ChunkRef;
 use domain::registry::NodeState;
 use domain::stripe::{DEFAULT_PAYLOAD_BYTES, SMALL_BODY_BYTES};
 use domain::view::{ClusterView, Health, NodeView};
-use domain::{ChunkId, Crc32c, Scheme};
 use tokio::sync::watch;
 
 use crate::error::ObjectError;
@@ -219,13 +218,7 @@ impl Upload<'_> {
             self.copies = (scheme.small_copies(), quorum);
             let bytes = payload.finish();
             reservation.shrink_to(bytes.len());
-            let chunk = ChunkRef {
-                id: ChunkId::of(&bytes),
-                length: length as u32,
-                crc: Crc32c::of(&bytes),
-            };
-            self.etag.add(&chunk.id);
-            return self.send_chunk(chunk, bytes, reservation);
+            return self.send_chunk(bytes, reservation);
         }
 
         let shard_bytes = scheme.last_shard(length, full_shard) as u32;

@@ -1,0 +1,224 @@
+//! Threads for hashing and erasure coding.
+//!
+//! A chunk takes milliseconds to hash. On a thread of the runtime, all small requests would wait
+//! for that. So long jobs go to a queue with threads of its own.
+//!
+//! A thread takes several jobs at once if they can share the [`lanes`] of vector registers. It
+//! never waits for more: jobs only pile up if the processor is the limit, and only then does
+//! sharing help.
+//!
+//! A queue needs no limit, because each job belongs to memory of the [byte
+//! budget](crate::ByteBudget). In a runtime with one thread, such as the simulator, all jobs run at
+//! once in that thread.
+
+use std::collections::VecDeque;
+use std::num::NonZero;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::LazyLock;
+
+use bytes::Bytes;
+use domain::record::ChunkRef;
+use domain::{ChunkId, Crc32c};
+use lanes::Md5;
+use parking_lot::{Condvar, Mutex};
+use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::sync::oneshot;
+
+/// Up to this length, a job takes little longer than the way to another thread and back.
+const SHORT_BYTES: usize = 64 << 10;
+
+/// Shorter chunks do not wait for a group of long ones.
+const GROUPED_FROM: usize = 1 << 20;
+
+type Job = Box<dyn FnOnce() + Send>;
+
+static JOBS: LazyLock<Queue<Job, ()>> =
+    LazyLock::new(|| Queue::new(1, |jobs| jobs.into_iter().map(|job| job()).collect()));
+
+static CHUNKS: LazyLock<Queue<Bytes, ChunkRef>> =
+    LazyLock::new(|| Queue::new(lanes::sha256_lanes(), |chunks| describe_each(&chunks)));
+
+static MD5: LazyLock<Queue<(Md5, Vec<Bytes>), Md5>> =
+    LazyLock::new(|| Queue::new(Md5::lanes(), update_each));
+
+/// Returns whether work on this many bytes should stay in the caller's thread.
+pub fn is_inline(bytes: usize) -> bool {
+    let has_threads = |it: Handle| it.runtime_flavor() != RuntimeFlavor::CurrentThread;
+    bytes <= SHORT_BYTES || !Handle::try_current().is_ok_and(has_threads)
+}
+
+/// Runs a job that reads this many bytes.
+pub async fn run<T: Send + 'static>(bytes: usize, job: impl FnOnce() -> T + Send + 'static) -> T {
+    if is_inline(bytes) {
+        return job();
+    }
+    let (done, result) = oneshot::channel();
+    JOBS.run(Box::new(move || drop(done.send(job())))).await;
+    result.await.expect("the job has run")
+}
+
+/// Returns the id, the length and the checksum of a chunk.
+pub async fn describe(bytes: Bytes) -> ChunkRef {
+    if bytes.len() < GROUPED_FROM || is_inline(bytes.len()) {
+        return run(bytes.len(), move || with_id(&bytes, ChunkId::of(&bytes))).await;
+    }
+    CHUNKS.run(bytes).await
+}
+
+/// Returns `hash` with these further pieces.
+pub async fn md5(mut hash: Md5, pieces: Vec<Bytes>) -> Md5 {
+    if is_inline(pieces.iter().map(Bytes::len).sum()) {
+        pieces.iter().for_each(|piece| hash.update(piece));
+        return hash;
+    }
+    MD5.run((hash, pieces)).await
+}
+
+/// Does the same as [`describe`] for several chunks or shards, in the caller's thread.
+pub(crate) fn describe_each(chunks: &[Bytes]) -> Vec<ChunkRef> {
+    let mut all = Vec::with_capacity(chunks.len());
+    for group in chunks.chunks(lanes::LANES) {
+        let group: Vec<&[u8]> = group.iter().map(|it| &it[..]).collect();
+        let ids: Vec<_> = match lanes::sha256_of_each(&group) {
+            Some(hashes) => hashes.into_iter().map(ChunkId::from_bytes).collect(),
+            None => group.iter().map(|it| ChunkId::of(it)).collect(),
+        };
+        all.extend(group.iter().zip(ids).map(|(bytes, id)| with_id(bytes, id)));
+    }
+    all
+}
+
+fn with_id(bytes: &[u8], id: ChunkId) -> ChunkRef {
+    ChunkRef {
+        id,
+        length: bytes.len() as u32,
+        crc: Crc32c::of(bytes),
+    }
+}
+
+fn update_each(jobs: Vec<(Md5, Vec<Bytes>)>) -> Vec<Md5> {
+    let (mut hashes, pieces): (Vec<_>, Vec<_>) = jobs.into_iter().unzip();
+    let slices = pieces
+        .iter()
+        .map(|all| all.iter().map(|it| &it[..]).collect());
+    Md5::update_each(hashes.iter_mut().zip(slices).collect());
+    hashes
+}
+
+/// Jobs of one kind, and their threads. These start when they are needed, and never end.
+struct Queue<J, R> {
+    state: Mutex<Waiting<J, R>>,
+    arrived: Condvar,
+    /// The most jobs that a thread takes at once.
+    group: usize,
+    max_threads: usize,
+    /// Returns the result of each job.
+    work: fn(Vec<J>) -> Vec<R>,
+}
+
+struct Waiting<J, R> {
+    jobs: VecDeque<(J, oneshot::Sender<R>)>,
+    threads: usize,
+}
+
+impl<J: Send, R: Send> Queue<J, R> {
+    fn new(group: usize, work: fn(Vec<J>) -> Vec<R>) -> Self {
+        let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
+        Self {
+            state: Mutex::new(Waiting {
+                jobs: VecDeque::new(),
+                threads: 0,
+            }),
+            arrived: Condvar::new(),
+            group,
+            // With a thread for each core, jobs would only form groups when all else starves.
+            max_threads: if group > 1 { cores.div_ceil(2) } else { cores },
+            work,
+        }
+    }
+
+    async fn run(&'static self, job: J) -> R {
+        let (done, result) = oneshot::channel();
+        if !self.push(job, done) {
+            self.serve_group();
+        }
+        result.await.expect("a job has panicked")
+    }
+
+    /// Returns `false` if the system permits no thread.
+    fn push(&'static self, job: J, done: oneshot::Sender<R>) -> bool {
+        let mut state = self.state.lock();
+        state.jobs.push_back((job, done));
+        if !self.arrived.notify_one() && state.threads < self.max_threads {
+            let thread = std::thread::Builder::new().name("compute".into());
+            state.threads += usize::from(thread.spawn(|| self.serve()).is_ok());
+        }
+        state.threads > 0
+    }
+
+    fn serve(&self) {
+        loop {
+            self.arrived
+                .wait_while(&mut self.state.lock(), |it| it.jobs.is_empty());
+            // The callers of these jobs panic too, and the thread stays for others.
+            catch_unwind(AssertUnwindSafe(|| self.serve_group())).ok();
+        }
+    }
+
+    fn serve_group(&self) {
+        let mut state = self.state.lock();
+        let count = state.jobs.len().min(self.group);
+        let (jobs, callers): (Vec<_>, Vec<_>) = state.jobs.drain(..count).unzip();
+        drop(state);
+        for (result, caller) in (self.work)(jobs).into_iter().zip(callers) {
+            caller.send(result).ok();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::future::join_all;
+    use testkit::entropy::random_bytes;
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn each_caller_gets_the_result_of_its_own_job() {
+        let chunk = |nth: usize| Bytes::from(random_bytes(&mut (nth as u64 + 1), nth * 200_001));
+        let chunks: Vec<_> = (0..20).map(chunk).collect();
+        let described = join_all(chunks.iter().cloned().map(describe)).await;
+        let halves = |it: &Bytes| vec![it.slice(..it.len() / 2), it.slice(it.len() / 2..)];
+        let hashes = join_all(chunks.iter().map(|it| md5(Md5::default(), halves(it)))).await;
+
+        for ((bytes, chunk), hash) in chunks.iter().zip(described).zip(hashes) {
+            assert_eq!(chunk, with_id(bytes, ChunkId::of(bytes)));
+            let mut alone = Md5::default();
+            alone.update(bytes);
+            assert_eq!(hash.finish(), alone.finish());
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn long_job_leaves_the_runtime_free() {
+        let (go, told) = std::sync::mpsc::channel();
+        let (begin, has_begun) = oneshot::channel();
+        let job = move || begin.send(()).is_ok() && told.recv().is_ok();
+        let long = tokio::spawn(run(1 << 20, job));
+        has_begun.await.unwrap();
+        tokio::spawn(async move { go.send(()) })
+            .await
+            .unwrap()
+            .unwrap();
+        assert!(long.await.unwrap());
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn panic_ends_only_its_caller() {
+        for _ in 0..=JOBS.max_threads {
+            let failed = tokio::spawn(run(1 << 20, || panic!("on purpose")));
+            assert!(failed.await.is_err_and(|it| it.is_panic()));
+        }
+        assert_eq!(run(1 << 20, || 7).await, 7);
+    }
+}

@@ -14,6 +14,7 @@ mod budget;
 mod checksums;
 mod context;
 mod encryption;
+mod hashing;
 mod headers;
 mod operations;
 mod origin;

@@ -9,8 +9,10 @@ use futures_util::stream::try_unfold;
 use parking_lot::Mutex;
 use std::sync::Arc;
 
+use super::hashing::Hashing;
 use super::signer::Signer;
 use crate::store::{Incoming, StoredChecksum, Summary};
+use crate::wire::checksum::Algorithm;
 use crate::wire::chunked::Decoder;
 use crate::wire::digests::{Digested, Digests};
 use crate::wire::error::{Code, Result, S3Error};
@@ -24,7 +26,9 @@ pub(super) struct CheckedBody {
     framing: Framing,
     /// Bytes that were received and not returned yet.
     rest: Bytes,
-    digests: Option<Digests>,
+    digests: Option<Hashing>,
+    /// The algorithm of the checksum that the result will have.
+    algorithm: Option<Algorithm>,
     /// Bytes without frames, if they were announced.
     length: Option<u64>,
     received: u64,
@@ -83,7 +87,8 @@ impl CheckedBody {
             frames: body.into_data_stream(),
             framing,
             rest: Bytes::new(),
-            digests: Some(digests),
+            algorithm: digests.algorithm(),
+            digests: Some(Hashing::new(digests)),
             length,
             received: 0,
             allowed: 0..=u64::MAX,
@@ -103,7 +108,8 @@ impl CheckedBody {
             frames,
             framing: Framing::Form(decoder),
             rest: Bytes::new(),
-            digests: Some(digests),
+            algorithm: digests.algorithm(),
+            digests: Some(Hashing::new(digests)),
             length: None,
             received: 0,
             allowed,
@@ -115,7 +121,7 @@ impl CheckedBody {
     pub fn into_incoming(self) -> (Incoming, Outcome) {
         let outcome = Outcome::default();
         let (length, ended) = (self.length, outcome.clone());
-        let algorithm = self.digests.as_ref().and_then(Digests::algorithm);
+        let algorithm = self.algorithm;
         let bytes = try_unfold(self, move |mut body| {
             let ended = ended.clone();
             async move {
@@ -171,6 +177,9 @@ impl CheckedBody {
             };
             if let Some(data) = data.filter(|data| !data.is_empty()) {
                 self.count(&data)?;
+                if let Some(digests) = &mut self.digests {
+                    digests.add(data.clone()).await;
+                }
                 return Ok(Some(data));
             }
             match self.frames.next().await {
@@ -180,7 +189,7 @@ impl CheckedBody {
                 },
                 Some(Err(error)) => return Err(broken(&error)),
                 None => {
-                    self.finish(outcome)?;
+                    self.finish(outcome).await?;
                     return Ok(None);
                 }
             }
@@ -188,9 +197,6 @@ impl CheckedBody {
     }
 
     fn count(&mut self, data: &Bytes) -> Result<()> {
-        if let Some(digests) = &mut self.digests {
-            digests.update(data);
-        }
         self.received += data.len() as u64;
         if self.received > *self.allowed.end() {
             return Err(S3Error::from(Code::EntityTooLarge)
@@ -200,7 +206,7 @@ impl CheckedBody {
         Ok(())
     }
 
-    fn finish(&mut self, outcome: &Outcome) -> Result<()> {
+    async fn finish(&mut self, outcome: &Outcome) -> Result<()> {
         if let Some(signer) = &self.signer {
             signer.check_still_valid()?;
         }
@@ -219,7 +225,8 @@ impl CheckedBody {
                 .detail("MinSizeAllowed", self.allowed.start()));
         }
         if let Some(digests) = self.digests.take() {
-            *outcome.0.lock() = Some(Ok(digests.finish(&trailers)?));
+            let digested = digests.finish().await.finish(&trailers)?;
+            *outcome.0.lock() = Some(Ok(digested));
         }
         Ok(())
     }

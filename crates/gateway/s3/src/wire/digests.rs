@@ -7,10 +7,12 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use datapath::compute;
 use domain::id::hex;
 use domain::sha256::Sha256;
 use http::HeaderMap;
-use md5::{Digest, Md5};
+use lanes::Md5;
 
 use super::checksum::{Algorithm, Checksum, Hasher};
 use super::error::{Code, Result, S3Error};
@@ -52,7 +54,7 @@ impl Digests {
             Payload::Unsigned | Payload::Chunked { .. } => None,
         };
         Ok(Self {
-            md5: Md5::new(),
+            md5: Md5::default(),
             expected_md5: expected_md5(headers)?,
             payload,
             computed: None,
@@ -93,6 +95,29 @@ impl Digests {
     /// Adds bytes of the body.
     pub fn update(&mut self, bytes: &[u8]) {
         self.md5.update(bytes);
+        self.update_others(bytes);
+    }
+
+    /// Does the same as [`Self::update`]. For many bytes, it uses other threads: one for the MD5,
+    /// and one for the rest.
+    pub async fn with_frames(mut self, frames: Vec<Bytes>) -> Self {
+        let bytes = frames.iter().map(Bytes::len).sum();
+        if compute::is_inline(bytes) {
+            frames.iter().for_each(|frame| self.update(frame));
+            return self;
+        }
+        let md5 = compute::md5(std::mem::take(&mut self.md5), frames.clone());
+        let has_others =
+            self.payload.is_some() || self.checksum.is_some() || self.computed.is_some();
+        let others = compute::run(if has_others { bytes } else { 0 }, move || {
+            frames.iter().for_each(|frame| self.update_others(frame));
+            self
+        });
+        let (md5, others) = tokio::join!(md5, others);
+        Self { md5, ..others }
+    }
+
+    fn update_others(&mut self, bytes: &[u8]) {
         if let Some((_, hash)) = &mut self.payload {
             hash.update(bytes);
         }
@@ -106,7 +131,7 @@ impl Digests {
 
     /// Compares all digests at the end of the body. `trailers` are the headers behind it.
     pub fn finish(self, trailers: &[(String, String)]) -> Result<Digested> {
-        let md5: [u8; 16] = self.md5.finalize().into();
+        let md5 = self.md5.finish();
         if let Some(expected) = self.expected_md5.filter(|expected| *expected != md5) {
             // AWS writes the first in hex, and the second in base64.
             return Err(S3Error::from(Code::BadDigest)

@@ -1,5 +1,5 @@
-//! Reads an object: one lookup, then verified pieces of its chunks. The next piece is read in
-//! advance.
+//! Reads an object: one lookup, then verified pieces of its chunks. The next pieces are read in
+//! advance, as far as the [window](crate::window) allows.
 //!
 //! Chunks are read in pieces of 1 MiB, or less for slow clients (see [`crate::memory`]). With each
 //! piece, the node sends the checksums of the bytes before and after it. Joined with the checksum
@@ -44,6 +44,7 @@ use crate::memory::{FAST_READ_WITHIN, PIECE_BYTES, SHORT_PIECE_BYTES, SMALL_BYTE
 use crate::parts::{BodySpan, Wanted, WantedPart, parts_of, spans_of};
 use crate::service::Objects;
 use crate::source::{Buffers, Source};
+use crate::window::Window;
 
 /// A request to read an object.
 #[derive(Clone, Debug)]
@@ -408,7 +409,9 @@ impl ObjectReader {
             parts: VecDeque::new(),
             next_extent: None,
             spans,
-            ahead: None,
+            first: None,
+            ahead: VecDeque::new(),
+            window: Window::default(),
             buffers: VecDeque::new(),
             pace: ReaderPace::default(),
             is_crowded: false,
@@ -433,10 +436,9 @@ impl ObjectReader {
         }
 
         // Once the status is sent, an unreadable object can only break the download.
-        state.ahead = match state.next_part().await? {
-            Some(part) => Some(Prefetch::Ready(state.fetch(part).await?)),
-            None => None,
-        };
+        if let Some(part) = state.next_part().await? {
+            state.first = Some(state.fetch(part).await?);
+        }
 
         Ok(ObjectBody {
             inner: Box::pin(stream::try_unfold(state, Streaming::step)),
@@ -460,9 +462,11 @@ impl Stream for ObjectBody {
     }
 }
 
-enum Prefetch {
-    Ready(Buffers),
-    Coming(JoinHandle<Result<Buffers, ObjectError>>),
+/// A part that is read in advance.
+struct Prefetch {
+    bytes: usize,
+    /// Ends with the bytes, and the time that they took.
+    read: JoinHandle<(Result<Buffers, ObjectError>, Duration)>,
 }
 
 /// The state of a stream between two pieces.
@@ -473,7 +477,10 @@ struct Streaming {
     next_extent: Option<NextExtent>,
     /// The bodies after the present one. Empty unless the object was uploaded in parts.
     spans: VecDeque<BodySpan>,
-    ahead: Option<Prefetch>,
+    /// The first part, until the client asks for it.
+    first: Option<Buffers>,
+    ahead: VecDeque<Prefetch>,
+    window: Window,
     /// Bytes that were read and not sent yet.
     buffers: Buffers,
     pace: ReaderPace,
@@ -552,15 +559,19 @@ impl Streaming {
 
     /// Gets the frames of the next part. Returns `false` at the end.
     async fn refill(&mut self) -> Result<bool, ObjectError> {
-        self.buffers = match self.ahead.take() {
-            Some(Prefetch::Ready(buffers)) => buffers,
-            Some(Prefetch::Coming(coming)) => coming.await.map_err(|error| {
-                ObjectError::NotReady(format!("a read was cut short: {error}"))
-            })??,
-            None => match self.next_part().await? {
-                Some(part) => self.fetch(part).await?,
-                None => return Ok(false),
-            },
+        self.buffers = if let Some(first) = self.first.take() {
+            first
+        } else if let Some(Prefetch { read, .. }) = self.ahead.pop_front() {
+            let asked = Instant::now();
+            let (buffers, took) = read
+                .await
+                .map_err(|error| ObjectError::NotReady(format!("a read was cut short: {error}")))?;
+            self.window.adjust(asked.elapsed(), took);
+            buffers?
+        } else if let Some(part) = self.next_part().await? {
+            self.fetch(part).await?
+        } else {
+            return Ok(false);
         };
         if !self.pace.is_slow() {
             self.read_ahead().await?;
@@ -610,19 +621,29 @@ impl Streaming {
         self.source.clone().fetch(part, room).await
     }
 
-    /// Starts to read the next part, if there is enough free memory.
+    /// Starts to read the next parts, while the window has room and there is free memory.
     async fn read_ahead(&mut self) -> Result<(), ObjectError> {
-        let Some(part) = self.next_part().await? else {
-            return Ok(());
-        };
-        match self.source.objects.inner.memory.fast_read_now(part.bytes()) {
-            Some(room) => {
-                let fetch = self.source.clone().fetch(part, room);
-                self.ahead = Some(Prefetch::Coming(tokio::spawn(fetch)));
-            }
-            None => self.parts.push_front(part),
+        while self
+            .window
+            .has_room(self.ahead.iter().map(|it| it.bytes).sum(), self.ahead.len())
+        {
+            let Some(part) = self.next_part().await? else {
+                break;
+            };
+            let (memory, bytes) = (&self.source.objects.inner.memory, part.bytes());
+            let room = if self.ahead.is_empty() {
+                memory.fast_read_now(bytes)
+            } else {
+                memory.spare_for_read(bytes)
+            };
+            let Some(room) = room else {
+                self.parts.push_front(part);
+                break;
+            };
+            let (fetch, begun) = (self.source.clone().fetch(part, room), Instant::now());
+            let read = tokio::spawn(async move { (fetch.await, begun.elapsed()) });
+            self.ahead.push_back(Prefetch { bytes, read });
         }
-
         Ok(())
     }
 

@@ -36,6 +36,7 @@ mod rewrite;
 mod service;
 mod source;
 mod unfinished;
+mod window;
 
 pub use datapath::{Connect, ReadError, WriteError};
 pub use error::{BodyError, ObjectError};

@@ -15,7 +15,8 @@
 //!
 //! **Reads.** A fast client gets chunks in pieces of 1 MiB. A slow one would hold them for a long
 //! time (10 s at 100 KB/s), so it gets pieces of 256 KiB. Reads for fast clients leave a third of
-//! the share free, so there is always memory for short pieces.
+//! the share free, so there is always memory for short pieces. Wider windows leave two thirds free,
+//! so a client that stops reading does not slow down the others.
 //!
 //! **Uploads.** Memory for a chunk is reserved in quarters, as its bytes arrive. There must never
 //! be only incomplete uploads and no free memory. So each quarter must leave some memory for later
@@ -128,6 +129,11 @@ impl Memory {
     /// Returns the memory of a read for a fast client, if it is free.
     pub fn fast_read_now(&self, bytes: usize) -> Option<Reservation> {
         self.reads.try_reserve(bytes, self.for_short_pieces())
+    }
+
+    /// Returns the memory for a second or later piece that is read in advance, if it is free.
+    pub fn spare_for_read(&self, bytes: usize) -> Option<Reservation> {
+        self.reads.try_reserve(bytes, 2 * self.for_short_pieces())
     }
 
     /// Waits for the memory of a short piece.

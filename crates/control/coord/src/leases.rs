@@ -2,25 +2,27 @@
 //!
 //! The command decides, by the ticks in the log. This loop only proposes it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use api::MetaError;
+use domain::LogPosition;
 use domain::level::split_holder;
 use meta::{Command, query};
 
 use crate::core::Core;
 use crate::lease::HOLDER;
 
-/// Interval at which expired leases are looked for. The proposals also advance the ticks while the
-/// store is idle.
+/// Interval at which expired leases are looked for.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
 /// Proposes to expire leases until it is dropped.
 pub(crate) async fn run(core: Arc<Core>) {
+    let mut renewals = BTreeMap::new();
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
-        if let Err(error) = expire(&core).await {
+        if let Err(error) = expire(&core, &mut renewals).await {
             tracing::warn!(%error, "leases could not be looked at");
         }
     }
@@ -43,15 +45,22 @@ pub(crate) async fn close_those_of_earlier_leaders(core: &Core) -> Result<(), Me
     Ok(())
 }
 
-async fn expire(core: &Core) -> Result<(), MetaError> {
-    let after_ms = core.settings.lease_timeout.as_millis() as u64;
+/// `renewals` has the last renewal of each lease at the previous look.
+async fn expire(core: &Core, renewals: &mut BTreeMap<LogPosition, u64>) -> Result<(), MetaError> {
+    let timeout = core.settings.lease_timeout;
     let leases = query::leases(&core.read().await?)?;
-    let commands: Vec<_> = leases
+    let now = leases.iter().map(|(id, row)| (*id, row.renewed_ticks));
+    let before = std::mem::replace(renewals, now.collect());
+    // A lease that was renewed since the previous look is not due, and a proposal costs a sync.
+    // For the others, the command decides, because the ticks are known there.
+    let may_be_due =
+        |(id, at): &(&LogPosition, &u64)| before.get(*id) == Some(*at) || timeout < 2 * LOOK_EVERY;
+    let after_ms = timeout.as_millis() as u64;
+    let commands: Vec<_> = renewals
         .iter()
-        .map(|&(lease, _)| Command::ExpireLease { lease, after_ms })
+        .filter(may_be_due)
+        .map(|(&lease, _)| Command::ExpireLease { lease, after_ms })
         .collect();
-    // Propose it for each lease. Whether it is due is decided when the command is applied, because
-    // the ticks are known there.
     if !commands.is_empty() {
         core.propose_all_in_term(commands).await?;
     }

@@ -391,6 +391,64 @@ pub enum Command {
 }
 
 impl Command {
+    /// Returns whether an idle store writes this command too. Such entries are no reason for a
+    /// backup or a checkpoint.
+    pub fn is_routine(&self) -> bool {
+        match self {
+            Self::Change { change, .. } => matches!(
+                change,
+                Change::Confirm { .. } | Change::PutBackup(_) | Change::PutBackupLog { .. }
+            ),
+            Self::OpenLease { .. }
+            | Self::RenewLease { .. }
+            | Self::CloseLease { .. }
+            | Self::ExpireLease { .. }
+            | Self::Barrier
+            | Self::WitnessNode { .. }
+            | Self::SaveScrub { .. }
+            | Self::ConfirmBackup { .. }
+            | Self::ConfirmBackupLog { .. } => true,
+            Self::InitCluster { .. }
+            | Self::AddNode { .. }
+            | Self::StampNode { .. }
+            | Self::MarkOutdated { .. }
+            | Self::LoseNode { .. }
+            | Self::ReplaceNode { .. }
+            | Self::ReturnNode { .. }
+            | Self::LabelNode { .. }
+            | Self::MoveNode { .. }
+            | Self::RemoveNode { .. }
+            | Self::SeedUrlKey { .. }
+            | Self::PutUrlKey { .. }
+            | Self::ResealUrlKey { .. }
+            | Self::RemoveUrlKey { .. }
+            | Self::PutCredential { .. }
+            | Self::RemoveCredential { .. }
+            | Self::EmptyTrash { .. }
+            | Self::Review { .. }
+            | Self::Release { .. }
+            | Self::SetRepair { .. }
+            | Self::DrainNode { .. }
+            | Self::HoldDeletes { .. }
+            | Self::SetBucketPolicy { .. }
+            | Self::RaiseLevel
+            | Self::Record { .. }
+            | Self::RaiseLevelTo { .. }
+            | Self::RequireGateways { .. }
+            | Self::RenumberNode { .. }
+            | Self::FoundNode { .. }
+            | Self::SetConfig { .. }
+            | Self::CountUsage { .. }
+            | Self::SetQuota { .. }
+            | Self::SetBucketLimit { .. }
+            | Self::SetRewrite { .. }
+            | Self::SetFeed { .. }
+            | Self::TrimFeed { .. }
+            | Self::DropCopies { .. }
+            | Self::KeyedChange { .. } => false,
+        }
+    }
+
     /// Returns the change, if a gateway has requested this command.
     pub fn change(&self) -> Option<&Change> {
         match self {

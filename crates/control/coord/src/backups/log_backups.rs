@@ -114,31 +114,13 @@ async fn has_changes(core: &Core, mut first: u64, last: u64) -> Result<bool, Met
             first = entry.index + 1;
             if !entry.commands.is_empty() {
                 let batch = Batch::decode(&entry.commands).map_err(failed)?;
-                if !batch.commands.iter().all(is_routine) {
+                if !batch.commands.iter().all(Command::is_routine) {
                     return Ok(true);
                 }
             }
         }
     }
     Ok(false)
-}
-
-fn is_routine(command: &Command) -> bool {
-    match command {
-        Command::Change { change, .. } => matches!(
-            change,
-            Change::Confirm { .. } | Change::PutBackup(_) | Change::PutBackupLog { .. }
-        ),
-        Command::OpenLease { .. }
-        | Command::RenewLease { .. }
-        | Command::CloseLease { .. }
-        | Command::Barrier
-        | Command::WitnessNode { .. }
-        | Command::SaveScrub { .. }
-        | Command::ConfirmBackup { .. }
-        | Command::ConfirmBackupLog { .. } => true,
-        _ => false,
-    }
 }
 
 /// Returns at least one applied entry, from `first` on.

@@ -42,6 +42,10 @@ const REMEMBER_EVERY: Duration = Duration::from_secs(30);
 const PAUSE_FACTOR: u32 = 5;
 const MAX_PAUSE: Duration = Duration::from_secs(30);
 
+/// The routine entries of an idle store wait this many times as long. A checkpoint writes far more
+/// than they do, and a start replays them in no time.
+const IDLE_FACTOR: u32 = 150;
+
 impl Checkpoints {
     /// Makes a checkpoint whenever one is due. Ends after a failure, which stops the group.
     pub(crate) async fn run(mut self) {
@@ -62,9 +66,15 @@ impl Checkpoints {
             if unsaved.is_some_and(|bytes| bytes >= self.settings.checkpoint_bytes) {
                 return;
             }
-            if unsaved.is_some() && deadline.is_none() {
+            if unsaved.is_some() {
                 let pause = (self.took * PAUSE_FACTOR).min(MAX_PAUSE);
-                deadline = Some(Instant::now() + self.settings.checkpoint_after.max(pause));
+                let factor = if self.store.has_changes() {
+                    1
+                } else {
+                    IDLE_FACTOR
+                };
+                let at = Instant::now() + (self.settings.checkpoint_after * factor).max(pause);
+                deadline = Some(deadline.map_or(at, |earlier| earlier.min(at)));
             }
             let wait = deadline.map_or(Duration::MAX, |at| {
                 at.saturating_duration_since(Instant::now())

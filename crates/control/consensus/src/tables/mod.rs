@@ -71,6 +71,8 @@ pub(crate) struct Store {
     dirty_bytes: AtomicU64,
     /// `true` if anything was applied since the last checkpoint.
     dirty: AtomicBool,
+    /// Whether one of these entries was more than [routine](meta::Command::is_routine).
+    has_changes: AtomicBool,
     applied: watch::Sender<u64>,
     was_verified: bool,
     /// The moments at which members compare their tables.
@@ -143,6 +145,7 @@ impl Store {
             audit_log: audit_log.map(open_audit).transpose()?,
             dirty_bytes: AtomicU64::new(0),
             dirty: AtomicBool::new(false),
+            has_changes: AtomicBool::new(false),
             applied: watch::Sender::new(applied.index()),
             state: Mutex::new(Positions {
                 checkpointed: applied.clone(),
@@ -204,9 +207,14 @@ impl Store {
             .map_err(io::Error::other)?;
         let (mut replies, mut is_mark) = (Vec::new(), false);
         while !is_mark && let Some(entry) = entries.get(replies.len()) {
-            let (answered, ticks_ms) = step(&transaction, entry, &mut applied)?;
+            let (answered, batch) = step(&transaction, entry, &mut applied)?;
             replies.push(answered);
-            is_mark = ticks_ms.is_some_and(|ticks_ms| self.marks.is_mark(ticks_ms));
+            is_mark = batch
+                .as_ref()
+                .is_some_and(|it| self.marks.is_mark(it.ticks_ms));
+            if !batch.is_some_and(|it| it.commands.iter().all(meta::Command::is_routine)) {
+                self.has_changes.store(true, Ordering::Relaxed);
+            }
         }
         write_applied(&transaction, &applied)?;
         transaction.commit().map_err(io::Error::other)?;
@@ -253,6 +261,7 @@ impl Store {
         // No apply can commit before this transaction ends, so the log position that is read here
         // becomes durable.
         self.dirty.store(false, Ordering::Release);
+        self.has_changes.store(false, Ordering::Relaxed);
         self.dirty_bytes.store(0, Ordering::Relaxed);
         let applied = applied_row(&transaction)?;
         transaction
@@ -333,6 +342,7 @@ impl Store {
         }
         self.forget_snapshot();
         self.dirty.store(false, Ordering::Release);
+        self.has_changes.store(false, Ordering::Relaxed);
         self.dirty_bytes.store(0, Ordering::Relaxed);
         let applied = ready.applied.clone();
         *self.state.lock() = Positions {
@@ -415,6 +425,11 @@ impl Store {
             .then(|| self.dirty_bytes.load(Ordering::Relaxed))
     }
 
+    /// Returns whether more than routine entries were applied since the last checkpoint.
+    pub(crate) fn has_changes(&self) -> bool {
+        self.has_changes.load(Ordering::Relaxed)
+    }
+
     /// Closes the file. All later calls fail, including reads of existing snapshots.
     pub(crate) fn close(&self) {
         self.marks.forget();
@@ -467,22 +482,22 @@ pub(crate) fn apply_to(
     transaction.commit().map_err(io::Error::other)
 }
 
-/// Applies one entry. Returns its replies, and its ticks if it has commands.
+/// Applies one entry. Returns its replies, and its commands if it has any.
 fn step(
     transaction: &WriteTransaction,
     entry: &LogEntry,
     applied: &mut Applied,
-) -> io::Result<(Vec<meta::Reply>, Option<u64>)> {
-    let (mut replies, mut ticks_ms) = (Vec::new(), None);
+) -> io::Result<(Vec<meta::Reply>, Option<meta::Batch>)> {
+    let (mut replies, mut commands) = (Vec::new(), None);
     match entry.kind {
         Kind::Blank => {}
         Kind::Commands => {
             let batch = meta::Batch::decode(&entry.body)
                 .map_err(|error| crate::record::damaged(error.to_string()))?;
-            ticks_ms = Some(batch.ticks_ms);
             let mut rows = Writer::new(transaction);
             replies = meta::apply(&mut rows, (entry.at.term, entry.at.index), &batch)
                 .map_err(io::Error::other)?;
+            commands = Some(batch);
         }
         Kind::Members => {
             applied.members = decode::<Members>(&entry.body)?;
@@ -491,7 +506,7 @@ fn step(
     }
 
     applied.last = Some(entry.at);
-    Ok((replies, ticks_ms))
+    Ok((replies, commands))
 }
 
 fn write_applied(transaction: &WriteTransaction, applied: &Applied) -> io::Result<()> {

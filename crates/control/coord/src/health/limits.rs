@@ -1,4 +1,4 @@
-//! The largest supported store. `docs/operations/sizing.md` gives the reasons for these numbers.
+//! The largest store by our estimate. `docs/operations/sizing.md` has the model.
 //!
 //! Nothing is refused beyond them, but restores, joins and repairs take longer than it says.
 
@@ -15,7 +15,7 @@ pub(super) struct Size {
     pub disks: u64,
 }
 
-const SUPPORTED: Size = Size {
+const ESTIMATED: Size = Size {
     versions: 100_000_000,
     units: 200_000_000,
     disks: 1_000,
@@ -25,15 +25,17 @@ impl Size {
     /// Returns a sentence for each limit that is near.
     pub(super) fn warnings(self) -> Vec<String> {
         let sizes = [
-            (self.versions, SUPPORTED.versions, "objects and versions"),
-            (self.units, SUPPORTED.units, "chunks and stripes"),
-            (self.disks, SUPPORTED.disks, "disks"),
+            (self.versions, ESTIMATED.versions, "objects and versions"),
+            (self.units, ESTIMATED.units, "chunks and stripes"),
+            (self.disks, ESTIMATED.disks, "disks"),
         ];
         let near = sizes
             .into_iter()
             .filter(|(has, most, _)| *has >= most / 100 * WARN_PERCENT);
         near.map(|(has, most, what)| {
-            format!("the store has {has} {what}, and {most} are supported: plan a second store")
+            format!(
+                "the store has {has} {what}, and it is designed for {most}: plan a second store"
+            )
         })
         .collect()
     }
@@ -55,8 +57,8 @@ mod tests {
             disks: 800,
             ..below
         };
-        let text = "the store has 800 disks, and 1000 are supported: plan a second store";
+        let text = "the store has 800 disks, and it is designed for 1000: plan a second store";
         assert_eq!(near.warnings(), [text]);
-        assert_eq!(SUPPORTED.warnings().len(), 3);
+        assert_eq!(ESTIMATED.warnings().len(), 3);
     }
 }

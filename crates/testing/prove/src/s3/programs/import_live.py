@@ -78,8 +78,8 @@ def change(s3, dice):
         s3.put_object_legal_hold(**name, LegalHold={"Status": dice.choice(["ON", "OFF"])})
     else:
         page = s3.list_object_versions(Bucket=bucket, Prefix=name["Key"])
-        if page["Order"]:
-            s3.delete_object(**name, VersionId=dice.choice(page["Order"]), BypassGovernanceRetention=True)
+        if ids := [it["VersionId"] for it in page.get("Versions", []) + page.get("DeleteMarkers", [])]:
+            s3.delete_object(**name, VersionId=dice.choice(ids), BypassGovernanceRetention=True)
 
 
 @contextlib.contextmanager

@@ -67,8 +67,8 @@ class Store:
                         found[entry["Key"]].append(self.described(Bucket=bucket, Key=entry["Key"]))
             return found
         for page in self.s3.get_paginator("list_object_versions").paginate(Bucket=bucket):
-            entries = page.get("Versions", []) + page.get("DeleteMarkers", [])
-            for entry in sorted(entries, key=lambda it: (not it["IsLatest"], page["Order"].index(it["VersionId"]))):
+            kinds = {kind: iter(page.get(f"{kind}s", [])) for kind in page["Order"]}
+            for entry in sorted((next(kinds[it]) for it in page["Order"]), key=lambda it: not it["IsLatest"]):
                 name = dict(Bucket=bucket, Key=entry["Key"], VersionId=entry["VersionId"])
                 found[entry["Key"]].append(self.described(**name) if "ETag" in entry else "delete marker")
         return found
@@ -85,7 +85,7 @@ class Store:
 
 
 def keep_order(http_response, parsed, **_):
-    parsed["Order"] = re.findall("<VersionId>(.*?)<", http_response.text)
+    parsed["Order"] = re.findall("<(Version|DeleteMarker)>", http_response.text)
 
 
 def here():

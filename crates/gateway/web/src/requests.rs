@@ -205,7 +205,7 @@ impl Server {
 
     async fn link(&self, request: Request) -> Result<Response, Refusal> {
         let host = host(request.headers());
-        let subject = self.subject(request.headers(), false).await?;
+        let subject = self.subject(request.headers()).await?;
         let subject = subject.ok_or_else(|| {
             let why = "send the token of a session: `Authorization: Bearer TOKEN`";
             Refusal::new(ErrorCode::Unsigned, why)
@@ -229,7 +229,7 @@ impl Server {
 
     /// Replaces the session of a request by what its receiver checks. Returns whether it had one.
     async fn translate(&self, request: &mut Request, is_api: bool) -> Result<bool, Refusal> {
-        let Some(subject) = self.subject(request.headers(), !is_api).await? else {
+        let Some(subject) = self.subject(request.headers()).await? else {
             return Ok(false);
         };
         request.headers_mut().remove(header::AUTHORIZATION);

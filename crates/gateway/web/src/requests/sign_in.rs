@@ -68,16 +68,11 @@ impl Server {
 
     /// Returns who has sent a request, or `None` if it has no session.
     ///
-    /// Another gateway may just have changed the keys. So they are read before a refusal, and
-    /// before a success unless the request `goes_to_s3`, which compares its keys itself.
-    pub(super) async fn subject(
-        &self,
-        headers: &HeaderMap,
-        goes_to_s3: bool,
-    ) -> Result<Option<Subject>, Refusal> {
+    /// Another gateway may just have changed the keys. So they are read first, also for a request
+    /// to S3: that compares the key again, but cannot know that the session was revoked.
+    pub(super) async fn subject(&self, headers: &HeaderMap) -> Result<Option<Subject>, Refusal> {
         match self.known_subject(headers) {
             Ok(subject @ (None | Some(Subject::Admin))) => Ok(subject),
-            Ok(subject) if goes_to_s3 => Ok(subject),
             _ => {
                 self.refresh_keys().await;
                 self.known_subject(headers)

@@ -39,6 +39,8 @@ pub fn sim_settings() -> Settings {
         log_file_bytes: 2000,
         log_keep_entries: 20,
         checkpoint_bytes: 2000,
+        // Marks are routine entries, which wait 150 times as long: two seconds.
+        checkpoint_after: Duration::from_secs(2) / 150,
         table_cache_bytes: 1 << 20,
         ..Settings::simulated(HOME)
     }

@@ -90,6 +90,24 @@ async fn a_purge_keeps_what_a_restart_needs() {
     assert_eq!(marks(&open_real(settings).await).await.len(), 300);
 }
 
+#[test]
+fn only_a_change_gets_its_checkpoint_soon() {
+    let disk = SimDisk::new(1);
+    life(async {
+        let group = open_sim(&disk).await.unwrap();
+        let is_saved = || group.status().checkpointed == group.status().applied;
+        until("the start is saved", is_saved).await;
+        let change = meta::Command::InitCluster { cluster_id: 1 };
+        for (command, is_soon) in [(meta::Command::Barrier, false), (change, true)] {
+            group.propose(vec![command]).await.unwrap();
+            // waits: on the simulated clock, between the two delays of a checkpoint
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            assert_eq!(is_saved(), is_soon);
+            until("it is saved", is_saved).await;
+        }
+    });
+}
+
 /// In a simulation, time passes only while all tasks wait. So this test also shows that no task
 /// runs in a loop without waiting.
 #[test]

@@ -16,7 +16,7 @@ use anyhow::{Context, Result, bail};
 use crate::platform::Platform;
 use crate::{notices, steps};
 
-/// What a wheel is made of.
+/// The inputs of a wheel.
 pub struct Contents<'a> {
     /// The program `kvfs`.
     pub binary: &'a Path,

@@ -41,7 +41,7 @@ pub struct Compatibility {
     in_place: Option<InPlace>,
 }
 
-/// What a server does in MinIO's place, besides its settings.
+/// The further duties of a server in MinIO's place.
 pub(crate) struct InPlace {
     pub first_start: Option<FirstStart>,
     pub folders: Folders,

@@ -30,7 +30,7 @@ struct Wanted {
     keys: Vec<Key>,
 }
 
-/// What was done about an identity.
+/// The result for one identity.
 enum Outcome {
     Equal,
     Copied,

@@ -33,7 +33,7 @@ pub struct Settings {
     pub drops_root: bool,
     /// Whether the binary runs under the name `minio`.
     pub is_minio: bool,
-    /// What a server does for MinIO's clients.
+    /// The extension for MinIO's clients.
     pub extension: std::sync::Arc<minio::Compatibility>,
     /// Whether all output must be JSON, so that only the log says when it is ready.
     pub only_logs: bool,

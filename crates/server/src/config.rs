@@ -65,7 +65,7 @@ pub struct GatewayConfig {
     pub oidc_token: Option<PathBuf>,
     /// Whether the console is served.
     pub has_console: bool,
-    /// Whether it asks for secrets without TLS.
+    /// Whether the console asks for secrets without TLS.
     pub allows_plain_sign_in: bool,
     /// The id of an access key that signs in to the console as the administrator.
     pub root_key: Option<String>,

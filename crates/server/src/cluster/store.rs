@@ -64,7 +64,7 @@ impl Store {
     /// conditions of policies see that client's connection.
     pub fn connector(&self, origin: Option<&Extensions>) -> Arc<dyn Connector> {
         let origin = origin.cloned().unwrap_or_else(|| {
-            // Nobody can read these requests.
+            // These requests never leave the process.
             let mut own = Extensions::new();
             own.insert(ForwardedTls(true));
             own

@@ -28,7 +28,7 @@ impl Default for Window {
 }
 
 impl Window {
-    /// Returns whether another part may be requested beside these.
+    /// Returns whether another part may be requested while these are in flight.
     pub fn has_room(&self, bytes: usize, parts: usize) -> bool {
         parts < self.0 && bytes < MAX_BYTES
     }

@@ -143,6 +143,10 @@ impl DiskFile for TrackedFile {
         self.file.read_at(out, offset)
     }
 
+    fn read_cached_at(&self, out: &mut [u8], offset: u64) -> bool {
+        self.file.read_cached_at(out, offset)
+    }
+
     fn read_uncached_at(&self, out: &mut [u8], offset: u64) -> io::Result<()> {
         self.file.read_uncached_at(out, offset)
     }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use api::disk::DiskFile;
 use parking_lot::Mutex;
 use redb::StorageBackend;
+use tokio::runtime::{Handle, RuntimeFlavor};
 
 use super::checksums::{BLOCK, Checksums, crc_of};
 use crate::failure::Failure;
@@ -28,6 +29,19 @@ impl Backend {
             checksums: Arc::new(Mutex::new(checksums)),
             failure,
         }
+    }
+
+    /// Lookups run on the threads of the runtime, because most need only memory. Before such a
+    /// thread waits for the disk, it gives its other tasks to a new one.
+    fn read_without_blocking_others(&self, out: &mut [u8], offset: u64) -> io::Result<()> {
+        let has_threads = |it: Handle| it.runtime_flavor() == RuntimeFlavor::MultiThread;
+        if !Handle::try_current().is_ok_and(has_threads) {
+            return self.file.read_at(out, offset);
+        }
+        if self.file.read_cached_at(out, offset) {
+            return Ok(());
+        }
+        tokio::task::block_in_place(|| self.file.read_at(out, offset))
     }
 
     fn damage(&self, why: String) -> io::Error {
@@ -58,8 +72,7 @@ impl StorageBackend for Backend {
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        let read = self.file.read_at(out, offset);
-        match read {
+        match self.read_without_blocking_others(out, offset) {
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
                 return Err(self.damage(format!("the tables end before byte {offset}")));
             }

@@ -22,7 +22,8 @@ pub struct Settings {
     /// If the log is larger than this on disk, fewer entries are kept. Entries that are held can
     /// take as many bytes as the tables in addition.
     pub log_keep_bytes: u64,
-    /// Memory for pages of the tables, including changed ones.
+    /// Memory for pages of the tables, including changed ones. The two write buffers take up to
+    /// half as much in addition.
     pub table_cache_bytes: usize,
     /// Interval between two looks at whether the file of the tables is much longer than its rows.
     pub compact_every: Duration,

@@ -23,7 +23,7 @@ impl Group {
         Box::pin(async move {
             self.read().await?;
             let store = self.inner.store.clone();
-            let begin = move || snapshot::Writer::new(store.lasting_snapshot()?, now_ms);
+            let begin = move || snapshot::Writer::new(store.snapshot()?, now_ms);
             let writer = disk::run(&*self.inner.disk, begin).await;
             let writer = writer.map_err(|error| ReadError::Failed(error.to_string()))?;
             Ok(snapshot::Stream::new(writer, self.inner.disk.clone()))

@@ -29,18 +29,11 @@ pub(crate) struct Checkpoints {
     pub(crate) applied: Arc<Notify>,
     /// Earlier checkpoints, oldest first: time and log index.
     pub(crate) past: VecDeque<(Instant, u64)>,
-    /// Duration of the last checkpoint.
-    pub(crate) took: Duration,
 }
 
 /// The smallest time between two remembered checkpoints. The age of an entry is then known to
 /// within a minute.
 const REMEMBER_EVERY: Duration = Duration::from_secs(30);
-
-/// Applies wait for a checkpoint. So on a slow disk, the pause between two is this many times as
-/// long as one of them, up to [`MAX_PAUSE`].
-const PAUSE_FACTOR: u32 = 5;
-const MAX_PAUSE: Duration = Duration::from_secs(30);
 
 /// The routine entries of an idle store wait this many times as long. A checkpoint writes far more
 /// than they do, and a start replays them in no time.
@@ -62,18 +55,12 @@ impl Checkpoints {
     async fn until_due(&self) {
         let mut deadline: Option<Instant> = None;
         loop {
-            let unsaved = self.store.unsaved_bytes();
-            if unsaved.is_some_and(|bytes| bytes >= self.settings.checkpoint_bytes) {
-                return;
-            }
-            if unsaved.is_some() {
-                let pause = (self.took * PAUSE_FACTOR).min(MAX_PAUSE);
-                let factor = if self.store.has_changes() {
-                    1
-                } else {
-                    IDLE_FACTOR
-                };
-                let at = Instant::now() + (self.settings.checkpoint_after * factor).max(pause);
+            if let Some(unsaved) = self.store.unsaved() {
+                if unsaved.is_half_full || unsaved.bytes >= self.settings.checkpoint_bytes {
+                    return;
+                }
+                let factor = if unsaved.has_changes { 1 } else { IDLE_FACTOR };
+                let at = Instant::now() + self.settings.checkpoint_after * factor;
                 deadline = Some(deadline.map_or(at, |earlier| earlier.min(at)));
             }
             let wait = deadline.map_or(Duration::MAX, |at| {
@@ -88,9 +75,7 @@ impl Checkpoints {
     }
 
     async fn once(&mut self) -> Result<(), ConsensusError> {
-        let begun = Instant::now();
         let reached = checkpoint(&self.store, &self.disk).await;
-        self.took = begun.elapsed();
         let reached = reached.map_err(ConsensusError::storage("checkpointing the tables"))?;
         if self
             .past

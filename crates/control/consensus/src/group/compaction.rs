@@ -155,9 +155,7 @@ impl Compaction {
         take: fn(&mut T, &[u8]) -> io::Result<()>,
     ) -> io::Result<(u64, T)> {
         let store = self.store.clone();
-        let mut writer = self
-            .job(move || Writer::new(store.lasting_snapshot()?, 0))
-            .await?;
+        let mut writer = self.job(move || Writer::new(store.snapshot()?, 0)).await?;
         loop {
             let step = move || {
                 let block = writer.next_block()?;

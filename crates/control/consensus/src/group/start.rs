@@ -3,7 +3,6 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::time::Duration;
 
 use api::background::essential;
 use api::clock::Clock;
@@ -212,7 +211,6 @@ impl Inner {
             settings: self.settings.clone(),
             applied,
             past: VecDeque::new(),
-            took: Duration::ZERO,
         };
 
         let compaction = Compaction {

@@ -236,7 +236,7 @@ impl RolledBack {
             if disk.exists(&new) {
                 disk.remove(&new)?;
             }
-            Writer::new(store.lasting_snapshot()?, now_ms)?.save(disk, &new)?;
+            Writer::new(store.snapshot()?, now_ms)?.save(disk, &new)?;
             disk.rename(&new, &path)?;
             disk.sync_dir(path.parent().unwrap_or(&path))
         })

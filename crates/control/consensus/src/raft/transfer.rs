@@ -160,9 +160,7 @@ pub(crate) async fn send(
         .await
         .map_err(broken)?;
     let transfer = sender.transfers.fetch_add(1, Ordering::Relaxed);
-    let store = sender.store.clone();
-    let rows = disk::run(&*sender.disk, move || store.lasting_snapshot()).await;
-    let rows = rows.map_err(broken)?;
+    let rows = sender.store.snapshot().map_err(broken)?;
     // A member with newer metadata must keep it.
     let cluster = meta::query::cluster(&rows).map_err(|error| unreachable(&error))?;
     if let Some(reason) = cluster.and_then(|cluster| cluster.outdated) {

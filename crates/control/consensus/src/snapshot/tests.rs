@@ -365,7 +365,7 @@ fn failed_installation_changes_nothing() {
         (store.applied(), store.checkpointed()),
         (applied(90), applied(90))
     );
-    assert_eq!(store.unsaved_bytes(), None);
+    assert_eq!(store.unsaved(), None);
     assert_eq!(
         contents(&before),
         contents(&some_rows(1, 5)),

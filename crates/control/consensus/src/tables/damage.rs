@@ -45,6 +45,7 @@ fn written() -> (SimDisk, Vec<Row>) {
     disk.create_dir_all(Path::new(DIR)).unwrap();
     let store = open(&disk).0.unwrap();
     store.apply(&Vec::from_iter((1..=300).map(entry))).unwrap();
+    store.checkpoint().unwrap();
     let rows = store.snapshot().unwrap();
     let rows = Tables::scan(&{ rows }, Table::Leases, &[], &[], usize::MAX).unwrap();
     (disk, rows)

@@ -7,14 +7,15 @@ use std::path::Path;
 use std::sync::Arc;
 
 use api::disk::Disk;
-use redb::{Builder, Database, DatabaseError, ReadableDatabase, StorageError};
+use redb::{Builder, Database, DatabaseError, StorageError};
 
 use super::backend::Backend;
 use super::checksums::{self, Checksums};
-use super::rows::{Definition, Snapshot};
-use super::{APPLIED_KEY, RAFT, write_applied};
+use super::layers::Snapshot;
+use super::rows::{Definition, SavedRows};
+use super::{RAFT, commit};
 use crate::failure::Failure;
-use crate::record::{Applied, damaged, decode};
+use crate::record::{Applied, damaged};
 
 /// The tables.
 pub(crate) const FILE: &str = "tables.redb";
@@ -64,10 +65,7 @@ pub(crate) fn empty(
 
 /// Writes the log position, commits everything durably, and closes the file.
 pub(crate) fn seal(database: Database, applied: &Applied) -> io::Result<()> {
-    let mut transaction = database.begin_write().map_err(io::Error::other)?;
-    write_applied(&transaction, applied)?;
-    transaction.set_quick_repair(true);
-    transaction.commit().map_err(io::Error::other)
+    commit(database.begin_write().map_err(io::Error::other)?, applied)
 }
 
 /// Syncs the file at `path` and drops its cached pages, so that reads return the contents of the
@@ -127,17 +125,12 @@ pub(crate) fn inspect(
 
 /// Returns the log position of the rows in `database`.
 pub(crate) fn read_applied(database: &Database) -> io::Result<Applied> {
-    let transaction = database.begin_read().map_err(io::Error::other)?;
-    let table = transaction.open_table(RAFT).map_err(io::Error::other)?;
-    let row = table.get(APPLIED_KEY).map_err(io::Error::other)?;
-    row.map_or_else(|| Ok(Applied::default()), |row| decode(row.value()))
+    Ok(SavedRows::read(database, Arc::default())?.applied)
 }
 
 /// Returns the present rows of `database`, which must outlive them.
 pub(crate) fn read_rows(database: &Database) -> io::Result<Snapshot> {
-    let applied = read_applied(database)?;
-    let transaction = database.begin_read().map_err(io::Error::other)?;
-    Ok(Snapshot::new(transaction, applied, Arc::default()))
+    SavedRows::read(database, Arc::default()).map(Snapshot::of)
 }
 
 /// Fails if the rows of `database` need a newer version of kvfs.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::rows::Snapshot;
+use super::layers::Snapshot;
 
 /// Chooses marks, and keeps the snapshot of the last one until it is taken.
 #[derive(Default)]

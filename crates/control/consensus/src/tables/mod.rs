@@ -1,54 +1,61 @@
-//! The tables on disk: one redb file.
+//! The tables: one redb file, and the changes since its last checkpoint in memory.
 //!
 //! A commit is durable because of the log, so the tables may be older on disk. Entries are applied
-//! in redb transactions with `Durability::None`: readers see them at once, but they are not synced.
-//! A **checkpoint** is a transaction with `Durability::Immediate`, which makes all of them durable.
-//! Every transaction also writes the row with its log position. So after a crash, redb returns to
-//! the last checkpoint, and the log contains the rest.
+//! to a write [`buffer`], which readers see over the file (see [`layers`]). A **checkpoint** writes
+//! the buffer and its log position in one transaction. After a crash, redb returns to the last
+//! checkpoint, and the log contains the rest.
 //!
 //! A checkpoint writes all changed pages and syncs twice. The second sync is needed for
-//! `set_quick_repair`, which lets redb start without reading the whole file. Redb has one writer,
-//! so applies wait for a checkpoint; readers do not. Checkpoints are made every 32 MiB of log or 2
-//! s. So they cost little, and a restart has few entries to apply.
+//! `set_quick_repair`, which lets redb start without reading the whole file. Meanwhile, entries go
+//! to a new buffer. They wait for the disk only if that one is full, too.
 //!
 //! [`checksums`] protects the file against damage.
 
 pub(crate) mod audit_log;
 mod backend;
+mod buffer;
 mod checksums;
 mod file;
+mod layers;
 pub(crate) mod marks;
 pub(crate) mod peek;
 mod rows;
 pub(crate) mod spare;
 
 use std::io;
+use std::ops::Bound::Unbounded;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use api::disk::Disk;
 use domain::codec;
-use parking_lot::{Mutex, RwLock};
-use redb::{Database, Durability, ReadableDatabase, ReadableTable, WriteTransaction};
+use meta::{Table, TablesMut};
+use parking_lot::Mutex;
+use redb::{Database, WriteTransaction};
 use tokio::sync::watch;
 
 use crate::failure::Failure;
 use crate::record::{Applied, EntryId, Kind, LogEntry, Members, damaged, decode};
 use audit_log::AuditLog;
+use buffer::Buffer;
 use file::create;
 pub(crate) use file::{
     FILE, NEW_FILE, check_level, empty, inspect, make_durable, open, read_applied, read_rows,
     rename, seal,
 };
+use layers::Layers;
+pub use layers::Snapshot;
 use marks::Marks;
-use rows::Retired;
-pub use rows::Snapshot;
 pub(crate) use rows::{Definition, Writer};
+use rows::{Retired, SavedRows};
 
 /// The log position of the tables: one row, at [`APPLIED_KEY`].
 pub(crate) const RAFT: Definition<'static> = Definition::new("raft");
 pub(crate) const APPLIED_KEY: &[u8] = b"applied";
+
+/// A write buffer may take a quarter as much memory as the cache, within these limits. The upper
+/// one is enough for 50,000 small objects.
+const BUFFER_BYTES: (usize, usize) = (1 << 20, 64 << 20);
 
 /// Complete and durable tables with a temporary name. [`Store::install`] uses them.
 #[must_use]
@@ -59,20 +66,13 @@ pub(crate) struct Ready {
 
 /// The tables and their log position.
 pub(crate) struct Store {
-    /// The present tables, if they were read since the last write.
-    recent: Mutex<Option<Snapshot>>,
-    /// `None` once closed.
-    file: RwLock<Option<File>>,
-    /// Held during a transaction and while the file is replaced, so that `state` always describes
-    /// the present file.
+    state: Mutex<State>,
+    /// Held during a checkpoint, and while the file is replaced. `None` once closed.
+    file: Mutex<Option<File>>,
+    /// Held from reading the present rows until they are replaced. It is taken after `file`.
     writing: Mutex<()>,
-    state: Mutex<Positions>,
-    /// Log payload applied since the last checkpoint, in bytes.
-    dirty_bytes: AtomicU64,
-    /// `true` if anything was applied since the last checkpoint.
-    dirty: AtomicBool,
-    /// Whether one of these entries was more than [routine](meta::Command::is_routine).
-    has_changes: AtomicBool,
+    /// The size of a full write buffer.
+    buffer_bytes: usize,
     applied: watch::Sender<u64>,
     was_verified: bool,
     /// The moments at which members compare their tables.
@@ -83,9 +83,8 @@ pub(crate) struct Store {
 }
 
 /// An open file.
-#[derive(Clone)]
 struct File {
-    database: Arc<Database>,
+    database: Database,
     /// Also held by snapshots.
     retired: Arc<Retired>,
 }
@@ -93,16 +92,45 @@ struct File {
 impl File {
     fn new(database: Database) -> Self {
         Self {
-            database: Arc::new(database),
+            database,
             retired: Arc::default(),
+        }
+    }
+
+    fn rows(&self) -> io::Result<SavedRows> {
+        SavedRows::read(&self.database, self.retired.clone())
+    }
+}
+
+/// The present rows, and the log positions in memory and on disk.
+struct State {
+    /// `None` once closed.
+    rows: Option<Snapshot>,
+    applied: Applied,
+    checkpointed: Applied,
+    unsaved: Option<Unsaved>,
+}
+
+impl State {
+    fn of(saved: SavedRows) -> Self {
+        Self {
+            applied: saved.applied.clone(),
+            checkpointed: saved.applied.clone(),
+            rows: Some(Snapshot::of(saved)),
+            unsaved: None,
         }
     }
 }
 
-/// The log positions of the rows in memory and on disk.
-struct Positions {
-    applied: Applied,
-    checkpointed: Applied,
+/// The entries that were applied since the last checkpoint began.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(crate) struct Unsaved {
+    /// Their payload in the log.
+    pub bytes: u64,
+    /// Whether one of them is more than [routine](meta::Command::is_routine).
+    pub has_changes: bool,
+    /// Whether their rows fill half of the write buffer.
+    pub is_half_full: bool,
 }
 
 impl Store {
@@ -140,18 +168,13 @@ impl Store {
             )
         };
 
+        let file = File::new(database);
         Ok(Self {
-            recent: Mutex::default(),
             audit_log: audit_log.map(open_audit).transpose()?,
-            dirty_bytes: AtomicU64::new(0),
-            dirty: AtomicBool::new(false),
-            has_changes: AtomicBool::new(false),
             applied: watch::Sender::new(applied.index()),
-            state: Mutex::new(Positions {
-                checkpointed: applied.clone(),
-                applied,
-            }),
-            file: RwLock::new(Some(File::new(database))),
+            state: Mutex::new(State::of(file.rows()?)),
+            file: Mutex::new(Some(file)),
+            buffer_bytes: (cache_bytes / 4).clamp(BUFFER_BYTES.0, BUFFER_BYTES.1),
             writing: Mutex::new(()),
             was_verified,
             marks: Marks::default(),
@@ -159,119 +182,122 @@ impl Store {
         })
     }
 
-    /// Applies `entries` in one transaction, or in two if one of them is a mark. Returns the
-    /// replies when readers can see the changes.
+    /// Applies `entries`, and returns their replies when readers can see the changes.
     pub(crate) fn apply(&self, entries: &[LogEntry]) -> io::Result<Vec<Vec<meta::Reply>>> {
-        let mut replies = self.apply_until_mark(entries)?;
-        while replies.len() < entries.len() {
-            replies.extend(self.apply_until_mark(&entries[replies.len()..])?);
-        }
-        Ok(replies)
-    }
-
-    fn apply_until_mark(&self, entries: &[LogEntry]) -> io::Result<Vec<Vec<meta::Reply>>> {
         self.failure.check()?;
-        let _writing = self.writing.lock();
-        let result = self.apply_in_transaction(entries);
-        let (applied, replies, is_mark) = self.failure.noting("applying entries", result)?;
-        let entries = &entries[..replies.len()];
-        if let Some(audit_log) = &self.audit_log {
-            self.failure
-                .noting("writing the audit log", audit_log.append(entries))?;
-        }
-
-        self.dirty_bytes.fetch_add(
-            entries.iter().map(|entry| entry.body.len() as u64).sum(),
-            Ordering::Relaxed,
-        );
-        self.dirty.store(true, Ordering::Release);
-        let index = applied.index();
-        self.state.lock().applied = applied;
-        self.applied.send_replace(index);
-        if is_mark {
-            self.marks.offer(self.lasting_snapshot_locked()?);
+        let mut replies = Vec::with_capacity(entries.len());
+        while replies.len() < entries.len() {
+            if self.is_full(&self.snapshot()?.0) {
+                // This slows the writers down to the speed of the disk.
+                self.checkpoint()?;
+            }
+            let applied = self.apply_until_full(&entries[replies.len()..]);
+            replies.extend(self.failure.noting("applying entries", applied)?);
         }
         Ok(replies)
     }
 
-    /// Also returns whether the last applied entry is a mark.
-    fn apply_in_transaction(
-        &self,
-        entries: &[LogEntry],
-    ) -> io::Result<(Applied, Vec<Vec<meta::Reply>>, bool)> {
-        let database = self.database()?;
-        let mut applied = self.state.lock().applied.clone();
-        let mut transaction = database.begin_write().map_err(io::Error::other)?;
-        transaction
-            .set_durability(Durability::None)
-            .map_err(io::Error::other)?;
-        let (mut replies, mut is_mark) = (Vec::new(), false);
-        while !is_mark && let Some(entry) = entries.get(replies.len()) {
-            let (answered, batch) = step(&transaction, entry, &mut applied)?;
+    fn is_full(&self, rows: &Layers) -> bool {
+        rows.active.bytes() >= self.buffer_bytes
+    }
+
+    fn apply_until_full(&self, entries: &[LogEntry]) -> io::Result<Vec<Vec<meta::Reply>>> {
+        let _writing = self.writing.lock();
+        let mut rows = self.layers()?;
+        let mut applied = rows.applied.clone();
+        let mut unsaved = self.unsaved().unwrap_or_default();
+        let mut replies = Vec::new();
+        while !self.is_full(&rows)
+            && let Some(entry) = entries.get(replies.len())
+        {
+            let (answered, batch) = step(&mut rows, entry, &mut applied)?;
             replies.push(answered);
-            is_mark = batch
+            if batch
                 .as_ref()
-                .is_some_and(|it| self.marks.is_mark(it.ticks_ms));
-            if !batch.is_some_and(|it| it.commands.iter().all(meta::Command::is_routine)) {
-                self.has_changes.store(true, Ordering::Relaxed);
+                .is_some_and(|it| self.marks.is_mark(it.ticks_ms))
+            {
+                rows.applied = applied.clone();
+                self.marks.offer(Snapshot(Arc::new(rows.clone())));
             }
+            unsaved.bytes += entry.body.len() as u64;
+            unsaved.has_changes |=
+                !batch.is_some_and(|it| it.commands.iter().all(meta::Command::is_routine));
         }
-        write_applied(&transaction, &applied)?;
-        transaction.commit().map_err(io::Error::other)?;
-        self.forget_snapshot();
-        Ok((applied, replies, is_mark))
+        if let Some(audit_log) = &self.audit_log {
+            audit_log.append(&entries[..replies.len()])?;
+        }
+
+        let index = applied.index();
+        rows.applied = applied;
+        unsaved.is_half_full = rows.active.bytes() >= self.buffer_bytes / 2;
+        self.publish(rows, Some(unsaved));
+        self.applied.send_replace(index);
+        Ok(replies)
+    }
+
+    /// Returns a copy of the present rows to change. The caller must hold `writing`.
+    fn layers(&self) -> io::Result<Layers> {
+        Ok(Layers::clone(&self.snapshot()?.0))
+    }
+
+    fn publish(&self, rows: Layers, unsaved: Option<Unsaved>) {
+        let mut state = self.state.lock();
+        state.applied.clone_from(&rows.applied);
+        state.unsaved = unsaved;
+        let replaced = state.rows.replace(Snapshot(Arc::new(rows)));
+        // Readers must not wait while the old rows are freed.
+        drop(state);
+        drop(replaced);
     }
 
     /// Makes all applied entries durable. Returns the log position on disk.
     pub(crate) fn checkpoint(&self) -> io::Result<Applied> {
+        let file = self.file.lock();
+        // After a failed checkpoint, the next one would lack its frozen buffer.
         self.failure.check()?;
+        let file = file.as_ref().ok_or_else(closed);
+        let saved = file.and_then(|file| self.save(file, &self.freeze()?));
+        self.failure.noting("checkpointing the tables", saved)
+    }
+
+    /// Begins a new write buffer. Returns the rows of this moment.
+    fn freeze(&self) -> io::Result<Layers> {
         let _writing = self.writing.lock();
-        self.checkpoint_locked()
+        let mut rows = self.layers()?;
+        rows.frozen = std::mem::replace(&mut rows.active, Buffer::empty());
+        self.publish(rows.clone(), None);
+        Ok(rows)
     }
 
-    /// Returns a snapshot for a reader that needs all rows. Blocks.
-    ///
-    /// While a snapshot between two checkpoints is open, redb reuses no page of any later
-    /// transaction, and the file grows by some hundred KiB with each. One of a checkpoint only
-    /// keeps the pages of later checkpoints.
-    pub(crate) fn lasting_snapshot(&self) -> io::Result<Snapshot> {
-        let _writing = self.writing.lock();
-        self.lasting_snapshot_locked()
-    }
-
-    fn lasting_snapshot_locked(&self) -> io::Result<Snapshot> {
-        if self.unsaved_bytes().is_some() {
-            self.failure.check()?;
-            self.checkpoint_locked()?;
-        }
-        self.snapshot()
-    }
-
-    fn checkpoint_locked(&self) -> io::Result<Applied> {
+    /// Writes the frozen buffer of `rows` durably, and lets readers use the file in its place.
+    fn save(&self, file: &File, rows: &Layers) -> io::Result<Applied> {
         if let Some(audit_log) = &self.audit_log {
             audit_log.sync()?;
         }
-        let result = self.durable_commit();
-        self.failure.noting("checkpointing the tables", result)
-    }
+        let transaction = file.database.begin_write().map_err(io::Error::other)?;
+        let mut writer = Writer::new(&transaction);
+        for table in Table::ALL {
+            for (key, value) in rows.frozen.range(table, (Unbounded, Unbounded)) {
+                let written = match value {
+                    Some(value) => writer.put(table, key, value),
+                    None => writer.delete(table, key),
+                };
+                written.map_err(io::Error::other)?;
+            }
+        }
+        drop(writer);
+        commit(transaction, &rows.applied)?;
 
-    fn durable_commit(&self) -> io::Result<Applied> {
-        let database = self.database()?;
-        let mut transaction = database.begin_write().map_err(io::Error::other)?;
-        // No apply can commit before this transaction ends, so the log position that is read here
-        // becomes durable.
-        self.dirty.store(false, Ordering::Release);
-        self.has_changes.store(false, Ordering::Relaxed);
-        self.dirty_bytes.store(0, Ordering::Relaxed);
-        let applied = applied_row(&transaction)?;
-        transaction
-            .set_durability(Durability::Immediate)
-            .map_err(io::Error::other)?;
-        transaction.set_quick_repair(true);
-        transaction.commit().map_err(io::Error::other)?;
-        self.forget_snapshot();
-        self.state.lock().checkpointed = applied.clone();
-        Ok(applied)
+        let saved = Arc::new(file.rows()?);
+        let _writing = self.writing.lock();
+        let present = Layers {
+            saved,
+            frozen: Buffer::empty(),
+            ..self.layers()?
+        };
+        self.publish(present, self.unsaved());
+        self.state.lock().checkpointed = rows.applied.clone();
+        Ok(rows.applied.clone())
     }
 
     /// Replaces the tables by received ones. After a crash, either the old or the new ones exist.
@@ -285,7 +311,10 @@ impl Store {
         cache_bytes: usize,
         disk: &dyn Disk,
     ) -> io::Result<()> {
+        let mut file = self.file.lock();
         self.failure.check()?;
+        // The directory may belong to another process after a shutdown.
+        let file = file.as_mut().ok_or_else(closed)?;
         let _writing = self.writing.lock();
         let (found, reached) = (ready.applied.index(), self.state.lock().applied.index());
         if found < reached {
@@ -293,7 +322,7 @@ impl Store {
                 "a snapshot of entry {found} for tables that have reached entry {reached}"
             )));
         }
-        let result = self.exchange(ready, dir, cache_bytes, disk);
+        let result = self.exchange(file, ready, dir, cache_bytes, disk);
         self.failure.noting("installing a snapshot", result)
     }
 
@@ -306,10 +335,11 @@ impl Store {
         cache_bytes: usize,
         disk: &dyn Disk,
     ) -> io::Result<()> {
+        let mut file = self.file.lock();
         self.failure.check()?;
-        let _writing = self.writing.lock();
         // The directory may belong to another process after a shutdown.
-        self.file()?;
+        let file = file.as_mut().ok_or_else(closed)?;
+        let _writing = self.writing.lock();
         let applied = self.applied();
         let ready = complete(&applied)?;
         if ready.applied != applied {
@@ -318,13 +348,14 @@ impl Store {
         if let Some(audit_log) = &self.audit_log {
             audit_log.sync()?;
         }
-        let result = self.exchange(&ready, dir, cache_bytes, disk);
+        let result = self.exchange(file, &ready, dir, cache_bytes, disk);
         self.failure.noting("replacing the tables", result)
     }
 
     /// An error after the rename stops the group.
     fn exchange(
         &self,
+        file: &mut File,
         ready: &Ready,
         dir: &Path,
         cache_bytes: usize,
@@ -336,19 +367,10 @@ impl Store {
         self.failure
             .noting_sync("syncing the directory of the tables", names.sync())?;
         let (database, _) = open(&path, cache_bytes, disk, &self.failure)?;
-        let old = self.file.write().replace(File::new(database));
-        if let Some(old) = old {
-            *old.retired.lock() = Some(old.database);
-        }
-        self.forget_snapshot();
-        self.dirty.store(false, Ordering::Release);
-        self.has_changes.store(false, Ordering::Relaxed);
-        self.dirty_bytes.store(0, Ordering::Relaxed);
-        let applied = ready.applied.clone();
-        *self.state.lock() = Positions {
-            checkpointed: applied.clone(),
-            applied,
-        };
+        let old = std::mem::replace(file, File::new(database));
+        *old.retired.lock() = Some(old.database);
+        let state = State::of(file.rows()?);
+        let _replaced = std::mem::replace(&mut *self.state.lock(), state);
 
         self.applied.send_replace(ready.applied.index());
         Ok(())
@@ -356,33 +378,7 @@ impl Store {
 
     /// Returns a snapshot of the present tables.
     pub(crate) fn snapshot(&self) -> io::Result<Snapshot> {
-        // The lock is held until the new snapshot is stored. Otherwise, a write could end in
-        // between, and an old snapshot would stay here.
-        let mut recent = self.recent.lock();
-        if let Some(recent) = &*recent {
-            return Ok(recent.clone());
-        }
-        let snapshot = self.begin_read()?;
-        *recent = Some(snapshot.clone());
-        Ok(snapshot)
-    }
-
-    /// Later reads need a new snapshot. Must be called after each commit, and before anybody hears
-    /// of it.
-    fn forget_snapshot(&self) {
-        drop(self.recent.lock().take());
-    }
-
-    fn begin_read(&self) -> io::Result<Snapshot> {
-        let File { database, retired } = self.file()?;
-        let transaction = database.begin_read().map_err(io::Error::other)?;
-        let table = transaction.open_table(RAFT).map_err(io::Error::other)?;
-        let row = table.get(APPLIED_KEY).map_err(io::Error::other)?;
-        let applied = row.map_or_else(
-            || Ok(Applied::default()),
-            |row| decode::<Applied>(row.value()),
-        )?;
-        Ok(Snapshot::new(transaction, applied, retired))
+        self.state.lock().rows.clone().ok_or_else(closed)
     }
 
     /// Returns `true` if the whole file was read when it was opened, because its checksums were not
@@ -417,48 +413,24 @@ impl Store {
         self.audit_log.as_ref().map(AuditLog::last)
     }
 
-    /// Returns the log payload that was applied since the last checkpoint, in bytes; `None` if
-    /// nothing was applied.
-    pub(crate) fn unsaved_bytes(&self) -> Option<u64> {
-        self.dirty
-            .load(Ordering::Acquire)
-            .then(|| self.dirty_bytes.load(Ordering::Relaxed))
+    /// Returns what the next checkpoint would save; `None` if nothing was applied.
+    pub(crate) fn unsaved(&self) -> Option<Unsaved> {
+        self.state.lock().unsaved
     }
 
-    /// Returns whether more than routine entries were applied since the last checkpoint.
-    pub(crate) fn has_changes(&self) -> bool {
-        self.has_changes.load(Ordering::Relaxed)
-    }
-
-    /// Closes the file. All later calls fail, including reads of existing snapshots.
+    /// Closes the file without a checkpoint. All later calls fail, and so do reads of existing
+    /// snapshots that need the file.
     pub(crate) fn close(&self) {
+        let mut file = self.file.lock();
+        let _writing = self.writing.lock();
         self.marks.forget();
-        drop(self.file.write().take());
-        self.forget_snapshot();
-    }
-
-    fn database(&self) -> io::Result<Arc<Database>> {
-        Ok(self.file()?.database)
-    }
-
-    fn file(&self) -> io::Result<File> {
-        self.file
-            .read()
-            .clone()
-            .ok_or_else(|| io::Error::other("the tables are closed"))
+        self.state.lock().rows = None;
+        *file = None;
     }
 }
 
-/// When redb is dropped, it makes all applied entries durable. So the audit log must be synced
-/// before. If that fails, the recorded failure keeps redb from writing.
-impl Drop for Store {
-    fn drop(&mut self) {
-        if let Some(audit_log) = &self.audit_log
-            && self.failure.check().is_ok()
-        {
-            let _ = audit_log.sync();
-        }
-    }
+fn closed() -> io::Error {
+    io::Error::other("the tables are closed")
 }
 
 /// Applies entries to tables that are not in use, in one transaction.
@@ -467,7 +439,7 @@ pub(crate) fn apply_to(
     entries: &[LogEntry],
     applied: &mut Applied,
 ) -> io::Result<()> {
-    let mut transaction = database.begin_write().map_err(io::Error::other)?;
+    let transaction = database.begin_write().map_err(io::Error::other)?;
     for entry in entries {
         if entry.at.index != applied.index() + 1 {
             let (found, last) = (entry.at.index, applied.index());
@@ -475,16 +447,14 @@ pub(crate) fn apply_to(
                 "entry {found} does not follow entry {last}"
             )));
         }
-        step(&transaction, entry, applied)?;
+        step(&mut Writer::new(&transaction), entry, applied)?;
     }
-    write_applied(&transaction, applied)?;
-    transaction.set_quick_repair(true);
-    transaction.commit().map_err(io::Error::other)
+    commit(transaction, applied)
 }
 
 /// Applies one entry. Returns its replies, and its commands if it has any.
 fn step(
-    transaction: &WriteTransaction,
+    rows: &mut dyn TablesMut,
     entry: &LogEntry,
     applied: &mut Applied,
 ) -> io::Result<(Vec<meta::Reply>, Option<meta::Batch>)> {
@@ -494,8 +464,7 @@ fn step(
         Kind::Commands => {
             let batch = meta::Batch::decode(&entry.body)
                 .map_err(|error| crate::record::damaged(error.to_string()))?;
-            let mut rows = Writer::new(transaction);
-            replies = meta::apply(&mut rows, (entry.at.term, entry.at.index), &batch)
+            replies = meta::apply(rows, (entry.at.term, entry.at.index), &batch)
                 .map_err(io::Error::other)?;
             commands = Some(batch);
         }
@@ -509,103 +478,19 @@ fn step(
     Ok((replies, commands))
 }
 
-fn write_applied(transaction: &WriteTransaction, applied: &Applied) -> io::Result<()> {
+/// Commits durably, together with the log position of the rows.
+fn commit(mut transaction: WriteTransaction, applied: &Applied) -> io::Result<()> {
     let mut table = transaction.open_table(RAFT).map_err(io::Error::other)?;
     table
         .insert(APPLIED_KEY, codec::encode(applied).as_slice())
         .map_err(io::Error::other)?;
-    Ok(())
-}
-
-fn applied_row(transaction: &WriteTransaction) -> io::Result<Applied> {
-    let table = transaction.open_table(RAFT).map_err(io::Error::other)?;
-    let row = table.get(APPLIED_KEY).map_err(io::Error::other)?;
-    row.map_or_else(|| Ok(Applied::default()), |row| decode(row.value()))
+    drop(table);
+    transaction.set_quick_repair(true);
+    transaction.commit().map_err(io::Error::other)
 }
 
 #[cfg(test)]
 mod damage;
 
 #[cfg(test)]
-mod tests {
-    use bytes::Bytes;
-    use meta::{Batch, Command, Table, Tables};
-    use testkit::sim_disk::SimDisk;
-
-    use super::*;
-    use crate::record::EntryId;
-
-    fn lease(index: u64) -> LogEntry {
-        let command = Command::OpenLease {
-            holder: "x".repeat(500),
-            known: 1,
-        };
-
-        let body: Bytes = Batch {
-            now_ms: 1,
-            ticks_ms: 1,
-            expected_term: None,
-            commands: vec![command],
-        }
-        .encode()
-        .into();
-        LogEntry {
-            at: EntryId { term: 1, index },
-            kind: Kind::Commands,
-            body,
-        }
-    }
-
-    fn open(disk: &SimDisk) -> Store {
-        let failure = Failure::new(Path::new("/"), std::sync::Arc::new(disk.clone()));
-        Store::open(Path::new("/"), None, 1 << 20, disk, failure).unwrap()
-    }
-
-    /// Requests share a snapshot, but never get one that is older than what was applied.
-    #[test]
-    fn snapshots_contain_everything_that_was_applied() {
-        let store = open(&SimDisk::new(1));
-        std::thread::scope(|scope| {
-            for _ in 0..2 {
-                scope.spawn(|| {
-                    while store.applied().index() < 2_000 {
-                        let applied = store.applied().index();
-                        assert!(store.snapshot().unwrap().index() >= applied);
-                    }
-                });
-            }
-            for index in 1..=2_000 {
-                store.apply(&[lease(index)]).unwrap();
-            }
-        });
-    }
-
-    /// A crash removes exactly the changes after the checkpoint.
-    #[test]
-    fn a_crash_goes_back_to_the_last_checkpoint() {
-        for seed in 0..20 {
-            let disk = SimDisk::new(seed);
-            let store = open(&disk);
-            for index in 1..=300 {
-                store.apply(&[lease(index)]).unwrap();
-                if index == 200 {
-                    assert_eq!(store.checkpoint().unwrap().index(), 200);
-                }
-            }
-            assert_eq!(
-                (store.applied().index(), store.checkpointed().index()),
-                (300, 200)
-            );
-            disk.crash();
-            drop(store);
-            disk.restart();
-            let store = open(&disk);
-            let rows = store.snapshot().unwrap();
-            assert_eq!(
-                (rows.index(), rows.count(Table::Leases)),
-                (200, Ok(200)),
-                "seed {seed}"
-            );
-        }
-    }
-}
+mod tests;

@@ -1,5 +1,4 @@
-//! Rows as the state machine uses them: the tables of `meta` in a redb write transaction or in a
-//! snapshot.
+//! The rows in the file: the tables of `meta` in a read or write transaction of redb.
 
 use std::cell::{RefCell, RefMut};
 use std::io;
@@ -9,31 +8,33 @@ use std::sync::{Arc, OnceLock};
 use meta::{Row, StorageError, Table, Tables, TablesMut};
 use parking_lot::Mutex;
 use redb::{
-    AccessGuard, Database, ReadOnlyTable, ReadTransaction, ReadableTable, ReadableTableMetadata,
-    TableDefinition, WriteTransaction,
+    AccessGuard, Database, ReadOnlyTable, ReadTransaction, ReadableDatabase, ReadableTable,
+    ReadableTableMetadata, TableDefinition, WriteTransaction,
 };
 
-use crate::record::Applied;
+use super::{APPLIED_KEY, RAFT};
+use crate::record::{Applied, decode};
 
 /// A table whose keys and values are bytes.
 pub(crate) type Definition<'a> = TableDefinition<'a, &'static [u8], &'static [u8]>;
 type ReadTable = ReadOnlyTable<&'static [u8], &'static [u8]>;
 type WriteTable<'t> = redb::Table<'t, &'static [u8], &'static [u8]>;
 
-type Keys<'k> = (Bound<&'k [u8]>, Bound<&'k [u8]>);
+/// A range of keys.
+pub(super) type Keys<'k> = (Bound<&'k [u8]>, Bound<&'k [u8]>);
 type Guards<'g> = (
     AccessGuard<'g, &'static [u8]>,
     AccessGuard<'g, &'static [u8]>,
 );
 
-const TABLES: usize = Table::ALL.len();
+pub(super) const TABLES: usize = Table::ALL.len();
 
 /// Returns the position of `table` in [`Table::ALL`].
 fn slot(table: Table) -> usize {
     table as usize
 }
 
-fn storage<E: std::fmt::Display>(error: E) -> StorageError {
+pub(super) fn storage<E: std::fmt::Display>(error: E) -> StorageError {
     StorageError(error.to_string())
 }
 
@@ -42,17 +43,11 @@ fn owned(row: Result<Guards<'_>, redb::StorageError>) -> Result<Row, StorageErro
         .map_err(storage)
 }
 
-/// The tables at one moment. Later writes do not change it. There can be any number of snapshots.
-/// The file cannot reuse the pages of a snapshot, so use it for one request and not for an hour.
-///
-/// To begin a transaction and to open tables takes longer than to read a row. So all requests
-/// between two writes share one transaction, and a clone costs nothing.
-#[derive(Clone)]
-pub struct Snapshot(Arc<Reader>);
-
-struct Reader {
+/// The rows of a checkpoint. To begin a transaction and to open tables takes longer than to read a
+/// row, so all snapshots until the next checkpoint share this.
+pub(super) struct SavedRows {
+    pub applied: Applied,
     transaction: ReadTransaction,
-    reflects: Applied,
     tables: [OnceLock<ReadTable>; TABLES],
     /// Dropped last.
     _file: Arc<Retired>,
@@ -60,59 +55,54 @@ struct Reader {
 
 /// Holds a replaced database until its last snapshot is dropped, because redb cannot read from a
 /// database that was dropped.
-pub(crate) type Retired = Mutex<Option<Arc<Database>>>;
+pub(crate) type Retired = Mutex<Option<Database>>;
 
-impl Snapshot {
-    pub(crate) fn new(transaction: ReadTransaction, reflects: Applied, file: Arc<Retired>) -> Self {
-        Self(Arc::new(Reader {
+impl SavedRows {
+    /// Returns the present rows of `database`.
+    pub fn read(database: &Database, file: Arc<Retired>) -> io::Result<Self> {
+        let transaction = database.begin_read().map_err(io::Error::other)?;
+        let table = transaction.open_table(RAFT).map_err(io::Error::other)?;
+        let row = table.get(APPLIED_KEY).map_err(io::Error::other)?;
+        Ok(Self {
+            applied: row.map_or_else(|| Ok(Applied::default()), |row| decode(row.value()))?,
             transaction,
-            reflects,
             tables: std::array::from_fn(|_| OnceLock::new()),
             _file: file,
-        }))
+        })
     }
 
-    /// Returns the log index of the tables. They contain all entries up to it, and no later ones.
-    pub fn index(&self) -> u64 {
-        self.0.reflects.index()
-    }
-
-    /// Returns the log position and the membership of the tables.
-    pub(crate) fn reflects(&self) -> &Applied {
-        &self.0.reflects
-    }
-
-    /// Calls `visit` with the rows of `table` in key order, starting at `from`, until it returns
-    /// `false`. Copies nothing.
-    pub(crate) fn visit(
-        &self,
-        table: Table,
-        from: Bound<&[u8]>,
-        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
-    ) -> io::Result<()> {
-        let Some(table) = self.table(table).map_err(io::Error::other)? else {
-            return Ok(());
+    pub fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
+        let Some(table) = self.table(table)? else {
+            return Ok(None);
         };
-        for row in table
-            .range::<&[u8]>((from, Bound::Unbounded))
-            .map_err(io::Error::other)?
-        {
-            let (key, value) = row.map_err(io::Error::other)?;
-            if !visit(key.value(), value.value()) {
-                break;
-            }
-        }
-        Ok(())
+        let found = table.get(key).map_err(storage)?;
+        Ok(found.map(|value| value.value().to_vec()))
+    }
+
+    pub fn range<'a>(
+        &'a self,
+        table: Table,
+        keys: Keys<'a>,
+    ) -> Result<impl Iterator<Item = Result<Guards<'a>, redb::StorageError>>, StorageError> {
+        let rows = self
+            .table(table)?
+            .map(|it| ReadableTable::range::<&[u8]>(it, keys));
+        Ok(rows.transpose().map_err(storage)?.into_iter().flatten())
+    }
+
+    pub fn count(&self, table: Table) -> Result<u64, StorageError> {
+        self.table(table)?
+            .map_or(Ok(0), |table| table.len().map_err(storage))
     }
 
     /// Returns `None` if the file does not have this table. An older version wrote it then, and no
     /// row was added since.
     fn table(&self, table: Table) -> Result<Option<&ReadTable>, StorageError> {
-        let cell = &self.0.tables[slot(table)];
+        let cell = &self.tables[slot(table)];
         if let Some(open) = cell.get() {
             return Ok(Some(open));
         }
-        let opened = self.0.transaction.open_table(Definition::new(table.name()));
+        let opened = self.transaction.open_table(Definition::new(table.name()));
         match opened {
             Ok(open) => Ok(Some(cell.get_or_init(|| open))),
             Err(redb::TableError::TableDoesNotExist(_)) => Ok(None),
@@ -121,51 +111,9 @@ impl Snapshot {
     }
 }
 
-impl std::fmt::Debug for Snapshot {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Snapshot at {}", self.index())
-    }
-}
-
-impl Tables for Snapshot {
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        let Some(table) = self.table(table)? else {
-            return Ok(None);
-        };
-        let found = table.get(key).map_err(storage)?;
-        Ok(found.map(|value| value.value().to_vec()))
-    }
-
-    fn scan(
-        &self,
-        table: Table,
-        from: &[u8],
-        to: &[u8],
-        limit: usize,
-    ) -> Result<Vec<Row>, StorageError> {
-        let Some(within) = within(from, to) else {
-            return Ok(Vec::new());
-        };
-        let Some(table) = self.table(table)? else {
-            return Ok(Vec::new());
-        };
-        table
-            .range::<&[u8]>(within)
-            .map_err(storage)?
-            .take(limit)
-            .map(owned)
-            .collect()
-    }
-
-    fn count(&self, table: Table) -> Result<u64, StorageError> {
-        self.table(table)?
-            .map_or(Ok(0), |table| table.len().map_err(storage))
-    }
-}
-
 /// Returns the range of keys. An empty `to` means the end of the table. `None` if the range is
 /// empty.
-fn within<'k>(from: &'k [u8], to: &'k [u8]) -> Option<Keys<'k>> {
+pub(super) fn within<'k>(from: &'k [u8], to: &'k [u8]) -> Option<Keys<'k>> {
     match to {
         [] => Some((Bound::Included(from), Bound::Unbounded)),
         _ if from < to => Some((Bound::Included(from), Bound::Excluded(to))),

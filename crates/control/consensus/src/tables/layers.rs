@@ -1,0 +1,185 @@
+//! The rows as readers and the state machine see them: two write buffers over the file.
+//!
+//! ```text
+//! active    changes since the last checkpoint began      b=deleted   d=4
+//! frozen    changes that this checkpoint is writing      b=2   c=3
+//! saved     the file, as of the checkpoint before        a=1   c=0
+//! result                                                 a=1   c=3   d=4
+//! ```
+
+use std::io;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use meta::{Row, StorageError, Table, Tables, TablesMut};
+
+use super::buffer::{Buffer, Change, merge};
+use super::rows::{Keys, SavedRows, storage, within};
+use crate::record::Applied;
+
+/// The tables at one moment. Later writes do not change it, and a clone costs nothing.
+///
+/// It keeps its write buffers in memory, and the file reuses no page while it exists. So use it for
+/// one request or one backup, and not for a day.
+#[derive(Clone)]
+pub struct Snapshot(pub(super) Arc<Layers>);
+
+/// The layers of a snapshot. Writes to a clone make the next snapshot.
+#[derive(Clone)]
+pub(super) struct Layers {
+    pub active: Arc<Buffer>,
+    pub frozen: Arc<Buffer>,
+    pub saved: Arc<SavedRows>,
+    /// The log position of all layers together.
+    pub applied: Applied,
+}
+
+impl Snapshot {
+    /// Returns the rows of a file, without further changes.
+    pub(super) fn of(saved: SavedRows) -> Self {
+        Self(Arc::new(Layers {
+            active: Buffer::empty(),
+            frozen: Buffer::empty(),
+            applied: saved.applied.clone(),
+            saved: Arc::new(saved),
+        }))
+    }
+
+    /// Returns the log index of the tables. They contain all entries up to it, and no later ones.
+    pub fn index(&self) -> u64 {
+        self.0.applied.index()
+    }
+
+    /// Returns the log position and the membership of the tables.
+    pub(crate) fn reflects(&self) -> &Applied {
+        &self.0.applied
+    }
+
+    /// Calls `visit` with the rows of `table` in key order, starting at `from`, until it returns
+    /// `false`. Copies nothing.
+    pub(crate) fn visit(
+        &self,
+        table: Table,
+        from: Bound<&[u8]>,
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+    ) -> io::Result<()> {
+        let visited = self.0.visit(table, (from, Bound::Unbounded), visit);
+        visited.map_err(io::Error::other)
+    }
+}
+
+impl Layers {
+    fn visit(
+        &self,
+        table: Table,
+        keys: Keys<'_>,
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+    ) -> Result<(), StorageError> {
+        let frozen = self.frozen.range(table, keys);
+        let mut changes = merge(self.active.range(table, keys), frozen).peekable();
+        let mut goes_on = |(key, value): Change<'_>| value.is_none_or(|value| visit(key, value));
+
+        for row in self.saved.range(table, keys)? {
+            let (key, value) = row.map_err(storage)?;
+            let mut is_hidden = false;
+            while let Some(change) = changes.next_if(|(changed, _)| *changed <= key.value()) {
+                is_hidden = change.0 == key.value();
+                if !goes_on(change) {
+                    return Ok(());
+                }
+            }
+            if !is_hidden && !goes_on((key.value(), Some(value.value()))) {
+                return Ok(());
+            }
+        }
+        changes.all(goes_on);
+        Ok(())
+    }
+
+    fn set(&mut self, table: Table, change: Change<'_>) -> Result<Option<Vec<u8>>, StorageError> {
+        let older = || read(&[&self.frozen], &self.saved, table, change.0);
+        Arc::make_mut(&mut self.active).set(table, change, older)
+    }
+}
+
+/// Returns the value in the first layer that knows the key.
+fn read(
+    buffers: &[&Buffer],
+    saved: &SavedRows,
+    table: Table,
+    key: &[u8],
+) -> Result<Option<Vec<u8>>, StorageError> {
+    match buffers.iter().find_map(|buffer| buffer.get(table, key)) {
+        Some((_, changed)) => Ok(changed.map(Vec::from)),
+        None => saved.get(table, key),
+    }
+}
+
+impl Tables for Layers {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
+        read(&[&self.active, &self.frozen], &self.saved, table, key)
+    }
+
+    fn scan(
+        &self,
+        table: Table,
+        from: &[u8],
+        to: &[u8],
+        limit: usize,
+    ) -> Result<Vec<Row>, StorageError> {
+        let mut rows = Vec::new();
+        if let Some(keys) = within(from, to).filter(|_| limit > 0) {
+            self.visit(table, keys, &mut |key, value| {
+                rows.push((key.to_vec(), value.to_vec()));
+                rows.len() < limit
+            })?;
+        }
+        Ok(rows)
+    }
+
+    fn count(&self, table: Table) -> Result<u64, StorageError> {
+        let growth = self.active.growth(table) + self.frozen.growth(table);
+        Ok(self.saved.count(table)?.saturating_add_signed(growth))
+    }
+}
+
+impl TablesMut for Layers {
+    fn put(
+        &mut self,
+        table: Table,
+        key: &[u8],
+        value: &[u8],
+    ) -> Result<Option<Vec<u8>>, StorageError> {
+        self.set(table, (key, Some(value)))
+    }
+
+    fn delete(&mut self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
+        self.set(table, (key, None))
+    }
+}
+
+impl Tables for Snapshot {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
+        self.0.get(table, key)
+    }
+
+    fn scan(
+        &self,
+        table: Table,
+        from: &[u8],
+        to: &[u8],
+        limit: usize,
+    ) -> Result<Vec<Row>, StorageError> {
+        self.0.scan(table, from, to, limit)
+    }
+
+    fn count(&self, table: Table) -> Result<u64, StorageError> {
+        self.0.count(table)
+    }
+}
+
+impl std::fmt::Debug for Snapshot {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Snapshot at {}", self.index())
+    }
+}

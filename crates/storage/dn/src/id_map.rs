@@ -1,18 +1,20 @@
 //! A sorted map from chunk ids to small values that needs little memory.
 //!
-//! A node has an entry in memory for each of its small chunks. A hash table keeps up to half of its
-//! space free, and a `BTreeMap` a third. Chunk ids are hashes, and so evenly distributed. The first
-//! bytes of an id therefore give the position of its entry, up to a few dozen: a *block*. A block
-//! is a sorted array with little free space. When the blocks become too long, each is divided into
-//! two.
+//! A node has an entry in memory for each of its chunks. A hash table keeps up to half of its space
+//! free, and a `BTreeMap` a third. Arrays that grow leave as much behind in the allocator. So the
+//! entries lie without gaps in *pages* of one size, and only their numbers are sorted.
+//!
+//! Chunk ids are hashes, and so evenly distributed. The first bytes of an id therefore give the
+//! position of its number, up to a few dozen: a *block*. When the blocks become too long, each is
+//! divided into two.
 
 use domain::ChunkId;
 
 /// The average number of entries in a block at which the blocks are divided.
-const FULL: usize = 64;
+const FULL: usize = 32;
 
-/// The number of free places that a full block gets.
-const SPARE: usize = 8;
+/// The number of entries in a page.
+const PAGE: usize = 64;
 
 type Entry<V> = (ChunkId, V);
 
@@ -26,14 +28,17 @@ pub(crate) struct IdMap<V> {
 
 #[derive(Clone, Debug)]
 struct Bucket<V> {
-    /// All entries in order, in blocks that cover equal ranges of ids.
-    blocks: Vec<Vec<Entry<V>>>,
+    /// The entries, in any order. All pages but the last are full.
+    pages: Vec<Vec<Entry<V>>>,
+    /// The numbers of all entries in order, in blocks that cover equal ranges of ids.
+    blocks: Vec<Vec<u32>>,
     length: usize,
 }
 
 impl<V: Copy> Default for IdMap<V> {
     fn default() -> Self {
         let empty = Bucket {
+            pages: Vec::new(),
             blocks: vec![Vec::new()],
             length: 0,
         };
@@ -60,28 +65,32 @@ impl<V: Copy> IdMap<V> {
     /// Returns the value of `id`.
     pub fn get(&self, id: &ChunkId) -> Option<V> {
         let bucket = &self.buckets[first_byte(id)];
-        let block = &bucket.blocks[block_of(id, bucket.blocks.len())];
-        let at = position(block, id).ok()?;
-        Some(block[at].1)
+        let (block, at) = bucket.find(id);
+        Some(bucket.entry(bucket.blocks[block][at.ok()?]).1)
+    }
+
+    /// Returns the value of `id`, to change it.
+    pub fn get_mut(&mut self, id: &ChunkId) -> Option<&mut V> {
+        let bucket = &mut self.buckets[first_byte(id)];
+        let (block, at) = bucket.find(id);
+        Some(&mut bucket.entry_mut(bucket.blocks[block][at.ok()?]).1)
     }
 
     /// Sets the value of `id`. Returns the earlier one.
     pub fn insert(&mut self, id: ChunkId, value: V) -> Option<V> {
         let bucket = &mut self.buckets[first_byte(&id)];
-        let count = bucket.blocks.len();
-        let block = &mut bucket.blocks[block_of(&id, count)];
-        let at = match position(block, &id) {
-            Ok(at) => return Some(std::mem::replace(&mut block[at].1, value)),
-            Err(at) => at,
+        let (block, Err(at)) = bucket.find(&id) else {
+            return self.get_mut(&id).map(|it| std::mem::replace(it, value));
         };
 
-        if block.len() == block.capacity() {
-            block.reserve_exact(SPARE);
+        bucket.blocks[block].insert(at, bucket.length as u32);
+        match bucket.pages.last_mut().filter(|page| page.len() < PAGE) {
+            Some(page) => page.push((id, value)),
+            None => bucket.pages.push(vec![(id, value)]),
         }
-        block.insert(at, (id, value));
         self.length += 1;
         bucket.length += 1;
-        if bucket.length > FULL * count {
+        if bucket.length > FULL * bucket.blocks.len() {
             bucket.divide();
         }
         None
@@ -90,20 +99,27 @@ impl<V: Copy> IdMap<V> {
     /// Removes `id`. Returns its value.
     pub fn remove(&mut self, id: &ChunkId) -> Option<V> {
         let bucket = &mut self.buckets[first_byte(id)];
-        let count = bucket.blocks.len();
-        let block = &mut bucket.blocks[block_of(id, count)];
-        let (_, value) = block.remove(position(block, id).ok()?);
-        if block.capacity() > block.len() + 2 * SPARE {
-            block.shrink_to(block.len() + SPARE);
-        }
+        let (block, at) = bucket.find(id);
+        let number = bucket.blocks[block].remove(at.ok()?);
         self.length -= 1;
         bucket.length -= 1;
+
+        // The last entry fills the gap.
+        let last = *bucket.entry(bucket.length as u32);
+        if let (block, Ok(at)) = bucket.find(&last.0) {
+            bucket.blocks[block][at] = number;
+        }
+        let (_, value) = std::mem::replace(bucket.entry_mut(number), last);
+        bucket.pages[bucket.length / PAGE].pop();
+        bucket.pages.truncate(bucket.length.div_ceil(PAGE));
         Some(value)
     }
 
     /// Returns the entries whose ids begin with `first`, in order.
     pub fn bucket(&self, first: u8) -> impl Iterator<Item = &Entry<V>> {
-        self.buckets[usize::from(first)].blocks.iter().flatten()
+        let bucket = &self.buckets[usize::from(first)];
+        let numbers = bucket.blocks.iter().flatten();
+        numbers.map(|number| bucket.entry(*number))
     }
 
     /// Returns the ids after `after`, in order.
@@ -116,13 +132,28 @@ impl<V: Copy> IdMap<V> {
 }
 
 impl<V> Bucket<V> {
+    fn entry(&self, number: u32) -> &Entry<V> {
+        &self.pages[number as usize / PAGE][number as usize % PAGE]
+    }
+
+    fn entry_mut(&mut self, number: u32) -> &mut Entry<V> {
+        &mut self.pages[number as usize / PAGE][number as usize % PAGE]
+    }
+
+    /// Returns the block of `id`, with its position there, or else the one at which it belongs.
+    fn find(&self, id: &ChunkId) -> (usize, Result<usize, usize>) {
+        let block = block_of(id, self.blocks.len());
+        let at = self.blocks[block].binary_search_by(|number| self.entry(*number).0.cmp(id));
+        (block, at)
+    }
+
     /// Divides each block into two.
     fn divide(&mut self) {
         let count = 2 * self.blocks.len();
         let blocks = std::mem::replace(&mut self.blocks, Vec::with_capacity(count));
         for (index, mut lower) in blocks.into_iter().enumerate() {
-            let middle = lower.partition_point(|(id, _)| block_of(id, count) == 2 * index);
-            let upper = lower.split_off(middle);
+            let is_lower = |number: &u32| block_of(&self.entry(*number).0, count) == 2 * index;
+            let upper = lower.split_off(lower.partition_point(is_lower));
             lower.shrink_to_fit();
             self.blocks.extend([lower, upper]);
         }
@@ -138,11 +169,6 @@ fn block_of(id: &ChunkId, count: usize) -> usize {
     let [_, a, b, c, d, ..] = *id.as_bytes();
     let prefix = u64::from(u32::from_be_bytes([a, b, c, d]));
     ((prefix * count as u64) >> 32) as usize
-}
-
-/// Returns the position of `id` in a block, or else the one at which it belongs.
-fn position<V>(block: &[Entry<V>], id: &ChunkId) -> Result<usize, usize> {
-    block.binary_search_by(|(other, _)| other.cmp(id))
 }
 
 #[cfg(test)]
@@ -193,11 +219,13 @@ mod tests {
             map.insert(ChunkId::of(&number.to_le_bytes()), [0_u32; 3]);
         }
 
-        let blocks = map.buckets.iter().flat_map(|bucket| &bucket.blocks);
-        let (count, places) = blocks.fold((0, 0), |(count, places), block| {
-            (count + 1, places + block.capacity())
-        });
-        let bytes = places * size_of::<Entry<[u32; 3]>>() + count * size_of::<Vec<u8>>();
+        fn bytes_of<T>(all: &[Vec<T>]) -> usize {
+            size_of_val(all) + all.iter().map(Vec::capacity).sum::<usize>() * size_of::<T>()
+        }
+        let buckets = map.buckets.iter();
+        let bytes: usize = buckets
+            .map(|it| bytes_of(&it.pages) + bytes_of(&it.blocks))
+            .sum();
         assert!(
             bytes < 54 * map.len(),
             "{} bytes for each entry",

@@ -14,8 +14,8 @@
 //! - **A failed sync ends the store** (see [`crate::poison`]). Other errors only fail their
 //!   operation.
 //!
-//! A small chunk needs about 50 bytes of memory, in the index of the segments. Other chunks are
-//! listed here, which takes 40 bytes. Each token needs 50 more until the next start.
+//! Each chunk needs about 60 bytes of memory, with its token. Small ones are in the index of the
+//! segments, and the others are listed here.
 
 mod identity;
 
@@ -70,11 +70,17 @@ struct StoreState {
     /// Number of chunk files in a directory without a stamp. They cannot be read or deleted.
     unstamped: u64,
     /// The chunks with files of their own. The segments know theirs.
-    files: IdMap<()>,
+    files: IdMap<OwnFile>,
     /// The Merkle tree over all chunks. Changed buckets are `None` until they are needed.
     buckets: Box<[Option<Bucket>; merkle::BUCKETS]>,
     draws: u64,
-    tokens: IdMap<u64>,
+}
+
+/// What is in memory for a chunk with a file of its own.
+#[derive(Clone, Copy, Default)]
+struct OwnFile {
+    /// The counter in its token.
+    draw: u64,
 }
 
 impl Default for StoreState {
@@ -85,7 +91,6 @@ impl Default for StoreState {
             files: IdMap::default(),
             buckets: Box::new([None; merkle::BUCKETS]),
             draws: 0,
-            tokens: IdMap::default(),
         }
     }
 }
@@ -416,7 +421,7 @@ impl FilesStore {
         if !self.is_listed(&id) {
             return Err(ChunkError::Missing { id });
         }
-        let present = self.state.lock().token(identity, &id);
+        let present = self.token(identity, &id);
         if present != token {
             return Err(ChunkError::Touched {
                 id,
@@ -433,7 +438,6 @@ impl FilesStore {
         self.device.forget(&id);
         let mut state = self.state.lock();
         state.files.remove(&id);
-        state.tokens.remove(&id);
         state.buckets[bucket_of(&id)] = None;
         Ok(())
     }
@@ -477,7 +481,7 @@ impl FilesStore {
             .segments()
             .ids(bucket)
             .map_err(|error| self.failed(error))?;
-        ids.extend(state.files.bucket(bucket).map(|(id, ())| *id));
+        ids.extend(state.files.bucket(bucket).map(|(id, _)| *id));
         ids.sort_unstable();
         Ok(ids)
     }
@@ -641,20 +645,20 @@ impl FilesStore {
     }
 
     /// Returns the chunks with files of their own, as they are on the disk.
-    fn list_files(&self) -> Result<IdMap<()>, DiskError> {
+    fn list_files(&self) -> Result<IdMap<OwnFile>, DiskError> {
         let mut files = IdMap::default();
         for bucket in 0..=255 {
             for id in self.layout.files(bucket)? {
                 // After a crash, a damaged file may be there as well as the chunk that replaced it.
                 if !self.layout.is_in_segment(&id).map_err(DiskError::Io)? {
-                    files.insert(id, ());
+                    files.insert(id, OwnFile::default());
                 }
             }
         }
         Ok(files)
     }
 
-    fn set_inventory(&self, identity: NodeIdentity, files: IdMap<()>) {
+    fn set_inventory(&self, identity: NodeIdentity, files: IdMap<OwnFile>) {
         *self.state.lock() = StoreState {
             identity: Some(identity),
             files,
@@ -689,20 +693,28 @@ impl FilesStore {
     }
 
     fn list_with_new_token(&self, identity: NodeIdentity, id: ChunkId) -> Token {
-        let is_in_segment = self.is_in_segment(&id);
         let mut state = self.state.lock();
         state.draws += 1;
         let draw = state.draws;
-        if is_in_segment {
+        if self.layout.segments().set_draw(&id, draw) {
             state.files.remove(&id);
         } else {
-            state.files.insert(id, ());
+            state.files.insert(id, OwnFile { draw });
         }
-        state.tokens.insert(id, draw);
         state.buckets[bucket_of(&id)] = None;
         Token {
             boot: identity.boot,
             draw,
+        }
+    }
+
+    fn token(&self, identity: NodeIdentity, id: &ChunkId) -> Token {
+        // After a failed put, a chunk can be in both places.
+        let state = self.state.lock();
+        let of_file = state.files.get(id).map(|file| file.draw);
+        Token {
+            boot: identity.boot,
+            draw: of_file.max(self.layout.segments().draw(id)).unwrap_or(0),
         }
     }
 
@@ -714,7 +726,7 @@ impl FilesStore {
                 held.push(Held {
                     id,
                     length,
-                    token: self.state.lock().token(identity, &id),
+                    token: self.token(identity, &id),
                 });
             }
         }
@@ -745,15 +757,6 @@ impl FilesStore {
                     .full(self.disk.space(self.layout.root()).unwrap_or(unknown))
             }
             DiskError::Io(error) => self.failed(error),
-        }
-    }
-}
-
-impl StoreState {
-    fn token(&self, identity: NodeIdentity, id: &ChunkId) -> Token {
-        Token {
-            boot: identity.boot,
-            draw: self.tokens.get(id).unwrap_or(0),
         }
     }
 }

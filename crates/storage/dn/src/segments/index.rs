@@ -42,6 +42,14 @@ impl Position {
     }
 }
 
+/// What is in memory for each chunk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Indexed {
+    place: Position,
+    /// The counter in its token. A `u64` would need four bytes of padding.
+    draw: [u8; 8],
+}
+
 /// The records of a chunk that no longer count.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Old {
@@ -75,7 +83,7 @@ impl Usage {
 /// The records that count.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Index {
-    places: IdMap<Position>,
+    places: IdMap<Indexed>,
     old: HashMap<ChunkId, Old>,
     segments: BTreeMap<u32, Usage>,
     /// The sum over all segments.
@@ -85,11 +93,22 @@ pub(super) struct Index {
 impl Index {
     /// Returns the position of a chunk.
     pub fn place(&self, id: &ChunkId) -> Option<Position> {
-        self.places.get(id)
+        Some(self.places.get(id)?.place)
+    }
+
+    /// Returns the counter in the token of a chunk.
+    pub fn draw(&self, id: &ChunkId) -> Option<u64> {
+        Some(u64::from_le_bytes(self.places.get(id)?.draw))
+    }
+
+    /// Sets that counter. Returns `false` if there is no such chunk.
+    pub fn set_draw(&mut self, id: &ChunkId, draw: u64) -> bool {
+        let found = self.places.get_mut(id);
+        found.map(|it| it.draw = draw.to_le_bytes()).is_some()
     }
 
     /// Returns the position of each chunk.
-    pub fn places(&self) -> &IdMap<Position> {
+    pub fn places(&self) -> &IdMap<Indexed> {
         &self.places
     }
 
@@ -107,13 +126,15 @@ impl Index {
     }
 
     fn store(&mut self, id: ChunkId, place: Position) {
+        // A compaction must not bring an earlier token back.
+        let draw = self.draw(&id).unwrap_or(0).to_le_bytes();
         self.retire(id);
         if let Some(old) = self.old.get_mut(&id)
             && let Some(segment) = old.deleted_in.take()
         {
             self.need_less(segment, RECORD_BYTES);
         }
-        self.places.insert(id, place);
+        self.places.insert(id, Indexed { place, draw });
         self.need_more(place.segment, RECORD_BYTES + u64::from(place.length));
         let usage = self.segments.entry(place.segment).or_default();
         usage.chunks += 1;
@@ -134,7 +155,7 @@ impl Index {
 
     /// Counts the present record of a chunk as an old one.
     fn retire(&mut self, id: ChunkId) {
-        if let Some(place) = self.places.remove(&id) {
+        if let Some(Indexed { place, .. }) = self.places.remove(&id) {
             self.need_less(place.segment, RECORD_BYTES + u64::from(place.length));
             if let Some(usage) = self.segments.get_mut(&place.segment) {
                 usage.chunks = usage.chunks.saturating_sub(1);
@@ -212,7 +233,7 @@ impl Index {
     /// Removes the chunks that end after byte `length` of a segment. Returns their number.
     pub fn cut(&mut self, segment: u32, length: u64) -> usize {
         let all = (0..=u8::MAX).flat_map(|first| self.places.bucket(first));
-        let lost = all.filter(|(_, place)| place.segment == segment && place.end() > length);
+        let lost = all.filter(|(_, it)| it.place.segment == segment && it.place.end() > length);
         let lost: Vec<_> = lost.map(|(id, _)| *id).collect();
         lost.iter().for_each(|id| self.retire(*id));
         if let Some(usage) = self.segments.get_mut(&segment) {

@@ -399,6 +399,17 @@ impl Segments {
         Ok(self.place(id)?.map(|place| place.length.into()))
     }
 
+    /// Returns the counter in the token of a chunk; `None` if there is no such chunk.
+    pub fn draw(&self, id: &ChunkId) -> Option<u64> {
+        self.index.lock().as_ref()?.draw(id)
+    }
+
+    /// Sets that counter until the next start. Returns `false` if there is no such chunk.
+    pub fn set_draw(&self, id: &ChunkId, draw: u64) -> bool {
+        let mut index = self.index.lock();
+        index.as_mut().is_some_and(|index| index.set_draw(id, draw))
+    }
+
     /// Returns the number of chunks.
     pub fn count(&self) -> io::Result<usize> {
         Ok(self.index()?.places().len())

@@ -576,3 +576,18 @@ fn used_bytes(disk: &SimDisk) -> u64 {
     let length = |name: &String| disk.len(&dir.join(name)).unwrap();
     disk.list(dir).unwrap().iter().map(length).sum()
 }
+
+#[test]
+fn compaction_keeps_the_token_of_a_chunk() {
+    let segments = start(&SimDisk::new(1), 1).unwrap();
+    let (kept, bytes) = chunk(2);
+    segments.put(kept, &bytes).unwrap();
+    assert!(segments.set_draw(&kept, 7));
+    let before = segments.place(&kept).unwrap();
+    for (id, bytes) in (3..CHUNKS).map(chunk) {
+        segments.put(id, &bytes).unwrap();
+        segments.remove(id).unwrap();
+    }
+    assert_ne!(segments.place(&kept).unwrap(), before);
+    assert_eq!(segments.draw(&kept), Some(7));
+}

@@ -18,6 +18,7 @@
 //! segments, and the others are listed here.
 
 mod identity;
+mod inventory;
 
 use std::io::{self, ErrorKind};
 use std::ops::Range;
@@ -25,12 +26,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::chunk_store::{Held, MerkleSummary, NodeIdentity, Stored};
+use api::chunk_store::{Held, NodeIdentity, Stored};
 use api::disk::Space;
 use api::{ChunkError, Clock, Disk, Entropy, NodeStatus};
 use bytes::Bytes;
 use domain::merkle::{self, Bucket};
-use domain::record::HoldingRow;
 use domain::{ChunkId, Crc32c, Token};
 use parking_lot::Mutex;
 
@@ -43,9 +43,6 @@ use crate::layout::{ChunkRead, Layout};
 use crate::poison::Poison;
 use crate::segments::SegmentSizes;
 use crate::stamp::StampFile;
-
-/// Files whose lengths one request reads, roughly. That takes about 100 ms.
-const TALLY_FILES: u64 = 1 << 15;
 
 /// Receives the result of a change.
 pub type Callback<T> = Box<dyn FnOnce(Result<T, ChunkError>) + Send>;
@@ -74,6 +71,8 @@ struct StoreState {
     /// The Merkle tree over all chunks. Changed buckets are `None` until they are needed.
     buckets: Box<[Option<Bucket>; merkle::BUCKETS]>,
     draws: u64,
+    /// Number of audits since the start.
+    audits: usize,
 }
 
 /// What is in memory for a chunk with a file of its own.
@@ -81,6 +80,8 @@ struct StoreState {
 struct OwnFile {
     /// The counter in its token.
     draw: u64,
+    /// Its length, if that was read since the last put or touch.
+    length: Option<u32>,
 }
 
 impl Default for StoreState {
@@ -91,6 +92,7 @@ impl Default for StoreState {
             files: IdMap::default(),
             buckets: Box::new([None; merkle::BUCKETS]),
             draws: 0,
+            audits: 0,
         }
     }
 }
@@ -442,90 +444,6 @@ impl FilesStore {
         Ok(())
     }
 
-    /// Returns up to `limit` ids after `after`, in order.
-    pub fn page(&self, after: Option<ChunkId>, limit: usize) -> Result<Vec<ChunkId>, ChunkError> {
-        self.identity()?;
-        let in_segments = self.layout.segments().page(after, limit);
-        let mut ids = in_segments.map_err(|error| self.failed(error))?;
-        ids.extend(self.state.lock().files.ids_after(after).take(limit));
-        ids.sort_unstable();
-        ids.truncate(limit);
-        Ok(ids)
-    }
-
-    /// Returns the Merkle tree of the inventory. Only buckets that changed since the last call are
-    /// hashed.
-    pub fn merkle(&self) -> Result<MerkleSummary, ChunkError> {
-        self.identity()?;
-        let mut state = self.state.lock();
-        let mut buckets = [merkle::bucket([].iter()); merkle::BUCKETS];
-        for (first, bucket) in (0..=u8::MAX).zip(&mut buckets) {
-            *bucket = match state.buckets[usize::from(first)] {
-                Some(known) => known,
-                None => merkle::bucket(self.ids_of(&state, first)?.iter()),
-            };
-            state.buckets[usize::from(first)] = Some(*bucket);
-        }
-        Ok(MerkleSummary::of(&buckets))
-    }
-
-    /// Returns the ids of one bucket, in order.
-    pub fn bucket(&self, bucket: u8) -> Result<Vec<ChunkId>, ChunkError> {
-        self.identity()?;
-        self.ids_of(&self.state.lock(), bucket)
-    }
-
-    fn ids_of(&self, state: &StoreState, bucket: u8) -> Result<Vec<ChunkId>, ChunkError> {
-        let mut ids = self
-            .layout
-            .segments()
-            .ids(bucket)
-            .map_err(|error| self.failed(error))?;
-        ids.extend(state.files.bucket(bucket).map(|(id, _)| *id));
-        ids.sort_unstable();
-        Ok(ids)
-    }
-
-    /// Returns names, lengths and tokens of one bucket as they are on the disk, in order.
-    pub fn deep_scan(&self, bucket: u8) -> Result<Vec<Held>, ChunkError> {
-        let ids = self
-            .layout
-            .scan(bucket)
-            .map_err(|trouble| self.poison_if_sync_failed(trouble))?;
-        self.held(&ids)
-    }
-
-    /// Returns number, size and sum of the files in each bucket from `first` on, as they are on the
-    /// disk, until it has read [`TALLY_FILES`].
-    pub fn tally(&self, first: u8) -> Result<Vec<HoldingRow>, ChunkError> {
-        self.identity()?;
-        if first == 0 {
-            let lost = self.layout.segments().forget_cut_off();
-            if lost.map_err(|error| self.failed(error))? > 0 {
-                self.state.lock().buckets.fill(None);
-            }
-        }
-        let (mut tallies, mut files) = (Vec::new(), 0);
-        for bucket in first..=u8::MAX {
-            let ids = self
-                .layout
-                .scan(bucket)
-                .map_err(|trouble| self.poison_if_sync_failed(trouble))?;
-            let mut tally = HoldingRow::default();
-            for id in ids {
-                if let Some(length) = self.layout.length(id).map_err(|error| self.failed(error))? {
-                    tally.add(&id, length);
-                }
-            }
-            files += tally.files;
-            tallies.push(tally);
-            if files >= TALLY_FILES {
-                break;
-            }
-        }
-        Ok(tallies)
-    }
-
     /// Reads a chunk and compares it with its id. With `from_disk`, it does not use the copy in
     /// memory.
     pub fn verify(&self, id: ChunkId, from_disk: bool) -> Result<(), ChunkError> {
@@ -699,7 +617,7 @@ impl FilesStore {
         if self.layout.segments().set_draw(&id, draw) {
             state.files.remove(&id);
         } else {
-            state.files.insert(id, OwnFile { draw });
+            state.files.insert(id, OwnFile { draw, length: None });
         }
         state.buckets[bucket_of(&id)] = None;
         Token {
@@ -722,7 +640,7 @@ impl FilesStore {
         let identity = self.identity()?;
         let mut held = Vec::with_capacity(ids.len());
         for &id in ids {
-            if let Some(length) = self.layout.length(id).map_err(|error| self.failed(error))? {
+            if let Some(length) = self.measure(id)? {
                 held.push(Held {
                     id,
                     length,

@@ -15,7 +15,7 @@
 //!   `Settings::sweep_delay`, unless a node is short of room.
 //!
 //! Each node is audited when it starts or returns, and then in the interval
-//! `Settings::sweep_every`.
+//! `Settings::sweep_every`, or a longer one if it has millions of files.
 //!
 //! The order of the steps matters. A record changes before its files are deleted, and after they
 //! are written. So the node is asked first, and the records are read afterwards. A file that is
@@ -49,6 +49,9 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Interval between two audits while a node is short of room.
 const URGENT_EVERY: Duration = Duration::from_secs(15);
+
+/// The most names that audits read on a node in a second, on average. They take 400 KB of its disk.
+const FILES_PER_S: u64 = 5_000;
 
 /// Records that are read at once.
 const PAGE: usize = 1024;
@@ -175,8 +178,12 @@ fn due(core: &Core) -> Vec<(NodeId, NodeStart)> {
         core.settings.sweep_every
     };
     let (present, at_a_time) = (present(core), core.width().min(MAX_AT_A_TIME));
+    let probes = core.probes.lock().clone();
     let audits = core.audits.lock();
     let is_due = |(node, start): &(NodeId, NodeStart)| {
+        let status = probes.get(node).and_then(|probe| probe.status.as_ref());
+        let files = status.map_or(0, |status| status.chunks);
+        let every = every.max(Duration::from_secs(files / FILES_PER_S));
         audits
             .nodes
             .get(node)

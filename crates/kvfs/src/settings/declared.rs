@@ -142,7 +142,7 @@ const SEGMENTS: Setting = setting(
     "SEGMENTS",
     "",
     "true",
-    "Whether data nodes write new chunks of up to 64 KiB into shared files, which is faster. \
+    "Whether data nodes write new chunks of up to 1 MiB into shared files, which is faster. \
     Existing chunks stay where they are",
 );
 

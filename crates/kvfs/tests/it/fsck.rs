@@ -44,7 +44,8 @@ fn fsck(dir: &Path) -> (Option<i32>, Value) {
 fn each_kind_of_damage_is_found() {
     let arguments = ["--nodes", "6"];
     let store = support::up_in(tempfile::tempdir().unwrap(), &arguments, &EAGER);
-    let (small, large) = (noise(10_000, 1), noise(300_000, 2));
+    // Only shards of more than 1 MiB are files, which can be removed.
+    let (small, large) = (noise(10_000, 1), noise(4_400_000, 2));
     let put = |path: &str, headers: &[(&str, &str)], body: &[u8]| {
         assert_eq!(
             store.send_request("PUT", path, headers, body).status,

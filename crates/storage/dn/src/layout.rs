@@ -35,7 +35,7 @@ use domain::chunking::MAX_CHUNK_BYTES;
 
 use crate::blocks::BLOCK_BYTES;
 use crate::error::DiskError;
-use crate::segments::{self, SegmentSizes, Segments};
+use crate::segments::{SegmentSizes, Segments};
 
 /// Name of the file with the list of backups.
 const BACKUPS: &str = "backups";
@@ -199,7 +199,7 @@ impl Layout {
 
     /// Returns whether a new chunk of this length goes to a segment.
     pub fn goes_to_segment(&self, length: usize) -> bool {
-        self.is_packing && length <= segments::MAX_CHUNK_BYTES
+        self.is_packing && length <= self.segments.max_chunk_bytes()
     }
 
     /// Writes over the bytes of a chunk, as damage would.
@@ -262,7 +262,7 @@ impl Layout {
     /// Returns the contents of a chunk.
     pub fn read(&self, id: ChunkId) -> io::Result<ChunkRead> {
         if let Some(bytes) = self.segments.read(id)? {
-            return Ok(ChunkRead::Bytes(bytes.into()));
+            return Ok(ChunkRead::Bytes(bytes));
         }
         self.read_file(id, |file, bytes| file.read_at(bytes, 0))
     }
@@ -288,24 +288,24 @@ impl Layout {
     /// Returns the contents of a chunk as the disk has them, even if the page cache has a copy.
     pub fn read_uncached(&self, id: ChunkId) -> io::Result<ChunkRead> {
         if let Some(bytes) = self.segments.read_uncached(id)? {
-            return Ok(ChunkRead::Bytes(bytes.into()));
+            return Ok(ChunkRead::Bytes(bytes));
         }
         self.read_file(id, |file, bytes| file.read_uncached_at(bytes, 0))
     }
 
     /// Returns the unverified bytes of a small chunk if they are in memory. Does not wait for the
     /// disk.
-    pub fn read_cached(&self, id: ChunkId) -> Option<Vec<u8>> {
+    pub fn read_cached(&self, id: ChunkId) -> Option<Bytes> {
         if let Some(bytes) = self.segments.read_cached(&id) {
             return Some(bytes);
         }
         let file = self.disk.open_cached(&self.path(id))?;
         let length = usize::try_from(file.len().ok()?).ok()?;
-        if length > segments::MAX_CHUNK_BYTES {
+        if length > api::frames::MAX_CHUNK_BYTES {
             return None;
         }
         let mut bytes = vec![0; length];
-        file.read_cached_at(&mut bytes, 0).then_some(bytes)
+        file.read_cached_at(&mut bytes, 0).then(|| bytes.into())
     }
 
     /// Returns bytes `range` of the chunk's own file if they are in memory, unverified. Does not
@@ -329,7 +329,7 @@ impl Layout {
     /// Returns bytes `range` of the chunk's file, unverified.
     pub fn read_range(&self, id: ChunkId, range: Range<u32>) -> io::Result<Bytes> {
         if let Some(bytes) = self.segments.read_range(id, range.clone())? {
-            return Ok(bytes.into());
+            return Ok(bytes);
         }
         let file = self.disk.open(&self.path(id))?;
         limit_read_ahead(&*file, &range);

@@ -354,7 +354,7 @@ impl Node {
         if range.len() < bytes.len() / 2 {
             // Further parts will probably follow.
             self.shared.blocks.remember(id, known.clone());
-            if bytes.len() > BLOCK_BYTES {
+            if bytes.len() > BLOCK_BYTES && !self.shared.store.is_in_segment(&id) {
                 let save = move |store: &FilesStore| {
                     store.save_blocks(id, &known);
                     Ok(())

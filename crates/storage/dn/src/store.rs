@@ -342,7 +342,7 @@ impl FilesStore {
         self.identity().ok()?;
         let bytes = self.layout.read_cached(id)?;
         let is_right = crc.map_or_else(|| id.names(&bytes), |crc| crc == Crc32c::of(&bytes));
-        is_right.then(|| bytes.into())
+        is_right.then_some(bytes)
     }
 
     /// Returns bytes `range` of the chunk if they are in memory, unverified. Does not wait for the

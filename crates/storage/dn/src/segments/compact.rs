@@ -13,9 +13,12 @@ use domain::ChunkId;
 use super::format::{Batch, Change, Record};
 use super::index::Index;
 use super::injected_bug::InjectedBug;
-use super::queue::MAX_BATCH;
+use super::queue::MAX_CHANGES;
 use super::{Segments, index_path, path, read_batches, remove};
 use crate::error::DiskError;
+
+/// The bytes of a compaction in one batch. Puts wait while it is written.
+const MOVED_BYTES: usize = 1 << 20;
 
 impl Segments {
     /// Compacts one segment after the other until enough bytes are needed.
@@ -64,7 +67,7 @@ impl Segments {
             };
             bytes += record.data.map_or(0, |data| data.length as usize);
             moves.push((batch, record, (record.id, data)));
-            if moves.len() == MAX_BATCH.0 || bytes > MAX_BATCH.1 {
+            if moves.len() == MAX_CHANGES || bytes > MOVED_BYTES {
                 self.write_again(&victim, std::mem::take(&mut moves))?;
                 bytes = 0;
             }

@@ -18,9 +18,9 @@
 //! damaged later. Then only the chunks in it are lost.
 
 use std::cell::Cell;
-use std::io;
+use std::io::{self, Write};
 
-use api::DiskFile;
+use api::{DiskFile, pages};
 use bytes::Bytes;
 use domain::codec::CodecError;
 use domain::{ChunkId, Crc32c};
@@ -92,13 +92,12 @@ impl Batch {
 /// A change of a chunk: its new bytes with their checksum, or `None` if it is deleted.
 pub(super) type Change = (ChunkId, Option<(Bytes, Crc32c)>);
 
-/// Writes the bytes of a batch for the position `at` into `bytes`.
+/// Returns a batch for the position `at`, with its bytes. These are aligned for a direct write.
 pub(super) fn encode(
-    bytes: &mut Vec<u8>,
     (salt, number): (u64, u64),
     changes: &[Change],
     at: u64,
-) -> Batch {
+) -> io::Result<(Batch, Bytes)> {
     let mut data_bytes = 0;
     let record = |(id, data): &Change| {
         let data = data.as_ref().map(|(bytes, crc)| {
@@ -118,17 +117,18 @@ pub(super) fn encode(
         records: changes.iter().map(record).collect(),
     };
 
-    bytes.clear();
-    framed::append(&table, bytes);
-    let data_at = at + bytes.len() as u64;
+    let head = framed::encode(&table);
+    let data_at = at + head.len() as u64;
     let batch = Batch { table, at, data_at };
-    let length = (batch.end() - at) as usize;
-    bytes.reserve(length - bytes.len());
-    for (data, _) in changes.iter().filter_map(|(_, data)| data.as_ref()) {
-        bytes.extend_from_slice(data);
-    }
-    bytes.resize(length, 0);
-    batch
+    let bytes = pages::aligned((batch.end() - at) as usize, |mut rest| {
+        rest.write_all(&head)?;
+        for (data, _) in changes.iter().filter_map(|(_, data)| data.as_ref()) {
+            rest.write_all(data)?;
+        }
+        rest.fill(0);
+        Ok(())
+    })?;
+    Ok((batch, bytes))
 }
 
 /// The most unreadable blocks in a segment. With more, the disk has failed as a whole, and each

@@ -1,7 +1,7 @@
 //! Small chunks, many in one file.
 //!
 //! A file for each chunk costs two syncs and a name. For a chunk of 4 KiB, that is most of the
-//! work. So chunks of up to 64 KiB can be appended to *segments* instead: large files that are
+//! work. So chunks of up to 1 MiB can be appended to *segments* instead: large files that are
 //! written from the beginning to the end, as in Bitcask and in log-structured file systems. Larger
 //! chunks have their own files (see [`crate::layout`]).
 //!
@@ -22,11 +22,11 @@
 //! | Compaction | When a sixth of all bytes are unneeded, the records of the emptiest segment that still count are written again, and the file is removed. |
 //!
 //! A segment is filled with zeros before it is used. Then a sync only writes data, because the file
-//! system has nothing to record. That halves its time.
+//! system has nothing to record. That halves its time. Long batches gain little from this, and each
+//! byte would be written twice. So after them, the next segment begins as an empty file.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
-use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
@@ -48,15 +48,17 @@ mod format;
 mod index;
 mod injected_bug;
 mod queue;
+mod read;
 mod space;
 #[cfg(test)]
 mod tests;
 
-/// The longest chunk in a segment, in bytes.
-pub const MAX_CHUNK_BYTES: usize = 64 << 10;
+/// If the last batches are longer than this on average, the next segment gets no zeros. A disk
+/// writes as much in about the time of a sync.
+const LONG_BATCH_BYTES: u64 = 128 << 10;
 
-/// The most segments that are kept open for reads.
-const MAX_OPEN: usize = 256;
+/// The number of batches in that average.
+const LAST_BATCHES: usize = 256;
 
 /// Name of the next segment.
 const SPARE: &str = "spare";
@@ -117,8 +119,6 @@ struct Writer {
     last_segment: u32,
     /// Number of the last batch.
     last_batch: u64,
-    /// The bytes of the last batch. The memory is used again.
-    bytes: Vec<u8>,
     /// The first error of a sync. No batch is written after it.
     failure: Option<String>,
 }
@@ -133,6 +133,14 @@ struct Open {
     /// Position of the next batch.
     end: u64,
     batches: Vec<Batch>,
+}
+
+impl Open {
+    fn has_long_batches(&self) -> bool {
+        let last = &self.batches[self.batches.len().saturating_sub(LAST_BATCHES)..];
+        let bytes = last.first().map_or(0, |first| self.end - first.at);
+        bytes > LONG_BATCH_BYTES * last.len() as u64
+    }
 }
 
 impl Segments {
@@ -308,92 +316,6 @@ impl Segments {
         }
     }
 
-    /// Returns the unverified bytes of a chunk; `None` if there is none.
-    pub fn read(&self, id: ChunkId) -> io::Result<Option<Vec<u8>>> {
-        self.read_range(id, 0..u32::MAX)
-    }
-
-    /// Returns the part of a chunk's bytes that is in `range`; `None` if there is no such chunk.
-    pub fn read_range(&self, id: ChunkId, range: Range<u32>) -> io::Result<Option<Vec<u8>>> {
-        self.read_with(id, range, |file, out, at| file.read_at(out, at))
-    }
-
-    /// Does the same as [`Self::read`], but bypasses the page cache. The segment stays in the
-    /// cache, because clients may be reading its other chunks.
-    ///
-    /// The open segment has no index file, so after a crash only the table of a batch leads to its
-    /// chunks. This fails if that table is damaged.
-    pub fn read_uncached(&self, id: ChunkId) -> io::Result<Option<Vec<u8>>> {
-        if let Some((segment, batch)) = self.open_batch_of(&id)?
-            && !format::has_table(&*self.file(segment)?, &batch)?
-        {
-            let what = format!("the table at byte {} of segment {segment:08x}", batch.at);
-            return Err(io::Error::other(format!("{what} is damaged")));
-        }
-        self.read_with(id, 0..u32::MAX, |file, out, at| {
-            file.read_uncached_at(out, at)
-        })
-    }
-
-    /// Returns the batch of a chunk with its segment, if that is the open one.
-    fn open_batch_of(&self, id: &ChunkId) -> io::Result<Option<(u32, Batch)>> {
-        let Some(place) = self.place(id)? else {
-            return Ok(None);
-        };
-        let writer = self.writer.lock();
-        let open = writer.open.as_ref().filter(|it| it.number == place.segment);
-        let batches = open.map_or(&[][..], |open| &open.batches);
-        let earlier = batches.partition_point(|batch| batch.data_at <= u64::from(place.at));
-        let batch = batches[..earlier].last();
-        Ok(batch.map(|batch| (place.segment, batch.clone())))
-    }
-
-    /// Finds bytes `range` of a chunk, and calls `read` with their file and position.
-    fn read_with(
-        &self,
-        id: ChunkId,
-        range: Range<u32>,
-        read: impl Fn(&dyn DiskFile, &mut [u8], u64) -> io::Result<()>,
-    ) -> io::Result<Option<Vec<u8>>> {
-        while let Some(place) = self.place(&id)? {
-            let (start, end) = (range.start.min(place.length), range.end.min(place.length));
-            let mut bytes = vec![0; end.saturating_sub(start) as usize];
-            let file = self.file(place.segment);
-            match file.and_then(|file| read(&*file, &mut bytes, u64::from(place.at + start))) {
-                Ok(()) => return Ok(Some(bytes)),
-                // The chunk has moved, and the old segment is gone.
-                Err(_) if self.place(&id)? != Some(place) => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(None)
-    }
-
-    /// Returns the unverified bytes of a chunk if they are in memory. Does not wait for the disk.
-    pub fn read_cached(&self, id: &ChunkId) -> Option<Vec<u8>> {
-        let place = self.index.lock().as_ref()?.place(id)?;
-        // Another thread may hold the lock while it waits for the disk.
-        let file = self.files.try_lock()?.get(&place.segment)?.clone();
-        let mut bytes = vec![0; place.length as usize];
-        let is_read = file.read_cached_at(&mut bytes, place.at.into());
-        is_read.then_some(bytes)
-    }
-
-    /// Opens a segment, or returns the open file.
-    fn file(&self, segment: u32) -> io::Result<Arc<dyn DiskFile>> {
-        // The lock is held while the file is opened. So compaction can close it when it is removed.
-        let mut files = self.files.lock();
-        if let Some(file) = files.get(&segment) {
-            return Ok(file.clone());
-        }
-        let file: Arc<dyn DiskFile> = self.disk.open(&path(&self.dir, segment))?.into();
-        if files.len() >= MAX_OPEN {
-            files.pop_first();
-        }
-        files.insert(segment, file.clone());
-        Ok(file)
-    }
-
     /// Returns the length of a chunk in bytes; `None` if there is none.
     pub fn length(&self, id: &ChunkId) -> io::Result<Option<u64>> {
         Ok(self.place(id)?.map(|place| place.length.into()))
@@ -483,7 +405,7 @@ impl Segments {
     fn write_waiting(self: &Arc<Self>) {
         let (written, callers) = {
             let mut writer = self.writer.lock();
-            let (changes, callers) = self.queue.next_batch();
+            let (changes, callers) = self.queue.next_batch(self.max_batch_bytes());
             if changes.is_empty() {
                 return;
             }
@@ -533,8 +455,8 @@ impl Segments {
 
         writer.last_batch += 1;
         let names = (open.salt, writer.last_batch);
-        let batch = format::encode(&mut writer.bytes, names, changes, open.end);
-        if let Err(error) = open.file.write_at(&writer.bytes, open.end) {
+        let (batch, bytes) = format::encode(names, changes, open.end).map_err(DiskError::Io)?;
+        if let Err(error) = open.file.write_at(&bytes, open.end) {
             // The caller gets an error, so the batch must not count after a restart.
             let undone = open.file.set_len(open.end);
             let undone = undone.and_then(|()| open.file.sync_data());
@@ -545,7 +467,7 @@ impl Segments {
         }
 
         let half = open.size / 2;
-        if open.end < half && batch.end() >= half {
+        if open.end < half && batch.end() >= half && !open.has_long_batches() {
             self.needs_spare.store(true, Ordering::Relaxed);
         }
         open.end = batch.end();

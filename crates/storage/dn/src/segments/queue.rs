@@ -8,8 +8,8 @@ use parking_lot::Mutex;
 use super::format::Change;
 use crate::error::DiskError;
 
-/// Limits of a batch: its changes and their bytes. Further changes wait for the next one.
-pub(super) const MAX_BATCH: (usize, usize) = (1024, 1 << 20);
+/// The most changes in a batch. Further ones wait for the next one.
+pub(super) const MAX_CHANGES: usize = 1024;
 
 /// Receives the result of a change.
 pub type Done = Box<dyn FnOnce(Result<(), DiskError>) + Send>;
@@ -49,11 +49,11 @@ impl Queue {
     }
 
     /// Takes waiting changes until a batch is full.
-    pub fn next_batch(&self) -> (Vec<Change>, Vec<Done>) {
+    pub fn next_batch(&self, max_bytes: usize) -> (Vec<Change>, Vec<Done>) {
         let (mut changes, mut callers, mut bytes) = (Vec::new(), Vec::new(), 0);
         let mut state = self.0.lock();
-        while changes.len() < MAX_BATCH.0
-            && bytes < MAX_BATCH.1
+        while changes.len() < MAX_CHANGES
+            && bytes < max_bytes
             && let Some((change, done)) = state.waiting.pop_front()
         {
             bytes += change.1.as_ref().map_or(0, |(data, _)| data.len());

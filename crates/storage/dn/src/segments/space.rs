@@ -216,6 +216,17 @@ impl Segments {
         (self.sizes().first / 8).max(MIN_SIZE)
     }
 
+    /// Returns the length of the longest chunk that goes to a segment: 1 MiB by default. On a small
+    /// disk it is less, because the ballast must have room to move a few of them.
+    pub fn max_chunk_bytes(&self) -> usize {
+        self.size_while_full() as usize
+    }
+
+    /// Returns the length at which a batch takes no further chunk.
+    pub(super) fn max_batch_bytes(&self) -> usize {
+        4 * self.max_chunk_bytes()
+    }
+
     /// Returns whether a spare segment of this size leaves the reserve free.
     pub(super) fn has_room_for_spare(&self, size: u64) -> io::Result<bool> {
         let reserve = self.reserve_bytes.load(Ordering::Relaxed);

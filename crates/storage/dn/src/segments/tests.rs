@@ -335,7 +335,7 @@ fn damage_in_the_last_batch_is_visible_after_a_stop() {
 
     let damaged = vec![9; bytes.len()];
     segments.damage(id, &damaged).unwrap();
-    assert_eq!(on(&disk, 2).read(id).unwrap(), Some(damaged));
+    assert_eq!(on(&disk, 2).read(id).unwrap(), Some(damaged.into()));
 }
 
 /// A chunk that fills its segment well. Otherwise compaction would write it again, and so undo a
@@ -353,7 +353,7 @@ fn victim_survives(forged: &[u8]) -> bool {
     let block = format::BLOCK as usize;
     let with_gap = |gap| Bytes::from([&vec![1; gap], forged].concat());
     let data = |bytes: Bytes| Some((bytes.clone(), Crc32c::of(&bytes)));
-    let table = format::encode(&mut Vec::new(), (1, 2), &[(id, data(with_gap(block)))], 0);
+    let (table, _) = format::encode((1, 2), &[(id, data(with_gap(block)))], 0).unwrap();
     // The length of a table depends a little on the checksum in it.
     let gaps = block - table.data_at as usize - 2..;
 
@@ -374,14 +374,13 @@ fn victim_survives(forged: &[u8]) -> bool {
     let table_at = place.at as usize / block * block;
     assert!(disk.corrupt(Path::new("/segments/00000002"), table_at + 9));
 
-    start(&disk, 3).unwrap().read(id).unwrap() == Some(bytes.to_vec())
+    start(&disk, 3).unwrap().read(id).unwrap() == Some(bytes.clone())
 }
 
 /// Regression test: in the first batch of a segment, a forged delete was accepted.
 #[test]
 fn bytes_of_a_chunk_are_not_mistaken_for_a_batch() {
-    let mut delete = Vec::new();
-    format::encode(&mut delete, (7, 1000), &[(victim().0, None)], 0);
+    let (_, delete) = format::encode((7, 1000), &[(victim().0, None)], 0).unwrap();
     assert!(victim_survives(&delete));
 }
 
@@ -434,7 +433,7 @@ fn failed_write_does_not_count_later() {
     drop(segments);
 
     let segments = start(&disk, 2).unwrap();
-    assert_eq!(segments.read(id).unwrap(), Some(bytes.to_vec()));
+    assert_eq!(segments.read(id).unwrap(), Some(bytes.clone()));
     assert_eq!(segments.read(other).unwrap(), None);
 }
 
@@ -454,7 +453,7 @@ fn many_callers_share_batches() {
                         segments.remove(id).unwrap();
                     }
                     let expected = (n % 3 == 0).then(|| bytes.to_vec());
-                    assert_eq!(segments.read(id).unwrap(), expected);
+                    assert_eq!(segments.read(id).unwrap(), expected.map(Bytes::from));
                 }
             });
         }
@@ -482,7 +481,7 @@ fn nothing_is_written_after_a_failed_sync() {
             Err(DiskError::Sync(_))
         ));
     }
-    assert_eq!(segments.read(id).unwrap(), Some(bytes.to_vec()));
+    assert_eq!(segments.read(id).unwrap(), Some(bytes.clone()));
 }
 
 /// After a failed sync, the page cache has bytes that the disk does not have. If the next process
@@ -590,4 +589,31 @@ fn compaction_keeps_the_token_of_a_chunk() {
     }
     assert_ne!(segments.place(&kept).unwrap(), before);
     assert_eq!(segments.draw(&kept), Some(7));
+}
+
+#[test]
+fn only_short_batches_get_zeros_and_both_survive_a_crash() {
+    for (length, has_spare) in [(64 << 10, true), (1 << 20, false)] {
+        let disk = SimDisk::new(1);
+        let start = |salt| {
+            let sizes = SegmentSizes::default();
+            let segments = Segments::new(Arc::new(disk.clone()), "/s".into(), salt, sizes);
+            segments.start().unwrap();
+            Arc::new(segments)
+        };
+        let chunks = (0..(6 << 20) / length).map(|nth| Bytes::from(vec![nth as u8; length]));
+        let segments = start(1);
+        assert!(length <= segments.max_chunk_bytes());
+        for bytes in chunks.clone() {
+            segments.put(ChunkId::of(&bytes), &bytes).unwrap();
+        }
+        assert_eq!(disk.exists(Path::new("/s/spare")), has_spare);
+
+        disk.crash();
+        disk.restart();
+        let segments = start(2);
+        for bytes in chunks {
+            assert!(segments.read(ChunkId::of(&bytes)).unwrap() == Some(bytes));
+        }
+    }
 }

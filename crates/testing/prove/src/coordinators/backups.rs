@@ -20,7 +20,7 @@ use crate::workload::{BUCKET, is_there, put, put_all};
 /// The object `large`, which loses its chunk. Its copies are files, which can be removed.
 const LARGE: Content = Content {
     seed: 7,
-    size: 100_000,
+    size: 1_100_000,
 };
 
 /// The section.

@@ -52,8 +52,8 @@ has body '"status":"ok"' healthz
 expect "$(status http://localhost:8000/metrics)" 200 metrics
 has body 'kvfs_put_total{mode="replication"} 2' metrics
 has body 'kvfs_tunable_quorum_total{op="write",value="3"} 1' metrics
-# A chunk of more than 64 KiB is a file on each node, named by its hash.
-head -c 100000 /dev/zero > large
+# A chunk of more than 1 MiB is a file on each node, named by its hash.
+head -c 1100000 /dev/zero > large
 expect "$(status -X PUT --data-binary @large -H 'X-KVFS-W: 3' "$(sign PUT /v1/o/photos/large)")" 201 'a large PUT'
 sum=$(sha256sum < large | cut -c1-64)
 for n in 1 2 3; do ls "dn$n/chunks/${sum%"${sum#??}"}/${sum#??}" > /dev/null; done

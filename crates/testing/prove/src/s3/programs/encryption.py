@@ -47,6 +47,8 @@ class Up:
         self.settings |= dict(UP_S3_AUDIT_LOG="requests.jsonl", UP_WAL_PATH="changes.jsonl")
         # Garbage stays, so that the search sees it and no file disappears after a backup.
         self.settings |= dict(UP_GC_DELAY="1h")
+        # Some checks read or change the file of a chunk.
+        self.settings |= dict(UP_SEGMENTS="false")
         atexit.register(lambda: self.process and self.process.kill())
 
     def start(self, **settings):
@@ -295,7 +297,6 @@ def check_client_keys(up):
 def check_format(up):
     decrypt_body.check_golden()
 
-    # Each chunk of this object is long enough for a file of its own.
     path = "sse-c/format"
     etag = up.put(path, CHUNK_BYTES + MEDIUM, SSE_C)["ETag"]
     content = up.objects[path][0]

@@ -1,0 +1,110 @@
+//! Reads chunks from their segments. A compaction may move them meanwhile.
+
+use std::io::{self, ErrorKind};
+use std::ops::Range;
+use std::sync::Arc;
+
+use api::{DiskFile, pages};
+use bytes::Bytes;
+use domain::ChunkId;
+
+use super::format::{self, Batch};
+use super::{Segments, path};
+
+/// The most segments that are kept open for reads.
+const MAX_OPEN: usize = 256;
+
+impl Segments {
+    /// Returns the unverified bytes of a chunk; `None` if there is none.
+    pub fn read(&self, id: ChunkId) -> io::Result<Option<Bytes>> {
+        self.read_range(id, 0..u32::MAX)
+    }
+
+    /// Returns the part of a chunk's bytes that is in `range`; `None` if there is no such chunk.
+    pub fn read_range(&self, id: ChunkId, range: Range<u32>) -> io::Result<Option<Bytes>> {
+        self.read_with(id, range, |file, out, at| file.read_at(out, at))
+    }
+
+    /// Does the same as [`Self::read`], but bypasses the page cache. The segment stays in the
+    /// cache, because clients may be reading its other chunks.
+    ///
+    /// The open segment has no index file, so after a crash only the table of a batch leads to its
+    /// chunks. This fails if that table is damaged.
+    pub fn read_uncached(&self, id: ChunkId) -> io::Result<Option<Bytes>> {
+        if let Some((segment, batch)) = self.open_batch_of(&id)?
+            && !format::has_table(&*self.file(segment)?, &batch)?
+        {
+            let what = format!("the table at byte {} of segment {segment:08x}", batch.at);
+            return Err(io::Error::other(format!("{what} is damaged")));
+        }
+        self.read_with(id, 0..u32::MAX, |file, out, at| {
+            file.read_uncached_at(out, at)
+        })
+    }
+
+    /// Returns the batch of a chunk with its segment, if that is the open one.
+    fn open_batch_of(&self, id: &ChunkId) -> io::Result<Option<(u32, Batch)>> {
+        let Some(place) = self.place(id)? else {
+            return Ok(None);
+        };
+        let writer = self.writer.lock();
+        let open = writer.open.as_ref().filter(|it| it.number == place.segment);
+        let batches = open.map_or(&[][..], |open| &open.batches);
+        let earlier = batches.partition_point(|batch| batch.data_at <= u64::from(place.at));
+        let batch = batches[..earlier].last();
+        Ok(batch.map(|batch| (place.segment, batch.clone())))
+    }
+
+    /// Finds bytes `range` of a chunk, and calls `read` with their file and position.
+    fn read_with(
+        &self,
+        id: ChunkId,
+        range: Range<u32>,
+        read: impl Fn(&dyn DiskFile, &mut [u8], u64) -> io::Result<()>,
+    ) -> io::Result<Option<Bytes>> {
+        while let Some(place) = self.place(&id)? {
+            let (start, end) = (range.start.min(place.length), range.end.min(place.length));
+            let fill = |out: &mut [u8]| {
+                read(
+                    &*self.file(place.segment)?,
+                    out,
+                    u64::from(place.at + start),
+                )
+            };
+            match pages::filled(end.saturating_sub(start) as usize, fill) {
+                Ok(bytes) => return Ok(Some(bytes)),
+                // The chunk has moved, and the old segment is gone.
+                Err(_) if self.place(&id)? != Some(place) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the unverified bytes of a chunk if they are in memory. Does not wait for the disk.
+    pub fn read_cached(&self, id: &ChunkId) -> Option<Bytes> {
+        let place = self.index.lock().as_ref()?.place(id)?;
+        // Another thread may hold the lock while it waits for the disk.
+        let file = self.files.try_lock()?.get(&place.segment)?.clone();
+        let read = pages::filled(place.length as usize, |out| {
+            let is_read = file.read_cached_at(out, place.at.into());
+            is_read.then_some(()).ok_or(ErrorKind::WouldBlock.into())
+        });
+        read.ok()
+    }
+
+    /// Opens a segment, or returns the open file.
+    pub(super) fn file(&self, segment: u32) -> io::Result<Arc<dyn DiskFile>> {
+        // The lock is held while the file is opened. So compaction can close it when it is removed.
+        let mut files = self.files.lock();
+        if let Some(file) = files.get(&segment) {
+            return Ok(file.clone());
+        }
+        let file: Arc<dyn DiskFile> = self.disk.open(&path(&self.dir, segment))?.into();
+        if files.len() >= MAX_OPEN {
+            files.pop_first();
+        }
+        files.insert(segment, file.clone());
+        Ok(file)
+    }
+}

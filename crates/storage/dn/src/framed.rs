@@ -12,21 +12,13 @@ const HEAD_BYTES: usize = 8;
 
 /// Returns a record with its checksum and length.
 pub(crate) fn encode<T: Serialize>(record: &T) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    append(record, &mut bytes);
-    bytes
-}
-
-/// Appends a record with its checksum and length to `out`.
-pub(crate) fn append<T: Serialize>(record: &T, out: &mut Vec<u8>) {
-    let start = out.len();
-    out.extend_from_slice(&[0; HEAD_BYTES]);
-    codec::append(record, out);
-    let framed = &mut out[start..];
+    let mut framed = vec![0; HEAD_BYTES];
+    codec::append(record, &mut framed);
     let length = (framed.len() - HEAD_BYTES) as u32;
     framed[4..HEAD_BYTES].copy_from_slice(&length.to_le_bytes());
     let checksum = Crc32c::of(&framed[4..]);
     framed[..4].copy_from_slice(&checksum.0.to_le_bytes());
+    framed
 }
 
 /// Returns the length of the record at the beginning of `bytes`, with its checksum and length. It

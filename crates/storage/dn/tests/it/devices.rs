@@ -10,7 +10,7 @@ use dn::Node;
 use domain::{ChunkId, Crc32c, Token};
 use testkit::sim_disk::{Device, SimDisk};
 
-use crate::support::{HOME, node_on, open, packing};
+use crate::support::{HOME, no_reserve, node_on, open, packing, path_of};
 
 fn bytes(nth: u32) -> Bytes {
     format!("{nth:01000}").into()
@@ -190,4 +190,26 @@ async fn delete_on_a_full_disk(is_filled_again: bool) {
     for nth in (0..400).step_by(10) {
         assert_eq!(node.get(id(nth), None).await.unwrap(), bytes(nth));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn audits_read_all_names_and_take_turns_with_the_lengths() {
+    let disk = SimDisk::new(1);
+    let node = node_on(&disk, no_reserve()).await;
+    let in_first_bucket = (0..u32::MAX).filter(|nth| id(*nth).as_bytes()[0] == 0);
+    let chunks: Vec<_> = in_first_bucket.take(96).collect();
+    for nth in &chunks {
+        put(&node, *nth).await.unwrap();
+    }
+    assert_eq!(node.tally(0).await.unwrap()[0].bytes, 96_000);
+
+    let paths = chunks.iter().map(|nth| path_of(Path::new(HOME), id(*nth)));
+    for path in paths.clone() {
+        disk.open(&path).unwrap().set_len(0).unwrap();
+    }
+    for bytes in [64_000, 32_000, 0] {
+        assert_eq!(node.tally(0).await.unwrap()[0].bytes, bytes);
+    }
+    paths.for_each(|path| disk.remove(&path).unwrap());
+    assert_eq!(files(&node).await, 0);
 }

@@ -7,6 +7,7 @@ pub mod declared;
 mod election;
 mod gateway;
 mod go_settings;
+mod memory;
 mod parts;
 pub mod places;
 mod role_reader;

@@ -6,6 +6,7 @@
 
 use std::io;
 use std::ops::{Deref, DerefMut};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::{Bytes, BytesMut};
 use memmap2::MmapMut;
@@ -17,12 +18,17 @@ pub const POOLED_FROM: usize = 256 << 10;
 /// Most unused memory in the pool. If there is more, the oldest buffers return to the system. With
 /// 16 large uploads, a process has about this many bytes of chunks in memory. When the pool kept
 /// only 16 MiB, a fifth of the processor time of these uploads was spent on fresh pages.
-const MAX_IDLE_BYTES: usize = 64 << 20;
+static MAX_IDLE_BYTES: AtomicUsize = AtomicUsize::new(64 << 20);
 
 /// Length of the shortest buffers in the pool.
 const SHORTEST: usize = 128 << 10;
 
 static POOL: Pool = Pool(Mutex::new(Vec::new()));
+
+/// Limits the unused memory of this process's pool to a quarter of its budget for bodies.
+pub fn fit_pool(budget_bytes: usize) {
+    MAX_IDLE_BYTES.store(budget_bytes / 4, Ordering::Relaxed);
+}
 
 /// Unused buffers.
 struct Pool(Mutex<Vec<MmapMut>>);
@@ -54,7 +60,7 @@ impl Pool {
         idle.push(buffer);
         let mut unused: usize = idle.iter().map(|buffer| buffer.len()).sum();
         let is_surplus = |buffer: &mut MmapMut| {
-            let is_surplus = unused > MAX_IDLE_BYTES;
+            let is_surplus = unused > MAX_IDLE_BYTES.load(Ordering::Relaxed);
             unused -= buffer.len();
             is_surplus
         };

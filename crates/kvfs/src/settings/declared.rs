@@ -219,6 +219,10 @@ pub const SERVER: Role = Role {
             MINIO_DEFAULT_BUCKETS works too"),
         setting("REDUNDANCY", "", "",
             "Erasure coding for buckets without a policy, such as 4+2. Default: copies"),
+        setting("MEMORY", "", "",
+            "Memory for buffers and caches, at least 64MiB. It replaces the defaults of \
+            KVFS_BODY_BUDGET and KVFS_TABLE_CACHE_BYTES. Default: a share of the machine or \
+            container"),
         setting("TLS_DIR", "tls-dir", "",
             "Directory with the certificate of the S3 port: public.crt and private.key, or tls.crt \
             and tls.key"),

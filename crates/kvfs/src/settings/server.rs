@@ -21,7 +21,7 @@ use super::parts::{self, OLD_SECRET, list};
 use super::places::{self, Places};
 use super::role_reader::RoleReader;
 use super::tls::TlsFiles;
-use super::{Read, Settings, declared, election};
+use super::{Read, Settings, declared, election, memory};
 
 const ROOT_PASSWORD: &str = "KVFS_ROOT_PASSWORD";
 
@@ -41,9 +41,9 @@ pub fn read(sources: Sources) -> Read {
     read_files(&mut reader);
     let mut notices = Vec::new();
     let names = read_aliases(&mut reader, &mut notices);
-    fit_memory(&mut reader);
     notices.extend(move_cluster_port(&mut reader));
     let places = places::read(&mut reader, is_file_only);
+    memory::divide(&mut reader, places.disks.len());
     let mut settings = read_all(&mut reader, names, places);
 
     settings.config.notices.extend(notices);
@@ -212,20 +212,6 @@ fn public_secrets(RoleReader { reader, .. }: &mut RoleReader) -> Vec<String> {
     });
     let warning = |name| format!("{name} is a public key or a certificate; change it to a secret");
     public.map(warning).collect()
-}
-
-/// Lowers the default budget for bodies to a quarter of a container's memory.
-fn fit_memory(reader: &mut RoleReader) {
-    let usual: u64 = reader
-        .role
-        .default("BODY_BUDGET")
-        .parse()
-        .unwrap_or_default();
-    let fitting = system::memory_limit().map(|limit| (limit / 4).clamp(32 << 20, usual));
-    if let (Some(bytes), None) = (fitting, reader.given("BODY_BUDGET")) {
-        let name = reader.role.variable("BODY_BUDGET");
-        reader.reader.inherit(&name, bytes.to_string(), &name);
-    }
 }
 
 /// Lowers the space that the metadata keeps free to a tenth of a small volume.

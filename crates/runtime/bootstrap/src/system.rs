@@ -79,16 +79,24 @@ pub fn file_limit() -> u64 {
 /// Returns the resident memory of this process in bytes, or `None` if the system does not provide
 /// it.
 pub fn resident_bytes() -> Option<u64> {
-    let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    let line = status
-        .lines()
-        .find_map(|line| line.strip_prefix("VmRSS:"))?;
+    bytes_in("/proc/self/status", "VmRSS:")
+}
+
+/// Returns the memory of this machine in bytes, or the limit of this process if that is lower.
+pub fn usable_memory() -> Option<u64> {
+    let machine = bytes_in("/proc/meminfo", "MemTotal:");
+    machine.into_iter().chain(memory_limit()).min()
+}
+
+fn bytes_in(file: &str, label: &str) -> Option<u64> {
+    let text = std::fs::read_to_string(file).ok()?;
+    let line = text.lines().find_map(|line| line.strip_prefix(label))?;
     let kib: u64 = line.split_whitespace().next()?.parse().ok()?;
     Some(kib << 10)
 }
 
 /// Returns the memory limit of this process's container or service in bytes, if it has one.
-pub fn memory_limit() -> Option<u64> {
+fn memory_limit() -> Option<u64> {
     // Without this file, the top cgroup is still read.
     let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     lowest_limit(Path::new("/sys/fs/cgroup"), &groups)

@@ -176,6 +176,7 @@ impl Objects {
             follow::report_nodes(meta.clone(), keeper.clone(), nodes.clone()),
         ));
         let memory = Memory::new(settings.budget_bytes);
+        api::pages::fit_pool(settings.budget_bytes);
         let (lookups, degraded) = (Lookups::new(settings.lookup_ttl), AtomicU64::new(0));
         let inner = Inner {
             meta,

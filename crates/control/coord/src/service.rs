@@ -81,6 +81,7 @@ impl Coordinator {
                 backups: Backups::default(),
                 full: AtomicBool::new(false),
                 has_lost_changes: AtomicBool::new(false),
+                changed_at: Mutex::default(),
 
                 gateway_reports: GatewayReports::default(),
             });

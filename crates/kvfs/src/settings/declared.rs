@@ -223,6 +223,9 @@ pub const SERVER: Role = Role {
             "Memory for buffers and caches, at least 64MiB. It replaces the defaults of \
             KVFS_BODY_BUDGET and KVFS_TABLE_CACHE_BYTES. Default: a share of the machine or \
             container"),
+        setting("DISK_CHECK_INTERVAL", "", "1s",
+            "Interval in which each disk is tested while nothing changes, 1s to 24h. The status \
+            can miss the failure of an idle disk for that long"),
         setting("TLS_DIR", "tls-dir", "",
             "Directory with the certificate of the S3 port: public.crt and private.key, or tls.crt \
             and tls.key"),

@@ -6,7 +6,7 @@ use api::Disk;
 use api::keys::NewAccessKey;
 use bootstrap::settings::Sources;
 use bootstrap::tls::{Pair, ServerFiles};
-use bootstrap::{RealDisk, system, text};
+use bootstrap::{RealDisk, durations, text};
 use domain::policy::Redundancy;
 use domain::registry::NodeLabels;
 use minio::variables::ALIASES;
@@ -70,6 +70,13 @@ fn read_all(reader: &mut RoleReader, root_names: [&str; 2], places: Places) -> S
     coordinator.loops.copies = objects.copies;
     coordinator.group.timers = election::timers(reader, true);
     fit_reserve(&mut coordinator.loops, &places.data_dir);
+    let check_every = reader.optional("DISK_CHECK_INTERVAL", "a time from 1s to 24h", |it| {
+        durations::parse(it)
+            .ok()
+            .filter(|it| (1..=86_400).contains(&it.as_secs()))
+    });
+    let check_every = check_every.unwrap_or_default();
+    coordinator.loops.idle_witness_every = check_every;
 
     let config = Config {
         addr: parts::listener(reader, "ADDR"),
@@ -78,6 +85,7 @@ fn read_all(reader: &mut RoleReader, root_names: [&str; 2], places: Places) -> S
         nodes: dn::Options {
             write_budget_bytes: objects.budget_bytes as u64,
             read_budget_bytes: objects.budget_bytes as u64,
+            check_every,
             ..parts::nodes(reader)
         },
         gateway: Some(GatewayConfig {

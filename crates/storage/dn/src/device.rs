@@ -1,8 +1,10 @@
 //! What the node knows about its device: whether it works, and which copies on it are damaged.
 //!
 //! The kernel answers from memory long after a device has failed: free space, names, lengths and
-//! cached bytes. So only I/O with the device counts. Once a second, while somebody asks for its
-//! status, the node reads its stamp past the page cache. If that fails, or any other operation has
+//! cached bytes. So only I/O with the device counts. Once a second by default, while somebody asks
+//! for its status, the node reads its stamp past the page cache.
+//!
+//! If that fails, or any other operation has
 //! failed since, it writes the stamp again. If this fails too, the disk has failed: the status is
 //! an error until a later check succeeds, and the coordinator counts the node as down.
 //!
@@ -16,7 +18,7 @@ use std::time::Duration;
 use domain::ChunkId;
 use parking_lot::Mutex;
 
-/// Interval between two checks, and between two errors in the log.
+/// The shortest interval between two checks, and between two errors in the log.
 const EVERY: Duration = Duration::from_secs(1);
 
 /// The most damaged copies that are remembered, 2 MiB. Others are found again by their next read
@@ -30,7 +32,7 @@ pub(crate) struct Device {
     is_suspect: AtomicBool,
     /// The error of the last check.
     failure: Mutex<Option<String>>,
-    /// Monotonic time at which the next check is due. The largest value while one runs.
+    /// Monotonic time at which the next check may begin. The largest value while one runs.
     due: Mutex<Duration>,
     /// Monotonic time at which an error was last logged.
     logged: Mutex<Option<Duration>>,
@@ -49,9 +51,15 @@ impl Device {
     }
 
     /// Returns whether a check is due. If so, the caller must call [`Self::check`].
-    pub fn begin_check(&self, now: Duration) -> bool {
+    pub fn begin_check(&self, now: Duration, every: Duration) -> bool {
+        let is_trusted = !self.is_suspect.load(Ordering::Relaxed) && self.failure().is_none();
+        let pause = if is_trusted {
+            every.saturating_sub(EVERY)
+        } else {
+            Duration::ZERO
+        };
         let mut due = self.due.lock();
-        let is_due = now >= *due;
+        let is_due = now >= due.saturating_add(pause);
         if is_due {
             *due = Duration::MAX;
         }

@@ -77,6 +77,8 @@ pub struct Options {
     pub segments: Option<SegmentSizes>,
     /// The failure domain that the node asks for.
     pub domain: Option<String>,
+    /// Interval between two checks of a device that has shown no error.
+    pub check_every: Duration,
 }
 
 impl Default for Options {
@@ -87,6 +89,7 @@ impl Default for Options {
             read_budget_bytes: 256 << 20,
             segments: None,
             domain: None,
+            check_every: Duration::from_secs(1),
         }
     }
 }
@@ -114,6 +117,7 @@ struct Shared {
     locks: Vec<Arc<Mutex<()>>>,
     blocks: Blocks,
     domain: Option<String>,
+    check_every: Duration,
     jobs: Arc<Jobs>,
     /// The last status that the disk returned.
     last_status: parking_lot::Mutex<Option<NodeStatus>>,
@@ -161,6 +165,7 @@ impl Node {
                 locks: (0..LOCKS).map(|_| Arc::default()).collect(),
                 blocks: Blocks::default(),
                 domain: options.domain,
+                check_every: options.check_every,
                 jobs,
                 last_status: parking_lot::Mutex::default(),
                 slots: Arc::new(Semaphore::new(MAX_JOBS)),
@@ -256,7 +261,7 @@ impl Node {
             self.shared.store.clone(),
             self.shared.jobs.clock.monotonic(),
         );
-        if store.device().begin_check(now) {
+        if store.device().begin_check(now, self.shared.check_every) {
             let timed = self.shared.jobs.begin(true);
             self.shared.disk.spawn(Box::new(move || {
                 let _until_done = timed;

@@ -57,6 +57,8 @@ pub struct Settings {
     pub probe_every: Duration,
     /// Interval between two witnesses for a node's directory.
     pub witness_every: Duration,
+    /// The same while nothing changes, if it is longer.
+    pub idle_witness_every: Duration,
     /// Time without an answer after which the replicas of a node are created again elsewhere.
     pub repair_after: Duration,
     /// Time without a change of the nodes after which replicas move to the nodes that placement
@@ -110,6 +112,7 @@ impl Default for Settings {
             begins_small: false,
             probe_every: Duration::from_secs(1),
             witness_every: Duration::from_secs(10),
+            idle_witness_every: Duration::ZERO,
             repair_after: Duration::from_secs(15 * 60),
             rebalance_after: Duration::from_secs(30),
             scrub_period: Duration::from_secs(14 * 24 * 3600),
@@ -198,6 +201,8 @@ pub(crate) struct Core {
     pub full: AtomicBool,
     /// Whether a server has a backup with changes that a rollback has lost.
     pub has_lost_changes: AtomicBool,
+    /// Monotonic time of the last proposal that a rollback must not undo unnoticed.
+    pub changed_at: Mutex<Duration>,
     /// Reports of gateways about data nodes.
     pub gateway_reports: GatewayReports,
 }
@@ -262,8 +267,24 @@ impl Core {
         &self,
         commands: Vec<Command>,
     ) -> Result<Vec<Reply>, MetaError> {
-        let proposed = self.group.propose_in(Some(self.term()?), commands).await;
-        Ok(proposed.map_err(|error| self.to_meta_error(error))?.replies)
+        let proposed = self.all(Some(self.term()?), commands).await?;
+        Ok(proposed.replies)
+    }
+
+    async fn all(
+        &self,
+        expected_term: Option<u64>,
+        commands: Vec<Command>,
+    ) -> Result<consensus::Proposed, MetaError> {
+        // Routine changes record files on the nodes, too.
+        if commands
+            .iter()
+            .any(|it| !it.is_routine() || matches!(it, Command::Change { .. }))
+        {
+            *self.changed_at.lock() = self.clock.monotonic();
+        }
+        let proposed = self.group.propose_in(expected_term, commands).await;
+        proposed.map_err(|error| self.to_meta_error(error))
     }
 
     async fn one(
@@ -271,8 +292,7 @@ impl Core {
         expected_term: Option<u64>,
         command: Command,
     ) -> Result<(u64, Reply), MetaError> {
-        let proposed = self.group.propose_in(expected_term, vec![command]).await;
-        let mut proposed = proposed.map_err(|error| self.to_meta_error(error))?;
+        let mut proposed = self.all(expected_term, vec![command]).await?;
         let reply = proposed.replies.pop().ok_or_else(|| MetaError::Failed {
             reason: "a command had no reply".into(),
         });

@@ -5,7 +5,8 @@
 //! result:
 //!
 //! - A directory without a stamp and without chunks is stamped.
-//! - The right directory gets a new witness every ten seconds, and after each restart.
+//! - The right directory gets a new witness every ten seconds, and after each restart. While
+//!   nothing changes, a setting can make that rarer.
 //! - A directory that was rolled back or formatted again is lost: its replicas stop counting in the
 //!   same command, and only an operator accepts it again.
 //! - If another directory answers, the node is down for as long as that lasts.
@@ -289,7 +290,13 @@ fn witness_is_due(core: &Core, known: &Known, status: &NodeStatus) -> bool {
         .and_then(|probe| probe.witnessed);
     let elapsed = last.map(|last| core.clock.monotonic().saturating_sub(last));
     let restarted = identity.boot > known.row.boot;
-    restarted || elapsed.is_none_or(|elapsed| elapsed >= core.settings.witness_every)
+    let mut every = core.settings.witness_every;
+    // A witness that was drawn soon after a proposal may be older than its commit.
+    let changed_at = (*core.changed_at.lock()).max(*core.leads_since.lock());
+    if last > Some(changed_at + 2 * every) && known.row.witness.is_stored(identity.witness) {
+        every = every.max(core.settings.idle_witness_every);
+    }
+    restarted || elapsed.is_none_or(|elapsed| elapsed >= every)
 }
 
 /// Commits the next witness and gives it to the node, or gives it the last one again if it never

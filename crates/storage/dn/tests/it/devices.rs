@@ -213,3 +213,27 @@ async fn audits_read_all_names_and_take_turns_with_the_lengths() {
     paths.for_each(|path| disk.remove(&path).unwrap());
     assert_eq!(files(&node).await, 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn long_interval_delays_the_check_only_until_an_operation_fails() {
+    for is_used in [false, true] {
+        let disk = SimDisk::new(1);
+        let options = dn::Options {
+            check_every: Duration::from_secs(60),
+            ..no_reserve()
+        };
+        let node = node_on(&disk, options).await;
+        probe(&node).await.unwrap();
+        put(&node, 1).await.unwrap();
+        disk.set_device(Device::Dead);
+        if is_used {
+            node.verify(id(1), true).await.unwrap_err();
+        }
+        let mut seconds = 1;
+        while seconds < 100 && probe(&node).await.is_ok() {
+            seconds += 1;
+        }
+        let expected = if is_used { 1..=1 } else { 55..=60 };
+        assert!(expected.contains(&seconds), "noticed after {seconds} s");
+    }
+}

@@ -265,7 +265,12 @@ async fn serve_socket(
     let Some(tls) = tls else {
         return serve_with(stream, router, facts, options, shutdown).await;
     };
-    match tokio::time::timeout(options.header_timeout, handshake(stream, &tls)).await {
+    match tokio::time::timeout(
+        options.header_timeout,
+        handshake(stream, &tls, options.is_public),
+    )
+    .await
+    {
         Ok(Ok((stream, version))) => {
             facts.insert(OverTls);
             facts.insert(version);
@@ -279,10 +284,12 @@ async fn serve_socket(
 async fn handshake(
     stream: Box<dyn Socket>,
     tls: &ServerTls,
+    is_public: bool,
 ) -> io::Result<(Box<dyn Socket>, TlsVersion)> {
-    // The buffer only lets us peek at the first byte. Longer reads bypass it.
-    let mut stream = BufReader::with_capacity(1, stream);
-    if matches!(stream.fill_buf().await?, [first] if *first != TLS_HANDSHAKE) {
+    // There are far more clients than servers.
+    let bytes = crate::tls::READ_BYTES / if is_public { 4 } else { 1 };
+    let mut stream = BufReader::with_capacity(bytes, stream);
+    if matches!(stream.fill_buf().await?, [first, ..] if *first != TLS_HANDSHAKE) {
         stream.write_all(SPEAKS_TLS).await?;
         stream.shutdown().await?;
         return Err(io::Error::new(

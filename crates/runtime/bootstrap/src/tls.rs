@@ -29,6 +29,9 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
+/// The size of the buffer below TLS. Without one, rustls makes a system call for each 4 KiB.
+pub const READ_BYTES: usize = 64 << 10;
+
 /// Paths of a certificate and its private key, as PEM files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pair {
@@ -272,7 +275,11 @@ pub fn mutual(
         .with_safe_default_protocol_versions()?
         .with_client_cert_verifier(verifier)
         .with_single_cert(certs.clone(), key.clone_key())?;
-    let mut client = ClientConfig::builder_with_provider(provider())
+    // AES-128 takes a quarter less time than AES-256, and is as strong as the certificates.
+    let mut fastest = aws_lc_rs::default_provider();
+    let suites = &mut fastest.cipher_suites;
+    suites.sort_by_key(|it| it.suite() != rustls::CipherSuite::TLS13_AES_128_GCM_SHA256);
+    let mut client = ClientConfig::builder_with_provider(fastest.into())
         .with_safe_default_protocol_versions()?
         .with_root_certificates(roots)
         .with_client_auth_cert(certs, key)?;

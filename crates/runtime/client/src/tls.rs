@@ -8,6 +8,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use rustls::pki_types::ServerName;
 use rustls::{AlertDescription, CertificateError, ClientConfig, Error, InvalidMessage};
+use tokio::io::BufReader;
 
 use crate::connect::{Connector, Stream, TcpConnector};
 
@@ -37,6 +38,7 @@ impl TlsConnector {
         stream: Box<dyn Stream>,
     ) -> io::Result<Box<dyn Stream>> {
         let connector = tokio_rustls::TlsConnector::from((self.config)());
+        let stream = BufReader::with_capacity(bootstrap::tls::READ_BYTES, stream);
         let handshake = connector.connect(server_name(address)?, stream);
         Ok(Box::new(handshake.await.map_err(explain)?))
     }

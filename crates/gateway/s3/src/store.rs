@@ -318,6 +318,8 @@ pub struct Incoming {
     pub algorithm: Option<Algorithm>,
     /// Its bytes. The stream fails if they do not match their checksums.
     pub bytes: Body,
+    /// Its SHA-256, if that is computed for a signature.
+    pub hash: Option<objects::BodyHash>,
     /// Returns the summary. Call it after the end of `bytes`.
     pub summary: Box<dyn FnOnce() -> Summary + Send>,
 }

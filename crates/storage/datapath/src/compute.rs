@@ -57,8 +57,11 @@ pub async fn run<T: Send + 'static>(bytes: usize, job: impl FnOnce() -> T + Send
     result.await.expect("the job has run")
 }
 
-/// Returns the id, the length and the checksum of a chunk.
-pub async fn describe(bytes: Bytes) -> ChunkRef {
+/// Returns the id, the length and the checksum of a chunk. Hashes it unless its id is `known`.
+pub async fn describe(bytes: Bytes, known: Option<ChunkId>) -> ChunkRef {
+    if let Some(id) = known {
+        return with_id(&bytes, id);
+    }
     if bytes.len() < GROUPED_FROM || is_inline(bytes.len()) {
         return run(bytes.len(), move || with_id(&bytes, ChunkId::of(&bytes))).await;
     }
@@ -187,7 +190,7 @@ mod tests {
     async fn each_caller_gets_the_result_of_its_own_job() {
         let chunk = |nth: usize| Bytes::from(random_bytes(&mut (nth as u64 + 1), nth * 200_001));
         let chunks: Vec<_> = (0..20).map(chunk).collect();
-        let described = join_all(chunks.iter().cloned().map(describe)).await;
+        let described = join_all(chunks.iter().cloned().map(|it| describe(it, None))).await;
         let halves = |it: &Bytes| vec![it.slice(..it.len() / 2), it.slice(it.len() / 2..)];
         let hashes = join_all(chunks.iter().map(|it| md5(Md5::default(), halves(it)))).await;
 

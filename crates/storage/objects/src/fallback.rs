@@ -63,7 +63,7 @@ impl Fallback {
         while !payload.is_empty() {
             let bytes = payload.split_to(payload.len().min(MAX_CHUNK_BYTES as usize));
             let request = WriteRequest {
-                chunk: compute::describe(bytes.clone()).await,
+                chunk: compute::describe(bytes.clone(), None).await,
                 class,
                 bytes,
                 copies: scheme.small_copies(),

@@ -11,7 +11,7 @@
 
 use std::collections::VecDeque;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use api::request_id;
@@ -28,7 +28,7 @@ use domain::record::{MAX_EXTENT_CHUNKS, ObjectName};
 use domain::stripe::{MAX_EXTENT_ROWS, rows_of};
 use domain::usage::Destination;
 use domain::version::MAX_OBJECT_BYTES;
-use domain::{BucketName, ClassId, LogPosition, Scheme, packets};
+use domain::{BucketName, ChunkId, ClassId, LogPosition, Scheme, packets};
 use futures_util::future::BoxFuture;
 use futures_util::{Stream, StreamExt};
 use tokio::task::JoinHandle;
@@ -119,7 +119,13 @@ pub struct BodyRequest {
     pub chunk_mode: Option<ChunkMode>,
     /// Its encryption, if it gets any.
     pub encryption: Option<Encryption>,
+    /// Set if the caller hashes the body anyway.
+    pub hash: Option<BodyHash>,
 }
+
+/// The SHA-256 of a whole body, which its stream sets before it ends. A body of one plain chunk
+/// gets it as its id. So it must be computed from the bytes, never taken from a client.
+pub type BodyHash = Arc<OnceLock<[u8; 32]>>;
 
 /// A body whose chunks or stripes are durable. The next change makes it visible.
 #[derive(Clone, Debug)]
@@ -152,6 +158,7 @@ impl Objects {
             keep: request.keep,
             write_quorum: request.write_quorum,
             chunk_mode: request.chunk_mode,
+            hash: None,
         };
         let change = |stored: &StoredBody| {
             Change::PutObject(PutObject {
@@ -217,6 +224,7 @@ impl Objects {
             if let Some(encryption) = &request.encryption {
                 envelope = Some(self.new_envelope(encryption).await?);
                 request.length = request.length.map(packets::stored_length);
+                request.hash = None;
                 // Ciphertext never repeats, so boundaries by content would find nothing to share.
                 request.chunk_mode = Some(ChunkMode::Fixed);
             }
@@ -267,6 +275,7 @@ pub(crate) struct Upload<'a> {
     pub announced: Option<u64>,
     pub received: u64,
     etag: EtagHasher,
+    hash: Option<BodyHash>,
     in_flight: VecDeque<JoinHandle<Result<WrittenUnit, WriteError>>>,
     written: WrittenUnits,
     pub late: LateAnswers,
@@ -305,6 +314,7 @@ impl<'a> Upload<'a> {
             announced: request.length,
             received: 0,
             etag: EtagHasher::default(),
+            hash: request.hash.clone(),
             in_flight: VecDeque::new(),
             written: WrittenUnits::Chunks(Vec::new()),
             late: LateAnswers::new(),
@@ -355,13 +365,31 @@ impl<'a> Upload<'a> {
             let Some(bytes) = self.until_received(next).await? else {
                 break;
             };
+            let id = self.known_id(bytes.len(), body).await?;
             let room = self.in_time(room.keep(bytes.len())).await?;
             self.count_received(bytes.len())?;
-            self.send_chunk(bytes, room)?;
+            self.send_chunk(bytes, id, room)?;
             self.commit_extent_if_due().await?;
         }
 
         Ok(())
+    }
+
+    /// Returns the id of the piece that has just arrived, if it is the whole of a hashed body.
+    pub async fn known_id(
+        &mut self,
+        bytes: usize,
+        body: &mut Incoming<'_>,
+    ) -> Result<Option<ChunkId>, ObjectError> {
+        let Some(hash) = self
+            .hash
+            .take()
+            .filter(|_| self.announced == Some(bytes as u64))
+        else {
+            return Ok(None);
+        };
+        body.must_be_over().await?;
+        Ok(hash.get().copied().map(ChunkId::from_bytes))
     }
 
     /// Waits for the next piece of the body. Commits the references in the meantime if they are old
@@ -440,10 +468,11 @@ impl<'a> Upload<'a> {
             })
     }
 
-    /// Starts to hash and to write a chunk.
+    /// Starts to write a chunk, and first hashes it if it has no `id`.
     pub fn send_chunk(
         &mut self,
         bytes: Bytes,
+        id: Option<ChunkId>,
         reservation: Reservation,
     ) -> Result<(), ObjectError> {
         let hold = self.new_floor()?;
@@ -453,7 +482,7 @@ impl<'a> Upload<'a> {
         let late = self.late.sender();
         self.spawn_write(async move {
             let request = WriteRequest {
-                chunk: compute::describe(bytes.clone()).await,
+                chunk: compute::describe(bytes.clone(), id).await,
                 class,
                 bytes,
                 copies,

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use api::pages::Gathered;
 use datapath::{Reservation, StripeWrite};
-use domain::Scheme;
 use domain::cdc::Profile;
 use domain::chunking::{ChunkMode, MAX_CHUNK_BYTES};
 use domain::level::FALLBACK_LEVEL;
@@ -19,6 +18,7 @@ use domain::policy::Redundancy;
 use domain::registry::NodeState;
 use domain::stripe::{DEFAULT_PAYLOAD_BYTES, SMALL_BODY_BYTES};
 use domain::view::{ClusterView, Health, NodeView};
+use domain::{ChunkId, Scheme};
 use tokio::sync::watch;
 
 use crate::error::ObjectError;
@@ -176,13 +176,14 @@ impl Upload<'_> {
             let Some(payload) = self.until_received(next).await? else {
                 break;
             };
+            let id = self.known_id(payload.len(), body).await?;
             self.count_received(payload.len())?;
             // The padding of the last shard and the parity follow the bytes.
             let whole = scheme.last_shard(payload.len() as u64, shape.full_shard) as usize
                 * scheme.shards();
             room.cover(whole).await;
             let room = self.in_time(room.keep(whole)).await?;
-            self.send_stripe(shape, payload, room)?;
+            self.send_stripe(shape, payload, id, room)?;
             self.commit_extent_if_due().await?;
         }
 
@@ -198,6 +199,7 @@ impl Upload<'_> {
             payload: longest,
         }: Shape,
         payload: Gathered,
+        id: Option<ChunkId>,
         mut reservation: Reservation,
     ) -> Result<(), ObjectError> {
         let length = payload.len() as u64;
@@ -218,7 +220,7 @@ impl Upload<'_> {
             self.copies = (scheme.small_copies(), quorum);
             let bytes = payload.finish();
             reservation.shrink_to(bytes.len());
-            return self.send_chunk(bytes, reservation);
+            return self.send_chunk(bytes, id, reservation);
         }
 
         let shard_bytes = scheme.last_shard(length, full_shard) as u32;

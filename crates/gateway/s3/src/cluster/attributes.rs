@@ -374,6 +374,7 @@ pub(super) fn body_request(bucket: &BucketName, length: Option<u64>) -> objects:
         keep: domain::policy::Redundancy::AsConfigured,
         write_quorum: None,
         chunk_mode: None,
+        hash: None,
         encryption: None,
     }
 }

@@ -111,6 +111,7 @@ impl Cluster {
         self.require_checksum(incoming.algorithm).await?;
         let mut request = body_request(bucket, incoming.length);
         request.encryption = encryption.cloned();
+        request.hash = incoming.hash;
         let checked = self.objects.check_quota(to, incoming.length).await;
         checked.map_err(refused)?;
         let summary = incoming.summary;
@@ -342,6 +343,7 @@ async fn copied(source: Opened, range: Option<std::ops::Range<u64>>) -> Result<I
         },
     };
     Ok(Incoming {
+        hash: None,
         length: Some(length),
         algorithm: None,
         bytes: frames.boxed(),

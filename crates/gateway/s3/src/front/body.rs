@@ -29,6 +29,7 @@ pub(super) struct CheckedBody {
     digests: Option<Hashing>,
     /// The algorithm of the checksum that the result will have.
     algorithm: Option<Algorithm>,
+    hash: Option<objects::BodyHash>,
     /// Bytes without frames, if they were announced.
     length: Option<u64>,
     received: u64,
@@ -88,6 +89,7 @@ impl CheckedBody {
             framing,
             rest: Bytes::new(),
             algorithm: digests.algorithm(),
+            hash: digests.has_sha256().then(Arc::default),
             digests: Some(Hashing::new(digests)),
             length,
             received: 0,
@@ -109,6 +111,7 @@ impl CheckedBody {
             framing: Framing::Form(decoder),
             rest: Bytes::new(),
             algorithm: digests.algorithm(),
+            hash: digests.has_sha256().then(Arc::default),
             digests: Some(Hashing::new(digests)),
             length: None,
             received: 0,
@@ -122,6 +125,7 @@ impl CheckedBody {
         let outcome = Outcome::default();
         let (length, ended) = (self.length, outcome.clone());
         let algorithm = self.algorithm;
+        let hash = self.hash.clone();
         let bytes = try_unfold(self, move |mut body| {
             let ended = ended.clone();
             async move {
@@ -139,6 +143,7 @@ impl CheckedBody {
         let incoming = Incoming {
             length,
             algorithm,
+            hash,
             bytes: bytes.boxed(),
             summary: Box::new(move || match &*result.0.lock() {
                 Some(Ok(digested)) => summary(digested),
@@ -226,6 +231,9 @@ impl CheckedBody {
         }
         if let Some(digests) = self.digests.take() {
             let digested = digests.finish().await.finish(&trailers)?;
+            if let (Some(hash), Some(computed)) = (&self.hash, digested.sha256) {
+                hash.get_or_init(|| computed);
+            }
             *outcome.0.lock() = Some(Ok(digested));
         }
         Ok(())

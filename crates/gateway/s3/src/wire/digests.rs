@@ -42,6 +42,8 @@ enum Expected {
 pub struct Digested {
     /// The entity tag, without quotes.
     pub md5: String,
+    /// The hash that was computed for the signature.
+    pub sha256: Option<[u8; 32]>,
     /// The checksum that the client has sent or asked for.
     pub checksum: Option<Checksum>,
 }
@@ -92,6 +94,11 @@ impl Digests {
             .or(sent)
     }
 
+    /// Returns whether the result will have a SHA-256.
+    pub fn has_sha256(&self) -> bool {
+        self.payload.is_some()
+    }
+
     /// Adds bytes of the body.
     pub fn update(&mut self, bytes: &[u8]) {
         self.md5.update(bytes);
@@ -138,7 +145,8 @@ impl Digests {
                 .detail("ExpectedDigest", hex(&expected))
                 .detail("CalculatedDigest", STANDARD.encode(md5)));
         }
-        if let Some((expected, found)) = self.payload.map(|(it, hash)| (it, hash.finalize()))
+        let payload = self.payload.map(|(it, hash)| (it, hash.finalize()));
+        if let Some((expected, found)) = payload
             && expected != found
         {
             return Err(S3Error::from(Code::XAmzContentSHA256Mismatch)
@@ -160,6 +168,7 @@ impl Digests {
         };
         Ok(Digested {
             md5: hex(&md5),
+            sha256: payload.map(|(_, found)| found),
             checksum: self.computed.map(|(_, it)| it.finish()).or(checksum),
         })
     }

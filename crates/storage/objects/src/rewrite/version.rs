@@ -107,6 +107,7 @@ impl Task<'_> {
         let bytes = reader.read_stored(vec![old.clone()], 0..old.size).await?;
         let bytes = bytes.map_err(|error| error.to_string());
         let request = BodyRequest {
+            hash: None,
             bucket: self.name.bucket.clone(),
             length: Some(old.size),
             keep: self

@@ -94,6 +94,7 @@ fn body_falls_back_in_its_middle_and_a_read_outlasts_the_copies() {
             .map(Ok::<_, String>);
         let key = ClientKey([7; 32]);
         let request = BodyRequest {
+            hash: None,
             bucket: name("k").bucket,
             length: None,
             keep: Default::default(),

@@ -204,7 +204,7 @@ impl S3 {
         self.settings.key.presign(&request, now_ms, GOOD_FOR_S)
     }
 
-    /// Adds the headers with the signature.
+    /// Adds the headers with the signature. It covers the body if `headers` have its hash.
     fn authorize(&self, request: Unsigned<'_>, headers: &mut HeaderMap) -> Result<(), HttpError> {
         let value = |text: &str| {
             HeaderValue::from_str(text).map_err(|_| HttpError::Invalid {
@@ -213,7 +213,12 @@ impl S3 {
             })
         };
         let now_ms = self.clock.wall_ms();
-        headers.insert("x-amz-content-sha256", value("UNSIGNED-PAYLOAD")?);
+        let hash = headers.entry("x-amz-content-sha256");
+        let hash = hash.or_insert(value("UNSIGNED-PAYLOAD")?).clone();
+        let request = Unsigned {
+            payload: hash.to_str().ok(),
+            ..request
+        };
         headers.insert("x-amz-date", value(&stamp(now_ms))?);
 
         // Proxies may change the others.

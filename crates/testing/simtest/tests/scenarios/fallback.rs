@@ -323,14 +323,14 @@ fn shape(cluster: &Cluster, key: &str) -> String {
     units(cluster, key).into_iter().map(letter).collect()
 }
 
-fn name(key: &str) -> ObjectName {
+pub fn name(key: &str) -> ObjectName {
     ObjectName {
         bucket: BucketName::parse(SERVER_BUCKET).unwrap(),
         key: ObjectKey::parse(key.as_bytes()).unwrap(),
     }
 }
 
-fn objects(cluster: &Cluster) -> Objects {
+pub fn objects(cluster: &Cluster) -> Objects {
     cluster.handle(Server(0)).unwrap().objects().unwrap()
 }
 
@@ -355,7 +355,7 @@ async fn open(cluster: &Cluster, key: &str) -> ObjectReader {
     objects(cluster).open(request).await.unwrap()
 }
 
-async fn read(reader: &ObjectReader) -> Vec<u8> {
+pub async fn read(reader: &ObjectReader) -> Vec<u8> {
     let body = reader.read(0..reader.head().row.size).await.unwrap();
     body.try_collect::<Vec<_>>().await.unwrap().concat()
 }

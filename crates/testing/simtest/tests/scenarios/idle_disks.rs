@@ -1,0 +1,40 @@
+//! A setting lets the disks of an idle store rest. A change still gets its witness in time.
+
+use std::time::Duration;
+
+use meta::query;
+use sim::cluster::on_one_thread;
+use sim::process_id::ProcessId;
+
+use crate::support::{SECOND, pass, put_all, start, until_led, with_calls};
+
+#[test]
+fn witnesses_pause_until_the_next_change() {
+    on_one_thread(async {
+        let mut options = with_calls();
+        options.coord.idle_witness_every = 3600 * SECOND;
+        options.coord.node_backups = Duration::ZERO;
+        let every = options.coord.witness_every;
+        let cluster = start(options).await;
+        let leader = ProcessId::Coordinator(until_led(&cluster).await);
+        let witnesses = || {
+            let tables = cluster
+                .handle(leader)
+                .unwrap()
+                .group()
+                .unwrap()
+                .stale_read();
+            let nodes = query::nodes(&tables.unwrap()).unwrap();
+            Vec::from_iter(nodes.iter().map(|(_, row)| row.witness.last))
+        };
+
+        pass(8 * every).await;
+        let idle = witnesses();
+        pass(4 * every).await;
+        assert_eq!(witnesses(), idle);
+
+        put_all(&cluster, 0..1).await;
+        pass(every).await;
+        assert!(witnesses().iter().zip(idle).all(|(new, old)| *new > old));
+    })
+}

@@ -22,7 +22,7 @@ use prove::section::Section;
 use prove::speed::{SMALL, measure_for, median};
 
 use self::bare_server::BareServer;
-use self::peers::{Setup, limits};
+use self::peers::{Setup, limits, sizes};
 
 pub use bare_server::serve;
 
@@ -58,6 +58,12 @@ pub fn sections() -> Vec<Section> {
         }),
         Section::bench("growth", "a store at ten times its size", |_| {
             run(growth::run())
+        }),
+        Section::bench("millions", "a server with 5 million objects", |_| {
+            run(sizes::millions())
+        }),
+        Section::bench("little-memory", "64 large transfers in 256 MiB", |_| {
+            run(sizes::little_memory())
         }),
         Section::bench("placement", "placement with 1,000 nodes", |_| {
             placement::run()

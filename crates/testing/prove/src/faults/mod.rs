@@ -7,7 +7,7 @@ mod adopted_directory;
 mod bad_entry;
 mod bytes_read;
 mod dead_disk;
-mod full_file_system;
+pub(crate) mod full_file_system;
 mod hanging_node;
 mod hung_leader;
 mod open_files;

@@ -1,6 +1,7 @@
 //! The resources of the store: memory, bytes read, space and code.
 
 mod engine;
+mod index_memory;
 mod many_objects;
 mod resources;
 
@@ -41,6 +42,9 @@ pub fn sections() -> Vec<Section> {
             "`kvfs up` with 16 writers of small objects",
             |quick| run(resources::small_writers(quick)),
         ),
+        Section::long("index-memory", "a disk with 5 million chunks", |quick| {
+            run(index_memory::run(quick))
+        }),
         Section::long("code", "the size of the binary", |_| resources::code())
             .needs(&[Need::Program("size")]),
         Section::long(

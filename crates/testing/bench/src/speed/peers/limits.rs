@@ -18,7 +18,7 @@ const WARM_UP: Duration = Duration::from_secs(1);
 /// The objects of [`until_ready`].
 const EXISTING: std::ops::Range<u64> = 0..30;
 
-fn load(operation: Operation, size: u64, connections: usize) -> Load {
+pub(super) fn load(operation: Operation, size: u64, connections: usize) -> Load {
     Load {
         operation,
         size,
@@ -30,7 +30,7 @@ fn load(operation: Operation, size: u64, connections: usize) -> Load {
     }
 }
 
-async fn start(shape: Shape) -> Result<Store> {
+pub(super) async fn start(shape: Shape) -> Result<Store> {
     let store = Store::of_shape(shape).await?;
     until_ready(&store, false).await?;
     Ok(store)
@@ -49,7 +49,7 @@ async fn ms_beside(store: &Store, single: Load, mut others: Load) -> Result<f64>
 }
 
 /// States the goal for the ratio of two values.
-fn compare(name: &str, [first, second]: [f64; 2], unit: &str, wanted: f64) {
+pub(super) fn compare(name: &str, [first, second]: [f64; 2], unit: &str, wanted: f64) {
     let ratio = first / second;
     let value = format!("{ratio:.2} times: {first:.2} and {second:.2} {unit}");
     if wanted > 1.0 {

@@ -31,6 +31,8 @@ pub enum Operation {
     Get,
     Head,
     Delete,
+    /// A page of up to 1,000 names after that of the object.
+    List,
 }
 
 /// A number of requests of one kind.
@@ -101,13 +103,23 @@ impl Load {
     async fn send(&self, connection: &mut Connection, nth: u64) -> Result<()> {
         let Range { start, end } = self.objects;
         let object = match self.operation {
-            Operation::Get | Operation::Head => start + nth * STRIDE % (end - start),
+            Operation::Get | Operation::Head | Operation::List => {
+                start + nth * STRIDE % (end - start)
+            }
             _ => start + nth,
         };
-        let path = format!("{BUCKET}/{}/objects/{object}", self.size);
+        // Names in order would share the pages of an index.
+        let name = format!("{:016x}", testkit::entropy::split_mix(&mut { object }));
+        let path = format!("{BUCKET}/{}/objects/{name}", self.size);
         let content = || Payload::of(object, 0..self.size);
         let (method, payload) = match self.operation {
             Operation::Upload => return self.upload(connection, &path, object).await,
+            Operation::List => {
+                let after = format!("start-after={}%2Fobjects%2F{name}", self.size);
+                let query = ["list-type=2".into(), after];
+                let page = connection.send(Method::GET, (BUCKET, &query), Payload::default());
+                return page.await.map(drop);
+            }
             Operation::Put => (Method::PUT, content()),
             Operation::SignedPut => (Method::PUT, content().signed()),
             Operation::Get => (Method::GET, Payload::default()),

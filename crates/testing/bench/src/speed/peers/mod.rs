@@ -10,6 +10,7 @@ pub mod limits;
 mod load;
 mod long_link;
 mod rows;
+pub mod sizes;
 mod stores;
 
 use std::collections::BTreeMap;

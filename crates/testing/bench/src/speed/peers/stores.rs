@@ -35,6 +35,8 @@ pub struct Shape {
     /// The disks of each. With 0, its data directory has the objects.
     pub disks: usize,
     pub has_slow_disks: bool,
+    /// Variables beyond the defaults.
+    pub settings: &'static [(&'static str, &'static str)],
     /// Puts a proxy with this delay between the servers.
     pub round_trip: Option<Duration>,
 }
@@ -178,11 +180,14 @@ impl Store {
 
     /// Returns the memory of a server in MiB. Pages that processes share are divided among them.
     pub fn memory_mib(&self) -> Result<f64> {
-        let kib = self.sum("smaps_rollup", |text| {
-            let line = text.lines().find_map(|line| line.strip_prefix("Pss:"))?;
-            line.split_whitespace().next()?.parse().ok()
-        })?;
+        let kib = self.sum("smaps_rollup", |text| kib_of(text, "Pss:"))?;
         Ok(kib / 1024.0 / self.setup.servers().min(self.processes.len()) as f64)
+    }
+
+    /// Returns the peak memory of a server in MiB, as the mean of all.
+    pub fn peak_mib(&self) -> Result<f64> {
+        let kib = self.sum("status", |text| kib_of(text, "VmHWM:"))?;
+        Ok(kib / 1024.0 / self.processes.len() as f64)
     }
 
     /// Returns the processor time of all processes so far.
@@ -334,6 +339,7 @@ impl Store {
         }
         variables.extend((shape.disks > 0).then_some(("KVFS_ALLOW_SHARED_DISK", "true")));
         variables.extend((self.setup == Setup::Coded).then_some(("KVFS_REDUNDANCY", "4+2")));
+        variables.extend(shape.settings);
         let library;
         if shape.has_slow_disks {
             library = self.library(include_str!("slow_sync.c")).await?;
@@ -485,4 +491,9 @@ impl Store {
         }
         Ok(())
     }
+}
+
+fn kib_of(text: &str, label: &str) -> Option<f64> {
+    let line = text.lines().find_map(|line| line.strip_prefix(label))?;
+    line.split_whitespace().next()?.parse().ok()
 }

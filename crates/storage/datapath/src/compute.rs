@@ -4,8 +4,8 @@
 //! for that. So long jobs go to a queue with threads of its own.
 //!
 //! A thread takes several jobs at once if they can share the [`lanes`] of vector registers. It
-//! never waits for more: jobs only pile up if the processor is the limit, and only then does
-//! sharing help.
+//! never sleeps for more: it only lets other threads run first, which costs nothing on an idle
+//! processor. On a busy one, jobs pile up meanwhile, and only then does sharing help.
 //!
 //! A queue needs no limit, because each job belongs to memory of the [byte
 //! budget](crate::ByteBudget). In a runtime with one thread, such as the simulator, all jobs run at
@@ -29,6 +29,14 @@ const SHORT_BYTES: usize = 64 << 10;
 
 /// Shorter chunks do not wait for a group of long ones.
 const GROUPED_FROM: usize = 1 << 20;
+
+/// These threads have a lower priority, so that a small request gets a core at once. Each still
+/// gets a sixth of a core that requests keep busy.
+#[cfg(target_os = "linux")]
+const NICE: i32 = 7;
+
+/// How often a thread lets others run before it takes a group that is not full.
+const YIELDS: usize = 2;
 
 type Job = Box<dyn FnOnce() + Send>;
 
@@ -160,22 +168,39 @@ impl<J: Send, R: Send> Queue<J, R> {
     }
 
     fn serve(&self) {
+        // Only Linux has this value for each thread. After an error, the priority stays.
+        #[cfg(target_os = "linux")]
+        rustix::process::nice(NICE).ok();
+
+        let waiting = || self.state.lock().jobs.len();
+        let mut has_several_callers = false;
         loop {
             self.arrived
                 .wait_while(&mut self.state.lock(), |it| it.jobs.is_empty());
+            // Otherwise two uploads take turns, and their jobs never meet.
+            for _ in 0..YIELDS {
+                if has_several_callers && waiting() < self.group {
+                    std::thread::yield_now();
+                }
+            }
             // The callers of these jobs panic too, and the thread stays for others.
-            catch_unwind(AssertUnwindSafe(|| self.serve_group())).ok();
+            let callers = catch_unwind(AssertUnwindSafe(|| self.serve_group()));
+            has_several_callers = callers.is_ok_and(|it| it > 1);
         }
     }
 
-    fn serve_group(&self) {
+    /// Returns the number of jobs that it has done, or that have waited for these.
+    fn serve_group(&self) -> usize {
         let mut state = self.state.lock();
         let count = state.jobs.len().min(self.group);
         let (jobs, callers): (Vec<_>, Vec<_>) = state.jobs.drain(..count).unzip();
         drop(state);
-        for (result, caller) in (self.work)(jobs).into_iter().zip(callers) {
+        let results = (self.work)(jobs);
+        let waiting = self.state.lock().jobs.len();
+        for (result, caller) in results.into_iter().zip(callers) {
             caller.send(result).ok();
         }
+        count + waiting
     }
 }
 

@@ -39,7 +39,7 @@ use crate::stats::LARGE_READ_BYTES;
 const MIN_HEDGE: Duration = Duration::from_millis(5);
 
 /// A node that does not respond for this long is slow.
-const SILENT_AFTER: Duration = Duration::from_millis(50);
+pub(crate) const SILENT_AFTER: Duration = Duration::from_millis(50);
 
 /// The shortest time before a hedge of a large read: the time for 4 MiB at 8 MiB/s.
 const LARGE_HEDGE: Duration = Duration::from_millis(500);
@@ -176,12 +176,13 @@ pub(crate) struct PendingRead {
     pub shard: u8,
     pub node: NodeId,
     pub peer: Arc<Peer>,
+    pub silent_after: Duration,
 }
 
 impl PendingRead {
     /// Returns the moment at which the node counts as slow, unless something arrives.
     pub fn silent_at(&self) -> Instant {
-        self.peer.stats.silent_at(SILENT_AFTER)
+        self.peer.stats.silent_at(self.silent_after)
     }
 }
 
@@ -270,6 +271,7 @@ impl<'a> Reading<'a> {
             shard: 0,
             node: node.id,
             peer: peer.clone(),
+            silent_after: SILENT_AFTER,
         });
 
         let (chunk, part) = (self.chunk, self.part.clone());

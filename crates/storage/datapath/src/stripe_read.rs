@@ -5,7 +5,8 @@
 //! enough to rebuild it. If a shard is missing, damaged or late, or its node is slow, more shards
 //! are requested until K can be expected: first data shards, then parity. With K shards, only the
 //! missing ones are computed. The rules for late answers are the same as for chunks: a hedge after
-//! the 95th percentile, within the limit, and another request after 50 ms without a response.
+//! the 95th percentile, within the limit, and another request after 50 ms without a response, or
+//! 250 ms for a long shard.
 //!
 //! Each shard is compared with the CRC-32C in the metadata, and so are shards that were rebuilt
 //! completely.
@@ -13,6 +14,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use api::ChunkError;
 use bytes::Bytes;
@@ -29,10 +31,17 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::nodes::{Nodes, Peer, doubt};
 use crate::read::{
-    DEADLINE, Part, PendingRead, ReadError, Requests, cause_of, hedge_after, listen_on,
-    read_from_node, suspect_silent,
+    DEADLINE, Part, PendingRead, ReadError, Requests, SILENT_AFTER, cause_of, hedge_after,
+    listen_on, read_from_node, suspect_silent,
 };
 use crate::stripe;
+
+/// Longer shards have files of their own, with the checksums of their blocks.
+const LONG_BYTES: usize = 1 << 20;
+
+/// A busy node often needs more than [`SILENT_AFTER`] for a long shard. To rebuild its shards would
+/// only add load.
+const LONG_SILENT_AFTER: Duration = Duration::from_millis(250);
 
 /// A part of a stripe: the same range of several data shards.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -197,7 +206,12 @@ impl<'a> Reading<'a> {
             crc: shard.crc,
         };
 
-        let part = self.part.clone();
+        let is_long = self.part.bytes(&chunk) > LONG_BYTES;
+        let part = match self.part.clone() {
+            // A node verifies a whole shard before it sends it, and leaves a range to its reader.
+            Part::Whole if is_long => Part::Range(0..chunk.length),
+            part => part,
+        };
         self.on_time.push((
             (index, node.id),
             Instant::now() + hedge_after(&peer, part.bytes(&chunk)),
@@ -206,6 +220,11 @@ impl<'a> Reading<'a> {
             shard: index,
             node: node.id,
             peer: peer.clone(),
+            silent_after: if is_long {
+                LONG_SILENT_AFTER
+            } else {
+                SILENT_AFTER
+            },
         });
 
         self.asked.push(Box::pin(async move {

@@ -103,6 +103,10 @@ pub trait DiskFile: Send + Sync {
 
     /// Writes all of `bytes` at `offset`, growing the file as needed.
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
+    /// Takes the space for `bytes` zeros at `offset`, which is the end of the file.
+    fn allocate(&self, offset: u64, bytes: usize) -> io::Result<()> {
+        self.write_at(&vec![0; bytes], offset)
+    }
     /// Changes the length of the file. New bytes are 0.
     fn set_len(&self, bytes: u64) -> io::Result<()>;
     /// Returns the length of the file.

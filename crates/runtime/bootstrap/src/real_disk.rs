@@ -323,6 +323,13 @@ impl DiskFile for RealFile {
             .write_all_at(&bytes[written..], offset + written as u64)
     }
 
+    fn allocate(&self, offset: u64, bytes: usize) -> io::Result<()> {
+        let flags = rustix::fs::FallocateFlags::empty();
+        // Not all file systems have this call. Other errors happen again in the write.
+        rustix::fs::fallocate(&self.file, flags, offset, bytes as u64)
+            .or_else(|_| self.write_at(&vec![0; bytes], offset))
+    }
+
     fn set_len(&self, bytes: u64) -> io::Result<()> {
         self.refusal.map_or(Ok(()), Err)?;
         self.file.set_len(bytes)
@@ -434,6 +441,16 @@ mod tests {
             !file.read_cached_at(&mut out, 8),
             "there are only two bytes"
         );
+        Ok(())
+    }
+
+    #[test]
+    fn allocated_bytes_take_space() -> io::Result<()> {
+        let home = tempfile::tempdir()?;
+        let path = home.path().join("file");
+        RealDisk.create(&path)?.allocate(0, 1 << 20)?;
+        let found = fs::metadata(&path)?;
+        assert!(found.len() == 1 << 20 && found.blocks() * 512 >= found.len());
         Ok(())
     }
 

@@ -190,10 +190,11 @@ impl Segments {
             self.disk.create(&path)?;
         }
         let file = self.disk.open_for_blocks(&path)?;
-        let (length, zeros) = (file.len()?, vec![0; self.size_while_full() as usize]);
+        let length = file.len()?;
+        let step = self.size_while_full();
         let end = length + bytes;
-        let mut offsets = (length..end).step_by(zeros.len());
-        offsets.try_for_each(|at| file.write_at(&zeros[..zeros.len().min((end - at) as usize)], at))
+        let mut offsets = (length..end).step_by(step as usize);
+        offsets.try_for_each(|at| file.allocate(at, step.min(end - at) as usize))
     }
 
     /// Returns the present size of the ballast.

@@ -17,7 +17,7 @@ const KEYS: u64 = 8;
 /// The smallest size that S3 allows for a part that is not the last one.
 const LARGE_BYTES: u64 = 5 << 20;
 
-/// Largest size of other content. Data nodes store chunks of more than 64 KiB in another way.
+/// Largest size of other content. Chunks of more than 64 KiB reach their nodes in another way.
 const SMALL_BYTES: u64 = 80 << 10;
 
 /// The first writer makes one large upload and one append in this many operations.

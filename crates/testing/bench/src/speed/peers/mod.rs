@@ -3,7 +3,7 @@
 //! One load generator sends S3 requests to all of them. Each run starts a new store. The stores
 //! take turns, every second round in reverse order, and the median of a store's runs counts.
 //! `BENCH_RUNS` and `BENCH_SECONDS` change the number of rounds and the time for a row.
-//! `BENCH_ONLY_LARGE` leaves out the small objects.
+//! `BENCH_ONLY_LARGE` leaves out the objects of up to 1 MiB, and `BENCH_ONLY_SMALL` the others.
 
 mod connection;
 pub mod limits;

@@ -144,7 +144,10 @@ impl Run<'_> {
             self.values.insert(Row::Memory, self.store.memory_mib()?);
             self.small(setup).await?;
         }
-        self.large().await
+        if std::env::var_os("BENCH_ONLY_SMALL").is_none() {
+            self.large().await?;
+        }
+        Ok(())
     }
 
     async fn small(&mut self, setup: Setup) -> Result<()> {

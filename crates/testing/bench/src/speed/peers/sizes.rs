@@ -1,6 +1,7 @@
 //! `kvfs server` with millions of objects, and with little memory.
 
-use std::time::Duration;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context, Result};
 use prove::report::{at_most, number};
@@ -9,20 +10,70 @@ use prove::speed::median;
 use super::limits::{compare, load, start};
 use super::load::Load;
 use super::load::Operation::{Get, List, Put, Upload};
-use super::rows::LARGE;
+use super::rows::{LARGE, until_ready};
 use super::stores::{Shape, Store};
 
 const SIZE: u64 = 1 << 10;
 
-/// Compares a server with 5 million objects, or `KVFS_OBJECTS`, and with a tenth of them.
+/// Compares a server with 5 million objects, or `KVFS_OBJECTS`, and one with a tenth of them. They
+/// take turns. The directory `BENCH_STORES` keeps them, so that the next run need not fill them.
 pub async fn millions() -> Result<()> {
     let objects = std::env::var("KVFS_OBJECTS").map_or(Ok(5_000_000), |it| it.parse());
     let objects: u64 = objects.context("KVFS_OBJECTS is not a number")?;
-    let store = start(Shape::default()).await?;
-    let mut stored = 0;
-    let mut rates = Vec::new();
-    for tenths in 1..=10 {
-        let count = (objects / 10 * tenths).saturating_sub(stored).max(1);
+    let temporary = tempfile::tempdir()?;
+    let home = std::env::var_os("BENCH_STORES").map_or(temporary.path().into(), PathBuf::from);
+    let mut stores = Vec::new();
+    for objects in [objects, objects / 10] {
+        stores.push((filled(&home, objects).await?, objects));
+    }
+
+    // The puts must last for several checkpoints.
+    for (name, operation, connections, seconds) in [
+        ("pages of a list", List, 16, 2),
+        ("gets", Get, 16, 3),
+        ("puts", Put, 64, 6),
+    ] {
+        let mut rates = [Vec::new(), Vec::new()];
+        for run in 0..=3 {
+            for (rates, (store, objects)) in rates.iter_mut().zip(&stores) {
+                let mut load = load(operation, SIZE, connections);
+                load.length = Duration::from_secs(seconds);
+                // Each run uses other objects.
+                load.objects = if operation == Put {
+                    UNIX_EPOCH.elapsed()?.as_micros() as u64..u64::MAX
+                } else {
+                    0..objects - run
+                };
+                rates.push(load.run(&store.endpoint).await?.per_second);
+            }
+        }
+        // The first run only fills the caches.
+        compare(
+            name,
+            rates.map(|mut it| median(&mut it[1..])),
+            "a second",
+            0.85,
+        );
+    }
+    for (store, objects) in stores {
+        number(
+            &format!("MiB with {objects} objects"),
+            store.memory_mib()?.round(),
+        );
+        store.stop().await?;
+    }
+    Ok(())
+}
+
+/// Starts a server with this many objects.
+async fn filled(home: &Path, objects: u64) -> Result<Store> {
+    let store = Store::in_directory(&home.join(objects.to_string())).await?;
+    until_ready(&store, false).await?;
+    let progress = home.join(format!("{objects}.stored"));
+    let mut stored: u64 =
+        std::fs::read_to_string(&progress).map_or(Ok(0), |it| it.trim().parse())?;
+    while stored < objects {
+        let count = (objects - stored).min(250_000);
         let fill = Load {
             objects: stored..u64::MAX,
             count: (count, count),
@@ -30,42 +81,10 @@ pub async fn millions() -> Result<()> {
         };
         let rate = fill.run(&store.endpoint).await?.per_second;
         stored += count;
-        let memory = store.memory_mib()?;
-        number(
-            "filled",
-            format!("{stored} objects, {rate:.0} a second, {memory:.0} MiB"),
-        );
-        if tenths == 1 || tenths == 10 {
-            rates.push(measure(&store, &mut stored).await?);
-        }
+        std::fs::write(&progress, stored.to_string())?;
+        number("filled", format!("{stored} objects, {rate:.0} a second"));
     }
-    for (nth, name) in ["puts", "gets", "pages of a list"].iter().enumerate() {
-        compare(name, [rates[1][nth], rates[0][nth]], "a second", 0.85);
-    }
-    store.stop().await
-}
-
-/// Returns the median rates of puts, gets and lists.
-async fn measure(store: &Store, stored: &mut u64) -> Result<[f64; 3]> {
-    // The puts must last for several checkpoints.
-    let loads = [(Put, 64, 8), (Get, 16, 3), (List, 16, 2)];
-    let mut rates: [Vec<f64>; 3] = Default::default();
-    for (rates, (operation, connections, seconds)) in rates.iter_mut().zip(loads) {
-        for run in 0..3 {
-            let mut load = load(operation, SIZE, connections);
-            load.length = Duration::from_secs(seconds);
-            // Each run reads other objects.
-            load.objects = if operation == Put {
-                *stored..u64::MAX
-            } else {
-                0..*stored - run
-            };
-            let measured = load.run(&store.endpoint).await?;
-            *stored += if operation == Put { measured.count } else { 0 };
-            rates.push(measured.per_second);
-        }
-    }
-    Ok(rates.map(|mut runs| median(&mut runs)))
+    Ok(store)
 }
 
 /// Runs 64 large transfers at once, with the default of a container of 256 MiB.

@@ -4,7 +4,7 @@
 //! neither.
 
 use std::fs::File;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -138,6 +138,15 @@ impl Store {
     pub async fn of_shape(shape: Shape) -> Result<Self> {
         let mut store = Self::new(Setup::One)?;
         store.kvfs(shape).await?;
+        Ok(store)
+    }
+
+    /// Starts one kvfs on a data directory that stays after its stop.
+    pub async fn in_directory(data_dir: &Path) -> Result<Self> {
+        let mut store = Self::new(Setup::One)?;
+        std::fs::create_dir_all(data_dir)?;
+        std::os::unix::fs::symlink(data_dir.canonicalize()?, store.path("s0"))?;
+        store.kvfs(Shape::default()).await?;
         Ok(store)
     }
 

@@ -34,6 +34,8 @@ pub(crate) struct Device {
     failure: Mutex<Option<String>>,
     /// Monotonic time at which the next check may begin. The largest value while one runs.
     due: Mutex<Duration>,
+    /// Monotonic time before which a device without errors is not read.
+    rests_until: Mutex<Duration>,
     /// Monotonic time at which an error was last logged.
     logged: Mutex<Option<Duration>>,
     damaged: Mutex<HashSet<ChunkId>>,
@@ -51,15 +53,9 @@ impl Device {
     }
 
     /// Returns whether a check is due. If so, the caller must call [`Self::check`].
-    pub fn begin_check(&self, now: Duration, every: Duration) -> bool {
-        let is_trusted = !self.is_suspect.load(Ordering::Relaxed) && self.failure().is_none();
-        let pause = if is_trusted {
-            every.saturating_sub(EVERY)
-        } else {
-            Duration::ZERO
-        };
+    pub fn begin_check(&self, now: Duration) -> bool {
         let mut due = self.due.lock();
-        let is_due = now >= due.saturating_add(pause);
+        let is_due = now >= *due;
         if is_due {
             *due = Duration::MAX;
         }
@@ -67,15 +63,20 @@ impl Device {
     }
 
     /// Checks the device with `read`, and with `write` if there is a doubt. `begun` is the time of
-    /// [`Self::begin_check`].
+    /// [`Self::begin_check`]. Without a doubt, it is read only in the interval `every`.
     pub fn check(
         &self,
         begun: Duration,
+        every: Duration,
         read: impl Fn() -> io::Result<()>,
         write: impl Fn() -> io::Result<()>,
     ) {
         let is_suspect = self.is_suspect.swap(false, Ordering::Relaxed) || self.failure().is_some();
-        let checked = if is_suspect || read().is_err() {
+        let is_due = begun >= *self.rests_until.lock();
+        if is_due {
+            *self.rests_until.lock() = begun + every.saturating_sub(EVERY);
+        }
+        let checked = if is_suspect || (is_due && read().is_err()) {
             write().and_then(|()| read())
         } else {
             Ok(())

@@ -261,11 +261,12 @@ impl Node {
             self.shared.store.clone(),
             self.shared.jobs.clock.monotonic(),
         );
-        if store.device().begin_check(now, self.shared.check_every) {
+        if store.device().begin_check(now) {
+            let every = self.shared.check_every;
             let timed = self.shared.jobs.begin(true);
             self.shared.disk.spawn(Box::new(move || {
                 let _until_done = timed;
-                store.check_device(now);
+                store.check_device(now, every);
             }));
         }
     }

@@ -164,7 +164,7 @@ impl FilesStore {
     }
 
     /// Checks the device (see [`crate::device`]), and lets the segments react to its free space.
-    pub(crate) fn check_device(&self, begun: Duration) {
+    pub(crate) fn check_device(&self, begun: Duration, every: Duration) {
         let root = self.layout.root();
         let is_writable = self.poison.check().is_ok();
         let read = || match self.identity() {
@@ -180,7 +180,7 @@ impl FilesStore {
                 _ => Ok(()),
             }
         };
-        self.device.check(begun, read, write);
+        self.device.check(begun, every, read, write);
 
         if is_writable && self.identity().is_ok() {
             self.layout.segments().watch_space();

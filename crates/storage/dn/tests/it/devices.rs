@@ -237,3 +237,22 @@ async fn long_interval_delays_the_check_only_until_an_operation_fails() {
         assert!(expected.contains(&seconds), "noticed after {seconds} s");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn ballast_does_not_wait_for_a_long_interval() {
+    let disk = SimDisk::new(1);
+    let options = dn::Options {
+        check_every: Duration::from_secs(3600),
+        ..packing()
+    };
+    let node = node_on(&disk, options).await;
+    for nth in 0..100 {
+        put(&node, nth).await.unwrap();
+    }
+    let ballast = Path::new(HOME).join("segments/ballast");
+    for _ in 0..2 {
+        disk.remove(&ballast).unwrap();
+        probe(&node).await.unwrap();
+        assert!(disk.exists(&ballast));
+    }
+}

@@ -172,18 +172,14 @@ pub(crate) fn present(core: &Core) -> Vec<(NodeId, NodeStart)> {
 /// Returns the nodes that should be audited next, at the same time.
 fn due(core: &Core) -> Vec<(NodeId, NodeStart)> {
     let now = core.clock.monotonic();
-    let every = if core.is_short_of_room() {
-        core.settings.sweep_every.min(URGENT_EVERY)
-    } else {
-        core.settings.sweep_every
-    };
+    let is_urgent = core.is_short_of_room();
     let (present, at_a_time) = (present(core), core.width().min(MAX_AT_A_TIME));
     let probes = core.probes.lock().clone();
     let audits = core.audits.lock();
     let is_due = |(node, start): &(NodeId, NodeStart)| {
         let status = probes.get(node).and_then(|probe| probe.status.as_ref());
         let files = status.map_or(0, |status| status.chunks);
-        let every = every.max(Duration::from_secs(files / FILES_PER_S));
+        let every = interval(core.settings.sweep_every, files, is_urgent);
         audits
             .nodes
             .get(node)
@@ -194,6 +190,15 @@ fn due(core: &Core) -> Vec<(NodeId, NodeStart)> {
     due.sort_by_key(|(node, _)| audits.attempts.get(node).map(|last| last.begun));
     due.truncate(at_a_time);
     due
+}
+
+/// Returns the time between two audits of a node with this many files.
+fn interval(usual: Duration, files: u64, is_urgent: bool) -> Duration {
+    if is_urgent {
+        return usual.min(URGENT_EVERY);
+    }
+    // After two hours, the alert `KvfsAuditsOverdue` fires.
+    usual.max(Duration::from_secs((files / FILES_PER_S).min(3600)))
 }
 
 /// Files without a record that can be deleted.
@@ -503,4 +508,22 @@ async fn delete_files(core: &Core, seen: u64, files: Vec<UnrecordedFile>) -> Res
 fn unavailable(reason: impl ToString) -> MetaError {
     let reason = reason.to_string();
     MetaError::Unavailable { reason }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_nodes_are_audited_less_often_unless_room_is_short() {
+        for (millions, is_urgent, seconds) in [
+            (1, false, 600),
+            (8, false, 1600),
+            (90, false, 3600),
+            (90, true, 15),
+        ] {
+            let found = interval(Duration::from_secs(600), millions * 1_000_000, is_urgent);
+            assert_eq!(found.as_secs(), seconds, "{millions} million files");
+        }
+    }
 }

@@ -139,8 +139,8 @@ impl Objects {
         if room > budget {
             return Err(ObjectError::Scheme(format!(
                 "two stripes of EC {scheme} take {room} bytes, and the gateway holds {budget} at \
-                most: ask for fewer shards, or give it a larger \
-                 budget or shorter shards (KVFS_CHUNK_SIZE, or EDGE_CHUNK_SIZE)"
+                most: ask for fewer shards, or give it a larger budget (KVFS_MEMORY, \
+                KVFS_BODY_BUDGET) or shorter shards (KVFS_CHUNK_SIZE, or EDGE_CHUNK_SIZE)"
             )));
         }
         Ok(Fallback {

@@ -316,13 +316,20 @@ impl Machine<'_> {
     }
 
     fn forget_replies(&mut self, lease: LogPosition, lowest: u64) -> Result<(), CommandError> {
-        let (from, to) = (keys::pair(lease, 0), keys::pair(lease, lowest));
-        for (key, _) in self
+        let known = self.first_replies.remove(&lease);
+        let from = known.unwrap_or_else(|| keys::pair(lease, 0));
+        let to = keys::pair(lease, lowest);
+        let old = self
             .tables
-            .scan(Table::Sessions, &from, &to, FORGET_REPLIES)?
-        {
-            self.delete(Table::Sessions, &key)?;
+            .scan(Table::Sessions, &from, &to, FORGET_REPLIES)?;
+        for (key, _) in &old {
+            self.delete(Table::Sessions, key)?;
         }
+
+        // No reply is ever added below `lowest`.
+        let last = old.into_iter().nth(FORGET_REPLIES - 1);
+        self.first_replies
+            .insert(lease, last.map_or(to, |(key, _)| key));
         Ok(())
     }
 

@@ -1,5 +1,7 @@
 //! Typed access to the rows, within the transaction of one log entry.
 
+use std::collections::BTreeMap;
+
 use domain::change::Refusal;
 use domain::fallback::CodedExtent;
 use domain::layout::Layout;
@@ -280,6 +282,9 @@ pub(crate) struct Machine<'a> {
     pub layout: Option<Layout>,
     /// Whether there are shards of stripes, once that is known.
     pub has_shards: Option<bool>,
+    /// The key before which a lease has no replies, once that is known. Otherwise each command
+    /// would scan over the same deleted rows of a write buffer.
+    pub first_replies: BTreeMap<LogPosition, Vec<u8>>,
     /// The changes of the present command: table, key, and the value before.
     pub undo: Vec<(Table, Vec<u8>, Option<Vec<u8>>)>,
 }
@@ -303,6 +308,7 @@ impl<'a> Machine<'a> {
             nodes: None,
             layout: None,
             has_shards: None,
+            first_replies: BTreeMap::new(),
             undo: Vec::new(),
         }
     }
@@ -358,6 +364,7 @@ impl<'a> Machine<'a> {
 
     /// Undoes the changes of the present command.
     pub fn take_back(&mut self) -> Result<(), CommandError> {
+        self.first_replies.clear();
         while let Some((table, key, before)) = self.undo.pop() {
             match before {
                 Some(value) => self.tables.put(table, &key, &value)?,

@@ -94,7 +94,8 @@ pub async fn ranges() -> Result<()> {
     }
     fleet.start_everything().await?;
 
-    // Other reads and hedges only add to a result, so the lowest counts.
+    // Other reads only add to a result, so the lowest counts. If a disk is slow, further nodes are
+    // asked, so each node counts alone.
     let mut lowest = u64::MAX;
     for chunk in 0..4 {
         // The worst case: it needs two blocks, and the system sees the beginning of a file.
@@ -102,23 +103,33 @@ pub async fn ranges() -> Result<()> {
         let range = format!("bytes={first}-{}", first + (64 << 10) - 1);
         let headers = HeaderMap::from_iter([(http::header::RANGE, range.parse()?)]);
         let counts = || {
-            anyhow::Ok([
-                bytes_read(&fleet, "rchar")?,
-                bytes_read(&fleet, "read_bytes")?,
-            ])
+            anyhow::Ok(
+                [
+                    bytes_read(&fleet, "rchar")?,
+                    bytes_read(&fleet, "read_bytes")?,
+                ]
+                .concat(),
+            )
         };
         let before = counts()?;
         let mut download = fleet.native().get("b", b"large", headers).await?;
         while download.next().await?.is_some() {}
         let after = counts()?;
-        ensure!(
-            after[0] - before[0] >= 64 << 10,
-            "the nodes have not read the range"
-        );
-        lowest = lowest.min((after[0] - before[0]).max(after[1] - before[1]));
+        let read = after
+            .iter()
+            .zip(before)
+            .map(|(after, before)| after - before);
+        let most = read.max().unwrap_or(0);
+        ensure!(most >= 64 << 10, "no node has read the range");
+        lowest = lowest.min(most);
     }
     // Two blocks are 512 KiB, and three 768. The counters also have the background work of nodes.
-    at_most("nodes read for a range of 64 KiB", lowest >> 10, 640, "KiB")
+    at_most(
+        "a node read for a range of 64 KiB",
+        lowest >> 10,
+        640,
+        "KiB",
+    )
 }
 
 /// Writes and reads small objects in a `kvfs up`.
@@ -162,7 +173,8 @@ async fn reads_of_gets(fleet: &Cluster, size: u64, readers: usize) -> Result<f64
     let put = fleet.native().put("b", b"read", Some(size), headers, body);
     put.await?;
 
-    let before = bytes_read(fleet, "rchar")?;
+    let sum = || anyhow::Ok(bytes_read(fleet, "rchar")?.iter().sum::<u64>());
+    let before = sum()?;
     let read = |_| async {
         let mut download = fleet.native().get("b", b"read", HeaderMap::new()).await?;
         let mut received = 0;
@@ -173,21 +185,21 @@ async fn reads_of_gets(fleet: &Cluster, size: u64, readers: usize) -> Result<f64
         Ok(received)
     };
     let received: u64 = try_join_all((0..readers).map(read)).await?.iter().sum();
-    Ok((bytes_read(fleet, "rchar")? - before) as f64 / received as f64)
+    Ok((sum()? - before) as f64 / received as f64)
 }
 
-/// Returns how many bytes all nodes have read from files since their start. The `counter`
-/// `read_bytes` has those from the disk, and `rchar` those that they have asked for. Linux does not
+/// Returns how many bytes each node has read from files since its start. The `counter`
+/// `read_bytes` has those from the disk, and `rchar` those that it has asked for. Linux does not
 /// count what is received from sockets.
-fn bytes_read(fleet: &Cluster, counter: &str) -> Result<u64> {
-    let mut all = 0;
+fn bytes_read(fleet: &Cluster, counter: &str) -> Result<Vec<u64>> {
+    let mut all = Vec::new();
     for nth in 0..3 {
         let path = format!("/proc/{}/io", fleet.node(nth)?.id());
         let counts = std::fs::read_to_string(path)?;
         let read = counts
             .lines()
             .find_map(|line| line.strip_prefix(counter)?.strip_prefix(": "));
-        all += read.context("the system counts reads")?.parse::<u64>()?;
+        all.push(read.context("the system counts reads")?.parse()?);
     }
     Ok(all)
 }

@@ -35,7 +35,7 @@ const GROUPED_FROM: usize = 1 << 20;
 #[cfg(target_os = "linux")]
 const NICE: i32 = 7;
 
-/// How often a thread lets others run before it takes a group that is not full.
+/// The number of yields before a thread takes a group that is not full.
 const YIELDS: usize = 2;
 
 type Job = Box<dyn FnOnce() + Send>;

@@ -1,7 +1,7 @@
 //! What the node knows about its device: whether it works, and which copies on it are damaged.
 //!
 //! The kernel answers from memory long after a device has failed: free space, names, lengths and
-//! cached bytes. So only I/O with the device counts. Once a second by default, while somebody asks
+//! cached bytes. So only I/O with the device counts. Once a second by default, while a caller asks
 //! for its status, the node reads its stamp past the page cache.
 //!
 //! If that fails, or any other operation has

@@ -75,7 +75,7 @@ struct StoreState {
     audits: usize,
 }
 
-/// What is in memory for a chunk with a file of its own.
+/// The entry of a chunk with a file of its own.
 #[derive(Clone, Copy, Default)]
 struct OwnFile {
     /// The counter in its token.

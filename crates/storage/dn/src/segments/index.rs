@@ -42,7 +42,7 @@ impl Position {
     }
 }
 
-/// What is in memory for each chunk.
+/// The entry of a chunk in the index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Indexed {
     place: Position,

@@ -163,6 +163,16 @@ impl Session<'_> {
         Ok(S3::new(connector, clock, address, self.access_key()?))
     }
 
+    /// Returns whether commands for objects use S3: they have an access key, and no URL key.
+    pub(crate) fn uses_s3(&self) -> Result<bool> {
+        Ok(url_key(self.store.client_file()?)?.is_none() && self.access_key().is_ok())
+    }
+
+    /// Returns the URL at which other machines reach the store, without a slash at its end.
+    pub(crate) async fn public_url(&self) -> Result<String> {
+        Ok(format!("{}://{}", self.scheme(), self.gateway()?.0))
+    }
+
     /// Returns a client for the S3 API of the gateway with another key.
     pub(crate) fn s3_with(&self, id: &str, secret: &str) -> Result<S3> {
         let (address, connector) = self.gateway()?;

@@ -55,6 +55,10 @@ pub fn text(root: &Path) -> Result<String> {
         }
     }
 
+    let notice = fs::read_to_string(root.join(LIT_HTML)).context(LIT_HTML)?;
+    text += "\nIts web pages contain lit-html: BSD-3-Clause\n";
+    users.insert(notice, vec!["lit-html".into()]);
+
     let rule = "=".repeat(80);
     for (licence, users) in users {
         text += &format!(
@@ -65,6 +69,9 @@ pub fn text(root: &Path) -> Result<String> {
     }
     Ok(text)
 }
+
+/// The version and the licence of the only library in the web pages.
+const LIT_HTML: &str = "crates/gateway/web/page/lit-html.txt";
 
 /// The beginnings of the names of licence files, in lower case.
 const PREFIXES: [&str; 6] = [
@@ -124,6 +131,7 @@ mod tests {
             "\ntokio v",
             "Tokio Contributors",
             "\nopenraft v",
+            "\nlit-html 3.",
             ": aws-lc/LICENSE",
         ] {
             assert!(text.contains(part), "{part}");

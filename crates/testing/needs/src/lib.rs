@@ -20,6 +20,8 @@ pub enum Need {
     Tracing,
     /// Docker Compose, version 2 or later.
     Compose,
+    /// axe-core, which `cargo xtask lint` installs.
+    Axe,
     /// A program in `PATH`.
     Program(&'static str),
     /// A program in `PATH`, or micromamba, with which the test installs it.
@@ -59,6 +61,8 @@ pub const PACKAGES: &[(Need, &str)] = &[
     (Need::Python("xxhash"), "python3-xxhash"),
     // The console and the lab.
     (Need::Program("chromedriver"), "chromium-driver"),
+    (Need::Program("chromium"), "chromium"),
+    (Need::Program("node"), "nodejs"),
     // The linters.
     (Need::Program("shellcheck"), "shellcheck"),
     (Need::Program("npm"), "npm"),
@@ -90,6 +94,9 @@ impl Need {
             Need::Compose => compose()
                 .is_none()
                 .then(|| "needs Docker Compose 2 or later, or micromamba to install it".into()),
+            Need::Axe => axe()
+                .is_none()
+                .then(|| "needs axe-core, which `cargo xtask lint` installs".into()),
             Need::Program(name) => {
                 let path = std::env::var_os("PATH").unwrap_or_default();
                 let found = std::env::split_paths(&path).any(|dir| dir.join(name).is_file());
@@ -133,6 +140,14 @@ pub fn compose() -> Option<Command> {
         // Version 1 reads files in another way, and lacks this flag.
         succeeds(command().args(["version", "--format", "json"])).then(command)
     })
+}
+
+/// Returns the script of axe-core below the target directory, if it is installed.
+pub fn axe() -> Option<PathBuf> {
+    let own = std::env::current_exe().ok()?;
+    let targets = own.ancestors().skip(2).take(2);
+    let mut scripts = targets.map(|dir| dir.join("tools/npm/node_modules/axe-core/axe.min.js"));
+    scripts.find(|script| script.is_file())
 }
 
 /// Returns whether a command exists and succeeds.

@@ -74,6 +74,9 @@ fn run_checks(
 const CONFIG: &str = ".config/lint";
 const EXEMPT: &str = ".config/lint/exempt.txt";
 
+/// The unchanged file of another project (ADR 162).
+const VENDORED: &str = "crates/gateway/web/page/lit-html.js";
+
 #[rustfmt::skip]
 const CHECKS: &[Check] = &[
     // Biome reports an unused variable as a warning, which has to count as an error.
@@ -137,7 +140,7 @@ fn parse_exempt(list: &str, exists: impl Fn(&str) -> bool) -> Result<BTreeSet<St
 fn find_scripts(root: &Path, exempt: &BTreeSet<String>) -> Result<Vec<Script>> {
     let mut scripts = Vec::new();
     for path in &crate::files::list(root)? {
-        if exempt.contains(path) {
+        if exempt.contains(path) || path == VENDORED {
             continue;
         }
 
@@ -271,7 +274,8 @@ fn biome(places: &Places, scripts: &[&Script]) -> Result<String> {
 
 fn tsc(places: &Places, scripts: &[&Script]) -> Result<String> {
     // tsc accepts either a configuration or files as arguments, so the files go into a project.
-    let files: Vec<_> = paths(scripts).map(|path| places.root.join(path)).collect();
+    let mut files: Vec<_> = paths(scripts).map(|path| places.root.join(path)).collect();
+    files.push(admin_types(places)?);
     let extends = places.root.join(CONFIG).join("tsconfig.json");
     let project = places.tools.join("tsconfig.json");
     fs::write(
@@ -287,6 +291,19 @@ fn tsc(places: &Places, scripts: &[&Script]) -> Result<String> {
         &complaints(tsc.arg(project))?,
         &places.exempt,
     ))
+}
+
+/// Derives the types of the admin API from its description, and returns their file.
+fn admin_types(places: &Places) -> Result<PathBuf> {
+    let types = places.tools.join("admin.d.ts");
+    let script = "crates/testing/xtask/src/lint/admin-types.mjs";
+    let status = command(&places.root, "node", &[script])
+        .stdin(File::open(places.root.join("docs/openapi.json"))?)
+        .stdout(File::create(&types)?)
+        .status()
+        .context("starting node")?;
+    ensure!(status.success(), "{script} ended with {status}");
+    Ok(types)
 }
 
 /// Removes the errors in exempt files from the output of tsc, which also checks imported files. An

@@ -22,7 +22,7 @@ pub struct Recipe {
     commands: &'static [&'static str],
 }
 
-/// Biome and tsc.
+/// Biome and tsc, and axe-core for the tests of the console.
 pub const NPM: Recipe = Recipe {
     directory: "npm",
     pins: &["package.json", "package-lock.json"],

@@ -3,6 +3,7 @@ import { html, nothing } from './view.js';
 import { admin } from './requests.js';
 import { state } from './state.js';
 import { clockTime, day } from './text.js';
+import { prose } from './widgets.js';
 
 /** Events that one request fetches. */
 const PAGE = 200;
@@ -18,53 +19,50 @@ const groups = {
   coordinators: ['Coordinators', ['leader-', 'coordinator-', 'cluster-']],
   buckets: ['Buckets', ['bucket-']],
   keys: ['Keys', ['key-']],
-  settings: ['Users and settings', ['identity-', 'setting-']],
+  settings: ['Users and settings', ['identity-', 'setting-', 'changed']],
 };
 
 /** Kinds that say that something is missing. */
 const RISKS = ['node-down', 'node-lost', 'data-reduced', 'deletes-held', 'metadata-outdated'];
 
-/** The loaded events, oldest first. They have the numbers 1, 2, 3, and so on. */
-let events = [];
-const chosen = { group: 'all', text: '' };
-
 const ask = (after, limit = PAGE) => admin('GET', `events?limit=${limit}&after=${after}`);
 
 /** Loads the newest events. */
-export async function load() {
-  ({ events } = await admin('GET', `events?limit=${PAGE}`));
+export async function open() {
+  const { events } = await admin('GET', `events?limit=${PAGE}`);
+  const page = { events, chosen: { group: 'all', text: '' } };
+  return { view: () => view(page), follow: () => follow(page) };
 }
 
 /** Adds what has happened since then. */
-export async function follow() {
-  const last = () => events.at(-1)?.id ?? 0;
+async function follow(page) {
+  const last = () => page.events.at(-1)?.id ?? 0;
   const news = await ask(last());
-  // Meanwhile, `load` may have fetched some of them.
   const known = last();
-  events = [...events, ...news.events.filter(event => event.id > known)];
+  page.events = [...page.events, ...news.events.filter(event => event.id > known)].slice(-KEPT);
 }
 
-async function loadOlder() {
-  const before = events[0].id - 1;
+async function loadOlder(page) {
+  const before = page.events[0].id - 1;
   const after = Math.max(0, before - PAGE);
   const older = await ask(after, before - after);
-  events = [...older.events.filter(event => event.id <= before), ...events];
+  page.events = [...older.events.filter(event => event.id < page.events[0].id), ...page.events];
   state.draw();
 }
 
-function isChosen({ kind, text }) {
+function isChosen(chosen, { kind, text }) {
   const [, kinds] = groups[chosen.group];
   return kinds.some(begin => kind.startsWith(begin)) && text.toLowerCase().includes(chosen.text.toLowerCase());
 }
 
-const choose = (name, event) => {
+const choose = (chosen, name, event) => {
   chosen[name] = event.target.value;
   state.draw();
 };
 
 const line = ({ time, kind, text }) => html`<tr>
   <td class="soft when">${clockTime(time)}</td>
-  <td class=${RISKS.includes(kind) ? 'risk' : ''}>${text}</td>
+  <td class=${RISKS.includes(kind) ? 'risk' : ''}>${prose(text)}</td>
 </tr>`;
 
 /** Returns the rows, with a heading for each day. */
@@ -79,25 +77,26 @@ function rows(shown) {
 }
 
 /** Returns the newest events for the overview. */
-export const recent = () => (events.length === 0 ? nothing : html`<section aria-labelledby="recent">
+export const recent = events => (events.length === 0 ? nothing : html`<section aria-labelledby="recent">
   <header><h2 id="recent">What has happened</h2><a href="#/activity">Show everything</a></header>
   <table class="list events"><tbody>${rows(events.slice(-5).reverse())}</tbody></table>
 </section>`);
 
-export function view() {
-  const shown = events.filter(isChosen).reverse();
+function view(page) {
+  const { events, chosen } = page;
+  const shown = events.filter(event => isChosen(chosen, event)).reverse();
   const hasOlder = events.length > 0 && events.length < KEPT && events[0].id > 1;
   return html`<header class="head">
       <h1>What has happened</h1>
       <div class="tools">
-        <label><span class="hidden">Kind</span><select @change=${event => choose('group', event)}>${
+        <label><span class="hidden">Kind</span><select @change=${event => choose(chosen, 'group', event)}>${
           Object.entries(groups).map(([name, [text]]) =>
             html`<option value=${name} ?selected=${name === chosen.group}>${text}</option>`)}</select></label>
         <label><span class="hidden">Find a node, bucket or key</span><input type="search" placeholder="Node, bucket or key"
-          .value=${chosen.text} @input=${event => choose('text', event)}></label>
+          .value=${chosen.text} @input=${event => choose(chosen, 'text', event)}></label>
       </div>
     </header>
     ${shown.length ? html`<table class="list events"><tbody>${rows(shown)}</tbody></table>`
       : html`<p class="soft">${events.length ? 'Nothing of this kind has happened.' : 'Nothing has happened yet.'}</p>`}
-    ${hasOlder ? html`<p class="cause"><button @click=${loadOlder}>Show older events</button></p>` : nothing}`;
+    ${hasOlder ? html`<p class="cause"><button @click=${() => loadOlder(page)}>Show older events</button></p>` : nothing}`;
 }

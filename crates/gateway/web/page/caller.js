@@ -1,66 +1,69 @@
-// Who has signed in, and which lists of the page "Access" their policies allow.
+// Who has signed in, and what the server allows them.
+import { failure, get } from './api.js';
 import { call, ifAllowed, keysOf } from './iam.js';
-import { isAdmin, session, subject, text } from './requests.js';
+import * as provider from './provider.js';
+import { isAdmin, session, subject } from './requests.js';
 
 /** @typedef {import('./iam.js').Kind} Kind */
 
 /**
- * @typedef {object} Caller
- * @property {string} name For the navigation bar.
- * @property {Kind[]} lists What the caller may list.
- * @property {string} [self] The name of a user who may list its own keys.
+ * `lists` are the parts of "Access" that the caller may list. `self` is the name of a user who may list its own keys.
+ * @typedef {Admin.CallerInfo & { lists: Kind[], self?: string }} Caller
  */
 
 /** @type {Kind[]} */
 const KINDS = ['User', 'Group', 'Role'];
 
+/** @type {Admin.AdminRight[]} Each includes those before it. */
+const RIGHTS = ['none', 'monitor', 'operate', 'root'];
+
+/** @type {Caller} */
+const UNKNOWN = { name: '', account: '', admin: 'none', may_create_buckets: false, region: 'us-east-1', lists: [] };
+
 /** @type {{ session: string | null, caller: Caller } | undefined} */
 let known;
 
-/**
- * Returns who has signed in. Before `load` has succeeded, only the administrator has any lists.
- * @returns {Caller}
- */
+/** @returns {Caller} Until `load` has succeeded, only the administrator has any rights. */
 export function caller() {
-  if (isAdmin()) return { name: 'administrator', lists: KINDS };
-  return known?.session === session() ? known.caller : { name: keyId() ?? '', lists: [] };
+  if (known?.session === session()) return known.caller;
+  return isAdmin() ? { ...UNKNOWN, admin: 'root', lists: KINDS } : UNKNOWN;
 }
 
+/** @param {Admin.AdminRight} right */
+export const may = right => RIGHTS.indexOf(caller().admin) >= RIGHTS.indexOf(right);
+
+/** Returns the address of the store for other programs and people. */
+export const endpoint = () => caller().public_url ?? location.origin;
+
 /** Returns whether the page "Access" has anything for the caller. */
-export const managesAccess = () => caller().lists.length > 0 || caller().self !== undefined;
+export const managesAccess = () => caller().lists.length > 0 || caller().self !== undefined || may('operate');
 
 /** Returns whether the session is from single sign-on. */
 export const isTemporary = () => subject()?.startsWith('role.') ?? false;
 
-/** Asks the gateway, once for each session. It never fails: the page that is loaded next reports a broken gateway. */
+/** Returns whether secrets may cross this connection. */
+export const carriesSecrets = () => isSecureContext || provider.allowsPlainHttp;
+
+/** Asks the gateway, once for each session. */
 export async function load() {
   const asked = session();
-  if (!asked || isAdmin() || known?.session === asked) return;
+  if (known?.session === asked) return;
   try {
-    const [arn, ...mayList] = await Promise.all([
-      ownArn(),
-      ...KINDS.map(kind => succeeds(call(`List${kind}s`, { MaxItems: '1' }))),
-    ]);
-    const user = /:user\/(?:.*\/)?(.+)$/.exec(arn)?.[1];
-    const [, role, person] = /:assumed-role\/(.+)\/(.+)$/.exec(arn) ?? [];
-    const found = {
-      name: role ? `${person} as ${role}` : user ?? keyId() ?? '',
-      lists: KINDS.filter((_, nth) => mayList[nth]),
-      self: user && await succeeds(keysOf(user)) ? user : undefined,
-    };
-    known = { session: asked, caller: found };
-  } catch {
-    // The next page asks again.
+    const [info] = await Promise.all([get('caller'), isSecureContext || provider.load()]);
+    known = { session: asked, caller: { ...info, ...info.admin === 'root' ? { lists: KINDS } : await probe(info) } };
+  } catch (error) {
+    // The administrator needs the overview most when the store is broken.
+    if (!isAdmin() || failure(error).status === 401) throw error;
   }
 }
 
-const keyId = () => /^key\.(.+)$/.exec(subject() ?? '')?.[1];
-
-/** @returns {Promise<string>} Empty if the request is refused, as an older server does for a user without policies. */
-async function ownArn() {
-  const identity = await ifAllowed(call('GetCallerIdentity'));
-  return identity ? text(identity, 'Arn') : '';
+/**
+ * Finds out which lists of IAM the caller's policies allow.
+ * @param {Admin.CallerInfo} info
+ */
+async function probe({ name }) {
+  const lists = await Promise.all(KINDS.map(kind => ifAllowed(call(`List${kind}s`, { MaxItems: '1' }))));
+  // This fails for an account, which is no user.
+  const keys = !isTemporary() && await keysOf(name).catch(() => undefined);
+  return { lists: KINDS.filter((_, nth) => lists[nth]), self: keys ? name : undefined };
 }
-
-/** @param {Promise<unknown>} request */
-const succeeds = async request => await ifAllowed(request) !== undefined;

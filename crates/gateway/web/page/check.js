@@ -7,6 +7,7 @@ import { text } from './requests.js';
 import { READ, split, WRITE } from './rights.js';
 import { attempt } from './state.js';
 import { sentence } from './text.js';
+import { prose } from './widgets.js';
 
 /** @typedef {import('./iam.js').Holder} Holder */
 
@@ -75,5 +76,5 @@ function parametersOf({ kind, name }, fields) {
 function decision(result) {
   const isAllowed = text(result, 'EvalDecision') === 'allowed';
   return html`<strong class=${isAllowed ? '' : 'risk'}>${isAllowed ? 'Allowed.' : 'Refused.'}</strong>
-    ${sentence(text(result, 'KvfsReason'))}`;
+    ${prose(sentence(text(result, 'KvfsReason')))}`;
 }

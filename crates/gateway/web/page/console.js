@@ -1,157 +1,224 @@
-// The frame of all pages: the navigation, the status that is asked for regularly, and who is signed in.
+// Opens the page of the address, and draws the frame around it.
+//
+// The module of a page exports `open`, which fetches its data and returns a `Page`. The state of the page lives in that
+// call. When the reader leaves, its signal aborts its requests. The bar, the page, the queue and the dialog are drawn
+// separately, so a new status does not redraw a list of files.
 import { html, nothing, render } from './view.js';
 import * as activity from './activity.js';
-import * as buckets from './buckets.js';
+import { failure, get } from './api.js';
+import * as bucket from './bucket/page.js';
+import * as bucketList from './bucket-list.js';
 import * as caller from './caller.js';
+import * as dashboard from './dashboard.js';
 import * as dialog from './dialog.js';
 import * as identities from './identities.js';
 import * as login from './login.js';
 import * as nodes from './nodes.js';
-import * as overview from './overview.js';
+import { mark } from './overview.js';
 import * as provider from './provider.js';
-import * as refused from './refused.js';
+import * as queue from './queue.js';
 import * as repair from './repair.js';
-import * as traffic from './traffic.js';
-import { admin, isAdmin, session, signOut, useLink } from './requests.js';
+import { session, signOut, useLink } from './requests.js';
 import { state } from './state.js';
 import { decode } from './text.js';
+import * as traffic from './traffic.js';
+import { focus, named, prose, quiet, when } from './widgets.js';
 
 /**
- * Each page with its name in the address. `load` fetches what it needs besides the status, and `follow` what has
- * changed since then.
+ * @typedef {object} Visit The address `#/buckets/photos/2026/?history` has the parts `photos`, `2026` and an empty one.
+ * @property {string[]} parts
+ * @property {string} tab What follows the question mark.
+ * @property {AbortSignal} signal
+ * @property {() => void} draw Redraws the page alone.
  */
-const pages = [
-  ['', 'Overview', overview],
-  ['traffic', 'Traffic', traffic],
-  ['nodes', 'Nodes', nodes],
-  ['buckets', 'Buckets', buckets],
-  ['access', 'Access', identities],
-  ['activity', 'Activity', activity],
-];
 
-/** Time between two requests for the status, in ms. */
+/**
+ * @typedef {object} Page
+ * @property {() => unknown} view
+ * @property {() => unknown} [follow] Fetches news. The page is redrawn after each call.
+ * @property {(visit: Visit) => Promise<void> | undefined} [move] Shows another address, if it can keep its state.
+ */
+
+/** Time between two requests for news, in ms. */
 const OFTEN = 1000;
 
-let reason = '';
-let problem;
-let isRefused = false;
-let loaded;
-let timer;
+const monitors = () => caller.may('monitor');
 
-/** Returns the parts of the address, such as `['buckets', 'photos', 'cat.jpg']`. */
-function place() {
-  const [, name = '', ...rest] = location.hash.split('/').map(decode);
-  return name === 'keys' ? ['access', 'keys'] : [name, ...rest];
+/** @type {{ name: string, title: string, isShown: () => boolean, open: (visit: Visit) => Promise<Page> }[]} */
+const ROUTES = [
+  { name: '', title: 'Overview', isShown: monitors, open: dashboard.open },
+  { name: 'buckets', title: 'Buckets', isShown: () => true, open: it => (it.parts[0] ? bucket : bucketList).open(it) },
+  { name: 'access', title: 'Access', isShown: caller.managesAccess, open: identities.open },
+  { name: 'requests', title: 'Requests', isShown: monitors, open: traffic.open },
+  { name: 'servers', title: 'Servers', isShown: monitors, open: nodes.open },
+  { name: 'activity', title: 'Activity', isShown: monitors, open: activity.open },
+];
+
+/** Other names of pages, which bookmarks can have. */
+const ALIASES = new Map([['keys', ['access', 'keys']], ['nodes', ['servers']], ['traffic', ['requests']]]);
+
+const bar = Object.assign(document.createElement('header'), { className: 'bar' });
+const main = Object.assign(document.createElement('main'), { id: 'main', tabIndex: -1 });
+
+/** @type {{ hash?: string, route?: object, page?: Page, error?: unknown, newsError?: unknown }} */
+let shown = {};
+let stop = new AbortController();
+let reason = '';
+let isAsking = false;
+
+function address() {
+  const [path, tab = ''] = location.hash.split('?');
+  const [, first = '', ...rest] = path.split('/').map(decode);
+  const [name, ...parts] = [...ALIASES.get(first) ?? [first], ...rest];
+  const available = ROUTES.filter(it => it.isShown());
+  const route = available.find(it => it.name === name);
+  return route ? { route, parts, tab } : { route: available[0], parts: [], tab: '' };
 }
 
-/** Returns the pages that the user can see. With an access key, these are the buckets and perhaps "Access". */
-const available = () => pages.filter(([name]) =>
-  isAdmin() || name === 'buckets' || (name === 'access' && caller.managesAccess()));
-const pageOf = name => available().find(([known]) => known === name) ?? available()[0];
+function drawBar() {
+  const { route } = address();
+  render(html`<button class="skip" @click=${() => main.focus()}>Skip the navigation</button>
+    <a class="brand" href="#/">${mark(state.problem ? undefined : state.status)}<strong>kvfs</strong></a>
+    <nav aria-label="Pages">${ROUTES.filter(it => it.isShown()).map(it => html`<a href=${`#/${it.name}`}
+      aria-current=${it === route ? 'page' : nothing}>${it.title}</a>`)}</nav>
+    <div class="end"><span class="soft small who">${named(caller.caller().name)}</span>
+      <button class="link" @click=${() => leave('')}>Sign out</button></div>`, bar);
+}
 
-function frame([name, , page]) {
-  const { status } = state;
-  const isReady = loaded === location.hash && (status || !isAdmin() || page === traffic);
-  const notice = state.problem ?? problem;
-  return html`<button class="skip" @click=${() => document.querySelector('main').focus()}>Skip the navigation</button>
-    <header class="bar"><a class="brand" href="#/">${overview.mark(status)}<strong>kvfs</strong></a>
-      <nav aria-label="Pages">${available().map(([to, text]) => html`<a href=${`#/${to}`}
-        aria-current=${to === name ? 'page' : nothing}>${text}</a>`)}</nav>
-      <div class="end">
-        <span class="soft small who">${caller.caller().name}</span>
-        <button class="link" @click=${leave}>Sign out</button></div></header>
-    <main id="main" tabindex="-1">
-      ${notice ? html`<p class="risk notice" role="alert">${notice}</p>` : nothing}
-      ${isReady && !problem ? (isRefused ? refused : page).view() : nothing}
-    </main>${dialog.view()}`;
+/** @param {unknown} error */
+function explain(error) {
+  const { leader, status, message } = failure(error);
+  if (leader) return html`This gateway does not lead. <a href=${`${leader}/ui/`}>Sign in at ${leader}</a>`;
+  // The only conflict while a page is loaded is that the administrator has no access key for S3.
+  return html`${prose(message)} ${when(status === 409, () => html`<a href="#/access/keys">Open the keys</a>`)}`;
+}
+
+function drawPage() {
+  const { page, error, newsError } = shown;
+  const outdated = page?.follow && (state.problem ?? newsError);
+  render(error
+    ? html`<div class="blank"><h1>This page cannot be shown</h1>
+        <p class="risk" role="alert">${explain(error)}</p>${quiet('Try again', load)}</div>`
+    : html`${when(outdated, () => html`<p class="banner" role="alert">This page may be outdated.
+        ${explain(outdated)}</p>`)}${page?.view()}`, main);
 }
 
 function draw() {
-  const [name, title] = pageOf(place()[0]);
-  const isIn = Boolean(session());
-  const headline = state.status && overview.answer(state.status)[0].replace('.', '');
-  document.title = isIn ? `${name ? title : headline ?? title}, kvfs` : 'Sign in, kvfs';
-  render(isIn ? frame(pageOf(place()[0])) : provider.choice() ?? login.view(reason), document.body);
+  if (!session()) {
+    document.title = 'Sign in, kvfs';
+    render(provider.choice() ?? login.view(reason), document.body);
+    return;
+  }
+  document.title = `${address().route.title}, kvfs`;
+  render(html`${bar}${main}${queue.element}${dialog.view()}`, document.body);
+  drawBar();
+  drawPage();
 }
 
-/** Ends the session, here and with an explanation. */
-function leave(event, why = '') {
-  signOut();
-  clearTimeout(timer);
-  Object.assign(state, { status: undefined, problem: undefined });
-  reason = why;
-  loaded = undefined;
+/** Removes everything that belongs to a session. */
+function forget() {
+  stop.abort();
+  queue.clear();
   dialog.close();
   provider.reset();
-  provider.load().then(draw);
-  draw();
+  shown = {};
+  Object.assign(state, { status: undefined, problem: undefined });
 }
 
-/** Returns the message for people, with the way to the gateway that can answer. */
-function explain(error) {
-  if (error.leader) {
-    return html`This gateway does not lead. <a href=${`${error.leader}/ui/`}>Sign in at ${error.leader}</a>`;
-  }
-  // The only conflict while a page is loaded is that the administrator has no access key for S3.
-  if (error.status === 409) return html`${error.message} <a href="#/access/keys">Open the keys</a>`;
-  return error.message;
+/** @param {string} why */
+function leave(why) {
+  signOut();
+  forget();
+  reason = why;
+  return load();
 }
 
-/** Asks for the status, and again after a while if the page is visible. */
+async function readStatus() {
+  const asked = session();
+  if (!monitors() || isAsking) return;
+  isAsking = true;
+  const news = await get('status', undefined, null)
+    .then(status => ({ status, problem: undefined }), problem => ({ problem }));
+  isAsking = false;
+  if (asked !== session()) return;
+  if (news.problem?.status === 401) return leave('Your session has ended.');
+  Object.assign(state, news);
+  if ('status' in news) repair.remember(news.status);
+  drawBar();
+  if (shown.page?.follow) draw();
+}
+
+/** Fetches news while the page is visible. The status can hang without a leader, so the page does not wait for it. */
 async function follow() {
-  clearTimeout(timer);
-  if (!isAdmin() || document.hidden) return;
-  try {
-    // The gateway knows its traffic also while no coordinator responds.
-    if (pageOf(place()[0])[2] === traffic) await traffic.refresh();
-    state.status = await admin('GET', 'status');
-    if (loaded === location.hash) await pageOf(place()[0])[2].follow?.();
-    state.problem = undefined;
-    repair.remember(state.status);
-  } catch (error) {
-    if (error.status === 401) return leave(undefined, 'Your session has ended.');
-    state.problem = explain(error);
-  }
-  draw();
-  clearTimeout(timer);
-  timer = setTimeout(follow, OFTEN);
-}
-
-/** Loads the page of the address. */
-async function open() {
-  delete document.documentElement.dataset.ready;
-  try {
-    await useLink();
-  } catch (error) {
-    return leave(undefined, error.message);
-  }
-  await provider.resume();
-  await (session() ? caller.load() : provider.load());
-  const { hash } = location;
-  const [name, , page] = pageOf(place()[0]);
-  // The rest of the address of a page that the user cannot see means nothing to the one that is shown instead.
-  const parts = name === place()[0] ? place().slice(1) : [];
-  let wasRefused = false;
-  problem = undefined;
-  if (session()) {
+  const followed = shown;
+  if (session() && !document.hidden) {
+    readStatus();
     try {
-      await Promise.all([state.status ?? follow(), page.load?.(...parts)]);
+      await followed.page?.follow?.();
+      followed.newsError = undefined;
     } catch (error) {
-      if (error.status === 401) return leave(undefined, 'Your session has ended.');
-      wasRefused = error.status === 403 && page === buckets && !isAdmin();
-      if (!wasRefused) problem = explain(error);
+      if (!failure(error).isCancelled) followed.newsError = error;
     }
   }
-  // The reader may have gone on.
-  if (hash !== location.hash) return;
-  loaded = hash;
-  isRefused = wasRefused;
+  setTimeout(follow, OFTEN);
+  if (followed.page?.follow) drawPage();
+}
+
+/** @returns {Promise<void>} Loads the page of the address, also if it is open already. */
+async function load() {
+  delete document.documentElement.dataset.ready;
+  stop.abort();
+  stop = new AbortController();
+  const { signal } = stop;
+  state.signal = signal;
+  shown.route = undefined;
+
+  /** @type {typeof shown} */
+  const next = {};
+  try {
+    await useLink().catch(error => { reason = error.message; });
+    await provider.resume();
+    await (session() ? caller.load() : provider.load());
+    if (session() && !signal.aborted) {
+      if (!shown.hash) draw();
+      if (!state.status) readStatus();
+      const { route, parts, tab } = address();
+      next.route = route;
+      next.page = await route.open({ parts, tab, signal, draw: drawPage });
+    }
+  } catch (error) {
+    next.error = error;
+  }
+  if (signal.aborted) return;
+  if (next.error && failure(next.error).status === 401) return leave('Your session has ended.');
+
+  // Another page must not inherit what was typed into this one.
+  const isOther = shown.hash !== undefined && shown.hash !== location.hash;
+  if (isOther) render(nothing, main);
+  shown = { ...next, hash: location.hash };
   draw();
+  if (isOther) {
+    focus('main');
+    scrollTo(0, 0);
+  }
   document.documentElement.dataset.ready = 'yes';
 }
 
-state.draw = draw;
-state.begin = open;
-addEventListener('hashchange', open);
-document.addEventListener('visibilitychange', follow);
-open();
+async function navigate() {
+  const { route, parts, tab } = address();
+  const moving = route === shown.route && shown.page?.move?.({ parts, tab, signal: stop.signal, draw: drawPage });
+  if (!moving) return load();
+  shown.hash = location.hash;
+  await moving;
+}
+
+Object.assign(state, { draw, begin: load });
+addEventListener('hashchange', navigate);
+// Another tab has signed in or out.
+addEventListener('storage', ({ key }) => {
+  if (key !== 'session' && key !== null) return;
+  forget();
+  load();
+});
+load();
+setTimeout(follow, OFTEN);

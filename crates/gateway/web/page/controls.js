@@ -1,10 +1,11 @@
-// The parts that the lists and pages of "Access" share.
+// The parts that the pages of "Access" and the settings of a bucket share.
 import { html, nothing } from './view.js';
 import { ask } from './dialog.js';
 import { attempt, state } from './state.js';
 
 /** @typedef {import('./iam.js').Holder} Holder */
 /** @typedef {Record<string, string>} Fields The values of a form. */
+/** @typedef {string | (string | false)[]} Lines The commands that do the same as a dialog. */
 
 /**
  * The state of the last change that was made without a dialog.
@@ -24,7 +25,8 @@ export const linkTo = ({ kind, name }) => html`<a class="strong" href=${address(
 
 /**
  * Opens a dialog for a change. Afterwards, the page is loaded again, also if only a part of the change was made.
- * @param {{ title: string, body: unknown, action: string, run: (fields: Fields) => Promise<unknown> }} dialog
+ * @param {{ title: string, body: unknown, action: string, isDanger?: boolean, run: (fields: Fields) => Promise<unknown>,
+ *   command: Lines | ((fields: Fields) => Lines) }} dialog
  */
 export const askToChange = dialog => ask({
   ...dialog,

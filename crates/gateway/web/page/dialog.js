@@ -1,8 +1,10 @@
 // A dialog that says what will happen before it happens.
-import { html, nothing } from './view.js';
+import { html, nothing, render } from './view.js';
+import { visible } from './names.js';
 import { attempt, state } from './state.js';
+import { alert, copyable } from './widgets.js';
 
-/** The open dialog: `title`, `body`, `action` with the text of its button, and `run`. */
+/** The open dialog: `title`, `body`, `action` with the text of its button, `command`, and `run`. */
 let open;
 const progress = { problem: undefined, isBusy: false };
 
@@ -11,11 +13,27 @@ const progress = { problem: undefined, isBusy: false };
  * only a button to close it.
  */
 export function ask(dialog) {
+  clear();
   open = dialog;
   progress.problem = undefined;
   state.draw();
   const element = document.querySelector('dialog');
+  if (!element) return;
+  showCommand();
   if (!element.open) element.showModal();
+  const first = element.querySelector('input, select, textarea');
+  (first ?? element.querySelector('.buttons button:not(.danger)')).focus();
+}
+
+const MOST_LINES = 5;
+
+function showCommand() {
+  const form = document.querySelector('dialog form');
+  if (!open?.command || !form) return;
+  const fields = Object.fromEntries(new FormData(form));
+  const lines = [typeof open.command === 'function' ? open.command(fields) : open.command].flat().filter(Boolean);
+  if (lines.length > MOST_LINES) lines.splice(MOST_LINES, Infinity, `# and ${lines.length - MOST_LINES} more`);
+  render(html`<p class="soft small">On the command line</p>${copyable(lines.join('\n'))}`, form.querySelector('.same'));
 }
 
 export function close() {
@@ -24,6 +42,7 @@ export function close() {
 
 async function run(event) {
   event.preventDefault();
+  if (progress.isBusy) return;
   const before = open;
   const fields = Object.fromEntries(new FormData(event.target));
   const isDone = await attempt(progress, async () => {
@@ -33,18 +52,26 @@ async function run(event) {
   if (isDone && open === before) close();
 }
 
-function forget() {
+function forget(event) {
+  if (!event.target.open) clear();
+}
+
+function clear() {
+  open?.closed?.();
   open = undefined;
   state.draw();
 }
 
-export const view = () => html`<dialog aria-labelledby="dialog" @close=${forget}>${open ? html`<form @submit=${run}>
-  <h2 id="dialog">${open.title}</h2>
+export const view = () => html`<dialog aria-labelledby="dialog" @close=${forget}>${open ? html`<form @submit=${run}
+    @input=${showCommand} @change=${showCommand}>
+  <h2 id="dialog">${visible(open.title)}</h2>
   ${typeof open.body === 'function' ? open.body() : open.body}
-  ${progress.problem ? html`<p class="risk" role="alert">${progress.problem}</p>` : nothing}
+  ${alert(progress.problem)}
   <p class="buttons">
-    ${open.action ? html`<button class="main" ?disabled=${progress.isBusy}>${open.action}</button>` : nothing}
+    ${open.action ? html`<button class=${open.isDanger ? 'main danger' : 'main'}
+      aria-disabled=${progress.isBusy}>${open.action}</button>` : nothing}
     <button type="button" @click=${close}>${open.action ? 'Cancel' : 'Close'}</button></p>
+  <div class="same"></div>
 </form>` : nothing}</dialog>`;
 
 export const field = (name, label, more = {}) => html`<label class="field"><span>${label}</span>

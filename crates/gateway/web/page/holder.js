@@ -4,6 +4,7 @@ import { checkForm } from './check.js';
 import { address, askToChange, button, linkTo, progress, row, section, showMore, suggesting } from './controls.js';
 import { ask } from './dialog.js';
 import { all, attached, call, documentIn, firstPage, ifAllowed, inlineNames, keysOf, named, setInline, statusOf } from './iam.js';
+import { command, iamCommand } from './names.js';
 import { bucketsView, indented, policiesView } from './policies.js';
 import { text } from './requests.js';
 import { rightsOf } from './rights.js';
@@ -76,6 +77,7 @@ function membershipsView(holder, listing) {
       title,
       body: suggesting('name', kind, known?.items.map(it => text(it, `${kind}Name`)) ?? []),
       action: 'Add',
+      command: fields => iamCommand('AddUserToGroup', { ...named(holder), ...named({ kind, name: fields.name || 'NAME' }) }),
       run: fields => call('AddUserToGroup', { ...named(holder), ...named({ kind, name: fields.name.trim() }) }),
     });
   };
@@ -86,6 +88,7 @@ function membershipsView(holder, listing) {
       title: `Remove ${pair.UserName} from the group ${pair.GroupName}?`,
       body: html`<p>The policies of the group no longer apply to this user.</p>`,
       action: 'Remove from the group',
+      command: command('kvfs user detach', pair.UserName, '--group', pair.GroupName),
       run: () => call('RemoveUserFromGroup', pair),
     });
   };
@@ -111,6 +114,7 @@ const revoke = holder => askToChange({
         the console.</p>`
     : html`<p>All temporary credentials of this role stop working. Those whom it trusts can sign in again.</p>`,
   action: 'Revoke the sessions',
+  command: command('kvfs user revoke', holder.kind === 'Role' && '--role', holder.name),
   run: () => call(`Revoke${holder.kind}Sessions`, named(holder)),
 });
 
@@ -121,6 +125,7 @@ const askToRemove = holder => ask({
     ? html`<p>Its keys and inline policies are removed too. Its files belong to the account, and stay.</p>`
     : html`<p>Its inline policies are removed too. Its members stay, without the policies of this group.</p>`,
   action: `Remove the ${holder.kind.toLowerCase()}`,
+  command: holder.kind === 'User' ? command('kvfs user remove', holder.name) : iamCommand('DeleteGroup', named(holder)),
   run: async () => {
     await remove(holder);
     location.assign(address(holder.kind));

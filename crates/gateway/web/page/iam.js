@@ -1,5 +1,6 @@
-// Requests to the IAM and STS APIs, with the session of this tab.
+// Requests to the IAM and STS APIs, with the session.
 import { s3, text } from './requests.js';
+import { parseXml } from './xml.js';
 
 /** @typedef {'User' | 'Group' | 'Role'} Kind */
 /** @typedef {{ kind: Kind, name: string }} Holder A user, group or role. */
@@ -23,7 +24,7 @@ const LARGEST_PAGE = 1000;
  */
 export async function call(action, parameters = {}) {
   const options = /** @type {object} */ ({ body: new URLSearchParams({ Action: action, ...parameters }) });
-  const result = (await s3('POST', '/', options)).responseXML?.querySelector(`${action}Result`);
+  const result = parseXml((await s3('POST', '/', options)).responseText).querySelector(`${action}Result`);
   if (!result) throw new Error(`The browser cannot read the response to ${action}.`);
   return result;
 }

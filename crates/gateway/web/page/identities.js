@@ -1,14 +1,16 @@
 // The page "Access": the lists of users, groups and roles. The page of one of them is in holder.js, and the keys of
 // accounts are in keys.js.
 import { html, nothing } from './view.js';
-import { caller } from './caller.js';
+import { caller, may } from './caller.js';
 import { address, area, linesOf, linkTo, progress, showMore, submitted } from './controls.js';
 import { ask, field } from './dialog.js';
 import * as holders from './holder.js';
 import { call, firstPage, named } from './iam.js';
 import * as keys from './keys.js';
-import { isAdmin, text } from './requests.js';
-import { changeRights, placeOf } from './rights.js';
+import { command, flag, iamCommand } from './names.js';
+import { inlineCommand } from './policies.js';
+import { text } from './requests.js';
+import { BUCKETS, changeRights, placeOf } from './rights.js';
 import { count, moment } from './text.js';
 import { createKey, whyNoKeys } from './user-keys.js';
 
@@ -27,28 +29,22 @@ const PURPOSE = {
     roles for single sign-on.`,
 };
 
-/** @type {{ tab: string, view: () => unknown }} */
-let shown = { tab: '', view: () => nothing };
-
 /**
- * Loads a list, or the page of a user, group or role.
- * @param {string} [part] `users`, `groups`, `roles` or `keys`.
- * @param {string} [name]
+ * Loads a list, or the page of a user, group or role. The first part is `users`, `groups`, `roles` or `keys`.
+ * @param {import('./console.js').Visit} visit
  */
-export async function load(part, name) {
-  const { hash } = location;
-  const found = await fetchPart(part, name);
-  // The reader may have gone on.
-  if (hash !== location.hash) return;
-  shown = found;
+export async function open({ parts }) {
+  const shown = await fetchPart(...parts);
   progress.problem = undefined;
+  return { view: () => view(shown) };
 }
 
-export function view() {
+/** @param {{ tab: string, view: () => unknown }} shown */
+function view(shown) {
   const { lists, self } = caller();
   const tabs = lists.map(kind => [address(kind), `${kind}s`]);
   if (self && !lists.includes('User')) tabs.unshift([address('User'), 'Your user']);
-  if (isAdmin()) tabs.push([ACCOUNT_KEYS, 'Keys of accounts']);
+  if (may('operate')) tabs.push([ACCOUNT_KEYS, 'All keys']);
   return html`<nav class="tabs" aria-label="Access">${tabs.map(([to, title]) => html`<a href=${to}
       aria-current=${to === shown.tab ? 'true' : nothing}>${title}</a>`)}</nav>
     ${progress.problem ? html`<p class="risk notice" role="alert">${progress.problem}</p>` : nothing}
@@ -60,13 +56,10 @@ export function view() {
  * @param {string} [name]
  */
 async function fetchPart(part = '', name = '') {
-  if (part === 'keys' && isAdmin()) {
-    await keys.load();
-    return { tab: ACCOUNT_KEYS, view: keys.view };
-  }
-
   const { lists, self } = caller();
   const first = self ? 'User' : lists[0];
+  if ((part === 'keys' || !first) && may('operate')) return { tab: ACCOUNT_KEYS, view: await keys.load() };
+
   const kind = (Object.hasOwn(KINDS, part) && KINDS[part]) || first;
   const one = name || (kind === 'User' && !lists.includes(kind) && self);
   if (one) return { tab: address(kind), view: await holders.load({ kind, name: one }) };
@@ -105,7 +98,7 @@ function list(kind, listing) {
 }
 
 /** @param {Kind} kind */
-function add(kind) {
+export function add(kind) {
   const noun = kind.toLowerCase();
   const getsKey = kind === 'User' && !whyNoKeys();
   const keyNote = getsKey ? 'The user gets a key, which is shown once.' : `The user gets no key. ${whyNoKeys()}`;
@@ -116,6 +109,9 @@ function add(kind) {
       ${area('read', 'May only read these', { example: 'assets' })}
       ${kind === 'User' ? html`<p class="soft small">${keyNote}</p>` : nothing}`,
     action: `Add the ${noun}`,
+    command: (/** @type {Fields} */ { name, read, write }) => (kind === 'User'
+      ? command('kvfs user add', name || 'NAME', ...linesOf(write).map(it => flag('--write', it)), ...linesOf(read).map(it => flag('--read', it)))
+      : [iamCommand('CreateGroup', { GroupName: name || 'NAME' }), (read || write) && inlineCommand({ kind, name: name || 'NAME' }, BUCKETS)]),
     run: (/** @type {Fields} */ fields) => create({ kind, name: fields.name.trim() }, fields, getsKey),
   });
 }

@@ -1,30 +1,31 @@
 // Access keys for S3, and the keys that sign URLs of the native API.
 import { html, nothing } from './view.js';
+import { caller, carriesSecrets, endpoint, may } from './caller.js';
+import { askToChange } from './controls.js';
 import { ask, field } from './dialog.js';
+import { command } from './names.js';
 import { admin } from './requests.js';
-import { state } from './state.js';
 import { count, moment } from './text.js';
-
-let keys = [];
-let urlKeys = [];
+import { copyable, exactly, named } from './widgets.js';
 
 export async function load() {
-  const [access, url] = await Promise.all([admin('GET', 'keys'), admin('GET', 'urlkey')]);
-  [keys, urlKeys] = [access, url.kids];
+  const [access, url] = await Promise.all([admin('GET', 'keys/all'), may('root') && admin('GET', 'urlkey')]);
+  return () => view(access, url.kids);
 }
 
 const hex = bytes => [...bytes].map(byte => byte.toString(16).padStart(2, '0')).join('');
 
 /** Returns the access key id that belongs to a secret. The commands of kvfs derive it in the same way. */
 async function idOf(secret) {
-  const digest = await crypto.subtle.digest('SHA-256', new TextEncoder().encode(secret));
+  const digest = await crypto.subtle?.digest('SHA-256', new TextEncoder().encode(secret))
+    ?? crypto.getRandomValues(new Uint8Array(9));
   return `KV${hex(new Uint8Array(digest)).slice(0, 18).toUpperCase()}`;
 }
 
 async function create({ user }) {
   const secret = hex(crypto.getRandomValues(new Uint8Array(32)));
   const id = await idOf(secret);
-  keys = await admin('POST', 'keys', { id, secret, user });
+  await admin('POST', 'keys', { id, secret, user });
   show(user, id, secret);
 }
 
@@ -33,8 +34,8 @@ export function show(user, id, secret) {
   const lines = [
     `export AWS_ACCESS_KEY_ID=${id}`,
     `export AWS_SECRET_ACCESS_KEY=${secret}`,
-    'export AWS_REGION=us-east-1',
-    `export AWS_ENDPOINT_URL=${location.origin}`,
+    `export AWS_REGION=${caller().region}`,
+    `export AWS_ENDPOINT_URL=${endpoint()}`,
   ].join('\n');
   ask({
     title: `The key of ${user}`,
@@ -44,45 +45,47 @@ export function show(user, id, secret) {
         <div><dt>Secret access key</dt><dd><code>${secret}</code></dd></div>
       </dl>
       <p>For <code>aws</code>, boto3 and others:</p>
-      <pre tabindex="0">${lines}</pre>
-      <p><button type="button" @click=${() => navigator.clipboard.writeText(lines)}>Copy these lines</button></p>`,
+      ${copyable(lines, 'these lines')}`,
   });
 }
 
-const begin = () => ask({
+const begin = () => askToChange({
   title: 'Create an access key',
-  body: isSecureContext
+  body: carriesSecrets()
     ? html`<p>Each account owns the buckets that it creates. The account <code>admin</code> also owns those of
           <code>kvfs put</code>. For a key with fewer rights, add a user instead.</p>
         ${field('user', 'Account', { example: 'alice' })}`
     : html`<p>The secret would be sent without encryption. Use <code>kvfs keys create</code> instead, or set up
         TLS.</p>`,
-  action: isSecureContext && 'Create',
+  action: carriesSecrets() && 'Create',
+  command: ({ user }) => command('kvfs keys create', user || 'NAME'),
   run: create,
 });
 
-async function enable({ id, is_enabled }) {
-  keys = await admin('PUT', `keys?id=${id}&enabled=${!is_enabled}`);
-  state.draw();
-}
-
-const remove = ({ id, user }) => ask({
-  title: `Remove the key ${id}?`,
-  body: html`<p>Programs that use it are refused from now on. The buckets of ${user} remain.</p>
-    ${keys.some(key => key.user === user && key.id !== id) ? '' : html`<p>This is the last key of ${user}. A later key
-      with this name gets the same buckets and rights.</p>`}`,
-  action: 'Remove the key',
-  run: async () => { keys = await admin('DELETE', `keys?id=${id}`); },
+const enable = ({ id, user, is_enabled }) => askToChange({
+  title: `${is_enabled ? 'Disable' : 'Enable'} the key ${id}?`,
+  body: html`<p>Programs, sessions and links that use it are refused while it is disabled.</p>`,
+  action: is_enabled ? 'Disable the key' : 'Enable the key',
+  command: command('kvfs keys', is_enabled ? 'disable' : 'enable', id),
+  run: () => admin('PUT', `${user ? 'keys/all' : 'keys'}?id=${encodeURIComponent(id)}&enabled=${!is_enabled}`),
 });
 
-const removeUrlKey = ({ kid }) => ask({
+const remove = ({ id, account: user }, keys) => askToChange({
+  title: `Remove the key ${id}?`,
+  body: html`<p>Programs that use it are refused from now on. The buckets of ${user} remain.</p>
+    ${keys.some(key => !key.user && key.account === user && key.id !== id) ? '' : html`<p>This is the last key of ${user}. A later key
+      with this name gets the same buckets and rights.</p>`}`,
+  action: 'Remove the key',
+  command: command('kvfs keys remove', id),
+  run: () => admin('DELETE', `keys?id=${encodeURIComponent(id)}`),
+});
+
+const removeUrlKey = ({ kid }) => askToChange({
   title: `Remove the URL key ${kid}?`,
   body: html`<p>All links that were signed with it stop working.</p>`,
   action: 'Remove the key',
-  run: async () => {
-    await admin('DELETE', `urlkey?kid=${encodeURIComponent(kid)}`);
-    await load();
-  },
+  command: command('kvfs urlkey remove', kid),
+  run: () => admin('DELETE', `urlkey?kid=${encodeURIComponent(kid)}`),
 });
 
 const table = (headings, rows) => html`<table class="list">
@@ -93,12 +96,20 @@ const table = (headings, rows) => html`<table class="list">
 const button = (text, name, run) =>
   html`<button class="quiet" aria-label=${`${text} ${name}`} @click=${run}>${text}</button>`;
 
-const row = key => html`<tr>
-  <td><strong>${key.user}</strong></td>
-  <td><code>${key.id}</code> ${key.is_enabled ? nothing : html`<span class="risk small">disabled</span>`}</td>
-  <td class="soft">${moment(key.created_at)}</td>
-  <td class="actions">${button(key.is_enabled ? 'Disable' : 'Enable', key.id, () => enable(key))}${
-    button('Remove', key.id, () => remove(key))}</td>
+export function expiry(time) {
+  if (!time) return nothing;
+  const isOver = Date.parse(time) < Date.now();
+  return html`<span class=${isOver ? 'risk small' : 'soft small'}>${isOver ? 'expired' : 'expires'} ${moment(time)}</span>`;
+}
+
+const row = (key, _, keys) => html`<tr>
+  <td><strong>${named(key.user ?? key.account)}</strong>
+    <span class="soft small note">${key.user ? `user of ${key.account}` : key.is_root ? 'root key' : 'account'}</span></td>
+  <td><code>${key.id}</code> ${key.is_enabled ? expiry(key.expires_at) : html`<span class="risk small">disabled</span>`}
+    <span class="soft small note">${named(key.description || `created ${moment(key.created_at)}`)}</span></td>
+  <td class="soft">${key.last_used_at ? moment(key.last_used_at) : '–'}</td>
+  <td class="actions">${may('root') ? [button(key.is_enabled ? 'Disable' : 'Enable', key.id, () => enable(key)),
+    key.user ? nothing : button('Remove', key.id, () => remove(key, keys))] : nothing}</td>
 </tr>`;
 
 const urlKeyRow = key => html`<tr>
@@ -107,14 +118,15 @@ const urlKeyRow = key => html`<tr>
   <td class="actions">${key.is_primary ? nothing : button('Remove', key.kid, () => removeUrlKey(key))}</td>
 </tr>`;
 
-export const view = () => html`<header class="head">
+const view = ({ keys, used_since }, urlKeys) => html`<header class="head">
     <h1>${keys.length ? count(keys.length, 'access key') : 'There are no access keys yet.'}</h1>
-    <button class="main" @click=${begin}>Create an access key</button>
+    <button class="main" ?hidden=${!may('root')} @click=${begin}>Create an access key</button>
   </header>
-  ${keys.length ? table(['Account', 'Access key ID', 'Created'], keys.map(row)) : nothing}
-  <section class="further">
+  ${keys.length ? table(['Holder', 'Access key ID', 'Last use'], keys.map(row)) : nothing}
+  ${used_since ? html`<p class="soft small">Uses are known since ${exactly(used_since)}.</p>` : nothing}
+  ${urlKeys ? html`<section class="further">
     <header><h2>Keys that sign URLs</h2></header>
     <p class="soft">Links of <code>kvfs sign</code> are signed with the primary key. <code>kvfs urlkey rotate</code>
       adds a new one.</p>
     ${table(['Name', 'Created'], urlKeys.map(urlKeyRow))}
-  </section>`;
+  </section>` : nothing}`;

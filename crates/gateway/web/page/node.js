@@ -38,7 +38,7 @@ export const bar = node => html`<span class="fill" aria-hidden="true">
 /** Returns how many nodes are up, as a headline. */
 export function summary(nodes) {
   const up = nodes.filter(node => !isAway(node)).length;
-  return up === nodes.length ? `${count(up, 'node is', 'nodes are')} up` : `${up} of ${nodes.length} nodes are up`;
+  return up === nodes.length ? `${count(up, 'disk is', 'disks are')} up` : `${up} of ${nodes.length} disks are up`;
 }
 
 /** Returns whether all nodes are in one directory of this machine, as with `kvfs up`. */

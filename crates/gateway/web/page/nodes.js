@@ -1,24 +1,27 @@
 // The data nodes. Each action shows what it will do before it does it.
 import { html, nothing } from './view.js';
+import { may } from './caller.js';
 import { ask, field } from './dialog.js';
+import { command, flag } from './names.js';
 import { bar, byDomain, hasNewDisk, hasOtherDisk, isAway, stateOf, summary } from './node.js';
 import * as repair from './repair.js';
 import { admin } from './requests.js';
 import * as servers from './servers.js';
 import { state } from './state.js';
 import { count, number, sentence, size } from './text.js';
+import { prose } from './widgets.js';
 
-/** Address of the node to which a link on another page leads. */
-let chosen;
-
-export async function load(addr) {
-  chosen = addr;
-  await servers.load();
+export async function open({ parts }) {
+  const [addr] = parts;
+  if (!state.status) await refresh();
+  let known = await servers.list(state.status.nodes).catch(() => []);
+  const follow = async () => { known = await servers.list(state.status.nodes); };
   // The row exists once the page is drawn.
   if (addr) setTimeout(() => document.querySelector('.list .chosen')?.scrollIntoView({ block: 'center' }));
+  return { view: () => view(known, addr), follow };
 }
 
-export const { follow } = servers;
+const diskCommand = (verb, { addr, disk }, ...more) => command(disk ? 'kvfs disk' : 'kvfs node', verb, disk ?? addr, more);
 
 const refresh = async () => {
   state.status = await admin('GET', 'status');
@@ -27,7 +30,7 @@ const refresh = async () => {
 /** Returns what repairs would do after a change of the nodes, as text and a table. */
 function describe(effect, plan) {
   const rows = plan.nodes.filter(node => node.copies > 0).map(node => html`<tr>
-    <td>to ${node.addr}</td>
+    <td>to ${state.status.nodes.find(it => it.addr === node.addr)?.disk ?? node.addr}</td>
     <td class="number">${count(node.copies, 'file')}</td>
     <td class="number">${size(node.copy_bytes)}</td>
   </tr>`);
@@ -43,7 +46,7 @@ function describe(effect, plan) {
 }
 
 /** Opens the preview of a change: what it does in general, and what that means here. */
-async function preview({ title, whatIf, effect, action, run }) {
+async function preview({ title, whatIf, effect, action, command, run }) {
   ask({ title, body: html`<p class="soft">Computing what will happen…</p>` });
   try {
     const plan = await admin('POST', 'repair/plan', whatIf);
@@ -51,6 +54,7 @@ async function preview({ title, whatIf, effect, action, run }) {
       title,
       body: describe(effect, plan),
       action: plan.copies ? `${action}: copy ${size(plan.copy_bytes)}` : action,
+      command,
       run: () => run().then(refresh),
     });
   } catch (error) {
@@ -58,28 +62,31 @@ async function preview({ title, whatIf, effect, action, run }) {
   }
 }
 
-const drain = ({ addr }) => preview({
-  title: `Drain ${addr}?`,
+const drain = ({ addr, disk }) => preview({
+  title: `Drain ${disk ?? addr}?`,
   whatIf: { drain: [addr] },
   effect: `Everything on this node moves to the others. Clients can read and write all the time. After that, you can
     remove the node.`,
-  action: `Drain ${addr}`,
+  action: `Drain ${disk ?? addr}`,
+  command: diskCommand('drain', { addr, disk }),
   run: () => admin('POST', 'dns/drain', { addr, drain: true }),
 });
 
-const lose = ({ addr }) => preview({
-  title: `Continue without ${addr}?`,
+const lose = ({ addr, disk }) => preview({
+  title: `Continue without ${disk ?? addr}?`,
   whatIf: { lose: [addr] },
   effect: `Choose this if the node will be away for long. The store creates its copies again on the other nodes now. If
     the node returns with its old disk, its copies are used again.`,
-  action: `Continue without ${addr}`,
+  action: `Continue without ${disk ?? addr}`,
+  command: command('kvfs node lose', addr),
   run: () => admin('POST', 'dns/lose', { addr }),
 });
 
-const reuse = ({ addr }) => ask({
-  title: `Use ${addr} again?`,
+const reuse = ({ addr, disk }) => ask({
+  title: `Use ${disk ?? addr} again?`,
   body: html`<p>The node gets new data again, and keeps what it still has.</p>`,
-  action: `Use ${addr} again`,
+  action: `Use ${disk ?? addr} again`,
+  command: diskCommand('drain', { addr, disk }, '--undo'),
   run: () => admin('POST', 'dns/drain', { addr, drain: false }).then(refresh),
 });
 
@@ -98,7 +105,7 @@ function lossOf({ data }) {
 }
 
 const useNewDisk = node => ask({
-  title: `Use the new disk of ${node.addr}?`,
+  title: `Use the new disk of ${node.disk ?? node.addr}?`,
   body: () => html`${lossOf(state.status)}
     <p>${node.copies
       ? `The node had ${count(node.copies, 'copy', 'copies')}, ${size(node.copy_bytes)}. The store creates them
@@ -107,16 +114,18 @@ const useNewDisk = node => ask({
     <p class="soft">If you have not changed the disk, the old one is probably not mounted. Then cancel, mount it, and
       start the node again.</p>`,
   action: 'Use the new disk',
+  command: diskCommand('replace', node),
   run: () => replace(node),
 });
 
 const useOtherDisk = node => ask({
-  title: `Use the present disk of ${node.addr}?`,
+  title: `Use the present disk of ${node.disk ?? node.addr}?`,
   body: () => html`<p>This is not the disk that the node had before. If you still have the old one, use that
     instead.</p>
     ${lossOf(state.status)}
     <p>Files on the present disk are used if they are intact. The others are created again.</p>`,
   action: 'Use the present disk',
+  command: diskCommand('replace', node),
   run: () => replace(node),
 });
 
@@ -126,21 +135,24 @@ async function replace(node) {
   await refresh();
 }
 
-const remove = ({ addr }) => ask({
-  title: `Remove ${addr}?`,
+const remove = ({ addr, disk }) => ask({
+  title: `Remove ${disk ?? addr}?`,
   body: html`<p>The node is empty. The store forgets it, and you can stop its process.</p>`,
-  action: `Remove ${addr}`,
+  action: `Remove ${disk ?? addr}`,
+  command: command('kvfs node remove', addr),
   run: () => admin('DELETE', `dns?addr=${encodeURIComponent(addr)}`).then(refresh),
 });
 
 const relabel = node => ask({
-  title: `Labels of ${node.addr}`,
+  title: `Labels of ${node.disk ?? node.addr}`,
   body: html`<p>Copies of a chunk go to different domains. Existing chunks move when the nodes have not changed for a
       while.</p>
     ${field('domain', 'Domain: what fails together, such as a rack', { value: node.domain, isOptional: true })}
     ${field('class', 'Storage class', { value: node.class, isOptional: true })}
     ${field('weight', 'Weight: its share of the load', { value: node.weight })}`,
   action: 'Save',
+  command: fields => command('kvfs node relabel', node.addr, ...Object.entries(fields).map(([name, value]) =>
+    (value ? flag(`--${name}`, value) : `--${name}=`))),
   run: async fields => {
     const labels = { ...fields, weight: Number(fields.weight) };
     await admin('PUT', `dns/labels?addr=${encodeURIComponent(node.addr)}`, labels);
@@ -153,11 +165,13 @@ const add = () => ask({
   body: html`<p>Start it first, with <code>kvfs dn</code> and the secret of this cluster.</p>
     ${field('addr', 'Address', { example: 'dn4:8080' })}`,
   action: 'Show what will move',
+  command: ({ addr }) => command('kvfs node add', addr || 'ADDRESS'),
   run: ({ addr }) => preview({
     title: `Add ${addr}?`,
     whatIf: { add: [addr] },
     effect: 'The node gets its share of the data. Clients can read and write all the time.',
     action: `Add ${addr}`,
+    command: command('kvfs node add', addr),
     run: () => admin('POST', 'dns', { addr }),
   }),
 });
@@ -184,40 +198,40 @@ const actions = node => [
   ['Labels', relabel],
 ].filter(Boolean);
 
-const button = (node, [name, run, kind = 'quiet']) => html`<button class=${kind} aria-label=${`${name} ${node.addr}`}
+const button = (node, [name, run, kind = 'quiet']) => html`<button class=${kind} aria-label=${`${name} ${node.disk ?? node.addr}`}
   @click=${() => run(node)}>${name}</button>`;
 
 const room = node => html`${bar(node)}<span class="soft small">${size(node.free_bytes)} free</span>`;
 
-const row = node => html`<tr class=${node.addr === chosen ? 'chosen' : ''}>
-  <td><strong>${node.addr}</strong>
-    ${explain(node) ? html`<span class="soft small note">${explain(node)}</span>` : nothing}</td>
+const row = (node, chosen) => html`<tr class=${node.addr === chosen ? 'chosen' : ''}>
+  <td><strong>${node.disk ?? node.addr}</strong>
+    ${explain(node) ? html`<span class="soft small note">${prose(explain(node))}</span>` : nothing}</td>
   <td class=${isAway(node) ? 'risk' : ''}>${stateOf(node)}</td>
   <td class="wide">${isAway(node) || !node.total_bytes ? nothing : room(node)}</td>
   <td class="number wide">${number(node.copies)}<span class="soft small note">${size(node.copy_bytes)}${
     hasNewDisk(node) && node.copies ? ', missing' : ''}</span></td>
   <td class="wide">${node.class || html`<span class="soft">–</span>`}</td>
-  <td class="actions">${actions(node).map(action => button(node, action))}</td>
+  <td class="actions">${may('operate') ? actions(node).map(action => button(node, action)) : nothing}</td>
 </tr>`;
 
-export function view() {
+function view(known, chosen) {
   const hasServers = servers.areServers(state.status.nodes);
-  const domains = (hasServers ? servers.byServer : byDomain)(state.status.nodes);
+  const domains = (hasServers ? servers.byServer : byDomain)(state.status.nodes, known);
   // Then the main button of the page is the one that uses the new disk.
   const isRepair = state.status.nodes.some(hasNewDisk);
   const [addMore, addName] = hasServers ? [servers.add, 'Add a server'] : [add, 'Add a node'];
   const heading = name => html`<tr class="group"><th colspan="6" scope="rowgroup">${name}</th></tr>`;
   return html`<header class="head">
-      <h1>${(hasServers ? servers.summary : summary)(state.status.nodes)}</h1>
-      <button class=${isRepair ? '' : 'main'} @click=${addMore}>${addName}</button>
+      <h1>${(hasServers ? servers.summary : summary)(state.status.nodes, known)}</h1>
+      <button class=${isRepair ? '' : 'main'} ?hidden=${!may('operate')} @click=${addMore}>${addName}</button>
     </header>
     ${repair.notice(state.status)}
     <table class="list">
       <thead><tr>
-        <th>Node</th><th>State</th><th class="wide">Disk</th><th class="number wide">Copies</th>
+        <th>Disk</th><th>State</th><th class="wide">Space</th><th class="number wide">Copies</th>
         <th class="wide">Class</th><th><span class="hidden">Actions</span></th>
       </tr></thead>
       ${domains.map(([name, members]) => html`<tbody>
-        ${hasServers || domains.length > 1 ? heading(name) : nothing}${members.map(row)}</tbody>`)}
+        ${hasServers || domains.length > 1 ? heading(name) : nothing}${members.map(node => row(node, chosen))}</tbody>`)}
     </table>`;
 }

@@ -1,12 +1,13 @@
 // The answer to "is my data safe?", and how it is known.
 import { html, nothing } from './view.js';
+import { may } from './caller.js';
+import { visible } from './names.js';
 import { areOnOneDisk, bar, byDomain, hasNewDisk, hasOtherDisk, isAway, stateOf, summary, used } from './node.js';
-import * as activity from './activity.js';
-import * as repair from './repair.js';
 import { admin } from './requests.js';
 import { level } from './squares.js';
 import { attempt, state } from './state.js';
 import { count, moment, number, part, sentence, size, span } from './text.js';
+import { prose, step } from './widgets.js';
 
 /** Above this number, a node is a narrow column without a name. */
 const MOST_NAMED = 24;
@@ -14,30 +15,21 @@ const MOST_NAMED = 24;
 /** Reasons in the report that the headline contains already. */
 const SAID = ['reduced', 'unreadable', 'unreachable'];
 
-/** Facts that change rarely. */
-const known = { coordinators: [], backups: undefined };
-
-export async function load() {
-  const asked = [admin('GET', 'members'), admin('GET', 'snapshot/history'), activity.load()];
-  const [coordinators, backups] = await Promise.all(asked);
-  Object.assign(known, { coordinators, backups });
-}
-
-export const { follow } = activity;
-
 const TITLES = {
   safe: 'Every chunk is complete.',
   unprotected: 'Your data is unprotected.',
   reduced: 'Copies are missing.',
   unreadable: 'Your data needs attention.',
+  unavailable: 'The store is unavailable.',
 };
 
-/** Returns a title for the verdict of the server, and its first sentence. An older leader sends no verdict. */
+/** Returns a title for the verdict of the server, and its headline. An older leader sends no verdict. */
 export function answer({ data, verdict }) {
   const code = verdict?.code ?? data.state;
-  if (code === 'safe' && data.chunks + data.stripes === 0) return ['The store is ready.', 'It contains no data yet.'];
-  const title = code === 'safe' && data.disks_may_fail > 0 ? 'Your data is safe.' : TITLES[code];
-  return [title ?? 'Nothing is known to be missing.', verdict ? sentence(verdict.headline.split('. ')[0]) : ''];
+  const text = verdict ? sentence(verdict.headline) : '';
+  if (code === 'safe' && data?.chunks + data?.stripes === 0) return ['The store is ready.', text];
+  const title = code === 'safe' && data?.disks_may_fail > 0 ? 'Your data is safe.' : TITLES[code];
+  return [title ?? 'Nothing is known to be missing.', text];
 }
 
 /** Returns the mark of the store: fewer squares are filled if chunks lack copies. */
@@ -48,38 +40,35 @@ export function mark(status) {
 }
 
 /** Returns paragraphs with the reasons for the answer. */
-function causes({ data, nodes, warnings, verdict }) {
+function causes({ data, nodes, verdict }) {
   const replaced = nodes.filter(hasNewDisk);
   const away = nodes.filter(node => (node.lost || node.health === 'Down') && !hasNewDisk(node));
-  const isCopied = data.state === 'safe';
-  const isWhole = replaced.length + away.length === 0;
-  const link = ({ addr }, text) => html`<a href=${`#/nodes/${encodeURIComponent(addr)}`}>${text}</a>`;
+  const link = ({ addr }, text) => html`<a href=${`#/servers/${encodeURIComponent(addr)}`}>${text}</a>`;
   return [
-    ...(verdict?.headline.split('. ').slice(1).map(sentence) ?? []),
     ...replaced.map(node => html`${node.disk ?? node.addr} answers without its old data: the disk is new, or the old one is not
       mounted. ${link(node, 'Use the new disk')}`),
     ...away.map(node => html`${node.disk ?? node.addr} ${hasOtherDisk(node) ? 'has another disk than before' : 'does not answer'}.
       ${link(node, 'Show what to do')}`),
-    isCopied && !isWhole && 'All copies are on other nodes now.',
-    ...data.reasons.filter((_, nth) => !SAID.includes(data.reason_codes[nth])).map(sentence),
-    ...warnings.map(({ text }) => sentence(text)),
-    verdict?.next && !warnings.some(({ next }) => next?.text === verdict.next.text) && sentence(verdict.next.text),
-    // While something is wrong, this advice would distract from the repair.
-    isCopied && isWhole && areOnOneDisk(nodes) && data.chunks + data.stripes > 0 && html`If this machine fails,
-      everything can be lost. Add nodes on other machines, and the store spreads the copies by itself.`,
+    ...data.reasons.filter((_, nth) => verdict?.code !== 'unprotected' && !SAID.includes(data.reason_codes[nth]))
+      .map(sentence).map(prose),
   ].filter(Boolean).map(cause => html`<p class="cause">${cause}</p>`);
 }
 
-function verdict(status) {
-  const [headline, rest] = answer(status);
+export function headline(status) {
+  const [title, text] = answer(status);
+  return html`<h1 id="answer" data-verdict=${status.verdict?.code}>${title}</h1><p class="headline">${prose(text)}</p>`;
+}
+
+export function verdict(status) {
   const names = status.data.unreadable_names.slice(0, 10);
   return html`<section class="verdict" aria-labelledby="answer">
     <div>
-      <h1 id="answer">${headline}<span>${rest}</span></h1>
+      ${headline(status)}
       ${causes(status)}
-      ${names.length ? html`<ul class="names">${names.map(name => html`<li><code>${name}</code></li>`)}</ul>` : nothing}
+      <div class="cause">${step(status.verdict?.next)}</div>
+      ${names.length ? html`<ul class="names">${names.map(name => html`<li><code>${visible(name)}</code></li>`)}</ul>` : nothing}
     </div>
-    ${ladder(status)}
+    ${status.data.chunks + status.data.stripes ? ladder(status) : nothing}
   </section>`;
 }
 
@@ -105,7 +94,7 @@ function ladder({ data, nodes, unreachable, verdict }) {
   return html`<table class="ladder"><caption class="hidden">Chunks by their copies</caption>
     <thead><tr><th>Copies</th><th class="number">Chunks</th>${
       hasForecast ? html`<th>If a disk fails</th>` : nothing}</tr></thead>
-    <tbody>${rows.map(([filled, name, chunks, next]) => html`<tr class=${kind(filled, chunks)}>
+    <tbody>${rows.slice(copies === 1 ? 2 : 0).map(([filled, name, chunks, next]) => html`<tr class=${kind(filled, chunks)}>
       <td>${level(Math.min(filled, copies), 15)}<span class="name">${name}</span></td>
       <td class="number">${number(chunks)}</td>
       ${hasForecast ? html`<td class="small">${chunks ? next : ''}</td>` : nothing}
@@ -125,11 +114,11 @@ const column = node => html`<li class=${isAway(node) ? 'cell away' : 'cell'} tit
   <i .style=${`height:${isAway(node) ? 0 : (used(node) * 100).toFixed(1)}%`}></i>
   <span class="hidden">${node.addr}: ${detail(node)}</span></li>`;
 
-function nodeList({ nodes }) {
+export function nodeList({ nodes }) {
   const isDense = nodes.length > MOST_NAMED;
   const domains = byDomain(nodes);
   return html`<section aria-labelledby="nodes">
-    <header><h2 id="nodes">${summary(nodes)}</h2><a href="#/nodes">Manage the nodes</a></header>
+    <header><h2 id="nodes">${summary(nodes)}</h2><a href="#/servers">Show the servers</a></header>
     <div class=${isDense ? 'domains dense' : 'domains'}>${domains.map(([name, members]) => html`<div>
       ${domains.length > 1 ? html`<h3 class="soft small">${name}</h3>` : nothing}
       <ul>${members.map(isDense ? column : named)}</ul></div>`)}</div>
@@ -159,30 +148,26 @@ function checkProgress({ state: step, read_bytes: read, all_bytes: all, failure 
 }
 
 /** Returns how old and how complete the knowledge behind the answer is. */
-function evidence({ data }) {
+export function evidence({ data }, known) {
   const { audit_age_seconds: compared, verified_percent: verified } = data;
   const isChecking = ['comparing', 'reading', 'repairing'].includes(data.check.state);
   const progress = control.problem ?? checkProgress(data.check);
-  const voters = known.coordinators.filter(one => one.voter);
+  const voters = known.coordinators?.filter(one => one.voter) ?? [];
   const spare = data.coordinators_may_fail;
   const leader = voters.find(one => one.leader)?.addr ?? 'none';
   const backup = known.backups?.on_nodes?.history.at(0)?.time ?? known.backups?.last_run;
   const rows = [
-    ['Coordinators', voters.length > 1 ? `${voters.length}, ${leader} leads` : 'one',
+    known.coordinators && ['Coordinators', voters.length > 1 ? `${voters.length}, ${leader} leads` : 'one',
       spare > 0 ? `any ${spare} may fail` : 'none may fail'],
     ['File lists', compared === null ? 'not compared yet' : `compared ${span(compared)} ago`],
     ['Contents', verified ? `${verified} % read again` : 'not read again yet'],
-    ['Metadata backup', backup ? moment(backup) : 'none', backup ? '' : 'see kvfs meta backup'],
-  ];
+    known.backups && ['Metadata backup', backup ? moment(backup) : 'none', backup ? '' : 'see kvfs meta backup'],
+  ].filter(Boolean);
   return html`<section aria-labelledby="evidence">
     <header><h2 id="evidence">How this is known</h2>
-      <button class="quiet" ?disabled=${control.isBusy || isChecking} @click=${check}>Check now</button></header>
+      <button class="quiet" ?hidden=${!may('operate')} ?disabled=${control.isBusy || isChecking} @click=${check}>Check now</button></header>
     <dl class="facts">${rows.map(([what, value, more]) => html`<div><dt>${what}</dt>
       <dd>${value}${more ? html`<span class="soft">, ${more}</span>` : nothing}</dd></div>`)}</dl>
     <p class="cause soft small" role="status">${progress || 'The store repeats these checks by itself.'}</p>
   </section>`;
 }
-
-export const view = () => html`${repair.notice(state.status)}${verdict(state.status)}
-  <div class="two"><div>${repair.view(state.status)}${evidence(state.status)}</div>
-    <div>${nodeList(state.status)}${activity.recent()}</div></div>`;

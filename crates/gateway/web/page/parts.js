@@ -15,14 +15,13 @@ const ATTEMPTS = 3;
 const nameOf = (target, file) => `upload ${target} ${file.size} ${file.lastModified}`;
 
 /**
- * Sends `file` to `target`. `progress` gets the number of bytes that were sent, and `begun` gets each request, which can
- * be aborted.
+ * Sends `file` to `target`. `progress` gets the number of bytes that were sent.
  */
-export async function sendParts(target, file, { headers, progress, begun }) {
+export async function sendParts(target, file, { headers, condition, progress, signal }) {
   const name = nameOf(target, file);
   const known = localStorage.getItem(name);
-  const tags = known ? await tagsOf(target, known) : undefined;
-  const uploadId = tags ? known : await begin(target, { headers, begun });
+  const tags = known ? await tagsOf(target, known, signal) : undefined;
+  const uploadId = tags ? known : await begin(target, { headers, signal });
   localStorage.setItem(name, uploadId);
 
   const length = Math.max(PART, Math.ceil(file.size / MOST_PARTS / PART) * PART);
@@ -30,14 +29,14 @@ export async function sendParts(target, file, { headers, progress, begun }) {
   for (let at = 0; at < file.size; at += length) {
     const partNumber = parts.length + 1;
     const tag = tags?.get(partNumber) ?? await sendPart(target, file.slice(at, at + length), {
-      parameters: { partNumber, uploadId }, progress: sent => progress(at + sent), begun,
+      parameters: { partNumber, uploadId }, progress: sent => progress(at + sent), signal,
     });
     parts.push(`<Part><PartNumber>${partNumber}</PartNumber><ETag>${tag}</ETag></Part>`);
     progress(Math.min(at + length, file.size));
   }
 
   const body = `<CompleteMultipartUpload>${parts.join('')}</CompleteMultipartUpload>`;
-  await s3('POST', target, { parameters: { uploadId }, body, begun });
+  await s3('POST', target, { parameters: { uploadId }, body, headers: condition, signal });
   localStorage.removeItem(name);
 }
 
@@ -54,13 +53,13 @@ async function begin(target, options) {
 }
 
 /** Returns the entity tags of the parts that the store has, by number. `undefined` if the upload has ended. */
-async function tagsOf(target, uploadId) {
+async function tagsOf(target, uploadId, signal) {
   const tags = new Map();
   let after = 0;
   try {
     do {
       const parameters = { uploadId, 'part-number-marker': after };
-      const list = (await s3('GET', target, { parameters })).responseXML.documentElement;
+      const list = (await s3('GET', target, { parameters, signal })).responseXML.documentElement;
       for (const part of list.querySelectorAll('Part')) tags.set(Number(text(part, 'PartNumber')), text(part, 'ETag'));
       after = text(list, 'IsTruncated') === 'true' ? text(list, 'NextPartNumberMarker') : 0;
     } while (after);

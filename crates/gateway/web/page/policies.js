@@ -3,6 +3,7 @@ import { html } from './view.js';
 import { area, askToChange, button, progress, row, section } from './controls.js';
 import { ask, field } from './dialog.js';
 import { all, call, documentIn, inline, inlineNames, named, setInline } from './iam.js';
+import { command, iamCommand, visible } from './names.js';
 import { text } from './requests.js';
 import { BUCKETS, changeRights, placeOf } from './rights.js';
 import { attempt } from './state.js';
@@ -27,13 +28,14 @@ export function bucketsView(holder, rights) {
     title: `Take ${place} away from ${holder.name}?`,
     body: html`<p>Rights from groups and other policies stay.</p>`,
     action: 'Remove the right',
+    command: holder.kind === 'User' ? command('kvfs user detach', holder.name, '--bucket', place) : inlineCommand(holder, BUCKETS),
     run: () => changeRights(holder, present => present.delete(place)),
   });
   return section({
     title: 'Buckets and folders',
     buttons: [button('Add a right', '', () => setRight(holder))],
     rows: rights && [...rights].map(([place, right]) => row(
-      html`<strong>${place}</strong>`,
+      html`<strong>${visible(place)}</strong>`,
       RIGHTS[right],
       button('Change', place, () => setRight(holder, place, right)),
       button('Remove', place, () => remove(place)),
@@ -52,12 +54,11 @@ export function policiesView(holder, attached, names) {
   const attachedRow = policy => {
     const name = text(policy, 'PolicyName');
     const PolicyArn = text(policy, 'PolicyArn');
-    const detach = () => call(`Detach${holder.kind}Policy`, { ...named(holder), PolicyArn });
     return row(
       html`<strong>${name}</strong>`,
       'attached',
       button('Show', name, () => attempt(progress, () => showManaged(name, PolicyArn))),
-      button('Detach', name, () => askToRemove(holder, name, 'Detach', detach)),
+      button('Detach', name, () => askToRemove(holder, name, 'Detach', { PolicyArn })),
     );
   };
   /** @param {string} name */
@@ -65,7 +66,7 @@ export function policiesView(holder, attached, names) {
     html`<strong>${name}</strong>`,
     name === BUCKETS ? 'inline, for the buckets and folders above' : 'inline',
     button('Edit', name, () => attempt(progress, () => editInline(holder, name))),
-    button('Remove', name, () => askToRemove(holder, name, 'Remove', () => setInline(holder, name))),
+    button('Remove', name, () => askToRemove(holder, name, 'Delete', { PolicyName: name })),
   );
   return section({
     title: 'Policies',
@@ -84,6 +85,10 @@ export function policiesView(holder, attached, names) {
  */
 export const indented = policy => (policy.trim().includes('\n') ? policy : JSON.stringify(JSON.parse(policy), null, 2));
 
+/** @type {(holder: Holder, PolicyName: string) => string} */
+export const inlineCommand = (holder, PolicyName) =>
+  iamCommand(`Put${holder.kind}Policy`, { ...named(holder), PolicyName, PolicyDocument: 'file://policy.json' });
+
 /**
  * Asks for a right. Without `place`, also asks where it applies.
  * @param {Holder} holder
@@ -96,6 +101,9 @@ const setRight = (holder, place, right = 'read') => askToChange({
     <label class="field"><span>Right</span><select name="right">${Object.entries(RIGHTS).map(([value, words]) =>
       html`<option value=${value} ?selected=${value === right}>${words}</option>`)}</select></label>`,
   action: 'Save',
+  command: fields => (holder.kind === 'User'
+    ? command('kvfs user add', holder.name, `--${fields.right}`, place ?? (fields.place || 'BUCKET'))
+    : inlineCommand(holder, BUCKETS)),
   run: fields => changeRights(holder, rights => {
     rights.set(place ?? placeOf(fields.place), /** @type {Right} */ (fields.right));
   }),
@@ -109,20 +117,25 @@ async function showManaged(name, PolicyArn) {
   const [policy] = (await call('GetPolicy', { PolicyArn })).getElementsByTagName('Policy');
   const result = await call('GetPolicyVersion', { PolicyArn, VersionId: text(policy, 'DefaultVersionId') });
   const [version] = result.getElementsByTagName('PolicyVersion');
-  ask({ title: `The policy ${name}`, body: html`<pre tabindex="0">${indented(documentIn(version, 'Document'))}</pre>` });
+  ask({
+    title: `The policy ${name}`,
+    body: html`<pre tabindex="0">${indented(documentIn(version, 'Document'))}</pre>`,
+    command: iamCommand('GetPolicyVersion', { PolicyArn, VersionId: text(policy, 'DefaultVersionId') }),
+  });
 }
 
 /**
  * @param {Holder} holder
  * @param {string} name
- * @param {string} verb
- * @param {() => Promise<unknown>} run
+ * @param {'Detach' | 'Delete'} verb
+ * @param {import('./iam.js').Parameters} which
  */
-const askToRemove = (holder, name, verb, run) => askToChange({
+const askToRemove = (holder, name, verb, which) => askToChange({
   title: `${verb} the policy ${name}?`,
   body: html`<p>What it allows or denies no longer applies to ${holder.name}.</p>`,
   action: `${verb} the policy`,
-  run,
+  command: iamCommand(`${verb}${holder.kind}Policy`, { ...named(holder), ...which }),
+  run: () => call(`${verb}${holder.kind}Policy`, { ...named(holder), ...which }),
 });
 
 /** @param {Holder} holder */
@@ -134,6 +147,7 @@ async function attach(holder) {
       <option value="">Choose one</option>
       ${policies.map(it => html`<option value=${text(it, 'Arn')}>${text(it, 'PolicyName')}</option>`)}</select></label>`,
     action: 'Attach',
+    command: fields => iamCommand(`Attach${holder.kind}Policy`, { ...named(holder), PolicyArn: fields.policy || 'ARN' }),
     run: fields => call(`Attach${holder.kind}Policy`, { ...named(holder), PolicyArn: fields.policy }),
   });
 }
@@ -146,6 +160,7 @@ const addInline = holder => askToChange({
   title: `Write a policy for ${holder.name}`,
   body: html`${field('name', 'Name', { example: 'read-reports' })}${editor(EXAMPLE)}`,
   action: 'Save',
+  command: fields => inlineCommand(holder, fields.name || 'NAME'),
   run: async fields => {
     const name = fields.name.trim();
     // IAM would replace it.
@@ -166,6 +181,7 @@ async function editInline(holder, name) {
     title: `Edit the policy ${name}`,
     body: editor(seen),
     action: 'Save',
+    command: inlineCommand(holder, name),
     run: async fields => {
       if (await inline(holder, name) !== seen) {
         throw new Error('Somebody has changed this policy. Nothing was saved. Cancel, and edit it again.');

@@ -1,5 +1,6 @@
 // What repairs do, and the chunks that lack a copy over time.
 import { html, nothing, svg } from './view.js';
+import { may } from './caller.js';
 import { isAway } from './node.js';
 import { admin } from './requests.js';
 import { attempt, state } from './state.js';
@@ -90,7 +91,7 @@ export function view({ data }) {
   if (isDone && !isPaused && history.length < 2) return nothing;
   return html`<section aria-labelledby="repair">
     <header><h2 id="repair">${headline(data, isPaused, isDone)}</h2>
-      <button class="quiet" ?disabled=${control.isBusy} @click=${() => pause(isPaused ? 'nothing' : 'most')}>
+      <button class="quiet" ?hidden=${!may('operate')} ?disabled=${control.isBusy} @click=${() => pause(isPaused ? 'nothing' : 'most')}>
         ${isPaused ? 'Continue' : 'Pause'}</button></header>
     ${history.length > 1 ? curve(data.seconds_left ?? 0) : nothing}
     <p class="soft small">${progress(data, isDone)}</p>

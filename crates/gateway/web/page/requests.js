@@ -1,6 +1,8 @@
-// Requests to the gateway. It replaces the session by what the admin API and S3 check. The session is kept in this tab
-// only, and in no cookie.
+// Requests to the gateway. It replaces the session by what the admin API and S3 check. The session is kept in the local
+// storage, and in no cookie.
+import { state } from './state.js';
 import { sentence } from './text.js';
+import { parseXml } from './xml.js';
 
 const TOKEN = 'session';
 
@@ -23,9 +25,9 @@ export async function useLink() {
   if (link.startsWith('kvfs-link.admin.') || confirm(question)) await signIn({ link });
 }
 
-export const session = () => sessionStorage.getItem(TOKEN);
-export const useSession = token => sessionStorage.setItem(TOKEN, token);
-export const signOut = () => sessionStorage.removeItem(TOKEN);
+export const session = () => localStorage.getItem(TOKEN);
+export const useSession = token => localStorage.setItem(TOKEN, token);
+export const signOut = () => localStorage.removeItem(TOKEN);
 
 /** Returns who has signed in: `admin`, `key.` and the id of an access key, or `role.` and temporary credentials. */
 export const subject = () => /^kvfs-session\.(.+)\.\d+\.\w+$/.exec(session() ?? '')?.[1];
@@ -34,11 +36,11 @@ export const isAdmin = () => subject() === 'admin';
 /** Signs in with the admin token, or with an access key and its secret. */
 export async function signIn(credentials) {
   const answer = await ask('POST', '/v1/session', credentials);
-  sessionStorage.setItem(TOKEN, answer.session);
+  localStorage.setItem(TOKEN, answer.session);
 }
 
 /** Sends a request to the admin API. */
-export const admin = (method, path, body) => ask(method, `/v1/admin/${path}`, body);
+export const admin = (method, path, body, signal) => ask(method, `/v1/admin/${path}`, body, signal);
 
 /** Returns a URL that shows an object to everybody who has it, for this many seconds. */
 export async function link(bucket, key, seconds, parameters) {
@@ -47,15 +49,19 @@ export async function link(bucket, key, seconds, parameters) {
   return location.origin + url;
 }
 
-export async function ask(method, url, body) {
+const usualSignal = method => (method === 'GET' || method === 'HEAD' ? state.signal : null);
+const cancelled = () => Object.assign(new Failure(0, 'The request was cancelled.'), { isCancelled: true });
+
+export async function ask(method, url, body, signal = usualSignal(method)) {
   const headers = session() ? { authorization: `Bearer ${session()}` } : {};
   let answer;
+  let text;
   try {
-    answer = await fetch(url, { method, headers, body: body && JSON.stringify(body) });
+    answer = await fetch(url, { method, headers, body: body && JSON.stringify(body), signal });
+    text = await answer.text();
   } catch {
-    throw new Failure(0, 'The gateway does not answer.');
+    throw signal?.aborted ? cancelled() : new Failure(0, 'The gateway does not answer.');
   }
-  const text = await answer.text();
   if (answer.ok) return JSON.parse(text);
   throw new Failure(answer.status, problem(text), answer.headers.get('x-coord-leader'));
 }
@@ -80,29 +86,36 @@ export function path(bucket, key = '') {
   return `/${encode(bucket)}${key && '/'}${isNormal ? parts.map(encode).join('/') : encode(key)}`;
 }
 
-const query = (parameters = {}) => Object.entries(parameters)
+export const query = (parameters = {}) => Object.entries(parameters)
   .filter(([, value]) => value !== undefined)
   .map(([name, value]) => `${name}=${encode(String(value))}`).join('&');
 
 /**
  * Sends a request to S3, and returns its response with the parsed document. `progress` gets the number of bytes that
- * were sent, and `begun` gets the request, which can be aborted.
+ * were sent.
  */
-export function s3(method, target, { parameters, headers = {}, body, progress, begun } = {}) {
+export function s3(method, target, options = {}) {
+  const { parameters, headers = {}, body, progress, signal = usualSignal(method) } = options;
   return new Promise((done, failed) => {
+    if (signal?.aborted) throw cancelled();
     const request = new XMLHttpRequest();
     request.open(method, `${target}?${query(parameters)}`);
     request.setRequestHeader('authorization', `Bearer ${session()}`);
     for (const [name, value] of Object.entries(headers)) request.setRequestHeader(name, value);
     if (progress) request.upload.onprogress = event => progress(event.loaded);
     request.onload = () => {
-      if (request.status < 300) return done(request);
-      const message = request.responseXML?.querySelector('Message')?.textContent;
-      failed(new Failure(request.status, message ?? problem(request.responseText)));
+      // A long copy reports its error after the status 200.
+      const isError = /^\s*(<\?xml[^>]*>)?\s*<Error\b.*<\/Error>\s*$/s.test(request.responseText);
+      if (request.status < 300 && (method === 'GET' || !isError)) return done(request);
+      const error = isError && parseXml(request.responseText);
+      const status = error && text(error, 'Code') === 'PreconditionFailed' ? 412 : request.status;
+      failed(new Failure(status, error ? text(error, 'Message') : problem(request.responseText)));
     };
     request.onerror = () => failed(new Failure(0, 'The gateway does not answer.'));
-    request.onabort = () => failed(Object.assign(new Failure(0, 'The upload was cancelled.'), { isCancelled: true }));
-    begun?.(request);
+    request.onabort = () => failed(cancelled());
+    const abort = () => request.abort();
+    signal?.addEventListener('abort', abort);
+    request.onloadend = () => signal?.removeEventListener('abort', abort);
     request.send(body);
   });
 }

@@ -1,23 +1,13 @@
 // The servers of a store that runs `kvfs server`: their state, their disks, and the command that adds one.
 import { html, nothing } from './view.js';
+import { get } from './api.js';
 import { ask } from './dialog.js';
 import { isAway } from './node.js';
-import { admin } from './requests.js';
-import { state } from './state.js';
 import { count } from './text.js';
+import { copyable } from './widgets.js';
 
-/** @typedef {{ addr: string, domain: string }} Disk A data node in the status. */
-
-/**
- * @typedef {object} Server An entry of `/v1/admin/servers`.
- * @property {string} name
- * @property {string | null} address Where it was last seen.
- * @property {boolean} is_up
- * @property {{ voter: boolean, leader: boolean } | null} coordinator
- */
-
-/** @type {Server[]} */
-let servers = [];
+/** @typedef {Admin.NodeInfo} Disk */
+/** @typedef {Admin.Server} Server */
 
 /**
  * Returns the name of the server in an address such as `2.alpha.kvfs:9002`, or `undefined` for other nodes.
@@ -31,20 +21,18 @@ const serverOf = node => /^\d+\.([a-z0-9-]+)\.kvfs:9002$/.exec(node.addr)?.[1];
  */
 export const areServers = nodes => nodes.some(serverOf);
 
-/** Fetches the list of servers, if the store has one. */
-export async function follow() {
-  const { nodes } = state.status ?? await admin('GET', 'status');
-  servers = areServers(nodes) ? (await admin('GET', 'servers')).servers : [];
-}
-
-/** Fetches the list for the first time. The page can show the disks without it, and `follow` reports errors. */
-export const load = () => follow().catch(() => {});
+/**
+ * Fetches the list of servers, if the store has one.
+ * @param {Disk[]} nodes
+ */
+export const list = async nodes => (areServers(nodes) ? (await get('servers')).servers : []);
 
 /**
  * Returns how many servers and disks are up, as a headline.
  * @param {Disk[]} nodes
+ * @param {Server[]} servers
  */
-export function summary(nodes) {
+export function summary(nodes, servers) {
   /** @type {(up: number, all: number, noun: string) => string} */
   const some = (up, all, noun) => (up === all ? count(all, noun) : `${up} of ${count(all, noun)}`);
   const disks = some(nodes.filter(node => !isAway(node)).length, nodes.length, 'disk');
@@ -55,13 +43,14 @@ export function summary(nodes) {
 /**
  * Returns a heading and the disks for each server. Nodes that belong to no server come last.
  * @param {Disk[]} nodes
+ * @param {Server[]} servers
  */
-export function byServer(nodes) {
+export function byServer(nodes, servers) {
   // The status and the list come from two requests, so each can have a server that the other lacks.
   const names = new Set([...servers.map(server => server.name), ...nodes.flatMap(node => serverOf(node) ?? [])]);
   const groups = [...names].sort((a, b) => a.localeCompare(b, 'en', { numeric: true })).map(name => {
     const disks = nodes.filter(node => serverOf(node) === name);
-    return [heading(name, disks), disks];
+    return [heading(name, disks, servers.find(it => it.name === name)), disks];
   });
   const others = nodes.filter(node => !serverOf(node));
   return others.length ? [...groups, ['Other nodes', others]] : groups;
@@ -70,14 +59,15 @@ export function byServer(nodes) {
 /**
  * @param {string} name
  * @param {Disk[]} disks
+ * @param {Server} [server]
  */
-function heading(name, disks) {
-  const server = servers.find(it => it.name === name);
+function heading(name, disks, server) {
   const domains = new Set(disks.map(disk => disk.domain).filter(domain => domain && domain !== name));
   const facts = [
     server?.address,
     count(disks.length, 'disk'),
     server && roleOf(server),
+    server?.version && `version ${server.version}`,
     domains.size > 0 && `domain ${[...domains].join(', ')}`,
   ];
   return html`<span class="server"><strong>${name}</strong>
@@ -99,12 +89,12 @@ function roleOf({ coordinator }) {
 export async function add() {
   const title = 'Add a server';
   try {
-    const { join } = await admin('GET', 'servers');
+    const { join } = await get('servers');
     const isLoopback = /^(127\.|localhost:|\[::1\]:)/.test(join);
     ask({
       title,
       body: html`<p>Run this on the new machine, with the mount points of its disks:</p>
-        <pre class="command">KVFS_CLUSTER_SECRET=… kvfs server --join ${join} DISK...</pre>
+        ${copyable(`KVFS_CLUSTER_SECRET=… kvfs server --join ${join} DISK...`)}
         <p>To get the command with the secret, run <code>kvfs cluster token</code> on a server of this cluster.</p>
         ${isLoopback ? html`<p class="risk">Other machines cannot reach ${join}. For them, restart this server with
           another <code>--cluster-addr</code>.</p>` : nothing}

@@ -5,6 +5,8 @@ export const state = {
   status: undefined,
   /** Why the status is outdated. */
   problem: undefined,
+  /** Is aborted when the reader leaves the page. */
+  signal: new AbortController().signal,
   /** Loads the page after somebody has signed in. */
   begin: () => {},
   /** Replaces the page by the present state. */
@@ -19,7 +21,7 @@ export async function attempt(place, work) {
   try {
     return await work();
   } catch (error) {
-    place.problem = error.message;
+    if (!error.isCancelled) place.problem = error.message;
   } finally {
     place.isBusy = false;
     state.draw();

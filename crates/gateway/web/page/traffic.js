@@ -1,29 +1,17 @@
-// The requests of this gateway and the capacity of the cluster in the last hour.
-import { html } from './view.js';
+// The page "Requests": charts of the whole cluster for the last hour. Its second tab is in trace.js.
+import { html, nothing } from './view.js';
+import { clusterStatus, get } from './api.js';
+import { may } from './caller.js';
 import { chart, nearest } from './chart.js';
 import { areOnOneDisk } from './node.js';
-import { admin } from './requests.js';
-import { state } from './state.js';
 import { size } from './text.js';
+import * as trace from './trace.js';
+import { when } from './widgets.js';
 
 /** @typedef {import('./chart.js').Unit} Unit */
 /** @typedef {import('./chart.js').TimeAxis} TimeAxis */
-
-/**
- * @typedef {object} Sample An entry of `/v1/admin/traffic`.
- * @property {number} time_ms
- * @property {number} s3_requests_per_s
- * @property {number} native_requests_per_s
- * @property {number} client_errors_per_s
- * @property {number} server_errors_per_s
- * @property {number} received_bytes_per_s
- * @property {number} sent_bytes_per_s
- * @property {number | null} p50_seconds
- * @property {number | null} p99_seconds
- * @property {number | null} used_bytes
- * @property {number | null} total_bytes
- * @property {number} nodes
- */
+/** @typedef {Admin.TrafficSample} Sample */
+/** @typedef {import('./console.js').Visit} Visit */
 
 const MINUTE = 60_000;
 
@@ -62,39 +50,38 @@ const units = {
   size: { text: size, top: powerOfTwo },
 };
 
-/** @type {{ now_ms: number, samples: Sample[] }} */
-let report = { now_ms: 0, samples: [] };
-let askedAt = 0;
-let range = RANGES[0];
-
-/**
- * The time that the reader points at, in all charts.
- * @type {number | undefined}
- */
-let chosenTime;
-
-export async function load() {
-  askedAt = performance.now();
-  report = await admin('GET', 'traffic');
+/** @param {Visit} visit */
+export async function open(visit) {
+  const isTrace = visit.tab === 'trace' && may('operate');
+  const { view, follow } = await (isTrace ? trace.open : openCharts)(visit);
+  const tabs = () => html`<nav class="tabs" aria-label="Requests">
+    <a href="#/requests" aria-current=${isTrace ? nothing : 'true'}>Charts</a>
+    <a href="#/requests?trace" aria-current=${isTrace ? 'true' : nothing}>Trace</a></nav>`;
+  return { follow, view: () => html`<header class="path"><h1>Requests</h1></header>${when(may('operate'), tabs)}${view()}` };
 }
 
-export async function refresh() {
-  if (performance.now() - askedAt >= OFTEN) await load();
-}
+/** @param {Visit} visit */
+async function openCharts({ draw }) {
+  let report = await get('traffic/cluster');
+  let askedAt = performance.now();
+  let range = RANGES.findLast(it => it.length >= report.now_ms - (report.samples[0]?.time_ms ?? report.now_ms)) ?? RANGES[0];
+  /** @type {number | undefined} The time that the reader points at, in all charts. */
+  let chosenTime;
 
-/** @param {Event} event */
-function chooseRange(event) {
-  range = RANGES[/** @type {HTMLSelectElement} */ (event.target).selectedIndex];
-  state.draw();
-}
+  async function follow() {
+    if (performance.now() - askedAt < OFTEN) return;
+    report = await get('traffic/cluster');
+    askedAt = performance.now();
+  }
 
-/**
- * @param {Sample[]} samples
- * @returns {TimeAxis}
- */
-function axisOf(samples) {
-  const times = samples.map(sample => sample.time_ms);
-  return {
+  /** @param {Event} event */
+  function chooseRange(event) {
+    range = RANGES[/** @type {HTMLSelectElement} */ (event.target).selectedIndex];
+    draw();
+  }
+
+  /** @type {(times: number[]) => TimeAxis} */
+  const axisOf = times => ({
     from: report.now_ms - range.length,
     to: report.now_ms,
     step: range.step,
@@ -104,18 +91,31 @@ function axisOf(samples) {
       const moment = nth === undefined ? undefined : times[nth];
       if (moment === chosenTime) return;
       chosenTime = moment;
-      state.draw();
+      draw();
     },
-  };
+  });
+
+  function view() {
+    const samples = report.samples.filter(sample => sample.time_ms >= report.now_ms - range.length);
+    const axis = axisOf(samples.map(sample => sample.time_ms));
+    if (samples.length === 0) return html`<p class="blank" role="status">There are no measurements yet. The first ones appear within a minute.</p>`;
+    return html`${trace.missingServers(report.unreachable)}<section aria-labelledby="all">
+        <header><h2 id="all">All servers</h2><select aria-label="Time" @change=${chooseRange}>${
+          RANGES.map(one => html`<option ?selected=${one === range}>${one.name}</option>`)}</select></header>
+        ${requests(samples, axis)}</section>${capacity(samples, axis)}
+      <p class="cause soft small">Each point stands for 10 seconds. Each server keeps one hour in its memory. For a longer
+        history, use Prometheus.</p>`;
+  }
+  return { view, follow };
 }
 
 /**
  * @param {Sample[]} samples
  * @param {TimeAxis} axis
  */
-function gateway(samples, axis) {
+function requests(samples, axis) {
   /** @type {(name: string, look: import('./chart.js').Series['look'], field: keyof Sample) => import('./chart.js').Series} */
-  const line = (name, look, field) => ({ name, look, values: samples.map(sample => sample[field]) });
+  const line = (name, look, field) => ({ name, look, values: samples.map(sample => sample[field] ?? null) });
   const charts = [
     { title: 'Requests', unit: units.rate, series: [
       line('S3', 'first', 's3_requests_per_s'), line('Native API', 'second', 'native_requests_per_s')] },
@@ -126,28 +126,23 @@ function gateway(samples, axis) {
     { title: 'Latency, until the response begins', unit: units.time, series: [
       line('Median', 'first', 'p50_seconds'), line('99th percentile', 'second', 'p99_seconds')] },
   ];
-  return html`<section aria-labelledby="gateway">
-    <h2 id="gateway">This gateway</h2>
-    <p class="soft small">Only the requests that the server at ${location.host} has answered. Other servers have their own charts.</p>
-    <div class="charts">${charts.map(content => chart(content, axis))}</div>
-  </section>`;
+  return html`<div class="charts">${charts.map(content => chart(content, axis))}</div>`;
 }
 
 /**
  * @param {Sample[]} samples
  * @param {TimeAxis} axis
  */
-function cluster(samples, axis) {
-  const status = /** @type {{ nodes: object[] } | undefined} */ (state.status);
+function capacity(samples, axis) {
   // Each node reports the whole disk that it shares with the others.
-  const isShared = areOnOneDisk(status?.nodes ?? []);
+  const isShared = areOnOneDisk(clusterStatus()?.nodes ?? []);
   /** @param {'used_bytes' | 'total_bytes'} field */
   const values = field => samples.map(sample => {
-    const bytes = sample[field];
+    const bytes = sample[field] ?? null;
     return bytes !== null && isShared ? bytes / sample.nodes : bytes;
   });
   return html`<section aria-labelledby="cluster">
-    <h2 id="cluster">The whole cluster</h2>
+    <h2 id="cluster">All disks</h2>
     <p class="soft small">${isShared ? 'The disk that all data nodes share' : 'The sum of the disks of all data nodes'}.
       Used space includes all copies, and the files of other programs.</p>
     <div class="charts">${chart({ title: 'Capacity', unit: units.size, series: [
@@ -155,19 +150,4 @@ function cluster(samples, axis) {
       { name: 'Total', look: 'second', values: values('total_bytes') },
     ] }, axis)}</div>
   </section>`;
-}
-
-export function view() {
-  const samples = report.samples.filter(sample => sample.time_ms >= report.now_ms - range.length);
-  const axis = axisOf(samples);
-  return html`<header class="head">
-      <h1>Traffic</h1>
-      <label><span class="hidden">Time</span><select @change=${chooseRange}>${
-        RANGES.map(one => html`<option ?selected=${one === range}>${one.name}</option>`)}</select></label>
-    </header>
-    ${samples.length > 0
-      ? html`${gateway(samples, axis)}${cluster(samples, axis)}`
-      : html`<p role="status">There are no measurements yet. The first one appears about 10 seconds after the start.</p>`}
-    <p class="further soft small">Each point stands for 10 seconds. The gateway keeps one hour in its memory, so a restart
-      empties all charts. For a longer history, use Prometheus.</p>`;
 }

@@ -1,25 +1,29 @@
 // The access keys of a user.
 import { html, nothing } from './view.js';
-import { isTemporary } from './caller.js';
+import { carriesSecrets, isTemporary } from './caller.js';
 import { askToChange, button, change, row, section } from './controls.js';
+import { field } from './dialog.js';
 import { call } from './iam.js';
-import { show } from './keys.js';
+import { expiry, show } from './keys.js';
+import { command, flag } from './names.js';
 import { text } from './requests.js';
 import { moment } from './text.js';
+import { named, whole } from './widgets.js';
 
 /** Returns why this page cannot create keys, or `undefined` if it can. */
 export function whyNoKeys() {
   if (isTemporary()) return 'A session from single sign-on cannot create keys. Sign in with a key, or run “kvfs user key”.';
-  if (!isSecureContext) return 'Its secret would be sent without encryption. Run “kvfs user key”, or set up TLS.';
+  if (!carriesSecrets()) return 'Its secret would be sent without encryption. Run “kvfs user key”, or set up TLS.';
   return undefined;
 }
 
 /**
  * Creates a key, and shows its secret.
  * @param {string} UserName
+ * @param {import('./iam.js').Parameters} [more]
  */
-export async function createKey(UserName) {
-  const [key] = (await call('CreateAccessKey', { UserName })).getElementsByTagName('AccessKey');
+export async function createKey(UserName, more) {
+  const [key] = (await call('CreateAccessKey', { UserName, ...more })).getElementsByTagName('AccessKey');
   show(UserName, text(key, 'AccessKeyId'), text(key, 'SecretAccessKey'));
 }
 
@@ -33,6 +37,7 @@ export function keysView(UserName, keys) {
     title: `Remove the key ${AccessKeyId}?`,
     body: html`<p>Programs that use it are refused from now on. This cannot be undone.</p>`,
     action: 'Remove the key',
+    command: command('kvfs user key', UserName, '--remove', AccessKeyId),
     run: () => call('DeleteAccessKey', { UserName, AccessKeyId }),
   });
 
@@ -43,15 +48,28 @@ export function keysView(UserName, keys) {
     const toggle = () => call('UpdateAccessKey', { UserName, AccessKeyId, Status: isActive ? 'Inactive' : 'Active' });
     return row(
       html`<code>${AccessKeyId}</code> ${isActive ? nothing : html`<span class="risk small">disabled</span>`}`,
-      moment(text(key, 'CreateDate')),
+      html`${named(text(key, 'Description'))}<span class="note small">created ${moment(text(key, 'CreateDate'))}</span>
+        ${expiry(text(key, 'KvfsExpires'))}`,
       button(isActive ? 'Disable' : 'Enable', AccessKeyId, () => change(toggle)),
       button('Remove', AccessKeyId, () => remove(AccessKeyId)),
     );
   };
+  const create = () => askToChange({
+    title: `Create a key for ${UserName}`,
+    body: html`${field('description', 'What it is for', { example: 'nightly backup', isOptional: true })}
+      ${field('days', 'It expires after (days)', { example: 'never', isOptional: true })}`,
+    action: 'Create',
+    command: ({ description, days }) =>
+      command('kvfs user key', UserName, flag('--description', description), flag('--expires', days && `${days}d`)),
+    run: async ({ description, days }) => createKey(UserName, {
+      ...description ? { Description: description } : {},
+      ...days ? { KvfsExpires: new Date(Date.now() + whole(days) * 86400_000).toISOString() } : {},
+    }),
+  });
   const obstacle = whyNoKeys();
   return section({
     title: 'Access keys',
-    buttons: obstacle ? [] : [button('Create a key', '', () => change(() => createKey(UserName)))],
+    buttons: obstacle ? [] : [button('Create a key', '', create)],
     rows: keys?.map(keyRow),
     empty: 'It has no key.',
     after: obstacle ? html`<p class="soft small">${obstacle}</p>` : nothing,

@@ -28,6 +28,7 @@ macro_rules! files {
 pub const SHARED: &[PageFile] = files![
     "base.css": "text/css; charset=utf-8",
     "glyphs.js": "text/javascript; charset=utf-8",
+    "lit-html.js": "text/javascript; charset=utf-8",
     "mark.svg": "image/svg+xml",
     "view.js": "text/javascript; charset=utf-8",
 ];
@@ -35,44 +36,71 @@ pub const SHARED: &[PageFile] = files![
 const CONSOLE: &[PageFile] = files![
     "index.html": "text/html; charset=utf-8",
     "console.css": "text/css; charset=utf-8",
-    "access.js": "text/javascript; charset=utf-8",
+    "bucket/bucket.css": "text/css; charset=utf-8",
     "activity.js": "text/javascript; charset=utf-8",
-    "buckets.js": "text/javascript; charset=utf-8",
+    "api.js": "text/javascript; charset=utf-8",
+    "bucket-list.js": "text/javascript; charset=utf-8",
     "caller.js": "text/javascript; charset=utf-8",
     "chart.js": "text/javascript; charset=utf-8",
     "check.js": "text/javascript; charset=utf-8",
     "console.js": "text/javascript; charset=utf-8",
     "controls.js": "text/javascript; charset=utf-8",
-    "deleted.js": "text/javascript; charset=utf-8",
-    "details.js": "text/javascript; charset=utf-8",
+    "dashboard.js": "text/javascript; charset=utf-8",
     "dialog.js": "text/javascript; charset=utf-8",
-    "folder.js": "text/javascript; charset=utf-8",
     "holder.js": "text/javascript; charset=utf-8",
     "iam.js": "text/javascript; charset=utf-8",
     "identities.js": "text/javascript; charset=utf-8",
     "keys.js": "text/javascript; charset=utf-8",
-    "lifecycle.js": "text/javascript; charset=utf-8",
     "login.js": "text/javascript; charset=utf-8",
+    "names.js": "text/javascript; charset=utf-8",
     "node.js": "text/javascript; charset=utf-8",
     "nodes.js": "text/javascript; charset=utf-8",
-    "objects.js": "text/javascript; charset=utf-8",
     "overview.js": "text/javascript; charset=utf-8",
     "parts.js": "text/javascript; charset=utf-8",
     "policies.js": "text/javascript; charset=utf-8",
     "provider.js": "text/javascript; charset=utf-8",
-    "redundancy.js": "text/javascript; charset=utf-8",
-    "refused.js": "text/javascript; charset=utf-8",
+    "queue.js": "text/javascript; charset=utf-8",
     "repair.js": "text/javascript; charset=utf-8",
     "requests.js": "text/javascript; charset=utf-8",
     "rights.js": "text/javascript; charset=utf-8",
-    "rule.js": "text/javascript; charset=utf-8",
     "servers.js": "text/javascript; charset=utf-8",
     "squares.js": "text/javascript; charset=utf-8",
     "state.js": "text/javascript; charset=utf-8",
+    "table.js": "text/javascript; charset=utf-8",
     "text.js": "text/javascript; charset=utf-8",
+    "trace.js": "text/javascript; charset=utf-8",
     "traffic.js": "text/javascript; charset=utf-8",
-    "uploads.js": "text/javascript; charset=utf-8",
     "user-keys.js": "text/javascript; charset=utf-8",
+    "widgets.js": "text/javascript; charset=utf-8",
+    "xml.js": "text/javascript; charset=utf-8",
+    "bucket/attributes.js": "text/javascript; charset=utf-8",
+    "bucket/cors.js": "text/javascript; charset=utf-8",
+    "bucket/deleted.js": "text/javascript; charset=utf-8",
+    "bucket/download.js": "text/javascript; charset=utf-8",
+    "bucket/feed.js": "text/javascript; charset=utf-8",
+    "bucket/files.js": "text/javascript; charset=utf-8",
+    "bucket/history.js": "text/javascript; charset=utf-8",
+    "bucket/lifecycle.js": "text/javascript; charset=utf-8",
+    "bucket/listing.js": "text/javascript; charset=utf-8",
+    "bucket/moments.js": "text/javascript; charset=utf-8",
+    "bucket/move.js": "text/javascript; charset=utf-8",
+    "bucket/object.js": "text/javascript; charset=utf-8",
+    "bucket/page.js": "text/javascript; charset=utf-8",
+    "bucket/permissions.js": "text/javascript; charset=utf-8",
+    "bucket/place.js": "text/javascript; charset=utf-8",
+    "bucket/plan.js": "text/javascript; charset=utf-8",
+    "bucket/preview.js": "text/javascript; charset=utf-8",
+    "bucket/redundancy.js": "text/javascript; charset=utf-8",
+    "bucket/remove.js": "text/javascript; charset=utf-8",
+    "bucket/restore.js": "text/javascript; charset=utf-8",
+    "bucket/rows.js": "text/javascript; charset=utf-8",
+    "bucket/rule-list.js": "text/javascript; charset=utf-8",
+    "bucket/rule.js": "text/javascript; charset=utf-8",
+    "bucket/settings.js": "text/javascript; charset=utf-8",
+    "bucket/timeline.js": "text/javascript; charset=utf-8",
+    "bucket/upload.js": "text/javascript; charset=utf-8",
+    "bucket/webhooks.js": "text/javascript; charset=utf-8",
+    "bucket/website.js": "text/javascript; charset=utf-8",
 ];
 
 /// Returns a file of the console. The empty name stands for the page itself.
@@ -115,8 +143,8 @@ fn policy(host: &str) -> String {
     };
     format!(
         "default-src 'none'; script-src {scripts}; style-src 'self'; img-src 'self'; connect-src \
-         'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
-         require-trusted-types-for 'script'; trusted-types view"
+         'self'; media-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'; \
+         require-trusted-types-for 'script'; trusted-types lit-html"
     )
 }
 
@@ -141,13 +169,32 @@ mod tests {
     fn imported_files_are_served() {
         for file in CONSOLE.iter().chain(SHARED) {
             let text = std::str::from_utf8(file.bytes).unwrap();
-            let imported = text.lines().filter_map(|line| line.split_once(" from './"));
+            let imported = text.lines().filter_map(|line| line.split_once(" from '"));
             for (_, rest) in imported {
-                let name = rest.trim_end_matches("';");
-                let status = response(name, &HeaderMap::new()).status();
+                let path = rest.trim_end_matches("';");
+                let folder = file.name.trim_end_matches(|it| it != '/');
+                let name = match path.strip_prefix("./") {
+                    Some(name) => format!("{folder}{name}"),
+                    None => path.replacen("../", "", 1),
+                };
+                let status = response(&name, &HeaderMap::new()).status();
                 assert_eq!(status, StatusCode::OK, "{} imports {name}", file.name);
             }
         }
+    }
+
+    #[test]
+    fn page_is_below_400_kb() {
+        let files = CONSOLE.iter().chain(SHARED);
+        let bytes: usize = files.map(|file| file.bytes.len()).sum();
+        assert!(bytes < 400_000, "the page has {bytes} bytes");
+    }
+
+    #[test]
+    fn lit_html_has_the_checksum_in_its_notice() {
+        let sha256 = ChunkId::of(include_bytes!("../page/lit-html.js")).to_hex();
+        let line = format!("SHA-256: {sha256}\n");
+        assert!(include_str!("../page/lit-html.txt").contains(&line));
     }
 
     #[test]

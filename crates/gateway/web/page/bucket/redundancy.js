@@ -1,45 +1,20 @@
-// The storage policy of a bucket: whether new objects get copies or erasure coding. Only administrators have access.
-import { html, nothing } from './view.js';
-import { ask, field } from './dialog.js';
-import { folder } from './folder.js';
-import { admin, encode, isAdmin } from './requests.js';
-import { state } from './state.js';
-import { count } from './text.js';
+// The storage policy of a bucket: whether new objects get copies or erasure coding.
+import { html, nothing } from '../view.js';
+import { clusterStatus } from '../api.js';
+import { may } from '../caller.js';
+import { askToChange } from '../controls.js';
+import { field } from '../dialog.js';
+import { command, flag } from '../names.js';
+import { admin, query } from '../requests.js';
+import { state } from '../state.js';
+import { count } from '../text.js';
+import { quiet, setting, when } from '../widgets.js';
 
-/**
- * @typedef {object} Policy The settings of the gateway apply to fields that are absent.
- * @property {string} [ec] Data and parity shards, such as `4+2`.
- * @property {number} [copies]
- * @property {number} [write_quorum]
- * @property {number} [read_quorum]
- */
+/** @typedef {Admin.PolicyJson} Policy The settings of the gateway apply to fields that are absent. */
 
-/**
- * The policy of the bucket that is shown, or why it is unknown.
- * @type {{ policy?: Policy, problem?: string }}
- */
-let shown = {};
-
-/** @param {string} bucket */
-const route = bucket => `bucket/policy?bucket=${encode(bucket)}`;
-
-/** Fetches the policy. If that fails, the rest of the page still works. */
-export async function load() {
-  if (!isAdmin()) return;
-  const { bucket } = folder;
-  const found = await admin('GET', route(bucket)).then(policy => ({ policy }), error => ({ problem: error.message }));
-  if (bucket === folder.bucket) shown = found;
-}
-
-export function view() {
-  if (!isAdmin()) return nothing;
-  const { bucket } = folder;
-  const { policy, problem } = shown;
-  if (!policy) return html`<h3>Redundancy</h3><p class="soft">The policy is not available. ${problem}</p>`;
-  return html`<h3>Redundancy</h3>
-    <p>${describe(policy)}</p>
-    <p><button class="quiet" @click=${() => edit(bucket, policy)}>Change the redundancy</button></p>`;
-}
+/** @param {import('./place.js').Place} place */
+export const view = ({ bucket, summary: { redundancy } }) => redundancy && setting('Redundancy', html`<p>${describe(redundancy)}</p>`,
+  when(may('operate'), () => quiet('Change', () => edit(bucket, redundancy), 'Change the redundancy')));
 
 /** @param {Policy} policy */
 function describe({ ec, copies, write_quorum, read_quorum }) {
@@ -53,8 +28,7 @@ function describe({ ec, copies, write_quorum, read_quorum }) {
 
 /** Returns the number of disks that can get new data. */
 function disks() {
-  const status = /** @type {{ nodes: { state: string }[] } | undefined} */ (state.status);
-  return status?.nodes.filter(node => node.state === 'In').length ?? 0;
+  return clusterStatus()?.nodes.filter(node => node.state === 'In').length ?? 0;
 }
 
 /**
@@ -71,7 +45,7 @@ function edit(bucket, policy) {
   /** @type {(value: string, text: string) => unknown} */
   const option = (value, text) => html`<option value=${value} ?selected=${kind === value}>${text}</option>`;
 
-  ask({
+  askToChange({
     title: `Redundancy of ${bucket}`,
     body: () => html`<p>This applies to new objects. Existing objects stay as they are.</p>
       <label class="field"><span>Store new objects with</span><select name="kind" @change=${choose}>
@@ -87,11 +61,11 @@ function edit(bucket, policy) {
         ${field('read', 'Read quorum of copies', { value: policy.read_quorum, example: 'default', isOptional: true })}
       </div>`,
     action: 'Save',
-    /** @param {Record<string, string>} fields */
-    run: async fields => {
-      await admin('PUT', route(bucket), parse(fields));
-      await load();
+    command: it => {
+      const flags = [flag('--copies', it.copies), flag('--ec', it.ec), flag('-W', it.write), flag('-R', it.read)].flat();
+      return command('kvfs bucket redundancy', bucket, flags.length ? flags : '--reset');
     },
+    run: async fields => admin('PUT', `bucket/policy?${query({ bucket })}`, parse(fields)),
   });
 }
 

@@ -2,84 +2,52 @@
 //
 // S3 can only replace all rules at once. So each change reads the document again, changes one rule in it, and sends it
 // back. Rules that others have added since the page was loaded are kept.
-import { html, nothing } from './view.js';
-import { ask, field } from './dialog.js';
-import { folder } from './folder.js';
-import { path, s3 } from './requests.js';
+import { html, nothing } from '../view.js';
+import { readSetting, writeSetting } from '../api.js';
+import { askToChange } from '../controls.js';
+import { field } from '../dialog.js';
+import { ifAllowed } from '../iam.js';
+import { command, flag } from '../names.js';
+import { named, quiet, setting, when } from '../widgets.js';
+import { parseXml, sourceOf } from '../xml.js';
+import { can } from './place.js';
 import { append, change, describe, scope, textAt, valuesOf } from './rule.js';
 
 /** @typedef {import('./rule.js').Values} Values */
 
-const NAMESPACE = 'http://s3.amazonaws.com/doc/2006-03-01/';
-
-/**
- * The rules of the bucket that is shown, or why they are unknown. Neither if the user may not read them.
- * @type {{ rules?: Element[], problem?: string }}
- */
-let shown = {};
-
-/** Fetches the rules. If that fails, the rest of the page still works: a user may only be allowed to read files. */
-export async function load() {
-  const { bucket } = folder;
-  const found = await read(bucket).then(
-    configuration => ({ rules: [...configuration.children] }),
-    error => ({ problem: error.status === 403 ? undefined : error.message }),
-  );
-  if (bucket === folder.bucket) shown = found;
-}
-
-export function view() {
-  const { bucket } = folder;
-  const { rules, problem } = shown;
-  if (!rules && !problem) return nothing;
-  if (!rules) return html`<h3>Lifecycle</h3><p class="soft">The rules are not available. ${problem}</p>`;
+/** @param {import('./place.js').Place} place */
+export async function load(place) {
+  const { bucket } = place;
+  const configuration = can(place, 'GetLifecycleConfiguration') && await ifAllowed(read(bucket));
+  if (!configuration) return nothing;
+  const rules = [...configuration.children];
+  const mayChange = can(place, 'PutLifecycleConfiguration');
 
   /** @param {Element} rule */
   const item = rule => html`<li>
-    <strong>${idOf(rule)}</strong>${valuesOf(rule).isEnabled ? nothing : html` <span class="soft">disabled</span>`}
-    <p class="small">${describe(rule)}</p>
-    <p><button class="quiet" aria-label=${`Edit the rule ${idOf(rule)}`} @click=${() => edit(bucket, rule)}>Edit</button>
-      <button class="quiet" aria-label=${`Remove the rule ${idOf(rule)}`}
-        @click=${() => remove(bucket, rule)}>Remove</button></p>
+    <strong>${named(idOf(rule))}</strong>${valuesOf(rule).isEnabled ? nothing : html` <span class="badge">disabled</span>`}
+    <p class="small">${named(describe(rule))}</p>
+    ${when(mayChange, () => html`${quiet('Edit', () => edit(bucket, rule), `Edit the rule ${idOf(rule)}`)}
+      ${quiet('Remove', () => remove(bucket, rule), `Remove the rule ${idOf(rule)}`)}`)}
   </li>`;
-  return html`<h3>Lifecycle</h3>
-    ${rules.length ? html`<ul class="rules">${rules.map(item)}</ul>` : html`<p>No rule deletes files.</p>`}
-    <p><button class="quiet" @click=${() => add(bucket)}>Add a rule</button></p>`;
+  return setting('Lifecycle', rules.length ? html`<ul class="rules">${rules.map(item)}</ul>` : html`<p>No rule deletes files.</p>`,
+    when(mayChange, () => quiet('Add a rule', () => add(bucket))));
 }
 
 /** @param {Element} rule */
 const idOf = rule => textAt(rule, 'ID');
 
-/**
- * Sends a request for the lifecycle configuration.
- * @param {string} method
- * @param {string} bucket
- * @param {string} [body]
- * @returns {Promise<XMLHttpRequest>}
- */
-function send(method, bucket, body) {
-  const options = /** @type {object} */ ({ parameters: { lifecycle: '' }, body });
-  return s3(method, path(bucket), options);
-}
+/** @param {string} bucket */
+const read = async bucket => await readSetting(bucket, '', 'lifecycle') ?? parseXml('<LifecycleConfiguration/>');
 
 /**
- * Returns the element `LifecycleConfiguration`. It is empty if the bucket has no rules.
- * @param {string} bucket
- * @returns {Promise<Element>}
+ * Returns the command for the fields of a rule. `kvfs` has no flags for some of them, and cannot remove one rule.
+ * @type {(bucket: string, fields?: Record<string, string>) => string}
  */
-async function read(bucket) {
-  try {
-    const root = (await send('GET', bucket)).responseXML?.documentElement;
-    // S3 allows control characters in a prefix, but the XML parser of a browser does not.
-    if (root?.localName !== 'LifecycleConfiguration' || root.querySelector('parsererror')) {
-      throw new Error('The browser cannot read them. Use an S3 client.');
-    }
-    return root;
-  } catch (error) {
-    if (/** @type {{ status?: number }} */ (error).status !== 404) throw error;
-    return document.implementation.createDocument(NAMESPACE, 'LifecycleConfiguration').documentElement;
-  }
-}
+const commandFor = (bucket, it) => (it?.isEnabled && !it.oldKept && 'prefix' in it && 'days' in it
+  ? command('kvfs bucket lifecycle', bucket, flag('--prefix', it.prefix), flag('--expire', it.days),
+    flag('--old-versions', it.oldDays), flag('--uploads', it.uploadDays))
+  : command('aws s3api put-bucket-lifecycle-configuration --bucket', bucket, '--lifecycle-configuration', 'file://rules.json'));
 
 /**
  * Lets `work` change the present configuration, and stores the result.
@@ -87,16 +55,10 @@ async function read(bucket) {
  * @param {(configuration: Element) => void} work
  */
 async function update(bucket, work) {
-  try {
-    const configuration = await read(bucket);
-    work(configuration);
-    // An XML parser would turn a literal carriage return into a line feed.
-    const body = new XMLSerializer().serializeToString(configuration).replaceAll('\r', '&#13;');
-    // S3 refuses a configuration without rules.
-    await (configuration.children.length ? send('PUT', bucket, body) : send('DELETE', bucket));
-  } finally {
-    await load();
-  }
+  const configuration = await read(bucket);
+  work(configuration);
+  // S3 refuses a configuration without rules.
+  await writeSetting(bucket, '', 'lifecycle', configuration.children.length ? sourceOf(configuration) : undefined);
 }
 
 /**
@@ -111,11 +73,12 @@ function find(configuration, seen) {
 }
 
 /** @param {string} bucket */
-const add = bucket => ask({
+const add = bucket => askToChange({
   title: 'Add a lifecycle rule',
   body: html`${field('id', 'Name', { example: 'old-logs' })}
     ${form({ isEnabled: true, prefix: '', days: '', oldDays: '', oldKept: '', uploadDays: '' })}`,
   action: 'Add the rule',
+  command: fields => commandFor(bucket, fields),
   /** @param {Record<string, string>} fields */
   run: fields => update(bucket, configuration => {
     if ([...configuration.children].some(rule => idOf(rule) === fields.id)) {
@@ -131,12 +94,13 @@ const add = bucket => ask({
  */
 function edit(bucket, rule) {
   const values = valuesOf(rule);
-  ask({
+  askToChange({
     title: `Edit the rule ${idOf(rule)}`,
-    body: html`${values.prefix === undefined ? html`<p>It applies to ${scope(rule)}. This stays as it is.</p>` : nothing}
+    body: html`${values.prefix === undefined ? html`<p>It applies to ${named(scope(rule))}. This stays as it is.</p>` : nothing}
       ${values.days === undefined ? html`<p>Its expiration has no number of days, and stays as it is.</p>` : nothing}
       ${form(values)}`,
     action: 'Save',
+    command: fields => commandFor(bucket, fields),
     /** @param {Record<string, string>} fields */
     run: fields => update(bucket, configuration => change(find(configuration, rule), parse(fields))),
   });
@@ -146,10 +110,11 @@ function edit(bucket, rule) {
  * @param {string} bucket
  * @param {Element} rule
  */
-const remove = (bucket, rule) => ask({
+const remove = (bucket, rule) => askToChange({
   title: `Remove the rule ${idOf(rule)}?`,
-  body: html`<p>${describe(rule)}</p><p>Without the rule, these files stay, unless another rule deletes them.</p>`,
+  body: html`<p>${named(describe(rule))}</p><p>Without the rule, these files stay, unless another rule deletes them.</p>`,
   action: 'Remove the rule',
+  command: rule.parentElement?.children.length === 1 ? command('kvfs bucket lifecycle', bucket, '--reset') : commandFor(bucket),
   run: () => update(bucket, configuration => find(configuration, rule).remove()),
 });
 

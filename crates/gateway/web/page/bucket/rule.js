@@ -2,7 +2,7 @@
 //
 // A rule is never built again from the fields of a form. `change` sets single values in the element, so everything
 // that the form does not have stays as it is: tags, sizes, dates, and elements that this file does not know.
-import { count, number } from './text.js';
+import { count, number } from '../text.js';
 
 /** The numbers that the form can change: the element of the action, and the element of the number in it. */
 export const NUMBERS = {

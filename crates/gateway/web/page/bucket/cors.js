@@ -1,0 +1,52 @@
+// The CORS rules of a bucket: which other sites may send requests to it from a browser.
+import { html, nothing } from '../view.js';
+import { askToChange } from '../controls.js';
+import { field } from '../dialog.js';
+import { ifAllowed } from '../iam.js';
+import { command, flag, visible } from '../names.js';
+import { quiet, select, setting, when } from '../widgets.js';
+import { tag, textsOf } from '../xml.js';
+import { can } from './place.js';
+import { changeRules, readRules } from './rule-list.js';
+
+/** @param {import('./place.js').Place} place */
+export async function load(place) {
+  const { bucket } = place;
+  const rules = can(place, 'GetBucketCORS') && await ifAllowed(readRules(bucket, 'cors'));
+  if (!rules) return nothing;
+  const mayChange = can(place, 'PutBucketCORS');
+
+  /** @param {Element} rule */
+  function item(rule) {
+    const origins = textsOf(rule, 'AllowedOrigin');
+    const names = visible(origins.join(', '));
+    const remove = () => askToChange({
+      title: `Remove the rule for ${names}?`,
+      body: html`<p>Browsers then block the requests of these pages, unless another rule allows them.</p>`,
+      action: 'Remove the rule',
+      command: command('kvfs bucket cors', bucket, ...origins.map(it => flag('--remove', it))),
+      run: () => changeRules(bucket, 'cors', { remove: rule }),
+    });
+    return html`<li><strong>${names}</strong><p class="small">${textsOf(rule, 'AllowedMethod').join(', ')}</p>
+      ${when(mayChange, () => quiet('Remove', remove, `Remove ${names}`))}</li>`;
+  }
+  return setting('CORS', rules.length ? html`<ul class="rules">${rules.map(item)}</ul>` : html`<p>The bucket has no rule for other sites.</p>`,
+    when(mayChange, () => quiet('Allow a site', () => add(bucket))));
+}
+
+/** @param {string} bucket */
+const add = bucket => askToChange({
+  title: 'Allow requests from another site',
+  body: html`<p>This grants no right. Each request still needs a signature, or a public bucket.</p>
+    ${field('origin', 'Origin', { example: 'https://app.example.org' })}
+    ${select('methods', 'Requests', { 'GET,HEAD': 'Reads', 'GET,HEAD,PUT,POST,DELETE': 'Reads and writes' })}`,
+  action: 'Allow',
+  command: ({ origin, methods }) => command('kvfs bucket cors', bucket, '--allow', origin || 'ORIGIN', '--methods', methods),
+  run: async ({ origin, methods }) => {
+    if (!/^(\*|[a-z][a-z\d+.-]*:\/\/[^/\s]+)$/.test(origin)) throw new Error('Enter an origin without a path, such as https://app.example.org, or *.');
+    const allowed = methods.split(',').map(it => tag('AllowedMethod', it));
+    const exposed = ['ETag', 'Content-Range', 'x-amz-version-id', '*'].map(it => tag('ExposeHeader', it));
+    const rule = tag('CORSRule', [tag('AllowedOrigin', origin), ...allowed, tag('AllowedHeader', '*'), ...exposed]);
+    await changeRules(bucket, 'cors', { add: rule });
+  },
+});

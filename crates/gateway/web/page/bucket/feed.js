@@ -1,0 +1,52 @@
+// Reads the history of a folder from the change feed. The types are those of crates/core/api/src/changes.rs.
+import { send } from '../api.js';
+
+/** @typedef {{ state: string, size: number }} State The current object of a key. */
+
+/**
+ * @typedef {object} Change
+ * @property {string} cursor The place after it.
+ * @property {string} time
+ * @property {string} key
+ * @property {string} [key_hex]
+ * @property {State | null} before
+ * @property {State | null} after
+ * @property {boolean} is_kept
+ * @property {string | null} restored
+ */
+
+/**
+ * @typedef {{ changes: Change[], start: string, cursor: string, end: string, more: boolean, now: string,
+ *   restorable_since: string }} FeedPage
+ */
+
+/** @typedef {{ after?: string, since?: string, snapshot?: string, last?: number }} Start Empty for the present. */
+/** @typedef {{ bucket: string, prefix: string }} Folder */
+
+/** @type {(folder: Folder, start: Start, signal?: AbortSignal | null) => Promise<FeedPage>} */
+export async function readPage({ bucket, prefix }, start, signal) {
+  const parameters = { changes: '', history: true, prefix, ...start };
+  return JSON.parse((await send('GET', bucket, '', { parameters, signal })).responseText);
+}
+
+/**
+ * Yields the pages up to the end that the feed has at the first request. So it also ends in a busy bucket.
+ * @param {Folder} folder
+ * @param {Start} start
+ * @param {AbortSignal} [signal]
+ */
+export async function* readFeed(folder, start, signal) {
+  let page = await readPage(folder, start, signal);
+  const end = numberOf(page.end);
+  yield page;
+  while (page.more && numberOf(page.cursor) < end) {
+    page = await readPage(folder, { after: page.cursor }, signal);
+    yield page;
+  }
+}
+
+/** @param {string} cursor Returns the number of changes before it. */
+export const numberOf = cursor => Number(cursor.split('-')[2]);
+
+/** @param {string} cursor Returns the place before the change with this cursor. */
+export const cursorBefore = cursor => cursor.replace(/\d+$/, String(numberOf(cursor) - 1));

@@ -1,0 +1,259 @@
+// The tab "Files": a folder, the selection in it, and the details of one object.
+import { html, nothing } from '../view.js';
+import { visible } from '../names.js';
+import { events } from '../queue.js';
+import { attempt } from '../state.js';
+import { virtualTable } from '../table.js';
+import { count, moment, number, size } from '../text.js';
+import { alert, focus, inputOf, named, quiet, when } from '../widgets.js';
+import * as deleted from './deleted.js';
+import { downloadZip } from './download.js';
+import { objectsOf } from './listing.js';
+import { askToMove } from './move.js';
+import * as object from './object.js';
+import { addressOf, can, canHere, folderOf } from './place.js';
+import { askToDelete } from './remove.js';
+import { MOST_ROWS, Rows } from './rows.js';
+import { askForFolder, chosenFiles, droppedFiles, upload } from './upload.js';
+
+/** @typedef {import('./listing.js').Entry} Entry */
+/** @typedef {import('./place.js').Place} Place */
+/** @typedef {import('../console.js').Visit} Visit */
+
+/** @type {(visit: Visit, place: Place) => Promise<import('../console.js').Page>} */
+export async function open(visit, place) {
+  const files = new Files(visit, place);
+  await Promise.all([files.rows.load(1), files.choose(keyIn(visit)), files.deleted.load()]);
+  events.addEventListener('ended', () => files.reload(), { signal: visit.signal });
+  return {
+    view: () => files.view(),
+    move(next) {
+      const isHere = next.parts[0] === place.bucket && !next.tab && folderOf(keyIn(next)) === place.prefix;
+      return isHere ? files.show(keyIn(next)) : undefined;
+    },
+  };
+}
+
+/** @param {Visit} visit */
+const keyIn = ({ parts }) => parts.slice(1).join('/');
+
+class Files {
+  /** @type {Set<string>} */
+  selected = new Set();
+  /** @type {Map<string, string>} The sizes of the folders that were measured. */
+  sizes = new Map();
+  /** The key in the address. */
+  key = '';
+  /** @type {(() => unknown) | undefined} */
+  details;
+  /** @type {Entry | undefined} The start of a range that Shift selects. */
+  anchor;
+  /** @type {string | undefined} */
+  problem;
+  isOver = false;
+
+  /**
+   * @param {Visit} visit
+   * @param {Place} place
+   */
+  constructor(visit, place) {
+    this.visit = visit;
+    this.place = place;
+    this.rows = new Rows(visit, place, {});
+    this.deleted = deleted.create(place);
+    this.table = virtualTable({
+      label: 'Files',
+      look: 'objects',
+      head: () => this.head(),
+      key: (/** @type {Entry} */ it) => `${it.isBinary} ${it.key}`,
+      cells: it => this.cells(it),
+      nearEnd: () => {
+        if (this.rows.next && !this.rows.filter.contains) this.rows.load(this.rows.entries.length + 1);
+      },
+    });
+  }
+
+  /** @param {string} key */
+  async choose(key) {
+    this.key = key;
+    const details = key === this.place.prefix ? undefined : await object.load(this.visit, this.place, key, () => this.reload());
+    if (key === this.key) this.details = details;
+  }
+
+  /** @param {string} key Opens or closes the details, and takes the focus along. */
+  async show(key) {
+    const link = /** @type {HTMLElement | null} */ (document.querySelector('.objects [aria-current]'));
+    await this.choose(key);
+    this.visit.draw();
+    if (this.details) focus('.details');
+    else link?.focus();
+  }
+
+  /** Reads everything again. The old rows stay until then, so the list keeps its position. */
+  async reload() {
+    const old = this.rows;
+    const rows = new Rows(this.visit, this.place, old.filter);
+    this.reloaded = rows;
+    await Promise.all([rows.load(old.entries.length || 1), this.choose(this.key), this.deleted.load()]);
+    if (this.reloaded !== rows || this.rows.filter !== old.filter) return;
+    old.cancel();
+    this.rows = rows;
+    this.selected = new Set(this.selection().map(it => it.key));
+    this.sizes.clear();
+    this.visit.draw();
+  }
+
+  /** @param {import('./rows.js').Filter} change */
+  filter(change) {
+    this.rows.cancel();
+    this.rows = new Rows(this.visit, this.place, { ...this.rows.filter, ...change });
+    this.selected.clear();
+    this.rows.load(this.rows.filter.contains ? Infinity : 1);
+    this.visit.draw();
+  }
+
+  selection() {
+    return this.rows.entries.filter(it => this.selected.has(it.key) && isSelectable(it));
+  }
+
+  /** @type {(entry: Entry, event: MouseEvent) => void} */
+  select(entry, event) {
+    const { entries } = this.rows;
+    const isRange = event.shiftKey && this.anchor && entries.includes(this.anchor);
+    const ends = [entry, (isRange && this.anchor) || entry].map(it => entries.indexOf(it));
+    for (const { key } of entries.slice(Math.min(...ends), Math.max(...ends) + 1).filter(isSelectable)) {
+      this.selected[inputOf(event).checked ? 'add' : 'delete'](key);
+    }
+    this.anchor = entry;
+    this.visit.draw();
+  }
+
+  /** @param {HTMLInputElement} box */
+  async selectAll(box) {
+    const { rows } = this;
+    if (box.checked && !rows.filter.contains) await rows.load(Infinity);
+    if (rows === this.rows) this.selected = new Set(box.checked ? rows.entries.filter(isSelectable).map(it => it.key) : []);
+    box.checked = this.selected.size > 0;
+    this.visit.draw();
+  }
+
+  /** @param {Entry} folder */
+  async measure(folder) {
+    let bytes = 0;
+    for await (const page of objectsOf(this.place.bucket, [folder], this.visit.signal)) {
+      for (const entry of page) bytes += entry.size;
+      this.sizes.set(folder.key, `≥ ${size(bytes)}`);
+      this.visit.draw();
+    }
+    this.sizes.set(folder.key, size(bytes));
+  }
+
+  head() {
+    const { length } = this.rows.entries;
+    const chosen = this.selected.size;
+    return html`${when(!this.rows.isRefused, () => html`<th class="pick"><label><span class="hidden">Select all</span>
+        <input type="checkbox" aria-label="Select all" .checked=${chosen > 0} .indeterminate=${chosen > 0 && chosen < length}
+          @change=${(/** @type {Event} */ event) => this.selectAll(inputOf(event))}></label></th>`)}
+      <th>Name</th><th class="number short">Size</th><th class="date wide">Changed</th>`;
+  }
+
+  /** @param {Entry} entry */
+  cells(entry) {
+    const { key, isFolder } = entry;
+    const name = key.slice(this.place.prefix.length);
+    const folderSize = () => this.sizes.get(key) ?? html`<button class="link soft small" aria-label=${`Measure ${visible(name)}`}
+      @click=${() => attempt(this, () => this.measure(entry))}>Measure</button>`;
+    return html`${when(!this.rows.isRefused, () => html`<td class="pick">${when(isSelectable(entry), () => html`<label>
+        <input type="checkbox" aria-label=${`Select ${visible(name)}`} .checked=${this.selected.has(key)}
+          @click=${(/** @type {MouseEvent} */ event) => this.select(entry, event)}></label>`)}</td>`)}
+      <td><a class=${isFolder ? 'folder' : 'file'} href=${entry.isBinary ? nothing : addressOf(this.place.bucket, key)}
+        title=${visible(name)} aria-current=${key === this.key ? 'true' : nothing}>${named(name)}</a></td>
+      <td class="number">${entry.isDeleted ? html`<span class="soft">deleted</span>` : isFolder ? folderSize() : size(entry.size)}</td>
+      <td class="soft wide">${entry.changed && moment(entry.changed)}</td>`;
+  }
+
+  tools() {
+    const { place } = this;
+    /** @param {SubmitEvent} event */
+    const search = event => {
+      event.preventDefault();
+      this.filter({ begins: '', contains: inputOf(event).querySelector('input')?.value });
+    };
+    /** @param {Event} event */
+    const add = event => attempt(this, () => upload(place, chosenFiles(inputOf(event))));
+    return html`<div class="tools">
+      ${when(!this.rows.isRefused, () => html`<form role="search" @submit=${search}>
+        <input type="search" name="find" aria-label="Find a name" placeholder="Find a name" autocomplete="off"
+          @input=${(/** @type {Event} */ event) => this.filter({ begins: inputOf(event).value, contains: '' })}>
+        <button>Search</button></form>`)}
+      ${when(canHere(place, 'write'), () => html`<button @click=${() => askForFolder(place)}>New folder</button>
+        <label class="button">Upload a folder<input type="file" name="folder" webkitdirectory class="hidden" @change=${add}></label>
+        <label class="button main">Upload<input type="file" name="files" multiple class="hidden" @change=${add}></label>`)}
+    </div>`;
+  }
+
+  /** Returns the line above the list: what it contains, or the actions for the selection. */
+  strip() {
+    const { place, rows } = this;
+    /** @type {(text: string, run: (place: Place, selection: Entry[]) => unknown) => unknown} */
+    const action = (text, run) => quiet(text, () => attempt(this, () => run(place, this.selection())), `${text} the selection`);
+    if (this.selected.size) {
+      return html`<strong role="status">${number(this.selected.size)} selected</strong>
+        ${when(canHere(place, 'read'), () => action('Download', (_, all) => downloadZip(place, this.isWhole() ? [] : all)))}
+        ${when(canHere(place, 'read') && canHere(place, 'delete'), () => action('Move', askToMove))}
+        ${when(canHere(place, 'delete'), () => action('Delete', askToDelete))}`;
+    }
+    const canContinue = rows.next && rows.entries.length < MOST_ROWS;
+    const hasVersions = place.summary.versioning !== 'never' && can(place, 'ListBucketVersions') && !rows.isRefused;
+    return html`<span class="soft" role="status">${describe(rows)}</span>
+      ${when(canContinue && (rows.seen || rows.filter.contains), () => (rows.loading
+        ? quiet('Stop', () => rows.cancel())
+        : quiet(rows.filter.contains ? 'Continue' : 'Load all', () => attempt(this, () => rows.load(Infinity)))))}
+      ${when(hasVersions, () => html`<label class="end"><input type="checkbox" name="deleted" .checked=${Boolean(rows.filter.hasDeleted)}
+        @change=${(/** @type {Event} */ event) => this.filter({ hasDeleted: inputOf(event).checked })}>Show deleted files</label>`)}`;
+  }
+
+  /** Returns whether everything in the folder is selected. */
+  isWhole() {
+    const { next, entries, filter } = this.rows;
+    return !next && !filter.begins && !filter.contains && this.selected.size === entries.length;
+  }
+
+  /** @param {DragEvent} event */
+  drag(event) {
+    if (!event.dataTransfer?.types.includes('Files') || !canHere(this.place, 'write')) return;
+    event.preventDefault();
+    const { type, dataTransfer } = event;
+    if (type === 'drop') attempt(this, async () => upload(this.place, await droppedFiles(dataTransfer)));
+    if (this.isOver === (type === 'dragover')) return;
+    this.isOver = !this.isOver;
+    this.visit.draw();
+  }
+
+  view() {
+    const { rows, details } = this;
+    const drag = this.drag.bind(this);
+    const isEmpty = !rows.next && !rows.isRefused && !rows.filter.begins && !rows.filter.contains;
+    return html`${alert(this.problem ?? rows.problem)}<div class=${details ? 'files has-details' : 'files'}>
+      <section class=${this.isOver ? 'over' : ''} aria-label="Folder" @dragover=${drag} @dragleave=${drag} @drop=${drag}>
+        ${this.tools()}<div class="strip small">${this.strip()}</div>
+        ${rows.entries.length ? this.table(rows.entries) : when(isEmpty, () => html`<div class="blank"><h2>This folder is empty</h2>
+          ${when(canHere(this.place, 'write'), () => html`<p>Drop files or folders here to upload them.</p>`)}</div>`)}
+        ${this.deleted.view()}
+      </section>${details?.()}</div>`;
+  }
+}
+
+/** @param {Entry} entry */
+const isSelectable = entry => !entry.isDeleted && !entry.isBinary;
+
+/** @param {Rows} rows */
+function describe({ entries, next, seen, filter, isRefused, problem }) {
+  if (isRefused) return entries.length ? 'You have rights for these folders.' : 'You may not list this folder.';
+  if (next && !seen) return problem ? '' : 'Loading…';
+  if (filter.contains) {
+    return `${count(entries.length, 'match', 'matches')} in ${next ? 'the first ' : ''}${count(seen, 'name')}, with subfolders`;
+  }
+  const amount = `${next ? 'The first ' : ''}${count(entries.length, 'item')}`;
+  return filter.begins ? `${amount} with this beginning. “Search” looks inside names and subfolders.` : amount;
+}

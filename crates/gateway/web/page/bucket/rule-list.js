@@ -1,0 +1,21 @@
+// A setting that is a list of rules, which S3 can only replace as a whole: CORS, or event notifications.
+import { readSetting, writeSetting } from '../api.js';
+import { sourceOf, tag } from '../xml.js';
+
+const ROOTS = { cors: 'CORSConfiguration', notification: 'NotificationConfiguration' };
+
+/** @type {(bucket: string, name: keyof typeof ROOTS) => Promise<Element[]>} */
+export const readRules = async (bucket, name) => [...(await readSetting(bucket, '', name))?.children ?? []];
+
+/**
+ * Adds or removes one rule. It reads the others again, so those that somebody has added meanwhile stay.
+ * @type {(bucket: string, name: keyof typeof ROOTS, change: { add?: string, remove?: Element }) => Promise<unknown>}
+ */
+export async function changeRules(bucket, name, { add, remove }) {
+  const present = await readRules(bucket, name);
+  const rules = present.filter(it => !remove?.isEqualNode(it)).map(sourceOf);
+  if (remove && rules.length === present.length) throw new Error('Somebody has changed or removed this rule. Nothing was saved.');
+  if (add) rules.push(add);
+  // S3 refuses an empty list for CORS, and has no DELETE for notifications.
+  return writeSetting(bucket, '', name, rules.length || name !== 'cors' ? tag(ROOTS[name], rules) : undefined);
+}

@@ -1,0 +1,154 @@
+// The page "Overview": the verdict, the figures of the store, and the findings of `kvfs doctor`.
+import { html } from './view.js';
+import * as activity from './activity.js';
+import { clusterStatus, get } from './api.js';
+import { addressOf } from './bucket/place.js';
+import { createBucket } from './bucket-list.js';
+import { caller } from './caller.js';
+import { ask, field } from './dialog.js';
+import { add } from './identities.js';
+import { command } from './names.js';
+import { areOnOneDisk, isAway } from './node.js';
+import * as overview from './overview.js';
+import * as repair from './repair.js';
+import { state } from './state.js';
+import { count, number, sentence, size } from './text.js';
+import { prose, step, when } from './widgets.js';
+
+/** Time between two requests for everything but the status, in ms. */
+const RARELY = 15_000;
+
+/** The most pages of the usage that are added up, the buckets that are named, and the findings. */
+const MOST_PAGES = 100;
+const LARGEST = 5;
+const MOST_FINDINGS = 8;
+
+/** @param {import('./console.js').Visit} visit */
+export async function open({ draw }) {
+  /**
+   * @type {{ usage?: Admin.UsageReport, traffic?: Admin.TrafficReport, doctor?: Admin.Findings, events?: Admin.Events,
+   *   coordinators?: Admin.CoordInfo[], backups?: Admin.BackupHistory }}
+   */
+  const known = {};
+  /** @type {Admin.Verdict | null | undefined} The verdict of a server that reaches no leader. */
+  let local;
+  let askedAt = 0;
+
+  // A part that fails is shown as unknown. It must not hide the verdict.
+  function refresh() {
+    askedAt = Date.now();
+    const parts = {
+      usage: readUsage(), traffic: get('traffic/cluster'), doctor: get('doctor'), events: get('events', { limit: 5 }),
+      coordinators: get('members'), backups: get('snapshot/history'),
+    };
+    return Promise.all(Object.entries(parts).map(async ([name, request]) => {
+      Object.assign(known, { [name]: await request.catch(() => undefined) });
+    })).then(() => {
+      askedAt = Date.now();
+      draw();
+    });
+  }
+  let hasServers = true;
+  async function readLocal() {
+    if (!hasServers) return;
+    local = await get('servers/local').then(it => it.verdict, error => {
+      hasServers = error.status !== 404;
+      return undefined;
+    });
+  }
+  async function follow() {
+    await readLocal();
+    if (!local && Date.now() - askedAt >= RARELY) refresh();
+  }
+
+  await readLocal();
+  // A dead server delays some parts. They appear when they arrive.
+  if (!local) await Promise.race([refresh(), new Promise(done => setTimeout(done, 1000))]);
+
+  function view() {
+    const status = clusterStatus();
+    if (local) return html`<section class="verdict"><div>${overview.headline({ verdict: local })}${step(local.next)}</div></section>`;
+    if (!status || state.problem) return html`<h1>The state of the store is not known${state.problem ? '' : ' yet'}.</h1>`;
+    const isEmpty = known.usage?.buckets.length === 0;
+    return html`${repair.notice(status)}${overview.verdict(status)}
+      ${isEmpty && caller().may_create_buckets ? firstSteps() : figures(status, known.usage, known.traffic)}
+      <div class="two">
+        <div>${repair.view(status)}${findings(known.doctor)}${overview.evidence(status, known)}</div>
+        <div>${largest(known.usage?.buckets ?? [])}${overview.nodeList(status)}${activity.recent(known.events?.events ?? [])}</div>
+      </div>`;
+  }
+  return { view, follow };
+}
+
+/** Returns the usage of all buckets, largest first. */
+async function readUsage() {
+  const all = await get('usage');
+  for (let pages = 1; all.next && pages < MOST_PAGES; pages += 1) {
+    const page = await get('usage', { after: all.next });
+    all.buckets.push(...page.buckets);
+    all.next = page.next;
+  }
+  all.buckets.sort((a, b) => b.bytes - a.bytes);
+  return all;
+}
+
+/** @type {<T>(items: T[], value: (item: T) => number | null | undefined) => number} */
+const sum = (items, value) => items.reduce((total, item) => total + (value(item) ?? 0), 0);
+
+/** @type {(status: Admin.ClusterStatus, usage?: Admin.UsageReport, traffic?: Admin.TrafficReport) => unknown} */
+function figures({ nodes }, usage, traffic) {
+  const disks = nodes.filter(node => !isAway(node)).slice(0, areOnOneDisk(nodes) ? 1 : undefined);
+  const buckets = usage?.buckets ?? [];
+  const isPartial = usage?.next || buckets.some(it => !it.is_counted);
+  const samples = traffic?.samples ?? [];
+  const requests = sum(samples, it => (it.s3_requests_per_s + it.native_requests_per_s) * it.seconds);
+  /** @param {'server_errors_per_s' | 'client_errors_per_s'} name */
+  const share = name => `${Number((100 * sum(samples, it => it[name] * it.seconds) / (requests || 1)).toPrecision(2))} %`;
+  const tiles = [
+    ['Stored', usage && `${isPartial ? 'over ' : ''}${size(sum(buckets, it => it.bytes))}`,
+      `${count(sum(buckets, it => it.objects), 'object')} in ${count(buckets.length, 'bucket')}`],
+    ['Free', size(sum(disks, it => it.free_bytes)),
+      `of ${size(sum(disks, it => it.total_bytes))} on ${count(disks.length, 'disk')}`],
+    ['Requests', samples.length && number(Math.round(requests)), 'measured in the last hour'],
+    ['Failed requests', samples.length && share('server_errors_per_s'), `${share('client_errors_per_s')} refused or not found`],
+  ];
+  return html`<dl class="tiles">${tiles.map(([name, value, note]) => html`<div><dt>${name}</dt>
+    <dd><strong>${value || '–'}</strong>${value ? note : 'not known yet'}</dd></div>`)}</dl>`;
+}
+
+/** @param {Admin.BucketUsage[]} buckets */
+const largest = buckets => when(buckets[0]?.bytes, () => html`<section aria-labelledby="largest">
+  <header><h2 id="largest">Largest buckets</h2><a href="#/buckets">Show the buckets</a></header>
+  <ul>${buckets.slice(0, LARGEST).filter(it => it.bytes).map(it => html`<li class="node">
+    <a class="strong" href=${addressOf(it.bucket)}>${it.bucket}</a><span class="small">${size(it.bytes)}</span>
+    <span class="fill" aria-hidden="true"><i .style=${`width:${100 * it.bytes / buckets[0].bytes}%`}></i></span></li>`)}</ul>
+</section>`);
+
+/** @param {Admin.Findings} [doctor] */
+function findings(doctor) {
+  // The verdict above says the same as the finding about the data.
+  const all = doctor?.findings.filter(it => it.code !== 'data') ?? [];
+  return html`<section aria-labelledby="findings">
+    <header><h2 id="findings">Findings</h2><code class="soft">kvfs doctor</code></header>
+    <ul class="findings">${all.slice(0, MOST_FINDINGS).map(it => html`<li class=${it.is_warning ? 'warning' : ''}>
+      <p>${when(it.is_warning, () => html`<span class="badge risk">warning</span>`)} ${prose(it.text)}</p>
+      ${when(it.fix, () => html`<details><summary class="small">How to fix it</summary>${step(it.fix)}</details>`)}</li>`)}</ul>
+    ${when(all.length > MOST_FINDINGS, () => html`<p class="soft small">The command lists all ${number(all.length)}.</p>`)}
+    ${when(all.length === 0, () => html`<p class="soft">${sentence(doctor ? 'there are none' : 'they are not known yet')}</p>`)}
+  </section>`;
+}
+
+const showImport = () => ask({
+  title: 'Import from another store',
+  body: html`<p>The command copies the buckets of MinIO or another S3 store, with their settings. It can be repeated.
+      <code>kvfs import --help</code> says how to give it the key of that store.</p>
+    ${field('from', 'Address of the other store', { example: 'http://minio:9000', isOptional: true })}`,
+  command: (/** @type {{ from?: string }} */ { from }) => command('kvfs import --from', from || 'http://minio:9000', 's3://'),
+});
+
+const firstSteps = () => html`<ul class="tiles first" aria-label="First steps">
+  <li><p>Upload files here, or with any S3 client.</p><button class="main" @click=${createBucket}>Create a bucket</button></li>
+  ${when(caller().lists.includes('User'), () => html`<li><p>Give a program a key for its own bucket.</p>
+    <button @click=${() => add('User')}>Connect an application</button></li>`)}
+  <li><p>Copy the buckets of MinIO or another store.</p><button @click=${showImport}>Import</button></li>
+</ul>`;

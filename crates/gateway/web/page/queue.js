@@ -1,0 +1,172 @@
+// The queue for bulk work: uploads, deletes, moves and restores. A job continues while the reader opens other pages.
+import { html, render } from './view.js';
+import { failure } from './api.js';
+import { visible } from './names.js';
+import { count, number } from './text.js';
+import { named, prose, quiet, when } from './widgets.js';
+
+/** Jobs that run at the same time, so that a long upload does not delay a restore. */
+const RUNNING = 2;
+
+/** Requests of one job at the same time. Browsers open six connections, and the page needs one. */
+const REQUESTS = 2;
+
+/** The most jobs in the list, and the most failures that a job names. */
+const MOST_JOBS = 20;
+const MOST_FAILURES = 100;
+
+/** The time for which a success without an undo is shown, in ms. */
+const SHOWN_MS = 6000;
+
+export const element = document.createElement('div');
+
+/** Sends `ended` after each job. */
+export const events = new EventTarget();
+
+/** @type {Job[]} */
+let jobs = [];
+let isDrawDue = false;
+
+export class Job {
+  /** @type {'waits' | 'runs' | 'ended'} */
+  state = 'waits';
+  stop = new AbortController();
+  signal = this.stop.signal;
+  done = 0;
+  /** 0 while it is unknown. */
+  total = 0;
+  /** @type {(amount: number) => string} */
+  format = number;
+  failed = 0;
+  /** @type {{ key: string, message: string }[]} */
+  failures = [];
+  /** Says what has been done so far. It is shown at the end, also after an error. */
+  result = '';
+  problem = '';
+  /** @type {Record<string, () => unknown>} Buttons such as "Undo", which appear at the end. */
+  offers = {};
+
+  /**
+   * @param {string} title
+   * @param {(job: Job) => Promise<unknown>} work
+   */
+  constructor(title, work) {
+    this.title = title;
+    this.work = work;
+  }
+
+  /** @param {number} amount */
+  advance(amount) {
+    this.done += amount;
+    if (!isDrawDue) requestAnimationFrame(draw);
+    isDrawDue = true;
+  }
+
+  /** @type {(key: string, message: string) => void} */
+  fail(key, message) {
+    this.failed += 1;
+    if (this.failures.length < MOST_FAILURES) this.failures.push({ key, message });
+  }
+
+  /**
+   * Runs `work` for each item. A failure is noted, and the others continue. Throws if the job is cancelled.
+   * @template {{ key: string }} Item
+   * @param {Item[]} items
+   * @param {(item: Item) => Promise<unknown>} work
+   */
+  async each(items, work) {
+    const rest = items.values();
+    await Promise.all(Array.from({ length: REQUESTS }, async () => {
+      for (const item of rest) {
+        if (this.signal.aborted) return;
+        await work(item).catch(error => error.isCancelled || this.fail(item.key, error.message));
+      }
+    }));
+    this.signal.throwIfAborted();
+  }
+}
+
+/**
+ * Adds a job. Throws if the queue is full.
+ * @param {string} title
+ * @param {(job: Job) => Promise<unknown>} work
+ */
+export function enqueue(title, work) {
+  // Of the successes, only the last one with an undo stays.
+  const undoable = jobs.findLast(job => isSuccess(job) && job.offers.Undo);
+  jobs = jobs.filter(job => !isSuccess(job) || job === undoable);
+  if (jobs.length >= MOST_JOBS) throw new Error(`There are ${MOST_JOBS} tasks already. Wait for one, or dismiss one.`);
+  jobs.push(new Job(title, work));
+  startNext();
+}
+
+/** Cancels and forgets all jobs, because their session has ended. */
+export function clear() {
+  for (const job of jobs.splice(0)) job.stop.abort();
+  draw();
+}
+
+/** @param {Job} job */
+export function dismiss(job) {
+  jobs = jobs.filter(other => other !== job);
+  draw();
+}
+
+/** @param {Job} job */
+const isSuccess = job => job.state === 'ended' && !job.failed && !job.problem;
+
+function startNext() {
+  const next = jobs.find(job => job.state === 'waits');
+  if (next && jobs.filter(job => job.state === 'runs').length < RUNNING) run(next);
+  draw();
+}
+
+/** @param {Job} job */
+async function run(job) {
+  job.state = 'runs';
+  try {
+    await job.work(job);
+  } catch (error) {
+    job.problem = job.signal.aborted ? 'The rest was cancelled.' : failure(error).message;
+  }
+  job.state = 'ended';
+  if (isSuccess(job) && !job.offers.Undo) setTimeout(() => dismiss(job), SHOWN_MS);
+  events.dispatchEvent(new Event('ended'));
+  startNext();
+}
+
+/** @param {Job} job */
+function progress(job) {
+  const { done, total, format, title } = job;
+  const waits = job.state === 'waits';
+  return html`<p class="several">${quiet('Cancel', () => (waits ? dismiss(job) : job.stop.abort()))}</p>
+    ${total ? html`<progress aria-label=${title} max=${total} value=${done}></progress>`
+      : html`<progress aria-label=${title}></progress>`}
+    <p class="soft small">${waits ? 'Waits for other tasks' : format(done)}${total ? ` of ${format(total)}` : ''}</p>`;
+}
+
+/** @param {Job} job */
+const ending = job => html`<p class="several">${Object.entries(job.offers).map(([text, act]) => quiet(text, () => {
+  dismiss(job);
+  act();
+}))}${quiet('Dismiss', () => dismiss(job))}</p>
+  ${when(job.problem, () => html`<p class="risk small" role="alert">${prose(job.problem)}</p>`)}`;
+
+/** @param {Job} job */
+const failures = job => html`<details open><summary class="risk small">${count(job.failed, 'failure')}${
+  job.failed > MOST_FAILURES ? `, the first ${MOST_FAILURES}` : ''}</summary>
+  <ul class="small">${job.failures.map(it => html`<li><strong>${named(it.key)}</strong> ${prose(it.message)}</li>`)}</ul>
+</details>`;
+
+function draw() {
+  isDrawDue = false;
+  render(when(jobs.length, () => html`<section class="jobs" aria-label="Tasks">${jobs.toReversed().map(job => html`
+    <div class=${`job ${job.state}`}>
+      <p role="status">${visible((job.state === 'ended' && job.result) || job.title)}</p>
+      ${job.state === 'ended' ? ending(job) : progress(job)}${when(job.failed, () => failures(job))}
+    </div>`)}</section>`), element);
+}
+
+addEventListener('beforeunload', event => {
+  if (jobs.some(job => job.state !== 'ended')) event.preventDefault();
+});

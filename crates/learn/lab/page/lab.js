@@ -1,5 +1,6 @@
 // The player. The address contains everything: the story, its seed, the faults that the reader added, and the moment.
 import { html, nothing, render, svg } from './view.js';
+import { grouped, title } from './titles.js';
 import { legend, square } from './glyphs.js';
 import { clockAt, placeOf, prepare, stateAt } from './recording.js';
 import { layout, stage } from './stage.js';
@@ -89,11 +90,6 @@ function change(name, value, moment = present()) {
   history.pushState(null, '', `?${address}`);
   load();
 }
-
-const title = ({ name }) => {
-  const text = name.replaceAll('-', ' ');
-  return text[0].toUpperCase() + text.slice(1);
-};
 
 function go(x) {
   player.x = Math.max(0, Math.min(recording.length, x));
@@ -187,11 +183,12 @@ function page() {
 }
 
 function bar() {
-  const names = stories.filter(story => !story.plant && !story.is_elsewhere).map(story => [story.name, title(story)]);
+  const names = stories.filter(story => !story.plant && !story.is_elsewhere).map(story => story.name);
   return html`<header class="bar">
       <strong class="brand"><svg width="39" height="11" aria-hidden="true">${[0, 14, 28].map(x => square('held', x, 0, 11))}</svg>kvfs lab</strong>
       <label class="choose"><span class="hidden">Story</span>
-        <select @change=${picked => change('story', picked.target.value, {})}>${choice(names, recording.header.name)}</select></label>
+        <select @change=${picked => change('story', picked.target.value, {})}>${grouped(names).map(({ part, titles }) =>
+          html`<optgroup label=${part}>${choice(titles, recording.header.name)}</optgroup>`)}</select></label>
       <button class="end" @click=${copyLink}>Copy link to this moment</button>
     </header>`;
 }

@@ -15,7 +15,7 @@ use crate::story::{self, Story};
 /// The page may only load its own files.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self' 'unsafe-inline'; \
     img-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; \
-    frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types view";
+    frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types lit-html";
 
 const JSON: &str = "application/json";
 
@@ -37,6 +37,7 @@ const FILES: &[PageFile] = files![
     "lab.js": "text/javascript; charset=utf-8",
     "recording.js": "text/javascript; charset=utf-8",
     "stage.js": "text/javascript; charset=utf-8",
+    "titles.js": "text/javascript; charset=utf-8",
     "words.js": "text/javascript; charset=utf-8",
 ];
 
@@ -99,5 +100,17 @@ fn json(value: &impl serde::Serialize) -> Response {
     match serde_json::to_vec(value) {
         Ok(bytes) => ([(header::CONTENT_TYPE, JSON)], bytes).into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn each_demo_has_one_title() {
+        let titles = include_str!("../page/titles.js");
+        for script in demos::all().unwrap() {
+            let entry = format!("'{}': '", script.header.name);
+            assert_eq!(titles.matches(&entry).count(), 1, "{entry}");
+        }
     }
 }

@@ -34,12 +34,6 @@ const ARGUMENTS: [&str; 9] = [
     "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost",
 ];
 
-/// Parts of the messages about a bucket without a policy or lifecycle rules. S3 responds with 404.
-const NOT_SET: [&str; 2] = [
-    "?policy= - Failed to load resource: the server responded with a status of 404",
-    "?lifecycle= - Failed to load resource: the server responded with a status of 404",
-];
-
 /// A process that ends when this is dropped.
 pub struct Running(Child);
 
@@ -194,8 +188,7 @@ impl Browser {
             width.as_u64() <= Some(most.into()),
             "{view} is {width} pixels wide"
         );
-        let mut errors = self.errors().await?;
-        errors.retain(|error| !NOT_SET.iter().any(|part| error.contains(part)));
+        let errors = self.errors().await?;
         ensure!(errors.is_empty(), "{view}: {errors:?}");
         Ok(())
     }

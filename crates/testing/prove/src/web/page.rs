@@ -11,8 +11,8 @@ use serde_json::Value;
 use super::browser::{Browser, Running, start};
 use crate::report::{at_most, goal, number};
 
-pub(super) const SIZES: [(u32, u32); 2] = [(1440, 900), (390, 844)];
-pub(super) const SCHEMES: [&str; 2] = ["light", "dark"];
+const SIZES: [(u32, u32); 2] = [(1440, 900), (390, 844)];
+const SCHEMES: [&str; 2] = ["light", "dark"];
 
 /// Stories with all kinds of elements: several coordinators, stripes, and a broken rule.
 const VIEWS: [(&str, &str); 3] = [
@@ -60,10 +60,8 @@ fn start_lab() -> Result<(Running, String)> {
 
 /// Opens the views in all sizes and colours.
 async fn looks(browser: &Browser, url: &str) -> Result<()> {
-    let axe = std::env::var_os("AXE")
-        .map(std::fs::read_to_string)
-        .transpose();
-    let axe = axe.context("reading the file in AXE")?;
+    let axe = needs::axe().map(std::fs::read_to_string).transpose();
+    let axe = axe.context("reading axe-core")?;
     let pictures = std::env::var_os("PICTURES").map(PathBuf::from);
 
     for (name, query) in VIEWS {
@@ -93,14 +91,14 @@ async fn looks(browser: &Browser, url: &str) -> Result<()> {
         Some(_) => number("views without a violation of axe-core", views),
         None => number(
             "accessibility",
-            "not checked: set AXE to the file axe.min.js",
+            "not checked: `cargo xtask lint` installs axe-core",
         ),
     }
     Ok(())
 }
 
 /// Returns an expression for the problems that axe-core finds.
-pub(super) fn violations(axe: &str) -> String {
+fn violations(axe: &str) -> String {
     format!(
         "(() => {{ {axe}; return axe.run().then(found => found.violations.map(one => \
          `${{one.id}}: ${{one.nodes.map(node => node.html).slice(0, 3).join(' ')}}`)) }})()"

@@ -1,7 +1,6 @@
-// The checks of servers.rs. Each runs in the console of an administrator, and throws if it fails.
+// The checks of servers.mjs for the settings of a bucket. Each runs in the console of an administrator, and throws if it fails.
 
-/** WebDriver ends a script after 30 s. An earlier deadline gives a better message. */
-const DEADLINE = Date.now() + 25_000;
+const DEADLINE = Date.now() + 90_000;
 
 const all = selector => [...document.querySelectorAll(selector)];
 const words = element => element?.textContent.replace(/\s+/g, ' ').trim() ?? '';
@@ -67,35 +66,20 @@ const expire = days => `<Expiration><Days>${days}</Days></Expiration>`;
 async function openBucket(bucket, rules) {
   await s3('PUT', bucket);
   if (rules) await putRules(bucket, rules);
-  location.hash = `#/buckets/${bucket}`;
+  location.hash = `#/buckets/${bucket}/?settings`;
   await shows('h1', new RegExp(`^${bucket}$`));
 }
 
 globalThis.checks = {
-  async oneServer() {
-    location.hash = '#/nodes';
-    await shows('h1', /^1 server and 2 disks are up$/);
-    await shows('tbody', /^alpha up 127\.0\.0\.1:\d+.*metadata leader.*1\.alpha\.kvfs.*2\.alpha\.kvfs/);
-    const [address] = /127\.0\.0\.1:\d+/.exec(words(all('.server span')[1]));
-    await click('Add a server');
-    await shows('dialog pre', new RegExp(`^KVFS_CLUSTER_SECRET=… kvfs server --join ${address} DISK`));
-    await click('Close');
-    await closed();
-  },
-
-  // The page is still open, so it has to notice the new server by itself.
-  async twoServers() {
-    await shows('h1', /^2 servers and 4 disks are up$/);
-    await shows('tbody', /^beta up (?!.*alpha).*1\.beta\.kvfs.*2\.beta\.kvfs/);
-  },
-
   async versioning() {
     await openBucket('versions');
     await click('Keep old versions');
-    await shows('aside', /can be restored/);
+    await submit({});
+    await shows('.setting', /keeps the old version/);
     equal(await s3('GET', 'versions', 'versioning'), '<Status>Enabled</Status>');
-    await click('Stop keeping new ones');
-    await shows('aside', /are gone/);
+    await click('Suspend versioning');
+    await submit({});
+    await shows('.setting', /Suspended/);
     equal(await s3('GET', 'versions', 'versioning'), '<Status>Suspended</Status>');
   },
 
@@ -186,27 +170,5 @@ globalThis.checks = {
       await submit(fields, refusal);
       equal(JSON.stringify(await admin('GET', 'bucket/policy?bucket=policy')), JSON.stringify(policy));
     }
-  },
-
-  async deletedRecently() {
-    const { admin, s3: send } = await import('/ui/requests.js');
-    await s3('PUT', 'past');
-    await admin('POST', 'bucket/history?bucket=past', { action: 'keep', seconds: 3600 });
-    for (const key of ['%3Cb%3E', 'b', 'c']) {
-      await send('PUT', `/past/${key}`, { body: key });
-      await send('DELETE', `/past/${key}`);
-    }
-    location.hash = '#/buckets/past';
-    await click('Restore <b>');
-    await shows('.objects', /<b>/);
-    await click('Restore all 2');
-    await shows('section', /0 deleted files in the history/);
-    equal((await send('GET', '/past/c')).responseText, 'c');
-  },
-
-  async deadServer() {
-    location.hash = '#/nodes';
-    await shows('h1', /^1 of 2 servers and 2 of 4 disks are up$/);
-    await shows('.server', /^beta down/);
   },
 };

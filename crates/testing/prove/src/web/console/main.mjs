@@ -1,0 +1,50 @@
+// Runs one scenario of the console: `node main.mjs SCENARIO short|long`, in a network namespace of its own.
+//
+// KVFS names the binary, and AXE the script of axe-core. With PICTURES, `console` saves each view in that directory.
+import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
+import { mkdtempSync, rmSync } from 'node:fs';
+import { networkInterfaces, tmpdir } from 'node:os';
+import { Browser } from './browser.mjs';
+import { files } from './files.mjs';
+import { large } from './large.mjs';
+import { looks } from './looks.mjs';
+import { servers, verdicts } from './servers.mjs';
+import { HOSTS, Store } from './store.mjs';
+import { tasks } from './tasks.mjs';
+
+const SCENARIOS = { tasks: it => tasks(it, 1), 'tasks-three': it => tasks(it, 3), files, servers, console: looks, verdicts, large };
+const [name, form] = process.argv.slice(2);
+assert(SCENARIOS[name], `expected one of ${Object.keys(SCENARIOS)}`);
+
+assert.deepEqual(Object.keys(networkInterfaces()), [], 'expected an empty network namespace');
+execFileSync('ip', ['link', 'set', 'lo', 'up']);
+for (const host of HOSTS) execFileSync('ip', ['address', 'add', host, 'dev', 'lo']);
+
+const home = mkdtempSync(`${tmpdir()}/kvfs-console-`);
+process.chdir(home);
+const browser = new Browser(home);
+const store = new Store(home);
+const tab = await browser.tab(store.url);
+
+async function step(what, work) {
+  const begun = Date.now();
+  try {
+    await work();
+    assert.deepEqual(browser.errors, [], 'the page has errors');
+  } catch (error) {
+    console.error(`failed: ${what}`);
+    throw error;
+  }
+  console.log(`   ${what}: works (${Date.now() - begun} ms)`);
+}
+
+try {
+  await SCENARIOS[name]({ browser, tab, store, step, isLong: form === 'long' });
+} catch (error) {
+  console.error(error, browser.errors, `\nThe page says: ${(await tab.text('body')).slice(0, 2000)}\nThe logs are in ${home}`);
+  process.exit(1);
+}
+await Promise.all([browser.close(), store.stop()]);
+rmSync(home, { recursive: true, force: true, maxRetries: 5 });
+process.exit(0);

@@ -1,0 +1,140 @@
+// Real servers on addresses that are not loopback, and clients that have only an access key.
+import assert from 'node:assert/strict';
+import { execFile, spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { mkdirSync, openSync, symlinkSync, writeFileSync } from 'node:fs';
+import { Agent, request } from 'node:http';
+import { dirname } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+
+/** Addresses for documentation (RFC 5737). They exist only in the namespace of the test. */
+export const HOSTS = ['192.0.2.1', '192.0.2.2', '192.0.2.3'];
+export const ROOT = { id: 'ROOTKEY', secret: 'the-root-secret-of-a-test' };
+
+const NAMES = ['alpha', 'beta', 'gamma'];
+const agent = new Agent({ keepAlive: true });
+
+/** Repeats `check` until it does not throw, and returns its result. */
+export async function eventually(check, seconds = Number(process.env.DEADLINE ?? 90)) {
+  const deadline = Date.now() + seconds * 1000;
+  for (let pause = 10; ; pause = Math.min(pause * 1.3, 500)) {
+    try {
+      return await check();
+    } catch (error) {
+      if (Date.now() > deadline) throw error;
+    }
+    await sleep(pause);
+  }
+}
+
+export function writeFiles(files) {
+  for (const [path, content] of Object.entries(files)) {
+    mkdirSync(dirname(path), { recursive: true });
+    writeFileSync(path, content);
+  }
+}
+
+/** Returns the path of `BUCKET/KEY`. */
+export const pathOf = name => `/${name.split('/').map(encodeURIComponent).join('/')}`;
+
+export class Store {
+  url = `http://${HOSTS[0]}:9000`;
+  servers = [];
+
+  constructor(home) {
+    this.home = home;
+    mkdirSync(`${home}/bin`);
+    symlinkSync(process.env.KVFS, `${home}/bin/kvfs`);
+  }
+
+  /** Starts a server, and waits until it is ready. The later ones join the first. */
+  async start(nth = 0, { disks = ['d1'], ...variables } = {}) {
+    const cwd = `${this.home}/${NAMES[nth]}`;
+    for (const disk of disks) mkdirSync(`${cwd}/${disk}`, { recursive: true });
+    const log = openSync(`${cwd}.log`, 'a');
+    const join = nth ? ['--join', `${HOSTS[0]}:9002`] : [];
+    const env = {
+      KVFS_NAME: NAMES[nth], KVFS_ROOT_USER: ROOT.id, KVFS_ROOT_PASSWORD: ROOT.secret, KVFS_UI_PLAIN_HTTP: 'true',
+      KVFS_CLUSTER_SECRET: 'the secret of a cluster under test', KVFS_ALLOW_SHARED_DISK: 'true', ...variables,
+    };
+    const words = ['server', ...disks, '--addr', `${HOSTS[nth]}:9000`, '--cluster-addr', `${HOSTS[nth]}:9002`, ...join];
+    this.servers[nth] = spawn(process.env.KVFS, words, { cwd, env, stdio: ['ignore', log, log] });
+    await eventually(async () => assert.equal((await this.send('GET', '/readyz', { host: HOSTS[nth], session: null })).status, 200), 120);
+    if (this.session) return;
+    this.session = await this.signIn(ROOT);
+    await this.shell(`SECRET=${ROOT.secret} kvfs login ${this.url} --id ${ROOT.id} --secret-env SECRET`);
+  }
+
+  async kill(nth) {
+    if (this.servers[nth].kill('SIGKILL')) await once(this.servers[nth], 'exit');
+  }
+
+  stop() {
+    return Promise.all(this.servers.map((_, nth) => this.kill(nth)));
+  }
+
+  async signIn(key) {
+    return JSON.parse(await this.ok('POST', '/v1/session', JSON.stringify(key))).session;
+  }
+
+  /** Sends a request as root, with another session, or with `null` for none. */
+  send(method, path, { body = '', headers = {}, session = this.session, host = HOSTS[0] } = {}) {
+    const all = { ...headers, 'content-length': Buffer.byteLength(body), ...session ? { authorization: `Bearer ${session}` } : {} };
+    return new Promise((done, failed) => {
+      request({ host, port: 9000, method, path, agent, headers: all }, response => response.toArray().then(parts =>
+        done({ status: response.statusCode, headers: response.headers, text: String(Buffer.concat(parts)) }), failed),
+      ).on('error', failed).end(body);
+    });
+  }
+
+  async ok(method, path, body, headers) {
+    const { status, text } = await this.send(method, path, { body, headers });
+    assert(status < 300, `${method} ${path}: ${status} ${text}`);
+    return text;
+  }
+
+  async admin(method, route, body) {
+    return JSON.parse(await this.ok(method, `/v1/admin/${route}`, JSON.stringify(body)));
+  }
+
+  /** Creates a bucket with these objects. */
+  async bucket(name, objects = {}, { hasHistory, hasVersions } = {}) {
+    await this.ok('PUT', `/${name}`);
+    if (hasHistory) await this.admin('POST', `bucket/history?bucket=${name}`, { action: 'keep', seconds: 86400 });
+    if (hasVersions) await this.ok('PUT', `/${name}?versioning`, '<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>');
+    await this.write(name, objects);
+  }
+
+  /** Puts objects, and deletes those whose content is `null`. */
+  async write(bucket, objects) {
+    const rest = Object.entries(objects).values();
+    await Promise.all(Array.from({ length: Object.keys(objects).length > 20 ? 32 : 1 }, async () => {
+      for (const [key, body] of rest) {
+        await this.ok(body === null ? 'DELETE' : 'PUT', pathOf(`${bucket}/${key}`), body ?? '', { 'content-type': 'text/plain' });
+      }
+    }));
+  }
+
+  /** Fails unless the bucket has exactly these objects. */
+  async has(bucket, expected) {
+    const found = {};
+    for (const [, key] of (await this.ok('GET', `/${bucket}?list-type=2&encoding-type=url`)).matchAll(/<Key>(.*?)<\/Key>/g)) {
+      found[decodeURIComponent(key)] = await this.ok('GET', `/${bucket}/${key}`);
+    }
+    assert.deepEqual(found, expected);
+  }
+
+  /** Runs a command line as on another machine, which has only the profile of `kvfs login`. */
+  shell(line) {
+    const env = { PATH: `${this.home}/bin:${process.env.PATH}`, HOME: this.home };
+    return new Promise((done, failed) => {
+      execFile('bash', ['--norc', '-ec', line], { env }, (error, output) => (error ? failed(error) : done(output))).stdin.end();
+    });
+  }
+
+  async user(name, rights) {
+    return keyIn(await this.shell(`kvfs user add ${name} ${rights}`));
+  }
+}
+
+export const keyIn = text => ({ id: /ACCESS_KEY_ID='?(\w+)/.exec(text)[1], secret: /SECRET_ACCESS_KEY='?([^\s']+)/.exec(text)[1] });

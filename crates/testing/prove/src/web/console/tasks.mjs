@@ -1,0 +1,172 @@
+// The daily tasks. One table runs twice: as commands, and in the browser with the keyboard.
+//
+// A row has the `command`, the page `at` which the `browser` begins, and a `check` of the effect, which gets the output
+// of either. If the browser confirms a dialog, that must show the same command.
+import assert from 'node:assert/strict';
+import { readFileSync, rmSync } from 'node:fs';
+import { eventually, keyIn, ROOT, writeFiles } from './store.mjs';
+
+export async function tasks({ tab, store, step }, servers) {
+  for (let nth = 0; nth < servers; nth += 1) await store.start(nth);
+  const verdict = servers === 1 ? 'unprotected' : 'safe';
+  await eventually(async () => assert.equal((await store.admin('GET', 'status')).verdict.code, verdict));
+  writeFiles({ 'a.txt': 'one', 'site/index.html': 'home', 'site/css/main.css': 'style' });
+  await tab.signIn(ROOT);
+
+  for (const way of ['command', 'browser']) {
+    rmSync('downloads', { recursive: true, force: true });
+    for (const row of table(tab, store, `by-${way}`, servers)) {
+      await step(`${way}: ${row.task}`, async () => {
+        await row.before?.();
+        const output = await (way === 'command' ? store.shell(row.command) : browse(tab, row));
+        await eventually(() => row.check(output));
+      });
+    }
+  }
+}
+
+async function browse(tab, { at, browser, command }) {
+  if (at) await tab.open(at);
+  tab.command = undefined;
+  const output = await browser();
+  if (tab.command) assert.equal(tab.command, command.replace(' --yes', ''));
+  await tab.lacks('.job:not(.ended)');
+  return output;
+}
+
+function table(tab, store, b, servers) {
+  const user = `${b}-app`;
+  const files = `/buckets/${b}/`;
+  const [history, access, settings] = ['history', 'access', 'settings'].map(it => `${files}?${it}`);
+  const site = folder => ({ [`${folder}/index.html`]: 'home', [`${folder}/css/main.css`]: 'style' });
+  const has = objects => () => store.has(b, objects);
+  const says = pattern => output => assert.match(output, pattern);
+  const stored = (path, pattern) => async () => assert.match(await store.ok('GET', path), pattern);
+  const gets = async (status, session, method, key) => assert.equal((await store.send(method, `/${b}/${key}`, { session })).status, status);
+  let app;
+
+  return [
+    { task: 'see whether the data is safe', command: 'kvfs status',
+      at: '/', browser: () => tab.shows('.verdict', /unprotected|may fail|complete/),
+      check: says(servers === 1 ? /unprotected/ : /complete/) },
+    { task: 'list the disks', command: 'kvfs disk list',
+      at: '/', browser: () => tab.press('Servers').then(() => tab.shows('.list', /Drain/)),
+      check: output => assert.equal(new Set(output.match(/(alpha|beta|gamma):\S*d1/g)).size, servers) },
+    { task: 'create a bucket', command: `kvfs bucket create ${b}`,
+      at: '/buckets', browser: () => tab.dialog('Create a bucket', { name: b, undo: 'none' }),
+      check: has({}) },
+    { task: 'keep a history', command: `kvfs bucket history ${b} --keep 3d`,
+      at: history, browser: () => tab.dialog('Keep a history', { keep: '3d' }),
+      check: stored(`/v1/admin/bucket/history?bucket=${b}`, /"keep_seconds":259200/) },
+    { task: 'upload a file', command: `kvfs cp a.txt s3://${b}/a.txt`,
+      at: files, browser: () => tab.choose('files', 'a.txt'),
+      check: has({ 'a.txt': 'one' }) },
+    { task: 'upload a folder', command: `kvfs sync site s3://${b}/site`,
+      browser: () => tab.choose('folder', 'site'),
+      check: has({ 'a.txt': 'one', ...site('site') }) },
+    { task: 'find a file', command: `kvfs ls -l ${b} | grep ain`,
+      at: files, browser: () => tab.fill({ find: 'ain' }).then(() => tab.key('Enter')).then(() => tab.shows('.objects tbody', /css/)),
+      check: says(/^(?!.*index).*site\/css\/main\.css(?!.*index)/s) },
+    { task: 'measure a folder', command: `kvfs du ${b}/site --depth 0`,
+      at: files, browser: () => tab.press('Measure site/').then(() => tab.shows('.objects', /site\/ \d/)),
+      check: says(/\b9 B/) },
+    { task: 'download a file', command: `mkdir downloads; kvfs cp s3://${b}/a.txt downloads/a.txt`,
+      browser: () => tab.press('a.txt', 'Download'),
+      check: () => assert.equal(readFileSync('downloads/a.txt', 'utf8'), 'one') },
+    { task: 'share a file', command: `kvfs share s3://${b}/a.txt --for 7d`,
+      browser: () => tab.dialog('Share', { time: '7d' }, { result: /http:/ }),
+      check: async output => assert.equal(await (await fetch(/http:\S+Expires=604800\S*/.exec(output)[0])).text(), 'one') },
+    { task: 'delete a file', command: `kvfs rm s3://${b}/a.txt`,
+      browser: () => tab.dialog('Delete'),
+      check: has(site('site')) },
+    { task: 'undo a delete', command: `kvfs undo ${b}/a.txt`,
+      browser: () => tab.press('Undo'),
+      check: has({ 'a.txt': 'one', ...site('site') }) },
+    { task: 'take a snapshot', command: `kvfs snapshot create ${b} good`,
+      at: history, browser: () => tab.dialog('Take a snapshot', { name: 'good' }),
+      check: stored(`/v1/admin/bucket/history?bucket=${b}`, /"name":"good"/) },
+    { task: 'move a folder', command: `kvfs mv -r s3://${b}/site/ s3://${b}/www/`,
+      at: files, browser: () => tab.dialog(['Select site/', 'Move the selection'], { to: `${b}/www` }),
+      check: has({ 'a.txt': 'one', ...site('www') }) },
+    { task: 'restore the bucket', command: `kvfs restore ${b} --snapshot good --delete-new`,
+      at: history, browser: () => tab.dialog(['good', 'deletesNew', 'Restore 4 files']),
+      check: has({ 'a.txt': 'one', ...site('site') }) },
+    { task: 'delete a folder', command: `kvfs rm -r s3://${b}/site/ --yes`,
+      at: files, browser: () => tab.dialog(['Select site/', 'Delete the selection']),
+      check: has({ 'a.txt': 'one' }) },
+    { task: 'make a bucket public', command: `kvfs bucket access ${b} --read public`,
+      at: access, browser: () => tab.dialog('Make public'),
+      check: () => gets(200, null, 'GET', 'a.txt') },
+    { task: 'find risks', command: 'kvfs doctor || true',
+      at: '/', browser: () => tab.shows('.findings', /./),
+      check: says(new RegExp(b)) },
+    { task: 'make it private', command: `kvfs bucket access ${b} --remove public`,
+      at: access, browser: () => tab.dialog('Make private'),
+      check: () => gets(403, null, 'GET', 'a.txt') },
+    { task: 'connect an application', command: `kvfs user add ${user} --write ${b}/in/`,
+      at: '/access', browser: () => tab.dialog('Add a user', { name: user, write: `${b}/in/` }, { result: /SECRET/ }),
+      check: async output => {
+        app = await store.signIn(keyIn(output));
+        await gets(200, app, 'PUT', 'in/x');
+      } },
+    { task: 'create a key that expires', command: `kvfs user key ${user} --description backup --expires 30d`,
+      at: `/access/users/${user}`, browser: () => tab.dialog('Create a key', { description: 'backup', days: '30' }, { result: /SECRET/ }),
+      check: async output => {
+        const key = (await store.admin('GET', 'keys/all')).keys.find(it => it.id === keyIn(output).id);
+        assert.deepEqual([key.description, Math.round((Date.parse(key.expires_at) - Date.parse(key.created_at)) / 86400_000)], ['backup', 30]);
+      } },
+    { task: 'see who has access', command: `kvfs bucket access ${b}`,
+      at: access, browser: () => tab.text('main'),
+      check: says(new RegExp(`${user}.*write.* in/`)) },
+    { task: 'see failed requests', before: () => gets(403, app, 'GET', 'a.txt'), command: `kvfs trace --errors --user ${user} --since 10m`,
+      at: '/requests?trace',
+      browser: () => tab.fill({ user, errors: true }).then(() => tab.press('Filter')).then(() => tab.shows('.trace tbody', /^(?!.*PutObject).+/)),
+      check: says(/403.*GetObject.*a\.txt/) },
+    { task: 'explain a denial', command: 'kvfs why',
+      browser: () => tab.press(`Why? GetObject ${b}/a.txt`).then(() => tab.shows('dialog', /./)).finally(() => tab.key('Escape')),
+      check: says(new RegExp(`kvfs user add ${user} --read ${b}`)) },
+    { task: 'let a user read', command: `kvfs bucket access ${b} --read user/${user}`,
+      at: access, browser: () => tab.dialog('Give access', { name: user }),
+      check: () => gets(200, app, 'GET', 'a.txt') },
+    { task: 'allow another site', command: `kvfs bucket cors ${b} --allow https://app.example.org --methods GET,HEAD`,
+      browser: () => tab.dialog('Allow a site', { origin: 'https://app.example.org' }),
+      check: stored(`/${b}?cors`, /<AllowedOrigin>https:\/\/app.example.org</) },
+    { task: 'remove a user', command: `kvfs user remove ${user}`,
+      at: `/access/users/${user}`, browser: () => tab.dialog(`Remove ${user}`),
+      check: () => gets(401, app, 'GET', 'a.txt') },
+    { task: 'see who changed what', command: 'kvfs events',
+      at: '/activity', browser: () => tab.text('.events'),
+      check: says(new RegExp(user)) },
+    { task: 'keep old versions', command: `kvfs bucket versions ${b} on`,
+      at: settings, browser: () => tab.dialog('Keep old versions'),
+      check: stored(`/${b}?versioning`, /Enabled/) },
+    { task: 'delete an old version', before: () => store.write(b, { 'a.txt': 'two', 'in/x': null }), command: `kvfs rm s3://${b}/a.txt --version null`,
+      at: `${files}a.txt`, browser: () => tab.dialog('Delete version 1'),
+      check: () => gets(404, store.session, 'GET', 'a.txt?versionId=null').then(has({ 'a.txt': 'two' })) },
+    { task: 'expire files', command: `kvfs bucket lifecycle ${b} --prefix tmp/ --expire 30`,
+      at: settings, browser: () => tab.dialog('Add a rule', { id: 'tmp', prefix: 'tmp/', days: '30' }),
+      check: stored(`/${b}?lifecycle`, /tmp\/.*<Days>30</) },
+    { task: 'set a quota', command: `kvfs bucket quota ${b} --size 1GiB --objects none`,
+      browser: () => tab.dialog('Change the quota', { size: '1GiB' }),
+      check: stored(`/v1/admin/usage?bucket=${b}`, /"bytes":1073741824/) },
+    { task: 'encrypt new files', command: `kvfs bucket encrypt ${b}`,
+      browser: () => tab.dialog('Change the encryption'),
+      check: stored(`/${b}?encryption`, /AES256/) },
+    { task: 'lock new files', command: `kvfs bucket lock ${b} --days 2 --mode governance`,
+      browser: () => tab.dialog('Change the object lock', { days: '2' }),
+      check: stored(`/${b}?object-lock`, /GOVERNANCE.*<Days>2</) },
+    { task: 'send events to a webhook',
+      command: `kvfs target add ${b} http://127.0.0.1:9/ --account admin\nkvfs bucket notify ${b} --target ${b} --events put --suffix .jpg`,
+      browser: () => tab.dialog('Add a webhook', { target: b, url: 'http://127.0.0.1:9/', events: 'put', suffix: '.jpg' }),
+      check: stored(`/${b}?notification`, /ObjectCreated.*\.jpg/) },
+    { task: 'serve a website', command: `kvfs bucket website ${b} --index index.html --error 404.html`,
+      browser: () => tab.dialog('Change the website', { error: '404.html' }),
+      check: stored(`/${b}?website`, /<Key>404\.html</) },
+    { task: 'choose the redundancy', command: `kvfs bucket redundancy ${b} --copies ${servers}`,
+      browser: () => tab.dialog('Change the redundancy', { kind: 'copies', copies: String(servers) }),
+      check: stored(`/v1/admin/bucket/policy?bucket=${b}`, new RegExp(`"copies":${servers}`)) },
+    { task: 'empty and remove a bucket', command: `kvfs bucket history ${b} --off\nkvfs rb --force ${b} --yes`,
+      browser: () => tab.dialog('Empty and remove', { name: b }),
+      check: () => gets(404, store.session, 'HEAD', '') },
+  ];
+}

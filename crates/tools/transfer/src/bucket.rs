@@ -23,12 +23,22 @@ const KEYS_TO_RECOGNIZE: usize = 500;
 
 /// Returns the names of all buckets in a store.
 pub async fn buckets(store: &Remote) -> Result<Vec<String>> {
+    let all = dated_buckets(store).await?;
+    Ok(all.into_iter().map(|it| it.0).collect())
+}
+
+/// Returns the name and the time of creation of all buckets in a store.
+pub async fn dated_buckets(store: &Remote) -> Result<Vec<(String, String)>> {
     let page = |root: &Element<'_>| {
         let found = root
             .child("Buckets")?
             .into_iter()
             .flat_map(|it| it.all("Bucket"));
-        let names = found.map(|it| it.required("Name").map(str::to_string));
+        let names = found.map(|it| {
+            let created = it.text_of("CreationDate")?.unwrap_or_default();
+            it.required("Name")
+                .map(|name| (name.to_string(), created.to_string()))
+        });
         let token = root
             .text_of("ContinuationToken")?
             .filter(|it| !it.is_empty());

@@ -13,28 +13,18 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use http::{HeaderMap, Method, StatusCode, header};
 use md5::{Digest, Md5};
 use s3::wire::checksum::Algorithm;
-use s3::wire::xml::{Element, NAMESPACE, XmlWriter};
 
 use crate::encryption::Encryption;
 use crate::error::{Result, TransferError};
 use crate::job::{Job, MARK};
+use crate::parts::{
+    MAX_PARTS, MAX_WHOLE, MIN_PART, PARTS_AT_ONCE, Upload, Written, even_parts, is_hashed,
+    tag_of_parts, written,
+};
 use crate::plan::Version;
 use crate::properties::Properties;
 use crate::remote::{Remote, Request, text};
 use crate::stamp;
-
-/// Parts of an object that are copied at the same time.
-const PARTS_AT_ONCE: usize = 4;
-
-/// The shortest part that S3 accepts, and the most parts.
-const MIN_PART: u64 = 5 << 20;
-const MAX_PARTS: u64 = 10_000;
-
-/// The length of parts where those of the source cannot be kept.
-const USUAL_PART: u64 = 64 << 20;
-
-/// The longest object that is copied in one request. An error repeats all of it.
-const MAX_WHOLE: u64 = 5 << 30;
 
 /// Headers of an object that are copied, besides `x-amz-meta-…`.
 #[rustfmt::skip]
@@ -58,14 +48,6 @@ pub(crate) struct NewCopy<'a> {
     pub properties: Properties,
     /// The newest version here. The copy fails if a client has written another one.
     pub newest: Option<&'a Version>,
-}
-
-/// The id and the entity tag of a new version.
-pub(crate) struct Written {
-    pub id: Option<String>,
-    pub etag: String,
-    /// Whether `etag` can be a hash of the content.
-    is_hashed: bool,
 }
 
 impl NewCopy<'_> {
@@ -187,9 +169,7 @@ impl Job {
     async fn copy_parts(&self, new: &NewCopy<'_>, count: u64, sizes: &[u64]) -> Result<Written> {
         let (source, target) = (&self.transfer.source, &self.transfer.target);
         let found = self.head(source, new.key, new.version).await?;
-        let mut request = self
-            .describe(Method::POST, new, &found)?
-            .with("uploads", "");
+        let mut request = self.describe(Method::POST, new, &found)?;
         if let Some((algorithm, value)) = checksum(&found).filter(|_| new.mark.is_some()) {
             let is_full = text(&found, "x-amz-checksum-type")
                 .map_or(!value.contains('-'), |it| it == "FULL_OBJECT");
@@ -197,21 +177,11 @@ impl Job {
                 request = request.header("x-amz-checksum-type", "FULL_OBJECT")?;
             }
         }
-        let id = |root: &Element<'_>| root.required("UploadId").map(str::to_string);
-        let upload = target
-            .send_request(&request, b"", "InitiateMultipartUploadResult", id)
-            .await?;
+        let upload = Upload::begin(target, request).await?;
 
         let is_checkable = is_hashed(&found) && sizes.len() as u64 == count;
         let copied = self.fill(new, &upload, sizes, is_checkable).await;
-        if copied.is_err() {
-            let abort = self
-                .request(Method::DELETE, new.key)
-                .with("uploadId", upload);
-            // If this fails too, the upload stays until a lifecycle rule removes it.
-            target.call(&abort, b"").await.ok();
-        }
-        copied
+        upload.end(copied).await
     }
 
     /// Returns the lengths of the parts for the copy: those in the source, if it tells them and S3
@@ -253,11 +223,11 @@ impl Job {
     async fn fill(
         &self,
         new: &NewCopy<'_>,
-        upload: &str,
+        upload: &Upload<'_>,
         sizes: &[u64],
         is_checkable: bool,
     ) -> Result<Written> {
-        let (source, target) = (&self.transfer.source, &self.transfer.target);
+        let source = &self.transfer.source;
         let range = |at: usize| {
             let start: u64 = sizes[..at].iter().sum();
             start..start + sizes[at]
@@ -267,9 +237,7 @@ impl Job {
                 let found = self
                     .read(source, new.key, new.version, Some(range(at)))
                     .await?;
-                let request = self.request(Method::PUT, new.key).with("uploadId", upload);
-                let request = request.with("partNumber", (at + 1).to_string());
-                self.write(request, new, found, range(at)).await
+                self.write(upload.part(at), new, found, range(at)).await
             })
         };
         let parts = stream::iter(0..sizes.len())
@@ -289,19 +257,8 @@ impl Job {
             }
         }
 
-        let document = XmlWriter::document("CompleteMultipartUpload", NAMESPACE, |xml| {
-            for (at, tag) in tags.iter().enumerate() {
-                xml.element("Part", |xml| {
-                    xml.text("PartNumber", at + 1);
-                    xml.text("ETag", tag);
-                });
-            }
-        });
-        let request = new.commit(self.request(Method::POST, new.key).with("uploadId", upload))?;
-        Ok(Written {
-            etag: tag_of_parts(&tags),
-            ..written(&target.call(&request, document.as_bytes()).await?)
-        })
+        let request = new.commit(upload.request(Method::POST))?;
+        upload.complete(&request, &tags).await
     }
 
     /// Sends the download of a range as the body of a request.
@@ -498,65 +455,8 @@ fn own_headers(found: &HeaderMap) -> HeaderMap {
     own
 }
 
-/// Returns whether the entity tag can be a hash of the content. With some encryption it is not.
-pub(crate) fn is_hashed(headers: &HeaderMap) -> bool {
-    text(headers, "x-amz-server-side-encryption").is_none_or(|it| it == "AES256")
-}
-
 fn checksum(headers: &HeaderMap) -> Option<(Algorithm, &str)> {
     Algorithm::ALL
         .into_iter()
         .find_map(|it| Some((it, text(headers, it.header())?)))
-}
-
-fn written(headers: &HeaderMap) -> Written {
-    Written {
-        is_hashed: is_hashed(headers),
-        id: text(headers, "x-amz-version-id").map(str::to_string),
-        etag: text(headers, "etag")
-            .unwrap_or_default()
-            .trim_matches('"')
-            .into(),
-    }
-}
-
-/// Returns the entity tag of an object whose parts have these.
-fn tag_of_parts(tags: &[String]) -> String {
-    let mut all = Md5::new();
-    for tag in tags {
-        let mut bytes = [0; 16];
-        unhex(tag, &mut bytes);
-        all.update(bytes);
-    }
-    format!("{}-{}", hex(&all.finalize()), tags.len())
-}
-
-/// Returns lengths of parts for an object that had `count`. Most clients use the smallest number of
-/// MiB that leads to this count.
-fn even_parts(bytes: u64, count: u64) -> Vec<u64> {
-    let guess = bytes.div_ceil(count.max(1)).next_multiple_of(1 << 20);
-    let is_possible =
-        (1..=MAX_PARTS).contains(&count) && guess <= MAX_WHOLE && (count == 1 || guess >= MIN_PART);
-    let size = if is_possible {
-        guess
-    } else {
-        USUAL_PART.max(bytes.div_ceil(MAX_PARTS))
-    };
-    (0..bytes.div_ceil(size))
-        .map(|at| size.min(bytes - at * size))
-        .collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn parts_are_as_long_as_s3_requires() {
-        const MIB: u64 = 1 << 20;
-        assert_eq!(even_parts(13 * MIB, 3), [5 * MIB, 5 * MIB, 3 * MIB]);
-        assert_eq!(even_parts(11 * MIB, 3), [11 * MIB]);
-        assert_eq!(even_parts(10, 1), [10]);
-        assert_eq!(even_parts(5 << 40, 0).len() as u64, MAX_PARTS);
-    }
 }

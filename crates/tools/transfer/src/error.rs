@@ -1,6 +1,8 @@
 //! Why a request to one of the two stores has failed.
 
-use client::ErrorCode;
+use std::sync::Arc;
+
+use client::{ErrorCode, NativeError};
 use http::StatusCode;
 
 /// An error of a transfer.
@@ -31,6 +33,9 @@ pub enum TransferError {
         /// The store's explanation.
         message: String,
     },
+    /// A request to the native API or the body of a download has failed.
+    #[error("{0}")]
+    Gateway(Arc<NativeError>),
     /// The version has changed since it was listed.
     #[error("it has changed during the copy")]
     Changed,
@@ -44,11 +49,27 @@ pub enum TransferError {
 
 pub(crate) type Result<T> = std::result::Result<T, TransferError>;
 
+impl From<NativeError> for TransferError {
+    fn from(error: NativeError) -> Self {
+        Self::Gateway(Arc::new(error))
+    }
+}
+
+impl From<std::io::Error> for TransferError {
+    fn from(error: std::io::Error) -> Self {
+        Self::Invalid(error.to_string())
+    }
+}
+
 impl TransferError {
     /// Returns the status of a refusal.
     pub fn status(&self) -> Option<StatusCode> {
         match self {
             Self::Refused { status, .. } => Some(*status),
+            Self::Gateway(error) => match **error {
+                NativeError::Refused { status, .. } => Some(status),
+                _ => None,
+            },
             _ => None,
         }
     }
@@ -56,8 +77,10 @@ impl TransferError {
     /// Returns whether another attempt may succeed.
     pub fn is_transient(&self) -> bool {
         let status = self.status().map(|status| status.as_u16());
-        matches!(self, Self::Broken { .. })
-            || matches!(status, Some(200 | 408 | 429 | 500 | 502..=504))
+        matches!(
+            (self, status),
+            (Self::Broken { .. } | Self::Gateway(_), None)
+        ) || matches!(status, Some(200 | 408 | 429 | 500 | 502..=504))
             || self.is_one_of(&[
                 ErrorCode::ExpiredToken,
                 ErrorCode::OperationAborted,

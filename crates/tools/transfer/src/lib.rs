@@ -13,16 +13,20 @@
 //!
 //! Cost: a round lists both buckets, and holds one page of each. A source that does not list tags
 //! and locks is asked for those of each version.
+//!
+//! [`files`] uses the same lists, retries and multipart uploads for local directories.
 
 mod bucket;
 mod content;
 mod encryption;
 mod encryption_choice;
 mod error;
+pub mod files;
 mod job;
 mod key;
 mod listing;
 mod mirror;
+mod parts;
 mod plan;
 mod properties;
 mod property_requests;
@@ -31,8 +35,9 @@ mod report;
 mod settings;
 mod stamp;
 
-pub use bucket::{buckets, count, surplus_buckets, transfer};
+pub use bucket::{buckets, count, dated_buckets, surplus_buckets, transfer};
 pub use error::TransferError;
 pub use job::{Options, Skipped, Transfer};
 pub use mirror::{Mirror, MirrorOptions, Round};
+pub use parts::Written;
 pub use report::{Amount, Report, Tally};

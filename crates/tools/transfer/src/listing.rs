@@ -55,6 +55,8 @@ pub(crate) struct Listing {
     has_versions: bool,
     /// Whether the list is asked for tags, locks and marks.
     pub wants_metadata: bool,
+    /// Whether the objects that a mirror keeps for itself are listed.
+    pub shows_own_keys: bool,
     /// Versions that were read, the newest of each key first.
     read: VecDeque<(String, Version)>,
     /// `None` after the last page.
@@ -73,6 +75,7 @@ impl Listing {
             unnamed: BTreeSet::new(),
             has_versions,
             wants_metadata: true,
+            shows_own_keys: false,
             read: VecDeque::new(),
             next: Some(Vec::new()),
         }
@@ -197,8 +200,9 @@ impl Listing {
         if page.next == Some(position) {
             return Err(self.repeats());
         }
-        page.entries
-            .retain(|(key, _)| Some(key) > self.after.as_ref() && !is_own_key(key));
+        page.entries.retain(|(key, _)| {
+            Some(key) > self.after.as_ref() && (self.shows_own_keys || !is_own_key(key))
+        });
         let room = MAX_UNNAMED - self.unnamed.len();
         self.unnamed.extend(page.unnamed.drain(..).take(room));
         Ok(page)
@@ -293,6 +297,8 @@ fn version(element: &Element<'_>) -> Parsed<Version> {
     let is_changed = element.flag("KvfsSourceChanged")?;
     let mark = element.text_of("KvfsSource")?;
     let mark = mark.map(|it| it.split_once('@').unwrap_or((it, "")));
+    let mut metadata = element.all("UserMetadata").flat_map(|it| &it.children);
+    let content_type = metadata.find(|it| it.name.eq_ignore_ascii_case("content-type"));
     Ok(Version {
         id: id.unwrap_or(NULL).into(),
         etag: etag.unwrap_or_default().trim_matches('"').into(),
@@ -309,6 +315,7 @@ fn version(element: &Element<'_>) -> Parsed<Version> {
             is_changed,
         }),
         listed: Properties::in_list(element)?,
+        content_type: content_type.map(|it| it.text.to_string()),
         ambiguous_until: None,
     })
 }

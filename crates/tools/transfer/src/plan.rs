@@ -39,6 +39,8 @@ pub(crate) struct Version {
     pub origin: String,
     /// Its tags and locks, if the list has them.
     pub listed: Option<Properties>,
+    /// Its media type, if the list has it.
+    pub content_type: Option<String>,
     /// Until this time, a later write could get the same [identity](Self::identity).
     pub ambiguous_until: Option<Instant>,
 }

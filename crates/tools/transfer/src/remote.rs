@@ -283,7 +283,7 @@ impl Remote {
         }
 
         let timeout = match payload {
-            Payload::Bytes(_) => self.0.settings.timeout,
+            Payload::Bytes(_) => self.0.settings.timeout + request.work_time,
             // The read from the other store has a timeout too, which should end first.
             Payload::Stream(_) => 2 * self.0.settings.timeout,
         };

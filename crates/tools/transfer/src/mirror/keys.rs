@@ -8,11 +8,12 @@ use tokio::sync::OnceCell;
 
 use super::MirrorOptions;
 use super::failures::Known;
-use crate::content::{NewCopy, is_hashed, other_header};
+use crate::content::{NewCopy, other_header};
 use crate::encryption::Encryption;
 use crate::error::{Result, TransferError};
 use crate::job::Job;
 use crate::listing::Listing;
+use crate::parts::is_hashed;
 use crate::plan::Version;
 use crate::properties::{Kind, Properties};
 use crate::remote::{Remote, text};

@@ -26,6 +26,8 @@ pub(crate) struct Request<'a> {
     pub key: &'a str,
     pub query: Vec<(&'a str, String)>,
     pub headers: HeaderMap,
+    /// The time that the store may work before it responds, besides the usual timeout.
+    pub work_time: Duration,
 }
 
 /// Where a store keeps a bucket.
@@ -44,6 +46,7 @@ impl<'a> Request<'a> {
             key,
             query: Vec::new(),
             headers: HeaderMap::new(),
+            work_time: Duration::ZERO,
         }
     }
 

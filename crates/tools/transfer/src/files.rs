@@ -1,0 +1,68 @@
+//! Copies between directories and folders of one kvfs, for `kvfs cp`, `sync` and `mv`.
+//!
+//! A [`Plan`] lists both sides to their end before anything changes. A file is equal to an object
+//! if it has its size and its entity tag, so an interrupted copy continues when it is repeated.
+//! Timestamps decide nothing.
+//!
+//! **Guarantees:** no key leads to a path outside of the directory (see `directory`). Nothing is
+//! deleted unless the whole source was listed.
+//!
+//! Cost: both lists are in memory, and each file that has the size of its object is read.
+
+mod directory;
+mod etag;
+mod objects;
+mod plan;
+mod run;
+mod store;
+mod upload;
+
+pub use directory::{Directory, NewFile};
+pub use objects::{Listed, Objects};
+pub use plan::{Plan, Side};
+pub use run::{CopyOptions, CopyReport, Step};
+pub use store::Store;
+pub use upload::Uploader;
+
+use crate::error::{Result, TransferError};
+
+/// The most files or objects on one side of a copy. Each takes about 300 bytes.
+const MAX_ENTRIES: usize = 10_000_000;
+
+/// A file or an object in a list.
+#[derive(Clone, Default)]
+struct Entry {
+    bytes: u64,
+    /// Empty for a file.
+    etag: String,
+}
+
+/// The contents of a directory or a folder, by their names below it.
+#[derive(Default)]
+struct Contents {
+    entries: std::collections::BTreeMap<Vec<u8>, Entry>,
+    /// Symbolic links, devices and pipes.
+    skipped: std::collections::BTreeSet<Vec<u8>>,
+    /// Why entries are missing.
+    problems: Vec<String>,
+}
+
+impl Contents {
+    fn check_size(&self) -> Result<()> {
+        if self.entries.len() + self.skipped.len() > MAX_ENTRIES {
+            return Err(TransferError::Invalid(format!(
+                "one side has more than {MAX_ENTRIES} files; copy its folders one by one"
+            )));
+        }
+        Ok(())
+    }
+}
+
+/// Runs work with files outside of the runtime's threads.
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
+    tokio::task::spawn_blocking(work)
+        .await
+        .map_err(std::io::Error::from)?
+}

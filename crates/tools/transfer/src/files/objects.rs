@@ -1,0 +1,183 @@
+//! Lists, copies and deletes objects within one store, over S3.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use http::{HeaderMap, Method};
+use s3::wire::query::{encode, pairs};
+
+use crate::encryption::Encryption;
+use crate::error::Result;
+use crate::listing::{Listing, UNNAMED};
+use crate::properties::Kind;
+use crate::remote::{Remote, Request};
+
+/// The bytes per second that a store writes at least, if a copy cannot share its chunks. A guess.
+const MIN_COPY_RATE: u64 = 1 << 20;
+
+/// An object, one of its versions, or a delete marker.
+#[derive(Clone, Debug, Default)]
+#[expect(missing_docs)]
+pub struct Listed {
+    pub key: String,
+    /// `None` stands for the current object.
+    pub version_id: Option<String>,
+    pub bytes: u64,
+    /// Without quotes. Empty for a delete marker.
+    pub etag: String,
+    pub modified_ms: u64,
+    pub is_marker: bool,
+    pub is_latest: bool,
+    /// Only known after [`Objects::with_types`], and with the right to read the object.
+    pub content_type: Option<String>,
+}
+
+/// All objects with a prefix, in the order of their keys. It holds one page.
+pub struct Objects {
+    listing: Listing,
+    has_versions: bool,
+    /// The remaining versions of a key, the oldest first.
+    entry: crate::listing::Entry,
+}
+
+impl Objects {
+    /// Lists the current objects.
+    pub fn current(store: &Remote, bucket: &str, prefix: &str) -> Self {
+        Self::new(store, bucket, prefix, false)
+    }
+
+    /// Lists all versions and delete markers, the newest of each key first.
+    pub fn versions(store: &Remote, bucket: &str, prefix: &str) -> Self {
+        Self::new(store, bucket, prefix, true)
+    }
+
+    fn new(store: &Remote, bucket: &str, prefix: &str, has_versions: bool) -> Self {
+        let mut listing = Listing::new(store, bucket, prefix, has_versions);
+        listing.wants_metadata = false;
+        listing.shows_own_keys = true;
+        Self {
+            listing,
+            has_versions,
+            entry: Default::default(),
+        }
+    }
+
+    /// Also asks for the media types.
+    pub fn with_types(mut self) -> Self {
+        self.listing.wants_metadata = true;
+        self
+    }
+
+    /// Returns the next object, or `None` at the end.
+    pub fn read(&mut self) -> BoxFuture<'_, Result<Option<Listed>>> {
+        Box::pin(async move {
+            if self.entry.1.is_empty() {
+                self.entry = self.listing.next().await?.unwrap_or_default();
+            }
+            Ok(self.entry.1.pop().map(|it| Listed {
+                key: self.entry.0.clone(),
+                version_id: self.has_versions.then_some(it.id),
+                bytes: it.bytes,
+                etag: it.etag,
+                modified_ms: it.modified_ms.max(0) as u64,
+                is_marker: it.is_marker,
+                is_latest: it.is_latest,
+                content_type: it.content_type,
+            }))
+        })
+    }
+
+    /// Describes the keys that were left out so far. Only the native API can create them.
+    pub fn left_out(&self) -> impl Iterator<Item = String> {
+        self.listing
+            .unnamed
+            .iter()
+            .map(|key| format!("{key}: {UNNAMED}"))
+    }
+}
+
+impl Listed {
+    fn request<'a>(&'a self, method: Method, bucket: &'a str) -> Request<'a> {
+        let request = Request::new(method, bucket, &self.key);
+        match &self.version_id {
+            Some(id) => request.with("versionId", id),
+            None => request,
+        }
+    }
+
+    /// Makes it the source of a copy, which fails if the object was replaced.
+    fn copied_by<'a>(&self, request: Request<'a>, bucket: &str) -> Result<Request<'a>> {
+        let mut source = format!("/{bucket}/{}", encode(self.key.as_bytes()));
+        if let Some(id) = &self.version_id {
+            source += &format!("?versionId={id}");
+        }
+        request
+            .header("x-amz-copy-source", &source)?
+            .header("x-amz-copy-source-if-match", &format!("\"{}\"", self.etag))
+    }
+}
+
+impl Remote {
+    /// Returns the headers of an object.
+    pub fn head<'a>(
+        &'a self,
+        bucket: &'a str,
+        object: &'a Listed,
+    ) -> BoxFuture<'a, Result<HeaderMap>> {
+        Box::pin(async move { self.call(&object.request(Method::HEAD, bucket), b"").await })
+    }
+
+    /// Returns the tags of an object.
+    pub fn tags<'a>(
+        &'a self,
+        bucket: &'a str,
+        object: &'a Listed,
+    ) -> BoxFuture<'a, Result<BTreeMap<String, String>>> {
+        Box::pin(async move {
+            let (subresource, root) = Kind::Tags.names();
+            let request = object.request(Method::GET, bucket).with(subresource, "");
+            let query = self
+                .send_request(&request, b"", root, |it| Kind::Tags.parse(it))
+                .await?;
+            let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
+            Ok(pairs(&query)
+                .map(|(name, value)| (text(name), text(value)))
+                .collect())
+        })
+    }
+
+    /// Deletes an object. If that has an entity tag, a replacement with another tag stays.
+    pub fn delete<'a>(&'a self, bucket: &'a str, object: &'a Listed) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let mut request = object.request(Method::DELETE, bucket);
+            if object.version_id.is_none() && !object.etag.is_empty() {
+                request = request.header("if-match", &format!("\"{}\"", object.etag))?;
+            }
+            match self.call(&request, b"").await {
+                Err(error) if error.is_one_of(&[client::ErrorCode::NoSuchKey]) => Ok(()),
+                deleted => deleted.map(drop),
+            }
+        })
+    }
+
+    /// Lets the store copy an object of `bucket`, with its metadata, tags and encryption. A
+    /// kvfs copies any size in one request.
+    pub fn copy<'a>(
+        &'a self,
+        bucket: &'a str,
+        object: &'a Listed,
+        to_bucket: &'a str,
+        to_key: &'a str,
+    ) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let found = self.head(bucket, object).await?;
+            let mut request = Request::new(Method::PUT, to_bucket, to_key);
+            request.work_time = Duration::from_secs(object.bytes / MIN_COPY_RATE);
+            let request = Encryption::of_object(&found).add_to(request)?;
+            self.call(&object.copied_by(request, bucket)?, b"")
+                .await
+                .map(drop)
+        })
+    }
+}

@@ -1,0 +1,157 @@
+//! Stores a file or a pipe over S3. Each part is in memory, so that its request can be repeated.
+
+use std::io::Read;
+
+use bytes::Bytes;
+use client::Payload;
+use futures_util::future::BoxFuture;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use http::{HeaderMap, Method, header};
+use md5::{Digest, Md5};
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+use super::blocking;
+use crate::error::{Result, TransferError};
+use crate::parts::{MAX_PARTS, PARTS_AT_ONCE, USUAL_PART, Upload, Written, written};
+use crate::remote::{Remote, Request};
+
+/// The length of parts, as in MinIO's client. Shorter files need one request.
+const PART: u64 = 16 << 20;
+
+/// The most bytes in memory, unless a single part is longer.
+const BUFFER_BYTES: u32 = 256 << 20;
+
+type Reader = Box<dyn Read + Send>;
+
+/// Uploads to one store, which share a limit of memory.
+pub struct Uploader {
+    store: Remote,
+    buffer: Semaphore,
+    on_sent: Box<dyn Fn(u64) + Send + Sync>,
+}
+
+/// The content that is not read yet.
+struct Rest {
+    reader: Reader,
+    /// `None` for a pipe.
+    bytes: Option<u64>,
+    part_bytes: u64,
+}
+
+struct Part<'a> {
+    bytes: Bytes,
+    md5: Vec<u8>,
+    _room: SemaphorePermit<'a>,
+}
+
+impl Uploader {
+    /// `on_sent` gets the length of each part that the store has acknowledged.
+    pub fn new(store: Remote, on_sent: impl Fn(u64) + Send + Sync + 'static) -> Self {
+        Self {
+            store,
+            buffer: Semaphore::new(BUFFER_BYTES as usize),
+            on_sent: Box::new(on_sent),
+        }
+    }
+
+    /// Stores the content of `reader`. Stores nothing if it does not have `length` bytes.
+    pub fn put<'a>(
+        &'a self,
+        bucket: &'a str,
+        key: &'a str,
+        headers: HeaderMap,
+        reader: Reader,
+        length: Option<u64>,
+    ) -> BoxFuture<'a, Result<Written>> {
+        Box::pin(async move {
+            let mut request = Request::new(Method::PUT, bucket, key);
+            request.headers = headers;
+            let all = Rest {
+                reader,
+                bytes: length,
+                part_bytes: length.map_or(USUAL_PART, part_bytes),
+            };
+            let (first, rest) = self.read(all).await?;
+            if rest.is_none() {
+                return self.send(request, first).await;
+            }
+
+            // The condition belongs to the request that makes the object visible.
+            let condition = request.headers.remove(header::IF_NONE_MATCH);
+            let upload = Upload::begin(&self.store, request).await?;
+            let mut last = upload.request(Method::POST);
+            last.headers
+                .extend(condition.map(|it| (header::IF_NONE_MATCH, it)));
+            let stored = async {
+                let tags = self.send_parts(&upload, first, rest).await?;
+                upload.complete(&last, &tags).await
+            };
+            upload.end(stored.await).await
+        })
+    }
+
+    /// Returns the entity tags of the parts.
+    fn send_parts<'a>(
+        &'a self,
+        upload: &'a Upload<'a>,
+        first: Part<'a>,
+        rest: Option<Rest>,
+    ) -> BoxFuture<'a, Result<Vec<String>>> {
+        let later = stream::try_unfold(rest, move |rest| async move {
+            let Some(rest) = rest else { return Ok(None) };
+            Ok(Some(self.read(rest).await?).filter(|it| !it.0.bytes.is_empty()))
+        });
+        let send = move |(at, part): (usize, Result<Part<'a>>)| async move {
+            if at as u64 == MAX_PARTS {
+                let most = (MAX_PARTS * USUAL_PART) >> 30;
+                let message = format!("a pipe can have at most {most} GiB; store a file");
+                return Err(TransferError::Invalid(message));
+            }
+            Ok(self.send(upload.part(at), part?).await?.etag)
+        };
+        let parts = stream::iter([Ok(first)]).chain(later).enumerate();
+        Box::pin(parts.map(send).buffered(PARTS_AT_ONCE).try_collect())
+    }
+
+    /// Reads the next part. The rest is `None` at the end of the content.
+    async fn read(&self, mut rest: Rest) -> Result<(Part<'_>, Option<Rest>)> {
+        let wanted = rest.part_bytes.min(rest.bytes.unwrap_or(u64::MAX));
+        let room = self
+            .buffer
+            .acquire_many(wanted.min(BUFFER_BYTES.into()) as u32);
+        let _room = room.await.expect("the semaphore is never closed");
+        let (bytes, md5, rest) = blocking(move || {
+            // One more byte shows that a file has grown.
+            let limit = wanted + u64::from(rest.bytes == Some(wanted));
+            let mut bytes = Vec::with_capacity(limit as usize);
+            let count = rest.reader.by_ref().take(limit).read_to_end(&mut bytes)? as u64;
+            if rest.bytes.is_some() && count != wanted {
+                return Err(TransferError::Changed);
+            }
+            rest.bytes = rest.bytes.map(|it| it - count);
+            let md5 = Md5::digest(&bytes).to_vec();
+            Ok((Bytes::from(bytes), md5, (count == limit).then_some(rest)))
+        })
+        .await?;
+        Ok((Part { bytes, md5, _room }, rest))
+    }
+
+    async fn send(&self, request: Request<'_>, part: Part<'_>) -> Result<Written> {
+        let mut request = request.with_md5(&part.md5)?;
+        request
+            .headers
+            .insert(header::CONTENT_LENGTH, part.bytes.len().into());
+        let attempt = || {
+            self.store
+                .send(&request, Payload::Bytes(part.bytes.clone()))
+        };
+        let response = self.store.retrying(attempt).await?;
+        (self.on_sent)(part.bytes.len() as u64);
+        Ok(written(&response.headers))
+    }
+}
+
+/// Returns the length of the parts for a file of this length.
+pub(super) fn part_bytes(bytes: u64) -> u64 {
+    bytes.div_ceil(MAX_PARTS).max(1).next_multiple_of(PART)
+}

@@ -1,0 +1,153 @@
+//! The steps of a multipart upload, and the lengths of its parts.
+
+use domain::id::{hex, unhex};
+use http::{HeaderMap, Method};
+use md5::{Digest, Md5};
+use s3::wire::xml::{Element, NAMESPACE, XmlWriter};
+
+use crate::error::Result;
+use crate::remote::{Remote, Request, text};
+
+/// Parts of an object that are copied at the same time.
+pub(crate) const PARTS_AT_ONCE: usize = 4;
+
+/// The shortest part that S3 accepts, and the most parts.
+pub(crate) const MIN_PART: u64 = 5 << 20;
+pub(crate) const MAX_PARTS: u64 = 10_000;
+
+/// The length of parts where those of the source cannot be kept.
+pub(crate) const USUAL_PART: u64 = 64 << 20;
+
+/// The longest object that is copied in one request. An error repeats all of it.
+pub(crate) const MAX_WHOLE: u64 = 5 << 30;
+
+/// The id and the entity tag of a new version.
+pub struct Written {
+    /// `None` in a bucket without versions.
+    pub id: Option<String>,
+    /// Without quotes.
+    pub etag: String,
+    /// Whether `etag` can be a hash of the content.
+    pub(crate) is_hashed: bool,
+}
+
+/// A multipart upload that has begun.
+pub(crate) struct Upload<'a> {
+    store: &'a Remote,
+    bucket: &'a str,
+    key: &'a str,
+    id: String,
+}
+
+impl<'a> Upload<'a> {
+    /// Begins an upload of the object that `request` describes.
+    pub async fn begin(store: &'a Remote, mut request: Request<'a>) -> Result<Self> {
+        request.method = Method::POST;
+        let request = request.with("uploads", "");
+        let id = |root: &Element<'_>| root.required("UploadId").map(str::to_string);
+        let id = store
+            .send_request(&request, b"", "InitiateMultipartUploadResult", id)
+            .await?;
+        Ok(Self {
+            store,
+            bucket: request.bucket,
+            key: request.key,
+            id,
+        })
+    }
+
+    pub fn request(&self, method: Method) -> Request<'a> {
+        Request::new(method, self.bucket, self.key).with("uploadId", &self.id)
+    }
+
+    /// Returns the request for the part with this index, counted from 0.
+    pub fn part(&self, at: usize) -> Request<'a> {
+        self.request(Method::PUT)
+            .with("partNumber", (at + 1).to_string())
+    }
+
+    /// Completes the upload with `request`, which is a POST.
+    pub async fn complete(&self, request: &Request<'_>, tags: &[String]) -> Result<Written> {
+        let document = XmlWriter::document("CompleteMultipartUpload", NAMESPACE, |xml| {
+            for (at, tag) in tags.iter().enumerate() {
+                xml.element("Part", |xml| {
+                    xml.text("PartNumber", at + 1);
+                    xml.text("ETag", tag);
+                });
+            }
+        });
+        Ok(Written {
+            etag: tag_of_parts(tags),
+            ..written(&self.store.call(request, document.as_bytes()).await?)
+        })
+    }
+
+    /// Passes on `outcome`, and aborts the upload if that is an error.
+    pub async fn end(&self, outcome: Result<Written>) -> Result<Written> {
+        if outcome.is_err() {
+            // If this fails too, the upload stays until a lifecycle rule removes it.
+            self.store
+                .call(&self.request(Method::DELETE), b"")
+                .await
+                .ok();
+        }
+        outcome
+    }
+}
+
+/// Returns whether the entity tag can be a hash of the content. With some encryption it is not.
+pub(crate) fn is_hashed(headers: &HeaderMap) -> bool {
+    text(headers, "x-amz-server-side-encryption").is_none_or(|it| it == "AES256")
+}
+
+pub(crate) fn written(headers: &HeaderMap) -> Written {
+    Written {
+        is_hashed: is_hashed(headers),
+        id: text(headers, "x-amz-version-id").map(str::to_string),
+        etag: text(headers, "etag")
+            .unwrap_or_default()
+            .trim_matches('"')
+            .into(),
+    }
+}
+
+/// Returns the entity tag of an object whose parts have these.
+pub(crate) fn tag_of_parts(tags: &[String]) -> String {
+    let mut all = Md5::new();
+    for tag in tags {
+        let mut bytes = [0; 16];
+        unhex(tag, &mut bytes);
+        all.update(bytes);
+    }
+    format!("{}-{}", hex(&all.finalize()), tags.len())
+}
+
+/// Returns lengths of parts for an object that had `count`. Most clients use the smallest number of
+/// MiB that leads to this count.
+pub(crate) fn even_parts(bytes: u64, count: u64) -> Vec<u64> {
+    let guess = bytes.div_ceil(count.max(1)).next_multiple_of(1 << 20);
+    let is_possible =
+        (1..=MAX_PARTS).contains(&count) && guess <= MAX_WHOLE && (count == 1 || guess >= MIN_PART);
+    let size = if is_possible {
+        guess
+    } else {
+        USUAL_PART.max(bytes.div_ceil(MAX_PARTS))
+    };
+    (0..bytes.div_ceil(size))
+        .map(|at| size.min(bytes - at * size))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parts_are_as_long_as_s3_requires() {
+        const MIB: u64 = 1 << 20;
+        assert_eq!(even_parts(13 * MIB, 3), [5 * MIB, 5 * MIB, 3 * MIB]);
+        assert_eq!(even_parts(11 * MIB, 3), [11 * MIB]);
+        assert_eq!(even_parts(10, 1), [10]);
+        assert_eq!(even_parts(5 << 40, 0).len() as u64, MAX_PARTS);
+    }
+}

@@ -1,10 +1,14 @@
 //! `kvfs mb`, `kvfs rb`, `kvfs bucket` and `kvfs usage`.
 
 mod access;
+mod cors;
+mod create;
 mod encrypt;
 mod history;
 pub(crate) mod lifecycle;
 mod limit;
+mod lock;
+mod notify;
 pub(crate) mod quota;
 mod rewrite;
 pub(crate) mod settings;
@@ -17,53 +21,20 @@ use api::endpoints::requests::WhichBucket;
 use api::endpoints::{BUCKET_POLICY, SET_BUCKET_POLICY};
 use clap::{Args, Subcommand};
 use domain::BucketName;
-use serde_json::json;
 
+pub use self::create::{Mb, Rb};
 use crate::session::Session;
 
-/// Make a bucket.
-#[derive(Args)]
-pub struct Mb {
-    /// Its name.
-    bucket: String,
-}
-
-impl Mb {
-    /// Runs the command.
-    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
-        let bucket = self.bucket;
-        client::native::check_bucket(&bucket)?;
-        session.native()?.create_bucket(&bucket).await?;
-        session.show(&json!({ "created": bucket }), |out, _| {
-            writeln!(out, "created {bucket}")
-        })
-    }
-}
-
-/// Remove an empty bucket.
-#[derive(Args)]
-pub struct Rb {
-    /// Its name.
-    bucket: String,
-}
-
-impl Rb {
-    /// Runs the command.
-    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
-        let bucket = self.bucket;
-        client::native::check_bucket(&bucket)?;
-        session.native()?.delete_bucket(&bucket).await?;
-        session.show(&json!({ "removed": bucket }), |out, _| {
-            writeln!(out, "removed {bucket}")
-        })
-    }
-}
-
-/// Buckets: storage policy, access, history, versions, lifecycle, encryption, quotas.
+/// Create buckets, and show or change their access and settings.
 #[derive(Subcommand)]
 pub enum Bucket {
+    /// Create a bucket.
+    Create(Mb),
+    /// Remove a bucket.
+    Remove(Rb),
     /// Show how a bucket's objects are stored. With options, change it.
-    Policy(Policy),
+    #[command(alias = "policy")]
+    Redundancy(Policy),
     /// Give the existing objects of a bucket the redundancy of its policy, in the background.
     Rewrite(rewrite::Rewrite),
     /// Show who may use a bucket besides its owner. With options, change it.
@@ -74,6 +45,12 @@ pub enum Bucket {
     Versions(versions::Versions),
     /// Show the rules that delete objects of a bucket. With options, add or replace a rule.
     Lifecycle(lifecycle::Lifecycle),
+    /// Show how long new versions cannot be deleted. With options, change it.
+    Lock(lock::Lock),
+    /// Show which websites may use a bucket (CORS). With options, change it.
+    Cors(cors::Cors),
+    /// Show which events a bucket sends to webhooks. With options, change it.
+    Notify(notify::Notify),
     /// Encrypt all new objects of a bucket.
     Encrypt(encrypt::Encrypt),
     /// Show how much a bucket may contain. With options, change it.
@@ -86,7 +63,12 @@ impl Bucket {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         match self {
-            Bucket::Policy(policy) => policy.run(session).await,
+            Bucket::Create(create) => create.run_over_s3(session).await,
+            Bucket::Remove(remove) => remove.run(session).await,
+            Bucket::Lock(lock) => lock.run(session).await,
+            Bucket::Cors(cors) => cors.run(session).await,
+            Bucket::Notify(notify) => notify.run(session).await,
+            Bucket::Redundancy(policy) => policy.run(session).await,
             Bucket::Rewrite(rewrite) => rewrite.run(session).await,
             Bucket::Encrypt(encrypt) => encrypt.run(session).await,
             Bucket::Quota(quota) => quota.run(session).await,
@@ -105,10 +87,10 @@ impl Bucket {
 Requests can name other values. What neither the request nor the policy names is as each gateway \
 is configured. The policy applies to new objects; `kvfs bucket rewrite` applies it to the others.
 Examples:
-  kvfs bucket policy photos                     show it
-  kvfs bucket policy photos --ec 4+2            new objects in stripes of 4 + 2 shards
-  kvfs bucket policy photos --copies 2 -W 1     or in two copies, acknowledged at one
-  kvfs bucket policy photos --reset             as configured again")]
+  kvfs bucket redundancy photos                     show it
+  kvfs bucket redundancy photos --ec 4+2            new objects in stripes of 4 + 2 shards
+  kvfs bucket redundancy photos --copies 2 -W 1     or in two copies, acknowledged at one
+  kvfs bucket redundancy photos --reset             as configured again")]
 pub struct Policy {
     /// Name of the bucket.
     bucket: String,

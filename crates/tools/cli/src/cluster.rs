@@ -3,6 +3,7 @@
 //! The other commands for a running cluster are below this module: nodes, repairs and the status.
 
 mod check;
+pub(crate) mod disk;
 pub(crate) mod go_commands;
 pub(crate) mod insight;
 pub(crate) mod members;

@@ -7,6 +7,7 @@ use client::NativeError;
 use consensus::{ConsensusError, RestoreError};
 use fsck::Verdict;
 use http::StatusCode;
+use transfer::TransferError;
 
 /// There is no key for signing.
 #[derive(Debug)]
@@ -15,7 +16,7 @@ pub(crate) struct NoKey;
 impl std::fmt::Display for NoKey {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(
-            "no URL key: set EDGE_URLKEY_SECRET, or run this where `kvfs up` keeps its kvfs-data",
+            "no URL key: set EDGE_URLKEY_SECRET, or run this where `kvfs server` keeps kvfs-data",
         )
     }
 }
@@ -25,7 +26,7 @@ impl std::error::Error for NoKey {}
 /// There is no access key for the S3 API.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "no access key: set KVFS_SECRET_ACCESS_KEY, or run this where `kvfs up` keeps its kvfs-data"
+    "no access key: set KVFS_SECRET_ACCESS_KEY, or run this where `kvfs server` keeps kvfs-data"
 )]
 pub(crate) struct NoAccessKey;
 
@@ -60,6 +61,16 @@ impl std::error::Error for NowhereToKeep {}
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct WrongTime(pub String);
+
+/// The arguments do not fit together.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct WrongUsage(pub String);
+
+/// An argument names something that does not exist.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct NotFound(pub String);
 
 /// A store lacks replicas or objects.
 #[derive(Debug, thiserror::Error)]
@@ -131,17 +142,23 @@ pub(crate) enum MustNotStop {
 pub fn hint(error: &anyhow::Error) -> Option<String> {
     if error.is::<NoStore>() {
         return Some(
-            "start one here with `kvfs server` or `kvfs up`, or name one with --endpoint HOST:PORT \
+            "start one here with `kvfs server`, or name one with --endpoint HOST:PORT \
              or --client FILE. If a new server waits for its cluster, `kvfs ready --endpoint \
              127.0.0.1:9000` says why"
                 .into(),
         );
     }
 
-    match error.downcast_ref::<NativeError>() {
-        Some(NativeError::Unreachable { .. }) => {
-            Some("is the store running? `kvfs up` starts one in this directory".into())
+    let start = "is the store running? `kvfs server` starts one in this directory";
+    let native = match error.downcast_ref() {
+        Some(TransferError::Gateway(native)) => Some(&**native),
+        Some(TransferError::Broken { store, .. }) if store.starts_with("kvfs ") => {
+            return Some(start.into());
         }
+        _ => error.downcast_ref::<NativeError>(),
+    };
+    match native {
+        Some(NativeError::Unreachable { .. }) => Some(start.into()),
         Some(NativeError::Refused {
             status: StatusCode::UNAUTHORIZED,
             ..
@@ -160,18 +177,22 @@ pub fn exit_code(error: &anyhow::Error) -> u8 {
         || error.is::<NoKey>()
         || error.is::<NoAccessKey>()
         || error.is::<WrongTime>()
+        || error.is::<WrongUsage>()
         || error.is::<domain::id::ParseError>()
     {
         return 2;
     }
 
+    if error.is::<NotFound>() {
+        return 3;
+    }
     if let Some(incomplete) = error.downcast_ref::<Incomplete>() {
         return incomplete.exit_code();
     }
     if error.is::<DifferentCopies>() || error.is::<NotRestored>() || error.is::<ChangesDropped>() {
         return 10;
     }
-    if let Some(failed) = error.downcast_ref::<transfer::TransferError>() {
+    if let Some(failed) = error.downcast_ref::<TransferError>() {
         let other = failed.status().map_or(1, of_status);
         return if failed.is_transient() { 5 } else { other };
     }

@@ -3,6 +3,7 @@
 pub(crate) mod moment;
 pub(crate) mod restore;
 pub(crate) mod snapshot;
+pub(crate) mod undo;
 pub(crate) mod watch;
 pub(crate) mod webhooks;
 
@@ -35,6 +36,12 @@ impl Keys {
             bucket: bucket.into(),
             prefix: prefix.into(),
         })
+    }
+
+    /// Returns whether their bucket is known to have a history.
+    pub async fn has_history(&self, s3: &S3) -> bool {
+        let page = self.page(s3, &[("history", "true")]).await;
+        page.is_ok_and(|it| it.restorable_since.is_some())
     }
 
     /// Returns a page of their changes.

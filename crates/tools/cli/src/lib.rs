@@ -16,6 +16,7 @@ pub mod link;
 mod objects;
 pub mod output;
 mod recovery;
+mod remotes;
 mod replication;
 mod session;
 
@@ -39,8 +40,18 @@ pub enum Command {
     Put(objects::put::Put),
     /// Fetch an object into a file, or to standard output.
     Get(objects::get::Get),
-    /// Copy files and directories into the store, or out of it.
+    /// Copy files and folders into the store, out of it, or within it.
     Cp(objects::cp::Cp),
+    /// Copy the files of a folder that are new or have changed.
+    Sync(objects::cp::SyncFolder),
+    /// Move or rename objects and files.
+    Mv(objects::cp::Mv),
+    /// Show the size of a folder, and of the folders in it.
+    Du(objects::du::Du),
+    /// Print a link that lets anybody download or upload one object.
+    Share(objects::share::Share),
+    /// Bring back an object that was deleted or replaced.
+    Undo(history::undo::Undo),
     /// Copy buckets from another S3 store, such as MinIO, AWS, Garage or Ceph.
     Import(replication::import::Import),
     /// Keep a copy of a bucket in another S3 store.
@@ -60,17 +71,20 @@ pub enum Command {
     /// Show an object. Without a name, show the totals of all objects and the space that
     /// deduplication saves.
     Stat(objects::stat::Stat),
-    /// Remove an object.
+    /// Remove an object, a version or a folder.
     Rm(objects::rm::Rm),
     /// Make a bucket.
     Mb(bucket::Mb),
-    /// Remove an empty bucket.
+    /// Remove a bucket.
     Rb(bucket::Rb),
     /// Sign a URL: prints `path?query`, which permits METHOD on PATH without other credentials.
     Sign(objects::sign::Sign),
     /// Servers: list, check, token, replace, remove, recover.
     #[command(subcommand)]
     Cluster(cluster::Cluster),
+    /// Disks: list, drain, replace.
+    #[command(subcommand)]
+    Disk(cluster::disk::Disk),
     /// Check whether the store accepts writes. The exit code is 0 if it does, and 5 if not.
     Ready(cluster::ready::Ready),
     /// Data nodes: add, remove, replace, relabel, move, list.
@@ -79,7 +93,7 @@ pub enum Command {
     /// Data nodes: list, add, remove, class, domain.
     #[command(subcommand)]
     Dns(cluster::node::Dns),
-    /// Buckets: storage policy, access, history, versions, lifecycle, encryption, quotas.
+    /// Create buckets, and show or change their access and settings.
     #[command(subcommand)]
     Bucket(bucket::Bucket),
     /// Show what each bucket contains, and its quota.
@@ -162,6 +176,12 @@ impl Command {
                 Command::Put(put) => put.run(session).await,
                 Command::Get(get) => get.run(session).await,
                 Command::Cp(cp) => cp.run(session).await,
+                Command::Sync(sync) => sync.run(session).await,
+                Command::Mv(mv) => mv.run(session).await,
+                Command::Du(du) => du.run(session).await,
+                Command::Share(share) => share.run(session).await,
+                Command::Undo(undo) => undo.run(session).await,
+                Command::Disk(disk) => disk.run(session).await,
                 Command::Import(import) => import.run(session).await,
                 Command::Mirror(mirror) => mirror.run(session).await,
                 Command::Restore(restore) => restore.run(session).await,

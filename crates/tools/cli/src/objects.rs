@@ -1,11 +1,16 @@
-//! The commands for objects, which use the native API.
+//! The commands for objects.
 
+pub(crate) mod api;
 pub(crate) mod cp;
+pub(crate) mod du;
 mod files;
 pub(crate) mod get;
 pub(crate) mod ls;
 pub(crate) mod put;
+pub(crate) mod removal;
 pub(crate) mod rm;
+pub(crate) mod share;
+mod sides;
 pub(crate) mod sign;
 pub(crate) mod stat;
 pub mod target;

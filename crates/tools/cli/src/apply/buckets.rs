@@ -56,6 +56,9 @@ pub(super) async fn apply(
             Change::Encryption(_) => "encryption",
             Change::Policy(_) => "policy",
             Change::Lifecycle(_) => "lifecycle rule",
+            Change::Lock(_) => "object lock",
+            Change::Cors(_) => "CORS rules",
+            Change::Notifications(_) => "notifications",
         };
         let what = format!("set the {setting} of the bucket {name}");
         if !iam.is_dry_run {

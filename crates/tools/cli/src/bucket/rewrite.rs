@@ -31,7 +31,7 @@ copies are deleted like those of deleted objects. Earlier backup files of the me
 the old copies, so run `kvfs meta backup` afterwards.
 
 Examples:
-  kvfs bucket policy photos --ec 4+2 && kvfs bucket rewrite photos --wait
+  kvfs bucket redundancy photos --ec 4+2 && kvfs bucket rewrite photos --wait
   kvfs bucket rewrite photos --status
   kvfs bucket rewrite photos --stop")]
 pub struct Rewrite {

@@ -6,9 +6,10 @@ use client::s3::S3Path;
 use client::{ErrorCode, NativeError, S3};
 use domain::encryption::BucketEncryption;
 use http::{HeaderMap, Method, StatusCode};
-use s3::wire::encryption;
+use s3::access::lock::BucketLock;
 use s3::wire::lifecycle::{self, Rule};
 use s3::wire::xml::{Element, NAMESPACE, XmlWriter};
+use s3::wire::{cors, encryption, notification};
 
 /// The settings of one bucket.
 pub struct Settings<'a> {
@@ -24,6 +25,9 @@ pub enum Change {
     Encryption(Option<BucketEncryption>),
     Policy(Option<String>),
     Lifecycle(Vec<Rule>),
+    Lock(BucketLock),
+    Cors(Vec<cors::Rule>),
+    Notifications(Vec<notification::Rule>),
 }
 
 /// Returns the id of the lifecycle rule that commands write for a prefix.
@@ -68,6 +72,23 @@ impl<'a> Settings<'a> {
         Ok(rules.unwrap_or_default())
     }
 
+    pub async fn lock(&self) -> Result<Option<BucketLock>> {
+        let document = self.get("object-lock").await?;
+        Ok(document.map(|it| BucketLock::parse(&it)).transpose()?)
+    }
+
+    pub async fn cors(&self) -> Result<Vec<cors::Rule>> {
+        let document = self.get("cors").await?;
+        let rules = document.map(|it| cors::parse(&it)).transpose()?;
+        Ok(rules.unwrap_or_default())
+    }
+
+    pub async fn notifications(&self) -> Result<Vec<notification::Rule>> {
+        let document = self.get("notification").await?;
+        let rules = document.map(|it| notification::parse(&it)).transpose()?;
+        Ok(rules.unwrap_or_default())
+    }
+
     /// Returns the document of a subresource such as `policy`, or `None` if the bucket has none.
     pub async fn get(&self, subresource: &str) -> Result<Option<Bytes>, NativeError> {
         if self.is_planned {
@@ -81,6 +102,14 @@ impl<'a> Settings<'a> {
                     | ErrorCode::ServerSideEncryptionConfigurationNotFoundError,
                 ..
             }) => Ok(None),
+            Err(NativeError::Refused {
+                code: ErrorCode::Other(code),
+                ..
+            }) if code == "NoSuchCORSConfiguration"
+                || code == "ObjectLockConfigurationNotFoundError" =>
+            {
+                Ok(None)
+            }
             document => document.map(Some),
         }
     }
@@ -94,6 +123,17 @@ impl<'a> Settings<'a> {
                 ("versioning", Some(document))
             }
             Change::Encryption(new) => ("encryption", new.as_ref().map(encryption::document)),
+            Change::Lock(lock) => {
+                let write = |xml: &mut XmlWriter| lock.write(xml);
+                let document = XmlWriter::document("ObjectLockConfiguration", NAMESPACE, write);
+                ("object-lock", Some(document))
+            }
+            Change::Cors(rules) => {
+                let write = |xml: &mut XmlWriter| cors::write(&rules, xml);
+                let document = XmlWriter::document("CORSConfiguration", NAMESPACE, write);
+                ("cors", (!rules.is_empty()).then_some(document))
+            }
+            Change::Notifications(rules) => ("notification", Some(notification::document(&rules))),
             Change::Policy(text) => ("policy", text),
             Change::Lifecycle(rules) => {
                 let write = |xml: &mut XmlWriter| lifecycle::write(&rules, xml);

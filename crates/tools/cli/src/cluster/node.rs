@@ -254,6 +254,28 @@ async fn node_move(session: &mut Session<'_>, addr: &str, to: &str) -> Result<()
 
 /// Moves everything away from a node, or stops that.
 async fn node_drain(session: &mut Session<'_>, addr: &str, wait: bool, drain: bool) -> Result<()> {
+    let node = self::drain(session, addr, wait, drain).await?;
+    session.show(&node, |out, node| match (node.state, node.copies) {
+        (NodeState::In, _) => writeln!(out, "{addr} is used again"),
+        (_, 0) => writeln!(
+            out,
+            "{addr} is empty; remove it with `kvfs node remove {addr}`"
+        ),
+        (_, copies) => writeln!(
+            out,
+            "{copies} files are being moved away from {addr}; follow it with `kvfs node drain \
+            {addr} --wait`"
+        ),
+    })
+}
+
+/// Begins or stops a drain, and returns the last state of the node.
+pub(super) async fn drain(
+    session: &Session<'_>,
+    addr: &str,
+    wait: bool,
+    drain: bool,
+) -> Result<NodeInfo> {
     let admin = session.admin()?;
     let mut node = admin
         .send(&DRAIN_NODE, &NodeDrain::new(addr, drain))
@@ -267,6 +289,12 @@ async fn node_drain(session: &mut Session<'_>, addr: &str, wait: bool, drain: bo
             .iter()
             .find(|other| other.id == node.id)
             .cloned();
+        // A server that runs without a disk removes it as soon as it is empty.
+        if found.is_none() && membership::names::slot(addr).is_some() {
+            node.copies = 0;
+            node.copy_bytes = 0;
+            break;
+        }
         node = found.with_context(|| format!("{addr} was removed meanwhile"))?;
         if node.state != NodeState::Draining {
             bail!("{addr} is used again, the drain was stopped");
@@ -277,18 +305,7 @@ async fn node_drain(session: &mut Session<'_>, addr: &str, wait: bool, drain: bo
     if wait && all > 0 {
         progress.finish(format!("draining  {} files left", node.copies));
     }
-    session.show(&node, |out, node| match (node.state, node.copies) {
-        (NodeState::In, _) => writeln!(out, "{addr} is used again"),
-        (_, 0) => writeln!(
-            out,
-            "{addr} is empty; remove it with `kvfs node remove {addr}`"
-        ),
-        (_, copies) => writeln!(
-            out,
-            "{copies} files are being moved away from {addr}; follow it with `kvfs node drain \
-            {addr} --wait`"
-        ),
-    })
+    Ok(node)
 }
 
 /// Describes the progress of a drain that has begun with `all` files.

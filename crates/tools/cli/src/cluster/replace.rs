@@ -20,10 +20,13 @@ use crate::session::Session;
 #[command(after_help = "Start the server first, with the same name.")]
 pub struct Replace {
     /// The name of the server.
-    name: String,
+    pub(super) name: String,
     /// Accept a directory that does not seem to be a mounted disk, and the loss of last copies.
     #[arg(long)]
-    force: bool,
+    pub(super) force: bool,
+    /// The address of the only disk to replace.
+    #[arg(skip)]
+    pub(super) only: Option<String>,
 }
 
 impl Replace {
@@ -32,7 +35,13 @@ impl Replace {
         let admin = session.admin()?;
         // This probes the disks, so the list shows a server that has only just started.
         let has_all_data = has_all_data(&admin).await?;
-        let server = named(list(&admin).await?, &self.name)?;
+        let mut server = named(list(&admin).await?, &self.name)?;
+        if let Some(address) = &self.only {
+            server.disks.retain(|it| it.addr == *address);
+            server
+                .mounts
+                .retain(|it| Some(it.slot) == names::slot(address));
+        }
         if !server.is_up {
             bail!(AdminError::Unavailable(format!(
                 "{} does not answer; start it, or a new machine with its name",
@@ -46,7 +55,7 @@ impl Replace {
                 self.name
             )));
         }
-        replace(session, &admin, server).await
+        replace(session, &admin, server, self.only.is_some()).await
     }
 }
 
@@ -67,7 +76,12 @@ fn obstacle(server: &Server, has_all_data: bool) -> Option<String> {
         .then(|| "the old disks may have the last copies of some objects".into()))
 }
 
-async fn replace(session: &mut Session<'_>, admin: &HttpAdmin, server: Server) -> Result<()> {
+async fn replace(
+    session: &mut Session<'_>,
+    admin: &HttpAdmin,
+    server: Server,
+    is_one_disk: bool,
+) -> Result<()> {
     let mut replaced = Vec::new();
     let has_new_disk = server.disks.iter().any(|it| it.directory.is_some());
     let is_missing = |disk: &&NodeInfo| {
@@ -110,6 +124,7 @@ async fn replace(session: &mut Session<'_>, admin: &HttpAdmin, server: Server) -
                 writeln!(out, "gave up {address}, because the server runs without it")?;
             }
             match replaced.len() {
+                0 if is_one_disk => writeln!(out, "{} has no new disk at this path", server.name),
                 0 => writeln!(out, "{} has no new disk", server.name),
                 count => writeln!(
                     out,

@@ -21,7 +21,7 @@ use crate::output::progress::Progress;
 use crate::session::Session;
 
 /// The longest wait for a request that writes objects again. One of them can have 5 TiB.
-const COPY_TIMEOUT: Duration = Duration::from_secs(86_400);
+pub(super) const COPY_TIMEOUT: Duration = Duration::from_secs(86_400);
 
 /// Put objects back to an earlier time.
 #[derive(Args)]

@@ -24,7 +24,7 @@ pub enum Webhooks {
     #[command(after_help = "\
 Example:
   kvfs target add thumbs https://app.example.org/hook --token-file token
-  mc event add kvfs/photos arn:minio:sqs::thumbs:webhook --event put
+  kvfs bucket notify photos --target thumbs --events put
 With the tools of AWS, its QueueArn is arn:kvfs:sqs:::thumbs.")]
     Add {
         /// Its name.

@@ -8,6 +8,7 @@ use http::{HeaderMap, HeaderValue};
 use serde_json::json;
 use tokio::io::AsyncWriteExt;
 
+use crate::objects::api::{check_native_flag, client};
 use crate::objects::files::{copy, into_file, last_part};
 use crate::objects::target::RemotePath;
 use crate::output::Output;
@@ -33,8 +34,8 @@ impl Get {
     /// Returns when the last byte was verified. A file gets its name only when it is complete.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let target = RemotePath::object(&self.object)?;
-        let native = session.native()?;
-        let download = native
+        check_native_flag(session, "--read-quorum", &self.read_quorum)?;
+        let download = client(session)?
             .get(&target.bucket, &target.key, self.headers()?)
             .await?;
 

@@ -5,11 +5,19 @@ use std::io::{IsTerminal, Write};
 use anyhow::Result;
 use clap::Args;
 use client::Native;
-use client::native::ListedObject;
+use client::native::ListedBucket;
+use domain::timestamp::rfc3339;
+use http::StatusCode;
+use serde::Serialize;
+use serde_json::json;
+use transfer::files::{Listed, Objects, Store};
+use transfer::remote::Remote;
 
+use super::api;
 use crate::objects::target::RemotePath;
 use crate::output::terminal::OneLine;
 use crate::output::{Output, human};
+use crate::remotes::own_store;
 use crate::session::Session;
 
 /// List buckets, or a bucket's objects.
@@ -17,101 +25,177 @@ use crate::session::Session;
 pub struct Ls {
     /// BUCKET or BUCKET/PREFIX. Lists all buckets if it is absent.
     target: Option<String>,
+    /// Show sizes and times, also in a pipe.
+    #[arg(short, long)]
+    long: bool,
+    /// Show all versions and delete markers with their ids, the newest first.
+    #[arg(long, requires = "target")]
+    versions: bool,
 }
 
-/// Format of a list of objects.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Layout {
-    /// One key per line, for pipes.
-    Keys,
-    /// Size, time and key, for people.
-    Table,
+/// Writes objects as they arrive, so that long lists need little memory. In JSON, they form one
+/// array.
+struct Rows<'a> {
+    out: &'a mut dyn Write,
+    output: Output,
+    is_long: bool,
+    has_begun: bool,
 }
 
 impl Ls {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
-        let native = session.native()?;
-        let Some(target) = &self.target else {
-            return buckets(session, &native).await;
-        };
-        let layout = if std::io::stdout().is_terminal() {
-            Layout::Table
+        let store = if self.versions {
+            Store::S3(own_store(session)?)
         } else {
-            Layout::Keys
+            api::store(session)?
         };
-        objects(session, &native, &RemotePath::prefix(target)?, layout).await
-    }
-}
-
-async fn buckets(session: &mut Session<'_>, native: &Native) -> Result<()> {
-    let mut all = Vec::new();
-    let mut after = None;
-    loop {
-        let page = native.buckets(after.as_deref()).await?;
-        all.extend(page.buckets);
-        match page.next {
-            Some(next) => after = Some(next),
-            None => break,
+        let Some(target) = self.target.as_ref().filter(|it| *it != "s3://") else {
+            return self.buckets(session, &store).await;
+        };
+        let target = RemotePath::prefix(target)?;
+        let mut rows = Rows {
+            output: session.output,
+            out: &mut *session.out,
+            is_long: self.long || self.versions || std::io::stdout().is_terminal(),
+            has_begun: false,
+        };
+        match &store {
+            Store::Native(native) => native_objects(native, &target, &mut rows).await?,
+            Store::S3(store) => self.s3_objects(store, &target, &mut rows).await?,
         }
+        if rows.output == Output::Json {
+            writeln!(rows.out, "{}\n]", if rows.has_begun { "" } else { "[" })?;
+        }
+        Ok(())
     }
 
-    session.show(&all, |out, all| {
-        all.iter()
-            .try_for_each(|bucket| writeln!(out, "{}", bucket.name))
-    })
+    async fn buckets(&self, session: &mut Session<'_>, store: &Store) -> Result<()> {
+        let mut all = Vec::new();
+        match store {
+            Store::S3(store) => {
+                let found = transfer::dated_buckets(store).await?.into_iter();
+                all.extend(found.map(|(name, created_at)| ListedBucket { name, created_at }));
+            }
+            Store::Native(native) => {
+                let mut next = Some(String::new());
+                while let Some(after) = next {
+                    let page = native.buckets(Some(&after)).await?;
+                    all.extend(page.buckets);
+                    next = page.next;
+                }
+            }
+        }
+
+        session.show(&all, |out, all| {
+            all.iter().try_for_each(|bucket| {
+                if self.long {
+                    write!(out, "{}  ", bucket.created_at)?;
+                }
+                writeln!(out, "{}", OneLine(&bucket.name))
+            })
+        })
+    }
+
+    async fn s3_objects(
+        &self,
+        store: &Remote,
+        target: &RemotePath,
+        rows: &mut Rows<'_>,
+    ) -> Result<()> {
+        let list = |prefix: &str| {
+            let list = if self.versions {
+                Objects::versions
+            } else {
+                Objects::current
+            };
+            let objects = list(store, &target.bucket, prefix);
+            if rows.output == Output::Json {
+                objects.with_types()
+            } else {
+                objects
+            }
+        };
+        let mut objects = list(&target.key_text());
+        let mut next = match objects.read().await {
+            // A right for the folder `site/` does not cover the prefix `site`.
+            Err(error)
+                if error.status() == Some(StatusCode::FORBIDDEN)
+                    && target.folder() != target.key_text() =>
+            {
+                objects = list(&target.folder());
+                objects.read().await?
+            }
+            first => first?,
+        };
+        while let Some(object) = next {
+            rows.add_listed(&object)?;
+            next = objects.read().await?;
+        }
+        note_left_out(&objects);
+        Ok(())
+    }
 }
 
-/// Lists the objects page by page, so that long lists need little memory. In JSON, all pages are
-/// part of one array.
-async fn objects(
-    session: &mut Session<'_>,
-    native: &Native,
-    target: &RemotePath,
-    layout: Layout,
-) -> Result<()> {
-    let (output, out) = (session.output, &mut *session.out);
-    let mut after: Option<String> = None;
-    let mut first = true;
-    if output == Output::Json {
-        write!(out, "[")?;
-    }
-    loop {
+/// Names the keys that a list over S3 lacks.
+pub(super) fn note_left_out(objects: &Objects) {
+    objects
+        .left_out()
+        .for_each(|it| eprintln!("warning: left out {it}"));
+}
+
+async fn native_objects(native: &Native, target: &RemotePath, rows: &mut Rows<'_>) -> Result<()> {
+    let mut next = Some(String::new());
+    while let Some(after) = next {
         let page = native
-            .list(&target.bucket, &target.key, after.as_deref())
+            .list(&target.bucket, &target.key, Some(&after))
             .await?;
         for object in &page.objects {
-            match output {
-                Output::Json => {
-                    write!(out, "{}", if first { "\n" } else { ",\n" })?;
-                    serde_json::to_writer(&mut *out, object)?;
-                }
-                Output::Text => line(object, layout, out)?,
-            }
-            first = false;
+            let details = format!("{:>10}  {}", human(object.size), object.created_at);
+            rows.add(object, &details, &object.key)?;
         }
-        match page.next {
-            Some(next) => after = Some(next),
-            None => break,
-        }
-    }
-
-    if output == Output::Json {
-        writeln!(out, "\n]")?;
+        next = page.next;
     }
     Ok(())
 }
 
-fn line(object: &ListedObject, layout: Layout, out: &mut dyn Write) -> Result<()> {
-    match layout {
-        Layout::Keys => writeln!(out, "{}", OneLine(&object.key))?,
-        Layout::Table => writeln!(
-            out,
-            "{:>10}  {}  {}",
-            human(object.size),
-            object.created_at,
-            OneLine(&object.key)
-        )?,
+impl Rows<'_> {
+    fn add_listed(&mut self, object: &Listed) -> Result<()> {
+        let time = rfc3339(object.modified_ms);
+        let size = if object.is_marker {
+            "deleted".into()
+        } else {
+            human(object.bytes)
+        };
+        let mut details = format!("{size:>10}  {time}");
+        let mut json = json!({
+            "key": object.key,
+            "size": object.bytes,
+            "version": null,
+            "content_type": object.content_type,
+            "etag": object.etag,
+            "created_at": time,
+        });
+        if let Some(id) = &object.version_id {
+            let state = if object.is_latest { "latest" } else { "old" };
+            details += &format!("  {id:<16}  {state:<6}");
+            json["version_id"] = json!(id);
+            json["is_latest"] = json!(object.is_latest);
+            json["is_delete_marker"] = json!(object.is_marker);
+        }
+        self.add(&json, &details, &object.key)
     }
-    Ok(())
+
+    fn add(&mut self, json: &impl Serialize, details: &str, key: &str) -> Result<()> {
+        match self.output {
+            Output::Json => {
+                let start = if self.has_begun { "," } else { "[" };
+                write!(self.out, "{start}\n{}", serde_json::to_string(json)?)?;
+            }
+            Output::Text if self.is_long => writeln!(self.out, "{details}  {}", OneLine(key))?,
+            Output::Text => writeln!(self.out, "{}", OneLine(key))?,
+        }
+        self.has_begun = true;
+        Ok(())
+    }
 }

@@ -1,12 +1,20 @@
 //! `kvfs put`.
 
+use std::fs::File;
+use std::io::Read;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use client::native::PutResponse;
+use client::Native;
 use http::{HeaderMap, HeaderName, HeaderValue};
+use serde_json::{Value, json};
+use transfer::files::{Store, Uploader};
+use transfer::remote::Remote;
 
+use crate::objects::api::{check_native_flag, note_new_bucket, store};
 use crate::objects::files::{media_type, pieces, still_has};
 use crate::objects::target::RemotePath;
 use crate::output::human;
@@ -41,52 +49,107 @@ pub struct Put {
 impl Put {
     /// Returns when the gateway has acknowledged the object.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
-        let native = session.native()?;
+        let store = store(session)?;
         let target = RemotePath::object(&self.object)?;
-        let headers = self.headers(&target.key)?;
-        let progress;
-        let response = if self.file == Path::new("-") {
-            progress = Progress::of_one(None);
-            let body = pieces(tokio::io::stdin(), progress.clone());
-            native
-                .put(&target.bucket, &target.key, None, headers, body)
-                .await
-        } else {
-            let file = tokio::fs::File::open(&self.file)
-                .await
-                .with_context(|| format!("opening {}", self.file.display()))?;
-            let metadata = file.metadata().await?;
-            if !metadata.is_file() {
-                bail!("{} is not a file", self.file.display());
-            }
+        check_native_flag(session, "--write-quorum", &self.write_quorum)?;
+        check_native_flag(session, "--chunk-mode", &self.chunk_mode)?;
+        check_native_flag(session, "--ec", &self.ec)?;
+        let file = self.open()?;
 
-            let length = metadata.len();
-            progress = Progress::of_one(Some(length));
-            let body = pieces(file, progress.clone());
-            let stored = native
-                .put(&target.bucket, &target.key, Some(length), headers, body)
-                .await;
-            still_has(&self.file, length).await?;
-            stored
+        let is_new = store.provide_bucket(&target.bucket).await?;
+        let progress = Progress::of_one(file.as_ref().map(|it| it.1));
+        let stored = match &store {
+            Store::Native(native) => self.put_native(native, &target, file, &progress).await,
+            Store::S3(store) => self.put_s3(store, &target, file, &progress).await,
         };
-
         progress.end();
-        session.show(&response?, |out, response: &PutResponse| {
-            let PutResponse {
-                bucket,
-                key,
-                size,
-                version,
-                ..
-            } = response;
-            let size = human(*size);
-            let key = OneLine(key);
-            writeln!(out, "stored {bucket}/{key}: {size} as version {version}")
+        if is_new && (stored.is_ok() || matches!(store, Store::S3(_))) {
+            note_new_bucket(&target.bucket);
+        }
+
+        session.show(&stored?, |out, stored| {
+            let size = human(stored["size"].as_u64().unwrap_or(0));
+            write!(out, "stored {}: {size}", OneLine(&target))?;
+            match (stored["version"].as_u64(), stored["version_id"].as_str()) {
+                (Some(number), _) => writeln!(out, " as version {number}"),
+                (_, Some(id)) => writeln!(out, " as version {id}"),
+                _ => writeln!(out),
+            }
         })
     }
 
+    /// Returns the file and its length, or `None` for standard input.
+    fn open(&self) -> Result<Option<(File, u64)>> {
+        if self.file == Path::new("-") {
+            return Ok(None);
+        }
+        let name = self.file.display();
+        let file = File::open(&self.file).with_context(|| format!("opening {name}"))?;
+        let metadata = file.metadata()?;
+        if !metadata.is_file() {
+            bail!("{name} is not a file");
+        }
+        Ok(Some((file, metadata.len())))
+    }
+
+    async fn put_native(
+        &self,
+        native: &Native,
+        target: &RemotePath,
+        file: Option<(File, u64)>,
+        progress: &Progress,
+    ) -> Result<Value> {
+        let RemotePath { bucket, key } = target;
+        let headers = self.headers(key)?;
+        let Some((file, length)) = file else {
+            let body = pieces(tokio::io::stdin(), progress.clone());
+            return Ok(json!(native.put(bucket, key, None, headers, body).await?));
+        };
+        let body = pieces(tokio::fs::File::from(file), progress.clone());
+        let stored = native.put(bucket, key, Some(length), headers, body).await;
+        still_has(&self.file, length).await?;
+        Ok(json!(stored?))
+    }
+
+    async fn put_s3(
+        &self,
+        store: &Remote,
+        target: &RemotePath,
+        file: Option<(File, u64)>,
+        progress: &Progress,
+    ) -> Result<Value> {
+        let (reader, length): (Box<dyn Read + Send>, _) = match file {
+            Some((file, length)) => (Box::new(file), Some(length)),
+            None => (Box::new(std::io::stdin()), None),
+        };
+        let size = Arc::new(AtomicU64::new(0));
+        let sent = size.clone();
+        let progress = progress.clone();
+        let uploader = Uploader::new(store.clone(), move |bytes| {
+            sent.fetch_add(bytes, Ordering::Relaxed);
+            progress.moved(bytes);
+        });
+
+        let key = target.key_text();
+        let headers = self.headers(&target.key)?;
+        let written = uploader
+            .put(&target.bucket, &key, headers, reader, length)
+            .await;
+        let written = written.with_context(|| format!("storing {}", self.file.display()))?;
+        Ok(json!({
+            "bucket": target.bucket,
+            "key": key,
+            "size": size.load(Ordering::Relaxed),
+            "version": null,
+            "version_id": written.id,
+            "etag": written.etag,
+            "chunks": [],
+        }))
+    }
+
     fn headers(&self, key: &[u8]) -> Result<HeaderMap> {
-        let guessed = || media_type(&self.file, key).map(str::to_string);
+        let names = [self.file.as_os_str().as_encoded_bytes(), key];
+        let guessed = || names.into_iter().find_map(media_type).map(str::to_string);
         let content_type = self.content_type.clone().or_else(guessed);
         let create = self.create.then(|| "*".to_string());
         let headers = [

@@ -1,29 +1,107 @@
 //! `kvfs rm`.
 
-use anyhow::Result;
+use anyhow::{Result, bail, ensure};
 use clap::Args;
+use client::NativeError;
+use http::StatusCode;
 use serde_json::json;
+use transfer::files::Listed;
 
+use super::api;
+use super::removal::{Consent, Removal};
+use crate::errors::{NotFound, WrongUsage};
 use crate::objects::target::RemotePath;
 use crate::output::terminal::OneLine;
+use crate::remotes::own_store;
 use crate::session::Session;
 
-/// Remove an object.
+/// Remove an object, a version or a folder.
 #[derive(Args)]
+#[command(after_help = "\
+Examples:
+  kvfs rm photos/cat.jpg
+  kvfs rm -r photos/2025 --dry-run       the folder 2025/, but not 2025.zip
+  kvfs rm photos/cat.jpg --version ID    `kvfs ls --versions` shows the ids")]
 pub struct Rm {
-    /// BUCKET/KEY.
+    /// BUCKET/KEY, or with -r BUCKET/FOLDER.
     object: String,
+    /// Remove all objects in a folder. Old versions stay.
+    #[arg(short, long)]
+    recursive: bool,
+    /// Remove this version or delete marker for good.
+    #[arg(long, value_name = "ID", conflicts_with = "recursive")]
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    version: Option<String>,
+    #[command(flatten)]
+    consent: Consent,
 }
 
 impl Rm {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        if self.recursive {
+            return self.folder(session).await;
+        }
+        ensure!(
+            !self.consent.dry_run,
+            WrongUsage("--dry-run needs -r".into())
+        );
         let target = RemotePath::object(&self.object)?;
-        let native = session.native()?;
-        native.delete(&target.bucket, &target.key).await?;
-        let name = self.object;
-        session.show(&json!({ "removed": name }), |out, _| {
-            writeln!(out, "removed {}", OneLine(&name))
+        if let Some(id) = self.version {
+            return version(session, &target, id).await;
+        }
+
+        let client = api::client(session)?;
+        // S3 reports success for an object that does not exist.
+        if session.uses_s3()?
+            && let Err(
+                error @ NativeError::Refused {
+                    status: StatusCode::NOT_FOUND,
+                    ..
+                },
+            ) = client.head(&target.bucket, &target.key).await
+        {
+            bail!(error);
+        }
+        client.delete(&target.bucket, &target.key).await?;
+        session.show(&json!({ "removed": target.to_string() }), |out, _| {
+            writeln!(out, "removed {}", OneLine(&target))
         })
     }
+
+    async fn folder(self, session: &mut Session<'_>) -> Result<()> {
+        let target = RemotePath::prefix(&self.object)?;
+        let removal = Removal {
+            store: &own_store(session)?,
+            bucket: &target.bucket,
+            prefix: &target.folder(),
+            has_versions: false,
+        };
+        let mut report = removal.run(&self.consent, session.output).await?;
+        ensure!(
+            report.deleted + report.failed > 0 || target.key.is_empty(),
+            NotFound(format!("found no objects below {}", OneLine(&target)))
+        );
+        report.removed = (report.failed == 0 && !self.consent.dry_run).then(|| target.to_string());
+        removal.show(session, report)
+    }
+}
+
+async fn version(session: &mut Session<'_>, target: &RemotePath, id: String) -> Result<()> {
+    let store = own_store(session)?;
+    let object = Listed {
+        version_id: Some(id.clone()),
+        ..target.listed()
+    };
+    let name = OneLine(format!("version {id} of {target}"));
+    // A delete marker has another status.
+    let found = store.head(&target.bucket, &object).await;
+    if found.is_err_and(|it| it.status() == Some(StatusCode::NOT_FOUND)) {
+        bail!(NotFound(format!("{name} not found")));
+    }
+    store.delete(&target.bucket, &object).await?;
+    session.show(
+        &json!({ "removed": target.to_string(), "version_id": id }),
+        |out, _| writeln!(out, "removed {name}"),
+    )
 }

@@ -1,16 +1,20 @@
 //! `kvfs stat`.
 
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 use anyhow::Result;
 use api::admin::MetaInfo;
 use api::endpoints::META_INFO;
 use clap::Args;
+use http::HeaderMap;
 use serde::Serialize;
 
+use crate::objects::api::client;
 use crate::objects::target::RemotePath;
 use crate::output::human;
 use crate::output::terminal::OneLine;
+use crate::remotes::own_store;
 use crate::session::Session;
 
 /// Show an object. Without a name, show the totals of all objects and the space that deduplication
@@ -37,16 +41,20 @@ struct ObjectStat {
     bucket: String,
     key: String,
     size: u64,
-    version: u64,
+    /// Only the native API has `version` and `chunks`.
+    version: Option<u64>,
+    version_id: Option<String>,
     etag: String,
     content_type: String,
     last_modified: String,
-    chunks: u64,
+    chunks: Option<u64>,
+    /// User metadata, without `x-amz-meta-`. `None` if no access key may read it.
+    metadata: Option<BTreeMap<String, String>>,
+    tags: Option<BTreeMap<String, String>>,
 }
 
 async fn one(session: &mut Session<'_>, target: &RemotePath) -> Result<()> {
-    let native = session.native()?;
-    let headers = native.head(&target.bucket, &target.key).await?;
+    let headers = client(session)?.head(&target.bucket, &target.key).await?;
     let text = |name: &str| {
         headers
             .get(name)
@@ -55,15 +63,33 @@ async fn one(session: &mut Session<'_>, target: &RemotePath) -> Result<()> {
             .to_string()
     };
 
+    // Only S3 has tags and metadata. Without a key or a right for them, the rest is still shown.
+    let mut of_s3 = session.uses_s3()?.then(|| headers.clone());
+    let mut tags = None;
+    if let Ok(store) = own_store(session) {
+        if of_s3.is_none() {
+            of_s3 = store.head(&target.bucket, &target.listed()).await.ok();
+        }
+        if of_s3.is_some() {
+            tags = store.tags(&target.bucket, &target.listed()).await.ok();
+        }
+    }
+    let version_id = of_s3
+        .as_ref()
+        .and_then(|it| it.get("x-amz-version-id")?.to_str().ok());
+
     let stat = ObjectStat {
         bucket: target.bucket.clone(),
         key: String::from_utf8_lossy(&target.key).into_owned(),
         size: text("content-length").parse().unwrap_or(0),
-        version: text(api::routes::HEADER_VERSION).parse().unwrap_or(0),
+        version: text(api::routes::HEADER_VERSION).parse().ok(),
+        version_id: version_id.map(Into::into),
         etag: text("etag").trim_matches('"').to_string(),
         content_type: text("content-type"),
         last_modified: text("last-modified"),
-        chunks: text(api::routes::HEADER_CHUNKS).parse().unwrap_or(0),
+        chunks: text(api::routes::HEADER_CHUNKS).parse().ok(),
+        metadata: of_s3.as_ref().map(user_metadata),
+        tags,
     };
 
     session.show(&stat, |out, stat| {
@@ -74,12 +100,37 @@ async fn one(session: &mut Session<'_>, target: &RemotePath) -> Result<()> {
             human(stat.size),
             stat.size
         )?;
-        writeln!(out, "  version   {}", stat.version)?;
+        if let Some(version) = stat
+            .version_id
+            .clone()
+            .or(stat.version.map(|it| it.to_string()))
+        {
+            writeln!(out, "  version   {version}")?;
+        }
         writeln!(out, "  modified  {}", stat.last_modified)?;
         writeln!(out, "  type      {}", OneLine(&stat.content_type))?;
         writeln!(out, "  etag      {}", stat.etag)?;
-        writeln!(out, "  chunks    {}", stat.chunks)
+        if let Some(chunks) = stat.chunks {
+            writeln!(out, "  chunks    {chunks}")?;
+        }
+        for (title, pairs) in [("metadata", &stat.metadata), ("tag", &stat.tags)] {
+            for (name, value) in pairs.iter().flatten() {
+                writeln!(out, "  {title:<10}{}={}", OneLine(name), OneLine(value))?;
+            }
+        }
+        Ok(())
     })
+}
+
+fn user_metadata(headers: &HeaderMap) -> BTreeMap<String, String> {
+    let pairs = headers.iter().filter_map(|(name, value)| {
+        let name = name.as_str().strip_prefix("x-amz-meta-")?;
+        Some((
+            name.into(),
+            String::from_utf8_lossy(value.as_bytes()).into(),
+        ))
+    });
+    pairs.collect()
 }
 
 async fn totals(session: &mut Session<'_>) -> Result<()> {

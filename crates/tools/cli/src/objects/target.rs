@@ -2,6 +2,7 @@
 
 use anyhow::{Context, Result, bail};
 use domain::BucketName;
+use transfer::files::Listed;
 
 /// A bucket, and the key or prefix after the first slash.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,15 +23,51 @@ impl RemotePath {
         Ok(target)
     }
 
-    /// Parses `BUCKET` or `BUCKET/PREFIX`.
+    /// Parses `BUCKET` or `BUCKET/PREFIX`, with or without `s3://`.
     pub fn prefix(text: &str) -> Result<Self> {
-        let (bucket, key) = text.split_once('/').unwrap_or((text, ""));
+        let path = without_scheme(text);
+        let (bucket, key) = path.split_once('/').unwrap_or((path, ""));
         BucketName::parse(bucket).with_context(|| format!("in {text:?}"))?;
         Ok(Self {
             bucket: bucket.to_string(),
             key: key.as_bytes().to_vec(),
         })
     }
+
+    /// Returns the key, which is text because it comes from an argument.
+    pub(crate) fn key_text(&self) -> String {
+        String::from_utf8_lossy(&self.key).into_owned()
+    }
+
+    /// Returns the prefix of the folder: `a/` for both `a` and `a/`. Empty for the whole bucket.
+    pub(crate) fn folder(&self) -> String {
+        let key = self.key_text();
+        if key.is_empty() || key.ends_with('/') {
+            key
+        } else {
+            key + "/"
+        }
+    }
+
+    /// Returns the current object of the key.
+    pub(crate) fn listed(&self) -> Listed {
+        Listed {
+            key: self.key_text(),
+            ..Listed::default()
+        }
+    }
+}
+
+impl std::fmt::Display for RemotePath {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}/{}", self.bucket, self.key_text())
+    }
+}
+
+/// Removes `s3://` or `kvfs:`, which mark a name as one in the store.
+pub(crate) fn without_scheme(text: &str) -> &str {
+    let rest = text.strip_prefix("s3://").or(text.strip_prefix("kvfs:"));
+    rest.unwrap_or(text)
 }
 
 #[cfg(test)]

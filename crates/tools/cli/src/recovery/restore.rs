@@ -62,7 +62,7 @@ pub struct Restore {
     /// Use the backup of this log entry, instead of the newest one on the nodes.
     #[arg(long, value_name = "NUMBER", conflicts_with = "from")]
     entry: Option<u64>,
-    /// The coordinator's directory. For `kvfs up` it is kvfs-data/meta.
+    /// The coordinator's directory. For `kvfs server` it is kvfs-data/meta.
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
     /// Address of this coordinator (COORD_SELF_URL), if others are to join it with `kvfs coord

@@ -23,7 +23,7 @@ use crate::errors::DifferentCopies;
 use crate::output::progress::Progress;
 use crate::output::terminal::OneLine;
 use crate::output::{Output, human};
-use crate::replication::remotes::{OtherStore, own_store};
+use crate::remotes::{OtherStore, own_store};
 use crate::session::Session;
 
 /// Copy buckets from another S3 store, such as MinIO, AWS, Garage or Ceph.

@@ -18,7 +18,7 @@ use crate::history::Keys;
 use crate::output::progress::Progress;
 use crate::output::terminal::OneLine;
 use crate::output::{Output, human};
-use crate::replication::remotes::{OtherStore, kvfs_at, own_endpoint, own_store};
+use crate::remotes::{OtherStore, kvfs_at, own_endpoint, own_store};
 use crate::session::Session;
 
 /// Time between two lines of progress, and the pause after an error.

@@ -1,4 +1,4 @@
-//! The clients for the two stores of an import or a mirror.
+//! The clients of the crate `transfer`: for this store, and for that of an import or a mirror.
 
 use std::path::PathBuf;
 use std::sync::Arc;

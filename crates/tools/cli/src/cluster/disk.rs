@@ -1,0 +1,161 @@
+//! `kvfs disk`: the disks of servers, by names such as `a:/mnt/d2`.
+
+use std::io::{self, Write};
+use std::path::Path;
+
+use anyhow::{Result, bail};
+use api::admin::NodeInfo;
+use api::endpoints::responses::Server;
+use clap::Subcommand;
+use domain::registry::NodeState;
+use membership::names;
+
+use super::replace::Replace;
+use super::servers::disk_name;
+use super::{list, named, node};
+use crate::errors::NotFound;
+use crate::output::Column::{Left, Right};
+use crate::output::{Table, human};
+use crate::session::Session;
+
+/// Disks: list, drain, replace.
+#[derive(Subcommand)]
+pub enum Disk {
+    /// List the disks of all servers.
+    List,
+    /// Move all data away from a disk. Reads and writes continue.
+    #[command(after_help = "Example: kvfs disk drain a:/mnt/d2 --wait")]
+    Drain {
+        /// The disk, as `kvfs disk list` shows it.
+        #[arg(value_name = "SERVER:PATH", value_parser = DiskName::parse)]
+        disk: DiskName,
+        /// Wait until the disk is empty, and show the progress.
+        #[arg(long, conflicts_with = "undo")]
+        wait: bool,
+        /// Stop a drain that is under way, and use the disk again.
+        #[arg(long)]
+        undo: bool,
+    },
+    /// Accept a new disk in the place of an old one. Its copies are created again.
+    #[command(after_help = "Mount the new disk at the same path, and restart its server first.")]
+    Replace {
+        /// The disk, as `kvfs disk list` shows it.
+        #[arg(value_name = "SERVER:PATH", value_parser = DiskName::parse)]
+        disk: DiskName,
+        /// Accept a directory that does not seem to be a mounted disk, and the loss of last copies.
+        #[arg(long)]
+        force: bool,
+    },
+}
+
+/// A server, and a mount point or a slot in it.
+#[derive(Clone)]
+pub struct DiskName {
+    server: String,
+    path: String,
+}
+
+impl Disk {
+    /// Runs the command.
+    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        let listing = list(&session.admin()?).await?;
+        match self {
+            Self::List => {
+                let disks: Vec<_> = listing.servers.iter().flat_map(|it| &it.disks).collect();
+                session.show(&disks, |out, disks| table(out, disks))
+            }
+            Self::Drain { disk, wait, undo } => {
+                let address = disk.address(&named(listing, &disk.server)?)?;
+                let node = node::drain(session, &address, wait, !undo).await?;
+                let DiskName { server, path } = disk;
+                session.show(&node, |out, node| match (node.state, node.copies) {
+                    (NodeState::In, _) => writeln!(out, "{server}:{path} is used again"),
+                    (_, 0) => writeln!(
+                        out,
+                        "{server}:{path} is empty; remove it with \
+                         `kvfs cluster remove {server} --disk {path}`"
+                    ),
+                    (_, copies) => writeln!(
+                        out,
+                        "{copies} files are being moved away from {server}:{path}; --wait \
+                         follows that"
+                    ),
+                })
+            }
+            Self::Replace { disk, force } => {
+                let only = Some(disk.address(&named(listing, &disk.server)?)?);
+                Replace {
+                    name: disk.server,
+                    force,
+                    only,
+                }
+                .run(session)
+                .await
+            }
+        }
+    }
+}
+
+impl DiskName {
+    fn parse(text: &str) -> Result<Self, &'static str> {
+        let (server, path) = text
+            .split_once(':')
+            .ok_or("expected a name such as a:/mnt/d2")?;
+        Ok(Self {
+            server: server.into(),
+            path: path.into(),
+        })
+    }
+
+    /// Returns the address of its data node.
+    fn address(&self, server: &Server) -> Result<String> {
+        let name = format!("{}:{}", self.server, self.path);
+        let is_named = |it: &&NodeInfo| {
+            Path::new(disk_name(it)) == Path::new(&name)
+                || names::slot(&it.addr).is_some_and(|slot| slot.to_string() == self.path)
+        };
+        // A new disk at the path of a removed one has no node yet.
+        let mount = server
+            .mounts
+            .iter()
+            .find(|it| Path::new(&it.path) == Path::new(&self.path));
+        match (server.disks.iter().find(is_named), mount) {
+            (Some(disk), _) => Ok(disk.addr.clone()),
+            (None, Some(mount)) => Ok(names::of_disk(&server.name, mount.slot)),
+            (None, None) => bail!(NotFound(format!(
+                "there is no disk {name:?}; see `kvfs disk list`"
+            ))),
+        }
+    }
+}
+
+fn table(out: &mut dyn Write, disks: &[&NodeInfo]) -> io::Result<()> {
+    let mut table = Table::new(&[
+        Left("DISK"),
+        Left("STATE"),
+        Left("HEALTH"),
+        Right("STORED"),
+        Right("FREE"),
+        Right("SIZE"),
+    ]);
+    let size = |bytes: Option<u64>| bytes.map_or("?".into(), human);
+    for disk in disks {
+        let health = if disk.lost {
+            "Lost".into()
+        } else {
+            format!("{:?}", disk.health)
+        };
+        table.row_of([
+            disk_name(disk).into(),
+            format!("{:?}", disk.state),
+            health,
+            human(disk.copy_bytes),
+            size(disk.free_bytes),
+            size(disk.total_bytes),
+        ]);
+        if let Some(problem) = &disk.problem {
+            table.note(problem);
+        }
+    }
+    table.write(out)
+}

@@ -1,0 +1,195 @@
+//! `kvfs undo`: writes the previous state of one object again, from the history or its versions.
+
+use anyhow::{Result, bail};
+use api::AdminError;
+use api::changes::{ChangeJson, RevertRequest, RevertResponse, Undone};
+use clap::Args;
+use client::{NativeError, S3};
+use http::Method;
+use serde::Serialize;
+use transfer::files::Objects;
+
+use super::Keys;
+use super::restore::COPY_TIMEOUT;
+use crate::errors::NotFound;
+use crate::objects::target::RemotePath;
+use crate::output::human;
+use crate::output::terminal::OneLine;
+use crate::remotes::own_store;
+use crate::session::Session;
+
+/// The numbers of recent changes that are searched, one after the other. Most undos come soon.
+const SEARCHES: [u32; 3] = [1000, 100_000, i32::MAX as u32];
+
+/// Bring back an object that was deleted or replaced.
+#[derive(Args)]
+#[command(after_help = "\
+The bucket needs a history (`kvfs bucket history BUCKET --keep 7d`) or versions. The old state \
+becomes the newest one, so a second undo returns to the replacement. For a folder or an earlier \
+time, see `kvfs restore`.
+Example: kvfs undo photos/cat.jpg")]
+pub struct Undo {
+    /// BUCKET/KEY.
+    object: String,
+    /// Show what would come back, and change nothing.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// The state that comes back.
+#[derive(Serialize)]
+struct Previous {
+    /// `history` or `versions`.
+    from: &'static str,
+    size: u64,
+    etag: String,
+    /// The time at which it was deleted or replaced.
+    changed_at: String,
+}
+
+impl Undo {
+    /// Runs the command.
+    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        let target = RemotePath::object(&self.object)?;
+        let name = OneLine(&target);
+        let previous = match self.use_history(session, &target).await? {
+            None => self.use_versions(session, &target).await?,
+            found => found,
+        };
+        let Some(previous) = previous else {
+            bail!(NotFound(format!(
+                "found no delete or replacement of {name} in a history or in versions; \
+                 `kvfs bucket history {}` shows what is kept",
+                target.bucket
+            )));
+        };
+
+        let mut json = serde_json::to_value(&previous)?;
+        json["object"] = target.to_string().into();
+        json["is_dry_run"] = self.dry_run.into();
+        session.show(&json, |out, _| {
+            let verb = if self.dry_run {
+                "would restore"
+            } else {
+                "restored"
+            };
+            let Previous {
+                from, changed_at, ..
+            } = &previous;
+            let size = human(previous.size);
+            writeln!(
+                out,
+                "{verb} {name} from the {from}: {size}, as before {changed_at}"
+            )
+        })
+    }
+
+    async fn use_history(
+        &self,
+        session: &Session<'_>,
+        target: &RemotePath,
+    ) -> Result<Option<Previous>> {
+        let s3 = session.s3()?;
+        let keys = Keys {
+            bucket: target.bucket.clone(),
+            prefix: target.key_text(),
+        };
+        let change = match last_change(&s3, &keys).await {
+            // The bucket has no history. The list of versions reports any other refusal.
+            Err(error) if is_refusal(&error) => None,
+            change => change?,
+        };
+        let Some(ChangeJson {
+            before: Some(before),
+            is_kept: true,
+            cursor,
+            time,
+            ..
+        }) = change
+        else {
+            return Ok(None);
+        };
+
+        let body = serde_json::to_vec(&RevertRequest {
+            changes: vec![Undone {
+                first: cursor.clone(),
+                last: cursor,
+            }],
+            dry_run: self.dry_run,
+            hold: None,
+            is_last: false,
+        })?;
+        let s3 = s3.with_timeout(COPY_TIMEOUT);
+        let response: RevertResponse = keys
+            .send_request(&s3, Method::POST, &[("revert", "")], body)
+            .await?;
+        if let Some(error) = response.errors.into_iter().flatten().next() {
+            bail!(AdminError::Conflict(format!(
+                "{}: {}",
+                error.code, error.message
+            )));
+        }
+        Ok(Some(Previous {
+            from: "history",
+            size: before.size,
+            etag: before.etag,
+            changed_at: time,
+        }))
+    }
+
+    async fn use_versions(
+        &self,
+        session: &Session<'_>,
+        target: &RemotePath,
+    ) -> Result<Option<Previous>> {
+        let store = own_store(session)?;
+        let key = target.key_text();
+        let mut versions = Objects::versions(&store, &target.bucket, &key);
+        let mut changed_ms = 0;
+        while let Some(version) = versions.read().await?.filter(|it| it.key == key) {
+            if version.is_latest || version.is_marker {
+                changed_ms = version.modified_ms;
+                continue;
+            }
+            // A copy needs no right to delete versions, and works with object lock.
+            if !self.dry_run {
+                store
+                    .copy(&target.bucket, &version, &target.bucket, &key)
+                    .await?;
+            }
+            return Ok(Some(Previous {
+                from: "versions",
+                size: version.bytes,
+                etag: version.etag,
+                changed_at: domain::timestamp::rfc3339(changed_ms),
+            }));
+        }
+        Ok(None)
+    }
+}
+
+/// Returns the newest change of the object whose key is the prefix.
+async fn last_change(s3: &S3, keys: &Keys) -> Result<Option<ChangeJson>> {
+    let is_wanted =
+        |it: &ChangeJson| it.key == keys.prefix && it.key_hex.is_none() && it.before != it.after;
+    for count in SEARCHES {
+        let mut last = None;
+        let mut next = Some(("last", count.to_string()));
+        while let Some((name, value)) = next {
+            let page = keys
+                .page(s3, &[("history", "true"), (name, &value)])
+                .await?;
+            last = page.changes.into_iter().rfind(is_wanted).or(last);
+            next = page.more.then_some(("after", page.cursor));
+        }
+        if last.is_some() {
+            return Ok(last);
+        }
+    }
+    Ok(None)
+}
+
+fn is_refusal(error: &anyhow::Error) -> bool {
+    let cause = error.downcast_ref();
+    matches!(cause, Some(NativeError::Refused { status, .. }) if status.is_client_error())
+}

@@ -1,0 +1,74 @@
+//! Chooses between S3 and the native API for the commands that have both.
+
+use anyhow::{Result, anyhow, ensure};
+use bootstrap::text::variable;
+use client::Native;
+use http::StatusCode;
+use transfer::TransferError;
+use transfer::files::Store;
+
+use crate::errors::{NotFound, WrongUsage};
+use crate::remotes::own_store;
+use crate::session::Session;
+
+/// Returns the store with the API that the keys of the session allow.
+pub(crate) fn store(session: &Session<'_>) -> Result<Store> {
+    if session.uses_s3()? {
+        note_ignored_key(session, true);
+        return Ok(Store::S3(own_store(session)?));
+    }
+    client(session).map(Store::Native)
+}
+
+/// Like [`store`], for a single request that is the same in both APIs.
+pub(crate) fn client(session: &Session<'_>) -> Result<Native> {
+    let native = session.native()?;
+    let uses_s3 = session.uses_s3()?;
+    note_ignored_key(session, uses_s3);
+    Ok(if uses_s3 {
+        native.over_s3(session.access_key()?)
+    } else {
+        native
+    })
+}
+
+/// Fails if a flag that only the native API has would be ignored.
+pub(crate) fn check_native_flag(
+    session: &Session<'_>,
+    flag: &str,
+    value: &Option<String>,
+) -> Result<()> {
+    ensure!(
+        value.is_none() || !session.uses_s3()?,
+        WrongUsage(format!(
+            "{flag} needs a URL key; with an access key, the settings of the bucket and of \
+             `kvfs server` apply"
+        ))
+    );
+    Ok(())
+}
+
+/// Says that a command has created a bucket on its way.
+pub(crate) fn note_new_bucket(bucket: &str) {
+    eprintln!("created the bucket {bucket}");
+}
+
+/// Explains the error of a HEAD, whose response has no room for a reason.
+pub(crate) fn explain(error: TransferError) -> anyhow::Error {
+    match error.status() {
+        Some(StatusCode::NOT_FOUND) => anyhow!(NotFound("object not found".into())),
+        _ => error.into(),
+    }
+}
+
+fn note_ignored_key(session: &Session<'_>, uses_s3: bool) {
+    let is_other = |id: String| !session.access_key().is_ok_and(|it| it.id == id);
+    if !uses_s3 && variable("KVFS_SECRET_ACCESS_KEY").is_some() {
+        eprintln!(
+            "note: KVFS_SECRET_ACCESS_KEY is ignored, because the URL key of the client file or \
+             of EDGE_URLKEY_SECRET comes first"
+        );
+    } else if variable("AWS_ACCESS_KEY_ID").is_some_and(is_other) {
+        eprintln!("note: AWS_ACCESS_KEY_ID is ignored; this command uses another key");
+    }
+}

@@ -1,0 +1,216 @@
+//! Deletes many objects, for `rm -r` and `rb --force`: counts them, asks, and then lists again.
+
+use std::io::{self, IsTerminal, Write};
+
+use anyhow::{Result, anyhow, bail, ensure};
+use clap::Args;
+use futures_util::{TryStreamExt, stream};
+use serde::Serialize;
+use transfer::TransferError;
+use transfer::files::Objects;
+use transfer::remote::Remote;
+
+use crate::output::progress::Progress;
+use crate::output::terminal::OneLine;
+use crate::output::{Output, human};
+use crate::session::Session;
+
+/// Deletes that are sent at the same time, so that they share a commit.
+const DELETES_AT_ONCE: usize = 64;
+
+/// The most problems in a report. Further ones are only counted.
+const MAX_PROBLEMS: usize = 20;
+
+/// The most keys that a dry run names.
+const MAX_KEYS: usize = 1000;
+
+// The flags of a command that deletes many objects.
+#[derive(Args)]
+pub(crate) struct Consent {
+    /// Show what would happen, and change nothing.
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Delete without asking. Only a terminal is asked.
+    #[arg(short, long)]
+    yes: bool,
+}
+
+/// The objects to delete.
+pub(crate) struct Removal<'a> {
+    pub store: &'a Remote,
+    pub bucket: &'a str,
+    pub prefix: &'a str,
+    /// Whether old versions and delete markers are removed too.
+    pub has_versions: bool,
+}
+
+/// The result, or in a dry run its forecast.
+#[derive(Default, Serialize)]
+pub(crate) struct RemovalReport {
+    /// The folder or the bucket, if all of it is gone.
+    pub removed: Option<String>,
+    pub deleted: u64,
+    bytes: u64,
+    pub failed: u64,
+    problems: Vec<String>,
+    is_dry_run: bool,
+    /// In a dry run: the first keys.
+    keys: Vec<String>,
+    #[serde(skip)]
+    failure: Option<TransferError>,
+}
+
+impl Consent {
+    /// Asks on a terminal whether `count` of `noun` may be deleted. Fails unless they may.
+    pub fn ask(&self, count: u64, noun: &str, bytes: u64, place: &str) -> Result<()> {
+        if count == 0 || self.yes || self.dry_run || !io::stdin().is_terminal() {
+            return Ok(());
+        }
+        eprint!(
+            "Delete {} {}? [y/N] ",
+            amount(count, noun, bytes),
+            OneLine(place)
+        );
+        let mut reply = String::new();
+        io::stdin().read_line(&mut reply)?;
+        ensure!(
+            matches!(&*reply.trim().to_lowercase(), "y" | "yes"),
+            "cancelled; nothing was changed"
+        );
+        Ok(())
+    }
+}
+
+impl Removal<'_> {
+    /// Deletes the objects. One that the store refuses does not stop the others.
+    pub async fn run(&self, consent: &Consent, output: Output) -> Result<RemovalReport> {
+        let forecast = self.count(output).await?;
+        if consent.dry_run {
+            return Ok(forecast);
+        }
+        let place = format!("in {}/{}", self.bucket, self.prefix);
+        consent.ask(forecast.deleted, self.noun(), forecast.bytes, &place)?;
+
+        let mut report = RemovalReport {
+            failed: forecast.failed,
+            problems: forecast.problems,
+            ..RemovalReport::default()
+        };
+        let progress = Progress::of_text().delayed().unless_json(output);
+        let listed = stream::try_unfold(self.list(), |mut objects| async move {
+            Ok::<_, TransferError>(objects.read().await?.map(|it| (it, objects)))
+        });
+        let deletes = listed.map_ok(|mut object| async move {
+            // A condition would need the right to read the object.
+            object.etag.clear();
+            match self.store.delete(self.bucket, &object).await {
+                Err(error) if error.is_transient() => Err(error),
+                outcome => Ok((outcome, object)),
+            }
+        });
+        let deleting =
+            deletes
+                .try_buffer_unordered(DELETES_AT_ONCE)
+                .try_for_each(|(outcome, object)| {
+                    match outcome {
+                        Ok(()) => report.add(object.bytes),
+                        Err(error) => {
+                            report.problem(format!("{}: {error}", object.key));
+                            report.failure = Some(error);
+                        }
+                    }
+                    progress.show(format_args!(
+                        "deleted {} of {}",
+                        report.deleted, forecast.deleted
+                    ));
+                    std::future::ready(Ok(()))
+                });
+        let ended = deleting.await;
+        progress.end();
+        ended.map_err(|error| {
+            anyhow!(error).context(format!("stopped after {} deletes", report.deleted))
+        })?;
+        Ok(report)
+    }
+
+    /// Shows the report, and fails if objects remain.
+    pub fn show(&self, session: &mut Session<'_>, report: RemovalReport) -> Result<()> {
+        session.show(&report, |out, report| self.write(out, report))?;
+        let remains = format!("{} could not be deleted", report.failed);
+        match report.failure {
+            Some(error) => Err(anyhow!(error).context(remains)),
+            None if report.failed > 0 => bail!(remains),
+            None => Ok(()),
+        }
+    }
+
+    async fn count(&self, output: Output) -> Result<RemovalReport> {
+        let progress = Progress::of_text().delayed().unless_json(output);
+        let mut report = RemovalReport {
+            is_dry_run: true,
+            ..RemovalReport::default()
+        };
+        let mut objects = self.list();
+        while let Some(object) = objects.read().await? {
+            report.add(object.bytes);
+            if report.keys.len() < MAX_KEYS && report.keys.last() != Some(&object.key) {
+                report.keys.push(object.key);
+            }
+            progress.show(format_args!("counted {}", report.deleted));
+        }
+        progress.end();
+        objects.left_out().for_each(|it| report.problem(it));
+        Ok(report)
+    }
+
+    fn list(&self) -> Objects {
+        let list = if self.has_versions {
+            Objects::versions
+        } else {
+            Objects::current
+        };
+        list(self.store, self.bucket, self.prefix)
+    }
+
+    fn noun(&self) -> &'static str {
+        if self.has_versions {
+            "object version"
+        } else {
+            "object"
+        }
+    }
+
+    fn write(&self, out: &mut dyn Write, report: &RemovalReport) -> io::Result<()> {
+        for key in &report.keys {
+            writeln!(out, "would delete {}/{}", self.bucket, OneLine(key))?;
+        }
+        for problem in &report.problems {
+            writeln!(out, "failed: {}/{}", self.bucket, OneLine(problem))?;
+        }
+        let amount = amount(report.deleted, self.noun(), report.bytes);
+        match &report.removed {
+            _ if report.is_dry_run => writeln!(out, "would delete {amount}"),
+            Some(bucket) if self.has_versions => writeln!(out, "removed {bucket} with {amount}"),
+            _ => writeln!(out, "deleted {amount}"),
+        }
+    }
+}
+
+impl RemovalReport {
+    fn add(&mut self, bytes: u64) {
+        self.deleted += 1;
+        self.bytes += bytes;
+    }
+
+    fn problem(&mut self, text: String) {
+        self.failed += 1;
+        if self.problems.len() < MAX_PROBLEMS {
+            self.problems.push(text);
+        }
+    }
+}
+
+fn amount(count: u64, noun: &str, bytes: u64) -> String {
+    let plural = if count == 1 { "" } else { "s" };
+    format!("{count} {noun}{plural} ({})", human(bytes))
+}

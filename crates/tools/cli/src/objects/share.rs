@@ -1,0 +1,101 @@
+//! `kvfs share`: a presigned URL of S3.
+
+use anyhow::{Context, Result};
+use api::Clock;
+use bootstrap::{SystemClock, durations};
+use clap::Args;
+use domain::sigv4::Unsigned;
+use domain::timestamp::rfc3339;
+use s3::wire::query::encode;
+use serde_json::json;
+use transfer::files::Listed;
+
+use super::api::explain;
+use super::target::RemotePath;
+use crate::errors::NotFound;
+use crate::remotes::own_store;
+use crate::session::Session;
+
+/// The longest validity that Signature Version 4 allows.
+const MAX_SECONDS: u64 = 7 * 86_400;
+
+/// Print a link that lets anybody download or upload one object.
+#[derive(Args)]
+#[command(after_help = "\
+The link is a presigned URL. It has the rights of your access key, and stops working with it.
+Examples:
+  kvfs share photos/cat.jpg --for 7d
+  curl -T report.pdf \"$(kvfs share inbox/report.pdf --upload)\"")]
+pub struct Share {
+    /// BUCKET/KEY.
+    object: String,
+    /// Keep the link valid for this time, at most 7d.
+    #[arg(long = "for", default_value = "1d", value_name = "DURATION", value_parser = seconds)]
+    seconds: u32,
+    /// Allow a PUT that creates or replaces the object, and no download.
+    #[arg(long)]
+    upload: bool,
+}
+
+impl Share {
+    /// Runs the command.
+    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        let target = RemotePath::object(&self.object)?;
+        self.check(session, &target).await?;
+
+        let base = session.public_url().await?;
+        let endpoint = client::Endpoint::parse(&base);
+        let endpoint = endpoint.with_context(|| format!("invalid public URL {base}"))?;
+        let method = if self.upload { "PUT" } else { "GET" };
+        let whole = encode(&target.key);
+        let path = format!("/{}/{}", target.bucket, whole.replace("%2F", "/"));
+        let request = Unsigned {
+            method,
+            // Clients leave out the usual port.
+            host: &endpoint.authority(),
+            path: &path,
+            query: &[],
+            headers: &[],
+            payload: None,
+        };
+        let now_ms = SystemClock::new().wall_ms();
+        let query = session
+            .access_key()?
+            .presign(&request, now_ms, self.seconds);
+        if path.split('/').any(|it| matches!(it, "." | "..")) {
+            eprintln!("warning: browsers remove . and .. from a link; use `curl --path-as-is`");
+        }
+
+        let scheme = if endpoint.is_tls { "https" } else { "http" };
+        let url = format!("{scheme}://{}{path}?{query}", request.host);
+        let expires_at = rfc3339((now_ms / 1000 + u64::from(self.seconds)) * 1000);
+        let json = json!({ "url": url, "method": method, "expires_at": expires_at });
+        session.show(&json, |out, _| writeln!(out, "{url}"))
+    }
+
+    /// Fails if the link is known not to work.
+    async fn check(&self, session: &Session<'_>, target: &RemotePath) -> Result<()> {
+        let store = own_store(session)?;
+        if !self.upload {
+            return store
+                .head(&target.bucket, &target.listed())
+                .await
+                .map(drop)
+                .map_err(explain);
+        }
+        match store.head(&target.bucket, &Listed::default()).await {
+            Err(error) if error.status().is_some_and(|it| it == 404) => {
+                Err(NotFound(format!("bucket {} not found", target.bucket)).into())
+            }
+            // A writer needs no right to see the bucket.
+            _ => Ok(()),
+        }
+    }
+}
+
+fn seconds(text: &str) -> Result<u32, String> {
+    match durations::parse(text)?.as_secs() {
+        seconds @ 1..=MAX_SECONDS => Ok(seconds as u32),
+        _ => Err("expected 1s to 7d".into()),
+    }
+}

@@ -19,17 +19,13 @@ use crate::settings::declared::{
     after_help = "\
 Examples:
   kvfs server                            run a store in ./kvfs-data, with S3 on port 9000
-  kvfs up                                run a cluster to learn with, on 127.0.0.1:8000
   kvfs put cat.jpg photos/cat.jpg        store a file
-  kvfs get photos/cat.jpg copy.jpg       fetch it
-  kvfs ls photos                         list a bucket
-  kvfs sign GET photos/cat.jpg --ttl 1h  make a URL for somebody without keys
+  kvfs sync site s3://www                copy the files that have changed
+  kvfs share photos/cat.jpg --for 1h     make a link for somebody without keys
 
 Exit codes: 0 done; 1 failed; 2 wrong usage or settings; 3 not found; 4 refused (signature, \
-precondition,
-conflict); 5 not available, try again; 10 to 12 the data is not safe, see `kvfs status --help`; 74 \
-a disk failed, do
-not restart before it was looked at."
+precondition, conflict); 5 not available, try again; 10 to 12 the data is not safe, see `kvfs \
+status --help`; 74 a disk failed, do not restart before it was looked at."
 )]
 pub struct Cli {
     /// The command.

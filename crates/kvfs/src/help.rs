@@ -1,15 +1,28 @@
-//! The groups of commands in `kvfs --help`.
+//! The lists of commands in `kvfs --help` and `kvfs help --all`, and the spellings that all
+//! commands share.
 
-use clap::{Command, CommandFactory};
+use clap::builder::{StringValueParser, TypedValueParser, ValueParser};
+use clap::{Arg, Command, CommandFactory};
 
 use crate::args::Cli;
 
+type Groups = [(&'static str, &'static [&'static str])];
+
+/// The commands for daily tasks.
 #[rustfmt::skip]
-const GROUPS: [(&str, &[&str]); 9] = [
-    ("Run a store", &["server", "cluster", "status", "ready", "ui", "events", "config"]),
-    ("Objects", &["put", "get", "cp", "ls", "stat", "rm", "sign", "import"]),
+const COMMON: &Groups = &[
+    ("Run a store", &["server", "status", "ui", "cluster", "disk"]),
+    ("Objects", &["ls", "put", "get", "cp", "sync", "mv", "rm", "undo", "share"]),
+    ("Buckets and users", &["bucket", "user", "restore", "import"]),
+];
+
+#[rustfmt::skip]
+const GROUPS: &Groups = &[
+    ("Run a store", &["server", "cluster", "disk", "status", "ready", "ui", "events", "config"]),
+    ("Objects",
+        &["put", "get", "cp", "sync", "mv", "ls", "du", "stat", "rm", "share", "sign", "import"]),
     ("Buckets and keys", &["mb", "rb", "bucket", "usage", "keys", "urlkey", "kms"]),
-    ("Changes", &["restore", "snapshot", "watch", "target", "mirror"]),
+    ("Changes", &["undo", "restore", "snapshot", "watch", "target", "mirror"]),
     ("Users", &["account", "user", "oidc", "apply"]),
     ("Repair and backup",
         &["node", "repair", "gc", "inspect", "meta", "fsck", "recover", "migrate"]),
@@ -18,25 +31,74 @@ const GROUPS: [(&str, &[&str]); 9] = [
     ("Shell", &["completions", "man"]),
 ];
 
-/// Returns the command line, with its commands in groups.
+/// Returns the command line with its short help. Only that shows the global options.
 pub fn command() -> Command {
     let command = Cli::command();
+    let mut text = listed(&command, COMMON) + "\nOptions of all commands:\n";
+    for option in command.get_arguments().filter(|it| !it.is_hide_set()) {
+        let value = option.get_value_names().unwrap_or_default().join(" ");
+        let name = format!("--{} {value}", option.get_long().unwrap_or_default());
+        text += &format!("  {name:<22}{}\n", first_sentence(option.get_help()));
+    }
+    text += "\n`kvfs help --all` lists all commands, and `kvfs help COMMAND` explains one.";
+    command
+        .help_template(text + "{after-help}")
+        .mut_args(|it| it.hide(true))
+        .mut_subcommands(with_spellings)
+}
+
+/// Returns the help with all commands, if `words` ask for it.
+pub fn of_all(words: &[String]) -> Option<String> {
+    let [first, second] = words else { return None };
+    (matches!(&**first, "help" | "--help" | "-h") && second == "--all").then(|| {
+        let command = Cli::command();
+        let text = listed(&command, GROUPS) + "\nOptions of all commands:\n{options}{after-help}";
+        command.help_template(text).render_help().to_string()
+    })
+}
+
+fn listed(command: &Command, groups: &Groups) -> String {
     let mut text = String::from("{about}\n\n{usage-heading} {usage}\n");
-    for (title, names) in GROUPS {
+    for (title, names) in groups {
         text += &format!("\n{title}:\n");
-        for found in names
-            .iter()
-            .filter_map(|name| command.find_subcommand(name))
-        {
-            let about = found
-                .get_about()
-                .map(ToString::to_string)
-                .unwrap_or_default();
-            let sentence = about.split(". ").next().unwrap_or_default();
+        for found in names.iter().filter_map(|it| command.find_subcommand(it)) {
+            let sentence = first_sentence(found.get_about());
             text += &format!("  {:<15}{sentence}\n", found.get_name());
         }
     }
-    command.help_template(text + "\nOptions:\n{options}{after-help}")
+    text
+}
+
+fn first_sentence(text: Option<&impl ToString>) -> String {
+    let text = text.map(ToString::to_string).unwrap_or_default();
+    text.split(". ").next().unwrap_or_default().into()
+}
+
+/// Makes `add` and `create` aliases, and allows `s3://` before the name of a bucket.
+fn with_spellings(command: Command) -> Command {
+    let has_both = ["add", "create"]
+        .iter()
+        .all(|it| command.find_subcommand(it).is_some());
+    command.mut_args(with_scheme).mut_subcommands(|verb| {
+        with_spellings(match verb.get_name() {
+            "add" if !has_both => verb.alias("create"),
+            "create" if !has_both => verb.alias("add"),
+            _ => verb,
+        })
+    })
+}
+
+fn with_scheme(argument: Arg) -> Arg {
+    let is_text = argument.get_value_parser().type_id() == ValueParser::string().type_id();
+    if argument.get_id() != "bucket" || !is_text {
+        return argument;
+    }
+    argument.value_parser(
+        StringValueParser::new().map(|text| match text.strip_prefix("s3://") {
+            Some(name) => name.strip_suffix('/').unwrap_or(name).to_string(),
+            None => text,
+        }),
+    )
 }
 
 #[cfg(test)]
@@ -48,9 +110,15 @@ mod tests {
         let command = Cli::command();
         let visible = command.get_subcommands().filter(|it| !it.is_hide_set());
         let mut visible: Vec<_> = visible.map(Command::get_name).collect();
-        let mut grouped = GROUPS.map(|(_, names)| names).concat();
+        let mut grouped: Vec<_> = GROUPS.iter().flat_map(|it| it.1).copied().collect();
         visible.sort_unstable();
         grouped.sort_unstable();
         assert_eq!(visible, grouped);
+        assert!(
+            COMMON
+                .iter()
+                .flat_map(|it| it.1)
+                .all(|it| visible.contains(it))
+        );
     }
 }

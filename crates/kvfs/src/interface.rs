@@ -8,15 +8,14 @@ mod list;
 
 use std::collections::BTreeSet;
 
-use clap::{Arg, Command, CommandFactory};
+use clap::{Arg, Command};
 
-use crate::args::Cli;
-use crate::variables;
+use crate::{help, variables};
 
 #[test]
 fn commands_flags_and_settings_match_the_list() {
     let mut items = BTreeSet::new();
-    add_command("kvfs", &Cli::command(), &mut items);
+    add_command("kvfs", &help::command(), &mut items);
     items.extend(
         variables::known()
             .iter()

@@ -44,6 +44,11 @@ fn start() -> anyhow::Result<ExitCode> {
     }
 
     let is_minio = minio::launch::NAMES.iter().any(|it| name == *it);
+    if let Some(text) = help::of_all(&words).filter(|_| !is_minio) {
+        // `kvfs help --all | head` closes the pipe early. That is not an error.
+        std::io::stdout().write_all(text.as_bytes()).ok();
+        return Ok(ExitCode::SUCCESS);
+    }
     let matches = if is_minio {
         help::command().get_matches_from(["kvfs", "server"])
     } else {

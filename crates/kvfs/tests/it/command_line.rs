@@ -115,7 +115,7 @@ fn error_without_a_store_says_how_to_start_one() {
     let run = |arguments: &[&str]| failed(&kvfs(dir.path()).args(arguments).output().unwrap());
     let (code, text) = run(&["ls"]);
     assert!(
-        code == 2 && text.contains("hint:") && text.contains("kvfs up"),
+        code == 2 && text.contains("hint:") && text.contains("kvfs server"),
         "{text}"
     );
     let (code, text) = run(&["ls", "--endpoint", "127.0.0.1:1"]);

@@ -9,6 +9,7 @@
 mod backups;
 mod command_line;
 mod cutting;
+mod daily_tasks;
 mod demos;
 mod failed_requests;
 mod formats;

@@ -9,6 +9,7 @@ mod disk;
 mod growth;
 mod peers;
 mod placement;
+mod sync;
 
 use std::time::Duration;
 
@@ -68,6 +69,10 @@ pub fn sections() -> Vec<Section> {
         Section::bench("placement", "placement with 1,000 nodes", |_| {
             placement::run()
         }),
+        Section::bench("sync", "10,000 small files, and other clients", |_| {
+            run(sync::run())
+        })
+        .needs(&[Need::Program("rclone"), Need::Program("mc")]),
         Section::bench("small", "objects of 4 KiB", |_| run(small())),
         Section::bench("large", "objects of 64 MiB", |_| run(large())),
         Section::bench(

@@ -5,7 +5,8 @@ use domain::registry::NodeState;
 use domain::view::Health;
 use serde::{Deserialize, Serialize};
 
-use crate::repair::{DataReport, GcReport};
+use crate::kms::NamedKeys;
+use crate::repair::{DataReport, DataState, GcReport};
 use crate::servers::{Loss, ServerState};
 use crate::verdict::Verdict;
 use crate::warning::Warning;
@@ -136,6 +137,23 @@ pub struct ClusterStatus {
     /// The 100 targets and mirrors of buckets that are furthest behind.
     #[serde(default)]
     pub readers: Vec<crate::history::CursorInfo>,
+}
+
+impl ClusterStatus {
+    /// Adds the keys that a gateway cannot open. Coordinators have no master key, and cannot know.
+    pub fn add_locked_keys(&mut self, keys: &NamedKeys) {
+        for key in keys.keys.iter().filter(|key| key.is_enabled) {
+            let Some(problem) = &key.problem else {
+                continue;
+            };
+            let reason = format!("this gateway cannot open the key {}: {problem}", key.name);
+            if !self.data.reasons.contains(&reason) {
+                self.data.reasons.push(reason);
+            }
+            self.data.state = DataState::Unreadable;
+            self.verdict = Some(Verdict::of_data(&self.data));
+        }
+    }
 }
 
 /// The state of the replicated log.

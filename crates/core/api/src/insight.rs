@@ -205,3 +205,18 @@ pub struct EventInfo {
     /// What has happened, in words.
     pub text: String,
 }
+
+/// The most entries in one call of `RECORD_AUTHORS`.
+pub const MAX_AUTHORSHIPS: usize = 100;
+
+/// A change of a setting, and who has made it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct Authorship {
+    /// The caller, with its access key.
+    pub who: String,
+    /// The operation, such as `PutBucketPolicy`.
+    pub action: String,
+    /// The bucket, identity or node. Can be empty.
+    pub subject: String,
+}

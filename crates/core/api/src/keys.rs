@@ -84,6 +84,40 @@ pub struct AccessKeyInfo {
     pub created_at: String,
 }
 
+/// The access keys of accounts and of users.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct AllKeys {
+    /// Those of accounts come first.
+    pub keys: Vec<KeyDetails>,
+    /// The time from which all uses are known, RFC 3339. `null` if a server has not responded.
+    pub used_since: Option<String>,
+}
+
+/// The access key of an account or of a user, without its secret. Times are in RFC 3339.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct KeyDetails {
+    /// The access key id.
+    pub id: String,
+    /// Its account.
+    pub account: String,
+    /// Its user. `null` for a key of the account itself.
+    pub user: Option<String>,
+    /// `false` if it was disabled, or has expired.
+    pub is_enabled: bool,
+    /// Whether it is the root key.
+    pub is_root: bool,
+    /// When it was created.
+    pub created_at: String,
+    /// When it stops working.
+    pub expires_at: Option<String>,
+    /// Its purpose. Can be empty.
+    pub description: String,
+    /// Its last request that a running server remembers.
+    pub last_used_at: Option<String>,
+}
+
 /// An account, and the names of the identities within it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]

@@ -10,6 +10,23 @@ pub struct TrafficReport {
     pub now_ms: u64,
     /// Oldest first.
     pub samples: Vec<TrafficSample>,
+    /// The servers that are missing from a sum, because they have not responded.
+    #[serde(default)]
+    pub unreachable: Vec<String>,
+}
+
+/// What Prometheus needs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct Scrape {
+    /// The bearer token for `/metrics`, if that needs one. It allows nothing else.
+    pub token: Option<String>,
+    /// `HOST:PORT` of each server. Empty for the separate roles.
+    pub targets: Vec<String>,
+    /// Whether these addresses have TLS.
+    pub is_tls: bool,
+    /// The servers that are missing, because they have not responded.
+    pub unreachable: Vec<String>,
 }
 
 /// The averages of one period.

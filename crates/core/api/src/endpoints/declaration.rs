@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use http::Method;
 
+use crate::caller::AdminRight;
+
 /// An endpoint with the types of its query, its JSON body and its response.
 #[derive(Debug)]
 pub struct Endpoint<Query, Body, Response> {
@@ -26,6 +28,8 @@ pub struct Route {
     pub path: &'static str,
     /// The process that responds.
     pub by: ServedBy,
+    /// The right that a caller with an access key needs.
+    pub needs: AdminRight,
     /// An example of its body, for errors and the documentation. Empty if it has no body.
     pub example: &'static str,
     /// How long a client waits for the response.

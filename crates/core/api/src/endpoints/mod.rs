@@ -6,8 +6,9 @@
 //! A new endpoint needs a line in `table.rs` and a handler in `coord::admin`. Gateways forward it
 //! and `client::HttpAdmin` calls it without further code.
 //!
-//! Every endpoint needs the admin token. It is checked before the path is looked up, so a new
-//! endpoint cannot be open by mistake.
+//! Every handler needs the admin token. It is checked before the path is looked up, so a new
+//! endpoint cannot be open by mistake. A gateway adds the token for an access key that has the
+//! right in [`Route::needs`], which is that of the root key unless a line says otherwise.
 
 mod declaration;
 #[cfg(feature = "openapi")]

@@ -50,7 +50,7 @@ impl Document {
         let mut operation = json!({
             "operationId": route.name.to_lowercase(),
             "summary": route.summary.trim(),
-            "description": description,
+            "description": format!("{description} It needs {}.", route.needs.holders()),
             "parameters": self.parameters::<Q>(),
             "responses": {
                 "200": { "description": "Success.", "content": success },
@@ -76,10 +76,16 @@ impl Document {
                 "version": "1",
                 "license": { "name": "Apache-2.0", "identifier": "Apache-2.0" },
             },
-            "security": [{ "adminToken": [] }],
+            "security": [{ "adminToken": [] }, { "sigV4": [] }],
             "paths": self.paths,
             "components": {
-                "securitySchemes": { "adminToken": { "type": "http", "scheme": "bearer" } },
+                "securitySchemes": {
+                    "adminToken": { "type": "http", "scheme": "bearer" },
+                    "sigV4": {
+                        "type": "apiKey", "in": "header", "name": "Authorization",
+                        "description": "Signature Version 4 for s3, with a signed body.",
+                    },
+                },
                 "responses": { "Failure": { "description": "An error.", "content": failure } },
                 "schemas": self.schemas.take_definitions(true),
             },

@@ -14,16 +14,21 @@ use super::requests::*;
 use super::responses::*;
 use crate::admin::{ClusterStatus, CoordChange, CoordInfo, NodeInfo};
 use crate::bucket_policy::{PolicyJson, RewriteReport};
+use crate::caller::AdminRight::{self, Monitor, Operate};
+use crate::caller::CallerInfo;
+use crate::doctor::Findings;
 use crate::history::{HistoryChange, HistoryReport, NewTarget, Target, WhichTarget};
-use crate::insight::{Events, Heartbeat, ObjectRecord, RoleInfo};
-use crate::keys::{AccessKeyInfo, AccountInfo, NewAccessKey, Rotation, UrlKeyInfo};
+use crate::insight::{Authorship, Events, Heartbeat, ObjectRecord, RoleInfo};
+use crate::keys::{AccessKeyInfo, AccountInfo, AllKeys, NewAccessKey, Rotation, UrlKeyInfo};
 use crate::kms::{KeyChange, KeyUsage, NamedKeys, WhichKeyVersion};
 use crate::meta_admin::{BackupHistory, HoldAudit, StateHash};
 use crate::recovery::{RecoveryRequest, RecoveryState};
 use crate::repair::{DataReport, GcReport, RepairChange, RepairPlan, RepairRun, WhatIf};
 use crate::servers::{Check, LocalStatus, Without};
 use crate::sign_on::{Issuer, NewIssuer, WhichIssuer};
-use crate::traffic::TrafficReport;
+use crate::summary::{BucketList, BucketPage, BucketSummary, WhichSummary};
+use crate::trace::{Explanation, Trace, TraceQuery, WhichRequest};
+use crate::traffic::{Scrape, TrafficReport};
 use crate::usage::{BucketLimit, QuotaJson, UsageQuery, UsageReport};
 use domain::registry::NodeLabels;
 
@@ -53,6 +58,7 @@ macro_rules! endpoints {
                         method: Method::$method,
                         path: $path,
                         by: Leader,
+                        needs: AdminRight::Root,
                         example: "",
                         timeout: USUAL,
                     };
@@ -78,24 +84,46 @@ macro_rules! endpoints {
 
 endpoints! {
     /// Returns the state of the data, the nodes and the log.
-    STATUS: GET "/v1/admin/status" (Nothing, Nothing) -> ClusterStatus;
+    STATUS: GET "/v1/admin/status" (Nothing, Nothing) -> ClusterStatus, needs: Monitor;
+    /// Returns who has sent this request.
+    CALLER: GET "/v1/admin/caller" (Nothing, Nothing) -> CallerInfo,
+        by: Gateway, needs: AdminRight::None;
+    /// Lists the buckets that the caller may see or use.
+    BUCKETS: GET "/v1/admin/buckets" (BucketPage, Nothing) -> BucketList,
+        by: Gateway, needs: AdminRight::None;
+    /// Returns who has access to a bucket, and what protects its objects.
+    SUMMARY: GET "/v1/admin/bucket/summary" (WhichSummary, Nothing) -> BucketSummary,
+        by: Gateway, needs: AdminRight::None;
+    /// Returns recent requests of all servers.
+    TRACE: GET "/v1/admin/trace" (TraceQuery, Nothing) -> Trace,
+        by: Gateway, needs: Operate;
+    /// Explains the response to a recent request. Only operators can name those of others.
+    WHY: GET "/v1/admin/why" (WhichRequest, Nothing) -> Explanation,
+        by: Gateway, needs: AdminRight::None;
+    /// Returns problems of the settings, each with its fix.
+    DOCTOR: GET "/v1/admin/doctor" (Nothing, Nothing) -> Findings,
+        by: Gateway, timeout: Duration::from_secs(60), needs: Monitor;
     /// Returns the role of the process that responds.
     ROLE: GET "/v1/admin/role" (Nothing, Nothing) -> RoleInfo,
-        by: AnyCoordinator;
+        by: AnyCoordinator, needs: Monitor;
     /// Returns the results of the probes of all nodes.
-    HEARTBEAT: GET "/v1/admin/heartbeat" (Nothing, Nothing) -> Heartbeat;
+    HEARTBEAT: GET "/v1/admin/heartbeat" (Nothing, Nothing) -> Heartbeat, needs: Monitor;
     /// Returns what has happened to the cluster.
-    EVENTS: GET "/v1/admin/events" (EventPage, Nothing) -> Events;
+    EVENTS: GET "/v1/admin/events" (EventPage, Nothing) -> Events, needs: Monitor;
+    /// Adds events that say who has made changes. Gateways call it.
+    RECORD_AUTHORS: POST "/v1/admin/events" (Nothing, Vec<Authorship>) -> Nothing,
+        example: r#"[{"who": "ann", "action": "PutBucketPolicy", "subject": "photos"}]"#;
     /// Returns an object's record, with the nodes of its chunks.
-    OBJECT: GET "/v1/admin/object" (WhichObject, Nothing) -> ObjectRecord;
+    OBJECT: GET "/v1/admin/object" (WhichObject, Nothing) -> ObjectRecord, needs: Operate;
     /// Lists the servers with their disks. Only `kvfs server` has this endpoint.
     SERVERS: GET "/v1/admin/servers" (Nothing, Nothing) -> Listing,
-        by: Gateway;
+        by: Gateway, needs: Monitor;
     /// Returns what this server knows, also without a leader. Only `kvfs server` has this endpoint.
-    LOCAL_STATUS: GET "/v1/admin/servers/local" (Nothing, Nothing) -> LocalStatus, by: Gateway;
+    LOCAL_STATUS: GET "/v1/admin/servers/local" (Nothing, Nothing) -> LocalStatus, by: Gateway,
+        needs: Monitor;
     /// Says whether servers may stop now. Only `kvfs server` has this endpoint.
     CHECK_SERVERS: GET "/v1/admin/servers/check" (Without, Nothing) -> Check, by: Gateway,
-        timeout: Duration::from_secs(120);
+        timeout: Duration::from_secs(120), needs: Monitor;
     /// Plans or applies a recovery of the metadata. Only `kvfs server` has this endpoint.
     RECOVER: POST "/v1/admin/servers/recovery" (Nothing, RecoveryRequest) -> RecoveryState,
         by: Gateway, timeout: LONG, example: r#"{"action": "plan", "dry_run": true}"#;
@@ -103,93 +131,107 @@ endpoints! {
     CONFIRM_SECRET: POST "/v1/admin/servers/secret" (Nothing, Nothing) -> Confirmed,
         by: Gateway;
     /// Lists the coordinators.
-    MEMBERS: GET "/v1/admin/members" (Here, Nothing) -> Vec<CoordInfo>;
+    MEMBERS: GET "/v1/admin/members" (Here, Nothing) -> Vec<CoordInfo>, needs: Monitor;
     /// Adds, promotes, removes or replaces a coordinator.
     CHANGE_MEMBERS: POST "/v1/admin/members" (Nothing, CoordChange) -> Vec<CoordInfo>,
-        example: r#"{"action": "add", "addr": "host:port"}"#;
+        example: r#"{"action": "add", "addr": "host:port"}"#, needs: Operate;
     /// Lists the data nodes.
-    NODES: GET "/v1/admin/dns" (Nothing, Nothing) -> NodeList;
+    NODES: GET "/v1/admin/dns" (Nothing, Nothing) -> NodeList, needs: Monitor;
     /// Registers a data node.
     ADD_NODE: POST "/v1/admin/dns" (Nothing, WhichNode) -> NodeAdded,
         example: ADDRESS;
     /// Removes a node that holds no data.
-    REMOVE_NODE: DELETE "/v1/admin/dns" (WhichNode, Nothing) -> NodeRemoved;
+    REMOVE_NODE: DELETE "/v1/admin/dns" (WhichNode, Nothing) -> NodeRemoved, needs: Operate;
     /// Sets a node's storage class.
-    SET_CLASS: PUT "/v1/admin/dns/class" (NodeClass, Nothing) -> NodeClass;
+    SET_CLASS: PUT "/v1/admin/dns/class" (NodeClass, Nothing) -> NodeClass, needs: Operate;
     /// Changes a node's class, failure domain or weight.
     LABEL_NODE: PUT "/v1/admin/dns/labels" (WhichNode, NodeLabels) -> NodeInfo,
-        example: r#"{"class": "ssd", "domain": "rack-1", "weight": 2}"#;
+        example: r#"{"class": "ssd", "domain": "rack-1", "weight": 2}"#, needs: Operate;
     /// Accepts the new directory of a node.
     REPLACE_NODE: POST "/v1/admin/dns/replace" (Nothing, WhichNode) -> NodeInfo,
-        example: ADDRESS;
+        example: ADDRESS, needs: Operate;
     /// Changes the address of a node.
     MOVE_NODE: POST "/v1/admin/dns/move" (Nothing, NodeMove) -> NodeInfo,
         example: r#"{"addr": "host:port", "to": "host:port"}"#;
     /// Moves everything away from a node, or stops that.
     DRAIN_NODE: POST "/v1/admin/dns/drain" (Nothing, NodeDrain) -> NodeInfo,
-        example: r#"{"addr": "host:port", "drain": true}"#;
+        example: r#"{"addr": "host:port", "drain": true}"#, needs: Operate;
     /// Gives up a node that does not answer.
     LOSE_NODE: POST "/v1/admin/dns/lose" (Nothing, NodeLoss) -> Lost,
-        example: ADDRESS;
+        example: ADDRESS, needs: Operate;
     /// Returns whether the data is safe, and the progress of repairs.
-    REPAIRS: GET "/v1/admin/repair" (Nothing, Nothing) -> DataReport;
+    REPAIRS: GET "/v1/admin/repair" (Nothing, Nothing) -> DataReport, needs: Monitor;
     /// Pauses repairs, or changes their speed.
     CHANGE_REPAIRS: POST "/v1/admin/repair" (Nothing, RepairChange) -> DataReport,
-        example: r#"{"paused": "most", "rate": 1048576}"#;
+        example: r#"{"paused": "most", "rate": 1048576}"#, needs: Operate;
     /// Returns what repairs would do, also after a change of the nodes.
     PLAN_REPAIRS: POST "/v1/admin/repair/plan" (Nothing, Option<WhatIf>) -> RepairPlan,
-        example: r#"{"drain": ["host:port"], "lose": [], "add": []}"#, timeout: LONG;
+        example: r#"{"drain": ["host:port"], "lose": [], "add": []}"#, timeout: LONG,
+        needs: Operate;
     /// Repairs chunks and stripes now.
     RUN_REPAIRS: POST "/v1/admin/repair/run" (Most, Nothing) -> RepairRun,
-        timeout: LONG;
+        timeout: LONG, needs: Operate;
     /// Starts a check of all files.
-    CHECK_DATA: POST "/v1/admin/repair/check" (Nothing, Nothing) -> DataReport;
+    CHECK_DATA: POST "/v1/admin/repair/check" (Nothing, Nothing) -> DataReport, needs: Operate;
     /// Deletes everything that nothing refers to.
     COLLECT_GARBAGE: POST "/v1/admin/gc/run" (Nothing, Nothing) -> GcReport,
-        timeout: LONG;
+        timeout: LONG, needs: Operate;
     /// Returns row counts of the metadata.
-    META_INFO: GET "/v1/admin/meta/info" (Nothing, Nothing) -> Counts;
+    META_INFO: GET "/v1/admin/meta/info" (Nothing, Nothing) -> Counts, needs: Monitor;
     /// Returns a backup of all metadata. One that breaks off lacks its trailer, and is refused.
     BACKUP: GET "/v1/admin/meta/snapshot" (Nothing, Nothing) -> Stream,
         by: AnyCoordinator, timeout: Duration::from_secs(60);
     /// Returns the hash of the metadata of the coordinator that responds.
     STATE_HASH: GET "/v1/admin/meta/hash" (Nothing, Nothing) -> StateHash,
-        by: AnyCoordinator, timeout: LONG;
+        by: AnyCoordinator, timeout: LONG, needs: Operate;
     /// Lists the scheduled backups.
     BACKUP_HISTORY: GET "/v1/admin/snapshot/history" (Nothing, Nothing) -> BackupHistory,
-        by: AnyCoordinator;
+        by: AnyCoordinator, needs: Monitor;
     /// Returns the hold on deletes after a restore, and its audit.
-    HOLD: GET "/v1/admin/meta/hold" (Nothing, Nothing) -> HoldAudit;
+    HOLD: GET "/v1/admin/meta/hold" (Nothing, Nothing) -> HoldAudit, needs: Monitor;
     /// Starts the audit before the end of the hold.
     AUDIT_HOLD: POST "/v1/admin/meta/hold/audit" (Nothing, Nothing) -> HoldAudit;
     /// Ends the hold on deletes.
     RELEASE_HOLD: POST "/v1/admin/meta/hold/release" (Force, Nothing) -> HoldAudit;
     /// Returns a bucket's redundancy.
-    BUCKET_POLICY: GET "/v1/admin/bucket/policy" (WhichBucket, Nothing) -> PolicyJson;
+    BUCKET_POLICY: GET "/v1/admin/bucket/policy" (WhichBucket, Nothing) -> PolicyJson,
+        needs: Monitor;
     /// Sets the redundancy of a bucket's new objects.
     SET_BUCKET_POLICY: PUT "/v1/admin/bucket/policy" (WhichBucket, PolicyJson) -> PolicyJson,
-        example: r#"{"ec": "4+2", "write_quorum": 2}"#;
+        example: r#"{"ec": "4+2", "write_quorum": 2}"#, needs: Operate;
     /// Returns the progress of giving a bucket's existing objects the redundancy of its policy.
-    REWRITE: GET "/v1/admin/bucket/rewrite" (WhichBucket, Nothing) -> RewriteReport;
+    REWRITE: GET "/v1/admin/bucket/rewrite" (WhichBucket, Nothing) -> RewriteReport,
+        needs: Monitor;
     /// Begins to give a bucket's existing objects the redundancy of its policy.
-    START_REWRITE: POST "/v1/admin/bucket/rewrite" (WhichBucket, Nothing) -> RewriteReport;
+    START_REWRITE: POST "/v1/admin/bucket/rewrite" (WhichBucket, Nothing) -> RewriteReport,
+        needs: Operate;
     /// Stops the rewrite of a bucket. Objects keep the redundancy that they have by then.
-    STOP_REWRITE: DELETE "/v1/admin/bucket/rewrite" (WhichBucket, Nothing) -> RewriteReport;
+    STOP_REWRITE: DELETE "/v1/admin/bucket/rewrite" (WhichBucket, Nothing) -> RewriteReport,
+        needs: Operate;
     /// Returns a bucket's history, with its snapshots, targets and mirrors.
-    HISTORY: GET "/v1/admin/bucket/history" (WhichBucket, Nothing) -> HistoryReport;
+    HISTORY: GET "/v1/admin/bucket/history" (WhichBucket, Nothing) -> HistoryReport,
+        needs: Monitor;
+    /// Lists the buckets that have a history.
+    HISTORIES: GET "/v1/admin/histories" (Nothing, Nothing) -> Vec<String>, needs: Monitor;
     /// Changes a bucket's history, a snapshot, or the place of a target or mirror.
     CHANGE_HISTORY: POST "/v1/admin/bucket/history" (WhichBucket, HistoryChange) -> HistoryReport,
-        example: r#"{"action": "keep", "seconds": 604800}"#, timeout: LONG;
+        example: r#"{"action": "keep", "seconds": 604800}"#, timeout: LONG, needs: Operate;
     /// Returns the usage and the quotas of buckets.
-    USAGE: GET "/v1/admin/usage" (UsageQuery, Nothing) -> UsageReport;
+    USAGE: GET "/v1/admin/usage" (UsageQuery, Nothing) -> UsageReport, needs: Monitor;
     /// Replaces a bucket's quota. An empty object removes it.
     SET_QUOTA: PUT "/v1/admin/bucket/quota" (WhichBucket, QuotaJson) -> QuotaJson,
-        example: r#"{"bytes": 1073741824, "objects": 100000}"#;
+        example: r#"{"bytes": 1073741824, "objects": 100000}"#, needs: Operate;
     /// Sets the most buckets that an account may have.
     SET_BUCKET_LIMIT: PUT "/v1/admin/bucket/limit" (Nothing, BucketLimit) -> BucketLimit,
-        example: r#"{"bucket_limit": 10000}"#;
+        example: r#"{"bucket_limit": 10000}"#, needs: Operate;
     /// Lists the access keys for S3, without their secrets.
-    ACCESS_KEYS: GET "/v1/admin/keys" (Nothing, Nothing) -> Vec<AccessKeyInfo>;
+    ACCESS_KEYS: GET "/v1/admin/keys" (Nothing, Nothing) -> Vec<AccessKeyInfo>, needs: Operate;
+    /// Lists the access keys of accounts and of users, with their last use.
+    ALL_KEYS: GET "/v1/admin/keys/all" (Nothing, Nothing) -> AllKeys,
+        by: Gateway, needs: Operate;
+    /// Enables or disables the access key of a user, in any account.
+    SWITCH_USER_KEY: PUT "/v1/admin/keys/all" (AccessKeySwitch, Nothing) -> Nothing,
+        by: Gateway;
     /// Adds an access key.
     PUT_ACCESS_KEY: POST "/v1/admin/keys" (Nothing, NewAccessKey) -> Vec<AccessKeyInfo>,
         example: r#"{"id": "...", "secret": "...", "user": "alice"}"#;
@@ -202,28 +244,34 @@ endpoints! {
     REMOVE_ACCESS_KEY: DELETE "/v1/admin/keys" (WhichAccessKey, Nothing) -> Vec<AccessKeyInfo>;
     /// Returns the buckets in which a user has rights.
     RIGHTS: GET "/v1/admin/rights" (WhichUser, Nothing) -> Rights,
-        by: Gateway;
+        by: Gateway, needs: Operate;
     /// Lists the accounts that have an enabled key or identities.
     ACCOUNTS: GET "/v1/admin/accounts" (Nothing, Nothing) -> Vec<AccountInfo>,
-        by: Gateway;
+        by: Gateway, needs: Operate;
     /// Removes the identities of an account without an enabled key. Returns what it has removed.
     REMOVE_ACCOUNT: DELETE "/v1/admin/accounts" (WhichUser, Nothing) -> AccountInfo,
         by: Gateway;
     /// Returns the traffic of this gateway and the capacity of the cluster, for the last hour.
     TRAFFIC: GET "/v1/admin/traffic" (Nothing, Nothing) -> TrafficReport,
-        by: Gateway;
+        by: Gateway, needs: Monitor;
+    /// Returns the sum of the traffic of all servers. Its percentiles are the slowest server's.
+    CLUSTER_TRAFFIC: GET "/v1/admin/traffic/cluster" (Nothing, Nothing) -> TrafficReport,
+        by: Gateway, needs: Monitor;
+    /// Returns the token that reads `/metrics`, and the addresses of the servers.
+    SCRAPE: GET "/v1/admin/scrape" (Nothing, Nothing) -> Scrape,
+        by: Gateway, needs: Monitor;
     /// Lists the named keys of server-side encryption, and whether this gateway can open them.
     NAMED_KEYS: GET "/v1/admin/kms" (Nothing, Nothing) -> NamedKeys,
-        by: Gateway;
+        by: Gateway, needs: Monitor;
     /// Creates, rotates, enables or disables a named key, or changes the root of all.
     CHANGE_NAMED_KEYS: POST "/v1/admin/kms" (Nothing, KeyChange) -> NamedKeys,
         by: Gateway, example: r#"{"action": "create", "name": "finance"}"#;
     /// Counts or lists the objects that need each version of a named key. Reads all objects.
     KEY_USAGE: GET "/v1/admin/key-usage" (WhichKeyVersion, Nothing) -> KeyUsage,
-        timeout: LONG;
+        timeout: LONG, needs: Operate;
     /// Lists the OIDC issuers that gateways may contact.
     ISSUERS: GET "/v1/admin/oidc" (Nothing, Nothing) -> Vec<Issuer>,
-        by: Gateway;
+        by: Gateway, needs: Operate;
     /// Adds or changes an OIDC issuer, if its signing keys can be fetched.
     PUT_ISSUER: POST "/v1/admin/oidc" (Nothing, NewIssuer) -> Vec<Issuer>,
         by: Gateway, timeout: Duration::from_secs(30),
@@ -233,7 +281,7 @@ endpoints! {
         by: Gateway;
     /// Lists the webhooks that buckets can send events to.
     TARGETS: GET "/v1/admin/targets" (Nothing, Nothing) -> Vec<Target>,
-        by: Gateway;
+        by: Gateway, needs: Operate;
     /// Adds or changes such a webhook.
     PUT_TARGET: POST "/v1/admin/targets" (Nothing, NewTarget) -> Vec<Target>,
         by: Gateway,

@@ -1,0 +1,70 @@
+//! Who calls the admin API, and how much of it the caller may use.
+
+use serde::{Deserialize, Serialize};
+
+/// A right for the admin API. Each one includes those before it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[serde(rename_all = "lowercase")]
+pub enum AdminRight {
+    /// Any valid access key. It learns only about itself, and about the buckets that it may use.
+    #[default]
+    None,
+    /// The action `kvfs:Monitor`: reads the status, the usage and the events.
+    Monitor,
+    /// The action `kvfs:Operate`: also changes disks, repairs, quotas and histories, and sees all
+    /// requests.
+    Operate,
+    /// The root key and the admin token: also the keys of accounts, backups and recoveries.
+    Root,
+}
+
+impl AdminRight {
+    /// Returns who has this right, for messages.
+    pub fn holders(self) -> &'static str {
+        match self {
+            Self::None => "an access key",
+            Self::Monitor => "the root key, or a user with the policy KvfsMonitor",
+            Self::Operate => "the root key, or a user with the policy KvfsOperator",
+            Self::Root => "the root key, or the admin token",
+        }
+    }
+}
+
+/// The sender of a request.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct CallerInfo {
+    /// The name of the user, of the role with its session, or of the account.
+    pub name: String,
+    /// Its account.
+    pub account: String,
+    /// The id of its access key. `null` for the admin token.
+    pub access_key: Option<String>,
+    /// Its right for the admin API.
+    pub admin: AdminRight,
+    /// Whether it may create at least some buckets.
+    pub may_create_buckets: bool,
+    /// The region for its signatures.
+    pub region: String,
+    /// `KVFS_PUBLIC_URL`, without a slash at its end.
+    pub public_url: Option<String>,
+    /// The URLs of this server's listener, by its addresses. Only `root` gets them.
+    pub urls: Vec<String>,
+}
+
+/// In the extensions of a request: the console has verified a session of this access key.
+#[derive(Clone)]
+pub struct SignedIn {
+    /// The access key id.
+    pub id: String,
+    /// The session token of temporary credentials.
+    pub token: Option<String>,
+}
+
+/// In the extensions of a request for IAM: its sender has also shown the admin token.
+#[derive(Clone, Copy)]
+pub struct WithAdminToken;
+
+/// The header in which a request for IAM shows the admin token.
+pub const HEADER_ADMIN_TOKEN: &str = "x-kvfs-admin-token";

@@ -1,0 +1,30 @@
+//! The findings of `kvfs doctor`: what works today, and can go wrong later.
+
+use serde::{Deserialize, Serialize};
+
+use crate::warning::Step;
+
+/// All findings, with the warnings first.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct Findings {
+    /// They include the warnings of the status.
+    pub findings: Vec<Finding>,
+}
+
+/// One finding.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct Finding {
+    /// The code of a warning, or `certificate-expires`, `key-expires`, `bucket-public`,
+    /// `bucket-not-restorable`, `data` or `not-checked`.
+    pub code: String,
+    /// `false` for a state that may be intended, such as a public bucket.
+    pub is_warning: bool,
+    /// The server, bucket or key. Can be empty.
+    pub subject: String,
+    /// The problem.
+    pub text: String,
+    /// Its fix. `null` if the text includes it.
+    pub fix: Option<Step>,
+}

@@ -1,0 +1,167 @@
+//! The summary of a bucket: who has access, and what protects its objects. Clients only show it.
+
+use serde::{Deserialize, Serialize};
+
+use crate::bucket_policy::PolicyJson;
+use crate::usage::QuotaJson;
+
+/// The most entries in [`BucketSummary::access`].
+pub const MAX_HOLDERS: usize = 1000;
+
+/// For how many of the possible requests a right is given.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[serde(rename_all = "lowercase")]
+pub enum Reach {
+    /// Each request is refused.
+    #[default]
+    None,
+    /// It depends on the key, or on a condition.
+    Some,
+    /// Each request is allowed.
+    All,
+}
+
+/// The rights for the objects below a prefix. They leave out the ACLs of single objects.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct ObjectRights {
+    /// `s3:ListBucket`.
+    pub list: Reach,
+    /// `s3:GetObject`.
+    pub read: Reach,
+    /// `s3:PutObject`.
+    pub write: Reach,
+    /// `s3:DeleteObject`.
+    pub delete: Reach,
+}
+
+/// A prefix with more rights than the rest of its bucket.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct Folder {
+    /// The prefix, such as `site/`.
+    pub prefix: String,
+    /// The rights below it.
+    pub rights: ObjectRights,
+}
+
+/// The kind of a [`Holder`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+pub enum HolderKind {
+    /// Callers without a key.
+    Public,
+    /// An account, with its own keys.
+    Account,
+    /// A user.
+    User,
+    /// A role.
+    Role,
+}
+
+/// Somebody with rights in a bucket.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct Holder {
+    /// Its kind.
+    pub kind: HolderKind,
+    /// Its name. The public has the name `public`, and `*` stands for every other account.
+    pub name: String,
+    /// Its rights in the whole bucket.
+    pub rights: ObjectRights,
+    /// The folders in which it has more.
+    pub folders: Vec<Folder>,
+    /// These rights in words, such as `list and read; write in site/`.
+    pub text: String,
+    /// Their sources, such as `statement 2 of the bucket policy`.
+    pub because: Vec<String>,
+}
+
+/// A bucket in a list.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct BucketBrief {
+    /// Its name.
+    pub name: String,
+    /// The account that owns it. Empty for callers of other accounts.
+    pub owner: String,
+    /// When it was created, RFC 3339.
+    pub created_at: String,
+    /// Whether its policy or its ACL allows anything to callers without a key.
+    pub is_public: bool,
+    /// `never`, `enabled` or `suspended`.
+    pub versioning: String,
+    /// Whether it has a history.
+    pub has_history: bool,
+    /// Whether an overwrite or a delete can be undone, with versions or with the history.
+    pub can_undo: bool,
+    /// Whether new objects are encrypted by default.
+    pub is_encrypted: bool,
+    /// Whether it has an object lock.
+    pub is_locked: bool,
+    /// The rights of the caller.
+    pub own: Holder,
+}
+
+/// A page of the buckets that the caller may see.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct BucketList {
+    /// In the order of their names. A page can be empty although another one follows.
+    pub buckets: Vec<BucketBrief>,
+    /// The value of `after` for the next page. `null` on the last one.
+    pub next: Option<String>,
+}
+
+/// Selects a page of buckets.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct BucketPage {
+    /// The `next` of the page before.
+    pub after: Option<String>,
+}
+
+/// Selects a summary.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct WhichSummary {
+    /// The bucket.
+    pub bucket: String,
+    /// The folder or key for which `actions` is computed.
+    #[serde(default)]
+    pub prefix: String,
+}
+
+/// Everything about a bucket on one screen. What the caller may not read is `null`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct BucketSummary {
+    /// What a list shows.
+    #[serde(flatten)]
+    pub brief: BucketBrief,
+    /// The actions that the caller may take on the bucket, or on some keys with the prefix, such as
+    /// `s3:PutObject`.
+    pub actions: Vec<String>,
+    /// The public, and everybody with further rights. Another account stands for its users too.
+    pub access: Option<Vec<Holder>>,
+    /// What `access` leaves out, in sentences.
+    pub access_notes: Vec<String>,
+    /// The earliest time to which its history can restore it, RFC 3339.
+    pub restorable_since: Option<String>,
+    /// Its default encryption, in words.
+    pub encryption: Option<String>,
+    /// Its object lock, in words.
+    pub lock: Option<String>,
+    /// Its quota.
+    pub quota: Option<QuotaJson>,
+    /// The redundancy of its new objects.
+    pub redundancy: Option<PolicyJson>,
+    /// The number of its lifecycle rules.
+    pub lifecycle_rules: Option<usize>,
+    /// The number of its CORS rules.
+    pub cors_rules: Option<usize>,
+    /// The number of its rules for event notifications.
+    pub notification_rules: Option<usize>,
+}

@@ -75,6 +75,8 @@ pub enum EventKind {
     IdentityChanged,
     /// One of these was removed.
     IdentityRemoved,
+    /// A caller has changed a setting. The detail is a sentence with its name and its request.
+    Changed,
 }
 
 impl EventKind {
@@ -91,6 +93,7 @@ impl EventKind {
                 | Self::HistoryShortened
                 | Self::IdentityChanged
                 | Self::IdentityRemoved
+                | Self::Changed
         )
     }
 }
@@ -200,6 +203,7 @@ impl Event {
                 format!("The {it} was created or changed"),
             ),
             EventKind::IdentityRemoved => ("identity-removed", format!("The {it} was removed")),
+            EventKind::Changed => return ("changed", detail.clone()),
             EventKind::KeyChanged => ("key-changed", format!("Key {it} was created or changed")),
             EventKind::KeyRemoved => ("key-removed", format!("Key {it} was removed")),
         };

@@ -13,7 +13,7 @@
 
 /// The highest level that this version knows. A new command raises it. So does a change of what an
 /// existing command does, and a feature that older gateways would ignore.
-pub const LEVEL: u32 = 13;
+pub const LEVEL: u32 = 14;
 
 /// The level that every version with this record format knows.
 pub const LOWEST_LEVEL: u32 = 1;
@@ -92,6 +92,14 @@ pub const KEY_ID_LEVEL: u32 = 13;
 /// From this level on, a key of a user can have a policy and a description, and there are further
 /// built-in policies. Gateways need it as soon as one of these is used.
 pub const KEY_POLICY_LEVEL: u32 = 13;
+
+/// From this level on, an event can name the author of a change, and new buckets can get a
+/// [history by default](crate::config::DEFAULT_HISTORY).
+pub const AUTHOR_LEVEL: u32 = 14;
+
+/// From this level on, a key of a user can expire, and there are policies for operators. Gateways
+/// need it as soon as one of these is used.
+pub const OPERATOR_LEVEL: u32 = 14;
 
 /// The longest name of a lease's holder, in characters, including its level.
 pub const MAX_HOLDER_CHARS: usize = 128;

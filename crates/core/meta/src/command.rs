@@ -3,11 +3,12 @@
 use domain::change::{Change, Outcome, Refusal, Renewal, Session};
 use domain::codec::{self, CodecError};
 use domain::config::{FORMER_NAMES, IDENTITIES, REQUIRED_LEVELS, SealedValue, TARGETS};
-use domain::event::Event;
+use domain::event::{Event, EventKind};
 use domain::keys_version::KeysVersion;
 use domain::level::{
-    BOUND_LEVEL, ENCRYPTION_LEVEL, EVENTS_LEVEL, FALLBACK_LEVEL, FEED_LEVEL, HISTORY_LEVEL,
-    IDENTITY_LEVEL, KEY_ID_LEVEL, KEYED_LEVEL, LOWEST_LEVEL, NAMED_LEVEL, SCALE_LEVEL, USAGE_LEVEL,
+    AUTHOR_LEVEL, BOUND_LEVEL, ENCRYPTION_LEVEL, EVENTS_LEVEL, FALLBACK_LEVEL, FEED_LEVEL,
+    HISTORY_LEVEL, IDENTITY_LEVEL, KEY_ID_LEVEL, KEYED_LEVEL, LOWEST_LEVEL, NAMED_LEVEL,
+    SCALE_LEVEL, USAGE_LEVEL,
 };
 use domain::policy::StoragePolicy;
 use domain::record::{RepairSettings, ScanRow};
@@ -472,6 +473,9 @@ impl Command {
         match self {
             Self::Change { change, .. } => change.level(),
             Self::KeyedChange { change, .. } => change.level().max(KEYED_LEVEL),
+            Self::Record { events } if events.iter().any(|it| it.kind == EventKind::Changed) => {
+                AUTHOR_LEVEL
+            }
             Self::Record { .. } | Self::RaiseLevel => EVENTS_LEVEL,
             // The leader needs leases, too. So all voters must know the level of the gateways.
             Self::RaiseLevelTo { level } | Self::RequireGateways { level } => {

@@ -3,25 +3,30 @@
 use api::endpoints::requests::Nothing;
 use api::endpoints::responses::Counts;
 use api::insight::{
-    ChunkRecord, EnvelopeRecord, EventInfo, Events, Heartbeat, MAX_PAGE_EVENTS, MAX_RECORD_CHUNKS,
-    NEVER, NodeHeartbeat, ObjectRecord, PAGE_EVENTS, RoleInfo, SchemeRecord, StripeRecord,
+    Authorship, ChunkRecord, EnvelopeRecord, EventInfo, Events, Heartbeat, MAX_AUTHORSHIPS,
+    MAX_PAGE_EVENTS, MAX_RECORD_CHUNKS, NEVER, NodeHeartbeat, ObjectRecord, PAGE_EVENTS, RoleInfo,
+    SchemeRecord, StripeRecord,
 };
 use api::metadata::Seen;
 use api::{AdminError, MetaError, endpoints};
 use axum::extract::{RawQuery, State};
 use axum::response::Response;
 use domain::encryption::{Envelope, Parent};
+use domain::event::{Event, EventKind};
 use domain::located::LocatedExtent;
 use domain::record::ObjectName;
 use domain::timestamp::rfc3339;
 use domain::view::Health;
 use domain::{BucketName, ChunkId, NodeId, ObjectKey};
-use meta::{events, query};
+use meta::{Command, events, query};
 use percent_encoding::percent_decode_str;
 
 use super::routing::{Outcome, Routes, render};
 use crate::core::Leader;
 use crate::service::Coordinator;
+
+/// Each text of an authorship is cut at this length. Usual names fit several times.
+const MAX_AUTHOR_CHARS: usize = 300;
 
 /// Adds the routes.
 pub(super) fn add_to(routes: Routes) -> Routes {
@@ -38,6 +43,7 @@ pub(super) fn add_to(routes: Routes) -> Routes {
                 .events(page.after, page.limit.unwrap_or(PAGE_EVENTS))
                 .await
         })
+        .serve(&endpoints::RECORD_AUTHORS, record_authors)
         .serve(&endpoints::META_INFO, counts)
         .raw(&endpoints::OBJECT.route, object)
 }
@@ -50,6 +56,28 @@ async fn role(coordinator: Coordinator, _: Nothing, _: Nothing) -> Result<RoleIn
         Leader::Local | Leader::Unknown => RoleInfo::follower(None),
         Leader::Remote(leader) => RoleInfo::follower(Some(leader)),
     })
+}
+
+async fn record_authors(
+    coordinator: Coordinator,
+    _: Nothing,
+    all: Vec<Authorship>,
+) -> Outcome<Nothing> {
+    if all.len() > MAX_AUTHORSHIPS {
+        return Err(AdminError::Invalid(format!(
+            "expected at most {MAX_AUTHORSHIPS} entries"
+        )));
+    }
+    let event = |it: &Authorship| {
+        let cut = |text: &String| text.chars().take(MAX_AUTHOR_CHARS).collect::<String>();
+        let [who, action, subject] = [&it.who, &it.action, &it.subject].map(cut);
+        let on = if subject.is_empty() { "" } else { " on " };
+        Event::new(EventKind::Changed, &subject)
+            .with(format_args!("{action}{on}{subject}, by {who}"))
+    };
+    let events = all.iter().map(event).collect();
+    coordinator.core.decide(Command::Record { events }).await?;
+    Ok(Nothing {})
 }
 
 async fn counts(coordinator: Coordinator, _: Nothing, _: Nothing) -> Outcome<Counts> {

@@ -34,6 +34,9 @@ pub(super) fn add_to(routes: Routes) -> Routes {
         .serve(&endpoints::CHANGE_HISTORY, |coordinator, which, change| {
             history(coordinator, which, Some(change))
         })
+        .serve(&endpoints::HISTORIES, |coordinator, _, _| async move {
+            super::history::buckets(&coordinator.core).await
+        })
         .serve(&endpoints::USAGE, |coordinator, query, _| async move {
             coordinator.usage(&query).await
         })

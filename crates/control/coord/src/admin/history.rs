@@ -17,6 +17,15 @@ const MAX_KEEP_SECONDS: u64 = 36_500 * 86_400;
 /// The highest limit. A change costs the coordinators about as much as an object.
 const MAX_LIMIT: u64 = 100_000_000;
 
+/// Returns the names of the buckets that have a history.
+pub(super) async fn buckets(core: &Core) -> Result<Vec<String>, AdminError> {
+    let feeds = feed::all(&core.read().await?)?;
+    let kept = feeds
+        .iter()
+        .filter(|(_, row)| !row.is_closed && row.rule.keeps_data);
+    Ok(kept.map(|(name, _)| name.to_string()).collect())
+}
+
 /// Returns the state of the feed of a bucket.
 pub(super) async fn report(core: &Core, bucket: &BucketName) -> Result<HistoryReport, AdminError> {
     let tables = core.read().await?;
